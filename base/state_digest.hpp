@@ -31,7 +31,7 @@ inline constexpr std::size_t state_page_bytes = 4096;
   return xxh3_128(std::as_bytes(children), level);
 }
 
-/// Returns the hash of the whole state, computed from the hash of the journal's genesis record and each shard's hash.
+/// Returns the hash of all actor state, computed from the hash of the journal's first record and each shard's hash.
 [[nodiscard]] Digest state_root(const Digest& genesis, std::span<const Digest> shards);
 [[nodiscard]] Digest effects_root(std::span<const Digest> shards);
 
@@ -56,7 +56,7 @@ class TreeDigest {
 /// Computes each shard's state hash from its actors' memory pages. Add the pages in order, by shard and then by actor.
 class StateDigest {
  public:
-  /// Starts hashing one actor's arena. `image_bytes` is its used size and must be positive.
+  /// Starts hashing one actor's memory (its arena). `image_bytes` is the used size and must be positive.
   void begin_arena(std::uint64_t image_bytes) { left_ = image_bytes; }
   /// Adds the arena's next pages. Only the arena's last page may be short.
   void add_pages(std::span<const std::byte> pages);

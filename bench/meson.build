@@ -4,7 +4,7 @@ test('bench', executable('bench_test', 'support/usl_test.cpp', 'support/usl.cpp'
   dependencies: [base_dep, doctest_dep]))
 
 if get_option('bench')
-  # Separate units keep the compiler from inlining measured code into the loop that measures it.
+  # Disable unity builds, so that the compiler cannot inline measured code into the loop that measures it.
   no_unity = {'override_options': 'unity=off'}
   bench_lib = static_library('lockstep_bench', 'support/cpu.cpp', 'support/hiccup.cpp', 'support/options.cpp',
     'support/plot.cpp', 'support/regime.cpp', 'support/report.cpp', 'support/results.cpp', 'support/rounds.cpp',

@@ -145,7 +145,7 @@ class Engine {
   [[nodiscard]] virtual Result<SnapshotMark> mark(Index index) const = 0;
 
   /// Reports a durable snapshot and compacts the log, keeping `trailing` entries before the snapshot. Followers that
-  /// need older entries receive the snapshot. The caller must keep at least the same entries on disk, and leave no gap
+  /// need older entries receive the snapshot. The caller must keep every retained entry on disk, and leave no gap
   /// between the snapshot and the stored log.
   virtual Result<void> snapshot_taken(std::uint64_t now_ms, Snapshot snapshot, Index trailing, Update& update) = 0;
 
@@ -164,9 +164,9 @@ class Engine {
   /// does not make a current leader step down: use transfer().
   virtual void may_lead(bool allowed) = 0;
 
-  /// For a node that lost log entries, caps the index it must reach before campaigning at `last_index`, the last index
-  /// of the leader of `term`. Ask the leader for it after start(), so that it covers every committed entry that this
-  /// node acknowledged earlier.
+  /// A node that lost log entries may not campaign until its log reaches a target index. This call lowers the target to
+  /// `last_index`, the end of the leader's log in `term`. Obtain `last_index` after start(), so that it covers every
+  /// committed entry that this node acknowledged earlier.
   virtual void limit_recovery_target(Term term, Index last_index) = 0;
 
   [[nodiscard]] virtual const Status& status() const = 0;

@@ -42,7 +42,7 @@ using Membership = std::vector<Member>;
 [[nodiscard]] std::string_view fault_of(const Membership& membership);
 
 /// Summary of a batch, stored in the Raft log in place of its payload. Little-endian, unpadded, identical on all nodes.
-///
+/// Layout, with byte offsets:
 ///      0       8           16            24           32       48              52        56      64
 ///     +-------+-----------+-------------+------------+--------+---------------+---------+-------+
 ///     | batch | first seq | first stamp | last stamp | digest | payload bytes | records | flags |

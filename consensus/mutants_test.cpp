@@ -32,7 +32,7 @@ void lose_entries_of(EngineGroup& group, NodeId from) {
   });
 }
 
-/// Restarts `voter` before the election, because a node with an active leader rejects vote requests.
+/// Returns true if node `id` wins an election. Restarts `voter` first, or it would refuse to vote against its leader.
 bool campaign(EngineGroup& group, NodeId id, NodeId voter) {
   group.restart(voter);
   return group.campaign(id);
@@ -161,7 +161,7 @@ bool figure_eight(EngineGroup group) {
   return group.diverged();
 }
 
-/// Only the first of two entries reaches a quorum.
+/// The first of two entries reaches a quorum. Returns true if the leader wrongly leaves that entry uncommitted.
 bool one_of_two(EngineGroup group) {
   group.elect(1);
   group.lose([](NodeId, const Message& message) { return std::holds_alternative<AppendReply>(message.body); });

@@ -163,8 +163,8 @@ Result<void> RaftCore::installed(std::uint64_t now_ms, Update& update) {
 
 Result<void> RaftCore::timeout(std::uint64_t now_ms, Update& update) {
   LOCKSTEP_TRY(begin_call(now_ms));
-  // Pass the timeout on even if this node may not campaign: libraft grants votes only after the old leader times out.
-  // take_message() drops the resulting vote requests. Skip a sole voter, because it would elect itself immediately.
+  // Give libraft the timeout even if this node may not campaign, or it would keep its old leader and refuse to vote.
+  // take_message() drops the resulting vote requests. The exception is a sole voter, which would elect itself at once.
   if (may_campaign() || leads() || !is_sole_voter(membership_)) {
     if (options_.rules.pre_vote_each_term && raft_.pre_vote && state_of(raft_) == RAFT_CANDIDATE &&
         now_ms >= raft_timeout(&raft_)) {
@@ -353,7 +353,8 @@ void RaftCore::may_lead(bool allowed) {
   raft_set_pre_vote(&raft_, options_.pre_vote || !may_campaign());
 }
 
-/// Does nothing if the entries were lost before `term`. Recovery then ends with the new leader's first commit anyway.
+/// Lowers the index that a node with lost log entries must reach before it campaigns. Does nothing if the loss happened
+/// before `term`, because storing any committed entry of a newer term already ends the node's recovery.
 void RaftCore::limit_recovery_target(Term term, Index last_index) {
   if (leads() || term != raft_current_term(&raft_) || last_index >= recovery_target_index_) return;
   if (recovery_target_index_ != unknown_recovery_target && recovery_target_term_ != term) return;

@@ -39,11 +39,11 @@ struct RaftRules {
   bool drop_stale_rejections = true;
   /// 11. Let a learner or spare vote, because an entry that it has not received yet may already have made it a voter.
   bool vote_before_promotion = true;
-  /// 12. A follower that rejects a heartbeat because its log is too short first acknowledges its committed entries.
-  /// Otherwise a leader that is offering it a snapshot would not notice its progress.
+  /// 12. Before a follower rejects a heartbeat because its log is too short, it acknowledges its committed entries.
+  /// Otherwise a leader that is offering a snapshot would not learn how far the follower's log has advanced.
   bool ack_before_rejection = true;
-  /// 13. Resend a snapshot as soon as an append rejection shows that the follower still lacks it. If the leader has
-  /// taken a newer snapshot since, libraft would wait for the first transfer to time out.
+  /// 13. Resend a snapshot as soon as an append rejection shows that the follower never received it. Otherwise, if the
+  /// leader has taken a newer snapshot meanwhile, libraft waits for the lost InstallRequest to time out.
   bool rejections_of_newer_snapshots = true;
   /// 14. Step down if a follower keeps rejecting entries it acknowledged. The follower has lost them, and libraft never
   /// resends matched entries within a term.

@@ -120,9 +120,9 @@ Result<void> RaftCore::on(NodeId peer, const VoteRequest& request, Update& updat
   return deliver(peer, message, update);
 }
 
-/// Handles a vote request on a non-voter, where libraft would always refuse. The candidate's log may already make this
-/// node a voter, so the election may need this vote. libraft only updates the term; this function applies the usual
-/// voting rules. Except in a leadership transfer, it refuses if a leader sent a message in the last election timeout.
+/// Handles a vote request on a non-voter. libraft would always refuse, but the candidate's log may already have
+/// promoted this node, so this function applies Raft's voting rules itself and uses libraft only to update the term.
+/// The vote is refused if a leader sent a message within the election timeout, except in a leadership transfer.
 Result<void> RaftCore::vote_before_promotion(NodeId peer, const VoteRequest& request, Update& update) {
   const bool wanted = (request.disrupt_leader || !has_active_leader()) && request.term >= raft_current_term(&raft_) &&
                       !installing_ && !is_behind(request.last_index, request.last_term);
@@ -262,8 +262,8 @@ Result<void> RaftCore::deliver_reply(NodeId peer, const AppendReply& reply, Upda
   const auto before = progress(peer);
   const Index committed = commit_index_;
   LOCKSTEP_TRY(deliver(peer, message, update));
-  // Resend the commit index to a slow peer that stored the last entry after it committed. Earlier heartbeats let the
-  // peer commit only the entries it had already stored.
+  // If a slow peer has just stored the last entry, and that entry is already committed, send the commit index now.
+  // Otherwise the peer could not apply the entry until the next heartbeat.
   const auto after = progress(peer);
   const bool is_late = leads() && before && after && before->match_index < after->match_index &&
                        after->match_index == raft_last_index(&raft_) && after->match_index <= committed;

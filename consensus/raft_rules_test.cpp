@@ -187,7 +187,7 @@ TEST_CASE("sole_voter_new_term: a restarted sole voter does not diverge from its
     EngineGroup group(with(&RaftRules::sole_voter_new_term, enabled));
     const Membership members{{1, "node-1", MemberRole::voter}, {2, "node-2", MemberRole::learner}};
     for (NodeId id = 1; id <= 2; ++id) group.add(id, bootstrap_state(members));
-    group.restart(1);  // Restart now that the learner is running.
+    group.restart(1);  // Start node 1 again: node 2 did not exist yet to receive its first messages.
     group.pass(200);
     REQUIRE(group.submit(1, 1));
     group.hold_disk(1, true);

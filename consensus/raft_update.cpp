@@ -148,7 +148,7 @@ Result<void> RaftCore::finish(Update& update) {
   if (leads() && barrier_term_ != raft_current_term(&raft_)) {
     barrier_term_ = raft_current_term(&raft_);
     rejects_since_ms_.clear();
-    promoted_ = 0;  // Any earlier promotion to voter commits with the no-op entry, so it needs no more tracking.
+    promoted_ = 0;  // Stop tracking the last node promoted to voter: the no-op entry commits its promotion.
     if (log_.last_index() < log_.first_index() || log_.at(log_.last_index()).term != barrier_term_) {
       const Entry barrier = barrier_entry(barrier_term_);
       LOCKSTEP_TRY(append({&barrier, 1}, "cannot append barrier entry", update));

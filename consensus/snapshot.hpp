@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Snapshot metadata: the log prefix it covers and a manifest that is opaque to the engine.
+/// Snapshot metadata: the log prefix that a snapshot covers, and a description of its files that Raft does not read.
 
 #include "consensus/entry.hpp"
 

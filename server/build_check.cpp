@@ -39,11 +39,11 @@ Result<std::unique_ptr<Execution>> trial_execution(const NodeEnvironment& env, c
 
 struct TrialResult {
   std::uint64_t verified_index = 0;       ///< Last batch whose hashes were compared.
-  std::uint64_t unverified_handlers = 0;  ///< Handler calls in later batches.
+  std::uint64_t unverified_handlers = 0;  ///< Handler calls after that batch, which no hash covers.
 };
 
-/// Replays and compares up to the end of the hash log. Unless `tail_index` is 0, then compares the idle hashes and
-/// continues up to that batch.
+/// Replays the journal with this build and compares the state with the hash log. If `tail_index` is not 0, continues up
+/// to that batch and also compares the per-shard hashes that the previous build saved whenever it was idle.
 Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& genesis,
                                  const StateMachine::ReplayPlan& plan, std::uint64_t tail_index) {
   auto hashes = LOCKSTEP_TRY(hashes_up_to(env.disk(), env.config.data, plan.journal_end.index));
@@ -77,7 +77,7 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
     run = LOCKSTEP_TRY(continue_to(batch));
     if (const auto shard = idle.find_difference(batch, execution->shard_digests()))
       return fail(ErrorCode::diverged, fmt::format("shard {} differs after batch {}", *shard, batch));
-    if (batch == *batches.begin()) verified = run;  // Every shard is compared at this batch or a later one.
+    if (batch == *batches.begin()) verified = run;  // Only batches up to the oldest hash are verified on all shards.
   }
   run = LOCKSTEP_TRY(continue_to(tail_index));
   return TrialResult{verified.end.index, run.handlers - verified.handlers};
@@ -98,7 +98,7 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
   if (!trial && trial.error().code != ErrorCode::diverged) return std::unexpected(trial.error());
   if (!trial && env.is_member() && config.trusted_build == own) {
     log(LogLevel::warning, "node", "{}: starting the trusted build although {}", config.data, trial.error().message);
-    return {};  // The member is fenced if it differs at a checkpoint, and the operator can then unfence it.
+    return {};  // The normal replay stops this member from executing if a hash differs, until `cluster unfence`.
   }
   if (!trial)
     return fail(ErrorCode::diverged,

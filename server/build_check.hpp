@@ -2,16 +2,15 @@
 #pragma once
 
 /// Prevents a rebuilt program from changing results that clients have already seen. The hard state names the build that
-/// last executed the journal. Any other build must first pass a trial replay, which records no hashes:
+/// last executed the journal. Any other build must first pass a trial replay with two rules:
 ///
-/// * It must reproduce every recorded hash after the starting snapshot.
-/// * The batches after the last recorded hash must run no handler. A clean shutdown leaves no such batches, and
-///   neither does killing an idle node (runtime/executor/idle_hashes.hpp).
+/// 1. The replay must reproduce every state hash recorded after the snapshot from which it starts.
+/// 2. No handler may run after the last recorded hash, because its result could not be verified. This holds after a
+///    clean shutdown, and also if the node was killed while idle (runtime/executor/idle_hashes.hpp).
 ///
-/// The second rule does not apply if the last build halted, so that a fixed build can execute the fatal batch. It also
-/// does not apply to the build that the operator names in `trusted_build`. During a rolling upgrade it covers only
-/// committed batches, and the members compare their hashes for the later ones.
-/// A trusted build on a member is also exempt from the first rule. Blocking; for startup only.
+/// Rule 2 is waived if the previous build halted before a batch that crashed it, so that a fixed build can run that
+/// batch. In a rolling upgrade, rule 2 covers only committed batches; members compare hashes for later ones. The build
+/// named in `trusted_build` is exempt from rule 2 and, in a cluster, from rule 1. Blocking; for startup only.
 
 #include "journal/format/hard_state.hpp"
 #include "server/node_environment.hpp"
@@ -19,12 +18,12 @@
 
 namespace lockstep {
 
-/// Runs the trial replay if it is needed, and then records this build in `hard_state`. Fails with ErrorCode::diverged
-/// if a hash differs, or with ErrorCode::incompatible if hashes are missing.
+/// If another build last ran the journal, checks by replay that this build gives the same results. Then records this
+/// build in `hard_state`. Fails with `diverged` if a state hash differs, or with `incompatible` if hashes are missing.
 [[nodiscard]] Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis,
                                        const StateMachine::ReplayPlan& plan, HardStateFile& hard_state);
 
-/// Records whether this build has halted, and if so its hashes at the halt. Call after replay and before serving.
+/// Records whether replay stopped before a crashing handler and, if so, the state hashes there. Call before serving.
 [[nodiscard]] Result<void> record_halt(StateMachine& state, HardStateFile& hard_state);
 
 }  // namespace lockstep

@@ -88,7 +88,7 @@ Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig&
   options.address = self->address;
   options.election_timeout_ms = config.election_ms;
   options.heartbeat_ms = config.heartbeat_ms;
-  // A follower cannot buffer more batches than this.
+  // Limit unacknowledged entries to the number of batch buffers that a follower has.
   options.in_flight_entries = config.batch_slabs;
   options.install_timeout_ms = install_timeout_ms;
   // Use a fresh seed on each start. Otherwise two members with equal timeouts would split the vote every time.
@@ -143,7 +143,7 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
     stored_.state = consensus::bootstrap_state(members_);
     if (vote.term > stored_.state.vote.term) stored_.state.vote = vote;
   }
-  // An empty log has no membership, so use the configured addresses to reach the leader. Peer roles do not matter yet.
+  // An empty log has no membership, so use the configured addresses to reach the leader.
   const MembershipHistory history(stored_.state);
   const consensus::Membership& newest = history.newest() == nullptr ? members_ : history.newest()->membership;
   std::vector<PeerAddress> peers = peer_addresses(history, self_).peers;

@@ -91,7 +91,7 @@ class ClusterServices {
   MembershipChanger changer_;
   bool bootstrap_ = false;
   bool join_ = false;
-  const Manifest* manifest_ = nullptr;  // Compared with that of a peer that runs another program.
+  const Manifest* manifest_ = nullptr;  // This program's types, for reporting how a peer's differ.
   ClusterId cluster_id_;
   ClusterKey key_;
   StoredLog stored_;

@@ -129,7 +129,7 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
   const NodeConfig& config = env.config;
   JournalPosition committed = state.replay_end();
   pool_ = &state.execution().pool();
-  if (is_log_only) {  // Use a separate batch pool, because the stopped executors would never release its buffers.
+  if (is_log_only) {  // This member executes nothing, so the executors' batch pool would fill up. Use another.
     const auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), config.data, member_->stored().commit_index + 1));
     committed = reader.position();
     pool_ = &log_only_pool_.emplace(BatchPool::Options{.slabs = config.batch_slabs,

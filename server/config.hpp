@@ -28,7 +28,7 @@ struct NodeConfig {
   std::string listen = "127.0.0.1:7070";  ///< Listen address for lockstep's own client protocol.
   std::string resp;                       ///< Listen address for the Redis protocol; empty disables it.
   std::string admin = "127.0.0.1:0";      ///< Listen address of the admin HTTP server; empty disables it.
-  std::string trusted_build;              ///< A build that may replay batches without recorded hashes.
+  std::string trusted_build;              ///< ID of a new build that may start without full verification.
   Durability durability = Durability::fsync;
   io::Backend io = io::Backend::automatic;
 
@@ -42,7 +42,7 @@ struct NodeConfig {
 
   std::uint32_t max_connections = 4096;
   std::uint32_t max_frame_bytes = 0;        ///< Maximum size of a request or query; 0 uses message_bytes.
-  std::uint32_t output_limit_bytes = 0;     ///< Limit on unread replies per client; 0 derives it.
+  std::uint32_t output_limit_bytes = 0;     ///< Limit on unread replies per client; 0 is automatic.
   std::uint32_t frame_timeout_ms = 30'000;  ///< Time a client has to finish sending a frame or its handshake.
   std::uint32_t shutdown_timeout_ms = 5000;
 
@@ -75,7 +75,7 @@ struct NodeConfig {
 
   std::uint64_t snapshot_every_bytes = 1 << 30;  ///< Journal bytes between snapshots; 0: on request only.
   std::uint32_t snapshots_kept = 2;
-  std::uint64_t snapshot_quota_bytes = 0;          ///< Memory for pages modified during a snapshot; 0 derives it.
+  std::uint64_t snapshot_quota_bytes = 0;          ///< Memory for pages modified during a snapshot; 0 is automatic.
   std::uint64_t journal_kept_bytes = 16ULL << 30;  ///< Extra journal kept for replay, beyond what recovery needs.
   std::uint64_t journal_kept_hours = 0;            ///< Maximum age of journal kept only for replay; 0 for no limit.
 
@@ -101,7 +101,7 @@ struct NodeConfig {
 /// Fails if `config` sets a [genesis] key to a value other than the one in the existing journal.
 [[nodiscard]] Result<void> check_genesis(const NodeConfig& config, const Genesis& existing);
 
-/// Derives the sizes that are 0, and raises those that are too small for the largest message or the program's schema.
+/// Computes the size settings left at 0, and raises any that cannot hold the largest message or the program's schema.
 void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema_bytes);
 
 /// Returns the configuration as commented TOML that parse_config() can read back.

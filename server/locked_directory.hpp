@@ -17,7 +17,7 @@ class LockedDirectory {
   /// Construct before recovery creates any file.
   LockedDirectory(Disk& disk, const std::string& path) : disk_(disk), path_(path), new_directories_(disk, path) {}
   ~LockedDirectory() {
-    if (must_clear_) clear_data_directory(disk_, path_);  // It was empty at startup, so no user data is lost.
+    if (must_clear_) clear_data_directory(disk_, path_);  // The directory was empty at startup, so no data is lost.
   }
 
   void take_lock(Recovered& journal) {

@@ -28,7 +28,7 @@ Genesis first_genesis(const NodeEnvironment& env) {
   return first;
 }
 
-/// Returns the genesis record of a damaged journal, from the first batch, else a snapshot, else the configuration.
+/// Returns a damaged journal's first record (genesis). If it is unreadable, uses a snapshot's copy or else rebuilds it.
 Genesis genesis_for_repair(const NodeEnvironment& env) {
   const std::string& data = env.config.data;
   if (const auto genesis = read_genesis(env.disk(), data); genesis && *genesis) return **genesis;
@@ -84,7 +84,7 @@ Result<Recovered> recover_and_log(Disk& disk, const RecoveryOptions& options) {
 Result<Recovered> recover_journal(Disk& disk, const RecoveryOptions& options) {
   if (auto found = recover_and_log(disk, options); !found || std::ranges::all_of(found->gaps, &Gap::lacks_batches))
     return found;
-  // The result above has been destroyed, which released the directory lock that repair_journal() needs.
+  // `found` held the directory lock. It is now out of scope, so repair_journal() can take the lock.
   const auto report = LOCKSTEP_TRY(repair_journal(disk, options.directory, false));
   for (const std::string& done : report.done) log(LogLevel::warning, "journal", "{}/{}", options.directory, done);
   return recover_and_log(disk, options);

@@ -148,7 +148,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.max_payload_bytes = config_.max_frame_bytes;
   options.codec.reply_window = state_->genesis().reply_window;
   options.codec.session_expiry_ms = state_->genesis().session_expiry_ms;
-  // Put the member ID in connection IDs. All members compute each reply, but only the client's member may send it.
+  // Make connection IDs unique across members. Every member computes every reply and routes it by connection ID.
   options.incarnation = state_->identity().incarnation * (env_.is_member() ? 64 : 1) + config_.cluster_node;
   options.index = static_cast<std::uint8_t>(index);
   options.schema_id = env_.application.schema_id();
@@ -221,7 +221,7 @@ Result<void> ServingNode::stop() {
   bundles_.reset();
   if (failed()) return std::unexpected(failure());
   LOCKSTEP_TRY(journal_closed_);
-  // In halted mode the journal is read-only and has no writer. Recovery has already synced all its batches.
+  // A node halted by a crashing handler has no journal writer. Startup has already synced all of its batches.
   const std::uint64_t durable_index =
       mode_ == NodeMode::halted ? log_->sealed_index() : log_->writer()->durable_index();
   log_unfinished_work(log_->sealed_index() - durable_index);

@@ -35,7 +35,7 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   if (!run) return std::unexpected(run.error());
   replayed_ = *run;
   if (halted_before_) return {};
-  // Reset the crash counts. A cluster member keeps the counts of invocations that it has yet to execute.
+  // Replay succeeded, so forget earlier handler crashes. A cluster member keeps those in batches not yet replayed.
   crash_markers_->forget(env_.is_member() ? replayed_.end.index : UINT64_MAX);
   make_snapshots(plan.start.position.index);
   return open_actor_log();
@@ -54,7 +54,7 @@ void StateMachine::review_crashes(const ReplayPlan& plan) {
   const auto poison = crash_markers_->poison(skips_.all);
   if (!poison || fence_) return;
   const InvocationId& id = poison->invocation.id;
-  // A member whose journal lacks the batch will receive it from the leader.
+  // A standalone node need not halt if the crashing batch is gone. A cluster member may get it again from the leader.
   if (!env_.is_member() && id.batch > plan.journal_end.index) return;
   halted_before_ = poison;
   log(LogLevel::error, "node",
@@ -95,7 +95,7 @@ Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& pla
                             .capture = {.quota_bytes = config_.snapshot_quota_bytes / env_.layout.executors()}};
 }
 
-/// Opens the hash log and drops entries after batch `last_index`. Recovery has checked that none is for a synced batch.
+/// Opens the file of state hashes and drops those after batch `last_index`, which is the end of the journal.
 Result<void> StateMachine::open_hash_log(std::uint64_t last_index) {
   auto opened =
       LOCKSTEP_TRY(HashLog::open(env_.disk(), config_.data, identity_.cluster_id, identity_.replica_id, last_index));
@@ -200,7 +200,7 @@ void StateMachine::make_snapshots(std::uint64_t newest_index) {
   snapshots_ = std::make_unique<SnapshotAgent>(disk, *execution_, *checkpoints_, std::move(options));
 }
 
-/// Call after replay, so that replayed messages are not logged twice.
+/// Opens the file for the actors' log output. Call after replay, or replayed handlers would log their lines again.
 Result<void> StateMachine::open_actor_log() {
   if (config_.actor_log.empty()) return {};
   actor_log_ =
@@ -209,7 +209,7 @@ Result<void> StateMachine::open_actor_log() {
   return {};
 }
 
-/// A member receives batches until it stops, so its executors may have stopped at different batches or within one.
+/// Runs every executor up to the commit index, because at shutdown their threads may have stopped at different points.
 void StateMachine::finish_committed_batches() {
   BatchPool& pool = execution_->pool();
   checkpoints_->set_listener({});
@@ -222,7 +222,7 @@ void StateMachine::finish_committed_batches() {
 }
 
 Result<void> StateMachine::record_final_hashes(std::uint64_t durable_index) {
-  if (fence_) return {};  // After a state mismatch, keep the log as is for diagnosis.
+  if (fence_) return {};  // After a state mismatch, leave the hash log unchanged for diagnosis.
   finish_committed_batches();
   if (checkpoints_->log_failed()) return {};
   BatchPool& pool = execution_->pool();

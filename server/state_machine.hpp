@@ -82,7 +82,7 @@ class StateMachine {
 
   const NodeEnvironment& env_;
   const NodeConfig& config_;
-  HardState identity_;  // Copy taken at startup; never updated.
+  HardState identity_;  // The hard state as of startup; never updated.
   Genesis genesis_;
   ReplayResult replayed_;
   std::optional<cluster::Fence> fence_;

@@ -55,7 +55,7 @@ Result<void> move_snapshots(Disk& disk, const std::string& directory, const std:
   return {};
 }
 
-/// Lets a fixed build replay the journal, although the hashes of the diverged build are discarded.
+/// Erases the ID of the build that last ran the journal, so that startup does not compare a fixed build with it.
 Result<void> forget_last_build(Disk& disk, const std::string& directory) {
   auto file = LOCKSTEP_TRY(HardStateFile::open(disk, directory));
   HardState next = file.value();

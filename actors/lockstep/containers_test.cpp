@@ -30,7 +30,7 @@ static_assert(std::ranges::bidirectional_range<Map<String, String>> && std::rang
 
 struct Interrupted {};
 
-/// Provides the random choices of one handler call, and throws from a chosen call of tick().
+/// Provides the random choices of one handler call. Throws after `ticks_left` calls of tick(), to simulate a failure.
 struct Script {
   std::mt19937_64 random;
   Number ticks_left = UINT64_MAX;
@@ -165,7 +165,7 @@ void change_ordered_map(auto& map, Script& script) {
 
 template <class Container, class Model>
 void compare_with_std(auto change) {
-  TwinState<Container> twins(1 << 20, 1 << 17);  // With this undo log, the longer steps save chunks.
+  TwinState<Container> twins(1 << 20, 1 << 17);  // A 1 MiB arena with a deliberately small undo log.
   Model model;
   for (Number seed = 0; seed < 300; ++seed) {
     CAPTURE(seed);

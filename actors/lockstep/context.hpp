@@ -32,7 +32,7 @@ using Duration = std::chrono::nanoseconds;
 struct ActorType;
 struct CallType;
 
-/// A call that the running handler must answer.
+/// A request from another actor's Context::call(), which the running handler must answer.
 struct IncomingCall {
   const CallType* type = nullptr;
   std::uint64_t id = 0;
@@ -48,7 +48,7 @@ struct Invocation {
   const ActorType* type = nullptr;
   const char* actor_name = "";
   LogSink* log = nullptr;        ///< Destination of log(), or null to discard.
-  IncomingCall* call = nullptr;  ///< Null if the message is not a call.
+  IncomingCall* call = nullptr;  ///< Null unless another actor sent the message with Context::call().
 };
 
 namespace detail {
@@ -124,15 +124,14 @@ class Context {
     }
   }
 
-  /// Sends an M to an actor, whose handler must call answer(). Exactly one of these handlers of this actor commits
-  /// later:
+  /// Sends an M to an actor, whose handler must call answer(). This actor later gets the result in exactly one of:
   ///
   ///     void answered(const M&, const Answer&, Context&);  // The callee's handler committed.
   ///     void failed(const M&, TrapKind, Context&);         // The callee changed nothing.
   ///
-  /// Both can reply to the client. If one traps, it is retried after 10 ms, doubling up to one minute. This actor
-  /// handles other messages while the call is open. Aborts this handler unless M is listed in Calls and the arena has
-  /// room for the request and the answer.
+  /// Both handlers can reply to the client. A handler that fails is retried after 10 ms, doubling up to one minute.
+  /// This actor handles other messages while it waits. call() aborts the running handler unless M is listed in Calls
+  /// and this actor's memory has room for the request and the answer.
   template <Message M, class To, class... Args>
   void call(Ref<To> to, const Args&... fields) {
     if constexpr (detail::check_received<To, M>())
@@ -151,8 +150,8 @@ class Context {
     }
   }
 
-  /// Schedules every answered() or failed() handler of this actor that an operator skipped. Such a handler crashed the
-  /// node, so it is not retried until a corrected program calls this function.
+  /// Retries this actor's answered() and failed() handlers that an operator skipped because they crashed the node. They
+  /// are never retried automatically, so call this function once the bug is fixed.
   void retry_skipped_calls();
 
   /// Sets a timer that delivers an M to this actor when the journal's timestamps reach `deadline`. A past deadline

@@ -11,8 +11,8 @@ namespace lockstep {
 /// A field whose default is 0 is derived from message_bytes and handler_effects unless it is set.
 struct Limits {
   std::uint32_t shards = 64;                 ///< Number of actor partitions. Affects message order.
-  std::uint32_t max_rounds = 64;             ///< Rounds of actor messages per batch. Later batches run the rest.
-  std::uint64_t checkpoint_interval = 1024;  ///< Sequence numbers between checkpoints.
+  std::uint32_t max_rounds = 64;             ///< Actor-to-actor hops per batch. Longer chains continue later.
+  std::uint64_t checkpoint_interval = 1024;  ///< Number of journal records between state hashes.
 
   std::uint32_t message_bytes = 1U << 20U;  ///< Encoded size of one message of any kind.
   std::uint32_t handler_effects = 1024;     ///< Number of replies, sends and timers from one handler.

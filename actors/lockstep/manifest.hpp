@@ -35,7 +35,7 @@ static_assert(sizeof(ManifestHeader) == 16 && offsetof(ManifestHeader, schema_by
 
 class Manifest {
  public:
-  /// Maps keys such as "actor bank.Branch: arena_bytes" to values. The text before ": " is the key of the owner.
+  /// Maps keys such as "actor bank.Branch: arena_bytes" to values. The text before ": " names an actor or schema type.
   using Properties = std::map<std::string, std::string>;
 
   /// `schemas` are valid binary FlatBuffers schemas (.bfbs).

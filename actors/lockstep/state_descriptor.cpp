@@ -93,7 +93,8 @@ bool is_valid_type(const StateType& type, const std::vector<StateType>& types) {
   return family == "vector" || family == "ring" || family == "pool";
 }
 
-/// Returns true if a type stores itself inline. With valid sizes, such a cycle consists of types that have one part.
+/// Returns true if a type contains itself by value. Sizes are already validated, so only types with a single field or
+/// element type can form such a cycle.
 bool contains_itself(const StateType& start, const std::vector<StateType>& types) {
   const StateType* type = &start;
   for (std::size_t steps = 0; steps < types.size(); ++steps) {
@@ -186,12 +187,12 @@ class LayoutComparison {
   std::deque<Pair> pending_;
   std::set<std::pair<const StateType*, const StateType*>> seen_;
   std::vector<StateChange> changes_;
-  std::vector<StateChange> alignments_;  // Reported only if no other change explains them.
+  std::vector<StateChange> alignments_;  // Alignment changes. Reported only if changes_ is empty.
 };
 
 }  // namespace
 
-// Uses Moore's partition refinement, so that the table does not depend on which equivalent types share a C++ name.
+// Merges types with identical layouts, whatever their C++ names, by partition refinement (Moore's DFA minimisation).
 StateDescriptor::StateDescriptor(const std::vector<StateType>& types) {
   std::vector<std::uint32_t> groups(types.size());
   for (std::vector<std::uint32_t> previous; groups != previous;) {

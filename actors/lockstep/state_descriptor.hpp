@@ -75,7 +75,7 @@ class StateTableBuilder {
   /// Adds T and the types in it, unless T is present. Returns the index of T.
   template <class T>
   std::uint32_t add() {
-    static char identity;  // Writable, so that the linker cannot merge those of different types.
+    static char identity;  // Its address identifies T. Not const, so that the linker cannot merge instances.
     std::uint32_t index = 0;
     while (index < identities_.size() && identities_[index] != &identity) ++index;
     if (index < identities_.size()) return index;

@@ -91,7 +91,7 @@ std::string json_of(const StateView& view, StateWalk& walk) {
   return reader.kind() == StateKind::structure ? fmt::format("{{{}}}", text) : fmt::format("[{}]", text);
 }
 
-/// Searches for the owner of one byte.
+/// Finds the field or element that contains a given byte of an actor's memory.
 class StateLocator {
  public:
   explicit StateLocator(std::uint64_t offset) : walk_{.target = offset} {}

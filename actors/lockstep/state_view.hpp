@@ -40,7 +40,7 @@ struct StateEntry;
 /// The value that a byte of an image belongs to.
 struct StateLocation {
   std::string path;
-  bool in_value = true;  ///< False for the spare capacity or the index of the container at `path`.
+  bool in_value = true;  ///< False if the byte is in unused capacity or bookkeeping data of the container at `path`.
 };
 
 namespace detail {
@@ -64,8 +64,8 @@ class StateView {
   /// Returns the position of the value in the image, in bytes.
   [[nodiscard]] std::uint64_t offset() const { return offset_; }
 
-  /// Returns the value at `path`, or nullopt if an element on the path is absent. Uses the index of each container.
-  /// Scans only a Map with struct keys that a search in field order misses, because such keys can define any order.
+  /// Returns the value at `path`, or nullopt if an element on the path is absent. A lookup in a Map with struct keys
+  /// may take linear time, because the key's operator< is not available here.
   [[nodiscard]] std::optional<StateView> find(std::string_view path) const;
   /// Like find(), but throws StateError if an element is absent.
   [[nodiscard]] StateView operator[](std::string_view path) const;
@@ -126,7 +126,7 @@ struct StateEntry {
 
 struct StateDifference {
   std::string path;
-  std::optional<StateView> left;  ///< Empty if the element exists only on the other side.
+  std::optional<StateView> left;  ///< Empty if the element exists only in the right-hand state.
   std::optional<StateView> right;
 
   /// Returns a line such as `accounts[19]: 50 != 51`.

@@ -50,7 +50,7 @@ struct TestKitOptions {
   /// test starts before its first batch. The handlers may have changed since the recording, but the manifest must be
   /// the same.
   std::string journal = {};
-  bool run_skipped = false;  ///< Also runs the invocations in `journal` that an operator skipped.
+  bool run_skipped = false;  ///< Also runs the handler calls in `journal` that an operator marked as skipped.
   bool check_calls = true;   ///< If false, handlers may make system calls, for example to time themselves.
   /// If true, send() and together() also deliver the messages that exceed `max_rounds`, and fail the test after 10,000
   /// batches. If false, they run one batch, so that a test can send requests during a long chain of messages.

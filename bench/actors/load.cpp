@@ -49,7 +49,7 @@ class Load final : public Replies {
 
   void take(std::uint64_t number, bool) override {
     const std::uint64_t now = ticks();
-    const std::uint64_t taken = replied_.load(std::memory_order_relaxed);  // Calls to take() never overlap.
+    const std::uint64_t taken = replied_.load(std::memory_order_relaxed);  // Relaxed: calls to take() never overlap.
     if (contestant_.actors == 1 && number != taken) reordered_ = true;
     numbers_ += number;
     if (number >= warm_up_transactions) {
@@ -173,7 +173,7 @@ LoadRun run_load(const Contestant& contestant, const LoadPlan& plan, double tick
   std::this_thread::sleep_for(cooldown);
   const auto load = std::make_unique<Load>(contestant, plan, ticks_per_ns);
   LoadRun result;
-  // Use a new thread, so that the caller is not pinned.
+  // run() pins its thread to a CPU, so use a new thread to leave the caller unpinned.
   std::thread sender([&] { result = load->run(); });
   sender.join();
   return result;

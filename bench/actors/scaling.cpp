@@ -19,7 +19,7 @@ namespace lockstep::bench {
 namespace {
 
 constexpr double sample_seconds = 0.1;
-/// Enough actors to load all executors evenly.
+/// Enough actors to spread the load evenly over the threads that run them (executors).
 constexpr unsigned scaled_actors = 256;
 constexpr std::uint64_t window_per_executor = 1024;
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Compares TickArena with a plain pointer increment, std::pmr, glibc malloc, jemalloc and mimalloc. In each cycle
-// (tick), one thread allocates 64-byte blocks, writes a word to each and frees them all. Times are per block.
+// Compares TickArena, lockstep's bump allocator, with a plain pointer increment, std::pmr, glibc malloc, jemalloc and
+// mimalloc. Each cycle (tick) allocates 64-byte blocks, writes to each and frees them all. Times are per block.
 
 #include <fmt/format.h>
 

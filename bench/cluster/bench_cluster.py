@@ -128,7 +128,7 @@ def report_goals(samples, floors, gaps, lag):
     regimes = sorted({floor["regime"] for floor in floors})
     print(f"\n{len(floors)} machine probes: round trip {trip:.0f} us, write and sync {sync:.0f} us; CPU regime: "
           f"{', '.join(regimes)}, {statistics.median(floor['regime_ns'] for floor in floors):.0f} ns\n")
-    # Compare the best samples: background load slows floor_probe more than the cluster, which waits only for a quorum.
+    # The lower bound for a commit is one round trip plus one sync. Use the best samples to exclude background load.
     floor = min(each["round_trip"] + each["sync"] for each in floors)
     p50 = min(each["p50"] for each in samples[("serial", "lockstep")])
     goal(f"lockstep, one message at a time, p50 / (round trip + sync), best rounds: {p50:.0f} / {floor:.0f}",

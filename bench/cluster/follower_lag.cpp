@@ -46,7 +46,7 @@ void measure(Client& leader, Client& follower, int deposits) {
   Histogram deposit_ns;
   const auto deposit = [&] { return balance_in(leader.request<::bank::Deposit>(branch, account, std::int64_t{1})); };
   deposit();
-  std::this_thread::sleep_for(10 * pause);  // Queries fail until the actor exists on the follower.
+  std::this_thread::sleep_for(10 * pause);  // Let the follower apply the first deposit, which creates the actor.
   for (int i = 0; i < deposits; ++i) {
     std::this_thread::sleep_for(pause);
     const std::int64_t sent_ns = clock.steady_ns();

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The server side of a connection, shared by the epoll and io_uring servers. Requests become replies in place, and one
-/// buffer is sent while the next fills. At most one send is in flight, which keeps replies in order. A sent buffer is
-/// held until the kernel releases it; a zero-copy send needs the client's TCP ACK for that. Not thread-safe.
+/// The server side of a connection, for both epoll and io_uring. Each reply overwrites its request in the buffer. One
+/// buffer is sent while the next fills, and only one send is in flight, which keeps replies in order. A sent buffer is
+/// reused only after the kernel releases it (for a zero-copy send, after the client's TCP ACK). Not thread-safe.
 
 #include <cstddef>
 #include <cstdint>

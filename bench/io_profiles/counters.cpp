@@ -72,7 +72,7 @@ EventCounters::EventCounters() {
   };
   system_calls_.event = usable(PERF_TYPE_TRACEPOINT, tracepoint("raw_syscalls/sys_enter"), "");
   ipis_.event = usable(PERF_TYPE_TRACEPOINT, tracepoint("ipi/ipi_send_cpu"), "");
-  // io_uring delivers completions with task_work_add(), which interrupts the target thread's CPU.
+  // Count the inter-processor interrupts (IPIs) sent by task_work_add(), which io_uring uses to deliver completions.
   io_uring_ipis_.event =
       usable(PERF_TYPE_TRACEPOINT, tracepoint("ipi/ipi_send_cpu"), "callsite.function == task_work_add");
   l1d_misses_.event = usable(PERF_TYPE_HW_CACHE, l1d_load_misses, "");

@@ -64,8 +64,8 @@ class EventCounters {
 
 /// System-wide totals since boot.
 struct MachineTotals {
-  std::uint64_t reschedule_interrupts = 0;  ///< RES in /proc/interrupts.
-  std::uint64_t call_interrupts = 0;        ///< CAL in /proc/interrupts.
+  std::uint64_t reschedule_interrupts = 0;  ///< Rescheduling interrupts (RES in /proc/interrupts).
+  std::uint64_t call_interrupts = 0;        ///< Function call interrupts (CAL in /proc/interrupts).
   double busy_seconds = 0;                  ///< Time spent running code, summed over all CPUs.
   double stolen_seconds = 0;                ///< CPU time taken by the hypervisor.
   double all_seconds = 0;                   ///< Sum of busy, stolen and idle CPU time.

@@ -75,7 +75,7 @@ void fill_timed(Measurement& result, const LoadResult& phase, const Snapshot& be
   result.server_cpu_us = server_seconds * 1e6 / requests;
   const double ours = server_seconds + after.client_cpu_seconds - before.client_cpu_seconds;
   const double all = std::max(0.01, after.machine.all_seconds - before.machine.all_seconds);
-  // The difference can be negative, because system-wide times have a resolution of 10 ms.
+  // CPU use of other processes. Clamp at 0: the system-wide total has 10 ms resolution, so it can be less than `ours`.
   result.foreign_share = std::max(0.0, after.machine.busy_seconds - before.machine.busy_seconds - ours) / all;
   result.stolen_share = (after.machine.stolen_seconds - before.machine.stolen_seconds) / all;
 }

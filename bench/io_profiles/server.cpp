@@ -133,7 +133,7 @@ ServerProcess::ServerProcess(const ServerPlan& plan) {
     fatal(fmt::format("socketpair: {}", errno_text(errno)));
   control_.reset(pair[0]);
   const Descriptor servers_end(pair[1]);
-  const Descriptor inherited(::dup(servers_end.get()));  // The copy lacks CLOEXEC, so it stays open in the server.
+  const Descriptor inherited(::dup(servers_end.get()));  // dup() clears CLOEXEC, so this descriptor survives exec.
   const std::string number = fmt::format("{}", inherited.get());
   pid_ = ::fork();
   if (pid_ < 0) fatal(fmt::format("fork: {}", errno_text(errno)));

@@ -14,8 +14,8 @@ namespace {
 constexpr int events_per_wait = 16;
 constexpr std::uint32_t interest = EPOLLIN | EPOLLONESHOT | EPOLLET;
 
-/// Any idle worker handles any ready connection. EPOLLONESHOT gives it exclusive access until it rearms the connection.
-/// Rearming reports pending data again, so one receive per event is enough.
+/// Worker threads that share one epoll instance. With EPOLLONESHOT, a worker has a connection to itself until it
+/// re-enables the connection's events. epoll then reports any unread data again, so one recv() per event is enough.
 class EpollPool final : public Service {
  public:
   explicit EpollPool(ServiceState& state) : state_(state), epoll_(::epoll_create1(EPOLL_CLOEXEC)) {

@@ -16,7 +16,7 @@ constexpr unsigned completions = 8192;
 constexpr unsigned submitter_idle_ms = 1000;
 constexpr std::uint64_t send_mark = 1;  // user_data is 2 * connection index, plus this bit for a send.
 
-/// The receive buffers provided to io_uring. recycle() queues a used buffer; publish() returns them all to the kernel.
+/// Receive buffers for io_uring. recycle() queues a used buffer, and publish() returns the queued ones to the kernel.
 class ProvidedBuffers {
  public:
   static constexpr unsigned count = 512;
@@ -57,7 +57,7 @@ class ProvidedBuffers {
   int recycled_ = 0;
 };
 
-/// A worker's ring. Uses multishot receives into provided buffers, and one send at a time per connection.
+/// One worker thread's io_uring. Uses multishot receives, and one send at a time per connection.
 class WorkerRing {
  public:
   WorkerRing(ServiceState& state, WorkerCounts& counts)

@@ -75,7 +75,7 @@ class SharedRing final : public Service {
   bool serve(const Completion& completion, WorkerCounts& counts) {
     if (completion.result <= 0) return false;
     Connection& connection = state_.connections[completion.connection];
-    if (connection.is_sending()) {  // That send is complete: the kernel starts a receive only after the previous send.
+    if (connection.is_sending()) {  // The kernel ran this receive after the previous send, so the send is complete.
       connection.sent();
       connection.released();
     }

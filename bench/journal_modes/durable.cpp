@@ -155,7 +155,7 @@ class RawFile {
 struct DurableLoad::Blocks {
   std::uint32_t block_bytes;
   std::vector<OwnedBatch> batches;
-  AlignedBuffer bytes;  ///< A copy of the payloads for RawFile.
+  AlignedBuffer bytes;  ///< The same payloads, for the baseline that writes to a plain file.
 };
 
 DurableLoad::DurableLoad(std::uint32_t block_bytes, std::uint32_t blocks)

@@ -16,7 +16,7 @@ namespace lockstep::bench {
 /// Benchmark data: prebuilt batches of one journal block each. Every measurement writes them to a new journal or file.
 class DurableLoad {
  public:
-  /// `block_bytes` must be a multiple of 4096. Blocks are filled with records, except that 4096 selects just one.
+  /// `block_bytes` must be a multiple of 4096. A 4096-byte block gets one record; larger blocks are filled completely.
   DurableLoad(std::uint32_t block_bytes, std::uint32_t blocks);
   ~DurableLoad();
   DurableLoad(const DurableLoad&) = delete;

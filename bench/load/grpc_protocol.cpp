@@ -19,7 +19,7 @@ constexpr std::int32_t window_bytes = 1 << 24;
 
 nghttp2_nv header(std::string_view name, std::string_view value) {
   const auto bytes = [](std::string_view text) {
-    return reinterpret_cast<std::uint8_t*>(const_cast<char*>(text.data()));  // nghttp2 does not modify it.
+    return reinterpret_cast<std::uint8_t*>(const_cast<char*>(text.data()));  // Safe: nghttp2 only reads the text.
   };
   return {bytes(name), bytes(value), name.size(), value.size(),
           NGHTTP2_NV_FLAG_NO_COPY_NAME | NGHTTP2_NV_FLAG_NO_COPY_VALUE};
@@ -146,7 +146,7 @@ class EtcdGrpc final : public Protocol {
 
   std::string_view value_;
   nghttp2_session* session_ = nullptr;
-  std::deque<Put> puts_;  ///< The request in each slot. A deque, because nghttp2 keeps pointers to the elements.
+  std::deque<Put> puts_;  ///< In-flight requests. A deque, because nghttp2 keeps pointers to the elements.
   Slots* completed_ = nullptr;
 };
 

@@ -15,8 +15,8 @@
 
 namespace lockstep::bench {
 
-/// The codec of one connection. It does no I/O and appends outgoing bytes to `out`. Each in-flight request has a unique
-/// slot in [0, depth). An error reply exits the program, because it would invalidate the measurement.
+/// Encodes requests and decodes replies for one connection, without I/O: outgoing bytes are appended to `out`. A `slot`
+/// is a small number that identifies an in-flight request. An error reply invalidates the run and exits the program.
 class Protocol {
  public:
   using Slots = std::vector<std::uint32_t>;

@@ -22,7 +22,7 @@ from plots import Plots
 from servers import EtcdServer, LockstepServer, NatsServer, RedisServer, fatal
 
 PIPELINES = (1, 16, 64)
-# Pipeline depth 16 comes first, so that even a short run measures it. The performance goals are defined for it.
+# The performance goals apply to pipeline depth 16, so measure that depth first in case time runs out.
 CASES = [(test, pipeline) for pipeline in (16, 1, 64) for test in ("set", "get")]
 
 NOTES = """\

@@ -10,7 +10,7 @@ def quoted(text):
 
 
 class Plots:
-    """Skips empty plots with a warning, because gnuplot fails on them."""
+    """Writes histograms and plots. Skips empty plots with a warning, because gnuplot fails on them."""
 
     def __init__(self, directory, name):
         self.stem = f"{directory}/{name}"

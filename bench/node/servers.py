@@ -109,7 +109,7 @@ def run_load(command):
 
 
 class RespServer(Server):
-    """Driven by redis-benchmark: 3-byte values under 100,000 keys."""
+    """A server measured with redis-benchmark, using 100,000 keys and 3-byte values."""
 
     def __init__(self, process, port):
         self.process, self.port = process, port
@@ -157,7 +157,7 @@ class LockstepServer(RespServer):
 
 
 class PeerServer(Server):
-    """Driven by put_load, which imitates redis-benchmark's pipelining."""
+    """A server measured with the put_load program, which imitates redis-benchmark's pipelining."""
 
     tests = ("set",)
 

@@ -47,7 +47,7 @@ void read_direct(const std::string& directory) {
   }
 }
 
-/// An in-memory copy of the batches after the snapshot.
+/// An in-memory copy of the journal batches that follow the snapshot.
 struct Batches {
   explicit Batches(const std::string& directory) {
     PosixDisk disk;

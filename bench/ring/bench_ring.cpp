@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Compares SpscRing with other queues for throughput and round-trip time, and measures the effect of each optimization.
 // Items are 8 or 64 bytes. They become visible to the consumer one by one, at intervals ("lazy") or in batches.
-// SpscRing accesses batches in place, while Boost copies them. All queues hold 4,096 items and run in the same loops.
+// SpscRing accesses batches in place, while Boost copies them. All queues hold 4,096 items.
 
 #include <fmt/format.h>
 

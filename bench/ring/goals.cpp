@@ -45,7 +45,7 @@ std::string check_goal(const Series& series, const Goal& goal) {
                      ratio ? fmt::format("{:.2f}x in {}", *ratio, regime_name(seen)) : std::string("too few samples"));
 }
 
-/// Selects the inter-core latency class to report: `close` if every case has samples in it, else the most common.
+/// Selects the samples to report: those from cores that share a cache if every case has some, else the largest group.
 Regime reported_regime(const Series& series) {
   const bool all_close =
       std::ranges::none_of(series.outcomes, [](const Outcome& outcome) { return outcome.in(Regime::close).empty(); });

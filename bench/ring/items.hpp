@@ -19,7 +19,7 @@ struct Word {
 };
 static_assert(sizeof(Word) == 8);
 
-/// An item that fills one cache line. If unaligned, it straddles two lines in some queues and slows them 1.6 times.
+/// An item that fills one cache line. Aligned, because items that straddle two lines make some queues 1.6 times slower.
 struct alignas(cache_line_bytes) Line {
   std::uint64_t words[8];
   static Line make(std::uint64_t number) { return {{number, number, number, number, number, number, number, number}}; }

@@ -12,7 +12,7 @@
 namespace lockstep::bench {
 
 struct Optimizations {
-  /// Each side caches the other's position and reloads it only when the ring appears full or empty.
+  /// Producer and consumer cache each other's position, and reload it only when the ring appears full or empty.
   bool cache_positions = true;
   /// Keeps each thread's private fields on a different cache line from the position that the other thread reads.
   bool pad_private = true;
@@ -20,7 +20,7 @@ struct Optimizations {
   bool pad_sides = true;
   /// Uses acquire/release ordering, which is free on x86, instead of seq_cst, which makes each store a full fence.
   bool acquire_release = true;
-  /// Each side updates its shared position only every 64 items or when idle, instead of after every item.
+  /// Each thread publishes its position only every 64 items or when idle, instead of after every item.
   bool lazy = true;
 };
 
@@ -68,7 +68,7 @@ class TunableRing {
   /// State private to the producer or the consumer.
   struct Side {
     std::uint64_t next = 0;
-    std::uint64_t seen = 0;  ///< Cached position of the other side.
+    std::uint64_t seen = 0;  ///< Cached copy of the other thread's position.
   };
 
   /// Makes this thread's position visible to the other thread. Pairs with the load in refresh().

@@ -12,7 +12,7 @@ namespace lockstep::bench {
 
 namespace {
 
-/// Accepts finite positive numbers. CLI::PositiveNumber also accepts NaN, and its error text has a 309-digit number.
+/// Accepts finite positive numbers. Replaces CLI::PositiveNumber, which accepts NaN and has an unreadable error text.
 CLI::Validator positive() {
   return {[](const std::string& text) {
             double number = 0;

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Fits the Universal Scalability Law (N. Gunther, Guerrilla Capacity Planning, 2007) to measured rates:
+/// Fits the Universal Scalability Law (N. Gunther, Guerrilla Capacity Planning, 2007) to throughput X at concurrency N:
 ///
 ///     X(N) = gamma N / (1 + alpha (N - 1) + beta N (N - 1))
 ///
-/// gamma is the rate at N = 1, alpha models contention and beta models coherence. N / X is linear in 1/gamma,
-/// alpha/gamma and beta/gamma, so linear least squares applies. Weights of (X / N)^2 make the errors relative. A
-/// negative coefficient is fixed at 0 and the others are refitted.
+/// gamma is the throughput at N = 1, alpha the cost of contention and beta the cost of coherence. N / X is linear in
+/// 1/gamma, alpha/gamma and beta/gamma, so the fit uses linear least squares, weighted to minimize relative error. A
+/// negative coefficient is set to 0 and the remaining ones are refitted.
 
 #include <optional>
 #include <span>

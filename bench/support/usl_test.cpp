@@ -36,7 +36,7 @@ TEST_CASE("fitting the scalability model to noise-free rates recovers its parame
   CHECK(fit.beta == doctest::Approx(model.beta).epsilon(1e-6));
   CHECK(fit.worst_error < 1e-9);
   REQUIRE(fit.peak());
-  CHECK(*fit.peak() == doctest::Approx(44.27).epsilon(1e-3));  // sqrt(0.98 / 0.0005)
+  CHECK(*fit.peak() == doctest::Approx(44.27).epsilon(1e-3));  // The peak is at sqrt((1 - alpha) / beta).
 }
 
 TEST_CASE("fitting the scalability model to rates with 2% noise approximates its parameters") {

@@ -78,7 +78,7 @@ class SimulatedCluster {
     std::uint64_t order;
     EventKind what;
     NodeId node;
-    std::uint64_t incarnation;  ///< Identifies the run of the node, so that events from before a crash are dropped.
+    std::uint64_t incarnation;  ///< Changes at each crash or restart of the node, so stale events can be dropped.
     std::shared_ptr<Message> message;
   };
 

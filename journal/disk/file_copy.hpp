@@ -13,7 +13,7 @@ namespace lockstep {
 /// Durably copies `from` to `directory`/`name`, replacing any existing file. Leaves no partial copy on error.
 [[nodiscard]] Result<void> copy_file(Disk& disk, const std::string& from, const std::string& directory,
                                      const std::string& name);
-/// Copies like copy_file(), but fills unreadable sectors as read_past_errors() does.
+/// Copies like copy_file(), but replaces unreadable sectors with filler bytes instead of failing.
 [[nodiscard]] Result<void> copy_corrupt_file(Disk& disk, const std::string& from, const std::string& directory,
                                              const std::string& name);
 /// Returns true if both files have the same bytes. Reads them with read_past_errors().

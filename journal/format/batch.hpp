@@ -3,7 +3,7 @@
 
 /// A batch is one Raft log entry: an immutable run of consecutive records (messages). It is the unit of journal writes,
 /// replication and execution. Its header is identical on every replica. Node-local storage details are in BlockHeader.
-///
+/// Header layout, with byte offsets:
 ///      0       8           16           24          32            36              40
 ///     +-------+-----------+------------+-----------+-------------+---------------+-----------+
 ///     | index | first seq | first time | last time | record count| payload bytes | schema id |
@@ -33,7 +33,7 @@ struct BatchHeader {
   std::int64_t last_time_ns = 0;   ///< Timestamp of the last record, or of the batch if it has no records.
   std::uint32_t record_count = 0;
   std::uint32_t payload_bytes = 0;
-  std::uint64_t schema_id = 0;  ///< XXH3-64 of the application's manifest.
+  std::uint64_t schema_id = 0;  ///< XXH3-64 of the program's manifest (its actor and message types).
   Digest payload_digest;        ///< XXH3-128 of the payload.
   Digest prev_chain;            ///< Chain hash of the previous batch; zero for batch 1.
   Digest chain;                 ///< Running hash of the journal up to this batch; see batch_chain().
@@ -112,7 +112,7 @@ class RecordCursor {
 
 /// Returns true if the batch's only record is an operator's instruction to skip a message.
 [[nodiscard]] bool is_skip(const BatchView& batch);
-/// These functions return the invocation that a valid skip record names, and nullopt for any other input.
+/// If the input is an operator's instruction to skip a message delivery, returns that delivery's ID, otherwise nullopt.
 [[nodiscard]] std::optional<InvocationId> skipped_by(const RecordView& record);
 [[nodiscard]] std::optional<InvocationId> skipped_by(const BatchView& batch);
 

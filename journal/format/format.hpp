@@ -5,7 +5,7 @@
 ///
 /// A segment is a preallocated, zero-filled file that holds a header, blocks and a final SEAL. A block is a whole
 /// number of 4096-byte sectors. A sector that holds acknowledged data is never rewritten.
-///
+/// Segment layout, with byte offsets:
 ///     0           4096
 ///     +-----------+--------+-------+-------+-----+-------+------+---------------+
 ///     | segment   | SCHEMA | BATCH | BATCH | ... | MARK  | SEAL | zeros         |
@@ -70,6 +70,8 @@ inline constexpr std::uint64_t max_segment_bytes = 1 << 30;
 inline constexpr std::uint32_t max_inflight_limit = 64;
 inline constexpr std::uint32_t batch_bytes_limit = 33 << 20;
 
+/// The first 4096 bytes of a segment file. The numbers are byte offsets.
+///
 ///      0         16      24       26     28       32          48        56          64     72          80
 ///     +---------+-------+--------+------+--------+-----------+---------+-----------+------+-----------+
 ///     | checksum| magic | version| flags| endian | cluster id| replica | segment id| nonce| prev nonce|
@@ -114,13 +116,15 @@ enum class BlockType : std::uint8_t {
   mark = 2,      ///< No payload. Written when idle to record that all earlier blocks are durable.
   truncate = 3,  ///< Payload: TruncateTarget. Written by a cluster member to discard uncommitted batches.
   seal = 4,      ///< Payload: SealSummary and its entries. Ends a segment.
-  schema = 5,    ///< Payload: the program's manifest for the following batches.
+  schema = 5,    ///< Payload: the program's manifest, which describes its actor and message types.
 };
 /// Readers skip a block of unknown type, instead of failing, if the type has this bit set.
 inline constexpr std::uint8_t ignorable_block_bit = 0x80;
 
 inline constexpr std::uint32_t block_flag_inline = 1;
 
+/// The header of a journal block. The numbers are byte offsets.
+///
 ///      0         16      24       26    27        28            32          48          56     64           72
 ///     +---------+-------+--------+-----+---------+-------------+-----------+-----------+------+------------+
 ///     | checksum| magic | version| type| hash alg| header bytes| cluster id| segment id| nonce| file offset|

@@ -14,7 +14,7 @@ namespace lockstep::format_test {
 
 const std::vector<std::string> example_files{segment_name(1), hard_state_name, hash_log_name};
 
-/// A journal with a schema, three batches (one-sector, multi-sector, empty), a MARK block and a final SEAL block.
+/// A journal with a schema, three batches (one-sector, multi-sector, empty), a durability marker and a closing block.
 struct Example {
   Example() {
     RecoveryOptions options;

@@ -5,7 +5,7 @@
 /// offsets 0 and 65536. An update writes and syncs each copy in turn. The node acts on a new value (sends a vote, uses
 /// a preallocated segment) only after both copies hold it. Losing one copy therefore cannot roll back a value that the
 /// node has acted on.
-///
+/// Layout of one copy, with byte offsets:
 ///      0         16      24       26    28     32          48       56        64      80    88         96
 ///     +---------+-------+--------+-----+------+-----------+--------+---------+-------+-----+----------+------------+
 ///     | checksum| magic | version| copy| flags| cluster id| replica| sequence| parent| term| voted for| incarnation|

@@ -180,8 +180,8 @@ Result<void> HashLog::append(HashEntry entry) {
                               entry.index, what, path_, before.state_root.short_hex(), entry.state_root.short_hex(),
                               before.effects.short_hex(), entry.effects.short_hex()));
     }
-    // Later batches have entries but this one does not, because the checkpoint interval changed or entries were lost.
-    // Drop the new entry to keep the log sorted.
+    // The log has entries for later batches but none for this batch, because the hashing interval changed or entries
+    // were lost. Drop the new entry to keep the log sorted.
     return {};
   }
   entry.checksum = checksum_of(entry);

@@ -3,7 +3,7 @@
 
 /// The hash log records hashes of the actors' state and outputs (effects). It is the append-only file `hashlog` in the
 /// data directory: a header followed by fixed-size entries in batch order.
-///
+/// Layout, with byte offsets:
 ///      0         16      24       26    28      32          48        56           128
 ///     +---------+-------+--------+-----+-------+-----------+---------+------------+
 ///     | checksum| magic | version| flags| endian| cluster id| replica | zero       |   header

@@ -4,7 +4,7 @@
 /// The log base is the Raft log's compaction point: the index, term and membership as of the last discarded batch. It
 /// is stored in HardState::config, so it changes atomically with the snapshot and oldest-segment fields. The journal
 /// treats the membership as opaque bytes. `config_index` is the index of the batch that set the membership.
-///
+/// Layout, with byte offsets:
 ///     config:   0        8       16                 config_bytes
 ///              +--------+-------+----------------------+
 ///              | index  | term  | members ...          |

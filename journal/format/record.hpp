@@ -3,7 +3,7 @@
 
 /// A record is one message in the log. Batches, the journal and actors all use the same bytes: a 64-byte header,
 /// `length` bytes of payload, and zero padding to a multiple of 16. The padding aligns FlatBuffers and headers.
-///
+/// Layout, with byte offsets:
 ///      0        4      5      6        8            12            16       24        32        40            44
 ///     +--------+------+-------+--------+------------+-------------+--------+---------+---------+-------------+
 ///     | length | kind | flags | zero   | actor type | message type| key    | session | request | ack distance|

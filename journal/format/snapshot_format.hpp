@@ -4,7 +4,7 @@
 /// On-disk snapshot format, version 2. A snapshot holds the whole state after one batch: an image of each arena (an
 /// actor's memory), grouped by shard (a partition of the actors). Replicas produce identical files. The file is named
 /// `snap-<batch, 16 hex digits>.snp`, with a `.tmp` suffix until it has been synced and verified.
-///
+/// Layout, with byte offsets:
 ///     0          4096                                      table_offset
 ///     +----------+-----------------------------------------+---------------------------+----------+
 ///     | header   | images: shard 0's arenas in order,      | table: shards, arenas,    | footer   |
@@ -33,6 +33,8 @@ inline constexpr std::uint16_t snapshot_version = 2;
 inline constexpr std::size_t snapshot_genesis_bytes = 2048;
 inline constexpr std::uint32_t snapshot_shards_limit = 4096;
 
+/// The first 4096 bytes of a snapshot file. The numbers are byte offsets.
+///
 ///      0         16      24       26    28      32          48     56    64   72    80      96    112
 ///     +---------+-------+--------+-----+-------+-----------+------+-----+----+-----+-------+-----+---------+
 ///     | checksum| magic | version| flags| endian| cluster id| index| term| seq| time| chain | root| effects |
@@ -54,7 +56,7 @@ struct SnapshotHeader {
   Digest chain;                   ///< Chain hash of batch `index`.
   Digest root;                    ///< Root hash of the whole actor state.
   Digest effects;                 ///< Hash of all actor outputs up to `index`.
-  std::uint64_t image_bytes = 0;  ///< Total size of the images, rounded up to a multiple of 4096.
+  std::uint64_t image_bytes = 0;  ///< Total size of the saved actor memory, rounded up to a multiple of 4096.
   std::uint64_t table_bytes = 0;  ///< Size of the table of contents, without padding.
   std::uint64_t total_bytes = 0;  ///< File size.
   std::uint64_t arena_count = 0;
@@ -87,16 +89,18 @@ struct SnapshotShard {
 static_assert(sizeof(SnapshotShard) == 32 && offsetof(SnapshotShard, arenas) == 16);
 
 struct SnapshotArena {
-  std::uint32_t actor_type = 0;  ///< Type of the owning actor. 0 means the shard's internal arena `actor_key`.
+  std::uint32_t actor_type = 0;  ///< The actor's type, or 0 if this memory holds the shard's internal data.
   std::uint32_t zero = 0;
   std::uint64_t actor_key = 0;
-  std::uint64_t image_bytes = 0;  ///< Size of the arena's image; never 0.
-  std::uint64_t offset = 0;       ///< File offset of the image.
+  std::uint64_t image_bytes = 0;  ///< Size of the saved memory; never 0.
+  std::uint64_t offset = 0;       ///< File offset of the saved memory.
   Digest digest;                  ///< Hash of the arena's memory pages.
 };
 static_assert(sizeof(SnapshotArena) == 48 && offsetof(SnapshotArena, actor_key) == 8);
 static_assert(offsetof(SnapshotArena, image_bytes) == 16 && offsetof(SnapshotArena, digest) == 32);
 
+/// The last 4096 bytes of a snapshot file. The numbers are byte offsets.
+///
 ///      0         16      24       26    28      32               48            64           72     4096
 ///     +---------+-------+--------+-----+-------+----------------+-------------+------------+------+
 ///     | checksum| magic | version| flags| endian| header checksum| table digest| total bytes| zero |
@@ -108,7 +112,7 @@ struct SnapshotFooter {
   std::uint16_t flags = 0;
   std::uint32_t endian = endian_marker;
   Digest header_checksum;
-  Digest table_digest;  ///< chain_table_entry() over all entries of the table of contents, starting from zero.
+  Digest table_digest;  ///< Hash of the table of contents; see chain_table_entry().
   std::uint64_t total_bytes = 0;
   std::uint8_t zero[disk_block_bytes - 72] = {};
 };

@@ -13,7 +13,7 @@ DurabilityEvidence durability_evidence_of(const HardState& state, const std::opt
       .anchors = {Anchor{state.snapshot_index, state.snapshot_chain, "the newest snapshot"},
                   Anchor{state.durable_index, state.durable_chain, "the hard state's durable index"},
                   Anchor{0, {}, "the hash log's last durable entry"}}};
-  // This member might have lost acknowledged batches. If so, the leader is allowed to overwrite its last durable batch.
+  // A member that is recovering lost batches may have its last durable batch overwritten by the leader.
   known.anchors[1].may_be_replaced = state.recovery_state == RecoveryState::recovering;
   if (!durable_root) return known;
   known.anchors[2].index = durable_root->index;

@@ -55,7 +55,7 @@ class BlockStream {
     std::uint64_t highest_index = 0;
   };
   [[nodiscard]] Remainder scan_after();
-  /// Recovers the segment's nonce, without using the segment header, from the first valid block header with these ids.
+  /// Returns the segment's nonce (random id) as stored in its first valid block. Used when the segment header is lost.
   [[nodiscard]] std::optional<std::uint64_t> nonce_of_blocks(std::uint64_t segment_id, const ClusterId& cluster_id);
   /// Skips an invalid block and resumes at the next valid block header. Returns false if there is none.
   [[nodiscard]] bool resume_after();

@@ -24,7 +24,7 @@ class GapSearch {
   Result<void> check_origin(const std::vector<std::uint64_t>& ids);
   Result<void> search(std::uint64_t id, bool last);
   Result<void> walk(std::uint64_t id, bool last, std::size_t gaps_before);
-  /// Advances past a valid block and closes any open gap. Returns false if the block is out of sequence.
+  /// Advances past a valid block, which ends any current range of missing batches. Returns false if out of sequence.
   bool take(std::uint64_t id, const BlockExamination& block);
   [[nodiscard]] TailClass tail_from_here(const BlockExamination& bad);
   void note_committed(std::uint64_t id, const BlockHeader& header);
@@ -34,7 +34,7 @@ class GapSearch {
 
   Disk& disk_;
   const std::string& directory_;
-  HardState hard_state_;  ///< Its durable_index is raised if the hash log records a later batch as durable.
+  HardState hard_state_;  ///< A copy, with durable_index raised if the hash log records a later durable batch.
   std::array<Anchor, 3> anchors_;
   BlockStream segment_;
   std::optional<JournalPosition> position_;  ///< Scan position. In a pruned journal, unset until a block is read.

@@ -34,8 +34,8 @@ struct Gap {
   std::uint64_t committed_segment_id = 0;
   std::string cause;
   Header header = Header::valid;
-  /// True if this gap is an invalid journal tail that might have been acknowledged. Such a tail is reported because
-  /// repairing an earlier gap rewrites the segment and would silently drop it.
+  /// True if this gap is invalid data at the end of the journal that might have been acknowledged. It is reported only
+  /// if the same segment has an earlier gap, whose repair would rewrite the segment and silently drop this data.
   bool is_uncertain = false;
 
   [[nodiscard]] bool lacks_batches() const { return !chain || last_index > before.index; }

@@ -48,7 +48,7 @@ bool LookAhead::open_next() {
   return false;
 }
 
-/// Skips a corrupt block, because later TRUNCATE blocks still apply. Returns false at the end of the journal.
+/// Skips a corrupt block so that the search for log truncations can continue. Returns false at the end of the journal.
 bool LookAhead::skip_corrupt_block(const BlockExamination& bad) {
   const BlockLocation here{segment_id_, segment_.offset()};
   EndClassification end;

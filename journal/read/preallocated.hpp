@@ -23,12 +23,13 @@ struct PreallocationDefect {
   std::uint64_t segment_id = 0;
   std::string file;
   std::string cause;
-  /// Severity of the defect, judged from this file alone. It is `torn` (harmless) if the file provably held no batches.
+  /// Severity in case the writer could have reached this segment. `torn` means harmless: the file held no batches.
   TailClass if_used = TailClass::corrupt;
 };
 
-/// Counts the used segments in `ids` (ascending); the rest are only preallocated. All segments up to the last one with
-/// a block are used. So is the next, if it holds nonzero data and the writer might have finished the one before it.
+/// Returns how many segments at the start of `ids` (ascending) were written to; the rest are only preallocated. The
+/// count runs through the last segment with a valid block. It includes one more segment if that file holds nonzero data
+/// and the writer could have advanced to it.
 [[nodiscard]] Result<std::size_t> count_used(Disk& disk, const std::string& directory,
                                              std::span<const std::uint64_t> ids, const HardState& state);
 

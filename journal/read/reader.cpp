@@ -88,7 +88,7 @@ Result<bool> JournalReader::open_segment(std::uint64_t id) {
   const SegmentHeader previous = segment_.header();
   if (auto opened = open_past_header(segment_, *disk_, directory_, id, hard_state_); !opened) {
     auto files = LOCKSTEP_TRY(list_journal(*disk_, directory_));
-    // Reread the hard state, because a restart removes preallocated segments.
+    // Reread the hard state: a node restart may have removed this segment as unused, which is not data loss.
     auto hard_state = LOCKSTEP_TRY(load_hard_state(*disk_, directory_));
     if (id < hard_state.oldest_segment_id)
       return fail(ErrorCode::incomplete,

@@ -25,8 +25,8 @@ struct ScanContext {
   bool later_segment_has_blocks = false;
   bool from_middle = false;                     ///< The scan resumes after corruption, so its counts are partial.
   bool check_records = false;                   ///< Also verify each record's checksum.
-  UncommittedPositions* uncommitted = nullptr;  ///< Validates TRUNCATE blocks across segments. If null, all are errors.
-  std::span<Anchor> anchors;                    ///< Known durable batches. The scan fills in their observed_chain.
+  UncommittedPositions* uncommitted = nullptr;  ///< Valid log truncation targets. Null forbids any truncation.
+  std::span<Anchor> anchors;                    ///< Known durable batches. The scan notes the hash it finds for each.
 };
 
 struct SegmentScan {

@@ -24,7 +24,7 @@ class UncommittedPositions {
 
  private:
   std::deque<JournalPosition> positions_;  // Valid truncation targets, ascending.
-  bool begins_open_ = false;  ///< The commit index has not reached positions_.front(), so earlier targets are valid.
+  bool begins_open_ = false;  ///< Batches before the scan's start may be uncommitted, so they can be truncated.
 };
 
 }  // namespace lockstep

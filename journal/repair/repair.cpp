@@ -143,9 +143,9 @@ Result<void> GapFiller::collect_valid_blocks() {
   return {};
 }
 
-/// Returns the number of valid blocks before the gap. After a truncation, several blocks can end at the gap's start
-/// position (`gap_.before`). The gap follows the first such block whose successor does not continue from it. If the
-/// chain hash at the end of the gap is unknown, successors are not checked.
+/// Returns the number of blocks in kept_ that precede the gap. Log truncation can make several blocks end at the gap's
+/// start position, so this looks for the first one that is followed by a break in the batch sequence. If the gap has no
+/// known end, it takes the first block that ends at that position.
 std::size_t GapFiller::find_gap() const {
   if (gap_.header != Gap::Header::valid || (gap_.chain && !gap_.lacks_batches())) return kept_.size();
   for (std::size_t i = 1; i < kept_.size(); ++i)
@@ -246,9 +246,9 @@ std::string describe_repair(const Gap& gap) {
                            name, gap.cause);
 }
 
-/// Returns true if `gap` can be repaired without another copy of the data. Rebuilding a segment discards everything
-/// after its last valid block. It is therefore not allowed if it would erase the evidence of missing batches or,
-/// without `accept_tail`, drop batches that may have been acknowledged.
+/// Returns true if `gap` can be repaired without another copy of the data. The repair rebuilds the segment, which
+/// discards everything after its last valid block. That must not erase the evidence that other batches are missing.
+/// Unless `accept_tail` is set, it also must not drop batches that may have been acknowledged.
 bool is_locally_repairable(std::span<const Gap> gaps, const Gap& gap, bool accept_tail) {
   if (gap.lacks_batches()) return false;
   if (gap.header == Gap::Header::restored) return true;

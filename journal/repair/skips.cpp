@@ -17,7 +17,7 @@ namespace {
 
 constexpr std::string_view skip_file_prefix = "skip-";
 
-/// Information read from the journal to decide whether an invocation can be skipped and to record the decision.
+/// Information from the journal that append_skip() needs to validate and record a request to skip a message.
 struct SkipContext {
   bool has_batch = false;
   bool is_skipped = false;

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A skip record (RecordKind::skip) lets an operator exclude an invocation that crashes the program. Its payload is the
-/// InvocationId. The record comes after the invocation, so every replay must collect the skips first. A hard state flag
-/// avoids this extra scan for journals without skips.
+/// A skip record in the journal lets an operator exclude an invocation (one delivery of a message to an actor) that
+/// crashes the program. The record is appended after the crashing batch, so a replay must scan for skip records before
+/// it executes anything. A hard state flag avoids this scan if the journal has none.
 ///
-/// A cluster member must apply a skip before a leader can append the record. The member therefore also stores the skip
-/// as an empty file, such as `skip-812.5.1` (runtime/cluster/skip_agreement.hpp).
+/// In a cluster, the members must get past the crash before a leader can append the record. Each member therefore first
+/// stores the skip as an empty file, such as `skip-812.5.1` (runtime/cluster/skip_agreement.hpp).
 ///
 /// All functions are stateless and blocking.
 
@@ -24,19 +24,19 @@
 namespace lockstep {
 
 struct Skips {
-  std::vector<InvocationId> all = {};         ///< Sorted.
-  std::vector<InvocationId> unrecorded = {};  ///< Those that have a file, but no journal record yet.
-  std::uint64_t first_batch = 1;              ///< The start of the journal. Files for earlier batches are ignored.
+  std::vector<InvocationId> all = {};         ///< Every invocation to skip, sorted.
+  std::vector<InvocationId> unrecorded = {};  ///< Skips stored as a `skip-*` file but not yet in the journal.
+  std::uint64_t first_batch = 1;              ///< Oldest retained batch. `skip-*` files for older ones are ignored.
 };
 
-/// Returns the skipped invocations. `force_scan` scans even if hard_state_has_skips is unset. Use it if recover() has
-/// not run, because a hard state restored from a backup may lack that flag.
+/// Returns the message deliveries that an operator has chosen to skip. `force_scan` scans the journal even if the hard
+/// state records no skips. Set it if recover() has not run, because a hard state from a backup may be stale.
 [[nodiscard]] Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_scan = false);
 
-/// Durably creates the file for a skip that a cluster has agreed on.
+/// Durably creates the empty file `skip-<id>`, which records that the cluster agreed not to execute invocation `id`.
 [[nodiscard]] Result<void> store_skip(Disk& disk, const std::string& directory, const InvocationId& id);
 
-/// What a node has recorded about its earlier runs (runtime/executor/crash_markers.hpp).
+/// The crashes and execution progress that a node recorded in earlier runs (runtime/executor/crash_markers.hpp).
 struct CrashHistory {
   std::optional<InvocationId> poison = {};  ///< The invocation that repeatedly crashed the node.
   std::uint64_t executed_batch = 0;         ///< The last batch that the node is known to have completed.
@@ -44,15 +44,16 @@ struct CrashHistory {
   [[nodiscard]] bool has_executed(const InvocationId& id) const {
     return id.batch <= executed_batch || (poison && poison->shard == id.shard && id < *poison);
   }
-  /// Fails unless `id` is `poison` and has never completed. Any other skip could change results that clients have seen.
+  /// Fails unless invocation `id` repeatedly crashed the node and never completed. Skipping any other invocation could
+  /// change results that clients have seen.
   [[nodiscard]] Result<void> require_skippable(const std::string& directory, const InvocationId& id) const;
 };
 
 /// Skips invocation `id` by durably appending a record to the journal of a stopped standalone node. Returns that
-/// record's sequence number. Its timestamp is the later of `now_ns` and the last timestamp.
+/// record's sequence number. The record's timestamp is the later of `now_ns` and the journal's last timestamp.
 ///
-/// Rejects an invocation that `history`, a state hash or a snapshot shows was executed. A rejection changes nothing.
-/// Otherwise normal recovery runs first and reports to `findings`.
+/// Fails without changing anything if `history`, a state hash or a snapshot shows that the invocation was executed.
+/// Otherwise runs journal recovery before appending, and reports any defects in `findings`.
 [[nodiscard]] Result<std::uint64_t> append_skip(Disk& disk, const std::string& directory, const InvocationId& id,
                                                 const CrashHistory& history, std::int64_t now_ns,
                                                 const JournalOptions& options = {},

@@ -55,7 +55,7 @@ TEST_CASE("an invocation ID has exactly one text form") {
     CHECK_FALSE(InvocationId::parse(text));
 }
 
-TEST_CASE("a skip file applies at once, and is unrecorded until the journal has its record") {
+TEST_CASE("a skip stored as a file takes effect at once and is listed as unrecorded until it is also in the journal") {
   MemoryDisk disk;
   write_ten_batches(disk);
   REQUIRE(store_skip(disk, "/j", first_in(9)));

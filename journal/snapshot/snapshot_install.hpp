@@ -23,6 +23,9 @@ inline constexpr std::uint16_t install_version = 1;
 inline constexpr const char* install_name = "install";
 inline constexpr const char* install_snapshot_name = "install.snp";
 
+/// The `install` file, which describes a pending snapshot installation. The numbers are byte offsets, and "base" is the
+/// new log compaction point.
+///
 ///      0         16      24       26    28      32          48     56      72      88           96          100    104
 ///     +---------+-------+--------+-----+-------+-----------+------+-------+-------+------------+-----------+------+
 ///     | checksum| magic | version| zero| endian| cluster id| index| chain | digest| base index | base bytes| zero |

@@ -30,13 +30,13 @@ class SnapshotReader {
   [[nodiscard]] std::span<const std::byte> genesis() const {
     return std::as_bytes(std::span(header_.genesis)).first(header_.genesis_bytes);
   }
-  /// Returns the encoded manifest of the program that wrote the snapshot.
+  /// Returns the encoded description of the actor and message types of the program that wrote the snapshot.
   [[nodiscard]] std::span<const std::byte> manifest() const { return manifest_; }
   [[nodiscard]] const std::vector<SnapshotShard>& shards() const { return shards_; }
   [[nodiscard]] const std::vector<SnapshotArena>& arenas() const { return arenas_; }
 
-  /// Reads the image of one entry of arenas(), in any order. `into` must have `arena.image_bytes` bytes and be zeroed:
-  /// zero pages are not copied, so they use no physical memory.
+  /// Copies the saved memory of `arena`, which may be any entry of arenas(). `into` must hold `arena.image_bytes`
+  /// zeroed bytes, because all-zero pages are skipped to save physical memory.
   [[nodiscard]] Result<void> read_image(const SnapshotArena& arena, std::span<std::byte> into);
   /// Returns `bytes` bytes at a file offset, at most 4096. The result is valid until the next read.
   [[nodiscard]] Result<std::span<const std::byte>> view(std::uint64_t offset, std::size_t bytes);
@@ -88,7 +88,7 @@ class SnapshotVerifier {
   bool started_ = false;
 };
 
-/// Runs a SnapshotVerifier to completion.
+/// Reads the whole snapshot and checks its contents against the hashes in its header.
 [[nodiscard]] Result<void> verify_snapshot(Disk& disk, const std::string& path);
 
 }  // namespace lockstep

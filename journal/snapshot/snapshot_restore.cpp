@@ -98,7 +98,7 @@ Result<void> make_hash_log(Disk& disk, const SnapshotRestore& restore, const Sna
   return log.sync();
 }
 
-/// Writes the hard state last, after all other files are durable.
+/// Writes the files of the restored directory. The hard state comes last, so startup rejects an interrupted restore.
 Result<void> fill_directory(Disk& disk, const SnapshotRestore& restore, const SnapshotReader& snapshot) {
   const SnapshotHeader& header = snapshot.header();
   auto state =

@@ -78,7 +78,7 @@ Result<void> SnapshotWriter::put(std::span<const std::byte> bytes) {
   return {};
 }
 
-/// Writes the table of contents, frees its arena entries and returns its digest.
+/// Writes the snapshot's table of contents and returns the table's hash. Empties arenas_ along the way to free memory.
 Result<Digest> SnapshotWriter::put_table() {
   Digest table_digest;
   const auto put_entry = [&](const auto& entry) {

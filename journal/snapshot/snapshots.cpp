@@ -69,8 +69,8 @@ Result<SnapshotReader> open_verified(Disk& disk, const std::string& path) {
   return SnapshotReader::open(disk, path);
 }
 
-/// Makes a cluster member prefer snapshots whose state hash a quorum has confirmed. A snapshot newer than the one in
-/// the hard state is unconfirmed: its state might differ from the other members' and could spread to them.
+/// On a cluster member, moves snapshots whose state hash no quorum has confirmed to the end of `snapshots`, or drops
+/// them if the journal starts at batch 1. Such a snapshot could hold state that differs from the other members'.
 void put_unconfirmed_last(Disk& disk, const std::string& directory, bool has_first_batch,
                           std::vector<std::uint64_t>& snapshots) {
   const auto state = load_hard_state(disk, directory);

@@ -51,8 +51,7 @@ class MemoryFile {
   /// Fills a new file with zeros. For simplicity, a simulated power cut keeps either all of the zeros or none.
   void zero_fill(std::uint64_t bytes);
 
-  /// Starts an in-flight write and returns its id. Reads do not see the data yet, but a power cut might leave it on
-  /// disk.
+  /// Starts an asynchronous write and returns its id. The data is not readable yet, but might survive a power cut.
   std::uint64_t begin_write(std::uint64_t offset, std::vector<std::byte> bytes);
   /// Returns the data of an in-flight write.
   [[nodiscard]] std::span<const std::byte> in_flight(std::uint64_t number) const;

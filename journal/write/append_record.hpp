@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Appends an operator command to a stopped node's journal as an ordinary single-record batch. Single-threaded and
-/// blocking.
+/// Appends an operator command to a stopped node's journal as a single-record batch. Single-threaded and blocking.
 
 #include <cstdint>
 #include <span>
@@ -12,9 +11,8 @@
 
 namespace lockstep {
 
-/// Returns the batch header once the batch is durable. Fills in the record's length, sequence number, checksum and
-/// timestamp (the later of `now_ns` and the last timestamp). `schema` is the schema of the last batch, and `term` is
-/// the Raft term.
+/// Durably appends `record` and returns its batch header. Fills in the record's length, sequence number, checksum and
+/// timestamp (`now_ns`, or the journal's last timestamp if later). `schema` is the schema of the journal's last batch.
 [[nodiscard]] Result<BatchHeader> append_record(Disk& disk, Recovered&& recovered, RecordHeader record,
                                                 std::span<const std::byte> payload, std::int64_t now_ns,
                                                 std::span<const std::byte> schema, const JournalOptions& options,

@@ -35,7 +35,7 @@ struct SnapshotMark {
 /// The starting point of a segment that has not been pruned.
 struct SegmentStart {
   std::uint64_t segment_id = 0;
-  std::uint64_t first_index = 0;  ///< Index of the segment's first batch. If it has none, the index that batch gets.
+  std::uint64_t first_index = 0;  ///< Index of the segment's first batch, or of the next batch if it is empty.
 };
 
 class JournalMaintenance {
@@ -49,7 +49,7 @@ class JournalMaintenance {
   [[nodiscard]] std::uint64_t first_index() const { return segments_.empty() ? 1 : segments_.front().first_index; }
   void add_segment(const SegmentStart& segment) { segments_.push_back(segment); }
 
-  /// Requests that `mark` be saved in the hard state file once the journal is durable up to `mark.index`.
+  /// Requests that the hard state record the snapshots in `mark`, once the journal is durable up to `mark.index`.
   void request_snapshot_mark(const SnapshotMark& mark) { pending_mark_ = mark; }
   void request_prune(std::uint64_t keep_from_index) { keep_from_index_ = keep_from_index; }
   /// Requests a hard state update that sets hard_state_has_truncates and records the current durable index.

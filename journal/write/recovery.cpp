@@ -205,8 +205,8 @@ void Recovery::check_anchors() {
                     std::back_inserter(findings_));
 }
 
-/// Returns advice for the operator if the hash log proves that batches were lost. Following the advice discards
-/// acknowledged batches, so it deliberately requires moving a file by hand as well as passing --accept-tail.
+/// If the hash log proves that batches were lost, returns instructions for starting without them. Because this discards
+/// acknowledged data, the operator must both move the hash log away and pass --accept-tail.
 std::string Recovery::hash_log_advice(const Finding& corrupt) const {
   if (corrupt.evidence.find("the hash log") == std::string::npos) return {};
   return fmt::format(
@@ -273,10 +273,10 @@ Result<void> Recovery::drop_preallocated() {
   HardState next = hard_state_.value();
   ++next.incarnation;
   next.newest_segment_id = last_used_id();
-  // All gaps were filled with the original batches, so no acknowledged batch is missing.
+  // The repair is complete once the journal again holds every batch that this member may have acknowledged.
   if (next.recovery_state == RecoveryState::repairing && position_.index >= next.recovery_target_index)
     next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
-  // Set the flag again, since a hard state from a backup may lack it. Replay would then execute skipped messages.
+  // A hard state restored from a backup may lack this flag, and replay would then run messages an operator skipped.
   if (has_skips_) next.flags |= hard_state_has_skips;
   LOCKSTEP_TRY(hard_state_.store(next));
   for (std::size_t i = files_.segments.size(); i > used_; --i) {
@@ -300,7 +300,8 @@ Result<void> Recovery::seal_last() {
   AlignedBuffer block(seal_block_bytes);
   build_block(header, payload, block.span());
   if (last_.tail != TailClass::clean) {
-    // Zero the space for the closing SEAL block first. A torn write over old data would look like corruption.
+    // Zero the space for the segment's closing block first. If that block were torn over leftover data, the next
+    // recovery would see corruption instead of a torn write.
     const AlignedBuffer zeros(seal_block_bytes);
     LOCKSTEP_TRY(disk_.write(file.id(), last_.end_offset, zeros.span()));
     LOCKSTEP_TRY(disk_.sync(file.id()));
@@ -312,7 +313,7 @@ Result<void> Recovery::seal_last() {
   return disk_.sync(file.id());
 }
 
-/// Finds the gaps and records the pending repair in the hard state. Leaves the segments unchanged.
+/// Finds the ranges of missing batches and records in the hard state that they need repair. Changes no segment.
 Result<void> Recovery::record_gaps() {
   auto gaps = LOCKSTEP_TRY(find_gaps(disk_, options_.directory));
   if (gaps.empty()) return fail(ErrorCode::corrupt, describe(findings_.front()));  // No gap for peers to fill.
@@ -324,7 +325,7 @@ Result<void> Recovery::record_gaps() {
   for (const Gap& gap : gaps_) {
     const std::uint64_t in_flight = gap.is_uncertain ? last_header_.max_inflight : 0;
     next.recovery_target_index = std::max(next.recovery_target_index, gap.last_index + in_flight);
-    // The original journal end is unknown, so filling this gap does not prove that the journal is complete.
+    // This gap has no known end, so acknowledged batches may still be missing after it is filled.
     if (!gap.chain) next.recovery_state = RecoveryState::recovering;
   }
   return hard_state_.store(next);

@@ -37,7 +37,7 @@ struct RecoveryOptions {
   /// Corrupt acknowledged data is left in place and reported in Recovered::gaps; the member is then `repairing` until a
   /// later recovery finds the gaps filled.
   bool cluster = false;
-  bool joins = false;  ///< Set when joining a running cluster. A new journal then starts in the recovering state.
+  bool joins = false;  ///< Joining a running cluster: assume that a former node with this id acknowledged batches.
   /// Called after successful verification and before any change. An error aborts recovery.
   std::function<Result<void>(bool has_gaps)> before_changes = {};
   std::uint64_t seed = 0;  ///< Random seed. 0 uses std::random_device.
@@ -54,7 +54,7 @@ struct Recovered {
   std::vector<std::uint64_t> schema_ids;
   std::vector<SegmentStart> segments;  ///< Id and first batch index of each segment in use.
   std::vector<Gap> gaps;               ///< Corrupt ranges. Call fill_gap() and recover() again before writing.
-  std::uint64_t seed = 0;              ///< Seed for the writer's segment nonces.
+  std::uint64_t seed = 0;              ///< Seed for the random ids (nonces) of new segments.
 };
 
 /// Recovers the directory. `findings`, if given, receives every defect found, even if recovery fails.

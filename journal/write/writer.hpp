@@ -45,9 +45,9 @@ struct JournalCounters {
 
 class JournalWriter {
  public:
-  /// Opens a writer that continues in a new segment. poll() creates that segment, so opening succeeds on a full disk;
-  /// can_append() is false until then. `schema` is the program's manifest (may be empty) and is written before the
-  /// first batch of each segment.
+  /// Opens a writer that continues in a new segment. Opening succeeds even on a full disk: poll() creates the segment,
+  /// and can_append() is false until it exists. `schema` describes the program's actor and message types (may be empty)
+  /// and is written at the start of each segment.
   [[nodiscard]] static Result<std::unique_ptr<JournalWriter>> open(Disk& disk, Recovered&& recovered,
                                                                    const JournalOptions& options,
                                                                    std::span<const std::byte> schema);
@@ -59,8 +59,7 @@ class JournalWriter {
   [[nodiscard]] bool can_append() const;
   /// Appends the next batch. It must follow the previous batch, match schema_id(), and use a 4096-aligned buffer padded
   /// by pad_for_journal(). Header and payload must stay valid and unchanged until durable_index() reaches the batch. A
-  /// payload digest mismatch sets failure(). `term` is the Raft term (0 if standalone) and is not part of the chain
-  /// hash.
+  /// payload digest mismatch sets failure(). `term` is the Raft term (0 if standalone); the chain hash excludes it.
   void append(const BatchView& batch, std::uint64_t term = 0);
 
   /// Advances the Raft commit index. Later blocks record it, and batches up to it cannot be truncated.
@@ -105,7 +104,7 @@ class JournalWriter {
   /// Returns the index of the oldest batch that was not pruned. If the journal is empty, returns the next index.
   [[nodiscard]] std::uint64_t first_index() const { return maintenance_.first_index(); }
 
-  /// Waits until all batches are durable and a final block records that, then stores the hard state. No appends may
+  /// Makes all batches durable, writes a block that marks them as durable, and stores the hard state. No appends may
   /// follow. Call it even after a failure(): it then drains in-flight operations and returns the failure. `poll_disk`
   /// is called while waiting, to drive the disk's event loop if it has one.
   [[nodiscard]] Result<void> close(const std::function<void()>& poll_disk = {});
@@ -184,7 +183,7 @@ class JournalWriter {
   std::uint64_t segment_base_ = 0;  ///< Value of submitted_ when the segment was opened.
   Digest last_checksum_;
   bool schema_written_ = false;
-  bool tail_marked_ = true;  ///< False while the last block still needs a MARK or SEAL block to record it as durable.
+  bool tail_marked_ = true;  ///< False while the newest data still needs a later block to record it as durable.
 
   // Counts of blocks submitted, contiguously written and durable. Block n uses slot (n - 1) % max_inflight.
   std::uint64_t submitted_ = 0;
@@ -200,7 +199,7 @@ class JournalWriter {
   std::uint64_t held_term_ = 0;
   std::uint64_t commit_index_ = 0;
   std::optional<JournalPosition> truncate_target_;  ///< Target of a truncation that is not yet submitted to disk.
-  std::uint64_t truncate_block_ = 0;                ///< Value of submitted_ just after the latest TRUNCATE block.
+  std::uint64_t truncate_block_ = 0;                ///< The latest truncation is durable once durable_ reaches this.
   std::uint64_t written_index_ = 0;
   std::uint64_t durable_index_ = 0;
   Digest durable_chain_;

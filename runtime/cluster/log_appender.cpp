@@ -243,13 +243,13 @@ bool LogAppender::run(consensus::Message& message) {
   if (auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr) {
     request->commit_index = std::max(request->commit_index, committed_before_);
     if (!request->entries.empty() && request->commit_index >= uncommitted_.front().index)
-      cancel_hint();  // These entries carry the commit index to all peers, so skip its separate broadcast.
+      cancel_hint();  // The entries carry the commit index to all peers, so no separate broadcast is needed.
   }
   parts_.peers.send(message, parts_.catch_up.source_for(message.peer));
   return true;
 }
 
-/// Returns the last index at which the local batches match the Raft log. They differ while a truncation is queued.
+/// Returns the last index up to which the stored batches match the Raft log, excluding any that await truncation.
 consensus::Index LogAppender::agreed_end() const {
   consensus::Index end = parts_.sequencer.end().index;
   for (const Action& each : actions_)

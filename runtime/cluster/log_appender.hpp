@@ -74,7 +74,7 @@ class LogAppender {
 
   /// Returns the commit index, capped at the last batch that this node holds in memory or on disk.
   [[nodiscard]] consensus::Index committed_here() const;
-  /// Drops the rollback positions kept for batches before `index`, because committed batches are never truncated.
+  /// Drops the journal positions before `index`. They serve only for truncation, which never affects committed batches.
   void note_committed(consensus::Index index);
 
   /// Schedules a broadcast of the commit index. It is cancelled if new entries carry the index to the peers first.
@@ -86,7 +86,7 @@ class LogAppender {
   /// A pending append. Each entry is a local batch, a batch from the leader, or a no-op whose batch is not built yet.
   struct AppendAction {
     consensus::Append append;
-    std::size_t placed = 0;               ///< Entries submitted to the journal.
+    std::size_t placed = 0;               ///< Number of entries already passed to the journal writer.
     bool conflicts_truncated = false;     ///< True once conflicting entries, if any, are being truncated.
     std::vector<BatchView> batches = {};  ///< The batches from the leader; empty for local entries.
     std::vector<std::byte> kept = {};     ///< Copy of the data of `batches` that outlives the receive buffer.

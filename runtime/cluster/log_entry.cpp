@@ -26,7 +26,7 @@ Result<consensus::Entry> entry_of(consensus::Term term, const BatchView& batch) 
   std::optional<RecordView> record = records.next();
   if (record && record->header->kind == RecordKind::genesis) record = records.next();
   if (!record) return consensus::batch_entry(term, descriptor_of(*batch.header));
-  // A new leader's no-op entry is a batch of exactly one `barrier` record. In larger batches such records are padding.
+  // A `barrier` record alone in its batch is a new leader's no-op entry. Several in one batch are only padding.
   if (record->header->kind == RecordKind::barrier && batch.header->record_count == 1)
     return consensus::barrier_entry(term);
   if (record->header->kind != RecordKind::membership) return consensus::batch_entry(term, descriptor_of(*batch.header));

@@ -88,7 +88,7 @@ TEST_CASE("a query waits for its read index to be executed, but not for later co
   fixture.read_index.take_reply(2, fixture.last);
   CHECK(fixture.poll_once() == 0);
   CHECK_FALSE(fixture.passes(query));
-  CHECK(fixture.read_index.deadline_ns() == INT64_MAX);  // No timer is needed: executors wake this thread.
+  CHECK(fixture.read_index.deadline_ns() == INT64_MAX);  // Waiting for batch 10 to execute needs no timer.
   fixture.executed = 10;
   fixture.poll_once();
   CHECK(fixture.passes(query));

@@ -18,7 +18,7 @@ namespace {
 using consensus::AppendRequest;
 using consensus::Role;
 
-/// Delay before a new commit index is sent on its own, if no append has carried it.
+/// How long a leader waits for new entries to carry its commit index to followers before sending the index alone.
 constexpr std::int64_t hint_after_ns = 100'000;
 
 }  // namespace
@@ -258,7 +258,7 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
     return std::nullopt;
   const auto given = parts_.engine.change_membership(state_.now_ms(), members, update_);
   if (!given) {
-    // The engine reports a disconnected learner only as lagging. Give a more specific error.
+    // If a learner cannot be promoted because it is disconnected, say so. Raft's own error says only that it lags.
     const auto is_away = [&](const consensus::Member& member) {
       const consensus::Member* const before = consensus::find_member(parts_.engine.membership(), member.id);
       return member.role == consensus::MemberRole::voter && before != nullptr &&
@@ -307,7 +307,7 @@ void Replicator::step_down() {
 
 bool Replicator::is_transferring_leadership() const {
   if (failed() || wants_reopening()) return false;
-  const bool is_requested = transfer_.is_requested();  // Must be read before the status.
+  const bool is_requested = transfer_.is_requested();  // Read first: step_down() clears it after publishing status.
   const consensus::Status now = status();
   return now.role == Role::leader && (is_requested || now.transferring_to != 0);
 }

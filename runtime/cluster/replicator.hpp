@@ -64,7 +64,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
     MembershipChanger& changer;
     SnapshotControl* snapshots = nullptr;  ///< Shared with the snapshot writer. Null disables snapshots.
     bool is_log_only = false;              ///< The member stores the log and votes, but does not apply batches.
-    Skips skips = {};                      ///< The skips that the executors apply.
+    Skips skips = {};                      ///< Crashing handler calls that an operator chose to skip.
     CrashHistory crashes = {};
   };
 
@@ -87,7 +87,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   /// Returns true while this node is the leader and a transfer is pending. Thread-safe.
   [[nodiscard]] bool is_transferring_leadership() const;
 
-  /// See SkipAgreement::request(). Thread-safe.
+  /// Asks the cluster to skip a handler call that crashes the program. See SkipAgreement::request(). Thread-safe.
   [[nodiscard]] std::future<Result<void>> request_skip(const InvocationId& id, bool ignore_unreachable) {
     return skips_.request(id, ignore_unreachable);
   }
@@ -127,7 +127,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   int fetch_snapshot();
   void step_down();
   void publish_status();
-  /// Queues the engine's actions, or stops the node if the engine call failed.
+  /// Takes the result of a Raft engine call. Queues the actions that the call produced, or stops the node on an error.
   void accept(const Result<void>& done);
   int run_actions();
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// RunState holds the replicator's lifecycle and the time of its current poll iteration.
+/// RunState holds the replicator's lifecycle and the time of its current poll iteration. The lifecycle:
 ///
 ///     starting ──▶ working ──▶ ended: failed, or waiting for the node to be reopened
 ///

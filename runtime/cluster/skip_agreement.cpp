@@ -13,7 +13,7 @@ namespace lockstep::cluster {
 namespace {
 
 constexpr std::uint64_t skip_answer_timeout_ms = 1000;
-/// Gives the admin server time to send its response before the node reopens.
+/// Delays the node's restart after a skip is decided, so that the admin server can first reply to the operator.
 constexpr std::uint64_t skip_reopen_delay_ms = 200;
 
 }  // namespace
@@ -117,7 +117,7 @@ void SkipAgreement::note_committed(std::uint64_t committed) {
   }
 }
 
-/// Stores a decided skip, passes it on and reopens the node. An error also stops the node.
+/// Stores the decision to skip handler call `id`, sends it to peers and restarts the node. A write error is fatal.
 Result<void> SkipAgreement::adopt(const InvocationId& id) {
   if (is_known(id)) return {};
   if (auto stored = store_skip(parts_.disk, parts_.directory, id); !stored) {
@@ -128,12 +128,12 @@ Result<void> SkipAgreement::adopt(const InvocationId& id) {
   skips_.all.insert(std::ranges::lower_bound(skips_.all, id), id);
   for (const consensus::NodeId peer : parts_.peers.connected()) send(peer, id, SkipBody::Step::decided);
   reopen_at_ms_ = parts_.state.now_ms() + skip_reopen_delay_ms;
-  // Running executors do not know the new skip, so they must not receive another batch.
+  // Executors read the list of skipped calls only at startup, so restart before they receive another batch.
   if (!parts_.state.is_log_only()) parts_.state.request_reopening();
   return {};
 }
 
-/// Appends the missing records once per term of leadership. A duplicate record is harmless.
+/// On the leader, appends a record for each decided skip that the log lacks, once per term. Duplicates are harmless.
 int SkipAgreement::append_records() {
   const consensus::Term term = parts_.engine.status().term;
   if (term == appended_term_ || !parts_.leadership.sequencing.load(std::memory_order_relaxed)) return 0;
@@ -146,7 +146,7 @@ int SkipAgreement::append_records() {
   return sealed;
 }
 
-/// Returns true if this member already skips `id`, or will never replay its batch.
+/// Returns true if this member already skips the handler call `id`, or will never replay the batch that contains it.
 bool SkipAgreement::is_known(const InvocationId& id) const {
   return id.batch < skips_.first_batch || std::ranges::binary_search(skips_.all, id);
 }

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Lets a cluster agree to skip an invocation. Raft cannot decide this, because halted members do not lead.
+/// Lets a cluster agree to skip an invocation (one handler call) that keeps crashing the program. The decision cannot
+/// go through the Raft log, because members halt before such a call, and a halted member never becomes leader.
 ///
-/// 1. The operator asks a member that is halted before the invocation. That member asks all others whether they have
-///    executed it. If none has, the skip is decided.
-/// 2. A member that learns of a decided skip stores it in a file and reopens, which replays the journal with the skip.
+/// 1. The operator asks a halted member, which polls all others. If none has executed the call, the skip is decided.
+/// 2. Each member that learns of the skip stores it in a file, restarts and replays the journal without the call.
 ///    Members send their skips after each handshake, so a lagging or new member has them before it receives any batch.
 /// 3. The next leader appends a skip record to the journal.
 ///
-/// A member that has executed the invocation ignores step 2, but obeys the committed record. If that member has
-/// recorded a state hash since the invocation, the replay does not match the hash and the member is fenced.
+/// A member that has executed the call performs step 2 only once that record commits. If the replay then contradicts a
+/// state hash that the member recorded earlier, the member stops applying the log.
 ///
 /// Runs on the replicator's thread. Only request() is thread-safe.
 
@@ -48,13 +48,13 @@ class SkipAgreement final : public SkipHandler {
   SkipAgreement(const Parts& parts, Skips skips, const CrashHistory& history)
       : parts_(parts), skips_(std::move(skips)), history_(history) {}
 
-  /// Proposes a skip. The result is ready in about a second. With `ignore_unreachable`, the answers of a majority of
-  /// the voters suffice.
+  /// Proposes to skip the handler call `id`; takes about a second. All members must confirm that they have not executed
+  /// it, or only a majority of the voters if `ignore_unreachable` is set.
   [[nodiscard]] std::future<Result<void>> request(const InvocationId& id, bool ignore_unreachable);
 
-  /// Advances a proposal and appends missing skip records. Returns the number of batches sealed.
+  /// Advances the pending request and appends decided skips to the log. Returns the number of batches appended.
   int poll();
-  /// Reads the skip records up to batch `committed`. Call before passing that index to the executors.
+  /// Adopts the skips recorded in batches up to `committed`. Call before the executors may run those batches.
   void note_committed(std::uint64_t committed);
 
   void on_connected(consensus::NodeId peer) override;
@@ -83,7 +83,7 @@ class SkipAgreement final : public SkipHandler {
   CrashHistory history_;
   std::optional<Proposal> proposal_;
   std::uint64_t reopen_at_ms_ = UINT64_MAX;
-  consensus::Term appended_term_ = 0;  // The term in which this member last appended the missing records.
+  consensus::Term appended_term_ = 0;  // The last term in which this member, as leader, logged the decided skips.
 
   std::mutex mutex_;  // Guards `requested_`.
   std::optional<Proposal> requested_;

@@ -70,7 +70,7 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
     if (!batch) break;
     log.state.entries.push_back(LOCKSTEP_TRY(entry_of(reader.term(), *batch)));
   }
-  // The initial members start in term 1, which is not written to the hard state.
+  // A new cluster starts in term 1 without storing that term, so a non-empty log implies a term of at least 1.
   if (!log.state.entries.empty()) log.state.vote.term = std::max<consensus::Term>(log.state.vote.term, 1);
   const consensus::Index last = base.index + log.state.entries.size();
   log.commit_index = std::min<std::uint64_t>(reader.commit_index(), last);

@@ -5,8 +5,6 @@
 /// reaches the next multiple of the checkpoint interval. Each executor writes its shards' digests into a
 /// CheckpointCollector slot and continues. The polling thread combines a slot once all executors have filled it. An
 /// executor waits only if all slots are full.
-///
-///     slot = checkpoint number mod slots:   | batch, seq, time, chain | shard 0 | shard 1 | … |   (each by its owner)
 
 #include <cstdint>
 #include <memory>

@@ -64,7 +64,7 @@ std::unexpected<Error> invalid_limit(const char* name, std::uint64_t value, cons
 Genesis::Genesis(const Limits& limits, std::uint64_t application_digest, std::uint64_t seed)
     : Limits(limits), application(application_digest), cluster_seed(seed) {
   const std::uint32_t four_messages = 4 * ((message_bytes + 15) & ~15U);
-  // Each effect has room for a header and an encoded message with 1 KiB of data.
+  // The default allows 1280 bytes per reply or sent message, which covers 1 KiB of data plus headers.
   if (handler_effect_bytes == 0) handler_effect_bytes = four_messages + 1280 * handler_effects;
   if (handler_write_bytes == 0) handler_write_bytes = std::max({32U << 20U, four_messages, 512 * handler_effects});
   if (cascade_bytes == 0) cascade_bytes = std::max<std::uint64_t>(256U << 20U, 2ULL * handler_effect_bytes);

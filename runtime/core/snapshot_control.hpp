@@ -2,7 +2,7 @@
 #pragma once
 
 /// Shared state that coordinates a snapshot between the SnapshotAgent, sequencer, executors and journal. At most one
-/// snapshot is in progress.
+/// snapshot is in progress. Each arrow names the field or data that one component passes to another:
 ///
 ///     agent ──wanted──▶ sequencer ──flag of a batch──▶ executors ══state pages══▶ agent ──published──▶ journal
 ///       ◀─────────────────────────── abandoned ───────────▶                          ◀────stored─────────

@@ -32,7 +32,7 @@ class ActorDirectory {
 
   /// Adds an actor that is not in the directory and returns its number.
   std::uint32_t add(const Address& actor, std::uint64_t hash, const ActorType& actor_type);
-  /// Removes an actor. The last actor takes its number.
+  /// Removes an actor. The highest-numbered actor is renumbered to fill the gap.
   void remove(std::uint32_t number);
 
  private:
@@ -44,7 +44,7 @@ class ActorDirectory {
     std::uint32_t next;
   };
 
-  /// Drops the low bits, which select the shard.
+  /// Returns the high 32 bits. The low bits select the shard, so they vary little among one shard's actors.
   [[nodiscard]] static std::uint32_t short_hash(std::uint64_t hash) { return static_cast<std::uint32_t>(hash >> 32U); }
   [[nodiscard]] std::uint32_t& bucket_of(std::uint32_t hash) const {
     return buckets_[(hash & mask_) < bucket_count_ ? hash & mask_ : hash & mask_ >> 1U];

@@ -96,7 +96,7 @@ void ActorHost::remove_stopped() {
   stopped_.clear();
 }
 
-/// Reports a trap. Replaces the handler's output with the failure, which goes to the caller or else to the client.
+/// Replaces a failed handler's output with a failure report for the calling actor, if any, or else for the client.
 void ActorHost::stage_failure(const Delivery& delivery, const Home& home, TrapKind trap) {
   const std::uint64_t request = delivery.session != 0 ? delivery.request : 0;
   TrapReporter::Source source{delivery.target, delivery.message_type, delivery.cause_seq, request};
@@ -114,7 +114,7 @@ void ActorHost::stage_failure(const Delivery& delivery, const Home& home, TrapKi
   if (delivery.is_outcome()) postpone(delivery, home, trap);
 }
 
-/// Keeps an outcome whose handler failed, and schedules its retry.
+/// Saves the result of a call and schedules its redelivery, after the caller's answered() or failed() handler failed.
 void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind trap) {
   const Actor* const caller = shards_[home.shard]->find(outcome.target, home.hash);
   LOCKSTEP_ASSERT(caller != nullptr, "an actor must exist until its calls are closed");
@@ -163,7 +163,7 @@ void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind tra
     }
     actor.arena->check_outgrown();
     if (header.stopped != 0) CallManager::require_none_open(calls_of(actor));
-    // The answer to a call is also a send, but does not count here.
+    // Once a request has caused too many messages, each handler may send only one more, plus its answer to a call.
     if (delivery.is_runaway && stage_.count_sends() > (delivery.role == MessageRole::call ? 2U : 1U))
       detail::trap(TrapKind::message_flood, "cascade_bytes", genesis_.cascade_bytes);
   });
@@ -182,7 +182,7 @@ std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& h
     trap = run_query(*actor, *handler, query);
   }
   if (trap != TrapKind::none) {
-    // The actor log omits queries, so that a replay produces the same lines.
+    // Pass no log sink: a replay does not run queries, and must produce the same actor log as the live node.
     traps_.report({query.target, query.message_type, query.cause_seq, query.request}, trap, nullptr);
     stage_.replace_by_trap(header_of(query), trap);
   }
@@ -201,7 +201,7 @@ TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const 
   const TrapKind trap = traps_.guard(user_code, TrapReporter::Code::query);
   if (observer_ != nullptr) [[unlikely]]
     observer_->after(trap, stage_.staged());
-  // Queries are not journaled, so a write to a mutable member would make this replica diverge.
+  // Undo writes to `mutable` members. Queries are not replicated, so such a write would make this replica diverge.
   barrier_.undo_query(*actor.arena);
   if (observer_ != nullptr) [[unlikely]]
     observer_->settled();

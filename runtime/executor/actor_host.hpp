@@ -118,7 +118,7 @@ class ActorHost {
   InvocationMonitor& monitor_;
   Genesis genesis_;
   LogSink* log_sink_ = nullptr;
-  std::unique_ptr<std::byte[]> log_;  // Uninitialised, so that only the used part takes physical memory.
+  std::unique_ptr<std::byte[]> log_;  // The undo log. Uninitialised, so that only the used part takes physical memory.
   InvocationObserver* observer_ = nullptr;
   EvidenceRecorder* recorder_ = nullptr;
   WriteBarrier barrier_;

@@ -40,7 +40,7 @@ void Mailbox::add(std::uint32_t shard, std::span<const std::byte> frame) {
 }
 
 void Mailbox::sort(bool out_of_order) {
-  // Sorting by cause_seq could then reorder the messages of one sender, so sort by sender and arrival alone.
+  // If a shard sent messages out of journal order, ignore cause_seq: sorting by it could reorder one sender's messages.
   if (out_of_order)
     for (Entry& entry : entries_) entry.cause_seq = 0;
   std::ranges::sort(entries_, [](const Entry& a, const Entry& b) {

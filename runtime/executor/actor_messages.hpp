@@ -38,13 +38,13 @@ struct CascadeSize {
   friend auto operator<=>(const CascadeSize&, const CascadeSize&) = default;
 };
 
-/// Tells another executor that the sender has no more actor messages in this pass. backlog.hpp defines the terms.
+/// Sent to every other executor thread to end a pass, which is one exchange of actor messages (see backlog.hpp).
 struct PassReport {
-  CascadeSize largest;               ///< The cascade that reached the most waiting bytes in one shard.
-  std::uint64_t measured_bytes = 0;  ///< Waiting bytes of the cascade that was largest in the previous pass.
+  CascadeSize largest;               ///< The request or timer with the most queued message bytes in one shard.
+  std::uint64_t measured_bytes = 0;  ///< Message bytes now queued for the previous pass's `largest`.
   bool sent = false;                 ///< A shard sent a message. Always true while a shard has a backlog.
-  bool out_of_order = false;         ///< A shard sent messages whose cause_seq decreased.
-  bool round_unfinished = false;     ///< The round needs another pass.
+  bool out_of_order = false;         ///< A shard sent messages out of the order of the records that caused them.
+  bool round_unfinished = false;     ///< Backpressure held back some work, so another pass is needed.
 
   void merge(const PassReport& other) {
     largest = std::max(largest, other.largest);
@@ -114,7 +114,7 @@ class Mailbox {
 
   /// Copies the effect in `frame` into the mailbox.
   void add(std::uint32_t shard, std::span<const std::byte> frame);
-  /// Sorts the entries into delivery order. `out_of_order` comes from the merged PassReport.
+  /// Sorts the entries into delivery order. Set `out_of_order` if any executor reported PassReport::out_of_order.
   void sort(bool out_of_order);
   [[nodiscard]] std::span<const Entry> entries() const { return entries_; }
   /// Removes all messages and frees all chunks but the first.

@@ -41,11 +41,12 @@ class Backlog {
 
   explicit Backlog(const Limits& limits) : limits_(limits), usage_(limits.shards) {}
 
-  /// Counts a message that `shard` sent in this pass.
+  /// Counts a message that `shard` sent, and pauses the shard if it has reached its send limit.
   void note_sent(std::uint32_t shard, const EffectHeader& effect) {
     Usage& usage = usage_[shard];
     if (usage.pass != pass_) usage = {.pass = pass_};
-    // A failure report must not pause the shard, or part of a runaway cascade would survive the batch and grow again.
+    // Failure reports do not count towards the limit. A message flood is stopped by failing its handlers, and pausing
+    // the shard would let some of the flood reach the next batch and grow again.
     if (effect.trap == TrapKind::none) usage.sent_bytes += effect_bytes(effect.length);
     report_.sent = true;
     report_.out_of_order |= effect.cause_seq < std::exchange(usage.cause_seq, effect.cause_seq);
@@ -66,7 +67,7 @@ class Backlog {
   /// Removes the next work that may run in this pass. Call after all of the pass's new work has run or been added.
   [[nodiscard]] std::optional<Work> take();
 
-  /// Returns this executor's report. It is complete once take() has returned nullopt.
+  /// Returns the status to send to the other executors. It is complete once take() has returned nullopt.
   [[nodiscard]] const PassReport& report() const { return report_; }
   /// Starts the next pass. `all` is the merged report of all executors.
   void next_pass(const PassReport& all);
@@ -85,18 +86,18 @@ class Backlog {
   struct Usage {
     std::uint64_t pass = 0;
     std::uint64_t sent_bytes = 0;
-    std::uint64_t cause_seq = 0;  ///< Taken from the shard's last message.
+    std::uint64_t cause_seq = 0;  ///< Journal record that caused the shard's latest message.
   };
   struct Rank {
     std::uint64_t seq = 0;
-    bool starts_cascade = false;  ///< A batch's timers share one `seq`. Their messages run before further timers.
+    bool starts_cascade = false;  ///< True for a timer or request, which runs after actor messages of equal `seq`.
     std::uint64_t arrival = 0;
     friend auto operator<=>(const Rank&, const Rank&) = default;
   };
   struct Queue {
     std::map<Rank, Work> this_round;                         ///< The round ends when this map is empty in all shards.
     std::map<Rank, Work> next_round;                         ///< Messages that arrived after the round's first pass.
-    std::map<std::pair<Address, Address>, Rank> last_ranks;  ///< Keyed by sender and target.
+    std::map<std::pair<Address, Address>, Rank> last_ranks;  ///< Rank of the newest message per (sender, target).
     std::map<CascadeId, std::uint64_t> cascade_bytes;
     std::uint64_t advanced_pass = 0;  ///< The last pass that ran work from `this_round`.
     bool is_starved = false;          ///< The previous pass ran no work from `this_round`, so this pass prefers it.

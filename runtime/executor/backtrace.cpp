@@ -19,7 +19,7 @@ extern "C" const char etext;
 namespace lockstep {
 namespace {
 
-/// The last two names are operator new, without and with an alignment.
+/// Symbols of the allocator's functions. The two mangled names are plain and aligned operator new.
 constexpr std::array allocator_names{"malloc",         "free",          "calloc", "realloc",
                                      "posix_memalign", "aligned_alloc", "_Znwm",  "_ZnwmSt11align_val_t"};
 std::array<std::uintptr_t, allocator_names.size()> allocator_functions;
@@ -86,8 +86,8 @@ std::size_t Backtrace::library_depth() const {
 #ifdef __x86_64__
   const std::size_t depth = library_depth();
   if (depth == 0 || depth == count_) return false;
-  // NOLINTNEXTLINE(performance-no-int-to-ptr): the call instruction pushed the address below the caller's stack
-  // pointer.
+  // The call instruction pushed the return address just below the caller's stack pointer.
+  // NOLINTNEXTLINE(performance-no-int-to-ptr)
   std::uintptr_t& return_address = reinterpret_cast<std::uintptr_t*>(frames_[depth].stack)[-1];
   if (return_address != frames_[depth].address) return false;
   return_address = 0;
@@ -103,7 +103,7 @@ std::string Backtrace::text() const {
   for (std::size_t i = 0; i < count_; ++i) {
     // A return address follows the call instruction, and so may belong to the next source line.
     append_stack_frame(symbolizer, frames_[i].address - (i == 0 ? 0 : 1), i, lines);
-    if (lines.contains(" lockstep::ActorHost::")) break;  // No outer frame is user code.
+    if (lines.contains(" lockstep::ActorHost::")) break;  // The remaining frames are framework code.
   }
   return lines;
 }

@@ -48,7 +48,7 @@ class Backtrace {
     std::uintptr_t stack = 0;     ///< Stack pointer.
   };
 
-  /// These functions return the number of frames up to and including the outermost such call.
+  /// These functions count the innermost frames that are inside the allocator, or inside any library call.
   [[nodiscard]] std::size_t allocator_depth() const;
   [[nodiscard]] std::size_t library_depth() const;
 

@@ -31,22 +31,22 @@ class CallManager {
 
   /// Prepares to deliver the call `request`. The result is valid until the next call is delivered.
   [[nodiscard]] IncomingCall* expect_answer(const Delivery& request);
-  /// Runs `handler` for a call or an outcome, inside the actor's atomic step. Throws if the handler fails.
+  /// Runs `handler` for an incoming call, or for the result of a call that the actor made. Throws if the handler fails.
   void run(const Handler& handler, const Delivery& delivery, ActorCalls calls, std::byte* root, Context& cx);
   /// Traps if the actor has an open call. Call before the actor is deleted.
   static void require_none_open(const ActorCalls& calls);
 
-  /// Stores an outcome whose handler failed with `trap`, and returns the time of the retry. A skipped handler gets no
-  /// retry, because it would crash the node again. Call in a FinalStep scope.
+  /// Saves a call's result after the caller failed to handle it, and returns the time of the retry. Returns nullopt if
+  /// an operator skipped the handler, because a retry would crash the node again. Call in a FinalStep scope.
   [[nodiscard]] std::optional<std::int64_t> postpone(ActorCalls calls, const Delivery& outcome, TrapKind trap);
-  /// Returns a stored outcome, which is valid until the next retry_of(). The retry belongs to no client request.
+  /// Builds the message that redelivers a result saved by postpone(). It is valid until the next retry_of().
   [[nodiscard]] Delivery retry_of(const Address& caller, TimerId id, const CallRecord& record);
-  /// Records that the handler of a retry committed.
+  /// Records that a retried answered() or failed() handler succeeded.
   void retry_committed() { stuck_.set(stuck() - 1); }
-  /// Counts the stuck calls of an actor that was loaded from a snapshot.
+  /// Adds to stuck() the calls that await a retry in an actor that was loaded from a snapshot.
   void restore(const ActorCalls& calls);
 
-  /// Returns the number of stuck calls.
+  /// Returns the number of calls whose answered() or failed() handler has failed and awaits a retry.
   [[nodiscard]] std::uint64_t stuck() const { return stuck_.value(); }
 
  private:
@@ -54,7 +54,7 @@ class CallManager {
 
   const Application& application_;
   IncomingCall incoming_;
-  std::vector<std::byte> request_;  // Copies for the outcome handler, which runs after the call is freed.
+  std::vector<std::byte> request_;  // Copy for answered() or failed(), which run after the stored request is freed.
   std::vector<std::byte> answer_;
   Counter stuck_;
 };

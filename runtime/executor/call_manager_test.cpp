@@ -16,7 +16,7 @@ namespace lockstep::call_manager_test {
 using namespace testing;
 using namespace std::chrono_literals;
 
-/// Purses 1 and 2, which hold 1000 each. Injected failures of their outcome handlers last for ten minutes.
+/// Two Purse actors that hold 1000 each. Failures injected into answered() and failed() last for ten minutes.
 struct TwoPurses {
   TwoPurses() {
     for (const std::uint64_t key : {1U, 2U}) {
@@ -100,7 +100,7 @@ TEST_CASE_FIXTURE(TwoPurses, "an outcome whose handler traps is retried with bac
   CHECK(line.ends_with("; the call is stuck, and this handler will be retried until it succeeds\n"));
   kit.advance(599s);
   expect_state(1, 200, 0, 800);
-  CHECK(kit.traps().size() == 1 + 2 * (1 + 13 + 8));  // 13 doubling delays take 82 s, then 8 take a minute each.
+  CHECK(kit.traps().size() == 1 + 2 * (1 + 13 + 8));  // Per payment: 1 try, 13 doubling retries, 8 a minute apart.
   kit.advance(61s);
   expect_state(1, 600, 2);
   kit.advance(1h);
@@ -180,8 +180,8 @@ TEST_CASE("the failure of a call does not overtake earlier answers from the same
 constexpr std::uint64_t purses = 8;
 constexpr std::uint64_t payment_batches = 30;
 
-/// Returns a journal that gives each purse 3 coins, makes random payments and stops, lets every call finish, and
-/// audits.
+/// Returns a journal that gives each purse 3 coins, makes random payments and deletes some empty purses. It then waits
+/// for all payments to finish and makes each purse log its balance.
 MemoryJournal random_payments(const Genesis& genesis, std::mt19937_64& random) {
   MemoryJournal journal(genesis, 0, 0);
   MessageBuilder builder(256);
@@ -203,7 +203,7 @@ MemoryJournal random_payments(const Genesis& genesis, std::mt19937_64& random) {
     add.operator()<Bump>(1 + random() % purses, 0);
     add.operator()<Deposit>(1 + random() % purses, 1U, 0);
   }
-  for (int audit = 0; audit < 2; ++audit) {  // The first audit retries the skipped outcomes.
+  for (int audit = 0; audit < 2; ++audit) {  // An Alarm retries skipped handlers, so only the second audit is final.
     for (int tick = 0; tick < 4; ++tick) seal(1min);
     for (std::uint64_t key = 1; key <= purses; ++key) add.operator()<Alarm>(key, 0U);
   }
@@ -211,7 +211,7 @@ MemoryJournal random_payments(const Genesis& genesis, std::mt19937_64& random) {
   return journal;
 }
 
-/// Sums the lines that the purses log.
+/// Sums the balances and the money in transit from the purses' "audit" log lines.
 struct Audit final : LogSink {
   void write(std::string_view line) override {
     const std::size_t at = line.find("audit ");

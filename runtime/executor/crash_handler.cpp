@@ -78,7 +78,7 @@ void pass_to_previous_handler(int signal, siginfo_t* info, void* registers) {
   std::abort();
 }
 
-/// Records the first failure of an invocation. Returns true if the interrupted library call should return first.
+/// Records the cause and stack of a crash. Returns true if the thread must first finish the library call that it is in.
 bool note_failure(CrashContext& context, int signal, const siginfo_t& info, const Backtrace& stack) {
   const bool is_overflow = signal == SIGSEGV && thread_signal_stack->is_overflow(info.si_addr);
   context.signal = signal;
@@ -91,7 +91,7 @@ bool note_failure(CrashContext& context, int signal, const siginfo_t& info, cons
   return signal == timeout_signal && stack.fault_on_return();
 }
 
-/// Returns only if the thread must run on until a library call returns.
+/// Abandons a failed query or ends the process. Returns only if an interrupted library call must finish first.
 void handle_failure(CrashContext& context, int signal, const siginfo_t& info, ucontext_t& registers) {
   Backtrace stack;
   run_despite_faults([&] { stack.capture(); });
@@ -99,7 +99,7 @@ void handle_failure(CrashContext& context, int signal, const siginfo_t& info, uc
   if (context.signal == 0) run_despite_faults([&] { stack.retry_from_caller(registers); });
   registers.uc_mcontext = interrupted;
   if (context.signal == 0 && note_failure(context, signal, info, stack)) return;
-  // The watchdog repeats its signal. A library call that has still not returned is abandoned, unless it allocates.
+  // Jumping out of the allocator could leave it locked, so keep running until the watchdog's next timeout signal.
   if (signal == timeout_signal && stack.is_in_allocator() && context.recovery != nullptr) return;
   context.is_heap_suspect = stack.is_in_allocator();
   if (context.recovery == nullptr) report_and_die(context);
@@ -111,9 +111,9 @@ void handle_failure(CrashContext& context, int signal, const siginfo_t& info, uc
   siglongjmp(*context.recovery, 1);
 }
 
-/// Returns false if the watchdog's signal is stale, or if the next one should be awaited.
+/// Returns false if the overdue handler has since finished, or is in a section that should not be interrupted yet.
 bool should_time_out(CrashContext& context) {
-  constexpr int max_postponements = 8;  // The encoder iterates over the user's ranges, which may be endless.
+  constexpr int max_postponements = 8;  // Bounded, because an Uninterruptible section can loop forever in user code.
   const CrashMarker& marker = *context.marker;
   if (marker.overdue_step.load(std::memory_order_relaxed) != marker.steps.load(std::memory_order_relaxed)) return false;
   return !detail::Uninterruptible::is_active() || ++context.postponements > max_postponements;

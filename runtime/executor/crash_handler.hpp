@@ -30,9 +30,9 @@ struct CrashContext {
   const Application* application = nullptr;
   CrashMarker* marker = nullptr;
   sigjmp_buf* recovery = nullptr;  ///< Where to continue after a failure. If null, a failure ends the process.
-  int postponements = 0;           ///< The watchdog's signals that arrived in an Uninterruptible section.
+  int postponements = 0;           ///< Number of timeout signals ignored during an Uninterruptible section.
 
-  // The failure. The executor resets `signal` and `cause` after a recovery.
+  // Set by the signal handler. The executor resets `signal` and `cause` after it recovers from a failed query.
   int signal = 0;
   const char* cause = nullptr;   ///< A string literal, such as "stack overflow".
   bool is_heap_suspect = false;  ///< The thread failed inside the allocator, which may still be locked.

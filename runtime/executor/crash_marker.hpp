@@ -35,7 +35,8 @@ static_assert(sizeof(InvocationInfo) == 48 && offsetof(InvocationInfo, actor_typ
 /// Selects the time limit that the watchdog applies.
 enum class TimeLimit : std::uint32_t { handler, query, reduced_query };
 
-/// The atomics are relaxed. The watchdog only samples them, and the signal handler checks `steps` again.
+/// Records the handler that one executor is running. Relaxed ordering suffices: if the watchdog thread reads a stale
+/// value and signals a timeout, the signal handler rechecks `steps` and ignores the signal.
 struct alignas(128) CrashMarker {
   InvocationInfo invocation;
   std::atomic<std::uint64_t> steps{0};         ///< Incremented before and after user code, so odd while it runs.

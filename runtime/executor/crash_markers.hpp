@@ -51,7 +51,7 @@ class CrashMarkers {
   [[nodiscard]] std::span<const InvocationInfo> interrupted() const { return interrupted_; }
   /// Returns the last batch that an earlier process completed on all its executors.
   [[nodiscard]] std::uint64_t executed_batch() const;
-  /// Lowers executed_batch() to the end of the journal, because the indexes of lost batches are used again.
+  /// Lowers executed_batch() to `last_batch`, the end of the journal, because new batches will reuse higher indexes.
   void truncate(std::uint64_t last_batch);
 
   /// Returns an array of executors_limit markers, valid for the lifetime of this object.

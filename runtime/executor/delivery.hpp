@@ -17,13 +17,13 @@ struct Delivery {
   std::uint64_t cause_seq = 0;
   std::int64_t stamp_ns = 0;  ///< Time that the handler sees as now(), unless the actor already saw a later time.
   Address sender = {};
-  bool is_runaway = false;  ///< The handler traps if it sends more than one message (see backlog.hpp).
+  bool is_runaway = false;  ///< The originating request caused too many messages, so the handler may send only one.
   std::uint64_t session = 0;
   std::uint64_t request = 0;
   std::uint32_t origin = 0;  ///< Shard that received the client's request.
   MessageRole role = MessageRole::plain;
   bool is_timer = false;
-  TrapKind failure = TrapKind::none;  ///< The callee's trap, if this is the outcome of a failed call.
+  TrapKind failure = TrapKind::none;  ///< Why the called actor failed, if this message reports a failed call.
   std::uint64_t call = 0;             ///< Id of the call within the calling actor, or of the timer that fired.
 
   /// Returns true for the outcome of a call. `message_type` is then that of the request, and `payload` is the answer.

@@ -51,7 +51,7 @@ class EffectRouter {
   /// Moves the messages received from other executors into the local mailboxes.
   void take_inbound();
 
-  /// Signals the end of this pass to all other executors. Returns false if a ring is full; retry later.
+  /// Signals to all other executors that this one has finished sending. Returns false if a ring is full; retry later.
   [[nodiscard]] bool close_pass();
   /// Returns nullopt until all executors have called close_pass(). Then returns their merged reports.
   [[nodiscard]] std::optional<PassReport> finish_pass();

@@ -37,7 +37,7 @@ std::uint64_t Execution::memory_bytes(const Application& application, const Gene
   std::uint64_t bytes = options.sparse_slabs ? 0 : std::uint64_t{options.slabs} * options.max_batch_bytes;
   bytes += executors * options.perimeters * (reply_ring_bytes + query_ring_bytes);
   if (application.has_sends()) bytes += executors * (executors - 1) * message_ring_bytes;
-  bytes += executors * 2 * genesis.message_bytes;  // Each executor encodes a message and then stages a copy.
+  bytes += executors * 2 * genesis.message_bytes;  // Per executor: one encoded message and its copy in the output.
   return bytes;
 }
 

@@ -33,7 +33,7 @@ class Execution {
     std::uint32_t perimeters = 0;  ///< Number of client I/O threads; 0 disables replies and queries.
     std::uint32_t slabs = 16;      ///< Number of batch buffers; a power of two.
     std::uint32_t max_batch_bytes = 1U << 20;
-    std::vector<InvocationId> skips = {};  ///< Sorted invocations to skip (journal/repair/skips.hpp).
+    std::vector<InvocationId> skips = {};  ///< Handler calls that an operator chose to skip, in ascending order.
     CrashMarker* crash_markers = nullptr;  ///< Optional array where each executor records the message it is running.
     /// Snapshot settings for each executor. A `quota_bytes` of 0 disables snapshots.
     SnapshotCapture::Options capture{.quota_bytes = 0};
@@ -65,7 +65,7 @@ class Execution {
   [[nodiscard]] const Executor& executor(std::uint32_t executor) const { return *executors_[executor]; }
   [[nodiscard]] Executor& executor(std::uint32_t executor) { return *executors_[executor]; }
   [[nodiscard]] TrapReporter& traps(std::uint32_t executor) { return executors_[executor]->traps(); }
-  /// Returns the sum of Executor::stuck_calls(). Thread-safe.
+  /// Returns the number of calls between actors whose answered() or failed() handler awaits a retry. Thread-safe.
   [[nodiscard]] std::uint64_t stuck_calls() const {
     std::uint64_t sum = 0;
     for (const auto& each : executors_) sum += each->stuck_calls();
@@ -114,7 +114,7 @@ class Execution {
   QueryQuarantine quarantine_;
   SnapshotControl snapshots_;
   std::vector<std::unique_ptr<Executor>> executors_;
-  std::vector<std::unique_ptr<SnapshotCapture>> captures_;  // Refer to the executors' shards until destroyed.
+  std::vector<std::unique_ptr<SnapshotCapture>> captures_;  // Must be destroyed before executors_.
   std::vector<std::unique_ptr<ExecutorAgent>> agents_;
 };
 

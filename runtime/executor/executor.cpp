@@ -126,7 +126,7 @@ void Executor::run_timer(const TimerIndex::Entry& entry) {
   timer->cause_seq = batch_.first_seq;
   timer->stamp_ns = batch_.first_time_ns;
   const Home home = home_of(timer->target, options_.genesis.shards);
-  // A batch's timers share one cause_seq. The request number gives each timer its own CascadeId.
+  // Message limits apply per (cause_seq, request). A batch's timers share cause_seq, so give each its own `request`.
   if (timer->session == 0) timer->request = home.hash + static_cast<std::uint64_t>(entry.id);
   router_.post({deliver(*timer, home), home.shard});
 }
@@ -157,7 +157,7 @@ bool Executor::run_records() {
   return true;
 }
 
-/// Deduplicates the request at its position in the batch, even if its handler has to wait.
+/// Deduplicates a request in journal order, then runs it, or queues it if its shard is under backpressure.
 void Executor::accept_request(const RecordView& record) {
   const RecordHeader& header = *record.header;
   const Home home = home_of({header.actor_type, 0, header.key}, options_.genesis.shards);
@@ -194,7 +194,7 @@ bool Executor::run_messages() {
 }
 
 void Executor::accept_frame(std::uint32_t shard, std::span<const std::byte> frame, std::int64_t stamp_ns) {
-  // A forwarded reply runs no handler, so it never has to wait.
+  // Backpressure delays only messages to actors. A client reply that another shard forwarded is never delayed.
   if (backlog_.must_wait(shard) && frame_at<EffectHeader>(frame).kind == EffectKind::send) [[unlikely]]
     return backlog_.add_message(shard, frame, stamp_ns);
   deliver_frame(frame, stamp_ns);

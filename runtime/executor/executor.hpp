@@ -111,7 +111,7 @@ class Executor {
   [[nodiscard]] std::uint64_t progress() const { return progress_ + router_.progress(); }
   [[nodiscard]] ActorHost& host() { return host_; }
   [[nodiscard]] TrapReporter& traps() { return host_.traps(); }
-  /// Returns the number of calls whose outcome handler failed and has not yet committed. Thread-safe.
+  /// Returns the number of calls between actors whose answered() or failed() handler awaits a retry. Thread-safe.
   [[nodiscard]] std::uint64_t stuck_calls() const { return host_.calls().stuck(); }
 
  private:

@@ -27,7 +27,7 @@ class ExecutorAgent final : public Agent {
  private:
   /// Limits the batches executed per poll, so that other components on the same thread are not starved.
   static constexpr int batches_per_poll = 4;
-  /// Limits idle hashing to one per interval on average, with bursts of hash_burst.
+  /// An idle executor hashes its state once per interval at most on average, with bursts of up to hash_burst.
   static constexpr std::int64_t hash_interval_ns = 100'000'000;
   static constexpr std::int64_t hash_burst = 64;
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Surrounds each entry of one executor into user code. Assigns invocation IDs, applies the operator's skips, tells the
-/// crash handler and the watchdog what is running, and recovers from failed queries. Executor thread only.
+/// Tracks each handler call ("invocation") of one executor. Assigns its ID, checks whether an operator chose to skip
+/// it, and records it for the crash handler and the watchdog. Also recovers from crashed queries. Executor thread only.
 
 #include <algorithm>
 #include <atomic>
@@ -21,9 +21,9 @@ class InvocationMonitor {
  public:
   /// The targets of the pointers must outlive the monitor.
   struct Options {
-    std::vector<InvocationId> skips = {};   ///< Sorted.
+    std::vector<InvocationId> skips = {};   ///< Handler calls that an operator chose to skip, in ascending order.
     CrashMarker* marker = nullptr;          ///< If null, crashes are logged but not counted.
-    QueryQuarantine* quarantine = nullptr;  ///< If null, queries run without protection.
+    QueryQuarantine* quarantine = nullptr;  ///< If null, a query has no time limit and its crash ends the process.
   };
 
   InvocationMonitor(const Application& application, std::uint32_t shards, Options options);

@@ -21,11 +21,11 @@ class InvocationObserver : public WriteObserver {
   virtual void before(const Actor& actor, const Handler& handler, const Delivery& delivery) = 0;
   /// Called for a new actor, after its constructor and start() and before the handler.
   virtual void started() = 0;
-  /// Called directly before start() and before a handler, which then reuse the stack of this call.
+  /// Called directly before start() and before a handler, so that the observer can fill the stack that they will use.
   virtual void prepare_stack() {}
   /// Called when user code has returned or trapped, before its writes and `effects` are committed or discarded.
   virtual void after(TrapKind trap, std::span<const std::byte> effects) = 0;
-  /// Called after the commit or rollback, when the image is contiguous. A stopped actor has not been removed yet.
+  /// Called after the commit or rollback. An actor that called Context::stop() still exists at this point.
   virtual void settled() = 0;
 
  protected:

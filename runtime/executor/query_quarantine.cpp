@@ -6,9 +6,9 @@
 namespace lockstep {
 namespace {
 
-/// In the long run, the failures of one handler use at most 1/penalty_factor of the time.
+/// A failed query adds this multiple of its running time to its handler's penalty, which then drains in real time.
 constexpr std::int64_t penalty_factor = 10;
-/// Above this outstanding penalty, connections that caused a failure are refused. Above twice this, all are refused.
+/// Above this penalty, a handler refuses connections whose queries failed. Above twice this, it refuses all queries.
 constexpr std::int64_t tolerated_penalty_ns = 2'500'000'000;
 constexpr std::int64_t backtrace_interval_ns = 60'000'000'000;
 

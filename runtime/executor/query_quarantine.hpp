@@ -20,7 +20,7 @@ namespace lockstep {
 class QueryQuarantine {
  public:
   static constexpr std::int64_t leak_limit_bytes = 256 << 20;
-  /// After a timeout, the reduced time limit applies for this multiple of the time lost.
+  /// After a query times out, its handler gets a shorter time limit for this multiple of the query's running time.
   static constexpr std::int64_t probation_factor = 30;
 
   struct Source {
@@ -30,7 +30,7 @@ class QueryQuarantine {
   struct Failure {
     std::int64_t duration_ns = 0;
     std::int64_t leaked_bytes = 0;
-    bool used_full_limit = false;  ///< The query ran until the unreduced time limit.
+    bool used_full_limit = false;  ///< The query timed out under the normal time limit, not the shortened one.
   };
   /// What the caller should log about a failure.
   enum class Report { nothing, backtrace, disabled };

@@ -153,7 +153,7 @@ void SessionManager::await_reply(const Delivery& request) {
     table(request.origin).wait(request.session, request.request);
     has_waiting_ = true;
   } else if (request.session != 0) {
-    // Under backpressure, the requests of different shards run out of order.
+    // Keep the list sorted by sequence number. Under backpressure, requests of different shards can run out of order.
     const auto position = std::ranges::upper_bound(sessionless_, request.cause_seq, {}, &Sessionless::seq);
     sessionless_.insert(position, {request.cause_seq, request.session, request.request});
   }
@@ -170,7 +170,7 @@ void SessionManager::forget_answered() {
   next_sessionless_ = 0;
 }
 
-/// Returns a copy of a reply for the client. Hashes the reply if its session is durable.
+/// Copies a reply to the output buffer. Adds it to the shard's output hash if its session is replicated state.
 std::span<const std::byte> SessionManager::stage(const EffectHeader& effect, std::span<const std::byte> payload) {
   EffectStage& output = host_.begin_own_effects();
   output.add_bytes(effect, payload);

@@ -61,7 +61,7 @@ class Shard {
   }
   /// Creates an actor with an empty arena. Returns null if that would exceed shard_memory_bytes.
   [[nodiscard]] Actor* create(const Address& address, std::uint64_t hash, const ActorType& type);
-  /// Invalidates the result of find(). Call when that actor has stopped.
+  /// Clears the actor that find() has cached. Call when that actor has stopped.
   void deselect() { selected_ = {}; }
   /// Deletes an actor and frees its memory.
   void remove(const Address& address, std::uint64_t hash);

@@ -21,7 +21,7 @@ SignalStack::SignalStack() : handler_stack_(std::make_unique_for_overwrite<std::
 }
 
 SignalStack::~SignalStack() {
-  open_reserve();  // The C library reuses the stack for other threads.
+  open_reserve();  // Remove the page protection, because the C library reuses this stack for other threads.
   sigaltstack(&previous_, nullptr);
 }
 

@@ -21,7 +21,7 @@ class SignalStack {
 
   /// Returns true if a fault at `address` indicates a stack overflow. This function and the next two are signal-safe.
   [[nodiscard]] bool is_overflow(const void* address) const;
-  /// Makes the reserve usable. Returns false if it is already open, or if the thread has none, like the main thread.
+  /// Unprotects the last 64 KiB of the thread's stack. Returns false if they were not protected, as on the main thread.
   bool open_reserve();
   void close_reserve();
 

@@ -84,7 +84,7 @@ class SnapshotCapture {
   Step step_ = Step::idle;
   std::uint64_t batch_ = 0;
   std::deque<Part> parts_;        // The shards that have not been sent completely, in order.
-  std::uint64_t sent_bytes_ = 0;  // Image bytes sent by the current capture() call.
+  std::uint64_t sent_bytes_ = 0;  // Bytes of state sent by the current capture() call.
 };
 
 }  // namespace lockstep

@@ -34,7 +34,7 @@ bool TrapLog::Group::count_if_in_use() {
 }
 
 void TrapLog::Sink::on_trap(const TrapReport& report) {
-  if (report.kind == TrapKind::no_actor) return;  // Looking up an absent key is not a fault.
+  if (report.kind == TrapKind::no_actor) return;  // A message to a nonexistent actor is routine; do not log it.
   const std::uint64_t site = site_hash(report);
   const std::uint64_t text = hash_without_digits(report.what);
   Group* unused = nullptr;

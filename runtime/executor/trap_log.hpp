@@ -36,12 +36,12 @@ class TrapLog {
 
  private:
   struct Group {
-    /// 0 if the group is free. Only the executor raises it, and only take_lines() resets it.
+    /// Number of similar handler failures, or 0 if the group is free. The executor raises it; take_lines() resets it.
     std::atomic<std::uint64_t> traps{0};
-    std::uint64_t site = 0;                 // Executor only.
-    std::uint64_t text = 0;                 // Executor only.
-    std::optional<LogLine> line;            // Belongs to the executor while the group is free, else to take_lines().
-    std::optional<std::int64_t> logged_ms;  // take_lines() only.
+    std::uint64_t site = 0;                 // Hash of the failure kind, actor type and message type. Executor only.
+    std::uint64_t text = 0;                 // Hash of the error text without its digits. Executor only.
+    std::optional<LogLine> line;            // The first failure. The executor writes it only while `traps` is 0.
+    std::optional<std::int64_t> logged_ms;  // When `line` was logged. Used only by take_lines().
 
     [[nodiscard]] bool count_if_in_use();
   };
@@ -49,7 +49,7 @@ class TrapLog {
     void on_trap(const TrapReport& report) override;
 
     std::array<Group, groups_per_executor> groups;
-    std::atomic<std::uint64_t> without_group{0};  // Traps that found all groups in use.
+    std::atomic<std::uint64_t> without_group{0};  // Failures that were not logged because all groups were in use.
   };
 
   std::vector<Sink> sinks_;

@@ -42,7 +42,7 @@ void Watchdog::watch() {
   };
   pthread_setname_np(pthread_self(), "watchdog");
   std::vector<Seen> seen(executors_.size());
-  Interval probation{0};  // While positive, queries may run with the reduced limit, so checks must be frequent.
+  Interval probation{0};  // Time left in which to check more often, because a timeout shortens the limit for queries.
   std::unique_lock guard(mutex_);
   for (;;) {
     const Interval pause =

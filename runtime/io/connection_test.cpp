@@ -117,7 +117,7 @@ TEST_CASE("a listener backs off while file descriptors are exhausted") {
     Server server(backend);
     const Descriptor socket(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
     connect_socket(socket.get(), server.port());
-    // UBSan opens a pipe when it first checks a type. Trigger that before lowering the limit.
+    // UBSan needs a file descriptor the first time it checks a type, so use these types before lowering the file limit.
     Server(backend).step();
     [[maybe_unused]] const std::int64_t now_ns = SystemClock().steady_ns();
     // Make accept fail by lowering the open-file limit to the lowest free descriptor. Do so before polling, because
@@ -145,7 +145,7 @@ TEST_CASE("stop_listening() rejects new connections and keeps existing ones") {
     server.network().stop_listening();
     server.network().stop_listening();
     server.settle(5);
-    CHECK(open_descriptors() == descriptors + 1);  // Two connection ends opened; the listener closed.
+    CHECK(open_descriptors() == descriptors + 1);  // +2 for the connection's two sockets, -1 for the listener.
     const Descriptor late(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
     CHECK(!try_connect(late.get(), server.port()));
     send_all(socket.get(), pattern(10, 11));
@@ -207,7 +207,7 @@ TEST_CASE("destroying a busy reactor leaks no descriptors") {
       }
       server.settle(2);
     }
-    // The kernel cancels a closed ring's requests asynchronously, but the descriptors are already closed.
+    // The descriptors must be closed by now, even though the kernel may still be cancelling their I/O.
     CHECK(open_descriptors() == descriptors);
   });
 }

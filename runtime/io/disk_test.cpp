@@ -75,7 +75,7 @@ TEST_CASE("a vectored O_DIRECT write can be read back after a sync") {
     const auto bytes = pattern(3 * sizeof(Page), 7);
     std::memcpy(pages.get(), bytes.data(), bytes.size());
     {
-      // Only the data must outlive the call, not the iovec list.
+      // The iovec list goes out of scope before the write completes. Only the data it points to must stay valid.
       const iovec pieces[] = {{&pages[0], sizeof(Page)}, {&pages[1], 2 * sizeof(Page)}};
       disk.submit_write(*file, 8192, pieces, 1);
     }

@@ -42,7 +42,7 @@ Cause cause_of(int error, const RingEnvironment& environment) {
   return {"the kernel lacks required io_uring features", "use Linux 6.1 or newer"};
 }
 
-/// Probes multishot receive with a ring, two buffers and a socket pair.
+/// Tests whether the kernel supports multishot receive, using a temporary io_uring and a socket pair.
 class Trial {
  public:
   Result<void> open() {

@@ -11,7 +11,7 @@
 
 namespace lockstep::io {
 
-/// One line of `lockstep doctor`.
+/// The result of one host check, printed as a line by `lockstep doctor`.
 struct Capability {
   std::string feature;
   bool good = false;    ///< The host meets the recommendation.
@@ -24,8 +24,8 @@ struct Capability {
 /// epoll. Other errors indicate resource exhaustion, which would affect epoll too.
 [[nodiscard]] Error ring_unavailable(int error);
 
-/// Host settings used in the diagnosis. `io_uring_disabled` is negative if the sysctl does not exist. `seccomp` is the
-/// mode from /proc/self/status.
+/// Host settings that can explain why io_uring is unavailable. `io_uring_disabled` is the sysctl's value, or negative
+/// if it does not exist. `seccomp` is the mode from /proc/self/status.
 struct RingEnvironment {
   std::string kernel;
   int io_uring_disabled = -1;

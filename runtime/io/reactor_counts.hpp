@@ -18,7 +18,7 @@ struct ReactorCounts {
   Counter accept_pauses;
   Counter rejected_connections;
 
-  /// Returns the current values. The backend adds the counters kept by Waker and IoUring.
+  /// Returns the current values, except the wakeup and io_uring counts, which the caller fills in.
   [[nodiscard]] ReactorCounters read() const {
     return {.enters = enters.value(),
             .sleeps = sleeps.value(),

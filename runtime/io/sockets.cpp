@@ -94,7 +94,7 @@ Result<DialingSocket> open_dialer(const Endpoint& to, int flags) {
 }
 
 bool is_accept_retryable(int error) {
-  // accept(2) also returns errors that are pending on the new connection.
+  // accept(2) can fail with a network error of the incoming connection. The listener itself is then still usable.
   switch (error) {
     case EINTR:
     case ECANCELED:

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Wakes another thread, with a system call only if that thread is asleep. The state is one atomic word:
+/// Wakes the thread that owns this object, with a system call only if it is asleep. State transitions and effects:
 ///
 ///     awake --begin_sleep--> asleep --wake--> woken     writes the eventfd
 ///     awake --wake--> woken                             the next begin_sleep returns false
@@ -50,7 +50,7 @@ class Waker {
     if (state_.exchange(woken, std::memory_order_acq_rel) != asleep) return;
     wakes_.fetch_add(1, std::memory_order_relaxed);
     const std::uint64_t one = 1;
-    // The counter cannot overflow: one write at most per sleep, and each sleep reads it.
+    // The write cannot overflow the eventfd's counter, because the woken thread resets it. So ignore the result.
     [[maybe_unused]] const ssize_t written = ::write(event_.get(), &one, sizeof one);
   }
 

@@ -19,14 +19,14 @@ namespace lockstep {
 
 class ActorLog {
  public:
-  /// Pass WhenFull::drop if executors must not block (a live node), or WhenFull::block to keep every line (replay).
+  /// Opens the log for `executors` threads. A live node passes WhenFull::drop to never block; replay passes `block`.
   [[nodiscard]] static Result<std::unique_ptr<ActorLog>> open(const std::string& path, std::uint32_t executors,
                                                               RecordLogOptions::WhenFull when_full);
 
   [[nodiscard]] LogSink& sink(std::uint32_t executor) { return sinks_[executor]; }
   [[nodiscard]] RecordLogCounters counters() const { return log_->counters(); }
   [[nodiscard]] bool failed() const { return log_->failed(); }
-  /// Flushes and closes the log. All executors must have stopped.
+  /// Flushes and closes the log. All threads that run actors must have stopped.
   [[nodiscard]] Result<void> close() { return log_->close(); }
 
  private:

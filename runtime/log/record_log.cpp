@@ -24,7 +24,7 @@
 namespace lockstep {
 namespace {
 
-/// Initial idle sleep. Doubles up to longest_sleep_us.
+/// How long the writer thread first sleeps when idle. The time doubles with each sleep, up to longest_sleep_us.
 constexpr std::int64_t shortest_sleep_ns = 50'000;
 
 Result<void> check(const RecordLogOptions& options) {
@@ -161,7 +161,7 @@ void RecordLog::run() {
   }
 }
 
-/// Drains each ring until it is empty or `bytes_per_producer` is reached. Returns true if any record was read.
+/// Moves records from each producer's queue to the writer, up to `bytes_per_producer`. Returns true if there were any.
 bool RecordLog::gather(std::size_t bytes_per_producer) {
   bool any = false;
   for (const auto& producer : producers_) {

@@ -71,7 +71,7 @@ class RecordLog {
  public:
   enum class Append : std::uint8_t {
     taken,
-    dropped,   ///< The ring is full.
+    dropped,   ///< The record was discarded because the producer's queue is full.
     too_long,  ///< The record exceeds the maximum size.
     failed,    ///< The log is closed or has failed. flush() returns the error.
   };
@@ -85,7 +85,6 @@ class RecordLog {
   RecordLog(const RecordLogOptions& options, Descriptor file, std::uint64_t end, std::unique_ptr<LogWriter> writer);
   RecordLog(const RecordLog&) = delete;
   RecordLog& operator=(const RecordLog&) = delete;
-  /// Calls close().
   ~RecordLog();
 
   /// Requires index < options.producers. Each producer must be used by only one thread.

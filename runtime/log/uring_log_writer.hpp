@@ -67,8 +67,7 @@ class UringLogWriter final : public LogWriter {
   std::uint64_t end_;  ///< File offset of the next write.
   std::size_t buffer_bytes_;
   std::vector<Slot> slots_;
-  // Writes are numbered: those below begun_ have started, and all below ended_ have completed. Write n uses slot n %
-  // slots_.size().
+  // Writes are numbered from 0. begun_ is the next write to start, and ended_ is the oldest unfinished one.
   std::uint64_t begun_ = 0;
   std::uint64_t ended_ = 0;
   std::uint32_t in_flight_ = 0;
@@ -76,8 +75,8 @@ class UringLogWriter final : public LogWriter {
   io::IoUring ring_;
 };
 
-/// Fails unless `allowed` contains `cpu` and has more than `busy_threads` CPUs. Sharing a CPU with the SQPOLL thread
-/// causes stalls of one scheduler slice (about 4 ms).
+/// Checks that io_uring's polling thread can have `cpu` to itself: `allowed` must contain it and have more CPUs than
+/// `busy_threads`. Sharing that CPU causes stalls of one scheduler slice (about 4 ms).
 [[nodiscard]] Result<void> check_polling_cpu(int cpu, std::span<const int> allowed, std::size_t busy_threads);
 
 }  // namespace lockstep

@@ -10,7 +10,7 @@ FrozenMemory::FrozenMemory(ShardMemory& memory, CopyPool& pool)
   memory.observe(this);
 }
 
-/// Returns the rank of an arena, or no_rank if the arena has been read or was created after the checkpoint.
+/// Returns the number that arena `index` had when the snapshot began, or no_rank if the arena is newer or already read.
 std::uint32_t FrozenMemory::unread_rank(std::uint32_t index) const {
   const auto renumbered = rank_by_index_.find(index);
   const std::uint32_t found = renumbered == rank_by_index_.end() ? index : renumbered->second;
@@ -23,7 +23,7 @@ const std::byte* FrozenMemory::memory_of(std::uint32_t arena_rank) const {
   return memory_.image(renumbered == index_by_rank_.end() ? arena_rank : renumbered->second).data();
 }
 
-/// Returns the current bytes of an arena, limited to its size at the checkpoint.
+/// Returns the current bytes of an arena, limited to the size that it had when the snapshot began.
 std::span<const std::byte> FrozenMemory::image_of(std::uint32_t arena_rank) const {
   const std::byte* const memory = memory_of(arena_rank);
   if (PageId{arena_rank, 0} < next_) return {memory, image_bytes_};

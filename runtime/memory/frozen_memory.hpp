@@ -38,18 +38,18 @@ class FrozenMemory final : private MemoryObserver {
   FrozenMemory& operator=(const FrozenMemory&) = delete;
 
   [[nodiscard]] bool done() const { return rank() == arena_count_; }
-  /// Returns the rank of the arena that is being read.
+  /// Returns the number that the arena being read had when the snapshot began.
   [[nodiscard]] std::uint32_t rank() const { return next_.first; }
-  /// Returns the number of unread bytes in that arena.
+  /// Returns the number of bytes that remain in the arena being read.
   [[nodiscard]] std::uint64_t left_bytes() const { return image_of(rank()).size() - next_.second * page_bytes; }
   /// Returns the next page, which is valid until pop() or the next handler. The last page of an arena may be short.
   [[nodiscard]] std::span<const std::byte> peek() const;
   void pop();
 
  private:
-  using PageId = std::pair<std::uint32_t, std::uint64_t>;  // Rank and page number.
+  using PageId = std::pair<std::uint32_t, std::uint64_t>;  // Arena number at the start of the snapshot, and page.
   static constexpr std::uint32_t no_rank = UINT32_MAX;
-  static constexpr std::uint64_t copy_overhead_bytes = 80;  // One node of copies_.
+  static constexpr std::uint64_t copy_overhead_bytes = 80;  // Size of one map node in copies_.
 
   void before_change(std::uint32_t index, std::uint64_t page) override;
   void on_remove(std::uint32_t index, std::uint32_t last, GrowingBuffer buffer) override;
@@ -64,8 +64,8 @@ class FrozenMemory final : private MemoryObserver {
   PageId next_;
   std::uint64_t image_bytes_ = 0;  // Size of the arena that is being read. Valid once its first page has been read.
   std::pmr::map<PageId, std::pmr::vector<std::byte>> copies_{&pool_.memory};
-  std::pmr::map<std::uint32_t, GrowingBuffer> removed_{&pool_.memory};  // By rank.
-  // An arena that is absent from these two maps has an index equal to its rank.
+  std::pmr::map<std::uint32_t, GrowingBuffer> removed_{&pool_.memory};  // Deleted arenas that are still unread.
+  // Map between an arena's current number (index) and its number when the snapshot began (rank), if they differ.
   std::pmr::map<std::uint32_t, std::uint32_t> rank_by_index_{&pool_.memory};
   std::pmr::map<std::uint32_t, std::uint32_t> index_by_rank_{&pool_.memory};
 };

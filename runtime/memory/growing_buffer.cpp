@@ -36,12 +36,13 @@ void free_to_heap(std::span<std::byte> bytes) {
 
 /// Extends the heap ahead of demand. glibc would otherwise call mprotect(2) for each new page of a thread's heap.
 void extend_heap() {
-  // The first block may get a mapping of its own. Freeing that block raises M_MMAP_THRESHOLD; see mallopt(3).
+  // Allocate twice: glibc may use mmap for the first block, but freeing it raises M_MMAP_THRESHOLD (see mallopt(3)), so
+  // the second block comes from the heap.
   for (int attempt = 0; attempt < 2; ++attempt) {
     void* volatile block = std::malloc(GrowingBuffer::mapped_bytes);
     std::free(block);
   }
-  idle_heap_bytes += GrowingBuffer::mapped_bytes / 4;  // Moved buffers and other allocations use the same space.
+  idle_heap_bytes += GrowingBuffer::mapped_bytes / 4;  // Count only a part: other allocations also use the new space.
 }
 
 std::byte* grow_on_heap(std::span<std::byte> old, std::size_t size) {

@@ -81,7 +81,7 @@ void ShardMemory::reserve(Slot& slot, std::uint64_t bytes) {
   if (pages <= 1) return;
   if (!slot.pages) slot.pages = std::make_unique<HashTree>();
   slot.pages->reserve(pages);
-  slot.pages->mark(0);  // The header changed with the size. A new tree must not report that page a second time.
+  slot.pages->mark(0);  // Page 0, the header, is already dirty. Carry that over to a newly created tree.
 }
 
 ArenaMemory ShardMemory::grow(std::uint32_t index, std::uint64_t bytes) {

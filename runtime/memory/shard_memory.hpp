@@ -26,7 +26,7 @@
 
 namespace lockstep {
 
-/// Returns the image of the arena whose memory starts at `memory`.
+/// Returns the used bytes (the "image") of the arena that starts at `memory`.
 [[nodiscard]] inline std::span<const std::byte> image_at(const std::byte* memory) {
   return {memory, reinterpret_cast<const ArenaHeader*>(memory)->high_water_bytes};
 }
@@ -73,7 +73,7 @@ class ShardMemory final : private ArenaOwner {
   Arena& create_internal(std::uint64_t capacity_bytes);
   /// Appends an empty arena for an actor, with room for a first block. Returns false if the quota is too small.
   [[nodiscard]] bool create(std::uint64_t capacity_bytes, std::uint32_t first_block_bytes);
-  /// Removes an actor's arena. The last arena takes its number.
+  /// Removes an actor's arena. The last arena is renumbered to fill the gap.
   void remove(std::uint32_t index);
 
   /// Callback that writes an arena's saved contents into `image`, which is zero.
@@ -88,11 +88,11 @@ class ShardMemory final : private ArenaOwner {
     shared_.attach(memory_of(index));
     return shared_;
   }
-  /// Returns an arena's image. Blocks that the running handler has added are not readable through it.
+  /// Returns an arena's used bytes. Do not use the result to read blocks that the running handler has allocated.
   [[nodiscard]] std::span<const std::byte> image(std::uint32_t index) const {
     return image_at(slots_[index].buffer.data());
   }
-  /// Returns the total image size of the actors' arenas.
+  /// Returns the total number of bytes that the actors' arenas use.
   [[nodiscard]] std::uint64_t used_bytes() const { return quota_.used_bytes; }
 
   /// Updates and returns the root hash over all arenas. Call only between handlers. Appends to `changed`, if given, the

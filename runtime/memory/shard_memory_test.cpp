@@ -78,7 +78,7 @@ struct Fixture {
     }
   }
 
-  /// Simulates a handler that commits, stops its actor or traps, or a query.
+  /// Simulates one random event: a successful handler, the deletion of an actor, a rolled-back handler or a query.
   void step() {
     if (blocks.size() < 8 || random() % 12 == 0) create();
     const auto index = static_cast<std::uint32_t>(random() % blocks.size());

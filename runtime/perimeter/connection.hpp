@@ -6,7 +6,7 @@
 /// ConnectionTable looks up connections by network id or session id without hashing. The low bits of a session id index
 /// a table of twice the connection limit. Ids whose slot is occupied are skipped.
 ///
-/// Perimeter thread only.
+/// Client I/O thread only.
 
 #include <cstddef>
 #include <cstdint>
@@ -27,7 +27,7 @@ enum class CodecKind : std::uint8_t { native, resp };
 /// Why a connection's input is not being read.
 enum class Hold : std::uint8_t {
   none,
-  capacity,  ///< The sequencer or a query ring is full.
+  capacity,  ///< The node's request or query queue is full.
   replies,   ///< max_in_flight requests are outstanding.
   ended,     ///< The connection is closing; input is ignored.
 };
@@ -42,7 +42,7 @@ struct Connection {
   CodecKind codec = CodecKind::native;
   Hold hold = Hold::none;
   bool handshake_done = false;   ///< The client has sent the native protocol's hello frame.
-  bool opening = false;          ///< The durable session is being opened or resumed.
+  bool opening = false;          ///< Waiting for the record that opens or resumes the session to execute.
   bool sending = false;          ///< A send is in flight; `outgoing` must not change.
   bool dirty = false;            ///< Queued for the next Outbox::flush().
   bool close_when_idle = false;  ///< Close once no requests are in flight.

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Intrusive list of connections with an incomplete handshake or frame. All have the same timeout, so appending keeps
-/// the list sorted by deadline. Remove a connection before releasing it. Perimeter thread only.
+/// the list sorted by deadline. Remove a connection before releasing it. Client I/O thread only.
 
 #include <cstdint>
 #include <limits>

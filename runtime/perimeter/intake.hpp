@@ -53,7 +53,7 @@ class Intake {
     Sequencer* sequencer = nullptr;
     /// Carries requests to the sequencer if it runs on another thread; otherwise null.
     ByteRing* records = nullptr;
-    /// One ring per executor; empty if the node does not serve queries.
+    /// Queues for read-only queries, one per executor; empty if the node does not serve queries.
     std::vector<ByteRing*> queries;
     /// Returns the executor that owns an actor. Receives `context` as its first argument.
     std::uint32_t (*executor_of)(const void* context, const Address& actor) = nullptr;

@@ -4,7 +4,7 @@
 /// Encodes and decodes the frames of lockstep/wire.hpp. All input is untrusted. A malformed frame produces an error and
 /// closes the connection, because framing is lost. A rejected message produces an error but leaves the connection open.
 ///
-/// All per-client state is in Connection. Perimeter thread only.
+/// All per-client state is in Connection. Client I/O thread only.
 
 #include <cstdint>
 #include <span>

@@ -7,7 +7,7 @@
 ///
 /// A client with more than `max_output_bytes` unsent is disconnected, so a slow reader cannot stall the node.
 ///
-/// Perimeter thread only.
+/// Client I/O thread only.
 
 #include <cstddef>
 #include <cstdint>

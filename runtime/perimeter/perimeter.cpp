@@ -97,7 +97,7 @@ void Perimeter::deliver(std::span<const std::byte> frame) {
     ends = native_.send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length));
   else if (!resp_->send_reply(*connection, reply, frame.data() + sizeof reply))
     replied = 0;
-  // A resumed session may receive replies to requests sent on its previous connection.
+  // Avoid underflow: a resumed session may get replies to requests that were counted on its previous connection.
   replied = std::min(replied, connection->in_flight);
   connection->in_flight -= replied;
   in_flight_ -= replied;

@@ -61,7 +61,7 @@ class Perimeter final : public Agent {
 
   /// Accepts clients that use `codec`. Returns the bound endpoint.
   [[nodiscard]] Result<io::Endpoint> listen(const io::Endpoint& at, CodecKind codec);
-  /// Registers an executor's ring of ReplyFrames.
+  /// Registers the ring buffer through which an executor returns replies.
   void add_replies(ByteRing& ring) { replies_.push_back(&ring); }
 
   /// Starts a graceful shutdown: stops accepting and reading, waits for in-flight requests until `deadline_ns` (steady

@@ -23,7 +23,7 @@ TEST_CASE("the handshake returns the session and the connection limits") {
   wire::HelloOk ok;
   REQUIRE(fixture.handshake.payload.size() == sizeof ok);
   std::memcpy(&ok, fixture.handshake.payload.data(), sizeof ok);
-  CHECK(ok.session == 1);  // Sequence number of the session_open record.
+  CHECK(ok.session == 1);  // A session's id is the sequence number of the record that opened it.
   CHECK(ok.session_secret == 1234);
   CHECK(ok.schema_id == 77);
   CHECK(ok.version == 1);

@@ -43,7 +43,7 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
   const std::string_view text(reinterpret_cast<const char*>(bytes.data()), bytes.size());
   Consumed consumed;
   while (consumed.bytes != text.size()) {
-    // Pause once the replies buffered for reordering reach half the output limit. The full limit forces a disconnect.
+    // Stop reading once out-of-order replies fill half the output limit, because a client over it is disconnected.
     if (session.count >= limits_.max_in_flight || session.early_bytes >= outbox_.max_output_bytes() / 2) {
       consumed.then = Then::wait_replies;
       return consumed;
@@ -70,7 +70,7 @@ Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
   resp::Command command(uppercase_name(arguments[0]), arguments, connection.resp->database, builder_, reply_);
   try {
     application_.translate(command);
-  } catch (const TrapError& trap) {  // The message would be invalid or too large.
+  } catch (const TrapError& trap) {  // translate() tried to build an invalid or oversized actor message.
     detail::clear_trap();
     reply_ = rejection_reply(trap.kind == TrapKind::misuse ? wire::WireError::verification_failed
                                                            : wire::WireError::too_large);

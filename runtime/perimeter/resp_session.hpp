@@ -2,7 +2,7 @@
 #pragma once
 
 /// Per-connection RESP state: parser position, selected database and pending commands. Replies arrive in any order but
-/// must be sent in command order, so early replies are encoded and buffered. Perimeter thread only.
+/// must be sent in command order, so early replies are encoded and buffered. Client I/O thread only.
 
 #include <cstddef>
 #include <cstdint>

@@ -2,18 +2,18 @@
 #pragma once
 
 /// Bounded, wait-free, single-producer single-consumer queue of variable-length frames, written and read in place.
-/// Payloads are contiguous and 16-byte aligned.
+/// Payloads are contiguous and 16-byte aligned. Frame layout (`bytes` is the payload size, `stride` the frame size):
 ///
 ///     +-------+--------+---------+---------+   stride = 8 + bytes, rounded up to 16
 ///     | bytes | stride | payload | padding |   The first header is at offset 8, which aligns the payloads.
 ///     +-------+--------+---------+---------+
 ///     0                8         8+bytes
 ///
-/// A frame that would cross the end of the buffer wraps to the start, after a padding frame. claim() reserves both or
-/// neither. A stride is at most half the capacity, so any frame fits in an empty ring.
+/// A frame that would cross the end of the buffer is placed at the start, and a padding frame fills the remainder. A
+/// frame occupies at most half the capacity, so it always fits in an empty ring.
 ///
-/// A ring can be constructed to accept larger frames. Their payloads alternate between two separate buffers, which are
-/// allocated on first use. Such a frame has a stride of half the capacity, so at most two are in the ring at once.
+/// The constructor can allow larger payloads. They are stored outside the ring, in two buffers allocated on first use.
+/// Two suffice, because the frame that points to such a payload occupies half the ring.
 ///
 /// The producer calls claim() for each frame, then publish(). The consumer calls peek() and release() for each frame,
 /// then flush(). The ring does not wake threads or validate headers.
@@ -86,7 +86,7 @@ class ByteRing {
     prefetch_for_write(producer_.buffer + ((producer_.next + cache_line_bytes) & producer_.mask));
   }
 
-  /// Returns the producer's upper bound on the bytes in use, including headers and padding.
+  /// Returns the bytes in use, including headers and padding. May still count space that the consumer recently freed.
   [[nodiscard]] std::size_t used_bytes() const { return capacity_bytes() - producer_.available(); }
 
   // Methods for the consumer thread.
@@ -117,8 +117,8 @@ class ByteRing {
   /// Lets the producer reuse the space of released frames.
   void flush() { consumer_.publish_if_behind(head_); }
 
-  /// Returns true if no frame is available. To sleep safely, set a sleep flag and issue a seq_cst fence before this
-  /// call. The producer needs a matching fence between publishing and reading the flag.
+  /// Returns true if no frame is available. To avoid a lost wakeup, a consumer about to sleep must set a flag, issue a
+  /// seq_cst fence and then call this. The producer must publish, issue the same fence and then read the flag.
   [[nodiscard]] bool is_empty() {
     if (consumer_.available() != 0) return false;
     consumer_.load(tail_, 0);
@@ -150,7 +150,7 @@ class ByteRing {
 
   [[nodiscard]] std::size_t inline_bytes() const { return capacity_bytes() / 2 - sizeof(Header); }
 
-  /// Claims a frame that holds only the address of its payload.
+  /// Reserves a separate buffer for a payload too large for the ring. The frame in the ring holds only its address.
   [[gnu::cold, gnu::noinline]] std::span<std::byte> claim_large(std::size_t bytes) {
     if (bytes > large_bytes_) return {};
     const std::span<std::byte> frame = claim(inline_bytes());

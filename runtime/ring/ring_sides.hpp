@@ -18,7 +18,7 @@
 
 namespace lockstep::ring_detail {
 
-/// A position that the other thread reads.
+/// The producer's write position or the consumer's read position, shared between the two threads.
 struct alignas(cache_line_bytes) PublishedPosition {
   std::atomic<std::uint64_t> value{0};
 };

@@ -31,7 +31,7 @@ template <class T>
   requires std::is_trivially_copyable_v<T> && std::is_default_constructible_v<T>
 class SpscRing {
  public:
-  /// Lazy pushes and pops become visible to the other thread at intervals of this many items.
+  /// push_lazy() and pop_lazy() make their progress visible to the other thread once per this many items.
   static constexpr std::size_t lazy_items = 64;
 
   /// Rounds `capacity_items` up to a power of two, then allocates and prefaults the buffer.
@@ -86,7 +86,7 @@ class SpscRing {
 
   // Methods for the consumer thread.
 
-  /// Pops an item and frees all popped slots. Returns false if the ring is empty.
+  /// Pops an item and lets the producer reuse every slot read so far. Returns false if the ring is empty.
   [[nodiscard]] bool pop(T& item) {
     if (is_empty()) return false;
     item = consumer_.buffer[consumer_.next++ & consumer_.mask];
@@ -121,8 +121,8 @@ class SpscRing {
     consumer_.publish(head_);
   }
 
-  /// Returns true if no item is available. To sleep safely, set a sleep flag and issue a seq_cst fence before this
-  /// call. The producer needs a matching fence between publishing and reading the flag.
+  /// Returns true if no item is available. To avoid a lost wakeup, a consumer about to sleep must set a flag, issue a
+  /// seq_cst fence and then call this. The producer must publish, issue the same fence and then read the flag.
   [[nodiscard]] bool is_empty() {
     if (consumer_.available() != 0) return false;
     consumer_.load(tail_, 0);

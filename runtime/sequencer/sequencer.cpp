@@ -16,7 +16,7 @@ namespace {
 
 /// Pads the last block of a payload. The journal reader verifies the padding.
 constexpr int block_padding_byte = 0xA5;
-/// How long a requested snapshot waits for the next checkpoint before the sequencer forces one with empty records.
+/// Snapshots start only at every Nth record. After this delay, an idle sequencer adds empty records to reach one.
 constexpr std::int64_t snapshot_idle_delay_ns = 1'000'000'000;
 
 /// The wall clock has jumped if it advances this much further than the monotonic clock between two polls.
@@ -82,7 +82,7 @@ void Sequencer::note_session(const RecordHeader& record) {
   }
 }
 
-/// Stops tracking a closed session, but keeps its entry until the close commits, in case the log is truncated.
+/// Stops tracking a closed session. Remembers it until the close commits, so that a log truncation can restore it.
 void Sequencer::note_close(std::uint64_t session) {
   const std::uint64_t committed = pool_.committed().read();
   if (!closed_.empty() && closed_.front().batch <= committed)
@@ -159,7 +159,7 @@ void Sequencer::rewind_to(const JournalPosition& end) {
   time_ns_ = end.time_ns;
   chain_ = end.chain;
   end_ = end;
-  // Request the snapshot again if its batch is truncated.
+  // If a snapshot was scheduled after one of the truncated batches, request the snapshot again.
   for (std::uint64_t gone = end.index + 1; gone <= pool_.sealed(); ++gone)
     if (std::exchange(pool_.snapshot_wanted(gone), false))
       options_.snapshots->wanted.store(true, std::memory_order_relaxed);
@@ -247,7 +247,7 @@ int Sequencer::merge_inbound() {
     for (ByteRing* ring : inbound_)
       for (int i = 0; i != frames_per_round && take_frame(*ring); ++i) ++round;
     total += round;
-    // Stop reading so that the batch can be handed to the journal, which may be idle.
+    // Few batches await commit, so stop adding records and let the caller send this batch to the journal.
     if (record_count_ != 0 && index_ - pool_.committed().read() < options_.seal_depth) break;
   }
   for (ByteRing* ring : inbound_) ring->flush();

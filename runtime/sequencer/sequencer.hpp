@@ -48,7 +48,7 @@ class Sequencer final : public Agent {
     std::uint64_t checkpoint_interval = 1024;  ///< Number of records between state hashes.
   };
 
-  /// Continues the journal after `end`. The pool's cursors must equal end.index.
+  /// Continues the journal after `end`. `pool` must treat batch end.index as its last written and executed batch.
   Sequencer(BatchPool& pool, const JournalPosition& end, const Options& options);
 
   /// Registers a ring that carries requests from a separate client I/O thread. Call before do_work().
@@ -69,7 +69,7 @@ class Sequencer final : public Agent {
   /// come from `header`.
   void commit(const RecordHeader& header, std::int64_t arrival_ns);
 
-  /// Appends the genesis record. The journal and the open batch must be empty.
+  /// Appends the first record of a journal (genesis), which holds its fixed settings. No record may precede it.
   void append_genesis(std::span<const std::byte> payload, std::int64_t now_ns);
 
   // Called by the Raft layer, on the sequencer's thread.
@@ -82,7 +82,7 @@ class Sequencer final : public Agent {
   /// Publishes a cluster control record, such as a no-op, as its own batch with the latest timestamp. Sequencing must
   /// be disabled, except in a new journal, where the record joins the first batch. Returns false if the pool is full.
   [[nodiscard]] bool seal_control(RecordKind kind, std::span<const std::byte> payload);
-  /// Publishes a skip record as its own batch. Sequencing must be enabled. Returns false if the pool is full.
+  /// Logs the decision to skip handler call `id`. Sequencing must be enabled. Returns false if the batch pool is full.
   [[nodiscard]] bool seal_skip(const InvocationId& id);
   /// Appends a batch replicated from the leader. Its header, payload and padding must already be in the batch pool.
   void follow();

@@ -19,7 +19,7 @@ namespace lockstep {
 
 class JournalAgent final : public Agent {
  public:
-  /// The pool's cursors must equal the writer's last batch index. Both objects must outlive the agent.
+  /// `pool` and `writer` must start at the same batch index, and both must outlive the agent.
   JournalAgent(JournalWriter& writer, BatchPool& pool, Durability durability, SnapshotControl* snapshots = nullptr)
       : writer_(writer),
         pool_(pool),

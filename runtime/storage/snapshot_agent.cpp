@@ -93,20 +93,20 @@ Result<int> SnapshotAgent::take() {
   for (std::size_t bytes = 0; bytes < bytes_per_poll && shard_ < options_.shards;) {
     ByteRing& ring = execution_.capture_ring(executor_of(shard_, execution_.executors()));
     const auto frame = ring.peek();
-    // An executor sets `abandoned` before it publishes an early `end`, which may follow an incomplete arena.
+    // Check `abandoned` after peek(): an executor that gives up sets it before sending `end` after incomplete data.
     if (frame.empty() || control_.abandoned.load(std::memory_order_relaxed)) break;
     bytes += frame.size();
     LOCKSTEP_TRY(take_frame(ring, frame));
     ++taken;
   }
   for (std::uint32_t i = 0; i < execution_.executors(); ++i) execution_.capture_ring(i).flush();
-  // Fetch the checkpoint early, before it is evicted from the recent list.
+  // Copy the snapshot's expected state hash now, because only the most recent hashes stay in memory.
   if (stage_ == Stage::taking && !checkpoint_) checkpoint_ = checkpoints_.find(index_);
   if (shard_ == options_.shards) stage_ = Stage::waiting;
   return taken;
 }
 
-/// Processes one frame from an executor. A frame that signals the end of the current shard is left in the ring.
+/// Writes one frame of an executor's state to the snapshot. A frame past the current shard stays in the ring for later.
 Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte> bytes) {
   const CaptureFrame& frame = frame_at<CaptureFrame>(bytes);
   switch (frame.kind) {
@@ -143,7 +143,7 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
 Result<int> SnapshotAgent::wait() {
   for (std::uint32_t i = 0; i < execution_.executors(); ++i) {
     ByteRing& ring = execution_.capture_ring(i);
-    // An executor without shards sends only `begin` and `end`.
+    // Read each executor's `end` frame. For an executor that owns no shard, its `begin` frame is also still unread.
     while (!ended_[i] && !ring.peek().empty()) {
       const CaptureFrame::Kind kind = frame_at<CaptureFrame>(ring.peek()).kind;
       LOCKSTEP_ASSERT(kind == CaptureFrame::Kind::begin || kind == CaptureFrame::Kind::end,

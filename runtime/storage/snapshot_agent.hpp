@@ -3,7 +3,7 @@
 
 /// Takes a snapshot on request or after `every_bytes` of journal growth. At the next periodic state hash, the executors
 /// start streaming their state to this agent. It writes the file, verifies it against that hash and has it recorded in
-/// the hard state. Only then are old snapshots and journal segments removed.
+/// the hard state. Only then are old snapshots and journal segments removed. The stages of one snapshot:
 ///
 ///     idle ─▶ requested ─▶ taking ─▶ waiting ─▶ verifying ─▶ storing ─▶ idle
 ///                            └──────────┴───────────┴─▶ draining (abandoned) ─▶ idle
@@ -44,8 +44,8 @@ class SnapshotAgent final : public Agent {
   struct Options {
     std::string directory;
     ClusterId cluster_id = {};
-    std::vector<std::byte> genesis;            ///< Payload of the genesis record.
-    std::span<const std::byte> manifest = {};  ///< Application::schema().
+    std::vector<std::byte> genesis;            ///< The journal's first record, which holds its fixed settings.
+    std::span<const std::byte> manifest = {};  ///< Encoded description of the program's actors and messages.
     std::uint32_t shards = 0;
     std::uint64_t every_bytes = 0;           ///< Journal bytes between snapshots; 0 means on request only.
     std::uint64_t journaled_bytes = 0;       ///< Journal bytes written since the newest snapshot, as of startup.
@@ -62,7 +62,7 @@ class SnapshotAgent final : public Agent {
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
 
-  /// Requests a snapshot at the next checkpoint. Returns a request number to compare with Reply::done.
+  /// Requests a snapshot and returns a request number. The attempt has ended once reply().done reaches that number.
   std::uint64_t request_snapshot() { return requested_.fetch_add(1, std::memory_order_relaxed) + 1; }
   /// Status of snapshot requests: all up to number `done` have finished. `failure` is set if the last attempt failed.
   struct Reply {

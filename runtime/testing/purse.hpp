@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Purse is an actor that pays other purses by call. Each payment names a fault to inject into the call.
+/// Purse is a test actor that pays other purses with Context::call(). Each payment selects a fault to inject.
 
 #include <chrono>
 #include <stdexcept>
@@ -30,8 +30,9 @@ enum class PayFault : std::uint32_t {
   count,
 };
 
-/// A payment is Do{fault, callee, amount}, and its call is Pass{fault, callee, amount}. The reply is Done{the callee's
-/// TrapKind, callee, balance}. The reply to Look is Done{outcomes, money in transit, balance}.
+/// Reuses generic test messages. A client requests a payment with Do{fault, payee, amount}, which the purse forwards to
+/// the payee as a Pass. The client gets Done{payee's TrapKind, payee, balance}. The query Look returns Done{finished
+/// payments, money in transit, balance}.
 struct Purse {
   static constexpr auto name = "purse";
   static constexpr std::uint64_t arena_bytes = 16384;
@@ -47,7 +48,7 @@ struct Purse {
   std::uint64_t outcomes = 0;
   std::int64_t healthy_at_ns = 0;
 
-  /// Opens the purse. Injected failures of the outcome handlers end after `account` seconds.
+  /// Adds money. The `account` field is reused as the number of seconds for which answered() and failed() may throw.
   void on(const Deposit& m, Context& cx) {
     balance += static_cast<std::uint64_t>(m.amount());
     healthy_at_ns = (cx.now() + std::chrono::seconds(m.account())).time_since_epoch().count();

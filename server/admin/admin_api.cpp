@@ -267,7 +267,7 @@ std::string AdminApi::snapshot(bool request) const {
   return json_text(page);
 }
 
-/// Returns the Raft status, counting only executed batches as applied.
+/// Returns the Raft status. If this member has stopped executing, reports its last executed batch as the applied index.
 consensus::Status AdminApi::member_status() const {
   consensus::Status raft = log_.member()->replicator()->status();
   if (mode_ == NodeMode::log_only) raft.applied_index = state_.replay_end().index;

@@ -96,10 +96,10 @@ void on_http_request_end(void*, MHD_Connection*, void** state, MHD_RequestTermin
   delete static_cast<std::string*>(std::exchange(*state, nullptr));
 }
 
-/// Accepts connections and enforces their number and deadline. libmicrohttpd's own timeout restarts with every byte,
-/// and its own limit drops connections instead of queueing them.
+/// Accepts connections and limits their number and lifetime. libmicrohttpd cannot do this: its timeout restarts with
+/// every byte received, and it drops excess connections instead of queueing them.
 ///
-/// The daemon gets a duplicate of each socket, so neither side can use a descriptor that the other has closed.
+/// libmicrohttpd gets a duplicate of each socket descriptor, so that it and this class can close theirs independently.
 class HttpAcceptor {
  public:
   HttpAcceptor(int listener, MHD_Daemon* server) : listener_(listener), daemon_(server) {}
@@ -141,7 +141,7 @@ class HttpAcceptor {
     const int duplicate = accepted.is_open() ? ::fcntl(accepted.get(), F_DUPFD_CLOEXEC, 0) : -1;
     if (duplicate < 0) {
       if (!io::is_accept_retryable(errno)) std::this_thread::sleep_for(std::chrono::nanoseconds(io::accept_pause_ns));
-    } else if (MHD_add_connection(daemon_, duplicate, peer, peer_bytes) == MHD_YES) {  // Takes over `duplicate`.
+    } else if (MHD_add_connection(daemon_, duplicate, peer, peer_bytes) == MHD_YES) {  // MHD closes `duplicate`.
       open_.push_back({std::move(accepted), SteadyClock::now() + connection_timeout});
     }
   }

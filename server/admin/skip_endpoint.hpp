@@ -10,8 +10,8 @@
 
 namespace lockstep::cluster {
 
-/// Waits for the decision and returns lockstep.cluster.skip/1 JSON. Its `outcome` is "done", "rejected" or
-/// "incomplete".
+/// Asks the cluster to skip a handler call that crashes the program, and waits for the decision. Returns JSON whose
+/// `outcome` is "done", "rejected" or "incomplete".
 [[nodiscard]] std::string handle_skip_request(Replicator& replicator, std::map<std::string, std::string> parameters);
 
 }  // namespace lockstep::cluster

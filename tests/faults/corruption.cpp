@@ -4,8 +4,8 @@
 /// random or misplaced sector. Recovery must return every batch or fail. If it fails, repair must fix the journal or
 /// report the missing batches. A corrupt segment header must never lose data.
 ///
-/// There is one known exception. About 1 ms after its last batch, the writer adds a MARK block to record that the batch
-/// is durable. If it dies before that, corruption of the last max_inflight batches may look like a torn write.
+/// There is one known exception. The writer records that its last batches are durable about 1 ms after syncing them. If
+/// it dies before that, recovery may mistake corruption of those batches for a torn write and discard them.
 
 #include <fmt/format.h>
 
@@ -137,7 +137,7 @@ void flip_each_bit(Campaign& campaign, const Image& image) {
       const bool blank = all_zero(bytes.subspan(sector, std::min<std::uint64_t>(sector_bytes, bytes.size() - sector)));
       run_case(campaign, image, {"with a bit flipped", file, bit, bit % 64 == 0},
                [&](MemoryDisk& disk) { disk.flip_bit(file, bit); });
-      // Stop at the sector boundary, because the next sector may hold data.
+      // Take large steps through an all-zero sector, but stop at its end, because the next sector may hold data.
       bit = blank ? std::min(bit + blank_stride, (sector + sector_bytes) * 8) : bit + stride;
     }
   }
@@ -172,7 +172,7 @@ void lose_headers(Campaign& campaign, const Image& image) {
   }
 }
 
-/// Writes garbage into unused segments. Recovery must succeed, unless the segment directly follows a closed one.
+/// Writes garbage into unused segment files. Recovery may fail only if the journal could have continued in that file.
 void corrupt_preallocated(Campaign& campaign, const Image& image, StopState stop_state) {
   const std::uint64_t stride = campaign.is_long() ? 1 : 5;
   bool after_seal = stop_state == StopState::restarted;
@@ -272,7 +272,7 @@ int main(int argc, char** argv) {
       fmt::print(stderr, "{}\n", image.error().message);
       return 1;
     }
-    // A restart changes only how recovery treats preallocated segments, so the restarted journal needs fewer cases.
+    // The `restarted` journal differs from the others only in its unused segment files, so it needs fewer cases.
     if (stop_state == StopState::restarted)
       corrupt_files(campaign, **image, stop_state);
     else

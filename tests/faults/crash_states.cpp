@@ -20,7 +20,7 @@ using namespace lockstep::faults;
 struct Scenario {
   const char* name;
   std::vector<std::uint32_t> before;     ///< Size of the single record in each batch that is already durable.
-  bool idle;                             ///< If true, the writer gets time to record that those batches are durable.
+  bool idle;                             ///< If true, the writer gets time to mark the `before` batches as durable.
   std::vector<std::uint32_t> in_flight;  ///< Record sizes of the in-flight batches.
   std::size_t completed;                 ///< Number of in-flight batches written but not synced.
   std::size_t schema_bytes;
@@ -59,7 +59,7 @@ struct State {
   State() = default;
   State(const State&) = delete;
   State& operator=(const State&) = delete;
-  ~State() { disk.complete_only(UINT64_MAX); }  // The writer's destructor waits for in-flight writes.
+  ~State() { disk.complete_only(UINT64_MAX); }  // Unstall the disk: ~JournalWriter waits for in-flight writes.
 
   MemoryDisk disk{1};
   Expectations expected;

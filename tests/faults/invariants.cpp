@@ -93,7 +93,7 @@ Result<std::string> check_rejection(MemoryDisk& disk, const Expectations& expect
   return verdict + *remedy;
 }
 
-/// Adds to `history` the headers of any later batches in the journal, which the code under test wrote on its own.
+/// Extends `history`, the expected batch headers, with batches that were appended by the code under test.
 Result<void> adopt_unknown_batches(MemoryDisk& disk, std::vector<BatchHeader>& history) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, data_directory, 0));
   for (;;) {

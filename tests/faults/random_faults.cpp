@@ -4,8 +4,8 @@
 /// misdirected writes, a full disk, bit rot, unreadable sectors, power cuts and kills. The disk also reorders and
 /// stalls completions.
 ///
-/// Crashes and reported errors must lose no acknowledged batch. Silent corruption may make recovery fail. In the last
-/// max_inflight batches it may look like a torn write, unless a later block records that they were durable.
+/// Crashes and reported errors must lose no acknowledged batch. Silent corruption may make recovery fail. Recovery may
+/// also mistake corruption of the last few batches for a torn write and discard them.
 
 #include <fmt/format.h>
 
@@ -111,7 +111,7 @@ void RandomCase::flip_random_bit() {
   silent_fault_ = true;
 }
 
-/// Injects a read error. Recovery must keep all batches up to provably_durable_, or fail without changing files.
+/// Runs recovery with a read error injected. It must keep the durable batches, or fail without changing any file.
 Result<std::string> RandomCase::restart_unreadable() {
   const auto names = disk_.list(data_directory);
   if (!names || names->empty()) return "nothing to read";
@@ -154,7 +154,7 @@ Result<std::string> RandomCase::run() {
     expected.acknowledged =
         silent_fault_ ? std::min(provably_durable_, expected_.acknowledged) : expected_.acknowledged;
     expected.may_reject = silent_fault_;
-    // Check a copy, so that the next process sees the unrecovered disk.
+    // The check runs recovery, which modifies the disk. Use a copy, so that the next run must recover by itself.
     MemoryDisk scratch = disk_.copy();
     auto outcome = check_restart(scratch, expected);
     if (!outcome) return fail(outcome.error().code, fmt::format("run {}: {}", run_number + 1, outcome.error().message));

@@ -30,7 +30,7 @@ Result<std::string> check_invariants(const ScenarioState& context, MemoryDisk& l
   return check_restart(left, context.expected);
 }
 
-// Journal creation.
+// Scenario: creating a new journal.
 
 bool prepare_nothing(ScenarioState&) {
   return true;
@@ -60,7 +60,7 @@ void close(ScenarioState& context) {
   static_cast<void>(context.run->writer().close());
 }
 
-// Recovery when the end of the journal is intact, partially written or corrupt.
+// Scenarios: recovery when the end of the journal is intact, partially written or corrupt.
 
 bool prepare_killed(ScenarioState& context) {
   if (!prepare_batches(context)) return false;
@@ -145,7 +145,7 @@ Result<std::string> check_repaired(const ScenarioState& context, MemoryDisk& lef
   return check_copy_kept(context, left);
 }
 
-// Repair of missing batches from a peer's copy.
+// Scenario: restoring missing batches from a peer's copy of the journal.
 
 const std::string other_copy = "peer";
 
@@ -199,7 +199,7 @@ Result<std::string> check_filled(const ScenarioState& context, MemoryDisk& left)
   return check_copy_kept(context, left);
 }
 
-// Deleting old journal segments after two snapshots.
+// Scenario: deleting old journal segments after two snapshots.
 
 bool prepare_long(ScenarioState& context) {
   return context.start(2) && context.append(40);
@@ -216,7 +216,7 @@ void prune(ScenarioState& context) {
   context.run_background_work();
 }
 
-// Storing a vote in the hard state.
+// Scenario: persisting a Raft term and vote.
 
 void vote(ScenarioState& context) {
   auto file = HardStateFile::open(context.disk, data_directory);
@@ -228,7 +228,7 @@ void vote(ScenarioState& context) {
 }
 
 Result<std::string> check_vote(const ScenarioState& context, MemoryDisk& left) {
-  // The vote is stored in two copies and recovery rewrites the older one, so check the vote after recovery.
+  // Run recovery before reading the vote, because recovery rewrites one of the two stored copies of the hard state.
   auto verdict = check_restart(left, context.expected);
   if (!verdict) return verdict;
   const auto state = LOCKSTEP_TRY(load_hard_state(left, data_directory));

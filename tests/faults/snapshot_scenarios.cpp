@@ -14,7 +14,7 @@
 namespace lockstep::faults {
 namespace {
 
-// Taking a third snapshot, which removes the oldest. Each snapshot is large enough to need several writes.
+// Scenario: taking a third snapshot, which removes the oldest. Each snapshot is large enough to need several writes.
 
 constexpr std::uint64_t snapshot_batches[] = {14, 25, 38};
 
@@ -87,7 +87,7 @@ Result<std::string> check_snapshots(const ScenarioState& context, MemoryDisk& le
   return verdict;
 }
 
-// Creating a data directory from a snapshot, a snapshot plus a journal, or a range of another journal.
+// Scenarios: creating a data directory from a snapshot, a snapshot plus a journal, or a range of another journal.
 
 const std::string source_directory = "source";
 constexpr std::uint64_t restored_batch = 25;
@@ -140,7 +140,7 @@ Result<std::string> check_new_directory(const ScenarioState& context, MemoryDisk
   const auto files = list_journal(left, data_directory);
   const auto source = load_hard_state(left, source_directory);
   const auto made = load_hard_state(left, data_directory);
-  // Compare cluster ids to distinguish a finished copy from a fresh journal that recovery created.
+  // A finished copy has the source's cluster id. A new, empty journal created by recovery has a different one.
   const bool whole = source && made && made->cluster_id == source->cluster_id;
   if (context.done && !whole) return violation("a data directory was created successfully, but lost after the fault");
   if (files && files->is_incomplete()) {
@@ -156,7 +156,7 @@ Result<std::string> check_new_directory(const ScenarioState& context, MemoryDisk
   if (!whole) expected.history.clear(), expected.first_index = 1;
   auto verdict = check_restart(left, expected);
   if (!verdict) return verdict;
-  if (!whole) snapshot = 0;  // A new journal must not contain a leftover snapshot.
+  if (!whole) snapshot = 0;  // If the copy did not finish, startup must find no snapshot.
   const auto from = LOCKSTEP_TRY(snapshot_to_start_from(left));
   if (from != snapshot) return violation(fmt::format("startup resumes from batch {}, expected {}", from, snapshot));
   return verdict;

@@ -13,7 +13,7 @@ campaign() {
   printf '#!/bin/sh\necho "%s: %s"\nexit %d\n' "$1" "$2" "$3" >"$work/tests/faults/$1"
   chmod +x "$work/tests/faults/$1"
 }
-# expect STATUS LAST-LINE ARGUMENT...
+# expect STATUS LAST-LINE ARGUMENT...: runs torture.sh and checks its exit status and last output line.
 expect() {
   local wanted=$1 line=$2 status=0 out; shift 2
   out=$("$here/torture.sh" "$@" 2>&1) || status=$?

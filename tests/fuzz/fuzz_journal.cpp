@@ -53,7 +53,7 @@ void read_directory(std::span<const std::byte> bytes) {
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
   if (size == 0) return 0;
-  // Batch payloads are 16-byte aligned.
+  // Copy the input to a 16-byte aligned buffer, as the record parser requires.
   std::vector<std::max_align_t> aligned((size + sizeof(std::max_align_t) - 1) / sizeof(std::max_align_t));
   std::memcpy(aligned.data(), data + 1, size - 1);
   const std::span bytes(reinterpret_cast<const std::byte*>(aligned.data()), size - 1);

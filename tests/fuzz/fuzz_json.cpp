@@ -10,8 +10,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* bytes, std::size_t siz
   if (const auto parsed = fbs::message_from_json(type_of<Drawing>(), {reinterpret_cast<const char*>(bytes), size}))
     check_round_trip(*parsed);
 
-  // Also apply the input to a valid message as (16-bit position, byte) edits. This reaches every field without a
-  // corpus.
+  // Random bytes rarely form a valid message, so also use the input as (16-bit offset, byte) edits to a valid one.
   static const auto valid = fbs::message_from_json(type_of<Drawing>(), full_drawing).value();
   auto edited = valid;
   for (std::size_t i = 0; i + 3 <= size; i += 3)

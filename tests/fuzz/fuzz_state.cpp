@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// libFuzzer target for StateView and the decoder of state descriptors.
+// libFuzzer target for reading corrupt actor state and corrupt descriptions of its layout.
 #include "lockstep/testing/sample_state.hpp"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* bytes, std::size_t size) {

@@ -80,7 +80,7 @@ class Victim final : RaftHandler, SnapshotHandler {
   }
   void attack_as(consensus::NodeId node, std::string_view bytes, std::size_t chunk_bytes) {
     TestPeer attacker(network_, node);
-    // A member without a leader accepts any peer that has the cluster key.
+    // Pretend to have no leader during the handshake, so that the node accepts even a non-member with the cluster key.
     mesh_.set_local_state({.is_empty = false, .has_leader_contact = false});
     settle([&] { attacker.exchange_bytes(); });
     mesh_.set_local_state({.is_empty = false, .has_leader_contact = true});

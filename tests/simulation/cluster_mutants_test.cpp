@@ -87,7 +87,7 @@ std::vector<Mutant> mutants() {
                        directed<followers_lose_what_they_were_sent>),
       mutant_in_engine("acknowledges unmatched entries",
                        {invariant::convergence, invariant::same_journal, invariant::members_stay_up}),
-      // This bug either stalls replication or conflicts with the next leader's log.
+      // Committing without a quorum either stalls replication or conflicts with the next leader's log.
       mutant_in_engine("commits without a quorum", {invariant::same_journal, invariant::convergence,
                                                     invariant::members_stay_up, invariant::commit_monotonic}),
       mutant_in_engine("commits entries before they are durable", two_journals),
@@ -102,7 +102,7 @@ std::vector<Mutant> mutants() {
       mutant_in_node("does not rewind the sequencer after truncation", NodeBug::skip_rewind, two_journals),
       mutant_in_node("forgets the previous batch's timestamp", NodeBug::drop_timestamps, {invariant::time_monotonic}),
       mutant_in_node("does not deduplicate requests", NodeBug::skip_deduplication,
-                     {invariant::exactly_once, invariant::convergence}),  // A request may also get no reply.
+                     {invariant::exactly_once, invariant::convergence}),  // The bug can also lose a reply.
       mutant_in_node("serves queries without confirming leadership", NodeBug::skip_leadership_check,
                      {invariant::linearizable}, directed<leaders_are_cut_off>),
       mutant_in_node("ignores state hash mismatches", NodeBug::ignore_checkpoints, {invariant::equal_states}, bias),
@@ -118,7 +118,7 @@ Found run(std::uint64_t seed, const Mutant& mutant) {
   const ChildResult child = run_in_child(120, [&] {
     injected_bug = mutant.bug;
     std::string result = mutant.scenario(seed, mutant.engine);
-    // A run that never reached the bug cannot count as detecting it.
+    // Ignore the result if the injected bug never ran, because the bug cannot have caused it.
     if (mutant.bug == NodeBug::none || intercepted_calls != 0) return result;
     return std::string("\nthe linker wrap intercepted no call; see runtime_wrapped_sources in runtime/meson.build");
   });

@@ -73,7 +73,7 @@ struct RepairFixture {
   std::uint64_t oldest_segment_of(std::uint32_t member) {
     return load_hard_state(members.at(member).disk(), "/node")->oldest_segment_id;
   }
-  /// Removes the oldest batches everywhere: kills `member`, lets its peers prune, then deletes its first segment.
+  /// Leaves no copy of the oldest batches: kills `member`, waits until its peers prune them, then deletes its copy.
   void lose_pruned_batches(std::uint32_t member) {
     kill(member);
     const auto have_pruned = [&] {
@@ -210,7 +210,7 @@ TEST_CASE("a leader that reads a corrupt batch transfers leadership and repairs 
     const std::string path = used_segments(disk).back();
     const std::size_t tail_offset = round_up_to_block(used_bytes(disk.bytes(path)));
     fixture.work(100);
-    // Corrupt a batch that the stopped member needs and that is no longer in memory.
+    // Corrupt a batch on the leader's disk. The leader must read it from there when the stopped follower catches up.
     const FoundBlock place = find_blocks(disk, path, tail_offset, BlockType::batch).at(4);
     disk.overwrite(place.path, place.offset, std::vector<std::byte>(512, std::byte{0x33}));
     fixture.members.start(away);
@@ -223,7 +223,7 @@ TEST_CASE("a leader that reads a corrupt batch transfers leadership and repairs 
 }
 
 TEST_CASE("repair replaces a former leader's corrupt uncommitted batches with committed ones") {
-  // Try seeds until both cases occur: one uncommitted batch, and several.
+  // Try seeds until the old leader has crashed once with a single uncommitted batch and once with several.
   bool was_alone = false;
   bool was_first = false;
   for (std::uint64_t seed = 1; seed <= 20 && !(was_alone && was_first); ++seed) {

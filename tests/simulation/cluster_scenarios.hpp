@@ -23,9 +23,9 @@ inline std::optional<std::uint32_t> warm_up(SimulatedMembers& members, TestClien
   return members.leader();
 }
 
-/// Checks that a late write of a truncated entry does not count as persisting its replacement. Leader A's disk stalls
-/// with writes in flight. B is elected and replicates only to A, replacing those entries. Some old writes complete,
-/// then A and B lose power. If A acknowledged B's entries too early, committed entries are now lost.
+/// Tests that a follower does not acknowledge a new entry when the disk completes an older write at the same index.
+/// Leader A's disk stalls with writes in flight. B is elected and replicates only to A, replacing those entries. Some
+/// old writes complete, then A and B lose power. If A acknowledged B's entries too early, committed entries are lost.
 inline void truncation_while_writes_are_in_flight(SimulatedMembers& members, TestClients& test_clients,
                                                   std::uint64_t seed) {
   const auto first = warm_up(members, test_clients);

@@ -91,7 +91,7 @@ TEST_CASE("two members resume service after a power cut even if one lags far beh
   const auto kill = [&](std::uint32_t member) { test_clients.on_member_crash(member), members.kill(member); };
   REQUIRE(work(50));
   kill(2);
-  REQUIRE(work(500));  // Far more batches than fit in memory.
+  REQUIRE(work(500));  // The stopped member misses far more batches than its peers keep in memory.
   kill(0);
   kill(1);
   members.start(0);
@@ -134,7 +134,7 @@ TEST_CASE("a state hash is marked durable only after its batch is on the local d
     const auto first = members.leader();
     REQUIRE_MESSAGE(first, members.describe());
     members.stall_disk(*first, true);
-    // The followers form a quorum, so commits continue until the leader runs out of batch buffers.
+    // The leader's disk is stalled, but the two followers form a quorum, so entries still commit for a while.
     members.wait([&] { return test_clients.act(), false; }, 200'000'000);
     const auto status = must(members.at(*first).node().consensus_status());
     CHECK(status.applied_index > status.durable_index);

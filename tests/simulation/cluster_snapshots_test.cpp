@@ -110,7 +110,7 @@ TEST_CASE("a member catches up by snapshot after its peers prune their journals"
     const auto reopened =
         wait(members, test_clients, [&] { return test_clients.replied() > before + 300 && is_close(members, away); });
     REQUIRE_MESSAGE(reopened, members.describe());
-    // Peers may prune again during the transfer, which requires a second snapshot.
+    // Each installed snapshot causes one restart. A second snapshot is needed if peers prune again during the transfer.
     CHECK((*reopened == 1 || *reopened == 2));
     check_all(members, test_clients);
     // The member must be able to restart from the installed snapshot.

@@ -120,7 +120,7 @@ TEST_CASE("a member whose state differs still counts toward the quorum and recov
     REQUIRE(dead != wrong);
     cluster.crash_member(dead);
     REQUIRE_MESSAGE(cluster.serves(300), members.describe());
-    // Restart the member with the wrong state, now that it has far more unapplied batches than fit in memory.
+    // Restart the diverged member. It stopped applying the log, so it has more unapplied batches than fit in memory.
     cluster.crash_member(wrong);
     members.start(wrong);
     REQUIRE(cluster.is_fenced(wrong));

@@ -14,7 +14,7 @@ if get_option('cluster')
   simulations += ['cluster_repair', 'cluster_simulation', 'cluster_snapshots', 'fenced_members',
     'membership_simulation']
 endif
-# An injected bug may cause memory errors, so the mutants do not run under sanitizers.
+# An injected bug may cause memory errors, so the mutation tests do not run under sanitizers.
 if get_option('cluster') and not sanitized
   simulations += 'cluster_mutants'
   simulation_sources += files('node_bugs.cpp')
@@ -39,7 +39,7 @@ simulation_test = executable('simulation_test', simulation_sources,
 
 test('sim', simulation_test, args: '-sf=*tools/sim/*', suite: 'simulation')
 foreach name : simulations
-  # Sanitizers make a seed about fifty times slower.
+  # Run fewer seeds under sanitizers, which make the simulation about fifty times slower.
   test(name, simulation_test, args: '-sf=*/@0@_test.cpp'.format(name), suite: 'simulation', timeout: 600,
     env: sanitized and name == 'cluster_simulation' ? ['LOCKSTEP_SEEDS=5'] : [])
 endforeach

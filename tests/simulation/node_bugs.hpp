@@ -19,7 +19,7 @@ enum class NodeBug {
 
 /// The bug currently injected into all nodes in this process.
 inline NodeBug injected_bug = NodeBug::none;
-/// Number of calls that ran the injected bug. The linker's --wrap cannot intercept calls within one object file.
+/// Number of calls that ran the injected bug. Tests check it to confirm that the injection took effect.
 inline std::uint64_t intercepted_calls = 0;
 
 }  // namespace lockstep::testing

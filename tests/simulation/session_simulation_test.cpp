@@ -101,7 +101,7 @@ class Campaign {
     CHECK(client.violation() == "");
     const auto balance = static_cast<std::uint64_t>(balances_[client.account()]);
     CHECK(client.replied() + client.unknown() == client.sent());
-    // Acknowledged deposits execute exactly once, others at most once.
+    // Each deposit adds 1. Acknowledged deposits execute exactly once, unacknowledged ones at most once.
     CHECK(balance >= client.replied());
     CHECK(balance <= client.sent());
   }

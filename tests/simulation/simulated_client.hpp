@@ -96,7 +96,7 @@ class SimulatedClient {
       connection_ = network.connect();
       session_.on_connected();
     }
-    // Sometimes drop the in-order resend after a reconnect, so that send_duplicates() delivers requests out of order.
+    // After a reconnect, the session resends its requests in order. Sometimes drop them, to test out-of-order retries.
     if (is_ready() && !session_.output().empty() && below(2) == 0) session_.on_written(session_.output().size(), {});
     write_all(session_, network, connection_);
     return is_ready();
@@ -129,7 +129,7 @@ class SimulatedClient {
         if (is_duplicate && original->second != amount_of(response))
           report_violation("a retried request got a reply that differs from its first reply");
         if (response.request > sent()) report_violation("reply to a request that was never sent");
-        // Ignore requests that are no longer pending. A session expiry error can arrive before a request's reply.
+        // Ignore the reply if its request was already answered, or was abandoned when the session expired.
         if (!response.was_pending) return;
         replies_[response.request] = amount_of(response);
         return on_first_reply(response.request, replies_[response.request]);

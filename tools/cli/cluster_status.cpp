@@ -117,7 +117,7 @@ void apply_leader_view(ClusterRow& row, const ClusterRow& leader, const KnownMem
   if (row.node == leader.node) {
     row.lag = 0;
   } else if (known.durable_batch) {
-    // The leader's match index may be stale for a member that has just started.
+    // Prefer the member's own durable index if it is higher: the leader's match index lags after the member restarts.
     row.lag = leader.last_batch - std::min(leader.last_batch, std::max(row.durable_batch, *known.durable_batch));
   }
   if (known.role != "learner") return;
@@ -223,7 +223,7 @@ Result<ClusterRow> read_cluster_row(const std::string& admin, const std::string&
   read_members(*cluster, row);
   read_notes(page, *cluster, row);
   if (row.role == repairing_role) return row;
-  if (row.members.empty()) return row;  // The node has just started.
+  if (row.members.empty()) return row;  // A node that has just started does not list the members yet.
   if (const KnownMember* const self = find_known(row.members, row.node); self == nullptr) {
     row.role = "non-member";
   } else if (self->role != "voter") {

@@ -36,7 +36,7 @@ struct HashCompareOptions {
   bool json = false;
 };
 
-/// Identifies a directory's journal from its first batch or a snapshot. If both are unreadable, sets only `cluster`.
+/// Returns the cluster, program and initial settings of a journal. Sets only the cluster if the rest is unreadable.
 HashOrigin origin_of_directory(Disk& disk, const std::string& directory, const HardState& state) {
   HashOrigin origin{.cluster = state.cluster_id, .application = 0, .genesis = {}};
   std::optional<Genesis> genesis;
@@ -262,7 +262,7 @@ std::string identity_of(const std::string& source) {
 Result<void> check_sources(const std::vector<std::string>& sources) {
   if (sources.size() < 2)
     return fail(ErrorCode::usage, "specify at least two sources to compare, or use `hash show` for one");
-  std::map<std::string, std::string> named;  // Keyed by canonical name.
+  std::map<std::string, std::string> named;  // Maps each canonical address or path to the argument that named it.
   for (const std::string& source : sources) {
     const auto [first, is_new] = named.emplace(identity_of(source), source);
     if (!is_new)

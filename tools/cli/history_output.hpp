@@ -11,16 +11,16 @@
 
 namespace lockstep {
 
-/// Prints a warning to stderr unless the replay is known to match the node. Returns ExitCode::different if it diverged.
+/// Warns on stderr unless the replay matched the node's recorded hashes. Returns ExitCode::different on a mismatch.
 ExitCode report_verification(const Verification& verification, const std::string& data);
 
-/// Like report_verification(), for a command that omits diverged results unless it is given --ignore-mismatch.
+/// Like report_verification(), but after a mismatch also explains that --ignore-mismatch shows the omitted results.
 ExitCode report_withheld(const Verification& verification, const std::string& data, bool ignore_mismatch);
 
 /// Quotes a word for the shell, if necessary.
 [[nodiscard]] std::string shell_word(std::string_view word);
 
-/// Returns "PROGRAM ARGUMENTS --data DATA", with the name by which this program was started.
+/// Builds a command line to suggest to the user: "PROGRAM ARGUMENTS --data DATA", where PROGRAM is argv[0].
 [[nodiscard]] std::string next_command(std::string_view arguments, const std::string& data);
 
 }  // namespace lockstep

@@ -148,7 +148,7 @@ std::uint64_t first_batch_to_dump(Disk& disk, const std::string& data, const Seq
 }
 
 Result<ExitCode> dump(const JournalDumpOptions& options) {
-  constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Used as the last sequence number, to save a journal scan.
+  constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Replaces the real end, which takes a scan to find.
   PosixDisk disk;
   const bool counts_from_end = options.range.find('-') != std::string::npos;
   const auto last_seq = LOCKSTEP_TRY(counts_from_end ? last_readable_seq(disk, options.data) : unbounded);

@@ -21,7 +21,7 @@ class JsonStream {
   void add(const nlohmann::json& element) {
     fmt::print(file_, "{}\n{}", std::exchange(separator_, ","), text_of(element));
   }
-  /// Ends the array and adds the members of `rest`, an object that is not empty.
+  /// Ends the array, then appends the fields of the non-empty JSON object `rest` and closes the outer object.
   void finish(const nlohmann::json& rest) { fmt::print(file_, "\n],{}\n", text_of(rest).substr(1)); }
 
  private:
@@ -33,7 +33,7 @@ class JsonStream {
   const char* separator_ = "";
 };
 
-/// Returns the members that end a JsonStream: the schema name, and a command's summary or error.
+/// Builds the argument for JsonStream::finish(): the schema name, and a command's summary or error.
 template <class Summary>
 nlohmann::json json_summary(const char* schema, const Result<Summary>& summary) {
   nlohmann::json members = summary ? nlohmann::json(*summary) : nlohmann::json{{"error", summary.error().message}};

@@ -20,7 +20,7 @@ struct ManifestOptions {
   bool json = false;
 };
 
-/// Returns the manifest stored at `path`, or the program's own if `path` is empty.
+/// Returns the manifest (actor and message definitions) stored at `path`, or this program's if `path` is empty.
 Result<Manifest> chosen_manifest(const Application* application, const std::string& path) {
   PosixDisk disk;
   if (!path.empty()) return read_manifest(disk, path);

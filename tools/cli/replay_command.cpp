@@ -30,7 +30,7 @@ struct ReplayCommandOptions {
   std::string to;
   std::string threads = "dedicated";
   FullReplayOptions replay;
-  std::uint32_t jobs = 0;  ///< 0 selects the default.
+  std::uint32_t jobs = 0;  ///< Number of replays to run in parallel; 0 selects the default.
   bool use_matrix = false;
   MatrixOptions matrix;
   bool json = false;

@@ -10,7 +10,7 @@ namespace lockstep {
 
 ExitCode matrix_command(const std::string& data, MatrixOptions options, bool json);
 
-/// Adds `diff`, and `stream`, which the child processes run.
+/// Registers `replay diff` and the internal command `replay stream`, which runs one replay in a child process.
 void add_replay_diff(cli::Command group, const Application& application);
 
 }  // namespace lockstep

@@ -38,10 +38,10 @@ std::string abbreviated(const std::string& text) {
   return text.substr(0, length) + " [...]";
 }
 
-/// Returns the arguments that select the same state again, even if the node has continued since.
+/// Returns an --at option with which a later command shows the same state, even if the journal has grown by then.
 std::string same_state(const StateOptions& options, const StateOrigin& origin) {
   if (!options.at.empty() && options.at != "end") return " --at " + shell_word(options.at);
-  // Timers can run after the last record, so only the timestamp identifies the end of a journal.
+  // After a replay, use the timestamp: a sequence number would omit the timers that fired after the last record.
   return " --at " + (origin.is_replayed ? time_text(origin.position.time_ns) : std::to_string(origin.position.seq));
 }
 

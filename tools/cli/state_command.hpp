@@ -6,7 +6,7 @@
 
 namespace lockstep {
 
-/// Adds `state show` and `state diff`. Without an application, they read only snapshots.
+/// Adds `state show` and `state diff`. If `application` is null, they cannot replay and so read only snapshots.
 void add_state(cli::Command parent, const Application* application);
 
 }  // namespace lockstep

@@ -40,7 +40,7 @@ struct TraceCommand {
     });
   }
 
-  /// Returns the arguments of the command that most likely answers the next question about a tree.
+  /// Returns a follow-up command to suggest after printing a trace: debug a handler, or also trace the timers set.
   [[nodiscard]] std::string suggestion(const CausalTree& tree) const {
     bool sets_timer = false;
     for (const TracedInvocation& invocation : tree.invocations) {

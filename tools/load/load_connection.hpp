@@ -2,7 +2,7 @@
 #pragma once
 
 /// One load generator connection. Drives a client::Session and tracks the scheduled time of each in-flight request. It
-/// never reconnects, because a run reports unanswered requests as lost. Not thread-safe.
+/// never reconnects: after a disconnect, unanswered requests are reported as lost. Not thread-safe.
 
 #include <cstdint>
 #include <optional>

@@ -62,7 +62,7 @@ class LoadWorker {
   double interval_ns_ = 0;  ///< Time between requests, or 0 if there is no target rate.
   std::int64_t measured_from_ns_ = INT64_MAX;
   std::int64_t last_reply_ns_ = 0;
-  std::int64_t silent_since_ns_ = 0;  ///< Time of the last reply or first send after idling. Starts the reply timeout.
+  std::int64_t silent_since_ns_ = 0;  ///< When the current wait for a reply began. Used for the reply timeout.
   LoadResult result_;
   std::atomic<std::uint64_t> replies_{0};
 };

@@ -40,7 +40,7 @@ class ClusterOracle {
   [[nodiscard]] const std::string& violation() const { return violation_; }
   void report_violation(std::string_view violated, std::string text);
 
-  /// Wraps the engine of `node`, so that it reports its votes, leadership and commits to this oracle.
+  /// Wraps the Raft engine of `node`, so that this checker sees its votes, leadership and commits.
   [[nodiscard]] std::unique_ptr<consensus::Engine> watch(consensus::NodeId node,
                                                          std::unique_ptr<consensus::Engine> engine);
 

@@ -53,7 +53,7 @@ class FaultInjector {
 
   /// Returns true if every committed entry is durable on both other members.
   [[nodiscard]] bool others_have_all(std::uint32_t member) const;
-  /// Corrupts a bit, some sectors or a segment, then starts the member, which must repair itself from peers.
+  /// Damages the stopped member's journal at random, then starts the member, which must repair it from peers.
   void start_corrupt(std::uint32_t member);
 
   SimulatedMembers& members_;

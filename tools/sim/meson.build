@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The deterministic simulator, for any application. It needs the fakes, so tests/simulation builds the library.
+# Sources of the deterministic simulator. They are compiled in tests/simulation, because they depend on test fakes.
 sim_sources = files(
   'cluster_oracle.cpp',
   'disk_corruption.cpp',

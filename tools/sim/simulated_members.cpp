@@ -139,7 +139,7 @@ void SimulatedMembers::kill(std::uint32_t member, Crash how, std::optional<std::
   MemoryDisk& disk = at(member).disk();
   members_[member].disk = how == Crash::process_crash ? disk.copy() : disk.after_power_cut(seed ? *seed : random_());
   disk.hold_files("");
-  stall_disk(member, false);  // The node's destructor waits for in-flight I/O.
+  stall_disk(member, false);  // Resume the disk, because the node's destructor waits for in-flight I/O.
   members_[member].node.reset();
   fabric_.unplug(member, how != Crash::silent_cut);
   trace("node {} crashes (crash kind {})", member + 1, static_cast<int>(how));

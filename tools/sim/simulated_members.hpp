@@ -24,7 +24,7 @@
 
 namespace lockstep::testing {
 
-/// Bugs injected into every member's engine. None by default.
+/// Bugs injected into every member's Raft implementation. None by default.
 struct EngineFaults {
   consensus::testing::WrapEngine wrap = {};
   consensus::RaftRules rules = {};
@@ -145,7 +145,7 @@ class SimulatedMembers {
 
  private:
   struct Member {
-    MemoryDisk disk;                               ///< Disk contents while the member is down. Moved into `node`.
+    MemoryDisk disk;                               ///< Disk contents while the member is down.
     std::unique_ptr<MemberClock> clock = nullptr;  // Must outlive the node.
     std::unique_ptr<SimulatedNode> node = nullptr;
     std::int64_t paused_until_ns = 0;

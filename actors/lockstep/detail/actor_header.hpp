@@ -5,7 +5,7 @@
 /// actor struct (the root object) in the actor's memory arena, so it is hashed, snapshotted and rolled back with the
 /// state. Only the thread that runs the actor writes it.
 ///
-///     image:  ArenaHeader | ActorHeader 80 | root object | blocks ...
+///     arena:  ArenaHeader | ActorHeader (80 bytes) | root object | blocks ...
 ///                          ^ Arena::first_block
 
 #include <cstddef>
@@ -27,7 +27,7 @@ struct ActorHeader {
   std::uint32_t timer_capacity = 0;
   std::uint32_t free_timer_slot = 0;  ///< Index + 1 of the first free slot, or 0 if none.
   std::uint32_t timer_count = 0;
-  std::uint64_t born = 0;     ///< Index of the batch that created the actor. Differs for each actor at one address.
+  std::uint64_t born = 0;     ///< Index of the batch that created the actor. Distinguishes reuses of one address.
   std::uint32_t stopped = 0;  ///< 1 from Context::stop() until the actor is removed at the end of the batch.
   std::uint32_t zero = 0;
 };

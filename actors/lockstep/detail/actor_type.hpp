@@ -44,7 +44,7 @@ struct CallOutcome {
   TrapKind failure = TrapKind::none;
 };
 
-/// One entry of an actor type's Calls.
+/// Describes a request that an actor type may send with Context::call(), and the answer that it expects.
 struct CallType {
   std::uint32_t request_type = 0;
   const char* request_name = nullptr;

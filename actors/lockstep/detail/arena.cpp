@@ -13,7 +13,7 @@ namespace {
 
 constexpr const char* query_wrote = "a query must not modify the actor's state";
 
-/// The undo log space that freeing a block takes besides its contents: one free-list link and two trailers.
+/// Undo log bytes needed to free a block, besides a copy of the block: a saved free-list link and two entry trailers.
 constexpr std::uint64_t free_overhead_bytes = 48;
 
 /// Returns `bytes` in 16-byte units, rounded up and at least 1.
@@ -69,7 +69,7 @@ std::span<std::byte> Arena::piece_at(std::uint64_t offset) const {
 }
 
 void Arena::reserve_guard(std::uint64_t min_bytes) {
-  mark_page(0);  // ArenaOwner::grow() requires a dirty header.
+  mark_page(0);  // grow() requires that page 0, which holds the arena header, is already marked dirty.
   ArenaMemory memory = owner_->grow(index_, std::max(min_bytes, header().high_water_bytes) + arena_guard_bytes);
   memory.bytes = memory.bytes.first(memory.bytes.size() - arena_guard_bytes);
   attach(memory);
@@ -84,7 +84,7 @@ void Arena::notify_observer(WriteEvent event, const void* address, std::size_t b
   if (bytes != 0 && contains(address)) barrier_->observer_->on_write_event(*this, event, offset_of(address), bytes);
 }
 
-/// Reports each FreeBlock that the allocator may read for a size class, before following the links in that block.
+/// Reports to the WriteObserver each free-list node that the allocator may read for size class `list`.
 void Arena::inspect_free_list(std::uint32_t list) const {
   for (Link link = header().anchors[list % std::size(header().anchors)]; !link.is_null();
        link = free_block(link).next_anchor) {
@@ -155,7 +155,7 @@ Link Arena::allocate(std::uint32_t bytes) {
   Link& anchor = anchor_position(list);
   const bool is_anchor = anchor == link;
   Link& referrer = is_anchor ? anchor : free_block(anchor).next;
-  // A large block is zero after its FreeBlock, so the log needs no copy of those bytes.
+  // A free block is zero except for its header. For a large block, log "restore to zero" instead of copying it.
   const bool is_large = bytes > large_block_bytes && offset_of(link) < undo_limit_;
   const std::size_t used_bytes = std::size_t{units(bytes)} << 4;
   if (!save(&referrer, sizeof referrer) || !save(at(link), is_large ? sizeof(FreeBlock) : used_bytes) ||
@@ -204,7 +204,7 @@ void Arena::record_growth(std::uint64_t offset, std::uint64_t bytes) {
   mark(offset + bytes - 1, 1);
 }
 
-/// Makes the image contiguous again. After a rollback or a query, the image includes no block of the overflow.
+/// Grows the arena's memory and moves into it the blocks that the handler allocated in overflow_, unless rolled back.
 void Arena::absorb_overflow() {
   if (header().high_water_bytes > contiguous_bytes_) {
     attach(owner_->grow(index_, header().high_water_bytes));
@@ -225,7 +225,8 @@ void Arena::free(Link link, std::uint32_t bytes) noexcept {
     inspect_free_list(list);
     notify(WriteEvent::inspect, at(link), class_bytes(list));
   }
-  // Deferring avoids copying a large block to the log. In a half-full arena, immediate reuse matters more.
+  // Freeing a large block now would copy it to the undo log, so free it at commit instead. The exception is an arena
+  // that is over half full and cannot fill the log, because the handler may need to reuse the space.
   const bool has_room = header().high_water_bytes <= capacity_bytes() / 2;
   if (!fresh && bytes > large_block_bytes && (has_room || can_fill_log())) {
     notify(WriteEvent::release, at(link), bytes);
@@ -256,14 +257,14 @@ void Arena::check_unchanged(const Outgrown& block) const {
     detail::note_trap(TrapKind::misuse, "the handler wrote through a reference after its Vector or Ring grew");
 }
 
-/// Frees an outgrown block before commit.
+/// Frees the block that a container used before it grew, without waiting for the handler to commit.
 void Arena::release(Outgrown& block) {
   check_unchanged(block);
   free(block.link, block.bytes);
   block = {};
 }
 
-/// Makes the outgrown blocks of a size class reusable, unless they are a negligible part of the capacity.
+/// Frees the blocks of size class `list` that growing containers left behind, unless they are too small to matter.
 void Arena::release_outgrown_for(std::uint32_t list) {
   if (class_bytes(list) <= capacity_bytes() / 1024) return;
   for (Outgrown& block : outgrown_) {
@@ -326,14 +327,14 @@ inline bool Arena::save_units(std::uint64_t offset, std::size_t bytes) {
   return true;
 }
 
-/// Saves the chunks of a range that are not yet in the undo log. Returns false if the log is full.
+/// Saves each 512-byte chunk of a range that is not yet in the undo log. Returns false if the log is full.
 bool Arena::save_chunks(std::uint64_t offset, std::size_t bytes) {
   constexpr std::uint64_t size = WriteBarrier::chunk_bytes;
   for (std::uint64_t chunk = offset / size * size; chunk < offset + bytes; chunk += size) {
     const std::byte** const slot = barrier_->chunk_slot(base_ + chunk);
     if (slot == nullptr) return false;
     if (*slot != nullptr) continue;
-    // The `enter` entry restores the counters at the start of the header.
+    // Skip the counters at the start of the arena header, because WriteBarrier::enter() has saved them.
     const std::uint64_t begin = std::max<std::uint64_t>(chunk, offsetof(ArenaHeader, anchors));
     if (!save_units(begin, std::min(chunk + size, undo_limit_) - begin)) return false;
     *slot = base_ + chunk;

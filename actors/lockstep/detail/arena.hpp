@@ -135,25 +135,25 @@ class Arena {
   /// Frees the previous block of a container that has grown. The handler may still hold references into the block, so
   /// the most recent such blocks keep their contents until commit. A write to one of them is a misuse trap.
   void free_outgrown(Link link, std::uint32_t bytes) noexcept;
-  /// Records that trap if an outgrown block has changed. Call it when the handler returns.
+  /// Fails the handler if it wrote to a block after passing it to free_outgrown(). Call when the handler returns.
   void check_outgrown() const {
     if (outgrown_count_ != 0) [[unlikely]]
       for (const Outgrown& block : outgrown_) check_unchanged(block);
   }
 
-  /// Returns true if freeing a container whose elements take `bytes` should wait for commit, to spare the undo log.
+  /// Returns true if `bytes` of elements should be freed at commit, because freeing them now could fill the undo log.
   [[nodiscard]] bool should_defer_disposal(std::uint64_t bytes) const {
     return (bytes > 1024 || barrier_->has_discarded_much()) && can_fill_log();
   }
-  /// Returns true if `bytes` of old contents should be freed instead of overwritten, to spare the undo log.
-  /// Counts the bytes as discarded.
+  /// Returns true if a container should allocate a new block instead of overwriting `bytes` of its old one, because
+  /// saving those bytes could fill the undo log. Adds `bytes` to the total that the handler has discarded.
   [[nodiscard]] bool should_replace(std::uint64_t bytes) {
     if (bytes <= large_block_bytes || !can_fill_log() || !join()) return false;
     barrier_->discarded_bytes_ += bytes;
     return barrier_->has_discarded_much();
   }
-  /// Makes commit call `dispose` on a copy of `object`, with this arena current and undo logging disabled. Reports a
-  /// full undo log as free() does.
+  /// Schedules `dispose` to run on a copy of `object` when the handler commits, with undo logging disabled. If the undo
+  /// log has no room for the copy, WriteBarrier::raised() reports the failure.
   void dispose_at_commit(std::span<const std::byte> object, void (*dispose)(const void* copy)) noexcept;
 
   /// Returns true if allocate(bytes) would reuse a free block.
@@ -184,8 +184,8 @@ class Arena {
     if (!barrier_->is_saved(address, bytes)) save_for_undo(offset, bytes);
   }
 
-  /// Saves a range that should not change but could. Unlike before_write(), it is allowed in a query, and checked mode
-  /// still reports a write to the range. Throws TrapError if the undo log is full.
+  /// Saves a const range in the undo log, in case a `mutable` member in it changes. Unlike before_write(), this is
+  /// allowed in a query and does not declare a write to the WriteObserver. Throws TrapError if the log is full.
   void preserve(const void* address, std::size_t bytes);
 
   /// Reports an event to the barrier's WriteObserver, if there is one. Ignores addresses outside the arena.
@@ -193,18 +193,18 @@ class Arena {
     if (barrier_->observer_ != nullptr) [[unlikely]]
       notify_observer(event, address, bytes);
   }
-  /// Returns the part of the image from `offset` on that is contiguous in memory.
+  /// Returns the arena's used bytes from `offset` on, as far as they are contiguous in memory.
   [[nodiscard]] std::span<std::byte> piece_at(std::uint64_t offset) const;
-  /// Ensures that `arena_guard_bytes` of unused memory follow every piece during the next handler. The first piece can
-  /// hold at least `min_bytes`. May move the arena, so call only between handlers.
+  /// Grows the arena's memory to at least `min_bytes`, followed by `arena_guard_bytes` of unused memory in which
+  /// out-of-bounds writes can be detected. May move the arena, so call only between handlers.
   void reserve_guard(std::uint64_t min_bytes);
 
   /// Starts undo logging for one handler call and saves the given range (normally the actor struct), so the handler can
   /// write there without calling before_write(). Returns false if the range does not fit in the undo log.
   [[nodiscard]] bool begin_step(void* address, std::size_t bytes);
 
-  /// Returns the used part of the arena. These bytes are hashed and snapshotted. While a handler runs, the result
-  /// excludes the blocks in the overflow.
+  /// Returns the used part of the arena. These bytes are hashed and snapshotted. The result excludes blocks that the
+  /// running handler has allocated outside the arena's contiguous memory (see overflow.hpp).
   [[nodiscard]] std::span<const std::byte> image() const {
     return {base_, std::min(header().high_water_bytes, contiguous_bytes_)};
   }
@@ -226,7 +226,7 @@ class Arena {
   struct Outgrown {
     Link link;  ///< Null in an unused slot.
     std::uint32_t bytes = 0;
-    std::uint64_t hash = 0;  ///< Hash of the contents when the container left the block.
+    std::uint64_t hash = 0;  ///< Hash of the block when its container moved out. Detects later writes.
   };
 
   [[nodiscard]] std::uint64_t distance_to(const void* address) const {
@@ -259,7 +259,7 @@ class Arena {
   [[nodiscard]] bool save(const void* address, std::size_t bytes);
   [[nodiscard]] bool save_units(std::uint64_t offset, std::size_t bytes);
   [[nodiscard]] bool save_chunks(std::uint64_t offset, std::size_t bytes);
-  /// Returns false if the undo log has room for every chunk that the handler could overwrite.
+  /// Returns true if the arena is so large that overwriting all of it could fill the undo log.
   [[nodiscard]] bool can_fill_log() const {
     return !is_final() && std::min(undo_limit_, header().high_water_bytes) > barrier_->budget_bytes() / 4 * 3;
   }
@@ -297,7 +297,7 @@ class Arena {
   std::uint64_t contiguous_bytes_ = 0;     // Lower offsets are relative to base_. Higher offsets are in overflow_.
   std::uint64_t undo_limit_ = not_joined;  // Only writes below this offset are saved for undo, so 0 disables undo.
   WriteBarrier* barrier_;
-  ArenaHeader* header_ = nullptr;  // Equals base_, except in a query.
+  ArenaHeader* header_ = nullptr;  // Points to base_, or to a temporary header while a query runs.
   const std::uint64_t* dirty_ = nullptr;
   std::uint32_t index_ = 0;
   bool in_query_ = false;
@@ -306,7 +306,7 @@ class Arena {
   std::uint64_t memory_bytes_ = 0;
   ArenaOwner* owner_;
   MemoryQuota* quota_;
-  Outgrown outgrown_[8];  // A circular buffer.
+  Outgrown outgrown_[8];  // Circular buffer of the latest blocks passed to free_outgrown().
 };
 
 inline bool WriteBarrier::enter(Arena& arena) {

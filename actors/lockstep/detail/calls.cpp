@@ -8,7 +8,7 @@
 namespace lockstep {
 namespace {
 
-/// The TimerSlot::message_type that marks a slot as a call.
+/// Pending calls to other actors are stored in timer slots. This message type distinguishes them from real timers.
 constexpr std::uint32_t call_slot_type = 0;
 
 }  // namespace

@@ -7,7 +7,7 @@
 /// A call occupies a timer slot, whose id is the id of the call. The slot has a deadline only while an outcome awaits a
 /// retry. Its payload includes room for the answer, so storing an outcome cannot fail:
 ///
-///     CallRecord 32 | request, zeros to 16 | room for the answer
+///     CallRecord (32 bytes) | request, zero-padded to a multiple of 16 bytes | room for the answer
 ///
 /// The thread rules of ActorTimers apply.
 
@@ -26,8 +26,8 @@ struct CallRecord {
   std::uint32_t request_type = 0;
   std::uint32_t request_bytes = 0;
   std::uint32_t answer_bytes = 0;     ///< Size of the stored answer.
-  TrapKind failure = TrapKind::none;  ///< The callee's trap, if the stored outcome is a failure.
-  std::uint16_t attempts = 0;         ///< Failed runs of the outcome handler, saturating. 0 if no outcome is stored.
+  TrapKind failure = TrapKind::none;  ///< Why the callee's handler failed, or `none` if it answered.
+  std::uint16_t attempts = 0;         ///< Number of times that the caller's answered() or failed() handler has failed.
 
   [[nodiscard]] std::span<const std::byte> request() const {
     return {reinterpret_cast<const std::byte*>(this + 1), request_bytes};
@@ -50,7 +50,7 @@ class ActorCalls {
                              std::uint32_t answer_bytes);
   /// Returns null if `id` is not an open call.
   [[nodiscard]] const CallRecord* find(TimerId id) const;
-  /// Stores an outcome whose handler failed. Returns the number of failed attempts, including this one.
+  /// Saves the result of a call for a retry, after the caller failed to handle it. Returns the failures so far.
   std::uint16_t store_outcome(TimerId id, std::span<const std::byte> answer, TrapKind failure);
   void retry_at(TimerId id, std::int64_t deadline_ns) { timers_.reschedule(id, deadline_ns); }
   void close(TimerId id) { timers_.cancel(id); }

@@ -30,7 +30,8 @@ std::string_view definition_name(const reflection::Schema& schema, const reflect
   return refers_to_object(type) ? name_in(schema.objects()) : name_in(schema.enums());
 }
 
-/// Builder calls are separate statements here, because compilers evaluate arguments in different orders.
+/// Merges binary schemas into one. Builder calls are sequenced explicitly, because the output would otherwise depend on
+/// the order in which the compiler evaluates arguments.
 class SchemaMerger {
  public:
   void add(const reflection::Schema& schema) {

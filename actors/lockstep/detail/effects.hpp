@@ -45,12 +45,12 @@ enum class EffectKind : std::uint8_t {
   incomplete = 6,  ///< Like `trap`, but earlier handlers of the same request took effect.
 };
 
-/// The part that an actor message plays in a call.
+/// The role of an actor-to-actor message in the request/answer exchange that Context::call() starts.
 enum class MessageRole : std::uint8_t {
   plain = 0,    ///< Not part of a call.
   call = 1,     ///< The request, which the target must answer.
   outcome = 2,  ///< The answer, or the callee's failure if `trap` is set. `message_type` is that of the request.
-  retry = 3,    ///< An outcome that is delivered again from the caller's arena. Never appears in an effect.
+  retry = 3,    ///< A stored `outcome`, delivered again because the caller failed to handle it.
 };
 
 struct EffectHeader {

@@ -23,7 +23,7 @@
 
 namespace lockstep::detail {
 
-/// Raises a misuse trap unless a precondition holds. `violation` must be a string literal.
+/// Aborts the running handler unless `holds` is true. `violation` describes the error and must be a string literal.
 constexpr void require(bool holds, const char* violation) {
   if (!holds) [[unlikely]]
     trap(TrapKind::misuse, violation);
@@ -128,7 +128,7 @@ void zero(T* first, std::size_t count) {
   std::memset(static_cast<void*>(first), 0, count * sizeof(T));
 }
 
-/// Zeroes the storage of removed elements. Checked mode reports any later write through a reference to one of them.
+/// Zeroes the storage of removed elements and notifies the WriteObserver, so that it can detect later writes to them.
 template <class T>
 void vacate(T* first, std::size_t count) {
   zero(first, count);

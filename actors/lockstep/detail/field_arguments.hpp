@@ -48,7 +48,7 @@ template <class T>
 concept StringArgument = ByteString<T> || std::same_as<T, flatbuffers::String>;
 template <class T>
 concept TableArgument = TableMessage<T> || instance_of<T, TableArguments>;
-/// An optional or a pointer, other than a C string or a received union.
+/// A std::optional or a pointer. Excludes C strings and `const void*`, which FlatBuffers uses for a union value.
 template <class T>
 concept MaybeValue =
     (std::is_pointer_v<T> && !ByteString<T> && !std::same_as<T, const void*>) || requires(const T& value) {
@@ -180,7 +180,8 @@ consteval bool check_fields() {
   return encodable<M, Args...>;
 }
 
-/// How table() stores an argument. A received table, string or vector is valid only at its address in its message.
+/// The type in which table() stores an argument: a value for temporaries and trivially copyable types, otherwise a
+/// reference. FlatBuffers objects are never copied, because they contain offsets relative to their own address.
 template <class Arg, class T = std::remove_cvref_t<Arg>>
 using StoredArgument = std::conditional_t<
     !std::is_lvalue_reference_v<Arg> || (std::is_trivially_copy_constructible_v<T> && !TableMessage<T>), T, const T&>;

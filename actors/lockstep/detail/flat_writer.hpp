@@ -51,7 +51,7 @@ class FlatWriter : public flatbuffers::FlatBufferBuilder {
     return PushElement(GetSize() - end);
   }
 
-  /// Add a field to the table that StartTable() opened.
+  /// These two functions add a field to the table that StartTable() opened.
   void add_inline(std::size_t id, const void* value, std::size_t bytes, std::size_t alignment) {
     TrackField(vtable_offset(id), write_inline(value, bytes, alignment));
   }

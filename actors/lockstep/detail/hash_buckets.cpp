@@ -55,7 +55,7 @@ void HashBuckets::free_all(void (*free_node)(Link)) const noexcept {
   free_block(directory_, max_segments * sizeof(Link));
 }
 
-/// Returns the link at which the nodes of bucket `index` belong in the chain that the bucket is split from.
+/// Bucket `index` is split from a lower bucket. Returns the link in that bucket's chain at which to cut or rejoin.
 const Link& HashBuckets::split_point(std::uint32_t index) const {
   const std::uint32_t bit = std::bit_floor(index);
   const Link* slot = &bucket(index - bit);

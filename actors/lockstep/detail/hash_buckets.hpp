@@ -29,21 +29,21 @@ static_assert(sizeof(HashNode) == 8);
 class HashBuckets {
  public:
   [[nodiscard]] static const HashNode& node(Link link) { return *block_at<HashNode>(link); }
-  /// Compares two hashes in split order.
+  /// Returns true if `a` is less than `b` when their bits are reversed. This is the table's iteration order.
   [[nodiscard]] static bool is_before(std::uint32_t a, std::uint32_t b) { return (b & (a ^ b) & -(a ^ b)) != 0; }
 
   [[nodiscard]] std::size_t size() const { return size_; }
   /// Returns the head of the chain for `hash`. The table must be non-empty, or prepare_insert() must have been called.
   [[nodiscard]] const Link& chain(std::uint32_t hash) const { return bucket(hash & mask_for(hash)); }
   [[nodiscard]] Link first() const { return size_ == 0 ? Link{} : chain(first_hash_); }
-  /// Returns the node after `link` in split order, or null.
+  /// Returns the node after `link` in iteration order, or null.
   [[nodiscard]] Link next(Link link) const {
     return node(link).next.is_null() ? next_chain(node(link).hash) : node(link).next;
   }
   /// Returns the first node after the chain for `hash`, or null.
   [[nodiscard]] Link next_chain(std::uint32_t hash) const;
 
-  /// Adds the buckets for one more node.
+  /// Grows the table, if necessary, so that it has enough buckets for one more node.
   void prepare_insert();
   /// Inserts a node at `slot`, which is a link in the chain for `hash`.
   void insert(const Link& slot, Link link, std::uint32_t hash);
@@ -75,7 +75,7 @@ class HashBuckets {
   Link directory_;  // An array of max_segments links to segments.
   std::uint32_t buckets_ = 0;
   std::uint32_t size_ = 0;
-  std::uint32_t first_hash_ = 0;  // Hash of the first node in split order.
+  std::uint32_t first_hash_ = 0;  // Hash of the first node in iteration order.
 };
 
 }  // namespace lockstep::detail

@@ -15,7 +15,7 @@ void LogLine::append(fmt::string_view format, fmt::format_args args) {
   }
 }
 
-/// Replaces control characters in the text just appended and adds "..." if it was cut. `bytes` is its size before that.
+/// Replaces control characters in the text just appended and adds "..." if it was cut. `bytes` is its uncut size.
 void LogLine::finish_text(std::size_t bytes) {
   constexpr std::string_view ellipsis = "...";
   const std::size_t end = std::min(size_ + bytes, max_log_line_bytes - 1);

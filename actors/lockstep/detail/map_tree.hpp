@@ -12,7 +12,7 @@
 
 namespace lockstep::detail {
 
-/// Counts the events on this thread that removed leaves from a tree. A remembered leaf exists while this is unchanged.
+/// Incremented whenever a Map on this thread loses a leaf. An iterator's cached leaf pointer is valid until then.
 inline constinit thread_local std::uint64_t map_leaf_removals = 0;
 
 template <class K, class V>
@@ -25,7 +25,7 @@ class MapTree {
   using Entry = std::pair<const K, V>;
   static constexpr bool is_ordered = true;
 
-  /// Identifies an entry, or the end if `link` is null. The other fields record where the link was last seen.
+  /// Identifies an entry, or the end if `link` is null. The other fields cache the entry's location in the tree.
   struct Position {
     Link link = {};
     std::uint32_t index = 0;
@@ -98,7 +98,7 @@ class MapTree {
     add_leaf(path, right);
     return index < leaf.count ? position(leaf, index) : position(leaf_at(right), index - leaf.count);
   }
-  /// Removes the link at a current position. The caller frees the entry.
+  /// Unlinks the entry at `at`, which must be up to date (see checked()). The caller frees the entry.
   void erase(Position at) {
     auto& leaf = const_cast<MapLeaf&>(*at.leaf);
     leaf.erase(at.index);
@@ -118,7 +118,7 @@ class MapTree {
   }
 
  private:
-  // An aggregate's operator< may ignore some bytes, so equivalent keys may have different labels.
+  // False for struct keys: their operator< may ignore some fields, so equivalent keys may have different hashes.
   static constexpr bool has_bytewise_equality = std::is_scalar_v<K> || std::is_same_v<K, String>;
 
   struct Step {
@@ -137,7 +137,7 @@ class MapTree {
   }
   [[nodiscard]] static Key key_of(Link link) { return Traits::view(entry(link).first); }
   [[nodiscard]] static std::uint8_t label_of(Key key) {
-    if constexpr (std::is_scalar_v<K>) {  // Fibonacci hashing gives consecutive keys distinct labels.
+    if constexpr (std::is_scalar_v<K>) {  // Fibonacci hashing maps consecutive keys to different bytes.
       return static_cast<std::uint8_t>(static_cast<std::uint64_t>(key) * 0x9E3779B97F4A7C15U >> 56);
     }
     return static_cast<std::uint8_t>(Traits::hash(key) >> 56);

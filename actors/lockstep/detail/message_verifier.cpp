@@ -54,7 +54,8 @@ class FlexVerifier {
     const std::size_t width = read(type_at + 1, 1);
     if (!is_width(width) || !buffer_.visit(type_at - width, width, width)) return false;
     if (!value(type_at - width, width, read(type_at, 1), depth)) return false;
-    // The library's verifier runs when a field is forwarded, so it must agree. The checks above bound its running time.
+    // The library's verifier runs if an actor forwards this field, so it must accept the buffer too. The checks above
+    // bound its running time.
     return flexbuffers::VerifyBuffer(reinterpret_cast<const std::uint8_t*>(buffer_.at(0)), buffer_.size());
   }
 
@@ -90,7 +91,7 @@ class FlexVerifier {
     return type == FBT_VECTOR && values(at, width, count, depth);
   }
 
-  /// The values are followed by one packed type each.
+  /// Verifies the elements of an untyped vector or a map: `count` values, followed by one type byte per value.
   bool values(std::size_t at, std::size_t width, std::size_t count, unsigned depth) {
     if (depth == max_message_depth || !buffer_.visit(at, count * (width + 1), width)) return false;
     for (std::size_t i = 0; i < count; ++i) {
@@ -146,7 +147,7 @@ class FlatVerifier {
   }
 
   bool elements(const Type& type, std::size_t at, std::size_t count) {
-    // A nested buffer may be misaligned as a whole. Only the instructions that copy 16-byte aligned structs then fault.
+    // Other builders may misalign a nested buffer. Reject that only for 16-byte aligned structs, whose copy can fault.
     if (type.alignment == max_alignment && start_ % max_alignment != 0) return false;
     return buffer_.visit(at, count * type.bytes, type.alignment);
   }
@@ -170,7 +171,7 @@ class FlatVerifier {
     const std::size_t at = table_at - static_cast<std::size_t>(load<std::int32_t>(buffer_.at(table_at)));
     if (!buffer_.contains(at, 2, 2)) return false;
     const std::size_t bytes = load<std::uint16_t>(buffer_.at(at));
-    // Ordinary messages share vtables heavily, so an entry is charged as only one byte.
+    // Many tables normally share one vtable, so charge only half of its size to the limit on visited bytes.
     return bytes % 2 == 0 && buffer_.contains(at, bytes, 2) && buffer_.charge(bytes / 2);
   }
 

@@ -16,7 +16,7 @@
 
 namespace lockstep {
 
-/// Number of unused bytes after each extent. Checked mode reads them to detect a write past the last block.
+/// Number of unused bytes after each piece of arena memory. `replay verify --checked` detects overruns in them.
 inline constexpr std::size_t arena_guard_bytes = 256;
 
 class Overflow {

@@ -71,7 +71,7 @@ class StandaloneArena final : private ArenaOwner {
   void mark_dirty(std::uint32_t, std::uint64_t page) override {
     page_marks_[page / 64] |= std::uint64_t{1} << (page % 64);
   }
-  ArenaMemory grow(std::uint32_t, std::uint64_t) override { std::abort(); }  // The memory covers the whole capacity.
+  ArenaMemory grow(std::uint32_t, std::uint64_t) override { std::abort(); }  // Unreachable: fully preallocated.
 
   struct alignas(16) Unit {
     std::byte bytes[16];

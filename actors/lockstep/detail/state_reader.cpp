@@ -20,7 +20,7 @@ namespace {
 // Pool and HashMap store their slots in segments that double in size. A directory block links the segments.
 constexpr std::uint64_t first_segment_slots = 8;
 constexpr std::uint64_t directory_links = 28;
-constexpr std::uint64_t slot_prefix_bytes = 8;  // Precedes a Pool object or a HashMap entry.
+constexpr std::uint64_t slot_prefix_bytes = 8;  // Size of the header before a Pool object or a HashMap entry.
 constexpr std::uint32_t max_tree_levels = 32;
 
 std::uint64_t pool_slot_bytes(const StateType& object) {
@@ -88,7 +88,7 @@ std::uint64_t StateReader::follow(Link link) const {
   return std::uint64_t{link.units} << 4;
 }
 
-/// Returns true if the traversal does not follow the link at offset `link_at`.
+/// Returns true if the traversal is limited to the ranges in walk_.touched and the link at `link_at` is outside them.
 bool StateReader::skips(std::uint64_t link_at) const {
   if (walk_.touched == nullptr || !walk_.touched->within(link_at, sizeof(Link)).empty()) return false;
   walk_.skipped_links += hash_fixed_key(&link_at, sizeof link_at);
@@ -168,7 +168,7 @@ const StateType& StateReader::part(std::size_t index) const {
   return view_.descriptor().type(type_.parts[index]);
 }
 
-/// Returns a view of the value at `offset`, which has the type of part `index`.
+/// Returns a view of the value at `offset`. `index` selects its type among this value's field or element types.
 StateView StateReader::child(std::size_t index, std::uint64_t offset) const {
   require(view_.depth_ < StateView::max_depth, "values are nested too deeply or form a cycle");
   StateView view = view_;

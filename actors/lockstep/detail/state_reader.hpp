@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// StateReader decodes one value of an untrusted image. It is the only part of StateView that knows the byte layouts of
-/// the containers. Every function throws StateError if the image is corrupt.
+/// StateReader decodes one value in an image, which is an untrusted copy of an actor's memory. It implements the
+/// containers' byte layouts for StateView. Every function throws StateError if the image is corrupt.
 
 #include <functional>
 
@@ -26,7 +26,7 @@ struct StateWalk {
   std::uint64_t target = UINT64_MAX;          ///< An image offset to search for.
   bool met_target = false;                    ///< Set when a visited block contains `target`.
   std::vector<StateBlock>* blocks = nullptr;  ///< If set, receives the visited blocks.
-  const TouchedUnits* touched = nullptr;      ///< If set, a map follows only the links in these units.
+  const TouchedUnits* touched = nullptr;      ///< If set, map traversal follows only links stored in these ranges.
   std::uint64_t skipped_links = 0;            ///< Sum of the hashed offsets of the links that were not followed.
 };
 
@@ -57,13 +57,13 @@ class StateReader {
 
   /// Returns the offset of a container's array, root node or directory, or 0 if it has none.
   [[nodiscard]] std::uint64_t storage() const;
-  /// Returns the position of a Ring's first element, or 0 for other types. An element keeps its position.
+  /// Returns a Ring's head counter, which increases with each pop_front(). Returns 0 for other types.
   [[nodiscard]] std::uint32_t front() const;
   /// Returns the number of array slots or buckets, including the free ones of a Ring or Pool.
   [[nodiscard]] std::uint64_t slots() const;
   /// Returns the offset of a Pool slot or a HashMap bucket.
   [[nodiscard]] std::uint64_t slot_offset(std::uint64_t index) const;
-  /// Returns the indexes of the elements, Pool slots or buckets that overlap `touched`. An element may be absent.
+  /// Returns the indexes of the elements, Pool slots or buckets that overlap `touched`, including unused slots.
   [[nodiscard]] std::vector<std::uint64_t> touched_indexes(const TouchedUnits& touched) const;
   /// Returns the entries of a map that are reachable through the links in StateWalk::touched.
   [[nodiscard]] std::vector<StateEntry> touched_entries() const;

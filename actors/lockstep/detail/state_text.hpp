@@ -19,7 +19,7 @@ namespace lockstep::detail {
 [[nodiscard]] WideInt load_integer(const StateType& type, std::string_view bytes);
 [[nodiscard]] double load_real(std::string_view bytes);
 
-/// Format a number or a String.
+/// These functions format a number or a String as plain text or as JSON.
 [[nodiscard]] std::string scalar_text(const StateType& type, std::string_view bytes);
 [[nodiscard]] std::string scalar_json(const StateType& type, std::string_view bytes);
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The inline bytes of each container, for the layout versions that StateReader accepts.
+/// Plain structs that mirror the data members of each container, so that StateReader can decode them from raw bytes.
 
 #include "lockstep/detail/arena.hpp"
 

@@ -22,7 +22,7 @@
 
 namespace lockstep::detail {
 
-/// Returns a value that makes a field present.
+/// Returns a dummy value for a field, so that the generated Create function does not omit the field.
 template <class Field>
 Field placeholder(fbs::Position any_object) {
   if constexpr (std::is_pointer_v<Field>) {
@@ -191,7 +191,7 @@ class TableEncoder {
       return std::apply([&](const auto&... args) { return this->write_table<typename Arg::Table>(args...); },
                         value.fields);
     } else {
-      needs_check_ = true;  // The copy omits an unknown union member, even if the field is required.
+      needs_check_ = true;  // Copying drops unknown union members, which can leave a required field absent.
       return fbs::MessageCopier(writer_, scratch_.positions).copy(Arg::MiniReflectTypeTable(), &value);
     }
   }

@@ -26,7 +26,7 @@ struct TimerSlot {
   std::uint32_t message_type = 0;
   std::uint32_t length = 0;  ///< Payload size in bytes.
   Link payload;
-  /// In a free slot, the index + 1 of the next free slot. In a periodic timer, see ActorTimers::note_skip().
+  /// In a free slot, the index + 1 of the next free slot. A periodic timer reuses this field to track skipped firings.
   std::uint32_t next_free = 0;
 };
 static_assert(sizeof(TimerSlot) == 40);

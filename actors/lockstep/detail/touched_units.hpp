@@ -8,16 +8,16 @@
 
 namespace lockstep::detail {
 
-/// A set of the 16-byte units of an image.
+/// The parts of an actor's memory that may have changed, as a set of 16-byte units.
 struct TouchedUnits {
   static constexpr std::uint64_t unit_bytes = 16;
 
-  /// `count` adjacent slots at `offset`, numbered from `first`.
+  /// An array of `count` slots that starts at byte `offset`. The slots are numbered from `first`.
   struct Slots {
     std::uint64_t offset, slot_bytes, first, count;
   };
 
-  std::vector<std::uint64_t> units;  ///< Sorted.
+  std::vector<std::uint64_t> units;  ///< Byte offsets divided by unit_bytes, in ascending order.
 
   /// Returns the units that overlap a range of bytes.
   [[nodiscard]] std::span<const std::uint64_t> within(std::uint64_t offset, std::uint64_t bytes) const {

@@ -9,7 +9,7 @@
 
 namespace lockstep {
 
-/// A call that commit() makes. Its argument follows this struct in the log.
+/// A cleanup call that is postponed until commit(). The object to clean up follows this struct in the undo log.
 struct alignas(16) WriteBarrier::Disposal {
   Disposal* previous;
   Arena* arena;
@@ -48,7 +48,7 @@ bool WriteBarrier::add_disposal(Arena& arena, std::span<const std::byte> object,
   return true;
 }
 
-/// Makes the deferred calls with undo logging disabled.
+/// Runs the cleanup calls that add_disposal() postponed until commit. Their writes are not saved for undo.
 void WriteBarrier::run_disposals() {
   Arena* const newest = arena_;
   for (const Disposal* disposal = last_disposal_; disposal != nullptr; disposal = disposal->previous) {
@@ -104,7 +104,7 @@ void WriteBarrier::undo() {
 }
 
 void WriteBarrier::undo_query(Arena& arena) {
-  arena_ = &arena;  // The log of a query has no `enter` entry.
+  arena_ = &arena;  // undo() needs the arena, and a query does not call enter() to set it.
   undo();
   arena_ = nullptr;
 }

@@ -36,8 +36,8 @@ class WriteBarrier {
 
   static constexpr std::size_t min_log_bytes = 4096;
 
-  /// Keeps the handler's writes, runs the deferred disposals, and clears the undo log. Must not be called
-  /// if raised() reports a failure, even if the handler caught the exception.
+  /// Keeps the handler's writes, frees the memory whose release was postponed, and clears the undo log. Must not be
+  /// called if raised() reports a failure, even if the handler caught the exception.
   void commit();
   /// Rolls back the handler's writes and clears the undo log.
   void undo();
@@ -81,7 +81,7 @@ class WriteBarrier {
     enter,    ///< The following entries apply to another arena. Saves that arena's allocation counters.
     write,    ///< Old contents of a range.
     zero,     ///< A range whose old contents are zero.
-    scratch,  ///< A Disposal, or the set of saved chunks. Undo ignores it.
+    scratch,  ///< Bookkeeping data that is stored in the log. undo() ignores it.
   };
   struct Trailer {          // Ends each undo log entry. Offsets and sizes are in 16-byte units.
     std::uint32_t at;       ///< Offset in the arena.
@@ -130,12 +130,12 @@ class WriteBarrier {
   }
   /// Makes subsequent undo log entries apply to `arena`. Returns false if the log is full.
   [[nodiscard]] bool enter(Arena& arena);
-  /// Returns true if a range of `bytes` fits in the part of the log that holds exact ranges.
+  /// Returns true if `bytes` fit in the first eighth of the log, where ranges are not rounded up to whole chunks.
   [[nodiscard]] bool fits_exactly(std::size_t bytes) const {
     return exact_end_ - top_ >= static_cast<std::ptrdiff_t>(bytes + sizeof(Trailer));
   }
-  /// Decisions that affect the image use this function and never used_bytes(). The log's size depends on the order in
-  /// which the handler accesses elements, and compilers evaluate `v[i] + v[j]` in different orders.
+  /// Returns true if the handler has freed or replaced more bytes than an eighth of the undo log. Allocation decisions
+  /// must use this and not used_bytes(), which depends on the compiler's evaluation order and can differ by replica.
   [[nodiscard]] bool has_discarded_much() const { return discarded_bytes_ > budget_bytes() / 8; }
   /// Returns the slot of saved_chunks_ that holds `chunk`, or the empty slot for it. Returns null if the log is full.
   [[nodiscard]] const std::byte** chunk_slot(const std::byte* chunk);
@@ -150,14 +150,14 @@ class WriteBarrier {
   WriteObserver* observer_ = nullptr;
   Range first_;
   Range last_;
-  Range reused_;                 // The large block most recently taken from a free list. A `zero` entry covers it.
+  Range reused_;                 // The latest large block taken from a free list. Undo zeroes it, so it needs no copy.
   Enter* last_enter_ = nullptr;  // The newest `enter` entry in the log. Each one links to the one before.
   Disposal* last_disposal_ = nullptr;
   std::uint64_t discarded_bytes_ = 0;  // Size of the old contents that the handler has freed or replaced.
   std::byte* begin_;
   std::byte* end_;
-  std::byte* exact_end_;  // End of the part for exact ranges. Equals begin_ once a chunk has been saved.
-  std::span<const std::byte*> saved_chunks_;  // A hash set of addresses, stored in the log. Empty until needed.
+  std::byte* exact_end_;  // Beyond this point, the log saves whole chunks instead of exact byte ranges.
+  std::span<const std::byte*> saved_chunks_;  // Hash set of the addresses of the chunks saved so far.
 };
 
 }  // namespace lockstep

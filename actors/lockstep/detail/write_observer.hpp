@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A WriteObserver learns exactly which bytes of an arena may change. Changes to the ArenaHeader and to the range
-/// passed to Arena::begin_step() are not reported. A rollback changes only bytes that are reported in the same step.
+/// A WriteObserver is notified of the bytes in an actor's memory that a handler may change. The ArenaHeader and the
+/// range passed to Arena::begin_step() are not reported. A rollback changes only bytes reported for the same handler.
 
 #include <cstdint>
 

@@ -23,7 +23,7 @@ void CheckpointAgreement::note_log_only(consensus::NodeId node, bool is_log_only
 }
 
 AgreementVerdict CheckpointAgreement::note(consensus::NodeId node, const Checkpoint& checkpoint) {
-  // Ignore checkpoints older than the retained window.
+  // Only the newest `kept` checkpoints are stored. Ignore a report that is older than all of them.
   if (batches_.size() >= kept && checkpoint.batch < batches_.begin()->first) return {};
   Batch& batch = batches_[checkpoint.batch];
   if (!batch.by_node.emplace(node, checkpoint).second) return {};

@@ -15,7 +15,7 @@ void DivergenceMonitor::take_checkpoint(const Checkpoint& checkpoint) {
   handle_verdict(parts_.agreement.note(parts_.agreement.self(), checkpoint));
 }
 
-/// Resends the newest state hash. The old connection may have lost it, and an idle cluster produces no new one.
+/// Resends the newest state hash to a reconnected peer, which may have missed it. An idle cluster produces no new hash.
 void DivergenceMonitor::on_handshake_done(consensus::NodeId peer, bool is_log_only) {
   parts_.agreement.note_log_only(peer, is_log_only);
   if (newest_checkpoint_)
@@ -64,7 +64,7 @@ void DivergenceMonitor::raise_alarm(const AgreementVerdict& verdict) {
              is_in_majority ? verdict.node : agreement.differing_peer(verdict.batch), is_in_majority});
 }
 
-/// Stops this member from executing or leading because its state differs. Records this in a marker file first.
+/// Handles a state that differs from the majority's: writes a marker file, then stops executing and leading.
 void DivergenceMonitor::fence(const AgreementVerdict& verdict) {
   const std::string known = parts_.agreement.describe(verdict.batch);
   if (auto written =

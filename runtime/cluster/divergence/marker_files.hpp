@@ -32,7 +32,7 @@ struct Fence {
   std::optional<Checkpoint> majority;  ///< The majority's hashes; empty if a local check found the mismatch.
 };
 
-/// Formats a header line of the `diverged` file.
+/// Formats the line of the `diverged` marker file that records the batch at which the state hashes differed.
 [[nodiscard]] std::string first_line(const Fence& fence);
 [[nodiscard]] std::string first_line_undecided(std::uint64_t batch);
 

@@ -64,7 +64,7 @@ TEST_CASE("force_reconfigure appends a single-member configuration in a new term
   auto reader = must(JournalReader::open(disk, directory, 3));
   const auto batch = reader.next();
   REQUIRE((batch && *batch));
-  CHECK((*batch)->header->schema_id == schema_id_of(schema));  // Peers reject any other schema.
+  CHECK((*batch)->header->schema_id == schema_id_of(schema));  // The new batch keeps the journal's schema.
   CHECK((*batch)->header->last_time_ns == 10);                 // Timestamps never decrease.
 }
 

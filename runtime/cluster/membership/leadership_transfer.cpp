@@ -6,7 +6,7 @@
 namespace lockstep::cluster {
 
 Result<void> LeadershipTransfer::start(std::uint64_t now_ms, consensus::NodeId node, consensus::Update& update) {
-  // Fail early, because each transfer attempt stalls clients.
+  // Reject an unreachable target now, because the leader accepts no writes while it attempts a transfer.
   if (node != 0 && !parts_.peers.is_connected(node))
     return fail(ErrorCode::usage, fmt::format("cannot transfer leadership: node {} is not connected", node));
   return parts_.engine.transfer(now_ms, node == 0 ? next_target() : node, update);

@@ -25,7 +25,7 @@ class LeadershipTransfer {
   explicit LeadershipTransfer(const Parts& parts) : parts_(parts) {}
 
   void request() { requested_.store(true, std::memory_order_relaxed); }
-  /// Clears the request. Publish the Raft status first, or other threads may conclude that the transfer has ended.
+  /// Clears the request. First publish a Raft status that shows the transfer, or other threads may think it has ended.
   void clear_request() { requested_.store(false, std::memory_order_release); }
   [[nodiscard]] bool is_requested() const { return requested_.load(std::memory_order_acquire); }
 

@@ -2,7 +2,7 @@
 #pragma once
 
 /// MembershipChanger carries out operator requests for membership changes and leadership transfers, one at a time. A
-/// reply remains available until the next request is posted.
+/// reply remains available until the next request is posted. The outcomes of a request:
 ///
 ///     waiting ──▶ done        the change is committed and applied locally, or leadership was transferred
 ///        ├──────▶ rejected    nothing changed; the message gives the reason

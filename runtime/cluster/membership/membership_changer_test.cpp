@@ -143,7 +143,7 @@ TEST_CASE("membership changes run one at a time and complete when applied") {
   CHECK(reply.index == 100);
   CHECK(fixture.log.tries == 1);
   const auto next = fixture.post({Kind::remove, 9});
-  CHECK(fixture.work(next, 4).outcome == Outcome::done);  // Node 9 is not a member.
+  CHECK(fixture.work(next, 4).outcome == Outcome::done);  // Removing a non-member succeeds at once.
   CHECK_FALSE(fixture.changer.reply(request_id));
   fixture.engine.status_.last_index = 101;  // Even a request that changes nothing waits for this entry to commit.
   const auto last = fixture.post({Kind::remove, 9});
@@ -193,7 +193,7 @@ TEST_CASE("removing the leader transfers leadership and redirects the request") 
   Fixture fixture;
   fixture.engine.membership_ = voters(4);
   const auto request_id = fixture.post({Kind::remove, 1});
-  // Each transfer fails, because transferring_to stays 0.
+  // The stub engine never reports a transfer in progress, so each attempt counts as failed.
   for (int asked = 1; asked < MembershipChanger::Options().leadership_transfers; ++asked)
     CHECK(fixture.work(request_id, 1).outcome == Outcome::waiting);
   CHECK(fixture.work(request_id, 1).outcome == Outcome::rejected);

@@ -43,8 +43,8 @@ void PeerRoster::update() {
   parts_.agreement.set_voters(std::move(voters));
 }
 
-/// Handles a peer's report that this node was removed from the cluster. Ignores it as stale while a leader is
-/// replicating to this node. The local log cannot confirm a removal: a later entry may add this node again.
+/// Stops this node when a peer reports its removal from the cluster. The report may be stale, because the node may have
+/// been added again. It is therefore ignored if a leader is replicating to this node or the log has a newer membership.
 void PeerRoster::on_removed(consensus::NodeId peer, consensus::Index index) {
   const consensus::NodeId self = parts_.agreement.self();
   const MembershipHistory::Change* const newest = membership_.newest();

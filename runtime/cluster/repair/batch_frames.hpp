@@ -2,7 +2,7 @@
 #pragma once
 
 /// Frame bodies for journal repair (see peer_frames.hpp). A member requests missing batches by index and verifies them
-/// against its hash chain.
+/// against its hash chain. The diagrams show byte offsets.
 ///
 ///     batch_fetch       BatchFetch: the requested range; last < first requests only the receiver's status.
 ///                       With batch_fetch_snapshot, the receiver also sends an install_request

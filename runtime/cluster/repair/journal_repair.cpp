@@ -56,7 +56,7 @@ int JournalRepair::advance() {
   return done;
 }
 
-/// Starts repairing the next range of missing batches, and chooses how to repair it.
+/// Chooses how to repair the next range of missing batches (gap), and starts that repair.
 void JournalRepair::begin_gap() {
   if (gaps_.empty()) return;
   restart_fetch();
@@ -71,7 +71,7 @@ void JournalRepair::begin_gap() {
   if (segment_bytes_ == 0 || !knows_segment_start()) fall_back("the start of the corrupt segment is unknown");
 }
 
-/// Restarts fetching at the start of the current gap, with all peers eligible.
+/// Discards the batches fetched so far and requests the missing range again from its start, trying every peer.
 void JournalRepair::restart_fetch() {
   const Gap& gap = gaps_.front();
   strategy_ = Strategy::fill;
@@ -83,7 +83,7 @@ void JournalRepair::restart_fetch() {
   segment_bytes_ = segment_bytes_of(disk_, recovered_.directory, gap).value_or(0);
 }
 
-/// Returns false if the gap is at the start of a pruned journal, where the first index is unknown.
+/// Returns false if the index of the first missing batch is unknown, because all earlier batches were pruned.
 bool JournalRepair::knows_segment_start() const {
   return gaps_.front().before.index != 0 || state().oldest_segment_id == 1;
 }
@@ -182,7 +182,7 @@ void JournalRepair::fill() {
       gaps_.pop_front();
     return begin_gap();
   }
-  // The remaining batches belong to the next segment.
+  // The fetched batches that did not fit in this segment file go into the next one.
   if (*filled == 0 && gap.segment_id > state().newest_segment_id)
     return fall_back("the missing batches do not fit in the existing segments");
   if (*filled != 0) gap.before = position_after(gathered_[*filled - 1].header);
@@ -191,7 +191,7 @@ void JournalRepair::fill() {
   gathered_.erase(gathered_.begin(), gathered_.begin() + static_cast<std::ptrdiff_t>(*filled));
 }
 
-/// Handles a gap that cannot be filled: truncates the journal before it if possible, or else requests a snapshot.
+/// Handles missing batches that cannot be restored in place: plans to truncate before them, or else to get a snapshot.
 void JournalRepair::fall_back(std::string_view why) {
   const Gap& gap = gaps_.front();
   // If the first batches are missing, truncation would also discard the only record of where the journal starts.
@@ -263,7 +263,7 @@ void JournalRepair::refetch_from_gap(bool must_truncate) {
   publish_progress("requesting the journal tail");
 }
 
-/// Persists the new durable position, because the old one may refer to a truncated batch.
+/// Stores the repaired journal's end in the hard state, where the previous value may refer to a truncated batch.
 bool JournalRepair::note_end() {
   HardState next = state();
   next.durable_index = end_->index;
@@ -317,7 +317,7 @@ void JournalRepair::finish() {
         {ErrorCode::corrupt, fmt::format("{}/{}, even after repair; check the disk and replace this member with "
                                          "'lockstep cluster add' and 'lockstep cluster remove'",
                                          recovered_.directory, describe(next))});
-  // Batches this member once executed are still missing, because a new leader's commit index can lag. Retry later.
+  // The fetch stopped at the leader's commit index, which can lag after an election. If it fell short, retry later.
   if (end_ && next.before == *end_) leader_status_.reset(), backoff_until_ns_ = now_ns_ + backoff_ns;
   first_gap_ = next;
   gaps_.assign(left->begin(), left->end());

@@ -37,10 +37,10 @@ namespace lockstep::cluster {
 
 /// Repair progress for status output.
 struct RepairProgress {
-  std::size_t gaps = 0;     ///< Remaining gaps, including the current one.
-  std::uint64_t first = 0;  ///< First missing batch of the current gap.
+  std::size_t gaps = 0;     ///< Ranges of missing batches still to repair, including the current one.
+  std::uint64_t first = 0;  ///< First batch of the range under repair.
   std::uint64_t last = 0;
-  std::uint64_t fetched = 0;  ///< Batches fetched for the current gap.
+  std::uint64_t fetched = 0;  ///< Batches of that range fetched so far.
   std::string activity;
 };
 

@@ -22,7 +22,7 @@ constexpr std::uint64_t ignore_corruption_ms = 60'000;
 void RepairResponder::on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted) {
   if (!parts_.state.is_working()) return;
   const consensus::Status& status = parts_.engine.status();
-  // Use the batch pool's commit index. It is restored from the journal on restart, but the Raft engine's is not.
+  // Read the commit index from the batch pool, because the Raft engine forgets its own on restart.
   const consensus::Index end = parts_.writer.truncating() ? 0 : parts_.writer.durable_index();
   const consensus::Index committed = std::min(parts_.pool.committed().read(), end);
   BatchPiece local_status{.committed = committed, .flags = batch_piece_intact};

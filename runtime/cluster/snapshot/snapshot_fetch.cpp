@@ -27,7 +27,7 @@ void SnapshotFetch::offer(consensus::NodeId peer, consensus::InstallRequest requ
   if (!manifest || stage_ == Stage::whole) return;
   Offer made{peer, peer, std::move(request), *manifest};
   if (offer_ && offer_->manifest == made.manifest) {
-    offer_ = std::move(made);  // Resume from the new sender.
+    offer_ = std::move(made);  // The same snapshot was offered again. Continue downloading it, from this peer.
     return;
   }
   // Keep the current download across a leader change, even if the new leader offers a different snapshot.

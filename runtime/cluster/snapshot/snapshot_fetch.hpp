@@ -2,7 +2,7 @@
 #pragma once
 
 /// SnapshotFetch downloads an offered snapshot into install.snp, with a window of outstanding requests. It then
-/// verifies the file and compares it with the offered manifest. Meanwhile the member keeps its log and votes.
+/// verifies the file and compares it with the offered manifest. Meanwhile the member keeps its log and votes. Stages:
 ///
 ///     idle ──offer──▶ fetching ──▶ verifying ──▶ whole ──take()──▶ idle
 ///
@@ -25,7 +25,7 @@
 namespace lockstep::cluster {
 
 struct FetchProgress {
-  consensus::NodeId peer = 0;  ///< The source peer.
+  consensus::NodeId peer = 0;  ///< The peer that sends the snapshot.
   std::uint64_t index = 0;     ///< The snapshot's batch index.
   std::uint64_t bytes = 0;     ///< Bytes received.
   std::uint64_t total_bytes = 0;
@@ -58,7 +58,7 @@ class SnapshotFetch {
  private:
   enum class Stage : std::uint8_t { idle, fetching, verifying, whole };
   struct Offer {
-    consensus::NodeId peer = 0;    ///< The source peer.
+    consensus::NodeId peer = 0;    ///< The peer that sends the snapshot.
     consensus::NodeId leader = 0;  ///< Leader of the request's term.
     consensus::InstallRequest request;
     SnapshotManifest manifest;

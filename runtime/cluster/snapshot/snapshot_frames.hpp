@@ -2,7 +2,7 @@
 #pragma once
 
 /// Frame bodies for snapshot transfer (see peer_frames.hpp). The offer is a Raft message. The receiver then requests
-/// the file in pieces, outside the consensus engine.
+/// the file in pieces, outside the consensus engine. The diagrams show byte offsets.
 ///
 ///     install_request   InstallRequestBody, then the members as a control.Membership
 ///

@@ -2,7 +2,7 @@
 #pragma once
 
 /// SnapshotManifest identifies an offered snapshot, so that a peer can fetch and verify it. It is opaque to the
-/// consensus engine and is sent unchanged in an install_request.
+/// consensus engine and is sent unchanged in an install_request. Layout, with byte offsets:
 ///
 ///      0       8            16             32      48      64
 ///     +-------+------------+--------------+-------+-------+

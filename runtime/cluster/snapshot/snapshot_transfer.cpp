@@ -28,7 +28,7 @@ SnapshotTransfer::SnapshotTransfer(const Parts& parts, SnapshotControl* control,
       fetch_(parts.disk, parts.directory, parts.writer.hard_state().cluster_id) {}
 
 Result<int> SnapshotTransfer::retain(bool lacks_space, consensus::Update& update) {
-  // Defer new snapshots while a peer downloads an older one. Pruning would delete that file and the log after it.
+  // A peer that is downloading a snapshot needs that file and the log after it, so prune only if the disk is full.
   const bool waits = parts_.state.now_ms() < hold_snapshots_until_ms_ && !lacks_space;
   return retention_.keep(parts_.engine, waits ? 0 : parts_.divergence.agreed_batch(), parts_.state.now_ms(), update);
 }
@@ -51,7 +51,7 @@ bool SnapshotTransfer::has_agreed_snapshot() const {
 
 void SnapshotTransfer::on_snapshot_fetch(consensus::NodeId peer, const SnapshotPiece& wanted) {
   if (!parts_.state.is_working()) return;
-  // Postpone pruning only if the download advances, so that a peer that keeps restarting it cannot block pruning.
+  // Postpone pruning only when the peer makes progress. Otherwise a download that keeps restarting would block it.
   const std::pair asked(wanted.index, wanted.offset);
   if (auto& furthest = fetched_up_to_[peer]; asked > furthest)
     furthest = asked, hold_snapshots_until_ms_ = parts_.state.now_ms() + fetch_pause_ms;

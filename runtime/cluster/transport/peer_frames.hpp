@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Wire format of the peer protocol, version 1. A frame is a 16-byte header and `length` bytes of body. Fields are
-/// little-endian and naturally aligned, with no implicit padding. Reserved bytes are zero.
+/// Wire format of the peer protocol. A frame is a 16-byte header and `length` bytes of body. Fields are
+/// little-endian and naturally aligned, with no implicit padding. Reserved bytes are zero. Diagrams show byte offsets.
 ///
 ///      0        4      5      8       16
 ///     +--------+------+------+-------+---------

@@ -62,7 +62,7 @@ class RepairHandler {
 class SkipHandler {
  public:
   virtual ~SkipHandler() = default;
-  /// Reports a completed handshake, before any Raft message is sent to the peer.
+  /// Called when the handshake with `peer` completes, before any Raft message is sent to it.
   virtual void on_connected(consensus::NodeId peer) = 0;
   virtual void on_skip(consensus::NodeId peer, const SkipBody& body) = 0;
 };

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// PeerLink is the protocol state machine of one peer connection. It has no socket or clock.
+/// PeerLink is the protocol state machine of one peer connection. It has no socket or clock. The handshake:
 ///
 ///     dialer                         acceptor
 ///       │ ───────── hello ─────────▶ │  checks cluster, membership, application and genesis
@@ -36,7 +36,7 @@ class PeerLink {
   /// The local identity and admission rules. Must outlive the link.
   struct Self {
     PeerHello hello;                     ///< The handshake message to send. Each link adds its own nonce.
-    const Manifest* manifest = nullptr;  ///< If null, another program is rejected without listing the differences.
+    const Manifest* manifest = nullptr;  ///< This program's types, for reporting how a peer's differ; may be null.
     ClusterKey key;
     std::vector<consensus::NodeId> members;  ///< Nodes allowed to connect.
     std::vector<consensus::NodeId> voters;   ///< The voting subset of `members`.

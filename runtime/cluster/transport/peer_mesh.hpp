@@ -54,7 +54,7 @@ class PeerMesh {
 
   struct Options {
     PeerHello hello;                     ///< This node's handshake message. Each connection adds a nonce.
-    const Manifest* manifest = nullptr;  ///< See PeerLink::Self.
+    const Manifest* manifest = nullptr;  ///< This program's types, for reporting how a peer's differ; may be null.
     ClusterKey key;
     std::vector<PeerAddress> peers;  ///< The other members.
     std::size_t max_batch_bytes = 1 << 20;
@@ -88,7 +88,7 @@ class PeerMesh {
   int poll(const Now& now, const PeerHandlers& handlers);
   /// Queues a Raft message, reading its entries from `batches`.
   void send(const consensus::Message& message, BatchSource& batches);
-  /// Queues a frame with an already encoded body.
+  /// Queues a frame whose body is already encoded.
   void send(consensus::NodeId node, PeerFrameKind kind, std::span<const std::byte> body);
   /// Queues this member's state hashes for every connected peer.
   void broadcast(const Checkpoint& checkpoint);
@@ -107,7 +107,7 @@ class PeerMesh {
     std::string in_flight;  ///< Bytes being sent. They must stay unchanged until the `sent` event.
     bool sending = false;
     bool connected = false;
-    bool is_removed = false;  ///< The peer was removed; close once the output is sent.
+    bool is_removed = false;  ///< The peer left the cluster; close once the output is sent.
     std::int64_t handshake_deadline_ns = 0;
     std::int64_t last_received_ns = 0;
     std::int64_t last_sent_ns = 0;
@@ -164,8 +164,8 @@ class PeerMesh {
   std::vector<Peer> peers_;
   std::vector<RemovedPeer> removed_;
   LoggedFault logged_unauthenticated_;
-  std::vector<std::unique_ptr<Connection>> unauthenticated_;  ///< Accepted, with the handshake pending.
-  std::vector<std::unique_ptr<Connection>> closing_;          ///< Closing; the network still uses their buffers.
+  std::vector<std::unique_ptr<Connection>> unauthenticated_;  ///< Incoming connections still in their handshake.
+  std::vector<std::unique_ptr<Connection>> closing_;          ///< Kept until the network stops using their buffers.
 };
 
 }  // namespace lockstep::cluster

@@ -42,7 +42,7 @@ DiskThreads::~DiskThreads() {
 }
 
 void DiskThreads::start() {
-  // Workers inherit this mask, so signals are delivered to other threads.
+  // Block all signals while starting the workers. They inherit the mask, so they never receive a signal.
   sigset_t all, before;
   sigfillset(&all);
   pthread_sigmask(SIG_SETMASK, &all, &before);

@@ -29,7 +29,7 @@ class EpollDisk final : public PosixFiles {
 
  private:
   DiskOperations operations_;
-  std::vector<DiskCompletion> finished_;  ///< Finished writes and syncs. Each token is a DiskOperations slot.
+  std::vector<DiskCompletion> finished_;  ///< Finished writes and syncs. Each token is an index into operations_.
   std::vector<DiskCompletion> gathered_;
   std::vector<DiskCompletion> delivered_;
   DiskThreads writers_;

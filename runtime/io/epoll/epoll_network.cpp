@@ -104,7 +104,7 @@ void EpollNetwork::on_ready(Tag tag, std::uint32_t readiness) {
   if ((connection.watched & EPOLLIN) != 0) {
     receive_some(tag.slot);
   } else if ((readiness & (EPOLLHUP | EPOLLERR)) != 0) {
-    // epoll always reports EPOLLHUP and EPOLLERR. Deregister the paused connection so that wait() can sleep.
+    // epoll keeps reporting a hangup or error even while reading is paused. Deregister the socket to avoid a busy loop.
     ::epoll_ctl(epoll_, EPOLL_CTL_DEL, connection.fd, nullptr);
     connection.registered = false;
     connection.watched = 0;

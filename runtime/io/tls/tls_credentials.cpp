@@ -98,7 +98,7 @@ Result<TlsCredentials> TlsCredentials::load(const TlsFiles& files) {
   SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
   SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
   SSL_CTX_set_num_tickets(context, 0);
-  // A partial write may resume from a different buffer address.
+  // Let SSL_write() accept part of the data, and let a retry pass the data at a different address.
   SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
   // Allow trusting only an intermediate CA, because the root CA may also sign certificates outside the cluster.
   X509_STORE_set_flags(SSL_CTX_get_cert_store(context), X509_V_FLAG_PARTIAL_CHAIN);

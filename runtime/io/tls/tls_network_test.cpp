@@ -206,7 +206,7 @@ TEST_CASE("random input is never delivered as application data") {
     pair.connect(nullptr, &nodes.two);
     REQUIRE(pair.wait_open());
     std::string garbage = random_text(1 + random() % 2000, random());
-    if (round % 2 == 0) garbage.replace(0, 5, std::string("\x16\x03\x01\x00\x10", 5));  // Record header.
+    if (round % 2 == 0) garbage.replace(0, 5, std::string("\x16\x03\x01\x00\x10", 5));  // A valid TLS header.
     pair.dialer->send(garbage);
     pair.wait([&] { return pair.acceptor->closed; }, 100);
     pair.dialer->network.close(pair.dialer->id);  // The acceptor may be waiting for the rest of a record.
@@ -257,7 +257,7 @@ TEST_CASE("close() discards queued events") {
   dialer.send("too late");
   acceptor.send("too late");
   clock.advance(10'000'000);
-  CHECK(split.first().poll().empty());  // Also queues events for split.second().
+  CHECK(split.first().poll().empty());  // Queues the acceptor's events, which close() must discard.
   there.close(acceptor.id);
   for (int iterations = 0; iterations < 20; ++iterations) step();
   CHECK(acceptor.received.empty());

@@ -14,8 +14,8 @@ namespace {
 
 constexpr unsigned common_flags = IORING_SETUP_CQSIZE | IORING_SETUP_CLAMP;
 
-// Linux 5.19 and 6.0 lack DEFER_TASKRUN. COOP_TASKRUN also avoids interrupts, and TASKRUN_FLAG signals when
-// io_uring_enter is needed.
+// Setup flag combinations, tried in order until the kernel accepts one. DEFER_TASKRUN (Linux 6.1) and the older
+// COOP_TASKRUN keep completions from interrupting the thread. TASKRUN_FLAG shows when completions are pending.
 constexpr unsigned flag_sets[] = {
     IORING_SETUP_SINGLE_ISSUER | IORING_SETUP_DEFER_TASKRUN | IORING_SETUP_TASKRUN_FLAG | IORING_SETUP_SUBMIT_ALL |
         IORING_SETUP_R_DISABLED | common_flags,
@@ -86,8 +86,8 @@ int IoUring::open_with(const io_uring_params& params, std::span<const unsigned> 
   LOCKSTEP_ASSERT(!open_, "an io_uring must be opened only once");
   std::uint32_t submissions = submission_entries, completions = completion_entries;
   int result = try_flag_sets(params, steps, submissions, completions);
-  // The queues count against RLIMIT_MEMLOCK (64 KiB in some containers). Smaller queues are safe, because overflow is
-  // buffered.
+  // Retry with smaller queues, because they count against RLIMIT_MEMLOCK (64 KiB in some containers). This is safe:
+  // entries that do not fit in a queue are buffered, not lost.
   while (result == -ENOMEM && submissions > smallest_submission_queue) {
     submissions /= 2;
     completions = std::max(completions / 2, submissions);
@@ -116,7 +116,7 @@ int IoUring::try_flag_sets(const io_uring_params& wanted, std::span<const unsign
       completion_entries_ = params.cq_entries;
       return 0;
     }
-    // Only EINVAL indicates an unsupported flag.
+    // Try the next flag combination only after EINVAL, which indicates an unsupported flag.
     if (result != -EINVAL) break;
   }
   return result;
@@ -172,7 +172,7 @@ void IoUring::move_waiting() {
 
 void IoUring::check(const char* operation, int result) {
   enters_.add();
-  // EBUSY and EAGAIN are transient. Submissions stay queued.
+  // The errors below are transient. Unsubmitted entries stay queued for the next call.
   if (result >= 0 || result == -EINTR || result == -ETIME || result == -EAGAIN || result == -EBUSY) return;
   log(LogLevel::error, "io", "{}", system_error(operation, "on a ring", -result).message);
   LOCKSTEP_ASSERT(false,
@@ -191,7 +191,7 @@ void IoUring::submit_and_gather() {
   if (polled) submit();  // Makes a system call only if the polling thread is asleep.
   if (!polled && io_uring_sq_ready(&ring_) != 0) {
     check("io_uring_submit_and_get_events", io_uring_submit_and_get_events(&ring_));
-    // Submit the backlog until the kernel stops accepting entries. The next call retries the rest.
+    // Submit the entries that did not fit in the queue, until the kernel accepts no more. The next call continues.
     for (std::size_t before = 0; !waiting_.empty() && waiting_.size() != before;) {
       before = waiting_.size();
       move_waiting();
@@ -206,7 +206,7 @@ void IoUring::submit_and_sleep(std::int64_t timeout_ns) {
   move_waiting();
   __kernel_timespec timeout{timeout_ns / 1'000'000'000, timeout_ns % 1'000'000'000};
   io_uring_cqe* first = nullptr;
-  // Do not sleep while there is an unsubmitted backlog.
+  // Do not sleep while entries are still waiting for space in the submission queue.
   if (!waiting_.empty()) timeout = {};
   __kernel_timespec* limit = timeout_ns < 0 && waiting_.empty() ? nullptr : &timeout;
   check("io_uring_submit_and_wait_timeout", io_uring_submit_and_wait_timeout(&ring_, &first, 1, limit, nullptr));

@@ -93,8 +93,7 @@ class IoUring {
   /// Returns how often the ring was submitted to, polled or waited on. With SQPOLL, few of these operations need a
   /// system call. Thread-safe.
   [[nodiscard]] std::uint64_t enters() const { return enters_.value(); }
-  /// Counts completion queue overflows, on which the kernel buffers completions and ends multishot requests.
-  /// Thread-safe.
+  /// Returns how often the completion queue overflowed. An overflow loses no completions. Thread-safe.
   [[nodiscard]] std::uint64_t overflows() const { return overflows_.value(); }
 
  private:

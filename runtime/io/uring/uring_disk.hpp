@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// io_uring implementation of Disk. Syncs run on a kernel worker, so a spinning reactor thread does not delay them as
-/// it would delay RWF_DSYNC writes. Background work runs on one worker thread. Buffers are not registered, because that
-/// uses locked memory for no measurable gain. Not thread-safe.
+/// io_uring implementation of Disk. It submits separate syncs, which run on a kernel thread, because a busy-polling
+/// caller would delay RWF_DSYNC writes. Background jobs run on one worker thread. Buffers are not registered with
+/// io_uring, because that uses locked memory for no measurable gain. Not thread-safe.
 
 #include <vector>
 

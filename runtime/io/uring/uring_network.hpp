@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// io_uring implementation of Network, using multishot accept and multishot receive with a provided buffer ring. Not
+/// io_uring implementation of Network. Accepts and receives are multishot: one request yields many completions. Not
 /// thread-safe.
 ///
-/// Any completion, even one with data, can end a multishot receive, so IORING_CQE_F_MORE is always checked. After
-/// ENOBUFS, the connection waits for a free buffer before it is rearmed.
+/// The kernel can end a multishot receive at any completion by clearing IORING_CQE_F_MORE. The receive is then
+/// resubmitted, as soon as a receive buffer is free.
 ///
-///     open --EOF, error or close()--> ending: shutdown(), cancel --nothing outstanding--> close(fd), `closed`
-///
-/// Closing a descriptor does not cancel its operations, so a slot is released only after all of them complete.
+/// On EOF, an error or close(), the socket is shut down and its operations are cancelled. Only after all of them
+/// complete is the descriptor closed, the connection's slot released and the `closed` event delivered.
 
 #include <cstdint>
 #include <deque>

@@ -10,8 +10,8 @@
 namespace lockstep::io {
 namespace {
 
-// Since Linux 6.13, io_uring_enter delivers at most 20 deferred completions. Call it up to `rounds_per_poll` times,
-// while each call yields at least `full_round` completions. Fewer are not worth another system call.
+// Since Linux 6.13, one io_uring_enter call delivers at most 20 deferred completions. run_once() therefore repeats the
+// call up to `rounds_per_poll` times, and stops early when a call yields fewer than `full_round` completions.
 constexpr int rounds_per_poll = 16;
 constexpr int full_round = 16;
 
@@ -27,7 +27,7 @@ UringReactor::UringReactor(const ReactorOptions& options)
     : network_(ring_, options, counts_), disk_(ring_, [this] { waker_.wake(); }) {}
 
 UringReactor::~UringReactor() {
-  // Only the owning thread can wait for its requests. If it has exited, the kernel has already finished them.
+  // Wait for disk I/O, which only the ring's owning thread can do. If that thread has exited, its I/O is finished.
   while (owner_ == std::this_thread::get_id() && disk_.in_flight() > 0) {
     ring_.submit_and_sleep(-1);
     ring_.reap([this](const RingCompletion& completion) { dispatch(completion); });

@@ -17,7 +17,7 @@ namespace lockstep::io {
 
 class UringReactor final : public Reactor {
  public:
-  /// Fails with ring_unavailable() if io_uring cannot be set up.
+  /// Creates the reactor. If io_uring cannot be set up, the error explains why.
   [[nodiscard]] static Result<std::unique_ptr<Reactor>> make(const ReactorOptions& options);
 
   explicit UringReactor(const ReactorOptions& options);

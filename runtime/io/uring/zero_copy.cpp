@@ -21,7 +21,7 @@
 namespace lockstep::io {
 namespace {
 
-/// Temporary ring for one probe.
+/// A temporary io_uring for testing whether the kernel supports a feature.
 class TrialRing {
  public:
   explicit TrialRing(unsigned flags) : error_(-io_uring_queue_init(8, &ring_, flags)) {}
@@ -80,7 +80,7 @@ bool is_known(io_uring* ring, int operation) {
   return probe != nullptr && io_uring_opcode_supported(probe.get(), operation) != 0;
 }
 
-constexpr std::uint32_t no_such_queue = 0xffff'fffe;  // The kernel reserves ~0 for "no queue".
+constexpr std::uint32_t no_such_queue = 0xffff'fffe;  // A nonexistent NIC queue index. 0xffff'ffff is reserved.
 
 int register_receive_queue(io_uring* ring, unsigned interface_index, std::byte* memory, std::size_t page_bytes) {
   abi::ZeroCopyArea area{};

@@ -11,7 +11,7 @@
 
 namespace lockstep::io {
 
-/// Checks the nearest existing parent if `data_directory` is missing, or the current directory if it is "".
+/// Runs all host checks. The disk checks use `data_directory` (default: ".") or its nearest existing parent.
 [[nodiscard]] std::vector<Capability> probe_host(const std::string& data_directory);
 
 }  // namespace lockstep::io

@@ -89,7 +89,7 @@ Capability check_isolation(const TuningFacts& facts) {
                       proposal(facts))};
 }
 
-/// Timer ticks and RCU callbacks matter only on isolated CPUs.
+/// Checks that isolated CPUs are free of timer ticks and RCU callbacks. Passes if no CPU is isolated.
 Capability check_tickless(const TuningFacts& facts) {
   const std::string feature = "tickless isolated CPUs (nohz_full, rcu_nocbs)";
   if (facts.isolated.empty())

@@ -149,7 +149,7 @@ def missing_inputs_are_reported(cluster):
     expect(bisect(bundles, salt=3), "handler", "cards.Faults/1.plain", "07", "branch")
     run("strip", "--strip-debug", "-o", f"{cluster.work}/stripped", cards)
     assert "with -g" in bisect(bundles, 3, f"{cluster.work}/stripped")["undetermined"][0]
-    fails(4, ["cards.Faults"], other_program, "replay", "bisect", *bundles)
+    fails(4, ["written by a different application"], other_program, "replay", "bisect", *bundles)
     fails(2, ["listed twice"], cards, "replay", "bisect", bundles[0], bundles[0] + "/")
     flip_bit(f"{bundles[1]}/evidence", 5000)
     fails(3, ["evidence: the checksum does not match"], cards, "replay", "bisect", *bundles)

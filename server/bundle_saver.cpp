@@ -52,16 +52,16 @@ Evidence BundleSaver::collect(const cluster::DivergenceAlarm& alarm) {
   for (std::uint32_t i = 0; i < execution.executors(); ++i)
     requests.push_back(execution.host(i).recorder()->request(pages_after));
   wake_executors_();
-  std::vector<RecordedEvidence> rings;
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     while (requests[i].wait_for(bundle_poll_interval) != std::future_status::ready)
       if (stopped_) execution.host(i).recorder()->poll();
-    rings.push_back(requests[i].get());
   }
+  std::vector<RecordedEvidence> rings;  // get() can throw, so no request may still be pending here.
+  for (auto& answered : requests) rings.push_back(answered.get());
   return {config_.cluster_node, describe_host(), rings};
 }
 
-void BundleSaver::save(const cluster::DivergenceAlarm& alarm) {
+void BundleSaver::save(const cluster::DivergenceAlarm& alarm) try {
   const Evidence evidence = collect(alarm);
   saved_batch_ = evidence.header().last_batch;
   // A member can execute a batch before its own disk has stored the batch.
@@ -72,11 +72,16 @@ void BundleSaver::save(const cluster::DivergenceAlarm& alarm) {
     return log(LogLevel::error, "cluster",
                "cannot save a complete divergence bundle: {}; pass the data directory {} to `replay bisect` instead",
                path.error().message, config_.data);
-  // The peer may have detected the divergence at another batch.
+  // The name of the peer's bundle is unknown, because the peer may have detected the divergence at another batch.
   log(LogLevel::error, "cluster",
       "saved a divergence bundle; to find the cause, copy the newest bundle from the data directory of node {0} and "
       "run: {1} replay bisect {2} bundle-*-node{0}",
       alarm.peer, program_invocation_name, *path);
+} catch (
+    const std::exception& error) {  // The member must continue to serve, even if the evidence does not fit in memory.
+  log(LogLevel::error, "cluster",
+      "cannot save a divergence bundle: {}; pass the data directory {} to `replay bisect` instead", error.what(),
+      config_.data);
 }
 
 }  // namespace lockstep

@@ -10,6 +10,8 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/divergence/bundle.hpp"
+#include "replay/state/state_names.hpp"
+#include "replay/stored_manifest.hpp"
 
 namespace lockstep {
 namespace {
@@ -27,7 +29,7 @@ Result<ActorHashes> hashes_in_snapshot(const DataDirectory& directory, std::uint
 
 }  // namespace
 
-ActorHashes actor_hashes(const DataDirectory& names, const Evidence& evidence, const BatchRange& range) {
+ActorHashes actor_hashes(const Manifest& manifest, const Evidence& evidence, const BatchRange& range) {
   std::map<Address, ActorHash> by_address;
   for (const EvidenceRecord& record : evidence.records()) {
     if (!range.contains(record.batch())) continue;
@@ -42,7 +44,7 @@ ActorHashes actor_hashes(const DataDirectory& names, const Evidence& evidence, c
   }
   ActorHashes hashes;
   for (const auto& [address, hash] : by_address)
-    if (hash.effects != 0) hashes[names.name_of(address)] = {address, hash.state, hash.effects};
+    if (hash.effects != 0) hashes[actor_name(manifest, address)] = {address, hash.state, hash.effects};
   return hashes;
 }
 
@@ -52,8 +54,8 @@ Result<ActorHashes> read_actor_hashes(const std::string& directory, const BatchR
     return fail(ErrorCode::incomplete,
                 fmt::format("{} has no bundle that covers batches {} to {}", directory, range.after + 1, range.last));
   PosixDisk disk;
-  const auto names = LOCKSTEP_TRY(DataDirectory::open(disk, directory));
-  return actor_hashes(names, *evidence, range);
+  const Manifest manifest = LOCKSTEP_TRY(read_manifest(disk, directory));
+  return actor_hashes(manifest, *evidence, range);
 }
 
 std::string print_actor_hashes(const Result<ActorHashes>& hashes) {

@@ -15,15 +15,14 @@ namespace lockstep {
 
 struct ActorHash {
   Address address = {};
-  std::uint64_t state = 0;  ///< 0 if the actor was not hashed, or has stopped.
-  std::uint64_t effects =
-      0;  ///< Covers the replies, messages and traps of each invocation. 0 if there was no invocation.
+  std::uint64_t state = 0;    ///< 0 if the actor was not hashed, or has stopped.
+  std::uint64_t effects = 0;  ///< Hash of all replies, messages and traps. 0 if the actor did not run.
 };
 /// Maps a name such as `bank.Branch/3` to the actor's hashes.
 using ActorHashes = std::map<std::string, ActorHash>;
 
 /// Returns the hashes of the actors that ran in `range`, as of its end, which must be a checkpoint.
-[[nodiscard]] ActorHashes actor_hashes(const DataDirectory& names, const Evidence& evidence, const BatchRange& range);
+[[nodiscard]] ActorHashes actor_hashes(const Manifest& manifest, const Evidence& evidence, const BatchRange& range);
 /// Like actor_hashes(), for a bundle or data directory. Fails with `incomplete` if no evidence covers the range.
 [[nodiscard]] Result<ActorHashes> read_actor_hashes(const std::string& directory, const BatchRange& range);
 

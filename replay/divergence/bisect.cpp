@@ -118,8 +118,8 @@ class Bisector {
   }
 
   void list_actors() {
-    found_.actors =
-        differing_actors(actor_hashes(directory_, evidence(0), range_), actor_hashes(directory_, evidence(1), range_));
+    found_.actors = differing_actors(actor_hashes(directory_.manifest(), evidence(0), range_),
+                                     actor_hashes(directory_.manifest(), evidence(1), range_));
   }
 
   Result<void> compare_invocations() {
@@ -185,7 +185,8 @@ class Bisector {
   [[nodiscard]] ValueDifferences differences_before(const RecordPair& records, std::span<const std::byte> image) const {
     auto nodes = node_images(records[0]->actor(), image, records[0]->info.id);
     for (std::size_t side = 0; side < 2; ++side) {
-      // Bytes that only one node recorded are compared with those of the replay, if the replay is reliable.
+      // If only one node recorded a byte, the replay supplies the other node's value. A replay that already differs
+      // from the nodes cannot do that, so the byte is then treated as equal.
       if (!starts_equal_) nodes[side].load_old_bytes(*records[1 - side]);
       if (starts_equal_ && nodes[side].can_undo_later_writes())
         nodes[side].load_pages([](std::uint64_t) { return true; });
@@ -243,6 +244,7 @@ class Bisector {
     const auto end = LOCKSTEP_TRY(directory_.after_batch(
         std::min({evidence(0).header().last_batch, evidence(1).header().last_batch, directory_.last().batch})));
     const std::uint64_t checkpoint_seq = end.seq - end.seq % replayer_->genesis().checkpoint_interval;
+    if (checkpoint_seq < directory_.first().seq) return {};
     range_ = {std::max(evidence(0).header().first_batch, evidence(1).header().first_batch) - 1,
               LOCKSTEP_TRY(directory_.at_seq(checkpoint_seq)).batch};
     if (range_.last <= range_.after || range_.last < found_.batches.last) return {};
@@ -295,7 +297,7 @@ class Bisector {
   BatchRange range_;  // The batches whose evidence is compared.
   std::unique_ptr<Replayer> replayer_;
   bool starts_equal_ = true;  // The replay has the state of the nodes at their last equal checkpoint.
-  ValueDifferences nothing_;
+  ValueDifferences nothing_;  // Makes find_stores() watch no value.
 };
 
 }  // namespace

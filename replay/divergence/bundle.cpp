@@ -7,6 +7,7 @@
 #include <filesystem>
 #include <map>
 
+#include "base/system_error.hpp"
 #include "journal/disk/file_copy.hpp"
 #include "journal/disk/owned_file.hpp"
 #include "journal/disk/posix_disk.hpp"
@@ -44,12 +45,16 @@ Result<std::multimap<std::uint64_t, std::string>> list_bundles(Disk& disk, const
   return bundles;
 }
 
-/// Keeps a bundle from filling the disk of a member that still serves.
+/// Limits a bundle to half of the free space, less a reserve. All members save their bundles at the same time, so full
+/// disks would stop the whole cluster.
 Result<void> require_free_space(const std::string& data, std::uint64_t bytes) {
   constexpr std::uint64_t reserve_bytes = 256U << 20U;
+  const std::uint64_t needed = 2 * bytes + reserve_bytes;
   std::error_code error;
-  if (std::filesystem::space(data, error).available >= bytes + reserve_bytes) return {};
-  return fail(ErrorCode::full, fmt::format("{} has less than {} MiB free", data, (bytes + reserve_bytes) >> 20U));
+  const std::uint64_t available = std::filesystem::space(data, error).available;
+  if (error) return system_failure("read the free space of", data, error.value());
+  if (available >= needed) return {};
+  return fail(ErrorCode::full, fmt::format("{} has less than {} MiB free", data, needed >> 20U));
 }
 
 /// Returns the total size of the segments after a snapshot, or of all segments if `snapshot` is 0.
@@ -68,11 +73,18 @@ Result<std::uint64_t> journal_bytes_after(Disk& disk, const std::string& data, s
   return total;
 }
 
-Result<std::uint64_t> link_snapshot(Disk& disk, const SliceRequest& request, std::uint64_t index) {
+/// Links a snapshot into the bundle, or else copies it. `other_bytes` is the size of the rest of the bundle.
+Result<std::uint64_t> link_snapshot(Disk& disk, const SliceRequest& request, std::uint64_t index,
+                                    std::uint64_t other_bytes) {
   const std::string name = snapshot_name(index);
+  const std::string source = request.from + "/" + name;
   std::error_code error;
-  std::filesystem::create_hard_link(request.from + "/" + name, request.to + "/" + name, error);
-  if (error) LOCKSTEP_TRY(copy_file(disk, request.from + "/" + name, request.to, name));
+  std::filesystem::create_hard_link(source, request.to + "/" + name, error);
+  if (!error) return index;
+  const std::uint64_t bytes = std::filesystem::file_size(source, error);
+  if (error) return system_failure("read the size of", source, error.value());
+  LOCKSTEP_TRY(require_free_space(request.from, bytes + other_bytes));
+  LOCKSTEP_TRY(copy_file(disk, source, request.to, name));
   return index;
 }
 
@@ -83,10 +95,10 @@ Result<Slice> cut_bundle(Disk& disk, SliceRequest request, std::uint64_t batch, 
   std::uint64_t start = source.first().batch;
   for (const Position& snapshot : source.snapshots())
     if (snapshot.batch <= agreed && snapshot.batch < batch) start = snapshot.batch;
-  const std::uint64_t bytes = LOCKSTEP_TRY(journal_bytes_after(disk, request.from, start));
-  LOCKSTEP_TRY(require_free_space(request.from, bytes + evidence.bytes().size()));
+  const std::uint64_t bytes = LOCKSTEP_TRY(journal_bytes_after(disk, request.from, start)) + evidence.bytes().size();
+  LOCKSTEP_TRY(require_free_space(request.from, bytes));
   request.last_seq = LOCKSTEP_TRY(source.after_batch(std::min(evidence.header().last_batch, source.last().batch))).seq;
-  if (start != 0) request.write_snapshot = [&] { return link_snapshot(disk, request, start); };
+  if (start != 0) request.write_snapshot = [&] { return link_snapshot(disk, request, start, bytes); };
   return cut_slice(disk, request);
 }
 
@@ -98,13 +110,21 @@ Result<void> write_evidence_file(Disk& disk, const std::string& bundle, const Ev
   return disk.sync_directory(bundle);
 }
 
+Result<Evidence> load_evidence(Disk& disk, const std::string& path) {
+  // [cluster] evidence_bytes is at most 4 GiB, and the saved pages add up to twice that size.
+  constexpr std::uint64_t max_file_bytes = 13ULL << 30U;
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
+  const std::uint64_t size = LOCKSTEP_TRY(disk.size(file.id()));
+  if (size > max_file_bytes) return fail(ErrorCode::corrupt, "the file is larger than any that a node writes");
+  std::vector<std::byte> bytes(size);
+  LOCKSTEP_TRY(disk.read(file.id(), 0, bytes));
+  return Evidence::decode(std::move(bytes));
+}
+
 Result<std::optional<Evidence>> read_evidence_file(Disk& disk, const std::string& bundle) {
   const std::string path = evidence_path(bundle);
   if (std::error_code error; !std::filesystem::exists(path, error) && !error) return std::nullopt;
-  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
-  std::vector<std::byte> bytes(LOCKSTEP_TRY(disk.size(file.id())));
-  LOCKSTEP_TRY(disk.read(file.id(), 0, bytes));
-  auto evidence = Evidence::decode(std::move(bytes));
+  auto evidence = load_evidence(disk, path);
   if (evidence) return std::move(*evidence);
   return fail(
       evidence.error().code,
@@ -119,7 +139,7 @@ Result<std::string> save_bundle(const std::string& data, std::uint64_t batch, co
   PosixDisk disk;
   std::string path = data + "/" + bundle_name(batch, evidence.header().node);
   const std::string unfinished = data + "/unfinished-bundle";
-  std::error_code ignored;  // A directory that remains makes a later step fail.
+  std::error_code ignored;  // If a removal fails, the later step that needs the name reports the error.
   std::filesystem::remove_all(unfinished, ignored);
   for (auto older = LOCKSTEP_TRY(list_bundles(disk, data)); older.size() > 1; older.erase(older.begin()))
     std::filesystem::remove_all(older.begin()->second, ignored);

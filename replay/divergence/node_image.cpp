@@ -62,7 +62,7 @@ NodeImage::NodeImage(const Evidence& evidence, const Replayed& replayed, std::ui
     if (record.info.id >= replayed.before) {
       later_.push_back(&record);
     } else if (record.flags != 0) {
-      earlier.clear();  // An unrecorded write may have replaced those bytes.
+      earlier.clear();  // An unrecorded write may have replaced the bytes of the earlier records.
     } else {
       earlier.push_back(&record);
       for (const EvidencePart& part : record.parts())

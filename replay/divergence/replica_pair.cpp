@@ -58,8 +58,8 @@ Result<void> find_first_unequal(ReplicaPair& pair) {
   }
 }
 
-/// Fails unless equal checkpoints show that the nodes agree. Different journals can have checkpoints at different
-/// batches.
+/// Called when no common checkpoint differs. Fails if that does not prove agreement, because different journals can
+/// have their checkpoints at different batches.
 Result<void> require_comparable(const ReplicaPair& pair) {
   const DataDirectory& one = pair.directories[0];
   const DataDirectory& other = pair.directories[1];

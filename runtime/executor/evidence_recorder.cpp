@@ -13,7 +13,8 @@ namespace {
 
 using PartKind = EvidencePart::Kind;
 
-/// The effects of a record may use one share of this size. The containers and the actor struct each add a share.
+/// A record has this much room for each of its three sections: effects, container writes and actor struct writes. A
+/// section may also use the room that the earlier sections left.
 constexpr std::size_t record_share_bytes = 64U << 10U;
 constexpr std::size_t max_evidence_record_bytes = 3 * record_share_bytes + 128;
 
@@ -73,7 +74,7 @@ class PartWriter {
   }
 
  private:
-  /// Adds the changed units of the first block.
+  /// Adds the 16-byte units that changed in the arena's first block, which holds the actor struct.
   void add_struct(const std::byte* old, const std::byte* now, std::size_t bytes) {
     end_ += record_share_bytes;
     for (std::size_t at = unrecorded_prefix_bytes - sizeof(ArenaHeader); at < bytes; at += 16)
@@ -181,12 +182,14 @@ void EvidenceRecorder::attach(EvidenceRecorder* recorder) {
   for (const std::uint32_t shard : host_.owned()) host_.shard(shard).memory().observe_hashes(recorder);
 }
 
-void EvidenceRecorder::start_ring(std::uint64_t last_batch) {
-  ring_ = {.memory = std::make_unique_for_overwrite<std::byte[]>(newest_batch_.size() * chunk_bytes),
-           .first_batch = batch_ + 1,
-           .last_batch = last_batch};
-  ring_.chunks.resize(newest_batch_.size());
+/// Starts an empty ring and returns the previous one. If the allocation fails, the previous ring stays in use.
+RecordedEvidence EvidenceRecorder::start_ring(std::uint64_t last_batch) {
+  RecordedEvidence other{.first_batch = batch_ + 1, .last_batch = last_batch};
+  other.memory = std::make_unique_for_overwrite<std::byte[]>(newest_batch_.size() * chunk_bytes);
+  other.chunks.resize(newest_batch_.size());
+  std::swap(ring_, other);
   open_chunk(0);
+  return other;
 }
 
 void EvidenceRecorder::open_chunk(std::size_t number) {
@@ -245,9 +248,9 @@ void EvidenceRecorder::add_hash(std::span<const std::byte> image, PartKind kind,
 
 RecordedEvidence EvidenceRecorder::take(std::optional<std::uint64_t> pages_after) {
   close_chunk();
-  RecordedEvidence taken = std::move(ring_);
-  std::ranges::rotate(taken.chunks, taken.chunks.begin() + static_cast<std::ptrdiff_t>(chunk_ + 1));
-  start_ring(taken.last_batch);
+  const auto oldest = static_cast<std::ptrdiff_t>(chunk_ + 1);
+  RecordedEvidence taken = start_ring(ring_.last_batch);
+  std::ranges::rotate(taken.chunks, taken.chunks.begin() + oldest);
   if (pages_after) PageCopier(host_, taken, 2 * taken.chunks.size() * chunk_bytes).copy_changed_after(*pages_after);
   return taken;
 }
@@ -263,7 +266,11 @@ std::future<RecordedEvidence> EvidenceRecorder::request(std::optional<std::uint6
 void EvidenceRecorder::serve_request() {
   requested_.store(false, std::memory_order_relaxed);  // The promise orders this store before the next request.
   std::promise<RecordedEvidence> result = std::move(result_);
-  result.set_value(take(pages_after_));
+  try {
+    result.set_value(take(pages_after_));
+  } catch (const std::bad_alloc&) {
+    result.set_exception(std::current_exception());
+  }
 }
 
 }  // namespace lockstep

@@ -63,7 +63,7 @@ class EvidenceRecorder final : private HashObserver {
   void add_hash(std::span<const std::byte> image, EvidencePart::Kind kind, std::uint64_t page, const Digest& hash);
 
   void attach(EvidenceRecorder* recorder);
-  void start_ring(std::uint64_t last_batch);
+  RecordedEvidence start_ring(std::uint64_t last_batch);
   void open_chunk(std::size_t number);
   void close_chunk();
   EvidenceRecord& open_record(const InvocationInfo& info);
@@ -75,7 +75,7 @@ class EvidenceRecorder final : private HashObserver {
   EvidenceRecord* hashes_ = nullptr;  // The record of the actor that is being hashed, or null.
   std::uint64_t batch_;
   std::size_t chunk_ = 0;
-  std::vector<std::uint64_t> newest_batch_;  // For each chunk.
+  std::vector<std::uint64_t> newest_batch_;  // The last batch that wrote to each chunk.
   RecordedEvidence ring_;                    // Its chunks are in the order of their addresses.
 
   std::atomic<bool> requested_{false};  // Publishes the next two fields.

@@ -60,8 +60,9 @@ VariationResult compare_with_node(const DataDirectory& directory, const Baseline
   const Verification& node = baseline.end.verification;
   VariationResult result{{"node", "the hashes that the node recorded", ""}, node.verdict, node.reason};
   if (baseline.end.hashes.empty()) result.reason = "the baseline was stopped, because no variation reached the end";
-  // A running node has not hashed its last batches yet, but every hash that it has recorded was compared.
-  if (node.verdict == MatrixVerdict::incomplete && node.compared != 0 &&
+  // A running node has not hashed its last batches yet, which is acceptable if all its recorded hashes were compared.
+  // The hash of the starting snapshot does not count, because it covers no replayed batch.
+  if (node.verdict == MatrixVerdict::incomplete && node.equal_up_to_batch > baseline.from.batch &&
       node.equal_up_to_batch >= directory.last_hashed_batch()) {
     result.verdict = MatrixVerdict::equal;
     result.reason = fmt::format("compared up to batch {}: {}", node.equal_up_to_batch, node.reason);

@@ -9,6 +9,7 @@
 #include <map>
 #include <sstream>
 
+#include "base/join.hpp"
 #include "base/json_text.hpp"
 #include "lockstep/detail/flat_writer.hpp"
 #include "lockstep/detail/message.hpp"
@@ -66,9 +67,7 @@ Result<std::uint64_t> parse_enum(const Enum& enumeration, const Input& in) {
     if (known) bits |= found->bits;
   }
   if (known && (count == 1 || enumeration.bit_flags)) return bits;
-  std::string expected;
-  for (const Enum::Value& value : enumeration.values) expected += (expected.empty() ? "" : ", ") + value.name;
-  return in.error("must be one of " + expected);
+  return in.error("must be one of " + join(enumeration.values, ", ", &Enum::Value::name));
 }
 
 /// Returns the sign-extended bits of an integer, bool or enum.

@@ -10,6 +10,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/join.hpp"
 #include "base/json_text.hpp"
 #include "control_generated.h"
 #include "lockstep/detail/message.hpp"
@@ -150,8 +151,7 @@ Result<void> RecordPrinter::check_type() const {
   if (std::ranges::any_of(all, named)) return {};
   std::ranges::sort(all, {}, [&](const std::string& name) { return std::pair(spelling_distance(type_, name), name); });
   all.resize(std::min(all.size(), shown));
-  std::string similar;
-  for (const std::string& name : all) similar += (similar.empty() ? "" : ", ") + name;
+  const std::string similar = join(all, ", ");
   return fail(ErrorCode::usage, fmt::format("no type in this journal matches '{}'; similar types: {}", type_, similar));
 }
 

@@ -91,7 +91,6 @@ struct TestKitCore::Core {
   void run(const BatchView& batch) {
     with_call_traps([&] { live->run(batch, [this] { collect(); }); });
     collect();
-    if (live->next_due_ns() != NextDue::messages_deferred) finish_unanswered();
     check_handlers();
   }
   /// Runs the recorded batches up to `last_batch`. Keeps only the reply to the request `reply_seq`, if that is nonzero.
@@ -119,12 +118,6 @@ struct TestKitCore::Core {
   std::uint64_t open_request() {
     unanswered.emplace(client_session, ++requests);
     return requests;
-  }
-  /// Gives an empty reply to each open request, as a node does once all actor messages are delivered.
-  void finish_unanswered() {
-    for (const auto& [route, request] : unanswered)
-      received.emplace_back(object_bytes(ReplyFrame{.request = request, .outcome = Outcome::no_reply}));
-    unanswered.clear();
   }
   void with_call_traps(const std::function<void()>& run_handlers) const {
     const auto scope = call_checker ? std::make_optional<CallTraps>() : std::nullopt;

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "base/join.hpp"
 #include "base/json_text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/snapshot/snapshots.hpp"
@@ -82,12 +83,9 @@ void to_json(nlohmann::json& out, const DifferingActor& actor) {
 
 std::string summarize_actors(const std::vector<DifferingActor>& actors) {
   const std::size_t shown = std::min<std::size_t>(actors.size(), 10);
-  std::string text;
-  for (const DifferingActor& actor : std::span(actors).first(shown))
-    text += fmt::format("{}{} ({})", text.empty() ? "" : ", ", actor.name,
-                        !actor.effects ? "state"
-                        : actor.state  ? "state and effects"
-                                       : "effects");
+  const std::string text = join(std::span(actors).first(shown), ", ", [](const DifferingActor& actor) {
+    return fmt::format("{} ({})", actor.name, !actor.effects ? "state" : actor.state ? "state and effects" : "effects");
+  });
   return shown == actors.size() ? text : fmt::format("{} and {} more", text, actors.size() - shown);
 }
 

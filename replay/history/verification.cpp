@@ -6,10 +6,13 @@
 
 namespace lockstep {
 
+const char* verdict_name(Verification::Verdict verdict) {
+  constexpr const char* names[] = {"equal", "diverged", "incomplete"};
+  return names[std::to_underlying(verdict)];
+}
+
 void to_json(nlohmann::json& out, const Verification& verification) {
-  constexpr const char* verdicts[] = {"equal", "diverged", "incomplete"};
-  out = {{"verdict", verdicts[std::to_underlying(verification.verdict)]},
-         {"equal_up_to_batch", verification.equal_up_to_batch}};
+  out = {{"verdict", verdict_name(verification.verdict)}, {"equal_up_to_batch", verification.equal_up_to_batch}};
   if (!verification.reason.empty()) out["reason"] = verification.reason;
 }
 

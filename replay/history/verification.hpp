@@ -17,6 +17,7 @@ struct Verification {
   std::string reason = {};         ///< Empty if the verdict is `equal`.
 };
 
+[[nodiscard]] const char* verdict_name(Verification::Verdict verdict);
 void to_json(nlohmann::json& out, const Verification& verification);
 
 }  // namespace lockstep

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <ranges>
 
+#include "base/join.hpp"
 #include "base/json_text.hpp"
 #include "replay/history/replayer.hpp"
 #include "replay/state/snapshot_state.hpp"
@@ -49,8 +50,7 @@ bool has_snapshot_at(const DataDirectory& directory, const Position& position) {
 }
 
 std::string available_snapshots(const DataDirectory& directory) {
-  std::string seqs;
-  for (const Position& each : directory.snapshots()) seqs += fmt::format("{}{}", seqs.empty() ? "" : ", ", each.seq);
+  const std::string seqs = join(directory.snapshots(), ", ", &Position::seq);
   return directory.path() + (seqs.empty() ? " has no snapshot" : " has snapshots only at seq " + seqs);
 }
 

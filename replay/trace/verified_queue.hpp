@@ -35,7 +35,7 @@ class VerifiedQueue {
   }
 
  private:
-  /// Bounds the memory if no hash follows for a long time. finish() still reports a later mismatch.
+  /// Beyond this count, the oldest results are released unverified. finish() still reports a later mismatch.
   static constexpr std::size_t max_held = 16384;
 
   void release(std::uint64_t batch) {

@@ -6,12 +6,15 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
+#include "base/join.hpp"
+
 namespace lockstep {
 namespace {
 
 using MatrixVerdict = Verification::Verdict;
 
-/// Keeps the differences that an earlier difference cannot have caused. An actor message may carry a differing value.
+/// Keeps the first difference, and the later ones that are independent of it: those of a client request to an actor
+/// that has not differed yet. Keeps one difference for each handler.
 DifferenceSink keep_findings(VariationResult& result) {
   return [&result, actors = std::set<std::string>(),
           handlers = std::set<std::string>()](InvocationDifference&& found) mutable {
@@ -71,17 +74,16 @@ VariationResult compare_with_node(const DataDirectory& directory, const Baseline
 }
 
 Result<std::vector<VariationResult>> select_variations(const MatrixOptions& options) {
-  std::string names;
   std::vector<VariationResult> selected;
   for (const Variation& variation : variations) {
-    names.append(names.empty() ? "" : ", ").append(variation.name);
     if (std::ranges::count(options.skipped, variation.name) == 0 &&
         (variation.name != "build" || !options.other_build.empty()))
       selected.push_back({variation});
   }
   for (const std::string& name : options.skipped)
     if (std::ranges::count(variations, name, &Variation::name) == 0)
-      return fail(ErrorCode::usage, fmt::format("unknown variation '{}'; the variations are {}", name, names));
+      return fail(ErrorCode::usage, fmt::format("unknown variation '{}'; the variations are {}", name,
+                                                join(variations, ", ", &Variation::name)));
   if (selected.empty()) return fail(ErrorCode::usage, "all variations are skipped; keep at least one");
   return selected;
 }
@@ -147,18 +149,15 @@ MatrixVerdict MatrixReport::verdict() const {
 }
 
 void to_json(nlohmann::json& out, const MatrixReport& report) {
-  const auto name_of = [](MatrixVerdict verdict) {
-    return std::array{"equal", "diverged", "incomplete"}[static_cast<std::size_t>(verdict)];
-  };
   out = {{"schema", "lockstep.matrix/1"},
-         {"verdict", name_of(report.verdict())},
+         {"verdict", verdict_name(report.verdict())},
          {"from", report.baseline.from},
          {"to", report.baseline.to},
          {"invocations", report.baseline.invocations}};
   for (const VariationResult& result : report.results)
     out["variations"].push_back({{"name", result.variation.name},
                                  {"change", result.variation.change},
-                                 {"verdict", name_of(result.verdict)},
+                                 {"verdict", verdict_name(result.verdict)},
                                  {"reason", result.reason},
                                  {"findings", result.findings},
                                  {"same_as", result.same_as}});

@@ -12,6 +12,7 @@
 
 #include "base/decimal.hpp"
 #include "base/system_error.hpp"
+#include "replay/process_support.hpp"
 #include "replay/variation/variation.hpp"
 
 namespace lockstep {
@@ -20,13 +21,6 @@ namespace {
 constexpr std::string_view crash_report_phrase = " crashed the program: ";  // See crash_handler.cpp.
 constexpr std::size_t max_frame_header_bytes = 64;
 constexpr std::size_t max_frame_body_bytes = std::size_t{4} << 30U;
-
-std::vector<char*> pointers_to(std::vector<std::string>& strings) {
-  std::vector<char*> pointers;
-  for (std::string& text : strings) pointers.push_back(text.data());
-  pointers.push_back(nullptr);
-  return pointers;
-}
 
 }  // namespace
 
@@ -54,12 +48,13 @@ Result<void> ReplayProcess::start(const std::string& program, const StreamSettin
   posix_spawn_file_actions_addopen(&files, STDOUT_FILENO, "/dev/null", O_WRONLY, 0);
   posix_spawn_file_actions_adddup2(&files, fileno(error_output_.get()), STDERR_FILENO);
   posix_spawn_file_actions_adddup2(&files, write_end.get(), record_stream_descriptor);
-  // A container can forbid fixed addresses. A dependence on addresses then appears in the variation "repeat".
+  // Only the variation "addresses" runs with address randomisation. If a container forbids personality(), all do, and
+  // a handler that depends on addresses already differs in the variation "repeat".
   const auto own = static_cast<unsigned long>(personality(0xFFFFFFFF));
   constexpr unsigned long fixed_addresses = ADDR_NO_RANDOMIZE;
   personality(settings.variation == "addresses" ? own & ~fixed_addresses : own | fixed_addresses);
-  const int error = posix_spawnp(&pid_, program.c_str(), &files, nullptr, pointers_to(arguments).data(),
-                                 pointers_to(environment).data());
+  const int error =
+      posix_spawnp(&pid_, program.c_str(), &files, nullptr, argv_of(arguments).data(), argv_of(environment).data());
   personality(own);
   posix_spawn_file_actions_destroy(&files);
   if (error != 0) return system_failure("execute", program_, error);

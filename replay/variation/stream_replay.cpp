@@ -11,6 +11,7 @@
 #include "base/system_error.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/history/invocation_recorder.hpp"
+#include "replay/process_support.hpp"
 #include "replay/state/save_snapshot.hpp"
 #include "replay/variation/record_stream.hpp"
 #include "replay/variation/variation.hpp"
@@ -88,8 +89,7 @@ class BatchStreamer {
 
 /// Saves the state in a temporary directory and executes this program again. Returns only after an error.
 Result<void> continue_in_new_process(Replayer& replayer, StreamSettings settings) {
-  std::string directory = std::filesystem::temp_directory_path() / "lockstep-restore-XXXXXX";
-  if (mkdtemp(directory.data()) == nullptr) return system_failure("create", directory, errno);
+  const std::string directory = LOCKSTEP_TRY(make_temporary_directory("lockstep-restore"));
   auto saved = save_snapshot(replayer, directory);
   if (saved) {
     settings.saved_snapshot = directory + '/' + snapshot_name(replayer.position().batch);

@@ -6,6 +6,7 @@
 #include <fstream>
 #include <nlohmann/json.hpp>
 
+#include "base/join.hpp"
 #include "replay/divergence/bisect.hpp"
 #include "runtime/executor/crash_handler.hpp"
 #include "tools/cli/history_output.hpp"
@@ -52,13 +53,11 @@ void print_bisect_advice(const Bisection& found) {
   fmt::print("\nA replay on this machine reproduces {}.\n", a.is_reproduced   ? "A"
                                                             : b.is_reproduced ? "B"
                                                                               : "neither A nor B");
-  std::string names;
-  for (const std::string& name : found.hosts_differ_in) names.append(names.empty() ? "" : ", ").append(name);
-  if (!names.empty()) fmt::print("The two hosts differ in: {}\n", names);
+  if (!found.hosts_differ_in.empty()) fmt::print("The two hosts differ in: {}\n", join(found.hosts_differ_in, ", "));
   for (const std::string& fact : found.undetermined) fmt::print("Could not determine {}.\n", fact);
   std::string next = found.cause == Bisection::Cause::memory ? "replay verify --checked" : "replay verify --matrix";
   if (found.cause == Bisection::Cause::handler) next = "replay gdb --at " + found.invocation.value().id.text();
-  fmt::print("Next: {}\n", next_command(next, b.is_reproduced ? b.path : a.path));
+  fmt::print("next: {}\n", next_command(next, b.is_reproduced ? b.path : a.path));
 }
 
 void print_bisection(const Application& application, const Bisection& found) {

@@ -6,6 +6,7 @@
 #include <string>
 
 #include "base/clock.hpp"
+#include "base/join.hpp"
 #include "base/log.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "runtime/cluster/membership/force_reconfigure.hpp"
@@ -43,8 +44,7 @@ ExitCode force_reconfigure_command(const ForceReconfigureOptions& options) {
                      {"removed", reconfigured->left_out}});
     return ExitCode::equal;
   }
-  std::string left_out;
-  for (const auto node : reconfigured->left_out) left_out += fmt::format("{}{}", left_out.empty() ? "" : ", ", node);
+  const std::string left_out = join(reconfigured->left_out, ", ");
   fmt::print("{}: node {} at {} is the only member from batch {} on\n", options.data, reconfigured->member.id,
              reconfigured->member.address, reconfigured->batch);
   if (!left_out.empty())

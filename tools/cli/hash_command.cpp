@@ -167,7 +167,7 @@ void print_actor_comparison(const ActorComparison& comparison) {
   const auto directory = [](const std::string& source, const char* placeholder) {
     return parse_admin_address(source) ? placeholder : shell_word(source);
   };
-  fmt::print("Next, run the nodes' program with: replay bisect {} {}\n", directory(one, "BUNDLE_A"),
+  fmt::print("next, with the nodes' program: replay bisect {} {}\n", directory(one, "BUNDLE_A"),
              directory(other, "BUNDLE_B"));
 }
 

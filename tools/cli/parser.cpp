@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "base/decimal.hpp"
+#include "base/join.hpp"
 
 namespace lockstep::cli {
 namespace {
@@ -47,8 +48,7 @@ std::string usage_error(const CLI::App& app, const CLI::ParseError& error, const
     const std::string word = i < arguments.size() && !arguments[i].starts_with('-') ? arguments[i] : std::string();
     const auto named = std::ranges::find(all, word, [](const CLI::App* each) { return each->get_name(); });
     if (named == all.end()) {
-      std::string available;
-      for (const CLI::App* each : all) available += (available.empty() ? "" : ", ") + each->get_name();
+      const std::string available = join(all, ", ", [](const CLI::App* each) { return each->get_name(); });
       const std::string what = !word.empty()          ? fmt::format("unknown command '{}'", word)
                                : i < arguments.size() ? fmt::format("unexpected option '{}'", arguments[i])
                                                       : "missing command";

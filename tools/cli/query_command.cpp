@@ -11,6 +11,7 @@
 #include <sstream>
 
 #include "base/decimal.hpp"
+#include "base/join.hpp"
 #include "base/json_text.hpp"
 #include "lockstep/client.hpp"
 #include "replay/message_decoder.hpp"
@@ -48,9 +49,7 @@ Result<ClientOptions> client_options(const QueryOptions& options) {
 
 template <class Range, class Name>
 std::string names_of(const Range& range, Name name) {
-  std::string names;
-  for (const auto& each : range) names += (names.empty() ? "" : ", ") + std::string(name(each));
-  return names.empty() ? "none" : names;
+  return std::empty(range) ? "none" : join(range, ", ", name);
 }
 
 struct Target {

@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Functions for the commands that start another program.
+
+#include <cerrno>
+#include <cstdlib>
+#include <string>
+#include <vector>
+
+#include "base/system_error.hpp"
+
+namespace lockstep {
+
+/// Returns the null-terminated array that exec() takes. The result points into `words`.
+[[nodiscard]] inline std::vector<char*> argv_of(std::vector<std::string>& words) {
+  std::vector<char*> argv;
+  for (std::string& word : words) argv.push_back(word.data());
+  argv.push_back(nullptr);
+  return argv;
+}
+
+/// Creates a private directory in $TMPDIR or /tmp, and returns its path. The caller must remove the directory.
+[[nodiscard]] inline Result<std::string> make_temporary_directory(std::string_view prefix) {
+  const char* const parent = std::getenv("TMPDIR");
+  std::string path = parent != nullptr && *parent != '\0' ? parent : "/tmp";
+  path.append("/").append(prefix).append("-XXXXXX");
+  if (::mkdtemp(path.data()) == nullptr) return system_failure("create", path, errno);
+  return path;
+}
+
+}  // namespace lockstep

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Checks the direction of #include dependencies between folders.
+"""Checks the direction of #include dependencies between folders, and that no two types have the same name.
 
 A folder may include its own headers and those of earlier layers. Folders in the same layer are independent.
 Test code (*_test.cpp and testing/) may include anything, and only test code may include it.
@@ -54,6 +54,18 @@ def includes():
                         break
 
 
+def types_in(text):
+    """Yields the qualified name of each class or enum with external linkage that formatted source text defines."""
+    namespaces = []
+    for line in text.splitlines():
+        if opened := re.fullmatch(r"namespace ?([\w:]*) \{", line):
+            namespaces.append(opened[1])
+        elif line.startswith("}  // namespace"):
+            namespaces.pop()
+        elif (defined := re.match(r"(?:class|struct|enum class) (\w+)(?: final)? [:{]", line)) and all(namespaces):
+            yield "::".join([*namespaces, defined[1]])
+
+
 class LayersTest(unittest.TestCase):
     def test_rules(self):
         self.assertTrue(may_include("server/a.cpp", "journal/read/b.hpp"))
@@ -61,6 +73,17 @@ class LayersTest(unittest.TestCase):
         self.assertFalse(may_include("consensus/a.cpp", "journal/read/b.hpp"))
         self.assertFalse(may_include("journal/read/a.cpp", "journal/write/b.hpp"))
         self.assertFalse(may_include("server/a.cpp", "journal/testing/b.hpp"))
+
+    def test_type_names_are_unique(self):
+        """The linker silently merges the inline functions of two classes that have the same name."""
+        defined_in = {}
+        for folder in " ".join(LAYERS[""]).split():
+            for source in sorted((ROOT / folder).rglob("*.[ch]pp")):
+                path = str(source.relative_to(ROOT))
+                if not is_test_code(path):
+                    for name in types_in(source.read_text()):
+                        self.assertEqual(defined_in.setdefault(name, path), path, f"{name} is defined twice")
+        self.assertIn("lockstep::DataDirectory", defined_in)
 
     def test_tree(self):
         found = list(includes())

@@ -143,8 +143,8 @@ def lint_names_the_remaining_causes():
     assert LINT_RULES.items() <= found, found
 
 
-if platform.machine() != "x86_64":
-    skip("some variations require x86-64")
+if platform.machine() != "x86_64" or not {"avx2", "fma"} <= set(Path("/proc/cpuinfo").read_text().split()):
+    skip("some variations require x86-64 with AVX2 and FMA")
 with tempfile.TemporaryDirectory() as work:
     run_cases(each_variation_names_its_causes, deterministic_programs_give_no_finding, checked_mode_prints_a_backtrace,
               checked_mode_does_not_stop_a_debugger, a_variation_that_fails_is_not_equal, diff_lists_replies_and_fields,

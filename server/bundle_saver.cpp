@@ -77,8 +77,8 @@ void BundleSaver::save(const cluster::DivergenceAlarm& alarm) try {
       "saved a divergence bundle; to find the cause, copy the newest bundle from the data directory of node {0} and "
       "run: {1} replay bisect {2} bundle-*-node{0}",
       alarm.peer, program_invocation_name, *path);
-} catch (
-    const std::exception& error) {  // The member must continue to serve, even if the evidence does not fit in memory.
+} catch (const std::exception& error) {
+  // The member must continue to serve, even if the evidence does not fit in memory.
   log(LogLevel::error, "cluster",
       "cannot save a divergence bundle: {}; pass the data directory {} to `replay bisect` instead", error.what(),
       config_.data);

@@ -9,6 +9,7 @@
 #include "lockstep/actor.hpp"
 #include "lockstep/detail/state_reader.hpp"
 #include "replay/history/invocation_recorder.hpp"
+#include "replay/state/state_names.hpp"
 
 namespace lockstep::gdb {
 namespace {
@@ -153,8 +154,7 @@ Result<Inspector::Json> Inspector::container(const Json& request) {
 Result<ActorPath> Inspector::path_of(const Json& request) const {
   const std::string text = request.at("path");
   if (text.find('/') < text.find('[')) return parse_actor_path(directory_.manifest(), text);
-  return parse_actor_path(directory_.manifest(),
-                          directory_.name_of(actor_of(request)) + (text.empty() ? "" : ".") + text);
+  return parse_actor_path(directory_.manifest(), join_state_path(directory_.name_of(actor_of(request)), text));
 }
 
 Result<Inspector::Json> Inspector::state(const Json& request) const {
@@ -180,7 +180,7 @@ Result<Inspector::Json> Inspector::user_frame(const Json& request) {
 Result<Inspector::Json> Inspector::next_change(const Json& request) {
   const ActorPath path = LOCKSTEP_TRY(path_of(request));
   const std::string actor = directory_.name_of(path.actor);
-  const std::string name = actor + (path.field.empty() ? "" : ".") + path.field;
+  const std::string name = join_state_path(actor, path.field);
   const InvocationId from = *InvocationId::parse(request.at("id").get<std::string>());
   const bool includes_from = request.at("reported") != name;
   ReplayerOptions options;
@@ -202,7 +202,7 @@ Result<Inspector::Json> Inspector::next_change(const Json& request) {
     found = true;
     const auto after = replayer->state(path.actor);
     const std::string& innermost = path_contains(path.field, change->path) ? change->path : path.field;
-    // Reply now, because a later handler of the batch could crash.
+    // Reply now, because a later handler of the batch could crash. gdb ends this process after the first reply.
     reply(Json{{"id", {record.id.batch, record.id.shard, record.id.ordinal}},
                {"path", name},
                {"text", actor + (change->path.empty() ? "" : ".") + change->text()},

@@ -13,15 +13,10 @@
 #include "base/json_text.hpp"
 #include "base/system_error.hpp"
 #include "replay/gdb_modules.hpp"
+#include "replay/process_support.hpp"
 
 namespace lockstep::gdb {
 namespace {
-
-std::vector<char*> argv_of(std::vector<std::string>& words) {
-  std::vector<char*> argv(words.size() + 1);
-  for (std::size_t i = 0; i < words.size(); ++i) argv[i] = words[i].data();
-  return argv;
-}
 
 Result<void> check_debugger(const std::string& debugger) {
   std::vector<std::string> probe{debugger, "-nx", "-batch", "-ex", "python gdb.BreakpointLocation"};
@@ -37,10 +32,9 @@ Result<void> check_debugger(const std::string& debugger) {
                                                   debugger));
 }
 
-/// Writes the Python package to a new directory and returns the directory. The package deletes it after loading.
+/// Writes the Python package to a new directory and returns the directory. gdb deletes the directory later.
 Result<std::string> write_package() {
-  std::string directory = std::filesystem::temp_directory_path() / "lockstep-gdb-XXXXXX";
-  if (mkdtemp(directory.data()) == nullptr) return system_failure("create", directory, errno);
+  std::string directory = LOCKSTEP_TRY(make_temporary_directory("lockstep-gdb"));
   std::filesystem::create_directory(directory + "/lockstep_gdb");
   for (const auto& [name, text] : python_modules) {
     const std::string path = fmt::format("{}/lockstep_gdb/{}", directory, name);

@@ -6,13 +6,14 @@
 #include <nlohmann/json.hpp>
 #include <tuple>
 
+#include "base/join.hpp"
 #include "replay/entry_points.hpp"
 #include "replay/lint/reference_graph.hpp"
 
 namespace lockstep::lint {
 namespace {
 
-/// A way from a handler to a node.
+/// A path in the reference graph, from a handler to a function or variable.
 struct Route {
   CallChain user_frames = {};
   bool ends_in_user_code = false;
@@ -128,9 +129,7 @@ nlohmann::json findings_json(const std::vector<Finding>& findings) {
 }  // namespace
 
 std::string Finding::subject() const {
-  std::string text;
-  for (const std::string& name : subjects) text += (text.empty() ? "" : ", ") + name;
-  return text;
+  return join(subjects, ", ");
 }
 
 bool Report::is_complete() const {

@@ -6,6 +6,7 @@
 #include <memory>
 #include <nlohmann/json.hpp>
 
+#include "base/decimal.hpp"
 #include "replay/lint/lint.hpp"
 #include "tools/cli/output.hpp"
 
@@ -33,9 +34,8 @@ void print_lint_report(const lint::Report& result) {
     fmt::print("{}\n  Accepted: {}\n\n", finding_title(finding), finding.reason);
   for (const lint::Finding& gap : result.not_followed)
     fmt::print("{}\n  Not followed. {}\n\n", finding_title(gap), gap.rule->advice);
-  fmt::print("checked {} handlers: {} finding{}, {} accepted, {} not followed\n", result.handlers,
-             result.findings.size(), result.findings.size() == 1 ? "" : "s", result.accepted.size(),
-             result.not_followed.size());
+  fmt::print("checked {}: {}, {} accepted, {} not followed\n", pluralize(result.handlers, "handler"),
+             pluralize(result.findings.size(), "finding"), result.accepted.size(), result.not_followed.size());
   if (!result.findings.empty())
     fmt::print("to accept a finding, write above its line: // lockstep-lint: allow {}: REASON\n",
                result.findings.front().rule->name);

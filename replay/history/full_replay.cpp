@@ -54,7 +54,9 @@ std::string why_not_compared(const Replayer& replayer, bool to_the_end) {
   if (!recorded.unreadable().empty() && recorded.last_equal_batch() < last) return recorded.unreadable();
   if (to_the_end && hashed > last)
     return fmt::format("hashes are recorded up to batch {}, but the journal ends at batch {}", hashed, last);
-  return recorded.compared() == 0 ? "no recorded hashes to compare with" : "";
+  const std::uint64_t first = replayer.start().batch;
+  const bool compared_only_the_snapshot = last > first && recorded.last_equal_batch() <= first;
+  return recorded.compared() == 0 || compared_only_the_snapshot ? "no recorded hashes to compare with" : "";
 }
 
 Result<FullReplay> replay_once(const DataDirectory& directory, const Application& application,

@@ -41,10 +41,10 @@ void print_lint_report(const lint::Report& result) {
                result.findings.front().rule->name);
 }
 
-ExitCode lint_command(const Application& application, bool json) {
+ExitCode lint_command(const Application& application, bool as_json) {
   const auto result = lint::check(application);
   if (!result) return report(result.error());
-  json ? print_json_line(result->json()) : print_lint_report(*result);
+  as_json ? print_json_line(result->json()) : print_lint_report(*result);
   if (!result->findings.empty()) return ExitCode::different;
   return result->is_complete() ? ExitCode::equal : ExitCode::incomplete;
 }

@@ -30,6 +30,9 @@ if get_option('fuzz')
   add_project_arguments('-fsanitize=fuzzer-no-link', language: 'cpp')
 endif
 
+# Options for code that a node does not run per message. A higher level than -O1 would mainly slow down the build.
+cold_code = get_option('optimization') in ['2', '3'] ? ['optimization=1'] : []
+
 root_dep = declare_dependency(include_directories: ['.', 'base/include'])
 thread_dep = dependency('threads')
 cli11_dep = dependency('CLI11')

@@ -20,7 +20,7 @@ server_sources = files(
   'thread_layout.cpp',
   'unfence.cpp',
 )
-server_lib = static_library('lockstep_server', server_sources,
+server_lib = static_library('lockstep_server', server_sources, override_options: cold_code,
   dependencies: [replay_dep, prometheus_dep, httplib_dep, microhttpd_dep, toml_dep, pch_dep])
 server_dep = declare_dependency(link_with: server_lib, dependencies: replay_dep)
 

@@ -35,9 +35,6 @@ tools_sources = files(
   'cli/program.cpp',
   'cli/progress.cpp',
   'cli/state_command.cpp',
-  'load/load.cpp',
-  'load/load_connection.cpp',
-  'load/load_worker.cpp',
 )
 
 # Optimising CLI11 takes a long time, and its code runs only once.
@@ -45,9 +42,12 @@ parser_lib = static_library('lockstep_parser', 'cli/parser.cpp', dependencies: [
   override_options: 'optimization=0')
 parser_dep = declare_dependency(link_with: parser_lib)
 
-tools_deps = [server_dep, clients_dep, parser_dep]
+load_lib = static_library('lockstep_load', 'load/load.cpp', 'load/load_connection.cpp', 'load/load_worker.cpp',
+  dependencies: [runtime_dep, clients_dep, pch_dep])
+
+tools_deps = [server_dep, clients_dep, parser_dep, declare_dependency(link_with: load_lib)]
 tools_lib = static_library('lockstep_tools', tools_sources, dependencies: [tools_deps, pch_dep],
-  cpp_args: '-DLOCKSTEP_VERSION="@0@"'.format(meson.project_version()))
+  cpp_args: '-DLOCKSTEP_VERSION="@0@"'.format(meson.project_version()), override_options: cold_code)
 tools_dep = declare_dependency(link_with: tools_lib, dependencies: tools_deps)
 
 # The commands that need no actor code.

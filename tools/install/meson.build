@@ -14,7 +14,7 @@ if meson.is_subproject()
 endif
 
 archives = [base_lib, bulk_hash_libs, actors_lib, journal_lib, consensus_lib, clients_lib, runtime_lib, replay_lib,
-  server_lib, parser_lib, tools_lib]
+  server_lib, parser_lib, load_lib, tools_lib]
 if is_variable('raft')
   archives += raft.get_variable('raft_lib')
 endif

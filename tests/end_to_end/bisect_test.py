@@ -137,8 +137,10 @@ def the_diverged_node_has_overwritten_its_evidence(cluster):
     send_event(leader, "afternoon", 20_000)
     cluster.start(2)
     report = run_json("env", "TZ=UTC", cards, "replay", "bisect", *take_bundles(cluster), status=1)
-    field, = report["differences"]
-    assert (field["name"], field["b"]) == ("cards.Issuer/7.cards[59383].last_used", "20260108"), report
+    # The smallest ring holds about three batches. If node 3 executes more before it is fenced, the field is lost too.
+    fields = [(field["name"], field["b"]) for field in report["differences"]]
+    assert fields in ([("cards.Issuer/7.cards[59383].last_used", "20260108")], []), report
+    assert report["cause"] == "unknown" and report["a"]["reproduced"] and not report["b"]["reproduced"], report
     assert "evidence_bytes" in report["undetermined"][0], report
 
 

@@ -7,6 +7,8 @@
 #include <algorithm>
 #include <string_view>
 
+#include "lockstep/detail/base_type.hpp"
+
 namespace lockstep::detail {
 namespace {
 
@@ -18,7 +20,7 @@ constexpr const char* kept_attributes[] = {"bit_flags", "flexbuffer", "hash", "n
 
 /// Returns true if Type::index() refers to a table or struct. Otherwise it refers to an enum or union, or is negative.
 bool refers_to_object(const reflection::Type& type) {
-  return type.base_type() == reflection::Obj || type.element() == reflection::Obj;
+  return base_type_of(type) == reflection::Obj || element_type_of(type) == reflection::Obj;
 }
 
 /// Returns the name of the definition that `type` refers to, or "" if there is none.
@@ -99,7 +101,7 @@ class SchemaMerger {
       return name.empty() ? -1 : static_cast<int>(std::distance(all.begin(), all.find(name)));
     };
     const int index = refers_to_object(type) ? index_in(objects_) : index_in(enums_);
-    return reflection::CreateType(out_, type.base_type(), type.element(), index, type.fixed_length());
+    return reflection::CreateType(out_, base_type_of(type), element_type_of(type), index, type.fixed_length());
   }
 
   Offset<SchemaAttributes> copy(const SchemaAttributes* attributes) {
@@ -126,10 +128,10 @@ std::string base_type_text(reflection::BaseType type) {
 
 /// Returns a type as it is written in a schema.
 std::string schema_type_text(const reflection::Schema& schema, const reflection::Type& type) {
-  const bool is_sequence = type.element() != reflection::None;
+  const bool is_sequence = element_type_of(type) != reflection::None;
   std::string name(definition_name(schema, type));
-  if (name.empty()) name = base_type_text(is_sequence ? type.element() : type.base_type());
-  if (type.base_type() == reflection::Array) return fmt::format("[{}:{}]", name, type.fixed_length());
+  if (name.empty()) name = base_type_text(is_sequence ? element_type_of(type) : base_type_of(type));
+  if (base_type_of(type) == reflection::Array) return fmt::format("[{}:{}]", name, type.fixed_length());
   return is_sequence ? fmt::format("[{}]", name) : name;
 }
 
@@ -147,7 +149,7 @@ std::string schema_field_text(const reflection::Schema& schema, const reflection
   std::string text = schema_type_text(schema, *field.type());
   if (field.default_integer() != 0) text += fmt::format(" = {}", field.default_integer());
   if (field.default_real() != 0) text += fmt::format(" = {}", field.default_real());
-  if (field.optional() && flatbuffers::IsScalar(field.type()->base_type())) text += " = null";
+  if (field.optional() && flatbuffers::IsScalar(base_type_of(*field.type()))) text += " = null";
   text += fmt::format(", id {}", field.id());
   if (field.deprecated()) text += ", deprecated";
   if (field.required()) text += ", required";
@@ -179,7 +181,7 @@ std::map<std::string, std::string> schema_properties(std::span<const std::byte> 
   for (const reflection::Enum* definition : *root.enums()) {
     const std::string type = "type " + definition->name()->str();
     all[type] =
-        definition->is_union() ? "union" : "enum of " + base_type_text(definition->underlying_type()->base_type());
+        definition->is_union() ? "union" : "enum of " + base_type_text(base_type_of(*definition->underlying_type()));
     all[type] += attributes_text(definition->attributes());
     for (const reflection::EnumVal* value : *definition->values()) {
       std::string& text = all[type + ": value " + value->name()->str()] = std::to_string(value->value());

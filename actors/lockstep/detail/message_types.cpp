@@ -7,6 +7,7 @@
 #include <bit>
 #include <optional>
 
+#include "lockstep/detail/base_type.hpp"
 #include "lockstep/detail/flat_view.hpp"
 #include "lockstep/detail/message.hpp"
 
@@ -103,7 +104,7 @@ class SchemaLoader {
     enumeration.bit_flags = attribute(from, "bit_flags") != nullptr;
     for (const reflection::EnumVal* value : *from.values()) {
       std::optional<Type> member = Type{};
-      if (const auto* type = value->union_type(); type != nullptr && type->base_type() == reflection::Obj)
+      if (const auto* type = value->union_type(); type != nullptr && base_type_of(*type) == reflection::Obj)
         member = type_of(reflection::Obj, type->index());
       if (!member) return false;
       enumeration.values.push_back({value->name()->str(), static_cast<std::uint64_t>(value->value()), *member});
@@ -113,9 +114,9 @@ class SchemaLoader {
 
   bool load_field(const reflection::Field& from, Object& owner) const {
     const reflection::Type& declared = *from.type();
-    const bool is_array = declared.base_type() == reflection::Array;
-    bool is_vector = declared.base_type() == reflection::Vector;
-    auto type = type_of(is_vector || is_array ? declared.element() : declared.base_type(), declared.index());
+    const bool is_array = base_type_of(declared) == reflection::Array;
+    bool is_vector = base_type_of(declared) == reflection::Vector;
+    auto type = type_of(is_vector || is_array ? element_type_of(declared) : base_type_of(declared), declared.index());
     if (const auto* root = attribute(from, "nested_flatbuffer")) {
       type = nested_type(owner.name, flatbuffers::GetString(root->value()));
       is_vector = false;

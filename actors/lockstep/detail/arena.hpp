@@ -359,7 +359,7 @@ class FinalStep {
 /// Call WriteBarrier::undo_query() after the scope.
 class QueryStep {
  public:
-  /// Temporary blocks may total the arena's capacity or this size, whichever is larger.
+  /// A query may allocate up to the arena's capacity in temporary blocks. A smaller arena gets this limit instead.
   static constexpr std::uint64_t min_temporary_bytes = 64U << 20U;
 
   explicit QueryStep(Arena& arena) : arena_(arena), current_(arena) {

@@ -2,7 +2,7 @@
 #pragma once
 
 /// JournalRepair fetches missing or corrupt ranges of the journal (gaps) from peers. Meanwhile the member takes no part
-/// in Raft and applies nothing. When no gap remains, the node restarts. The method depends on the damage:
+/// in Raft and applies nothing. When no gap remains, the node restarts. The method depends on what is corrupt:
 ///
 ///     only segment metadata is lost               rewrite it locally
 ///     batches between two known chain hashes      fetch them from any peer, then fill_gap()

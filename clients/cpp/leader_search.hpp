@@ -78,7 +78,7 @@ class LeaderSearch {
 
   SearchOptions options_;
   std::size_t node_ = 0;
-  std::size_t tried_ = 0;      ///< Nodes tried in the current pass over the node list.
+  std::size_t tried_ = 0;      ///< Number of nodes tried since the search last started over.
   std::size_t redirects_ = 0;  ///< Number of not_leader errors since the last reply.
   bool searching_ = false;
   bool has_connected_ = false;

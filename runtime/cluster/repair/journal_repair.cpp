@@ -17,7 +17,7 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Number of unsuccessful passes over all peers (about one second) before a stalled repair is logged.
+/// A stalled repair is logged after every peer has been asked this many times without success (about one second).
 constexpr int backoffs_before_warning = 10;
 
 }  // namespace

@@ -138,7 +138,7 @@ class JournalRepair final : public Agent,
   consensus::NodeId asked_ = 0;
   std::int64_t asked_ns_ = 0;
   std::int64_t backoff_until_ns_ = 0;
-  int backoffs_ = 0;                ///< Consecutive passes over all peers that fetched no batch.
+  int backoffs_ = 0;                ///< Consecutive times that every peer was asked and none sent a batch.
   std::string_view logged_reason_;  ///< The last logged stall reason.
   std::int64_t now_ns_ = 0;
   std::int64_t deadline_ns_ = 0;

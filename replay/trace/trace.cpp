@@ -150,7 +150,7 @@ Result<std::string> explain_empty_trace(const DataDirectory& directory, const Tr
         ErrorCode::usage,
         fmt::format("{}: batch {} does not contain {}; trace a range that includes seq {} to list the invocations",
                     directory.path(), at.batch, at.text(), at.seq));
-  if (roots.has_timers) return "no request or timer ran in this range";
+  if (roots.has_timers) return "no request or timer ran in this range; a range A..B excludes B";
   RecordFinder records(directory);
   const RecordView record = LOCKSTEP_TRY(records.find(at.seq));
   return fmt::format("seq {} ran no handler: the record {}", at.seq, why_no_handler(record.header->kind));

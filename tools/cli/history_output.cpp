@@ -20,7 +20,8 @@ ExitCode report_verification(const Verification& verification, const std::string
   }
   fmt::print(stderr,
              "DIVERGED: this replay does not show what the node computed: {}\n"
-             "Use the build that wrote the journal. If this is that build, run: {}\n",
+             "Use the build that wrote the journal. If this is that build, run: {}\n"
+             "If two members of a cluster differ, `replay bisect` shows the values that each one computed.\n",
              verification.reason, next_command("replay verify --matrix", data));
   return ExitCode::different;
 }

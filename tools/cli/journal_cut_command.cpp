@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <memory>
 #include <nlohmann/json.hpp>
 
 #include "base/decimal.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "journal/format/hash_log.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/repair/slice.hpp"
 #include "replay/journal_range.hpp"
@@ -48,6 +50,17 @@ Result<std::uint64_t> write_new_snapshot(Disk& disk, const Application* applicat
                               {.on_progress = [&](std::uint64_t seq) { progress.update(seq); }});
 }
 
+/// If the slice ends between two recorded hashes, prints a range that reaches the later hash.
+void suggest_verifiable_range(Disk& disk, const SliceRequest& request, const Slice& slice) {
+  const auto hashes = read_hash_log(disk, request.from);
+  if (!hashes) return;  // The source may have no hash log.
+  const auto next = std::ranges::lower_bound(hashes->entries, slice.last.index, {}, &HashEntry::index);
+  if (next == hashes->entries.end() || next->last_seq <= slice.last.seq) return;
+  fmt::print(stderr,
+             "note: a replay cannot verify the end of this copy; to include the next recorded hash, cut {}..{}\n",
+             request.first_seq, next->last_seq + 1);
+}
+
 Result<Slice> cut(const Application* application, const JournalCutOptions& options) {
   PosixDisk disk;
   const SeqRange range = LOCKSTEP_TRY(range_to_cut(disk, options));
@@ -61,6 +74,7 @@ Result<Slice> cut(const Application* application, const JournalCutOptions& optio
   if (slice && !options.range.empty() && slice->last.seq < range.last)
     fmt::print(stderr, "note: the journal ends at seq {}, so only part of the range {} was copied\n", slice->last.seq,
                options.range);
+  if (slice && request.last_seq != UINT64_MAX) suggest_verifiable_range(disk, request, *slice);
   return slice;
 }
 

@@ -60,8 +60,9 @@ void print_text(const ReplayCommandOptions& options, const DataDirectory& direct
     return;
   }
   const Verification& verification = run.verification;
-  fmt::print("{} of {} checkpoints were recorded; their root, effects and chain hashes match\n", verification.compared,
-             verification.compared + verification.not_recorded);
+  if (verification.compared != 0)
+    fmt::print("{} of {} checkpoints were recorded; their root, effects and chain hashes match\n",
+               verification.compared, verification.compared + verification.not_recorded);
   if (run.not_compared.empty() && verification.equal_up_to_batch < run.hashes.batch)
     fmt::print("note: the replayed batches after batch {} have no recorded hash, so their results are not verified\n",
                with_separators(verification.equal_up_to_batch));

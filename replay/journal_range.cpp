@@ -24,8 +24,9 @@ std::optional<std::uint64_t> parse_number(std::string_view text) {
   return digits == text || (number && with_separators(*number) == text) ? number : std::nullopt;
 }
 
-/// Parses "17", "-1000" (relative to the end) or "end" (one past the last sequence number).
+/// Parses "17", "-1000" (relative to the end), "start" or "end" (one past the last sequence number).
 std::optional<std::uint64_t> parse_bound(std::string_view text, std::uint64_t last_seq) {
+  if (text == "start") return 1;
   if (text == "end") return last_seq + 1;
   const bool from_end = text.starts_with('-');
   if (from_end) text.remove_prefix(1);

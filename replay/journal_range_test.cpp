@@ -11,6 +11,7 @@ TEST_CASE("half-open, end-relative and single-number ranges are parsed") {
   CHECK((range("5").first == 5 && range("5").last == 5));
   CHECK((range("-10..end").first == 91 && range("-10..end").last == 100));
   CHECK((range("-1000..end").first == 1));
+  CHECK((range("start..8").first == 1 && range("start..8").last == 7));
   CHECK((range("7..end").last == 100));
   CHECK((range("4,096..1,000,000").first == 4096 && range("4,096..1,000,000").last == 999'999));
   CHECK((range("").contains(1) && range("").contains(UINT64_MAX)));

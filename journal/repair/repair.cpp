@@ -246,9 +246,10 @@ std::string describe_repair(const Gap& gap) {
                            name, gap.cause);
 }
 
-/// Returns true if `gap` can be repaired without another copy of the data. The repair rebuilds the segment, which
-/// discards everything after its last valid block. That must not erase the evidence that other batches are missing.
-/// Unless `accept_tail` is set, it also must not drop batches that may have been acknowledged.
+/// Returns true if `gap` can be repaired without another copy of the data. Rebuilding a segment discards everything
+/// after its last valid block, so another gap in the same segment prevents the rebuild in two cases:
+/// - Batches are missing, and the rebuilt journal would no longer show that they are missing.
+/// - The discarded bytes may hold acknowledged batches, and `accept_tail` is not set.
 bool is_locally_repairable(std::span<const Gap> gaps, const Gap& gap, bool accept_tail) {
   if (gap.lacks_batches()) return false;
   if (gap.header == Gap::Header::restored) return true;

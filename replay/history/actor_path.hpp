@@ -26,7 +26,8 @@ struct PathStep {
   std::string key = {};
 };
 
-/// Parses ActorPath::field. Entering an Optional takes one step.
+/// Splits a path such as "accounts[19]" into one step for each field name or subscript. If the path continues into
+/// the value of an Optional, the result has an extra step with index 0 for that value.
 [[nodiscard]] Result<std::vector<PathStep>> parse_field_path(const StateDescriptor& descriptor, std::string_view field);
 
 }  // namespace lockstep

@@ -11,7 +11,8 @@ namespace lockstep {
 
 struct FullReplayOptions {
   ReplayerOptions replayer = {};
-  std::uint64_t from_batch = 0;           ///< Passed to Replayer::open().
+  /// The replay starts from the newest snapshot taken at or before this batch, or else as early as possible.
+  std::uint64_t from_batch = 0;
   std::uint64_t last_batch = UINT64_MAX;  ///< By default, the end of the journal.
   std::string log_file = {};              ///< Receives the output of Context::log(), unless empty.
   bool checked = false;                   ///< See docs/reference/checked-mode.md.

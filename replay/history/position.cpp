@@ -30,6 +30,7 @@ std::optional<std::int64_t> parse_timestamp(std::string_view text) {
   using namespace std::chrono;
   std::string input(text);
   std::ranges::replace(input, ' ', 'T');
+  if (!input.contains('T')) input += "T00:00";
   std::tm parts{};
   const char* rest = ::strptime(input.c_str(), "%Y-%m-%dT%H:%M", &parts);
   nanoseconds fraction{0};

@@ -35,6 +35,7 @@ struct Position {
 void to_json(nlohmann::json& out, const Position& position);
 
 /// Parses an RFC 3339 timestamp into Unix nanoseconds. The seconds are optional, and the default zone is UTC.
+/// A date without a time means 00:00 UTC on that day.
 [[nodiscard]] std::optional<std::int64_t> parse_timestamp(std::string_view text);
 
 }  // namespace lockstep

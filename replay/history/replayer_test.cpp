@@ -20,6 +20,7 @@ std::uint64_t total_of(Replayer& replayer, std::uint64_t key) {
 TEST_CASE("timestamps may have a fraction and a zone") {
   CHECK(parse_timestamp("1970-01-02T01:00:01.5+01:00") == 86'401'500'000'000);
   CHECK(parse_timestamp("1970-01-01 00:01") == 60'000'000'000);
+  CHECK(parse_timestamp("1970-01-02") == 86'400'000'000'000);
   for (const char* invalid : {"17", "2026-02-30T00:00", "2026-01-01T00:00x", "9999-01-01T00:00Z"})
     CHECK_FALSE(parse_timestamp(invalid));
 }

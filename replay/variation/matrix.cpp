@@ -7,6 +7,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/join.hpp"
+#include "journal/format/hash_log.hpp"
 
 namespace lockstep {
 namespace {
@@ -59,6 +60,11 @@ void omit_findings_of(std::string_view name, std::span<VariationResult> results)
     if (std::erase_if(result.findings, is_known) != 0) result.same_as = name;
 }
 
+bool has_intact_hash_log(const DataDirectory& directory) {
+  const auto content = read_hash_log(directory.disk(), directory.path());
+  return content && content->torn_bytes == 0;
+}
+
 VariationResult compare_with_node(const DataDirectory& directory, const BaselineReplay& baseline) {
   const Verification& node = baseline.end.verification;
   VariationResult result{{"node", "the hashes that the node recorded", ""}, node.verdict, node.reason};
@@ -66,7 +72,7 @@ VariationResult compare_with_node(const DataDirectory& directory, const Baseline
   // A running node has not hashed its last batches yet, which is acceptable if all its recorded hashes were compared.
   // The hash of the starting snapshot does not count, because it covers no replayed batch.
   if (node.verdict == MatrixVerdict::incomplete && node.equal_up_to_batch > baseline.from.batch &&
-      node.equal_up_to_batch >= directory.last_hashed_batch()) {
+      node.equal_up_to_batch >= directory.last_hashed_batch() && has_intact_hash_log(directory)) {
     result.verdict = MatrixVerdict::equal;
     result.reason = fmt::format("compared up to batch {}: {}", node.equal_up_to_batch, node.reason);
   }

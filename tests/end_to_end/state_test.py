@@ -62,6 +62,7 @@ def errors_say_what_is_available():
         fails(2, [phrase], bank, "state", "show", path, "--data", data)
     fails(2, ["neither"], bank, "state", "diff", "50", "60", "bank.Branch/3.accounts[4]", "--data", data)
     fails(5, ["snapshots only at seq", "executable"], lockstep, "state", "show", "--data", data, "--at", "50")
+    fails(2, ["same file or directory"], bank, "state", "diff", data, data + "/.")
     fails(4, ["different application"], poison, "state", "show", "--data", data)
 
 
@@ -90,6 +91,8 @@ def a_deposit_changes_one_account():
 
 def dump_filters_by_actor_and_time():
     records = dump()
+    for arguments in (("--data", data, "start..9"), ("start..9", "--data", data)):
+        assert run(lockstep, "journal", "dump", *arguments) == run(lockstep, "journal", "dump", data, "1..9")
     assert dump("--actor", "bank.Branch/3") == [each for each in records if (each["actor_type"], each["key"]) == ("bank.Branch", 3)]
     assert dump("--actor", "bank.Branch") == [each for each in records if each["type"].startswith("bank.")]
     since, until = (run(lockstep, "journal", "dump", data, seq).split()[1] for seq in ("300", "1200"))
@@ -108,6 +111,15 @@ def a_cut_with_a_new_snapshot_starts_at_its_range():
     run(bank, "state", "diff", data, out)
     fails(5, ["no position is in both"], bank, "state", "diff", out,
           run_json(lockstep, "journal", "cut", data, "1..100", "-o", f"{work}/early")["to"])
+
+
+def the_hash_of_the_starting_snapshot_does_not_verify_a_replay():
+    seq = show(source=snapshots(data)[0], program=lockstep)["source"]["position"]["seq"]
+    run(lockstep, "journal", "cut", data, f"{seq + 1}..end", "-o", out := f"{work}/one-hash")
+    os.truncate(f"{out}/hashlog", 2 * 128)  # Keeps the header and the hash of the snapshot.
+    report = run_json(bank, "replay", "verify", "--data", out, status=5)
+    assert (report["verdict"], report["compared"]) == ("incomplete", 1), report
+    fails(5, ["INCOMPLETE"], bank, "replay", "verify", "--data", out)
 
 
 def jobs_give_the_result_of_one_replay():
@@ -150,4 +162,4 @@ with tempfile.TemporaryDirectory() as work:
     run_cases(pages_of_a_running_node_add_up_to_its_reply, errors_say_what_is_available,
               a_snapshot_needs_no_actor_code_and_equals_the_replay, a_deposit_changes_one_account, dump_filters_by_actor_and_time,
               a_cut_with_a_new_snapshot_starts_at_its_range, jobs_give_the_result_of_one_replay,
-              replicas_are_equal_only_if_the_nodes_were)
+              the_hash_of_the_starting_snapshot_does_not_verify_a_replay, replicas_are_equal_only_if_the_nodes_were)

@@ -66,7 +66,10 @@ void print_text(const ClusterReport& summary) {
   fmt::print("{} of {} voters reachable; ", summary.reachable, summary.voters);
   fmt::print("{}; ", summary.leader == 0 ? "no reachable leader" : fmt::format("leader is node {}", summary.leader));
   if (summary.roots.kind == HashVerdict::Kind::equal) {
-    fmt::print("states equal up to batch {}\n", with_separators(summary.roots.batch));
+    const bool has_fenced =
+        std::ranges::any_of(summary.rows, [](const ClusterRow& row) { return row.fenced_at.has_value(); });
+    fmt::print("states {}equal up to batch {}\n", has_fenced ? "of the members that are not fenced are " : "",
+               with_separators(summary.roots.batch));
   } else {
     fmt::print("states not compared: {}\n", or_dash(summary.roots.reason));
   }

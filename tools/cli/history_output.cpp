@@ -14,7 +14,8 @@ ExitCode report_verification(const Verification& verification, const std::string
   if (verification.verdict == Verification::Verdict::equal) return ExitCode::equal;
   std::fflush(stdout);
   if (verification.verdict == Verification::Verdict::incomplete) {
-    fmt::print(stderr, "note: this replay could not be compared with what the node computed: {}\n",
+    fmt::print(stderr,
+               "note: these values come from this replay and may differ from the values that the node had: {}\n",
                verification.reason);
     return ExitCode::equal;
   }

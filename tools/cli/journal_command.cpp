@@ -113,7 +113,7 @@ void add_journal(cli::Command parent, const Application* application) {
   auto options = std::make_shared<JournalInspectOptions>();
   const auto add = [&](const char* name, const char* help, ExitCode (*handler)(const JournalInspectOptions&)) {
     cli::Command command = group.add(name, help, [options, handler] { return handler(*options); });
-    command.text("DIR", &options->data, "Data directory").required();
+    command.data_directory(&options->data, "Data directory");
     command.json_flag(&options->json);
   };
   add("info", "Show segments, batch ranges and the state of the tail", journal_info_command);

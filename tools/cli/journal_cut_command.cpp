@@ -36,7 +36,11 @@ Result<SeqRange> range_to_cut(Disk& disk, const JournalCutOptions& options) {
     const auto info = LOCKSTEP_TRY(inspect_journal(disk, options.from, InspectDepth::blocks));
     last_seq = info.last.seq;
   }
-  const auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
+  auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
+  if (options.range.starts_with("start..")) {  // A pruned journal starts after its oldest snapshot.
+    const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.from));
+    range.first = std::min(directory.first().seq + 1, range.last);
+  }
   return limit_to_times(range, options.since, options.until, disk, options.from);
 }
 
@@ -113,7 +117,7 @@ void add_journal_cut(cli::Command parent, const Application* application) {
   auto options = std::make_shared<JournalCutOptions>();
   cli::Command command = parent.add("cut", "Copy a range of the journal to a new data directory",
                                     [=] { return journal_cut_command(application, *options); });
-  command.text("DIR", &options->from, "Source data directory; not modified").required();
+  command.data_directory(&options->from, "Source data directory; not modified", &options->range);
   command.text("RANGE", &options->range, "Sequence numbers, rounded to whole batches: A..B (B excluded) or A..end");
   command.text("--range", &options->range,
                "Same as RANGE, but also accepts -N..end (the last N records); "

@@ -211,7 +211,6 @@ void add_journal_readers(cli::Command parent) {
   auto options = std::make_shared<JournalDumpOptions>();
   const auto add = [&](const char* name, const char* help, ExitCode (*handler)(const JournalDumpOptions&)) {
     cli::Command command = parent.add(name, help, [options, handler] { return handler(*options); });
-    command.text("DIR", &options->data, "Data directory").required();
     command.text("--type", &options->message_type, "Print only messages whose type name contains this text");
     command.text("--actor", &options->actor, "Print only requests to this actor (TYPE/KEY) or actor type");
     command.integer("--limit", &options->limit, "Stop after this many messages", 1);
@@ -219,12 +218,14 @@ void add_journal_readers(cli::Command parent) {
     return command;
   };
   cli::Command dump_command = add("dump", "Print decoded messages", journal_dump_command);
+  dump_command.data_directory(&options->data, "Data directory", &options->range);
   dump_command.text("RANGE", &options->range, "Sequence numbers: N, A..B (B excluded) or A..end");
   dump_command.text("--range", &options->range, "Same as RANGE, but also accepts -N..end (the last N records)");
   dump_command.text("--since", &options->since, "Print only records from this time on, such as 2026-01-07T10:36:00Z");
   dump_command.text("--until", &options->until, "Print only records before this time");
   cli::Command follow_command =
       add("follow", "Print messages as they are appended, like tail -f", journal_follow_command);
+  follow_command.data_directory(&options->data, "Data directory");
   follow_command.integer("--last", &options->last, "Start this many messages before the end (default 10)");
 }
 

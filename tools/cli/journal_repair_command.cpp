@@ -95,7 +95,7 @@ void add_journal_repair(cli::Command parent) {
   cli::Command command =
       parent.add("repair", "Rebuild corrupt journal metadata on a stopped node; originals are kept as *.bad",
                  [options] { return journal_repair_command(*options); });
-  command.text("DIR", &options->data, "Data directory").required();
+  command.data_directory(&options->data, "Data directory");
   command.flag("--accept-tail", &options->accept_tail,
                "Truncate a corrupt journal tail. This can discard acknowledged writes");
   command.json_flag(&options->json);

@@ -140,6 +140,17 @@ void Command::flag(const char* name, bool* target, const char* help) {
   app_->add_flag(name, *target, help);
 }
 
+void Command::data_directory(std::string* target, const char* help, std::string* next) {
+  // For `RANGE --data DIR`, CLI11 assigns both values to this option.
+  CLI::callback_t store = [target, next](const CLI::results_t& values) {
+    *target = values.back();
+    if (next != nullptr && values.size() == 2) *next = values.front();
+    return values.size() <= 2;
+  };
+  CLI::Option* option = app_->add_option("DIR,--data", std::move(store), help)->type_name("TEXT")->required();
+  if (next != nullptr) option->take_all();
+}
+
 Parser::Parser(const char* description, const char* name) : app_(std::make_unique<CLI::App>(description, name)) {}
 
 Parser::~Parser() = default;

@@ -68,6 +68,9 @@ class Command {
                  std::uint64_t highest = UINT64_MAX);
   Option rate(const char* name, double* per_second, const char* help);
   void flag(const char* name, bool* target, const char* help);
+  /// Adds a required directory, given as the first positional argument or as `--data DIR`. If the command has a second
+  /// positional argument, pass its target as `next`, so that the argument may precede `--data`.
+  void data_directory(std::string* target, const char* help, std::string* next = nullptr);
   void json_flag(bool* target) { flag("--json", target, "Print the result as JSON"); }
 
  private:

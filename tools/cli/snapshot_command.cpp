@@ -213,7 +213,7 @@ void add_snapshot(cli::Command parent) {
   const auto add_inspect = [&](const char* name, const char* help, ExitCode (*handler)(const SnapshotOptions&)) {
     auto options = std::make_shared<SnapshotOptions>();
     cli::Command command = group.add(name, help, [options, handler] { return handler(*options); });
-    command.text("PATH", &options->at, "Data directory or snapshot file (*.snp)").required();
+    command.text("PATH,--data", &options->at, "Data directory or snapshot file (*.snp)").required();
     command.json_flag(&options->json);
   };
   add_inspect("list", "List snapshots, newest first, without verifying them", snapshot_list_command);

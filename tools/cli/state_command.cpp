@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <filesystem>
 #include <memory>
 
 #include "base/decimal.hpp"
@@ -104,8 +105,8 @@ void print_state_diff(const StateOptions& options, const StateDiff& diff) {
     if (!side->verification.reason.empty()) fmt::print("   not confirmed: {}\n", side->verification.reason);
   }
   for (const StateDiff::Entry& entry : diff.entries)
-    fmt::print("  {}: {} -> {}\n", entry.path, entry.left ? entry.left->text : "(absent)",
-               entry.right ? entry.right->text : "(absent)");
+    fmt::print("  {}: {} -> {}\n", entry.path, entry.left ? entry.left->text : "none",
+               entry.right ? entry.right->text : "none");
   if (diff.has_more) fmt::print("for more differences, add --offset {}\n", diff.offset + diff.entries.size());
   if (diff.verdict == StateDiff::Verdict::incomplete) return print_unconfirmed(options, diff);
   fmt::print("{}\n", diff.verdict == StateDiff::Verdict::equal ? "equal" : "DIFFERENT");
@@ -117,6 +118,12 @@ Result<StatePair> open_compared_states(const StateAccess& access, const StateOpt
         parse_decimal<std::uint64_t>(options.left) || parse_timestamp(options.left) || options.left == "start";
     if (is_position && !access.disk.list(options.left))
       return fail(ErrorCode::usage, "comparing two positions needs their data directory; add --data DIR");
+    if (std::error_code ignored; std::filesystem::equivalent(options.left, options.right, ignored))
+      return fail(
+          ErrorCode::usage,
+          fmt::format(
+              "{} and {} are the same file or directory; name two different ones, or two positions with --data DIR",
+              options.left, options.right));
     return open_replicas(access, options.left, options.right, options.at);
   }
   if (!options.at.empty())

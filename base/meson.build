@@ -16,8 +16,10 @@ base_sources = files(
   'clock.cpp',
   'digest.cpp',
   'histogram.cpp',
+  'host_limits.cpp',
   'json_text.cpp',
   'log.cpp',
+  'output_queue.cpp',
   'state_digest.cpp',
   'system_error.cpp',
 )

@@ -61,7 +61,8 @@ void Book::enter(const Entry& entry, const MessageContext& context, ReportList& 
   for (; incoming.remaining != 0 && trades < max_trades && !contra.empty(); ++trades) {
     const std::int64_t best = std::as_const(contra).begin()->first;
     if (best > incoming.limit()) break;
-    trade(incoming, contra.at(best), context, reports);
+    Level& level = contra.at(best);
+    trade(incoming, level.first, level, context, reports);
   }
   if (incoming.remaining == 0) return;
 
@@ -87,6 +88,18 @@ void Book::reduce(const OrderKey& key, std::uint32_t by, const MessageContext& c
   if (by != 0) return reduce_order(*handle, by, context, reports);
   const Subject subject = Subject::of(*orders.peek(*handle));
   report(subject, {Event::Refused, Reason::BadQuantity, subject.price, by}, context, reports);
+}
+
+void Book::execute(const OrderKey& key, std::uint32_t quantity, const MessageContext& context, ReportList& reports) {
+  const auto* const handle = index.peek(key);
+  if (handle == nullptr || quantity == 0) return reduce(key, quantity, context, reports);  // Reports the rejection.
+  const Order& resting = *orders.peek(*handle);
+  Subject counterparty{{},
+                       opposite(resting.side()),
+                       OrderKind::ImmediateOrCancel,
+                       resting.price(),
+                       std::min(quantity, resting.remaining)};
+  trade(counterparty, *handle, levels_of(resting.side()).at(resting.rank), context, reports);
 }
 
 void Book::set_halted(bool now_halted, const MessageContext& context, ReportList& reports) {
@@ -124,9 +137,9 @@ bool Book::can_fill(const Subject& incoming) const {
   return false;
 }
 
-/// Trades `incoming` against the oldest order at a price level. Erases the level if it becomes empty.
-void Book::trade(Subject& incoming, Level& level, const MessageContext& context, ReportList& reports) {
-  const lockstep::Handle<Order> handle = level.first;
+/// Trades `incoming` against one order of a price level. Erases the level if it becomes empty.
+void Book::trade(Subject& incoming, lockstep::Handle<Order> handle, Level& level, const MessageContext& context,
+                 ReportList& reports) {
   Order& resting = orders[handle];
   const std::uint32_t quantity = std::min(incoming.remaining, resting.remaining);
   incoming.remaining -= quantity;

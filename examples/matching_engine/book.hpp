@@ -90,6 +90,8 @@ struct Book {
   void cancel(const OrderKey& key, const MessageContext& context, ReportList& reports);
   /// Reduces an order by `by` without changing its queue position. Cancels the order if nothing remains.
   void reduce(const OrderKey& key, std::uint32_t by, const MessageContext& context, ReportList& reports);
+  /// Records a trade of up to `quantity` with this order, ignoring priority. The counterparty is reported as account 0.
+  void execute(const OrderKey& key, std::uint32_t quantity, const MessageContext& context, ReportList& reports);
   void set_halted(bool now_halted, const MessageContext& context, ReportList& reports);
 
   [[nodiscard]] const Levels& side(Side side) const { return levels[static_cast<std::size_t>(side)]; }
@@ -105,7 +107,8 @@ struct Book {
   [[nodiscard]] Levels& levels_of(Side side) { return levels[static_cast<std::size_t>(side)]; }
   [[nodiscard]] Reason validate(const Entry& entry) const;
   [[nodiscard]] bool can_fill(const Subject& incoming) const;
-  void trade(Subject& incoming, Level& level, const MessageContext& context, ReportList& reports);
+  void trade(Subject& incoming, lockstep::Handle<Order> handle, Level& level, const MessageContext& context,
+             ReportList& reports);
   void rest(const Subject& incoming);
   void remove(lockstep::Handle<Order> handle, const Order& order, Level& level);
   void reduce_order(lockstep::Handle<Order> handle, std::uint32_t by, const MessageContext& context,

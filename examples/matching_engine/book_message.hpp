@@ -12,10 +12,10 @@
 namespace matching {
 
 struct BookMessage {
-  enum class Kind : std::uint8_t { enter, cancel, reduce, halt, resume };
+  enum class Kind : std::uint8_t { enter, cancel, reduce, execute, halt, resume };
   Kind kind = Kind::enter;
-  Entry entry = {};      ///< The new order. A cancel or reduce uses only entry.key.
-  std::uint32_t by = 0;  ///< Quantity to subtract, for Kind::reduce.
+  Entry entry = {};      ///< The new order. The other kinds use only entry.key.
+  std::uint32_t by = 0;  ///< Quantity to subtract, for Kind::reduce and Kind::execute.
 };
 
 inline void apply(const BookMessage& message, const MessageContext& context, Book& book, ReportList& reports) {
@@ -26,6 +26,8 @@ inline void apply(const BookMessage& message, const MessageContext& context, Boo
       return book.cancel(message.entry.key, context, reports);
     case BookMessage::Kind::reduce:
       return book.reduce(message.entry.key, message.by, context, reports);
+    case BookMessage::Kind::execute:
+      return book.execute(message.entry.key, message.by, context, reports);
     case BookMessage::Kind::halt:
     case BookMessage::Kind::resume:
       return book.set_halted(message.kind == BookMessage::Kind::halt, context, reports);
@@ -45,6 +47,8 @@ decltype(auto) as_request(const BookMessage& message, Ask&& ask) {
       return ask.template operator()<Cancel>(key.account, key.order);
     case BookMessage::Kind::reduce:
       return ask.template operator()<Reduce>(key.account, key.order, message.by);
+    case BookMessage::Kind::execute:
+      return ask.template operator()<Execute>(key.account, key.order, message.by);
     case BookMessage::Kind::halt:
     case BookMessage::Kind::resume:
       break;

@@ -69,6 +69,7 @@ BookMessage adversarial_message(std::mt19937_64& random) {
     case 4:
       return {BookMessage::Kind::cancel, {.key = key}};
     case 5:
+      return {BookMessage::Kind::execute, {.key = key}, static_cast<std::uint32_t>(below(40))};
     case 6:
       return {BookMessage::Kind::reduce, {.key = key}, static_cast<std::uint32_t>(below(40))};
     case 7:
@@ -192,6 +193,7 @@ TEST_CASE("the total quantity submitted equals the quantity in the book plus the
       if (report.event() == Event::Cancelled || report.event() == Event::Reduced) removed += report.quantity();
     }
     if (message.kind == BookMessage::Kind::enter && !rejected) asked += message.entry.quantity;
+    if (message.kind == BookMessage::Kind::execute && !rejected) asked += reports.view()[0].quantity();
   }
   std::uint64_t rests = 0;
   for (const Side side : {Side::Buy, Side::Sell})

@@ -25,9 +25,7 @@ struct Tally {
 
 struct Summary {
   Tally by_type[8];                   ///< Indexed by message type.
-  std::uint64_t named = 0;            ///< Imported trades that matched only the order that the file specifies.
-  std::uint64_t others = 0;           ///< Imported trades that matched a different order than the file specifies.
-  std::uint64_t none = 0;             ///< Imported trades that matched no order in the book.
+  std::uint64_t stale = 0;            ///< Orders cancelled because the file omits their deletion.
   std::uint64_t traded_at_entry = 0;  ///< New orders that traded immediately here but not on the real exchange.
 
   [[nodiscard]] Tally& of(Type type) { return by_type[static_cast<std::size_t>(type)]; }
@@ -36,24 +34,9 @@ struct Summary {
 
 /// Adds the outcome of one message to `summary`.
 void count(const LobsterMessage& message, const Reports& reply, Summary& summary) {
-  std::uint64_t trades = 0;
-  std::uint64_t with_named = 0;
-  for (const ExecutionReport* report : *reply.reports()) {
-    if (report->event() == Event::Refused) summary.of(message.type).rejected += 1;
-    if (report->event() != Event::Traded) continue;
-    trades += 1;
-    with_named += report->resting_account() == resting_account &&
-                          report->resting_order() == static_cast<std::uint64_t>(message.order)
-                      ? 1U
-                      : 0U;
-  }
-  if (message.type == Type::new_order) summary.traded_at_entry += trades != 0 ? 1U : 0U;
-  if (message.type != Type::execution) return;
-  if (trades == 0) {
-    summary.none += 1;
-  } else {
-    (trades == with_named ? summary.named : summary.others) += 1;
-  }
+  const Event first = reply.reports()->size() == 0 ? Event::Refused : reply.reports()->Get(0)->event();
+  if (first == Event::Refused) summary.of(message.type).rejected += 1;
+  if (first == Event::Traded && message.type == Type::new_order) summary.traded_at_entry += 1;
 }
 
 /// Sends a file's messages in order as pipelined requests.
@@ -65,18 +48,17 @@ class Importer {
     for (std::size_t i = 0; i < messages.size(); ++i) {
       Tally& tally = summary_.of(messages[i].type);
       tally.lines += 1;
-      const auto message = to_book(messages[i], i + 1);
-      if (!message) continue;
-      const auto sent =
-          as_request(*message, [&]<class M>(const auto&... fields) { return client_.send<M>(book_, fields...); });
-      if (!sent) return failed(i, pending_.empty() ? i : pending_.front().message, i, sent.error());
-      tally.sent += 1;
-      pending_.push_back({*sent, i});
-      if (pending_.size() < max_pending) continue;
-      if (auto collected = collect(messages); !collected) return std::unexpected(collected.error());
+      for (const OrderKey& key : stale_.before(messages[i])) {
+        LOCKSTEP_TRY(send({BookMessage::Kind::cancel, {.key = key}}, i));
+        summary_.stale += 1;
+      }
+      if (const auto request = to_book(messages[i])) {
+        LOCKSTEP_TRY(send(*request, i));
+        tally.sent += 1;
+      }
+      while (pending_.size() >= max_pending) LOCKSTEP_TRY(collect(messages));
     }
-    while (!pending_.empty())
-      if (auto collected = collect(messages); !collected) return std::unexpected(collected.error());
+    while (!pending_.empty()) LOCKSTEP_TRY(collect(messages));
     return summary_;
   }
 
@@ -86,6 +68,14 @@ class Importer {
     std::uint64_t request = 0;
     std::size_t message = 0;
   };
+
+  lockstep::Result<void> send(const BookMessage& request, std::size_t message) {
+    const auto sent =
+        as_request(request, [&]<class M>(const auto&... fields) { return client_.send<M>(book_, fields...); });
+    if (!sent) return failed(message, pending_.empty() ? message : pending_.front().message, message, sent.error());
+    pending_.push_back({*sent, message});
+    return {};
+  }
 
   lockstep::Result<void> collect(const std::vector<LobsterMessage>& messages) {
     const Pending oldest = pending_.front();
@@ -115,6 +105,7 @@ class Importer {
   lockstep::Client client_;
   lockstep::Ref<OrderBook> book_;
   std::deque<Pending> pending_;
+  StaleOrders stale_;
   Summary summary_;
 };
 
@@ -126,11 +117,9 @@ std::string text_of(const Summary& summary) {
   };
   return line("1 new order", Type::new_order, fmt::format(", {} traded on entry", summary.traded_at_entry)) +
          line("2 partial cancel", Type::partial_cancel, "") + line("3 deletion", Type::deletion, "") +
-         line("4 execution", Type::execution,
-              fmt::format(": {} matched the named order, {} matched other orders, {} unmatched", summary.named,
-                          summary.others, summary.none)) +
-         line("5 hidden execution", Type::hidden_execution, "") + line("6 cross trade", Type::cross, "") +
-         line("7 trading halt", Type::halt, "");
+         line("4 execution", Type::execution, "") + line("5 hidden execution", Type::hidden_execution, "") +
+         line("6 cross trade", Type::cross, "") + line("7 trading halt", Type::halt, "") +
+         fmt::format("{} stale orders cancelled\n", summary.stale);
 }
 
 std::string json_of(const Summary& summary) {
@@ -147,8 +136,7 @@ std::string json_of(const Summary& summary) {
   json += object("hidden_execution", Type::hidden_execution);
   json += object("cross", Type::cross);
   json += object("halt", Type::halt);
-  json += fmt::format(R"("executed_named": {}, "executed_others": {}, "executed_none": {}, "traded_at_entry": {}}})",
-                      summary.named, summary.others, summary.none, summary.traded_at_entry);
+  json += fmt::format(R"("stale_orders": {}, "traded_at_entry": {}}})", summary.stale, summary.traded_at_entry);
   return json + "\n";
 }
 
@@ -164,14 +152,17 @@ int import_file(const std::string& path, const BookOptions& to, bool json) {
 }
 
 constexpr const char* mapping =
-    "A LOBSTER message file lists the order events of one stock. Each event is sent as follows:\n  1 new order         "
-    " limit order\n  2 partial cancel     reduction by the line's size; the order keeps its queue position\n  3 "
-    "deletion           cancel\n  4 execution          immediate-or-cancel order on the opposite side, at the line's "
-    "price and size\n  5 hidden execution   skipped\n  6 cross trade        skipped\n  7 trading halt       price -1 "
-    "halts trading; 0 and 1 resume it without an auction\nNew orders use account 1 and keep their ids. Executions use "
-    "account 2, with the line number as id.\nA file may refer to orders placed before its first line. Their cancels "
-    "are rejected, and their executions\nmatch other orders or none. The summary counts these cases. Nothing is sent "
-    "if any line is invalid.";
+    R"(A LOBSTER message file lists the order events of one stock. Each event is sent as follows:
+  1 new order          limit order of account 1, with the file's order id
+  2 partial cancel     reduction by the line's size; the order keeps its queue position
+  3 deletion           cancel
+  4 execution          trade with the named order, whatever its queue position
+  5 hidden execution   skipped
+  6 cross trade        skipped
+  7 trading halt       price -1 halts trading; 0 and 1 resume it without an auction
+A file omits the events before its first line and outside its best price levels. An event for an unknown order is
+rejected and changes nothing. An order whose deletion is missing is cancelled as stale when a new order crosses it.
+The summary counts both cases. Nothing is sent if any line is invalid.)";
 
 }  // namespace
 

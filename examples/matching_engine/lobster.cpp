@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <array>
 #include <cerrno>
 #include <charconv>
@@ -28,30 +29,32 @@ std::optional<Number> parse_number(std::string_view text) {
   return value;
 }
 
-/// Converts seconds such as "34200.017459617" to nanoseconds.
+/// Converts seconds such as "34200.017459617" to the nearest nanosecond. Further digits are floating-point error.
 std::optional<std::int64_t> parse_time(std::string_view text) {
   constexpr std::uint32_t day_seconds = 86'400;
   constexpr std::size_t max_decimals = 9;
   const std::size_t point = text.find('.');
   const auto seconds = parse_number<std::uint32_t>(text.substr(0, point));
   if (!seconds || *seconds > day_seconds) return std::nullopt;
-  std::int64_t time_ns = *seconds * second_ns;
+  const std::int64_t time_ns = *seconds * second_ns;
   if (point == std::string_view::npos) return time_ns;
   const std::string_view decimals = text.substr(point + 1);
-  const auto fraction = parse_number<std::uint32_t>(decimals);
-  if (!fraction || decimals.size() > max_decimals) return std::nullopt;
-  std::int64_t fraction_ns = *fraction;
-  for (std::size_t i = decimals.size(); i < max_decimals; ++i) fraction_ns *= 10;
-  return time_ns + fraction_ns;
+  if (decimals.empty() || decimals.find_first_not_of("0123456789") != std::string_view::npos) return std::nullopt;
+  std::int64_t fraction_ns = 0;
+  for (std::size_t i = 0; i < max_decimals; ++i)
+    fraction_ns = fraction_ns * 10 + (i < decimals.size() ? decimals[i] - '0' : 0);
+  const bool rounds_up = decimals.size() > max_decimals && decimals[max_decimals] >= '5';
+  return time_ns + fraction_ns + (rounds_up ? 1 : 0);
 }
 
 /// Splits a line at commas. Returns nullopt if the field count is wrong.
 std::optional<std::array<std::string_view, field_count>> fields_of(std::string_view line) {
+  const auto count = static_cast<std::size_t>(std::ranges::count(line, ',')) + 1;
+  if (count != field_count && count != field_count + 1) return std::nullopt;
   std::array<std::string_view, field_count> fields;
-  for (std::size_t i = 0; i < field_count; ++i) {
+  for (std::string_view& field : fields) {
     const std::size_t comma = line.find(',');
-    if ((comma == std::string_view::npos) != (i + 1 == field_count)) return std::nullopt;
-    fields[i] = line.substr(0, comma);
+    field = line.substr(0, comma);
     if (comma != std::string_view::npos) line.remove_prefix(comma + 1);
   }
   return fields;
@@ -141,7 +144,7 @@ lockstep::Result<std::vector<LobsterMessage>> read_lobster(const std::string& pa
   return lockstep::fail(lockstep::ErrorCode::usage, bad);
 }
 
-std::optional<BookMessage> to_book(const LobsterMessage& message, std::uint64_t line) {
+std::optional<BookMessage> to_book(const LobsterMessage& message) {
   using Kind = BookMessage::Kind;
   const OrderKey key{resting_account, static_cast<std::uint64_t>(message.order)};
   const Side side = side_of(message.direction);
@@ -153,9 +156,7 @@ std::optional<BookMessage> to_book(const LobsterMessage& message, std::uint64_t 
     case Type::deletion:
       return BookMessage{Kind::cancel, {.key = key}};
     case Type::execution:
-      return BookMessage{
-          Kind::enter,
-          {{trading_account, line}, opposite(side), OrderKind::ImmediateOrCancel, message.price, message.size}};
+      return BookMessage{Kind::execute, {.key = key}, message.size};
     case Type::hidden_execution:
     case Type::cross:
       return std::nullopt;
@@ -191,6 +192,32 @@ std::optional<LobsterMessage> from_report(const ExecutionReport& report) {
       return LobsterMessage{report.time_ns(), Type::halt, 0, 0, report.event() == Event::Halted ? -1 : 1, -1};
   }
   return std::nullopt;
+}
+
+std::vector<OrderKey> StaleOrders::before(const LobsterMessage& message) {
+  std::vector<OrderKey> stale;
+  const auto known = open_.find(message.order);
+  if (known == open_.end() && message.type == Type::new_order) {
+    const std::int64_t rank = -message.direction * message.price;
+    auto contra = message.direction > 0 ? ranked_.lower_bound({0, 0}) : ranked_.begin();
+    while (contra != ranked_.end() && contra->first <= -rank) {
+      const std::int64_t order = (contra++)->second;
+      stale.push_back({resting_account, static_cast<std::uint64_t>(order)});
+      erase(order);
+    }
+    open_[message.order] = {rank, message.size};
+    ranked_.emplace(rank, message.order);
+  } else if (known != open_.end()) {
+    std::uint32_t& size = known->second.size;
+    if (message.type == Type::partial_cancel || message.type == Type::execution) size -= std::min(size, message.size);
+    if (message.type == Type::deletion || size == 0) erase(message.order);
+  }
+  return stale;
+}
+
+void StaleOrders::erase(std::int64_t order) {
+  ranked_.erase({open_.at(order).rank, order});
+  open_.erase(order);
 }
 
 }  // namespace matching

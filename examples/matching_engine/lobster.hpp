@@ -6,19 +6,23 @@
 ///
 ///     34200.017459617,1,16113575,18,5853300,1
 ///
-///     time        seconds after midnight, up to nine decimals, non-decreasing
+///     time        seconds after midnight, non-decreasing; rounded to nanoseconds
 ///     type        LobsterMessage::Type
 ///     size        shares
 ///     price       ticks of 1/10,000 dollar
 ///     direction   side of the resting order: 1 buy, -1 sell
 ///
-/// The file records outcomes. to_book() derives requests that reproduce them. All functions are thread-safe.
+/// An optional seventh column names the market participant and is ignored.
+/// The file records outcomes. to_book() derives requests that reproduce them. All free functions are thread-safe.
 
 #include <cstdint>
 #include <expected>
+#include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/error.hpp"
@@ -52,14 +56,31 @@ struct LobsterMessage {
 /// Reads a file. Message i comes from line i + 1. The error lists the first ten invalid lines.
 [[nodiscard]] lockstep::Result<std::vector<LobsterMessage>> read_lobster(const std::string& path);
 
-/// Account ids for an import: one places the file's orders, and the other trades against them to reproduce its trades.
+/// The account that owns all imported orders.
 inline constexpr std::uint64_t resting_account = 1;
-inline constexpr std::uint64_t trading_account = 2;
 
-/// Returns the request that reproduces an event, or nullopt if the event does not affect the visible book. An execution
-/// becomes an ImmediateOrCancel order on the opposite side, with `line` as its id.
-[[nodiscard]] std::optional<BookMessage> to_book(const LobsterMessage& message, std::uint64_t line);
+/// Returns the request that reproduces an event, or nullopt if the event does not affect the visible book.
+[[nodiscard]] std::optional<BookMessage> to_book(const LobsterMessage& message);
 /// Converts a report to a LOBSTER event. Returns nullopt if the book did not change.
 [[nodiscard]] std::optional<LobsterMessage> from_report(const ExecutionReport& report);
+
+/// Finds orders whose deletion is missing from a file. A file covers only the best price levels, so it omits the
+/// deletion of an order that is outside those levels at the time. A new order in the file never trades on entry. Any
+/// open order that it would trade with must therefore have been deleted.
+class StaleOrders {
+ public:
+  /// Takes the next event of the file. Returns the orders to cancel before the event is applied.
+  [[nodiscard]] std::vector<OrderKey> before(const LobsterMessage& message);
+
+ private:
+  struct Open {
+    std::int64_t rank = 0;  ///< See Order::rank.
+    std::uint32_t size = 0;
+  };
+  void erase(std::int64_t order);
+
+  std::map<std::int64_t, Open> open_;                       ///< By order id.
+  std::set<std::pair<std::int64_t, std::int64_t>> ranked_;  ///< Rank and order id: bids, then asks, each best first.
+};
 
 }  // namespace matching

@@ -38,6 +38,12 @@ TEST_CASE("the example line from the LOBSTER documentation parses") {
   CHECK(parse_lobster("34200.5,6,-1,100,1,1")->time_ns == 34'200'500'000'000);
 }
 
+TEST_CASE("extra decimals are rounded and the participant column is ignored") {
+  CHECK(parse_lobster("36000.200000001004,3,1,10,100,1").value().time_ns == 36'000'200'000'001);
+  CHECK(parse_lobster("36000.999999999996,3,1,10,100,1").value().time_ns == 36'001'000'000'000);
+  CHECK(parse_lobster("36000.1,1,1,10,100,-1,null").value().direction == -1);
+}
+
 TEST_CASE("messages round-trip through format and parse") {
   std::mt19937_64 random(1);
   for (int i = 0; i < 10'000; ++i) {
@@ -58,11 +64,11 @@ TEST_CASE("a parse error names the invalid field") {
   const std::pair<const char*, const char*> lines[] = {
       {"", "six fields"},
       {"34200.1,1,5,100,1000", "six fields"},
-      {"34200.1,1,5,100,1000,1,7", "six fields"},
+      {"34200.1,1,5,100,1000,1,null,7", "six fields"},
       {"x,1,5,100,1000,1", "time 'x'"},
       {"-1,1,5,100,1000,1", "time"},
       {"34200.,1,5,100,1000,1", "time"},
-      {"34200.1234567891,1,5,100,1000,1", "time"},
+      {"34200.1234567891x,1,5,100,1000,1", "time"},
       {"86401,1,5,100,1000,1", "time"},
       {"34200.1,0,5,100,1000,1", "type 0"},
       {"34200.1,8,5,100,1000,1", "type 8"},
@@ -128,7 +134,7 @@ TEST_CASE("exporting and importing a LOBSTER file reproduces the book") {
     Book book;
     ReportList reports;
     for (std::size_t i = 0; i < messages.size(); ++i) {
-      const auto message = to_book(messages[i], i + 1);
+      const auto message = to_book(messages[i]);
       REQUIRE(message);
       reports.clear();
       apply(*message, {1, i + 1, messages[i].time_ns}, book, reports);
@@ -146,11 +152,11 @@ TEST_CASE("exporting and importing a LOBSTER file reproduces the book") {
 }
 
 TEST_CASE("import ignores hidden and auction trades and converts trading halts to halt or resume requests") {
-  CHECK(!to_book(*parse_lobster("34200.1,5,0,100,1000,1"), 1));
-  CHECK(!to_book(*parse_lobster("34200.1,6,-1,100,1000,1"), 1));
-  CHECK(to_book(*parse_lobster("34200.1,7,0,0,-1,-1"), 1)->kind == BookMessage::Kind::halt);
-  CHECK(to_book(*parse_lobster("34200.1,7,0,0,0,-1"), 1)->kind == BookMessage::Kind::resume);
-  CHECK(to_book(*parse_lobster("34200.1,7,0,0,1,-1"), 1)->kind == BookMessage::Kind::resume);
+  CHECK(!to_book(*parse_lobster("34200.1,5,0,100,1000,1")));
+  CHECK(!to_book(*parse_lobster("34200.1,6,-1,100,1000,1")));
+  CHECK(to_book(*parse_lobster("34200.1,7,0,0,-1,-1"))->kind == BookMessage::Kind::halt);
+  CHECK(to_book(*parse_lobster("34200.1,7,0,0,0,-1"))->kind == BookMessage::Kind::resume);
+  CHECK(to_book(*parse_lobster("34200.1,7,0,0,1,-1"))->kind == BookMessage::Kind::resume);
 }
 
 }  // namespace matching::lobster_test

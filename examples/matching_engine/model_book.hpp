@@ -52,6 +52,9 @@ class ModelBook {
       case BookMessage::Kind::reduce:
         reduce_order(message.entry.key, message.by, message.by);
         break;
+      case BookMessage::Kind::execute:
+        execute(message.entry.key, message.by);
+        break;
       case BookMessage::Kind::halt:
       case BookMessage::Kind::resume:
         halted_ = message.kind == BookMessage::Kind::halt;
@@ -117,6 +120,13 @@ class ModelBook {
     const Resting after = *contra;
     if (after.remaining == 0) resting_.erase(contra);
     report(incoming, kind, Event::Traded, Reason::None, after.price, quantity, after.key, after.remaining);
+  }
+
+  void execute(const OrderKey& key, std::uint32_t quantity) {
+    const Resting* const order = find(key);
+    if (order == nullptr || quantity == 0) return reduce_order(key, quantity, quantity);
+    Resting counterparty{{}, opposite(order->side), order->price, std::min<std::uint64_t>(quantity, order->remaining)};
+    trade(counterparty, OrderKind::ImmediateOrCancel, key);
   }
 
   void reduce_order(const OrderKey& key, std::uint32_t by, std::uint32_t asked) {

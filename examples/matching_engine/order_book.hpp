@@ -26,7 +26,7 @@ inline constexpr std::uint64_t max_symbol = 65'535;
 struct OrderBook {
   static constexpr auto name = "matching.OrderBook";
   static constexpr std::uint64_t arena_bytes = std::uint64_t{64} << 20;  // Enough for max_orders at distinct prices.
-  using Accepts = lockstep::Accepts<NewOrder, Cancel, Reduce, SetTrading, GetOrder, GetDepth>;
+  using Accepts = lockstep::Accepts<NewOrder, Cancel, Reduce, Execute, SetTrading, GetOrder, GetDepth>;
   using Keys = lockstep::Keys<0, max_symbol>;
   using Schema = NewOrderBinarySchema;
 
@@ -48,6 +48,12 @@ struct OrderBook {
   void on(const Reduce& m, lockstep::Context& cx) {
     ReportList reports;
     book.reduce({m.account(), m.order()}, m.by(), context(cx), reports);
+    cx.reply<Reports>(reports.view());
+  }
+
+  void on(const Execute& m, lockstep::Context& cx) {
+    ReportList reports;
+    book.execute({m.account(), m.order()}, m.quantity(), context(cx), reports);
     cx.reply<Reports>(reports.view());
   }
 

@@ -44,7 +44,7 @@ def import_and_compare(node, path, symbol):
 
 def bad_arguments_and_files(work):
     assert "import" in run(engine, "--help") and "bench" in run(engine, "--help")
-    assert "immediate-or-cancel" in run(engine, "import", "--help")
+    assert "the named order" in run(engine, "import", "--help")
     fails(2, ["--connect"], engine, "import", sample)
     fails(2, ["HOST:PORT"], engine, "import", sample, "--connect", "nonsense")
     fails(7, ["127.0.0.1:1:"], engine, "depth", "--connect", "127.0.0.1:1")
@@ -55,6 +55,24 @@ def bad_arguments_and_files(work):
     lines = len(open(sample).readlines())
     fails(2, [f"{bad}:{lines + 1}: type 9", f"{bad}:{lines + 2}: expected six"], engine, "import", bad, "--connect",
             "127.0.0.1:1")
+
+
+def incomplete_files(work, listen):
+    """Real files omit events, so their executions and new orders can contradict the imported book."""
+    cases = [  # Events as type,order,size,price,direction; then the expected bids and asks as (price, quantity).
+        ("1,1,10,100,-1 1,2,10,100,-1 4,2,10,100,-1 3,1,10,100,-1", [], []),  # Order 2 trades before order 1.
+        ("1,1,10,100,-1 4,9,10,100,-1", [], [(100, 10)]),  # Order 9 predates the file.
+        ("1,1,10,100,-1 1,2,10,101,-1 1,3,4,100,1", [(100, 4)], [(101, 10)]),  # The deletion of order 1 is missing.
+        ("1,1,10,100,1 1,2,10,99,1 4,1,3,100,1 1,3,4,100,-1", [(99, 10)], [(100, 4)]),
+        (" ".join(f"1,{order},1,100,1" for order in range(2, 3000)) + " 1,1,5,90,-1", [], [(90, 5)]),
+    ]
+    for symbol, (events, *expected) in enumerate(cases, 100):
+        with open(work + "/real.csv", "w") as file:
+            file.writelines(f"36000.200000001004,{event}\n" for event in events.split())
+        book = ("--connect", listen, "--symbol", str(symbol))
+        run(engine, "import", file.name, *book)
+        depth = run_json(engine, "depth", *book)
+        assert [[(level["price"], level["quantity"]) for level in depth[side]] for side in ("bids", "asks")] == expected, depth
 
 
 def serve_import_replay(work, *arguments):
@@ -68,17 +86,18 @@ def serve_import_replay(work, *arguments):
 
         summary, depth = import_and_compare(node, sample, "3")
         assert summary["execution"] == {"lines": 5, "sent": 5, "rejected": 0}, summary
-        assert (summary["executed_named"], summary["executed_others"], summary["executed_none"]) == (5, 0, 0), summary
         assert summary["deletion"] == {"lines": 3, "sent": 3, "rejected": 1}, summary  # One order predates the file.
         assert summary["halt"]["sent"] == 3 and summary["cross"] == {"lines": 1, "sent": 0, "rejected": 0}, summary
         assert not depth["halted"], depth
-        assert "matched the named order" in run(engine, "import", sample, "--connect", listen, "--symbol", "9")
+        assert "0 stale orders" in run(engine, "import", sample, "--connect", listen, "--symbol", "9")
 
         summary, depth = import_and_compare(node, generated, "4")
         assert all(summary[kind]["rejected"] == 0 for kind in ("new_order", "partial_cancel", "deletion", "execution"))
-        assert summary["executed_named"] == summary["execution"]["lines"] > 2500, summary
+        assert summary["stale_orders"] == 0 and summary["execution"]["sent"] > 2500, summary
         assert depth["orders"] > 500, depth
         assert "bid" in run(engine, "depth", "--connect", listen, "--symbol", "4")
+
+        incomplete_files(work, listen)
 
         load = run_json(engine, "bench", "--connect", listen, "--requests", "100000")
         assert load["replied"] == 100000 and load["trapped"] == 0, load

@@ -14,7 +14,7 @@
 #include "base/json_text.hpp"
 #include "control_generated.h"
 #include "lockstep/detail/message.hpp"
-#include "runtime/core/genesis.hpp"
+#include "runtime/core/upgrade_record.hpp"
 
 namespace lockstep {
 
@@ -54,6 +54,12 @@ std::string kind_name(RecordKind kind) {
       return "barrier";
     case RecordKind::membership:
       return "membership";
+    case RecordKind::freeze:
+      return "freeze";
+    case RecordKind::activate:
+      return "activate";
+    case RecordKind::abandon:
+      return "abandon";
   }
   return {};
 }
@@ -62,6 +68,16 @@ nlohmann::json genesis_fields(const Genesis& genesis) {
   nlohmann::json fields{{"application", fmt::format("{:016x}", genesis.application)},
                         {"cluster_seed", genesis.cluster_seed}};
   for (const LimitField& field : limit_fields()) fields[field.name] = field.get(genesis);
+  return fields;
+}
+
+nlohmann::json upgrade_fields(RecordKind kind, const UpgradeRecord& upgrade) {
+  nlohmann::json fields{{"from_release", upgrade.from.release}, {"to_release", upgrade.to.release}};
+  if (kind == RecordKind::abandon) fields["reason"] = upgrade.reason;
+  if (kind == RecordKind::activate)
+    fields.update({{"old_root", upgrade.old_root.hex()},
+                   {"new_root", upgrade.new_root.hex()},
+                   {"genesis", genesis_fields(upgrade.to)}});
   return fields;
 }
 
@@ -99,6 +115,9 @@ nlohmann::json control_fields(const RecordView& record) {
   if (std::uint64_t term = 0; kind == RecordKind::barrier && payload.size() == sizeof term) {
     std::memcpy(&term, payload.data(), sizeof term);
     return {{"term", term}};
+  }
+  if (kind == RecordKind::freeze || kind == RecordKind::activate || kind == RecordKind::abandon) {
+    if (const auto upgrade = decode_upgrade(payload)) return upgrade_fields(kind, *upgrade);
   }
   if (const auto skipped = skipped_by(record)) return {{"invocation", skipped->text()}};
   return nullptr;
@@ -142,8 +161,9 @@ void RecordPrinter::use_schema(const JournalReader& reader, std::uint64_t schema
 Result<void> RecordPrinter::check_type() const {
   constexpr std::size_t shown = 5;
   std::vector<std::string> all = names_;
-  for (const RecordKind kind : {RecordKind::genesis, RecordKind::session_open, RecordKind::session_close,
-                                RecordKind::skip, RecordKind::barrier, RecordKind::membership})
+  for (const RecordKind kind :
+       {RecordKind::genesis, RecordKind::session_open, RecordKind::session_close, RecordKind::skip, RecordKind::barrier,
+        RecordKind::membership, RecordKind::freeze, RecordKind::activate, RecordKind::abandon})
     all.push_back(kind_name(kind));
   std::ranges::sort(all);
   all.erase(std::ranges::unique(all).begin(), all.end());

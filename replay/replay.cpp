@@ -27,7 +27,8 @@ class Feed {
     int fed = 0;
     while (!at_end_ && fed < max_batches && pool_.can_open(last_.index + 1)) {
       const auto batch = LOCKSTEP_TRY(reader_.next());
-      if (!batch) {
+      if (batch && is_quiet(*batch)) activation_ = LOCKSTEP_TRY(activation_in(*batch));
+      if (!batch || activation_) {
         at_end_ = true;
         break;
       }
@@ -42,6 +43,7 @@ class Feed {
   [[nodiscard]] bool at_end() const { return at_end_; }
   [[nodiscard]] const BatchHeader& last() const { return last_; }
   [[nodiscard]] std::uint64_t journal_bytes() const { return journal_bytes_; }
+  [[nodiscard]] const std::optional<Activation>& activation() const { return activation_; }
 
  private:
   Result<void> take(const BatchView& batch) {
@@ -60,6 +62,7 @@ class Feed {
   std::uint64_t last_index_;
   BatchHeader last_;
   std::uint64_t journal_bytes_ = 0;
+  std::optional<Activation> activation_;
   bool at_end_;
 };
 
@@ -148,6 +151,7 @@ Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution,
   executor_threads.stop();
   LOCKSTEP_TRY(take_checkpoints(execution, options, run));
   run.last = feed.last();
+  run.activation = feed.activation();
   run.journal_bytes = feed.journal_bytes();
   if (run.last.index != 0) {
     run.end = position_after(run.last);

@@ -14,6 +14,7 @@
 #include "base/error.hpp"
 #include "journal/read/reader.hpp"
 #include "runtime/core/checkpoint.hpp"
+#include "runtime/core/upgrade_record.hpp"
 #include "runtime/executor/execution.hpp"
 
 namespace lockstep {
@@ -40,6 +41,7 @@ struct ReplayResult {
   std::uint64_t checkpoints = 0;
   std::uint64_t handlers = 0;
   std::uint64_t traps = 0;
+  std::optional<Activation> activation;  ///< Set if the replay stopped because the next batch starts another release.
 };
 
 /// Returns the genesis record, or nullopt for an empty journal.

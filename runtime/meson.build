@@ -36,6 +36,7 @@ runtime_sources = files(
   'core/checkpoint.cpp',
   'core/genesis.cpp',
   'core/runner.cpp',
+  'core/upgrade_record.cpp',
   'executor/actor_directory.cpp',
   'executor/actor_host.cpp',
   'executor/backtrace.cpp',

@@ -29,13 +29,14 @@ JournalPosition position_after(const BatchHeader& batch) {
 }
 
 BatchHeader seal_batch(const JournalPosition& after, const BatchContent& content) {
+  const auto only = content.record_count == 1 ? RecordCursor(content.payload).next() : std::nullopt;
   BatchHeader header{.index = after.index + 1,
                      .first_seq = after.seq + 1,
                      .first_time_ns = content.first_time_ns,
                      .last_time_ns = content.last_time_ns,
                      .record_count = content.record_count,
                      .payload_bytes = static_cast<std::uint32_t>(content.payload.size()),
-                     .schema_id = content.schema_id,
+                     .schema_id = only && is_quiet(only->header->kind) ? 0 : content.schema_id,
                      .payload_digest = xxh3_128(content.payload),
                      .prev_chain = after.chain,
                      .chain = {}};
@@ -76,8 +77,7 @@ std::optional<const char*> batch_defect(const BatchView& batch) {
 }
 
 bool is_skip(const BatchView& batch) {
-  const auto record = RecordCursor(batch.payload).next();
-  return batch.header->record_count == 1 && record && record->header->kind == RecordKind::skip;
+  return is_only(batch, RecordKind::skip);
 }
 
 std::optional<InvocationId> skipped_by(const RecordView& record) {

@@ -33,7 +33,7 @@ struct BatchHeader {
   std::int64_t last_time_ns = 0;   ///< Timestamp of the last record, or of the batch if it has no records.
   std::uint32_t record_count = 0;
   std::uint32_t payload_bytes = 0;
-  std::uint64_t schema_id = 0;  ///< XXH3-64 of the program's manifest (its actor and message types).
+  std::uint64_t schema_id = 0;  ///< XXH3-64 of the program's manifest (its actor and message types), or 0.
   Digest payload_digest;        ///< XXH3-128 of the payload.
   Digest prev_chain;            ///< Chain hash of the previous batch; zero for batch 1.
   Digest chain;                 ///< Running hash of the journal up to this batch; see batch_chain().
@@ -109,6 +109,24 @@ class RecordCursor {
 /// Validates the digest, chain hash, record count, sequence numbers, timestamps and record checksums of a batch.
 /// Returns the first defect, if any.
 [[nodiscard]] std::optional<const char*> batch_defect(const BatchView& batch);
+
+/// Returns true if the batch consists of one record of this kind.
+[[nodiscard]] inline bool is_only(const BatchView& batch, RecordKind kind) {
+  const auto record = batch.header->record_count == 1 ? RecordCursor(batch.payload).next() : std::nullopt;
+  return record && record->header->kind == kind;
+}
+
+/// Returns true for the barrier of a new leader and for the records of an upgrade. No timer or deferred message runs
+/// in such a batch. Its schema id is 0, because any release can write it.
+[[nodiscard]] constexpr bool is_quiet(RecordKind only_record) {
+  using enum RecordKind;
+  return only_record == barrier || only_record == freeze || only_record == activate || only_record == abandon;
+}
+[[nodiscard]] inline bool is_quiet(const BatchView& batch) {
+  if (batch.header->schema_id != 0 || batch.header->record_count != 1) return false;
+  const auto record = RecordCursor(batch.payload).next();
+  return record && is_quiet(record->header->kind);
+}
 
 /// Returns true if the batch's only record is an operator's instruction to skip a message.
 [[nodiscard]] bool is_skip(const BatchView& batch);

@@ -13,10 +13,10 @@
 ///     | oldest segment | newest segment | snapshot: index term chain digest | previous snapshot | durable index, chain
 ///     +----------------+----------------+-----------------------------------+-------------------+--------------------
 ///      104              112              120   128  136   152                168                 176            184
-///     +---------------+------+------------+-------------+-----------+------+------------+------------+------+
-///     | recovery state| zero | target idx | config index| config len| zero | config 2048| last build | zero |
-///     +---------------+------+------------+-------------+-----------+------+------------+------------+------+
-///      200             201    208          216           224         228    232          2280         2304   4096
+///     +---------------+------+------------+-------------+-----------+------+------------+------------+------------+
+///     | recovery state| zero | target idx | config index| config len| zero | config 2048| last build | activation |
+///     +---------------+------+------------+-------------+-----------+------+------------+------------+------------+
+///      200             201    208          216           224         228    232          2280         2312      2320
 ///
 /// A running node locks this file as well as the data directory. Not thread-safe.
 
@@ -90,7 +90,8 @@ struct HardState {
   std::uint32_t zero1 = 0;
   std::uint8_t config[2048] = {};
   LastBuild last_build;
-  std::uint8_t zero2[disk_block_bytes - 2312] = {};
+  std::uint64_t activation_index = 0;  ///< Batch of the newest upgrade that the node has reached, or 0.
+  std::uint8_t zero2[disk_block_bytes - 2320] = {};
 };
 static_assert(sizeof(HardState) == 4096 && alignof(HardState) == 8);
 static_assert(offsetof(HardState, magic) == 16 && offsetof(HardState, version) == 24);
@@ -106,6 +107,7 @@ static_assert(offsetof(HardState, durable_index) == 176 && offsetof(HardState, d
 static_assert(offsetof(HardState, recovery_state) == 200 && offsetof(HardState, recovery_target_index) == 208);
 static_assert(offsetof(HardState, config_index) == 216 && offsetof(HardState, config_bytes) == 224);
 static_assert(offsetof(HardState, config) == 232 && offsetof(HardState, last_build) == 2280);
+static_assert(offsetof(HardState, activation_index) == 2312);
 
 /// An open hard state file. The destructor closes it, which releases its lock.
 class HardStateFile {

@@ -33,6 +33,9 @@ enum class RecordKind : std::uint8_t {
   skip = 5,           ///< An operator's instruction not to run an invocation (payload: InvocationId).
   barrier = 6,        ///< A no-op. When alone in a batch, it starts a leader's term (payload: u64 term).
   membership = 7,     ///< The new cluster membership. Only record 1 (genesis) can share its batch.
+  freeze = 8,         ///< An upgrade starts. See runtime/core/upgrade_record.hpp for this kind and the next two.
+  activate = 9,       ///< The next release takes over.
+  abandon = 10,       ///< The upgrade is cancelled.
 };
 
 /// Reserved for client authentication: the payload follows a 16-byte prefix that holds the client's 64-bit principal.

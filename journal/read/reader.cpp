@@ -226,11 +226,12 @@ Error JournalReader::corruption(std::string_view cause) const {
 
 void JournalReader::keep_schema(const BlockExamination& block) {
   const std::uint64_t id = block.header->schema_id;
+  last_schema_id_ = id;
   if (schema(id).empty()) schemas_.push_back({id, {block.payload.begin(), block.payload.end()}});
 }
 
 std::span<const std::byte> JournalReader::schema(std::uint64_t schema_id) const {
-  const auto found = std::ranges::find(schemas_, schema_id, &Schema::id);
+  const auto found = std::ranges::find(schemas_, schema_id != 0 ? schema_id : last_schema_id_, &Schema::id);
   return found == schemas_.end() ? std::span<const std::byte>{} : std::span<const std::byte>(found->bytes);
 }
 

@@ -48,7 +48,8 @@ class JournalReader {
   [[nodiscard]] std::uint64_t term() const { return term_; }
   /// Returns the highest commit index read so far; 0 on a standalone node.
   [[nodiscard]] std::uint64_t commit_index() const { return commit_index_; }
-  /// Returns the binary schema with this id, or an empty span if its SCHEMA block has not been read.
+  /// Returns the binary schema with this id, or an empty span if its SCHEMA block has not been read. The id 0
+  /// selects the SCHEMA block that was read last.
   [[nodiscard]] std::span<const std::byte> schema(std::uint64_t schema_id) const;
   /// Describes any invalid data at the end of the journal. Call it after next() has returned nullopt.
   [[nodiscard]] const std::optional<Finding>& tail() const { return tail_; }
@@ -100,6 +101,7 @@ class JournalReader {
   std::uint64_t term_ = 0;
   std::uint64_t commit_index_ = 0;
   std::vector<Schema> schemas_;
+  std::uint64_t last_schema_id_ = 0;
   std::optional<LookAhead> ahead_;  ///< Detects truncated batches. Unset if the journal has no TRUNCATE blocks.
   std::optional<Finding> tail_;
 };

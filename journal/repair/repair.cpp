@@ -158,9 +158,11 @@ std::size_t GapFiller::find_gap() const {
 
 /// Copies the SCHEMA block from another segment if this segment lost its own.
 Result<void> GapFiller::add_schema(SegmentBuilder& file) {
-  const std::uint64_t wanted = !kept_.empty()      ? kept_.front().header.schema_id
-                               : !batches_.empty() ? batches_.front().batch.header->schema_id
-                                                   : 0;
+  std::uint64_t wanted = 0;
+  for (const KeptBlock& kept : kept_)
+    if (wanted == 0) wanted = kept.header.schema_id;
+  for (const auto& fetched : batches_)
+    if (wanted == 0) wanted = fetched.batch.header->schema_id;
   const bool has_one =
       std::ranges::any_of(kept_, [](const KeptBlock& k) { return k.header.type == BlockType::schema; });
   if (wanted == 0 || has_one) return {};

@@ -50,6 +50,7 @@ class SliceWriter {
   std::unique_ptr<SegmentBuilder> segment_;
   JournalPosition position_;
   bool has_skips_ = false;  ///< The source's hard state or a copied batch shows that a message was skipped.
+  std::uint64_t activation_index_ = 0;
   Slice slice_;
 };
 
@@ -100,7 +101,8 @@ Result<void> SliceWriter::choose_start() {
 }
 
 Result<void> SliceWriter::begin_segment(std::uint64_t schema_id) {
-  schema_id_ = schema_id;
+  const auto schema = reader_->schema(schema_id);
+  schema_id_ = schema.empty() ? schema_id : xxh3_64(schema);
   const HardState& state = reader_->hard_state();
   header_.cluster_id = state.cluster_id;
   header_.replica_id = standalone_replica_id;
@@ -117,10 +119,9 @@ Result<void> SliceWriter::begin_segment(std::uint64_t schema_id) {
   segment_ =
       std::make_unique<SegmentBuilder>(disk_, request_.to + "/" + segment_name(header_.segment_id), header_, position_);
   LOCKSTEP_TRY(segment_->start());
-  const auto schema = reader_->schema(schema_id);
   if (schema.empty()) return {};
   BlockHeader block = control_header(BlockType::schema, header_, position_);
-  block.schema_id = schema_id;
+  block.schema_id = schema_id_;
   return segment_->add(block, schema);
 }
 
@@ -141,10 +142,11 @@ Result<void> SliceWriter::write_batches() {
     const BatchHeader& header = *batch->header;
     if (header.first_seq > request_.last_seq) break;
     const bool full = segment_ != nullptr && segment_->remaining_bytes() < block_total_bytes(header.payload_bytes);
-    if (full || header.schema_id != schema_id_) LOCKSTEP_TRY(end_segment());
+    if (full || (header.schema_id != schema_id_ && !is_quiet(*batch))) LOCKSTEP_TRY(end_segment());
     if (segment_ == nullptr) LOCKSTEP_TRY(begin_segment(header.schema_id));
     LOCKSTEP_TRY(segment_->add(batch_block(header), batch->payload));
     if (is_skip(*batch)) has_skips_ = true;
+    if (is_only(*batch, RecordKind::activate)) activation_index_ = header.index;
     position_ = position_after(header);
   }
   if (position_.seq < request_.first_seq)
@@ -185,6 +187,7 @@ Result<void> SliceWriter::write_hard_state() {
   state.flags = source.flags;
   if (has_skips_) state.flags |= hard_state_has_skips;
   state.last_build = source.last_build;
+  state.activation_index = activation_index_;
   state.incarnation = source.incarnation;
   state.oldest_segment_id = oldest_segment_id_;
   state.newest_segment_id = header_.segment_id;

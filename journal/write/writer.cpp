@@ -147,7 +147,7 @@ bool JournalWriter::can_append() const {
 void JournalWriter::append(const BatchView& batch, std::uint64_t term) {
   LOCKSTEP_ASSERT(can_append(), "append() requires can_append()");
   LOCKSTEP_ASSERT(batch.header->index == position_.index + 1, "batch index must be contiguous");
-  LOCKSTEP_ASSERT(batch.header->schema_id == schema_id_, "batch schema id must match the journal's");
+  LOCKSTEP_ASSERT(batch.header->schema_id == schema_id_ || is_quiet(batch), "batch schema id must match the journal's");
   LOCKSTEP_ASSERT(batch.payload.size() <= options_.max_batch_bytes, "batch size must not exceed max_batch_bytes");
   held_ = batch;
   held_term_ = term;

@@ -137,6 +137,10 @@ const char* why_no_handler(RecordKind kind) {
       return "skips an invocation";
     case RecordKind::barrier:
       return "is a barrier";
+    case RecordKind::freeze:
+    case RecordKind::activate:
+    case RecordKind::abandon:
+      return "belongs to an upgrade";
     case RecordKind::membership:
       break;
   }

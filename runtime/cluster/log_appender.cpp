@@ -214,7 +214,8 @@ bool LogAppender::place_peer_batch(const BatchView& batch) {
   const BatchHeader& header = *batch.header;
   const JournalPosition& end = parts_.sequencer.end();
   if (header.prev_chain != end.chain || header.first_seq != end.seq + 1 || header.first_time_ns < end.time_ns ||
-      header.schema_id != parts_.writer.schema_id() || batch.payload.size() > pool.max_batch_bytes()) {
+      (header.schema_id != parts_.writer.schema_id() && !is_quiet(batch)) ||
+      batch.payload.size() > pool.max_batch_bytes()) {
     parts_.state.fail_with(
         {ErrorCode::diverged,
          fmt::format("{}: batch {} from the leader does not follow the local journal (chain {}, local {}) or "

@@ -41,6 +41,10 @@ struct Checkpoint {
                                            std::uint64_t interval) {
   return (first_seq - 1 + record_count) / interval != (first_seq - 1) / interval;
 }
+[[nodiscard]] inline bool is_checkpoint(const BatchView& batch, std::uint64_t interval) {
+  if (is_quiet(batch) && is_only(batch, RecordKind::freeze)) return true;
+  return is_checkpoint(batch.header->first_seq, batch.header->record_count, interval);
+}
 
 /// Builds a checkpoint from the digests of all shards, in shard order, using XXH3-128. The result's `root` hashes the
 /// journal's initial settings (`genesis`) and the shards' state. Its `effects` hashes the handlers' output.

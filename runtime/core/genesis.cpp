@@ -93,11 +93,28 @@ Result<void> validate(const Genesis& genesis) {
 std::vector<std::byte> encode(const Genesis& genesis) {
   flatbuffers::FlatBufferBuilder fbb;
   fbb.ForceDefaults(true);
-  fbb.Finish(control::CreateGenesis(fbb, genesis.application, genesis.cluster_seed, genesis.shards, genesis.max_rounds,
-                                    genesis.checkpoint_interval, genesis.handler_effects, genesis.handler_effect_bytes,
-                                    genesis.message_bytes, genesis.handler_write_bytes, genesis.shard_memory_bytes,
-                                    genesis.reply_window, genesis.cascade_bytes, genesis.shard_send_bytes,
-                                    genesis.max_sessions, genesis.session_reply_bytes, genesis.session_expiry_ms));
+  control::GenesisBuilder table(fbb);
+  table.add_shard_send_bytes(genesis.shard_send_bytes);
+  table.add_cascade_bytes(genesis.cascade_bytes);
+  table.add_shard_memory_bytes(genesis.shard_memory_bytes);
+  table.add_checkpoint_interval(genesis.checkpoint_interval);
+  table.add_cluster_seed(genesis.cluster_seed);
+  table.add_application(genesis.application);
+  table.add_session_expiry_ms(genesis.session_expiry_ms);
+  table.add_session_reply_bytes(genesis.session_reply_bytes);
+  table.add_max_sessions(genesis.max_sessions);
+  table.add_reply_window(genesis.reply_window);
+  table.add_handler_write_bytes(genesis.handler_write_bytes);
+  table.add_message_bytes(genesis.message_bytes);
+  table.add_handler_effect_bytes(genesis.handler_effect_bytes);
+  table.add_handler_effects(genesis.handler_effects);
+  table.add_max_rounds(genesis.max_rounds);
+  table.add_shards(genesis.shards);
+  if (genesis.release != 1) {
+    table.add_release(genesis.release);
+    table.add_frozen_batch(genesis.frozen_batch);
+  }
+  fbb.Finish(table.Finish());
   const auto bytes = std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()));
   return {bytes.begin(), bytes.end()};
 }
@@ -126,7 +143,9 @@ Result<Genesis> decode_genesis(std::span<const std::byte> payload) {
       .session_reply_bytes = read.session_reply_bytes(),
       .session_expiry_ms = read.session_expiry_ms(),
   };
-  const Genesis genesis(limits, read.application(), read.cluster_seed());
+  Genesis genesis(limits, read.application(), read.cluster_seed());
+  genesis.release = read.release();
+  genesis.frozen_batch = read.frozen_batch();
   LOCKSTEP_TRY(validate(genesis));
   return genesis;
 }

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Genesis holds the settings that affect actor state and output. It is the first record of every journal, so all
-/// replicas, replays and restarts use the same settings. All functions are pure.
+/// replicas, replays and restarts use the same settings. Only an upgrade replaces them. All functions are pure.
 
 #include <cstddef>
 #include <cstdint>
@@ -25,6 +25,8 @@ struct Genesis : Limits {
 
   std::uint64_t application = 0;   ///< Identifies the application; see Application::digest().
   std::uint64_t cluster_seed = 1;  ///< Seed for the actors' random numbers.
+  std::uint32_t release = 1;       ///< Rises with each upgrade of the data.
+  std::uint64_t frozen_batch = 0;  ///< The batch whose state was migrated to this release, or 0 without an upgrade.
 
   friend bool operator==(const Genesis&, const Genesis&) = default;
 };

@@ -38,6 +38,8 @@ Executor::Executor(const Options& options)
 bool Executor::step(const BatchView& batch, bool take_snapshot) {
   if (phase_ == Phase::idle) {
     if (!router_.flush()) return false;  // A query reply may still be pending.
+    if (is_quiet(batch) && is_only(batch, RecordKind::activate)) [[unlikely]]
+      return false;
     take_snapshot_ = take_snapshot;
     begin(batch);
   }
@@ -57,6 +59,11 @@ void Executor::begin(const BatchView& batch) {
   batch_ = *batch.header;
   monitor_.begin_batch(batch_.index);
   if (host_.recorder() != nullptr) host_.recorder()->begin_batch(batch_.index);
+  is_checkpoint_ = is_checkpoint(batch, options_.genesis.checkpoint_interval);
+  if (is_quiet(batch)) [[unlikely]] {
+    phase_ = Phase::checkpoint;
+    return;
+  }
   records_ = RecordCursor(batch.payload);
   batch_round_ = 0;
   due_.clear();
@@ -147,6 +154,9 @@ bool Executor::run_records() {
       case RecordKind::genesis:
       case RecordKind::barrier:
       case RecordKind::membership:
+      case RecordKind::freeze:
+      case RecordKind::activate:
+      case RecordKind::abandon:
         break;
     }
     if (record->header->seq == pause_seq_) [[unlikely]]
@@ -260,8 +270,7 @@ void Executor::settle() {
 
 bool Executor::checkpoint() {
   host_.remove_stopped();
-  if (options_.collector != nullptr &&
-      is_checkpoint(batch_.first_seq, batch_.record_count, options_.genesis.checkpoint_interval)) {
+  if (options_.collector != nullptr && is_checkpoint_) {
     const std::optional<CheckpointCollector::Slot> slot = options_.collector->open(options_.index);
     if (!slot) return false;
     if (options_.index == 0) *slot->batch = batch_;

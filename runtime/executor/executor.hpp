@@ -61,6 +61,7 @@ class Executor {
 
   /// Executes `batch` as far as possible and returns true when it is complete. Until then, keep the batch readable and
   /// call again. Pass batches in order. Set `take_snapshot` only for a batch after which the state is hashed.
+  /// Never starts a batch that activates the next release.
   [[nodiscard]] bool step(const BatchView& batch, bool take_snapshot = false);
 
   /// These three functions load a snapshot into a new executor. Restore every shard first, then call resume().
@@ -164,6 +165,7 @@ class Executor {
   Phase phase_ = Phase::idle;
   BatchHeader batch_;
   bool take_snapshot_ = false;
+  bool is_checkpoint_ = false;
   RecordCursor records_{{}};
   std::uint32_t batch_round_ = 0;
   std::vector<TimerIndex::Entry> due_;

@@ -78,6 +78,9 @@ void Sequencer::note_session(const RecordHeader& record) {
     case RecordKind::skip:
     case RecordKind::barrier:
     case RecordKind::membership:
+    case RecordKind::freeze:
+    case RecordKind::activate:
+    case RecordKind::abandon:
       break;
   }
 }
@@ -209,7 +212,7 @@ bool Sequencer::takes_snapshot(const BatchHeader& batch) {
   SnapshotControl& control = *options_.snapshots;
   const std::uint64_t sealed = control.sealed_bytes.load(std::memory_order_relaxed);
   control.sealed_bytes.store(sealed + block_total_bytes(batch.payload_bytes), std::memory_order_relaxed);
-  if (!is_checkpoint(batch.first_seq, batch.record_count, options_.checkpoint_interval)) return false;
+  if (!is_checkpoint(pool_.view(batch.index), options_.checkpoint_interval)) return false;
   // Pairs with the release store in SnapshotAgent::begin().
   if (!control.wanted.load(std::memory_order_acquire)) return false;
   control.wanted.store(false, std::memory_order_relaxed);

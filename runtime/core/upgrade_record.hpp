@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The journal records of an upgrade. Each is alone in its batch, and no handler or timer runs in that batch.
+///
+///     ... | freeze | barriers of new leaders | activate | batches of the new release ...
+///     ... | freeze | barriers of new leaders | abandon  | batches of the old release ...
+///
+/// A freeze is always a checkpoint. No executor runs an activate record: the old release stops before it, and the new
+/// release starts from the migrated state after it. The upgrade of a stopped node needs no freeze. All functions are
+/// pure.
+
+#include <array>
+#include <string>
+#include <vector>
+
+#include "journal/format/batch.hpp"
+#include "runtime/core/genesis.hpp"
+
+namespace lockstep {
+
+/// The payload of a freeze, activate or abandon record.
+struct UpgradeRecord {
+  using Build = std::array<std::uint8_t, 16>;  ///< Prefix of a GNU build ID, or zero if unknown.
+
+  Genesis from = {};
+  Genesis to = {};  ///< The result of next_release().
+  Build old_build = {};
+  Build new_build = {};
+  Digest old_root = {};     ///< State root before the migration. Only in an activate record.
+  Digest new_root = {};     ///< State root after the migration. Only in an activate record.
+  std::string reason = {};  ///< Only in an abandon record.
+
+  friend bool operator==(const UpgradeRecord&, const UpgradeRecord&) = default;
+};
+
+/// Encodes a lockstep.control.Upgrade FlatBuffer.
+[[nodiscard]] std::vector<std::byte> encode(const UpgradeRecord& record);
+/// Reads and validates an untrusted, 16-byte aligned record payload.
+[[nodiscard]] Result<UpgradeRecord> decode_upgrade(std::span<const std::byte> payload);
+
+/// An activate record and its place in the journal.
+struct Activation : UpgradeRecord {
+  JournalPosition position = {};  ///< The end of the record's batch.
+};
+/// Returns nullopt if `batch` is not an activate record.
+[[nodiscard]] Result<std::optional<Activation>> activation_in(const BatchView& batch);
+
+/// Returns the settings of the release that follows `current`. Its number is one higher, or `declared_release` if that
+/// is higher still. Fails if `limits` are invalid, change the number of shards or lower `reply_window`.
+[[nodiscard]] Result<Genesis> next_release(const Genesis& current, const Limits& limits, std::uint64_t application,
+                                           std::uint32_t declared_release, std::uint64_t frozen_batch);
+
+}  // namespace lockstep

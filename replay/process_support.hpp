@@ -3,6 +3,7 @@
 
 /// Functions for the commands that start another program.
 
+#include <unistd.h>
 #include <cerrno>
 #include <cstdlib>
 #include <string>
@@ -20,10 +21,11 @@ namespace lockstep {
   return argv;
 }
 
-/// Creates a private directory in $TMPDIR or /tmp, and returns its path. The caller must remove the directory.
+/// Creates a private directory in $TMPDIR, /tmp or /dev/shm, and returns its path. The caller must remove it.
 [[nodiscard]] inline Result<std::string> make_temporary_directory(std::string_view prefix) {
   const char* const parent = std::getenv("TMPDIR");
-  std::string path = parent != nullptr && *parent != '\0' ? parent : "/tmp";
+  const char* const fallback = ::access("/tmp", W_OK) == 0 ? "/tmp" : "/dev/shm";
+  std::string path = parent != nullptr && *parent != '\0' ? parent : fallback;
   path.append("/").append(prefix).append("-XXXXXX");
   if (::mkdtemp(path.data()) == nullptr) return system_failure("create", path, errno);
   return path;

@@ -24,8 +24,6 @@ namespace {
 /// Interval for resending a snapshot offer. A follower that is already fetching the snapshot ignores the repeat.
 constexpr std::uint32_t install_timeout_ms = 1'000;
 
-constexpr std::int64_t expiry_warning_days = 30;
-
 /// After boot, getrandom(2) returns up to 256 bytes without blocking or short reads.
 void fill_random(std::span<std::uint8_t> into) {
   const ssize_t drawn = ::getrandom(into.data(), into.size(), 0);
@@ -36,11 +34,6 @@ Result<std::optional<io::TlsCredentials>> load_credentials(const NodeConfig& con
   if (config.cluster_certificate.empty()) return std::nullopt;
   auto loaded = LOCKSTEP_TRY(
       io::TlsCredentials::load({config.cluster_certificate, config.cluster_certificate_key, config.cluster_authority}));
-  const std::int64_t days = (loaded.expiry_s() - SystemClock().real_ns() / 1'000'000'000) / 86'400;
-  if (days < expiry_warning_days)
-    log(LogLevel::warning, "cluster",
-        "{}: the certificate or its issuer expires in {} days; renew it and restart the members one at a time",
-        config.cluster_certificate, days);
   return std::optional(std::move(loaded));
 }
 

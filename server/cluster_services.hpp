@@ -75,6 +75,8 @@ class ClusterServices {
   [[nodiscard]] Leadership& leadership() { return leadership_; }
   /// Returns the earliest expiry in the certificate chain as Unix time, or nullopt without TLS.
   [[nodiscard]] std::optional<std::int64_t> certificate_expiry_s() const;
+  /// Reads the TLS files again, for new connections. Thread-safe.
+  [[nodiscard]] Result<void> reload_certificate() { return credentials_ ? credentials_->reload() : Result<void>{}; }
   /// Returns the peer listen address.
   [[nodiscard]] const io::Endpoint& endpoint() const { return endpoint_; }
 

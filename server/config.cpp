@@ -117,7 +117,9 @@ std::vector<Key> make_config_keys() {
            "ID of a new build that may serve although the previous build did not shut down cleanly."),
       text("node", "listen", &NodeConfig::listen, "Listen address for the native protocol."),
       text("node", "resp", &NodeConfig::resp, "Listen address for the Redis protocol (RESP2). Empty disables it."),
-      text("node", "admin", &NodeConfig::admin, "Loopback address of the admin HTTP server. Port 0 picks a free port."),
+      text("node", "admin", &NodeConfig::admin, "Address of the admin HTTP server. Port 0 picks a free port."),
+      text("node", "monitoring", &NodeConfig::monitoring,
+           "Address that serves only /metrics, /livez and /readyz. Empty disables it."),
       choice("node", "durability", &NodeConfig::durability,
              {{"fsync", Durability::fsync}, {"write", Durability::write}, {"none", Durability::none}},
              "Reply after the journal is synced (fsync), after it is written (write), or without waiting (none)."),
@@ -199,6 +201,21 @@ std::vector<Key> make_config_keys() {
       integer(
           "cluster", "evidence_bytes", [](auto& c) -> auto& { return c.evidence_bytes; }, 0, 1LL << 32,
           "Memory that records recent invocations for `replay bisect`. 0 disables divergence bundles."),
+      text("admin", "token_file", &NodeConfig::admin_token_file,
+           "File with the token for remote access to the admin server."),
+      text("admin", "certificate", &NodeConfig::admin_certificate,
+           "PEM certificate file of the admin server. Empty disables TLS."),
+      text("admin", "certificate_key", &NodeConfig::admin_certificate_key,
+           "PEM file with the certificate's private key."),
+      choice("log", "level", &NodeConfig::log_level,
+             {{"debug", LogLevel::debug},
+              {"info", LogLevel::info},
+              {"warning", LogLevel::warning},
+              {"error", LogLevel::error}},
+             "Lowest level to log: debug, info, warning or error."),
+      choice("log", "format", &NodeConfig::log_format, {{"text", LogFormat::text}, {"json", LogFormat::json}},
+             "Log format: text, or json for one object per line."),
+      text("log", "file", &NodeConfig::log_file, "Log file, which SIGHUP reopens. Empty logs to stderr."),
       text("log", "actor_file", &NodeConfig::actor_log, "File for cx.log() output. Empty discards the output."),
       integer(
           "snapshots", "every_bytes", [](auto& c) -> auto& { return c.snapshot_every_bytes; }, 0, any,
@@ -241,6 +258,20 @@ bool is_section(std::string_view section) {
 
 std::unexpected<Error> reject(const std::string& name, const toml::source_region& at, std::string_view what) {
   return fail(ErrorCode::usage, fmt::format("{}:{}: {}", name, at.begin.line, what));
+}
+
+Result<void> validate_admin(const NodeConfig& config) {
+  if (!config.monitoring.empty()) LOCKSTEP_TRY(parse_endpoint(config.monitoring));
+  if (config.admin_certificate.empty() != config.admin_certificate_key.empty())
+    return fail(ErrorCode::usage, "[admin] TLS needs certificate and certificate_key: set both, or neither");
+  if (config.admin.empty()) return {};
+  const auto admin = LOCKSTEP_TRY(parse_endpoint(config.admin));
+  if (is_loopback(admin) || (!config.admin_token_file.empty() && !config.admin_certificate.empty())) return {};
+  return fail(ErrorCode::usage,
+              fmt::format("admin address {} is not on loopback, so it needs a token and TLS; set [admin] token_file, "
+                          "certificate and certificate_key, or use 127.0.0.1:PORT with ssh -L; --monitoring exposes "
+                          "only metrics and health checks",
+                          config.admin));
 }
 
 Result<void> validate_cluster(const NodeConfig& config) {
@@ -306,8 +337,15 @@ Result<void> set_config(std::string_view key, const std::string& text, std::stri
   auto wanted = known->read(config, toml::value<std::string>(text));
   if (const auto number = parse_decimal<std::int64_t>(text); wanted && number)
     wanted = known->read(config, toml::value<std::int64_t>(*number));
+  if (wanted && (text == "true" || text == "false")) wanted = known->read(config, toml::value<bool>(text == "true"));
   if (wanted) return fail(ErrorCode::usage, fmt::format("{}: must be {}, not '{}'", flag, *wanted, text));
   return {};
+}
+
+std::vector<std::string> config_key_names() {
+  std::vector<std::string> names;
+  for (const Key& key : config_keys()) names.push_back(fmt::format("{}.{}", key.section, key.name));
+  return names;
 }
 
 Result<void> load_config(const std::string& path, NodeConfig& config) {
@@ -328,14 +366,7 @@ Result<void> validate(const NodeConfig& config) {
   if (config.data.empty()) return reject("no data directory; specify one with --data DIR");
   LOCKSTEP_TRY(parse_endpoint(config.listen));
   if (!config.resp.empty()) LOCKSTEP_TRY(parse_endpoint(config.resp));
-  if (!config.admin.empty()) {
-    const auto admin = LOCKSTEP_TRY(parse_endpoint(config.admin));
-    if (!is_loopback(admin))
-      return reject(
-          fmt::format("admin address {} must be on loopback because the admin server has no authentication; use "
-                      "127.0.0.1:PORT, with ssh -L or an authenticating reverse proxy for remote access",
-                      config.admin));
-  }
+  LOCKSTEP_TRY(validate_admin(config));
   if (!std::has_single_bit(config.batch_slabs))
     return reject(fmt::format("[batches] slabs is {}; it must be a power of two", config.batch_slabs));
   if (config.max_batch_bytes % 4096 != 0)

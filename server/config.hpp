@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "base/error.hpp"
+#include "base/log.hpp"
 #include "consensus/raft_engine.hpp"
 #include "runtime/core/durability.hpp"
 #include "runtime/core/genesis.hpp"
@@ -71,6 +72,14 @@ struct NodeConfig {
   /// Creates the Raft engine. Not configurable from a file; the simulator replaces it to seed and observe the engine.
   std::function<decltype(consensus::make_raft_engine)> make_engine = consensus::make_raft_engine;
 
+  std::string admin_token_file;       ///< Path of the token for remote access to the admin server.
+  std::string admin_certificate;      ///< Path of the admin server's TLS certificate; empty disables TLS.
+  std::string admin_certificate_key;  ///< Path of the private key.
+  std::string monitoring;             ///< Listen address for only /metrics, /livez and /readyz; empty disables it.
+
+  LogLevel log_level = LogLevel::info;
+  LogFormat log_format = LogFormat::text;
+  std::string log_file;   ///< Empty for stderr.
   std::string actor_log;  ///< File for Context::log() output; empty discards it.
 
   std::uint64_t snapshot_every_bytes = 1 << 30;  ///< Journal bytes between snapshots; 0: on request only.
@@ -90,10 +99,13 @@ struct NodeConfig {
 /// Like load_config(), but parses `text`. `name` is the file name used in errors.
 [[nodiscard]] Result<void> parse_config(std::string_view text, const std::string& name, NodeConfig& config);
 
-/// Sets a known key, such as "threads.executors", from a command-line value. `text` is a literal string or a decimal
-/// number, not TOML. `flag` is used in errors.
+/// Sets a known key, such as "threads.executors", from a command-line value. `text` is a literal string, a decimal
+/// number, true or false, not TOML. `flag` is used in errors.
 [[nodiscard]] Result<void> set_config(std::string_view key, const std::string& text, std::string_view flag,
                                       NodeConfig& config);
+
+/// Returns all keys that set_config() accepts.
+[[nodiscard]] std::vector<std::string> config_key_names();
 
 /// Checks addresses, alignment and constraints between keys.
 [[nodiscard]] Result<void> validate(const NodeConfig& config);

@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 server_sources = files(
+  'admin/admin_access.cpp',
   'admin/admin_api.cpp',
   'admin/admin_client.cpp',
   'admin/admin_server.cpp',
+  'admin/admin_token.cpp',
   'admin/http_server.cpp',
   'admin/membership_endpoint.cpp',
   'admin/prometheus_text.cpp',
@@ -12,6 +14,10 @@ server_sources = files(
   'cluster_services.cpp',
   'commit_log.cpp',
   'config.cpp',
+  'host/environment.cpp',
+  'host/resources.cpp',
+  'host/service.cpp',
+  'host/service_notifier.cpp',
   'node.cpp',
   'node_recovery.cpp',
   'repair_node.cpp',
@@ -21,13 +27,14 @@ server_sources = files(
   'unfence.cpp',
 )
 server_lib = static_library('lockstep_server', server_sources, override_options: cold_code,
-  dependencies: [replay_dep, prometheus_dep, httplib_dep, microhttpd_dep, toml_dep, pch_dep])
+  dependencies: [replay_dep, prometheus_dep, httplib_dep, microhttpd_dep, openssl_dep, toml_dep, pch_dep])
 server_dep = declare_dependency(link_with: server_lib, dependencies: replay_dep)
 
 server_tests = files(
   'admin/admin_server_test.cpp',
   'admin/membership_endpoint_test.cpp',
   'config_test.cpp',
+  'host/resources_test.cpp',
 )
 if get_option('cluster')
   server_tests += files('cluster_services_test.cpp')

@@ -12,6 +12,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "base/clock.hpp"
 #include "base/error.hpp"
@@ -23,6 +24,7 @@
 
 namespace lockstep {
 
+struct AdminHandlers;
 class LockedDirectory;
 struct NodeEnvironment;
 namespace cluster {
@@ -72,6 +74,10 @@ class Node {
   [[nodiscard]] virtual const io::Endpoint& resp_endpoint() const = 0;
   /// Returns the admin server's address. The port is 0 if the server is disabled.
   [[nodiscard]] virtual io::Endpoint admin_endpoint() const = 0;
+  /// Returns the functions behind the admin endpoints. They are valid until the node is destroyed.
+  [[nodiscard]] virtual AdminHandlers admin_handlers() const = 0;
+  /// Reloads the certificates and the admin token, and reopens the actor log. Returns the result of each reload.
+  [[nodiscard]] virtual std::vector<Result<void>> reload() = 0;
 
   /// Returns true if this member stopped applying the log because its state differs from the majority's. It still
   /// stores the log and votes.

@@ -52,6 +52,8 @@ class RepairNode final : public Node {
   const io::Endpoint& native_endpoint() const override { return unbound_; }
   const io::Endpoint& resp_endpoint() const override { return unbound_; }
   io::Endpoint admin_endpoint() const override { return admin_ ? admin_->endpoint() : io::Endpoint{}; }
+  AdminHandlers admin_handlers() const override;
+  std::vector<Result<void>> reload() override;
   bool is_fenced() const override { return is_fenced_; }
   std::optional<consensus::Status> consensus_status() const override { return std::nullopt; }
   cluster::MembershipChanger* membership_changer() const override { return nullptr; }
@@ -66,6 +68,7 @@ class RepairNode final : public Node {
   const NodeEnvironment& env_;
   const NodeConfig& config_;
   HardState identity_;
+  HashOrigin origin_{};
   bool is_fenced_;
   bool started_ = false;
   io::Endpoint unbound_;
@@ -76,18 +79,25 @@ class RepairNode final : public Node {
 };
 
 Result<void> RepairNode::open_admin(const Genesis& genesis) {
-  if (config_.admin.empty()) return {};
-  const auto at = LOCKSTEP_TRY(parse_endpoint(config_.admin));
-  const HashResponse no_hashes{{identity_.cluster_id, genesis.application, genesis_digest(genesis)}, {}};
+  origin_ = {identity_.cluster_id, genesis.application, genesis_digest(genesis)};
+  if (!config_.admin.empty()) admin_ = LOCKSTEP_TRY(AdminServer::start(config_, admin_handlers()));
+  return {};
+}
+
+std::vector<Result<void>> RepairNode::reload() {
+  if (!admin_) return {member_->reload_certificate()};
+  return {member_->reload_certificate(), admin_->load_token(config_), admin_->load_certificate(config_)};
+}
+
+AdminHandlers RepairNode::admin_handlers() const {
+  const HashResponse no_hashes{origin_, {}};
   const nlohmann::json no_snapshot{{"schema", "lockstep.snapshot/1"},
                                    {"data", config_.data},
                                    {"failure", "cannot take a snapshot: the journal is being repaired"}};
-  const AdminHandlers handlers{.metrics = [this] { return prometheus_text(samples()); },
-                               .status = [this] { return status(); },
-                               .hash = [page = print_hash_response(no_hashes)] { return page; },
-                               .snapshot = [page = json_text(no_snapshot)](bool) { return page; }};
-  admin_ = LOCKSTEP_TRY(AdminServer::start(at, handlers));
-  return {};
+  return {.metrics = [this] { return prometheus_text(samples()); },
+          .status = [this] { return status(); },
+          .hash = [page = print_hash_response(no_hashes)] { return page; },
+          .snapshot = [page = json_text(no_snapshot)](bool) { return page; }};
 }
 
 std::vector<Sample> RepairNode::samples() const {

@@ -67,6 +67,8 @@ class ServingNode final : public Node {
   const io::Endpoint& native_endpoint() const override { return native_; }
   const io::Endpoint& resp_endpoint() const override { return resp_; }
   io::Endpoint admin_endpoint() const override { return admin_ ? admin_->endpoint() : io::Endpoint{}; }
+  AdminHandlers admin_handlers() const override;
+  std::vector<Result<void>> reload() override;
   bool is_fenced() const override { return state_->fence().has_value(); }
   std::optional<consensus::Status> consensus_status() const override {
     return member_ == nullptr ? std::nullopt : std::optional(member_->replicator()->status());
@@ -120,10 +122,20 @@ Result<void> ServingNode::prepare() {
   }
   make_runners();
   if (config_.admin.empty()) return {};
-  const auto at = LOCKSTEP_TRY(parse_endpoint(config_.admin));
-  const AdminApi api(env_, mode_, *state_, *log_, perimeters_, native_, resp_);
-  admin_ = LOCKSTEP_TRY(AdminServer::start(at, api.handlers()));
+  admin_ = LOCKSTEP_TRY(AdminServer::start(config_, admin_handlers()));
   return {};
+}
+
+AdminHandlers ServingNode::admin_handlers() const {
+  return AdminApi(env_, mode_, *state_, *log_, perimeters_, native_, resp_).handlers();
+}
+
+std::vector<Result<void>> ServingNode::reload() {
+  if (ActorLog* const actor_log = state_->actor_log()) actor_log->reopen();
+  std::vector<Result<void>> results;
+  if (admin_) results = {admin_->load_token(config_), admin_->load_certificate(config_)};
+  if (member_ != nullptr) results.push_back(member_->reload_certificate());
+  return results;
 }
 
 void ServingNode::make_perimeter(std::uint32_t index) {

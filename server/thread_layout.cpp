@@ -4,16 +4,36 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <thread>
 
 namespace lockstep {
+namespace {
 
-ThreadLayout::ThreadLayout(const NodeConfig& config) : pin_(config.pin) {
-  const std::uint32_t cores = std::max(1U, std::thread::hardware_concurrency());
-  executors_ = config.executors != 0 ? config.executors : std::min(64U, cores - std::min(cores - 1, config.perimeters));
-  own_threads_ = config.threads == "auto" ? cores > 1 : config.threads == "dedicated";
-  const std::uint32_t threads = own_threads_ ? executors_ + config.perimeters : 1;
-  spin_ns_ = config.spin_us >= 0 ? config.spin_us * 1000 : (threads < cores ? 20'000 : 0);
+/// Threads for disk I/O, snapshots, HTTP, name resolution and watchdogs.
+constexpr std::uint32_t background_threads = 24;
+
+/// Returns one executor per remaining core, within half of the thread limit and a quarter of the memory.
+std::uint32_t automatic_executors(std::uint32_t perimeters, const HostLimits& host) {
+  const auto fits = [&](std::uint64_t count) {
+    const std::uint64_t ring_bytes = count * (count + 4ULL * perimeters) * (2 << 20);  // See Execution::memory_bytes().
+    return count + perimeters + background_threads <= host.threads / 2 && ring_bytes <= host.memory_bytes / 4;
+  };
+  std::uint32_t executors = std::min(64U, host.cores - std::min(host.cores - 1, perimeters));
+  while (executors > 1 && !fits(executors)) --executors;
+  return executors;
+}
+
+}  // namespace
+
+ThreadLayout::ThreadLayout(const NodeConfig& config, const HostLimits& host) {
+  executors_ = config.executors != 0 ? config.executors : automatic_executors(config.perimeters, host);
+  own_threads_ = config.threads == "auto" ? host.cores > 1 || config.perimeters > 1 : config.threads == "dedicated";
+  busy_threads_ = own_threads_ ? executors_ + config.perimeters : 1;
+  spin_ns_ = config.spin_us >= 0 ? config.spin_us * 1000 : (busy_threads_ < host.cores ? 20'000 : 0);
+  if (config.pin) pinned_cpus_ = host.cpus;
+}
+
+std::uint32_t ThreadLayout::max_threads() const {
+  return busy_threads_ + background_threads;
 }
 
 std::vector<std::unique_ptr<Runner>> ThreadLayout::make_runners(
@@ -27,7 +47,8 @@ std::vector<std::unique_ptr<Runner>> ThreadLayout::make_runners(
 
   std::vector<std::unique_ptr<Runner>> runners;
   const auto add = [&](std::string name, io::Reactor* reactor, std::vector<Agent*> polled) {
-    const RunnerOptions options{std::move(name), pin_ ? static_cast<int>(runners.size()) : -1, spin_ns_};
+    const int cpu = runners.size() < pinned_cpus_.size() ? pinned_cpus_[runners.size()] : -1;
+    const RunnerOptions options{std::move(name), cpu, spin_ns_};
     runners.push_back(std::make_unique<Runner>(options, clock, reactor, std::move(polled)));
   };
   add("perimeter", reactors[0].get(), std::move(first));

@@ -8,6 +8,7 @@
 #include <span>
 #include <vector>
 
+#include "base/host_limits.hpp"
 #include "runtime/core/runner.hpp"
 #include "server/config.hpp"
 
@@ -22,12 +23,14 @@ struct NodeAgents {
 
 class ThreadLayout {
  public:
-  /// Resolves the automatic settings for this machine's number of cores.
-  explicit ThreadLayout(const NodeConfig& config);
+  /// Resolves the automatic settings for the limits of the host.
+  explicit ThreadLayout(const NodeConfig& config, const HostLimits& host = host_limits());
 
   [[nodiscard]] std::uint32_t executors() const { return executors_; }
   /// Returns true if each executor and the snapshot agent has its own thread; otherwise they share the I/O thread.
   [[nodiscard]] bool own_threads() const { return own_threads_; }
+  /// Returns the number of threads that the node needs, including those that are mostly idle.
+  [[nodiscard]] std::uint32_t max_threads() const;
 
   /// Creates one Runner (polling loop) per thread. Client I/O thread i is at index i and waits on `reactors[i]`.
   [[nodiscard]] std::vector<std::unique_ptr<Runner>> make_runners(
@@ -36,7 +39,8 @@ class ThreadLayout {
  private:
   std::uint32_t executors_;
   bool own_threads_;
-  bool pin_;
+  std::uint32_t busy_threads_;
+  std::vector<int> pinned_cpus_;  // Empty if threads are not pinned.
   std::int64_t spin_ns_;
 };
 

@@ -180,6 +180,7 @@ Result<std::vector<std::string>> PosixFiles::list(const std::string& path) {
   for (; !error && entry != std::filesystem::directory_iterator(); entry.increment(error))
     names.push_back(entry->path().filename().string());
   if (error) return system_failure("list", path, error.value());
+  std::erase(names, "lost+found");  // A freshly formatted volume counts as an empty directory.
   std::ranges::sort(names);
   return names;
 }

@@ -5,6 +5,7 @@
 #include <fmt/format.h>
 #include <poll.h>
 #include <spawn.h>
+#include <sys/mman.h>
 #include <sys/personality.h>
 #include <sys/wait.h>
 
@@ -32,7 +33,7 @@ ReplayProcess::~ReplayProcess() {
 
 Result<void> ReplayProcess::start(const std::string& program, const StreamSettings& settings) {
   program_ = program == this_program ? program_invocation_name : program;
-  error_output_.reset(std::tmpfile());
+  error_output_.reset(::fdopen(::memfd_create("stderr", MFD_CLOEXEC), "w+"));
   int ends[2];
   if (error_output_ == nullptr || pipe2(ends, O_CLOEXEC) != 0)
     return system_failure("capture the output of", program_, errno);

@@ -10,6 +10,7 @@
 #include <algorithm>
 #include <span>
 
+#include "base/log.hpp"
 #include "runtime/executor/symbolizer.hpp"
 
 // The linker defines these bounds of the executable's code.
@@ -118,7 +119,7 @@ std::vector<std::uintptr_t> Backtrace::program_addresses() const {
 void Backtrace::print_addresses() const {
   for (const Frame& frame : std::span(frames_).first(count_)) {
     void* const address = reinterpret_cast<void*>(frame.address);  // NOLINT(performance-no-int-to-ptr)
-    backtrace_symbols_fd(&address, 1, STDERR_FILENO);
+    backtrace_symbols_fd(&address, 1, crash_report_descriptor());
   }
 }
 

@@ -51,6 +51,7 @@ bool run_despite_faults(const Step& step) {
 }
 
 void pass_to_previous_handler(int signal, siginfo_t* info, void* registers) {
+  flush_log();
   const struct sigaction& previous = previous_actions[static_cast<std::size_t>(signal)];
   if ((previous.sa_flags & SA_SIGINFO) != 0) return previous.sa_sigaction(signal, info, registers);
   sigaction(signal, &previous, nullptr);
@@ -69,9 +70,10 @@ void pass_to_previous_handler(int signal, siginfo_t* info, void* registers) {
   };
   if (context.is_heap_suspect || !run_despite_faults(log_with_symbols)) {
     line.push_back('\n');
-    [[maybe_unused]] const auto written = ::write(STDERR_FILENO, line.data(), line.size());
+    [[maybe_unused]] const auto written = ::write(crash_report_descriptor(), line.data(), line.size());
     context.backtrace.print_addresses();
   }
+  flush_log();
   const int fatal = is_timeout ? SIGABRT : context.signal;
   std::signal(fatal, SIG_DFL);
   raise(fatal);

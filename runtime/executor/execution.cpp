@@ -2,7 +2,6 @@
 #include "runtime/executor/execution.hpp"
 
 #include <fmt/format.h>
-#include <unistd.h>
 
 #include <algorithm>
 #include <bit>
@@ -10,6 +9,7 @@
 #include <utility>
 
 #include "base/decimal.hpp"
+#include "base/host_limits.hpp"
 #include "runtime/executor/snapshot_load.hpp"
 
 namespace lockstep {
@@ -19,12 +19,8 @@ constexpr std::size_t reply_ring_bytes = 4U << 20;
 constexpr std::size_t query_ring_bytes = 1U << 20;
 constexpr std::size_t message_ring_bytes = 2U << 20;
 
-/// Startup allocations may use at most 1/memory_share of physical memory.
+/// Startup allocations may use at most 1/memory_share of the memory limit.
 constexpr std::uint64_t memory_share = 2;
-
-std::uint64_t physical_memory_bytes() {
-  return static_cast<std::uint64_t>(::sysconf(_SC_PHYS_PAGES)) * static_cast<std::uint64_t>(::sysconf(_SC_PAGESIZE));
-}
 
 std::string gib(std::uint64_t bytes) {
   return fmt::format("{:.1f} GiB", static_cast<double>(bytes) / static_cast<double>(1ULL << 30U));
@@ -44,13 +40,13 @@ std::uint64_t Execution::memory_bytes(const Application& application, const Gene
 Result<void> Execution::require_capacity(const Application& application, const Genesis& genesis,
                                          const Options& options) {
   const std::uint64_t bytes = memory_bytes(application, genesis, options);
-  if (bytes > physical_memory_bytes() / memory_share)
+  if (bytes > host_limits().memory_bytes / memory_share)
     return fail(
         ErrorCode::usage,
         fmt::format("{} and {} ([threads]) with {} batches of {} bytes ([batches]) need {} of memory for "
                     "batches and rings, more than half of this host's {}; use fewer executors, perimeters or batches",
                     pluralize(options.executors, "executor"), pluralize(options.perimeters, "perimeter"), options.slabs,
-                    options.max_batch_bytes, gib(bytes), gib(physical_memory_bytes())));
+                    options.max_batch_bytes, gib(bytes), gib(host_limits().memory_bytes)));
   return {};
 }
 

@@ -23,8 +23,7 @@ Result<std::unique_ptr<Reactor>> make_uring(const ReactorOptions& options) {
 Result<std::unique_ptr<Reactor>> make_reactor(Backend backend, const ReactorOptions& options) {
   if (backend == Backend::epoll) return EpollReactor::make(options);
   auto reactor = make_uring(options);
-  const bool fall_back = !reactor && backend == Backend::automatic && reactor.error().code == ErrorCode::unsupported;
-  if (!fall_back) return reactor;
+  if (reactor || backend != Backend::automatic) return reactor;
   log(LogLevel::warning, "io", "{} Continuing with epoll (--io=auto).", reactor.error().message);
   return EpollReactor::make(options);
 }

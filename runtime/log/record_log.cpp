@@ -139,6 +139,9 @@ void RecordLog::run() {
   if (const int error = writer_->bind(); error != 0) return fail_with("bind the ring for", error);
   std::uint64_t flushed = 0;
   while (!stop_.load(std::memory_order_acquire)) {
+    if (must_reopen_.load(std::memory_order_relaxed))
+      if (const auto switched = switch_file(); !switched)
+        log(LogLevel::error, "log", "{}; the old file stays in use", switched.error().message);
     // Pairs with flush(), so records appended before the flush are visible below.
     const std::uint64_t wanted = flush_wanted_.load(std::memory_order_acquire);
     const bool flushing = wanted != flushed;
@@ -159,6 +162,21 @@ void RecordLog::run() {
       sleep(flushed);
     }
   }
+}
+
+Result<void> RecordLog::switch_file() {
+  must_reopen_.store(false, std::memory_order_relaxed);
+  write_gathered();
+  writer_->finish();
+  if (writer_->error() != 0) return {};  // run() reports the error.
+  ::flock(file_.get(), LOCK_UN);         // The path may still name this file.
+  auto [file, end] = LOCKSTEP_TRY(open_file(options_.path));
+  auto writer = LOCKSTEP_TRY(make_writer(options_, file.get(), end));
+  if (const int error = writer->bind(); error != 0) return system_failure("bind the ring for", options_.path, error);
+  start_ += end - writer_->written_end();  // The count of written bytes continues. The sum may wrap.
+  writer_ = std::move(writer);
+  file_ = std::move(file);
+  return {};
 }
 
 /// Moves records from each producer's queue to the writer, up to `bytes_per_producer`. Returns true if there were any.

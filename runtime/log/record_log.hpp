@@ -95,6 +95,10 @@ class RecordLog {
   /// Flushes the log and rejects further appends. Idempotent.
   [[nodiscard]] Result<void> close();
 
+  /// Asks the writer thread to open the path again, after the file was renamed or truncated. If that fails, the old
+  /// file stays in use. Thread-safe.
+  void reopen() { must_reopen_.store(true, std::memory_order_relaxed); }
+
   /// Returns the current totals. Thread-safe.
   [[nodiscard]] RecordLogCounters counters() const;
   [[nodiscard]] bool failed() const { return state_.load(std::memory_order_acquire) == State::failed; }
@@ -103,6 +107,7 @@ class RecordLog {
   enum class State : std::uint32_t { open, failed, closed };
 
   void run();
+  [[nodiscard]] Result<void> switch_file();
   bool gather(std::size_t bytes_per_producer);
   [[nodiscard]] bool copy(std::span<const std::byte> record);
   void write_gathered();
@@ -132,6 +137,7 @@ class RecordLog {
   alignas(cache_line_bytes) std::atomic<std::uint32_t> asleep_{0};
   std::atomic<std::uint64_t> flush_wanted_{0};
   std::atomic<bool> stop_{false};
+  std::atomic<bool> must_reopen_{false};  // Relaxed: the flag publishes no data.
 
   std::mutex mutex_;  // Guards flushed_, error_ and closed_.
   std::condition_variable changed_;

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "base/json_text.hpp"
+#include "base/log.hpp"
 #include "base/metrics.hpp"
 #include "replay/divergence/actor_hashes.hpp"
 #include "replay/hash_response.hpp"
@@ -212,6 +213,11 @@ std::string AdminApi::metrics() const {
                                  .leaders_total = member->replicator()->counters().leaders_total.value()},
                                 all);
   }
+  all.push_back({Sample::Kind::counter,
+                 "lockstep_log_dropped_lines_total",
+                 "Log lines dropped because the log could not be written.",
+                 static_cast<double>(dropped_log_lines()),
+                 {}});
   add_reactor_samples(env_.reactors, all);
   if (const SnapshotAgent* snapshots = state_.snapshots()) add_snapshot_samples(snapshots->metrics(), all);
   if (const ActorLog* actor_log = state_.actor_log()) add_actor_log_samples(*actor_log, all);

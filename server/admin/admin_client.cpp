@@ -5,47 +5,125 @@
 #include <httplib.h>
 
 #include <chrono>
+#include <cstdlib>
+#include <memory>
 #include <string_view>
+
+#include "server/admin/admin_token.hpp"
 
 namespace lockstep {
 namespace {
 
-template <class Ask>
-Result<std::string> admin_request(const io::Endpoint& at, const std::string& path, int timeout_ms, Ask ask) {
-  httplib::Client client(at.host, at.port);
-  client.set_connection_timeout(std::chrono::milliseconds(timeout_ms));
-  client.set_read_timeout(std::chrono::milliseconds(timeout_ms));
-  const httplib::Result reply = ask(client);
-  const auto reject = [&](const std::string& what) {
-    return fail(ErrorCode::incomplete, fmt::format("{}: {}", at.text(), what));
-  };
-  if (reply.error() == httplib::Error::Connection || reply.error() == httplib::Error::ConnectionTimeout)
-    return reject("cannot connect; check that the node is running and that this is its admin address");
+struct AdminCall {
+  AdminAddress at;
+  bool is_post;
+  std::string path;
+  int timeout_ms;
+  std::string token = {};
+};
+
+std::string path_or_variable(const std::string& path, const char* variable) {
+  const char* const value = std::getenv(variable);
+  return path.empty() && value != nullptr ? value : path;
+}
+
+httplib::Result send_call(const AdminCall& call) {
+  const io::Endpoint& to = call.at.endpoint;
+  const std::unique_ptr<httplib::ClientImpl> client = call.at.uses_tls
+                                                          ? std::make_unique<httplib::SSLClient>(to.host, to.port)
+                                                          : std::make_unique<httplib::ClientImpl>(to.host, to.port);
+  client->set_connection_timeout(std::chrono::milliseconds(call.timeout_ms));
+  client->set_read_timeout(std::chrono::milliseconds(call.timeout_ms));
+  if (call.at.uses_tls)
+    client->set_ca_cert_path(path_or_variable(admin_credentials().ca_file, "LOCKSTEP_ADMIN_CA_FILE"));
+  else
+    client->set_default_headers({{"Host", "localhost"}});  // The server rejects other names of its host.
+  client->set_bearer_token_auth(call.token);
+  return call.is_post ? client->Post(call.path) : client->Get(call.path);
+}
+
+/// Returns the path that follows the first line of a response with status 401.
+std::string named_token_file(std::string body) {
+  body.erase(0, body.find('\n') + 1);
+  if (body.ends_with('\n')) body.pop_back();
+  return body;
+}
+
+/// Adds a token to `call`. The operator's token goes only to a server with a valid certificate, or to a loopback
+/// address for which the user passed --token-file.
+Result<void> add_token(AdminCall& call, const std::string& local_file) {
+  std::string file = admin_credentials().token_file;
+  if (call.at.uses_tls) file = path_or_variable(file, "LOCKSTEP_ADMIN_TOKEN_FILE");
+  if (!file.empty() && (call.at.uses_tls || is_loopback(call.at.endpoint))) {
+    call.token = LOCKSTEP_TRY(read_admin_token(file));
+    return {};
+  }
+  const auto local = read_local_token(local_file, call.at.endpoint);
+  if (!local)
+    return fail(ErrorCode::usage,
+                fmt::format("{}: the request needs the admin token: {}; run the command on the node's host as the "
+                            "node's user or root, or pass --token-file",
+                            call.at.text(), local.error().message));
+  call.at = local->address;
+  call.token = local->text;
+  return {};
+}
+
+Error error_of_reply(const AdminCall& call, const httplib::Result& reply) {
+  using Failure = httplib::Error;
+  if (reply.error() == Failure::Connection || reply.error() == Failure::ConnectionTimeout)
+    return {ErrorCode::incomplete, "cannot connect; check that the node is running and that this is its admin address"};
+  if (reply.error() == Failure::SSLServerVerification || reply.error() == Failure::SSLLoadingCerts)
+    return {ErrorCode::usage,
+            "cannot verify the certificate; check --ca-file, and that the certificate names this host"};
   if (!reply)
-    return reject(fmt::format("no reply to {} within {} ms ({}); check that this is an admin address", path, timeout_ms,
-                              httplib::to_string(reply.error())));
-  if (reply->status == 404 && path.starts_with("/cluster"))
-    return reject("the node is not a cluster member, or this is not its admin address");
-  if (reply->status != 200)
-    return reject(fmt::format("{}: HTTP status {}; check that this is a lockstep admin address", path, reply->status));
-  return reply->body;
+    return {ErrorCode::incomplete, fmt::format("no reply to {} within {} ms ({}); check that this is an admin address",
+                                               call.path, call.timeout_ms, httplib::to_string(reply.error()))};
+  if (reply->status == 401)
+    return {ErrorCode::usage, "the node rejected the admin token; use the token in the node's [admin] token_file"};
+  if (reply->status == 426)
+    return {ErrorCode::usage, fmt::format("remote access needs TLS; use https://{}", call.at.endpoint.text())};
+  if (reply->status == 404 && call.path.starts_with("/cluster"))
+    return {ErrorCode::incomplete, "the node is not a cluster member, or this is not its admin address"};
+  return {ErrorCode::incomplete,
+          fmt::format("{}: HTTP status {}; check that this is a lockstep admin address", call.path, reply->status)};
+}
+
+Result<std::string> admin_request(AdminCall call) {
+  httplib::Result reply = send_call(call);
+  // The second attempt covers a node that reopened its directory, and so replaced its token, during the first.
+  for (int attempt = 0; attempt < 2 && reply && reply->status == 401; ++attempt) {
+    LOCKSTEP_TRY(add_token(call, named_token_file(reply->body)));
+    reply = send_call(call);
+  }
+  if (reply && reply->status == 200) return reply->body;
+  const Error error = error_of_reply(call, reply);
+  return fail(error.code, fmt::format("{}: {}", call.at.text(), error.message));
 }
 
 }  // namespace
 
-Result<std::string> admin_get(const io::Endpoint& at, const std::string& path, int timeout_ms) {
-  return admin_request(at, path, timeout_ms, [&](httplib::Client& client) { return client.Get(path); });
+AdminCredentials& admin_credentials() {
+  static AdminCredentials credentials;
+  return credentials;
 }
 
-Result<std::string> admin_post(const io::Endpoint& at, const std::string& path, int timeout_ms) {
-  return admin_request(at, path, timeout_ms, [&](httplib::Client& client) { return client.Post(path); });
+Result<std::string> admin_get(const AdminAddress& at, const std::string& path, int timeout_ms) {
+  return admin_request({at, false, path, timeout_ms});
 }
 
-Result<io::Endpoint> parse_admin_address(const std::string& text) {
-  constexpr std::string_view scheme = "http://";
-  if (!text.starts_with(scheme)) return parse_endpoint(text);
-  const std::size_t length = text.size() - scheme.size() - (text.ends_with('/') ? 1 : 0);
-  return parse_endpoint(text.substr(scheme.size(), length));
+Result<std::string> admin_post(const AdminAddress& at, const std::string& path, int timeout_ms) {
+  return admin_request({at, true, path, timeout_ms});
+}
+
+Result<AdminAddress> parse_admin_address(const std::string& text) {
+  const bool uses_tls = text.starts_with("https://");
+  std::string address = text;
+  if (uses_tls || text.starts_with("http://")) {
+    address.erase(0, text.find("//") + 2);
+    if (address.ends_with('/')) address.pop_back();
+  }
+  return AdminAddress(LOCKSTEP_TRY(parse_endpoint(address)), uses_tls);
 }
 
 }  // namespace lockstep

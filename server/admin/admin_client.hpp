@@ -1,22 +1,41 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A blocking HTTP client for a node's admin server. Thread-safe.
+/// A blocking HTTP client for a node's admin server. It presents a token when the server asks for one. Thread-safe.
 
 #include <string>
+#include <utility>
 
 #include "base/error.hpp"
 #include "runtime/io/endpoint.hpp"
 
 namespace lockstep {
 
-/// Sends a GET and returns the response body. `timeout_ms` applies separately to connecting and reading.
-[[nodiscard]] Result<std::string> admin_get(const io::Endpoint& at, const std::string& path, int timeout_ms);
+struct AdminAddress {
+  AdminAddress(io::Endpoint at, bool tls = false) : endpoint(std::move(at)), uses_tls(tls) {}
+  [[nodiscard]] std::string text() const { return (uses_tls ? "https://" : "") + endpoint.text(); }
+
+  io::Endpoint endpoint;
+  bool uses_tls;
+};
+
+/// The files for access to a node on another host. Over TLS, an empty path defaults to the environment variable.
+struct AdminCredentials {
+  std::string token_file;  ///< LOCKSTEP_ADMIN_TOKEN_FILE.
+  std::string ca_file;     ///< LOCKSTEP_ADMIN_CA_FILE. Without either, the system's CAs are trusted.
+};
+
+/// Returns the credentials of this process. Set them before the first request.
+[[nodiscard]] AdminCredentials& admin_credentials();
+
+/// Sends a GET and returns the response body. `timeout_ms` applies separately to connecting and reading. Fails with
+/// ErrorCode::usage if access is denied, and otherwise with ErrorCode::incomplete.
+[[nodiscard]] Result<std::string> admin_get(const AdminAddress& at, const std::string& path, int timeout_ms);
 
 /// Like admin_get(), but sends an empty POST.
-[[nodiscard]] Result<std::string> admin_post(const io::Endpoint& at, const std::string& path, int timeout_ms);
+[[nodiscard]] Result<std::string> admin_post(const AdminAddress& at, const std::string& path, int timeout_ms);
 
-/// Like parse_endpoint(), but also accepts "http://HOST:PORT" with an optional trailing slash.
-[[nodiscard]] Result<io::Endpoint> parse_admin_address(const std::string& text);
+/// Parses "HOST:PORT", "http://HOST:PORT" or "https://HOST:PORT". A URL may end with a slash.
+[[nodiscard]] Result<AdminAddress> parse_admin_address(const std::string& text);
 
 }  // namespace lockstep

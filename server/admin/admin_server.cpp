@@ -4,11 +4,17 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <fstream>
+#include <sstream>
 #include <string_view>
 #include <utility>
 
 #include "base/decimal.hpp"
+#include "base/log.hpp"
+#include "runtime/io/private_file.hpp"
 #include "runtime/io/sockets.hpp"
+#include "runtime/io/tls/tls_credentials.hpp"
+#include "server/admin/admin_token.hpp"
 
 namespace lockstep {
 namespace {
@@ -41,17 +47,16 @@ HttpResponse get_actor_hashes(const AdminHandlers& handlers, const HttpRequest& 
 HttpResponse route_request(const AdminHandlers& handlers, const HttpRequest& request) {
   if (std::ranges::count(http_methods, request.method) == 0) return {400};
   const std::string& path = request.path;
+  if (is_monitoring_path(path)) return route_monitoring(handlers, request);
   const bool is_post = request.method == "POST";
   if (is_post && path.starts_with(cluster_prefix)) return change_membership(handlers.cluster, request);
   if (request.method == "GET" && path == "/hash/actors" && handlers.actor_hashes)
     return get_actor_hashes(handlers, request);
-  // Reject unsupported parameters so that callers do not assume they took effect. /metrics is exempt because a scraper
-  // may send the same parameters to every target.
-  if (!request.query.empty() && path != "/metrics")
+  // Reject unsupported parameters so that callers do not assume they took effect.
+  if (!request.query.empty())
     return {400, fmt::format("{} takes no parameters, but got '{}'\n", path, request.query.begin()->first)};
   if (is_post && path == "/snapshot") return json_response(handlers.snapshot(true));
   if (request.method != "GET" && request.method != "HEAD") return {404};
-  if (path == "/metrics") return {200, handlers.metrics(), "text/plain; version=0.0.4"};
   if (path == "/status") return json_response(handlers.status());
   if (path == "/hash") return json_response(handlers.hash());
   if (path == "/snapshot") return json_response(handlers.snapshot(false));
@@ -61,7 +66,17 @@ HttpResponse route_request(const AdminHandlers& handlers, const HttpRequest& req
 
 }  // namespace
 
-Result<std::unique_ptr<AdminServer>> AdminServer::start(const io::Endpoint& at, AdminHandlers handlers) {
+// Parameters are ignored, because a scraper may send the same ones to every target.
+HttpResponse route_monitoring(const AdminHandlers& handlers, const HttpRequest& request) {
+  if (!is_monitoring_path(request.path) || (request.method != "GET" && request.method != "HEAD")) return {404};
+  if (request.path == "/metrics") return {200, handlers.metrics(), "text/plain; version=0.0.4"};
+  const Health health = handlers.health();
+  const std::string& problem = request.path == "/livez" ? health.not_live : health.not_ready;
+  return problem.empty() ? HttpResponse{200, "ok\n"} : HttpResponse{503, problem + "\n"};
+}
+
+Result<std::unique_ptr<AdminServer>> AdminServer::start(const NodeConfig& config, AdminHandlers handlers) {
+  const auto at = LOCKSTEP_TRY(parse_endpoint(config.admin));
   // SO_REUSEPORT would let two nodes silently share an admin address.
   auto listener = io::open_listener({.host = at.host, .port = at.port, .shared = false});
   if (!listener)
@@ -70,11 +85,38 @@ Result<std::unique_ptr<AdminServer>> AdminServer::start(const io::Endpoint& at, 
         fmt::format(
             "admin: cannot listen on {}: the address is in use or not local; choose another with --admin HOST:PORT",
             at.text()));
-  std::unique_ptr<AdminServer> admin(new AdminServer);
+  std::unique_ptr<AdminServer> admin(new AdminServer(config.data, listener->socket.get()));
   admin->endpoint_ = listener->bound;
-  admin->http_ =
-      LOCKSTEP_TRY(HttpServer::start(std::move(listener->socket), std::bind_front(route_request, std::move(handlers))));
+  LOCKSTEP_TRY(admin->load_token(config));
+  admin->http_ = LOCKSTEP_TRY(HttpServer::start(
+      std::move(listener->socket), std::bind_front(&AdminServer::answer, admin.get(), std::move(handlers))));
+  LOCKSTEP_TRY(admin->load_certificate(config));
   return admin;
+}
+
+Result<void> AdminServer::load_token(const NodeConfig& config) {
+  if (!config.admin_token_file.empty())
+    access_.set_operator_token(LOCKSTEP_TRY(read_admin_token(config.admin_token_file)));
+  return {};
+}
+
+Result<void> AdminServer::load_certificate(const NodeConfig& config) {
+  if (config.admin_certificate.empty()) return {};
+  // libmicrohttpd accepts an expired certificate, and does not say why it rejects an invalid one.
+  LOCKSTEP_TRY(io::TlsCredentials::load({config.admin_certificate, config.admin_certificate_key, ""}));
+  const std::string key = LOCKSTEP_TRY(io::read_private_file("the private key", config.admin_certificate_key));
+  std::ostringstream chain;
+  chain << std::ifstream(config.admin_certificate).rdbuf();
+  return http_->set_certificate(chain.str(), key);
+}
+
+HttpResponse AdminServer::answer(const AdminHandlers& handlers, const HttpRequest& request) {
+  const auto refusal = access_.refuse(request);
+  HttpResponse response = refusal ? *refusal : route_request(handlers, request);
+  const bool is_change = !refusal && request.method == "POST";
+  log(is_change ? LogLevel::info : LogLevel::debug, "admin", "{:?} from {} host: status {}",
+      request.method + " " + request.path, request.is_local ? "this" : "another", response.status);
+  return response;
 }
 
 }  // namespace lockstep

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The node's admin HTTP server, on loopback. Serves GET /metrics (Prometheus text) and /status, /hash and /snapshot
+/// The node's admin HTTP server. Serves GET /metrics (Prometheus text) and /status, /hash and /snapshot
 /// (JSON). POST /snapshot requests a snapshot, and POST /cluster/VERB changes the membership or skips an invocation.
 ///
 /// Runs on its own threads, off the message path. Requests are limited in size and time. Unknown paths return 404.
-/// Unsupported parameters return 400, except on /metrics.
+/// Unsupported parameters return 400, except on /metrics, /livez and /readyz. AdminAccess checks each request first.
 
 #include <functional>
 #include <map>
@@ -14,7 +14,10 @@
 
 #include "base/error.hpp"
 #include "runtime/io/endpoint.hpp"
+#include "server/admin/admin_access.hpp"
 #include "server/admin/http_server.hpp"
+#include "server/config.hpp"
+#include "server/health.hpp"
 
 namespace lockstep {
 
@@ -31,16 +34,27 @@ struct AdminHandlers {
   ClusterHandler cluster = {};                        ///< Serves /cluster. If empty, /cluster returns 404.
   /// Serves /hash/actors?after=BATCH&last=BATCH.
   std::function<std::string(std::uint64_t after, std::uint64_t last)> actor_hashes = {};
+  std::function<Health()> health = [] { return Health{}; };  ///< Serves /livez and /readyz.
 };
+
+/// Answers a request for /metrics, /livez or /readyz. Returns status 404 for anything else.
+[[nodiscard]] HttpResponse route_monitoring(const AdminHandlers& handlers, const HttpRequest& request);
 
 class AdminServer {
  public:
-  /// Binds and starts serving. Port 0 picks a free port.
-  [[nodiscard]] static Result<std::unique_ptr<AdminServer>> start(const io::Endpoint& at, AdminHandlers handlers);
+  /// Binds `config.admin`, writes the local token to the data directory and starts serving. Port 0 picks a free port.
+  [[nodiscard]] static Result<std::unique_ptr<AdminServer>> start(const NodeConfig& config, AdminHandlers handlers);
   [[nodiscard]] const io::Endpoint& endpoint() const { return endpoint_; }
 
+  /// These functions read the files in [admin]. After an error, the previous token or certificate stays in use.
+  [[nodiscard]] Result<void> load_token(const NodeConfig& config);
+  [[nodiscard]] Result<void> load_certificate(const NodeConfig& config);
+
  private:
-  AdminServer() = default;
+  AdminServer(const std::string& directory, int listener) : access_(directory, listener) {}
+  [[nodiscard]] HttpResponse answer(const AdminHandlers& handlers, const HttpRequest& request);
+
+  AdminAccess access_;
   std::unique_ptr<HttpServer> http_;
   io::Endpoint endpoint_;
 };

@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include <chrono>
+#include <filesystem>
 #include <stdexcept>
 #include <string>
 #include <thread>
@@ -16,18 +17,34 @@
 #include "base/descriptor.hpp"
 #include "base/metrics.hpp"
 #include "base/testing/results.hpp"
+#include "replay/process_support.hpp"
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_client.hpp"
+#include "server/admin/admin_token.hpp"
 #include "server/admin/prometheus_text.hpp"
 
 namespace lockstep::admin_server_test {
 
+const std::string& token_directory() {
+  static const struct Directory {
+    std::string path = make_temporary_directory("lockstep-admin").value();
+    ~Directory() { std::filesystem::remove_all(path); }
+  } directory;
+  return directory.path;
+}
+
+Result<std::unique_ptr<AdminServer>> start_server(const io::Endpoint& at, const AdminHandlers& handlers) {
+  NodeConfig config;
+  config.admin = at.text();
+  config.data = token_directory();
+  return AdminServer::start(config, handlers);
+}
+
 TEST_CASE("the admin server rejects unknown paths and parameters") {
-  auto server =
-      AdminServer::start({}, {.metrics = [] { return std::string("m"); },
-                              .status = [] { return std::string("{}"); },
-                              .hash = [] { return std::string("[]"); },
-                              .snapshot = [](bool ask) { return std::string(ask ? "requested" : "looked"); }});
+  auto server = start_server({}, {.metrics = [] { return std::string("m"); },
+                                  .status = [] { return std::string("{}"); },
+                                  .hash = [] { return std::string("[]"); },
+                                  .snapshot = [](bool ask) { return std::string(ask ? "requested" : "looked"); }});
   REQUIRE(server.has_value());
   CHECK(admin_get((*server)->endpoint(), "/metrics", 2000).value() == "m");
   CHECK(admin_get((*server)->endpoint(), "/status", 2000).value() == "{}");
@@ -59,7 +76,7 @@ std::unique_ptr<AdminServer> echo_server(const io::Endpoint& at = {}) {
     for (const auto& [name, value] : parameters) text += "," + name + "=" + value;
     return text;
   };
-  return AdminServer::start(at, {page, page, broken, page, echo}).value();
+  return start_server(at, {page, page, broken, page, echo}).value();
 }
 
 /// Returns the bytes that a client sends before it goes idle, one subcase each.
@@ -70,7 +87,7 @@ std::string sent_before_idling() {
     sent = "GET /sta";
   }
   SUBCASE("the client stays connected after a complete request") {
-    sent = "GET /status HTTP/1.1\r\nHost: x\r\nConnection: keep-alive\r\n\r\n";
+    sent = "GET /status HTTP/1.1\r\nHost: localhost\r\nConnection: keep-alive\r\n\r\n";
   }
   return sent;
 }
@@ -129,7 +146,9 @@ TEST_CASE("the admin server decodes parameters and reports errors by status code
   const auto server = echo_server();
   const auto reply_to = [&](const std::string& request, const std::string& form = "") {
     const std::string headers =
-        "Host: x\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: " + std::to_string(form.size());
+        "Authorization: Bearer " + must(read_admin_token(token_directory() + "/admin.token")) +
+        "\r\nHost: localhost\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: " +
+        std::to_string(form.size());
     const Descriptor client(idle_client(server->endpoint(), request + " HTTP/1.1\r\n" + headers + "\r\n\r\n" + form));
     char reply[1024] = {};
     REQUIRE(::recv(client.get(), reply, sizeof reply - 1, MSG_WAITALL) > 0);
@@ -147,9 +166,9 @@ TEST_CASE("the admin server decodes parameters and reports errors by status code
 }
 
 TEST_CASE("the admin server listens on a host name and on IPv6") {
-  CHECK(admin_get(echo_server({"localhost", 0})->endpoint(), "/status", 2000).has_value());
+  CHECK(admin_post(echo_server({"localhost", 0})->endpoint(), "/snapshot", 2000).has_value());
   const bool has_ipv6 = io::open_listener({"::1", 0}).has_value();
-  if (has_ipv6) CHECK(admin_get(echo_server({"::1", 0})->endpoint(), "/status", 2000).has_value());
+  if (has_ipv6) CHECK(admin_post(echo_server({"::1", 0})->endpoint(), "/snapshot", 2000).has_value());
 }
 
 TEST_CASE("idle connections do not delay shutdown") {
@@ -165,16 +184,16 @@ TEST_CASE("idle connections do not delay shutdown") {
 
 TEST_CASE("binding to an address in use fails and reports the address") {
   const auto page = [] { return std::string(); };
-  const auto first = AdminServer::start({}, {page, page, page, [](bool) { return std::string(); }});
+  const auto first = start_server({}, {page, page, page, [](bool) { return std::string(); }});
   REQUIRE(first.has_value());
-  const auto second = AdminServer::start((*first)->endpoint(), {page, page, page, [](bool) { return std::string(); }});
+  const auto second = start_server((*first)->endpoint(), {page, page, page, [](bool) { return std::string(); }});
   REQUIRE_FALSE(second.has_value());
   CHECK(second.error().code == ErrorCode::busy);
   CHECK(second.error().message.find((*first)->endpoint().text()) != std::string::npos);
 }
 
 TEST_CASE("an unreachable admin address yields ErrorCode::incomplete") {
-  check_error(admin_get({"127.0.0.1", 1}, "/status", 500), ErrorCode::incomplete, "127.0.0.1:1");
+  check_error(admin_get(io::Endpoint{"127.0.0.1", 1}, "/status", 500), ErrorCode::incomplete, "127.0.0.1:1");
 }
 
 TEST_CASE("parse_endpoint accepts only HOST:PORT") {

@@ -3,6 +3,7 @@
 
 #include <fcntl.h>
 #include <microhttpd.h>
+#include <netdb.h>
 #include <poll.h>
 #include <sys/socket.h>
 
@@ -12,6 +13,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/host_limits.hpp"
 #include "runtime/io/sockets.hpp"
 
 namespace lockstep {
@@ -22,6 +24,28 @@ using SteadyClock = std::chrono::steady_clock;
 constexpr auto connection_timeout = std::chrono::seconds(2);
 constexpr unsigned max_http_connections = 64;
 constexpr std::size_t max_body_bytes = 4096;
+
+/// Each connection takes two descriptors and a thread.
+unsigned http_connection_limit() {
+  const HostLimits& host = host_limits();
+  return static_cast<unsigned>(
+      std::clamp<std::uint64_t>(std::min(host.open_files, host.threads) / 16, 4, max_http_connections));
+}
+
+/// Returns the address of a socket's peer, or an empty string if the peer is on this host.
+std::string remote_host_of(int socket) {
+  const auto host_from = [socket](auto get_name) {
+    sockaddr_storage storage{};
+    auto* const address = reinterpret_cast<sockaddr*>(&storage);
+    socklen_t bytes = sizeof storage;
+    char host[NI_MAXHOST] = "unknown";
+    if (get_name(socket, address, &bytes) == 0)
+      ::getnameinfo(address, bytes, host, sizeof host, nullptr, 0, NI_NUMERICHOST);
+    return std::string(host);
+  };
+  const std::string peer = host_from(::getpeername);
+  return peer.starts_with("127.") || peer == host_from(::getsockname) ? "" : peer;
+}
 
 /// Removes and returns the text up to the first `separator`, which is dropped.
 std::string_view take_until(std::string_view& text, char separator) {
@@ -62,12 +86,25 @@ HttpParameters query_parameters(MHD_Connection* connection) {
   return parameters;
 }
 
+HttpRequest read_request(MHD_Connection* connection, const char* method, const char* path, std::string_view body) {
+  const auto header = [&](const char* name) { return MHD_lookup_connection_value(connection, MHD_HEADER_KIND, name); };
+  HttpRequest request{method, path, query_parameters(connection), form_parameters(connection, body)};
+  if (const char* const host = header("Host")) request.host = host;
+  if (const char* const authorization = header("Authorization")) request.authorization = authorization;
+  request.has_origin = header("Origin") != nullptr;
+  const int socket = MHD_get_connection_info(connection, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
+  request.is_local = remote_host_of(socket).empty();
+  request.is_encrypted = MHD_get_connection_info(connection, MHD_CONNECTION_INFO_PROTOCOL) != nullptr;
+  return request;
+}
+
 MHD_Result send_response(MHD_Connection* connection, HttpResponse response) {
   MHD_Response* const reply =
       MHD_create_response_from_buffer(response.body.size(), response.body.data(), MHD_RESPMEM_MUST_COPY);
   if (reply == nullptr) return MHD_NO;
   MHD_add_response_header(reply, MHD_HTTP_HEADER_CONTENT_TYPE, response.content_type);
   MHD_add_response_header(reply, MHD_HTTP_HEADER_CONNECTION, "close");
+  if (response.status == 401) MHD_add_response_header(reply, MHD_HTTP_HEADER_WWW_AUTHENTICATE, "Bearer");
   const MHD_Result queued = MHD_queue_response(connection, response.status, reply);
   MHD_destroy_response(reply);
   return queued;
@@ -86,7 +123,7 @@ MHD_Result on_http_request(void* handler, MHD_Connection* connection, const char
     return MHD_YES;
   }
   if (body.size() > max_body_bytes) return send_response(connection, {413});
-  const HttpRequest request{method, path, query_parameters(connection), form_parameters(connection, body)};
+  const HttpRequest request = read_request(connection, method, path, body);
   return send_response(connection, (*static_cast<const HttpServer::Handler*>(handler))(request));
 } catch (...) {
   return send_response(connection, {500});
@@ -102,18 +139,22 @@ void on_http_request_end(void*, MHD_Connection*, void** state, MHD_RequestTermin
 /// libmicrohttpd gets a duplicate of each socket descriptor, so that it and this class can close theirs independently.
 class HttpAcceptor {
  public:
-  HttpAcceptor(int listener, MHD_Daemon* server) : listener_(listener), daemon_(server) {}
+  using DaemonChoice = std::function<std::shared_ptr<MHD_Daemon>(char first_byte)>;
+
+  HttpAcceptor(int listener, DaemonChoice daemon_for) : listener_(listener), daemon_for_(std::move(daemon_for)) {}
 
   /// Runs until the listener is shut down.
   void run() {
     for (;;) {
       std::vector<pollfd> polled;  // poll(2) reports a hangup even if no events are requested.
-      for (const Accepted& connection : open_) polled.push_back({connection.socket.get(), 0, 0});
-      polled.push_back({listener_, static_cast<short>(open_.size() < max_http_connections ? POLLIN : 0), 0});
+      for (const Accepted& connection : open_)
+        polled.push_back({connection.socket.get(), static_cast<short>(connection.server ? 0 : POLLIN), 0});
+      polled.push_back({listener_, static_cast<short>(open_.size() < http_connection_limit() ? POLLIN : 0), 0});
       if (::poll(polled.data(), polled.size(), timeout_ms()) < 0) continue;
       if ((polled.back().revents & POLLHUP) != 0) return;
       for (std::size_t i = open_.size(); i-- > 0;) {
         if (polled[i].revents == 0 && SteadyClock::now() < open_[i].deadline) continue;
+        if (polled[i].revents == POLLIN && hand_over(open_[i])) continue;
         ::shutdown(open_[i].socket.get(), SHUT_RDWR);
         open_.erase(open_.begin() + static_cast<std::ptrdiff_t>(i));
       }
@@ -125,6 +166,8 @@ class HttpAcceptor {
   struct Accepted {
     Descriptor socket;
     SteadyClock::time_point deadline;
+    std::string remote_host;
+    std::shared_ptr<MHD_Daemon> server = {};  ///< Null until the first byte arrives.
   };
 
   int timeout_ms() const {
@@ -133,45 +176,84 @@ class HttpAcceptor {
     return std::max(0, static_cast<int>(left.count()));
   }
 
+  bool exceeds_share(const std::string& remote_host) const {
+    const std::ptrdiff_t quarter = http_connection_limit() / 4;
+    const auto from = [&](const std::string& host) { return std::ranges::count(open_, host, &Accepted::remote_host); };
+    return !remote_host.empty() && (from(remote_host) >= quarter || std::ssize(open_) - from("") >= 3 * quarter);
+  }
+
   void accept_one() {
-    sockaddr_storage storage{};
-    auto* const peer = reinterpret_cast<sockaddr*>(&storage);
-    socklen_t peer_bytes = sizeof storage;
-    Descriptor accepted(::accept4(listener_, peer, &peer_bytes, SOCK_CLOEXEC));
-    const int duplicate = accepted.is_open() ? ::fcntl(accepted.get(), F_DUPFD_CLOEXEC, 0) : -1;
-    if (duplicate < 0) {
+    Descriptor accepted(::accept4(listener_, nullptr, nullptr, SOCK_CLOEXEC));
+    if (!accepted.is_open()) {
       if (!io::is_accept_retryable(errno)) std::this_thread::sleep_for(std::chrono::nanoseconds(io::accept_pause_ns));
-    } else if (MHD_add_connection(daemon_, duplicate, peer, peer_bytes) == MHD_YES) {  // MHD closes `duplicate`.
-      open_.push_back({std::move(accepted), SteadyClock::now() + connection_timeout});
+    } else if (std::string host = remote_host_of(accepted.get()); !exceeds_share(host)) {
+      open_.push_back({std::move(accepted), SteadyClock::now() + connection_timeout, std::move(host)});
     }
   }
 
+  /// Passes a readable connection to libmicrohttpd. Returns false if the connection must be closed instead.
+  bool hand_over(Accepted& connection) {
+    const int socket = connection.socket.get();
+    sockaddr_storage storage{};
+    auto* const peer = reinterpret_cast<sockaddr*>(&storage);
+    socklen_t peer_bytes = sizeof storage;
+    char first_byte = 0;
+    if (::recv(socket, &first_byte, 1, MSG_PEEK | MSG_DONTWAIT) != 1) return false;
+    connection.server = daemon_for_(first_byte);
+    if (!connection.server || ::getpeername(socket, peer, &peer_bytes) != 0) return false;
+    const int duplicate = ::fcntl(socket, F_DUPFD_CLOEXEC, 0);  // libmicrohttpd closes it, even after an error.
+    return duplicate >= 0 && MHD_add_connection(connection.server.get(), duplicate, peer, peer_bytes) == MHD_YES;
+  }
+
   int listener_;
-  MHD_Daemon* daemon_;
+  DaemonChoice daemon_for_;
   std::vector<Accepted> open_;  // Oldest first.
 };
+
+template <class... Options>
+std::shared_ptr<MHD_Daemon> start_daemon(HttpServer::Handler& handler, unsigned flags, Options... options) {
+  flags |= MHD_USE_POLL_INTERNAL_THREAD | MHD_USE_THREAD_PER_CONNECTION | MHD_USE_NO_LISTEN_SOCKET | MHD_USE_ITC;
+  // libmicrohttpd gets a higher connection limit than ours: it counts closed connections until their threads exit.
+  return {MHD_start_daemon(flags, 0, nullptr, nullptr, on_http_request, &handler, MHD_OPTION_NOTIFY_COMPLETED,
+                           on_http_request_end, nullptr, MHD_OPTION_CONNECTION_LIMIT, 4 * http_connection_limit(),
+                           MHD_OPTION_THREAD_STACK_SIZE, std::size_t{2} << 20, options..., MHD_OPTION_END),
+          MHD_stop_daemon};
+}
 
 }  // namespace
 
 Result<std::unique_ptr<HttpServer>> HttpServer::start(Descriptor listener, Handler handler) {
   ::fcntl(listener.get(), F_SETFL, O_NONBLOCK);
   std::unique_ptr<HttpServer> server(new HttpServer(std::move(listener), std::move(handler)));
-  constexpr unsigned flags =
-      MHD_USE_POLL_INTERNAL_THREAD | MHD_USE_THREAD_PER_CONNECTION | MHD_USE_NO_LISTEN_SOCKET | MHD_USE_ITC;
-  // libmicrohttpd gets a higher connection limit than ours: it counts closed connections until their threads exit.
-  server->daemon_ = MHD_start_daemon(flags, 0, nullptr, nullptr, on_http_request, &server->handler_,
-                                     MHD_OPTION_NOTIFY_COMPLETED, on_http_request_end, nullptr,
-                                     MHD_OPTION_CONNECTION_LIMIT, 4 * max_http_connections, MHD_OPTION_END);
-  if (server->daemon_ == nullptr)
+  server->plain_ = start_daemon(server->handler_, 0);
+  if (server->plain_ == nullptr)
     return fail(ErrorCode::io, "cannot start the HTTP server; check the limits on threads and open files");
-  server->acceptor_ = std::thread(&HttpAcceptor::run, HttpAcceptor(server->listener_.get(), server->daemon_));
+  server->acceptor_ =
+      std::thread(&HttpAcceptor::run,
+                  HttpAcceptor(server->listener_.get(), std::bind_front(&HttpServer::daemon_for, server.get())));
   return server;
 }
 
 HttpServer::~HttpServer() {
   ::shutdown(listener_.get(), SHUT_RDWR);
   if (acceptor_.joinable()) acceptor_.join();
-  if (daemon_ != nullptr) MHD_stop_daemon(daemon_);
+}
+
+Result<void> HttpServer::set_certificate(const std::string& chain, const std::string& key) {
+  auto replacement =
+      start_daemon(handler_, MHD_USE_TLS, MHD_OPTION_HTTPS_MEM_CERT, chain.c_str(), MHD_OPTION_HTTPS_MEM_KEY,
+                   key.c_str(), MHD_OPTION_HTTPS_PRIORITIES, "NORMAL:-VERS-ALL:+VERS-TLS1.3");
+  if (replacement == nullptr)
+    return fail(ErrorCode::usage, "cannot start the HTTPS server; check the certificate and its key");
+  const std::lock_guard lock(mutex_);
+  tls_.swap(replacement);  // The previous daemon stops when its last connection closes.
+  return {};
+}
+
+std::shared_ptr<MHD_Daemon> HttpServer::daemon_for(char first_byte) {
+  constexpr char tls_handshake = 22;  // RFC 8446, section 5.1.
+  const std::lock_guard lock(mutex_);
+  return first_byte == tls_handshake ? tls_ : plain_;
 }
 
 }  // namespace lockstep

@@ -4,9 +4,12 @@
 /// A small HTTP server on libmicrohttpd that tolerates slow and idle clients. Each connection gets one request, its own
 /// thread and two seconds in total. Up to 64 connections are served at once; others wait in the listen queue. A body
 /// larger than 4 KiB results in status 413. The server never raises SIGPIPE.
+///
+/// Other hosts get at most three quarters of the connections, and each of them at most one quarter.
 
 #include <functional>
 #include <memory>
+#include <mutex>
 #include <set>
 #include <string>
 #include <thread>
@@ -26,7 +29,12 @@ struct HttpRequest {
   std::string method;
   std::string path;
   HttpParameters query;
-  HttpParameters form;  ///< From an application/x-www-form-urlencoded body.
+  HttpParameters form;             ///< From an application/x-www-form-urlencoded body.
+  std::string host = {};           ///< The Host header, or empty.
+  std::string authorization = {};  ///< The Authorization header, or empty.
+  bool has_origin = false;         ///< The request has an Origin header, as sent on behalf of a web page.
+  bool is_local = false;           ///< The client is on this host.
+  bool is_encrypted = false;
 };
 
 struct HttpResponse {
@@ -44,12 +52,19 @@ class HttpServer {
   /// Closes all connections. Waits for running handlers, but not for clients.
   ~HttpServer();
 
+  /// Accepts TLS 1.3 as well as plain HTTP on new connections. The arguments are PEM text. If they are invalid, the
+  /// previous certificate stays in use. Thread-safe.
+  [[nodiscard]] Result<void> set_certificate(const std::string& chain, const std::string& key);
+
  private:
   HttpServer(Descriptor listener, Handler handler) : listener_(std::move(listener)), handler_(std::move(handler)) {}
+  [[nodiscard]] std::shared_ptr<MHD_Daemon> daemon_for(char first_byte);
 
   Descriptor listener_;
   Handler handler_;
-  MHD_Daemon* daemon_ = nullptr;
+  std::shared_ptr<MHD_Daemon> plain_;
+  std::mutex mutex_;  // Guards tls_.
+  std::shared_ptr<MHD_Daemon> tls_;
   std::thread acceptor_;
 };
 

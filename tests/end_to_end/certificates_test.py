@@ -5,10 +5,11 @@ usage: certificates_test.py BANK LOCKSTEP EXACTLY_ONCE_CLIENT"""
 
 import sys
 import tempfile
+from pathlib import Path
 
 from cluster import Cluster
 from node import ExactlyOnceClient, capture, run
-from support import cluster_settings
+from support import cluster_settings, reload
 
 bank, lockstep, client_program = sys.argv[1:]
 new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
@@ -37,6 +38,18 @@ with tempfile.TemporaryDirectory() as work, Cluster(bank, work, cluster_settings
     cluster.leader()
     cluster.wait_log("member1.pem: the certificate or its issuer expires in ", 0)
     assert "lockstep_certificate_expiry_timestamp_seconds" in cluster.nodes[0].get("/metrics")
+
+    def presented():
+        return capture("openssl", "s_client", "-connect", cluster.peers[1]).stdout
+
+    certificate = Path(work, "member2.pem")
+    original = certificate.read_text()
+    certificate.write_text(original[:200])
+    reload(cluster.nodes[1], "the previous credentials stay in use")
+    assert original in presented()
+    authority.issue(f"{work}/member2", days=100)
+    reload(cluster.nodes[1])
+    assert certificate.read_text() in presented()
 
     renewed = authority.issue(f"{work}/renewed", days=100)
     with ExactlyOnceClient(client_program, cluster.ports, 6000) as client:

@@ -9,12 +9,14 @@ alias_target('demo', lockstep, bank, exactly_once_client, failover_probe)
 alias_target('divergence_demo', cards)
 end_to_end = {
   'actor_log': [poison],
+  'admin_access': [poison],
   'changed_program': [poison, get_option('cluster') ? 'cluster' : []],
   'checked_replay': [poison],
   'command_line': [bank, kv, lockstep],
   'debugging_guide': [bank, corpus, corpus_second, inspected, lockstep, sample_journal, get_option('cluster') ? cards : []],
   'full_disk': [poison],
   'gdb': [poison, inspected],
+  'host': [poison],
   'journal_tools': [bank, lockstep],
   'kv_commands': [kv],
   'kv_crash': [kv],

@@ -109,14 +109,16 @@ class Process:
 
 class Node(Process):
     """Runs `program serve` on the directory `data`, by default on ephemeral loopback ports.
-    `namespace()` returns a context manager that enters the node's network namespace."""
+    `namespace()` returns a context manager that enters the node's network namespace.
+    `launcher` is a command, such as prlimit, that executes the program."""
 
     def __init__(self, program, data, *arguments, listen="127.0.0.1:0", admin="127.0.0.1:0", env=None, wait=True,
-                 namespace=contextlib.nullcontext):
+                 namespace=contextlib.nullcontext, launcher=()):
+        self._token_file = os.path.join(os.fsdecode(data), "admin.token")
         self.addresses = None  # Set once the node is ready.
         self._namespace, self._ready_file = namespace, tempfile.mktemp(prefix="lockstep-ready-")
         with namespace():
-            super().__init__(program, "serve", "--data", data, "--listen", listen, "--admin", admin,
+            super().__init__(*launcher, program, "serve", "--data", data, "--listen", listen, "--admin", admin,
                              "--ready-file", self._ready_file, *arguments, env=env)
         if wait:
             self.wait_ready()
@@ -138,15 +140,22 @@ class Node(Process):
     def port(self, name):
         return int(self.addresses[name].rsplit(":", 1)[1])
 
-    def get(self, path, status=200):
-        """Returns the body of an admin HTTP endpoint."""
+    def post(self, path, status=200):
+        return self.get(path, status, method="POST")
+
+    def get(self, path, status=200, method="GET"):
+        """Returns the body of an admin HTTP endpoint. Presents the local token if the node asks for it."""
         connection = http.client.HTTPConnection(self.addresses["admin"], timeout=timeout_s)
         with self._namespace(), contextlib.closing(connection):
-            connection.request("GET", path)
+            connection.request(method, path)
             response = connection.getresponse()
+            if response.status == 401:
+                with response, open(self._token_file) as token:
+                    connection.request(method, path, headers={"Authorization": "Bearer " + token.read()})
+                response = connection.getresponse()
             body = response.read().decode()
         if response.status != status:
-            raise http.client.HTTPException(f"GET {path} returned {response.status}, expected {status}: {body}")
+            raise http.client.HTTPException(f"{method} {path} returned {response.status}, expected {status}: {body}")
         return body
 
     def status(self):

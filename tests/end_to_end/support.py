@@ -4,6 +4,7 @@
 import ctypes
 import json
 import os
+import signal
 import sys
 import tempfile
 import time
@@ -44,6 +45,13 @@ def serve(program, data, *arguments, settings=None, **options):
     with tempfile.NamedTemporaryFile(suffix=".toml") as config:
         write_config(config.name, node_settings, settings or {})
         return Node(program, data, "--config", config.name, *arguments, **options)
+
+
+def reload(node, outcome="reloaded the credentials"):
+    """Sends SIGHUP and waits until the node logs `outcome`."""
+    before = node.log_text().count(outcome)
+    node.process.send_signal(signal.SIGHUP)
+    node.wait(f"the node logs '{outcome}'", lambda: node.log_text().count(outcome) > before)
 
 
 def run_json(*command, status=0):

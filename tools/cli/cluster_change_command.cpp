@@ -10,6 +10,7 @@
 
 #include "base/json_text.hpp"
 #include "server/admin/admin_client.hpp"
+#include "tools/cli/admin_options.hpp"
 #include "tools/cli/cluster_command.hpp"
 #include "tools/cli/output.hpp"
 
@@ -71,6 +72,7 @@ Result<ChangeReply> send_to_leader(const std::string& path, const ClusterChangeO
   do {
     for (const std::string& admin : options.admins) {
       auto reply = send_change(admin, path, until);
+      if (!reply && reply.error().code == ErrorCode::usage) return reply;
       const bool has_leader_hint = last && last->outcome() == "not_leader";
       if (reply && reply->outcome() != "not_leader") return reply;
       if (reply || !has_leader_hint) last = std::move(reply);  // Prefer not_leader to a connection error.
@@ -142,6 +144,7 @@ void add_cluster_changes(cli::Command parent) {
         .comma_separated()
         .required();
     command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for the change", 1, 600'000);
+    add_admin_options(command);
     command.json_flag(&options->json);
   }
 }

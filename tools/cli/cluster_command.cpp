@@ -9,6 +9,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/decimal.hpp"
+#include "tools/cli/admin_options.hpp"
 #include "tools/cli/cluster_status.hpp"
 #include "tools/cli/output.hpp"
 
@@ -133,6 +134,7 @@ void add_cluster(cli::Command parent) {
       .comma_separated()
       .required();
   status.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each member", 1, 600'000);
+  add_admin_options(status);
   status.json_flag(&options->json);
   add_cluster_changes(group);
   add_cluster_unfence(group);

@@ -5,9 +5,11 @@
 
 #include <cstdio>
 #include <exception>
+#include <new>
 #include <string_view>
 #include <system_error>
 
+#include "server/host/resources.hpp"
 #include "tools/cli/bench_command.hpp"
 #include "tools/cli/cluster_command.hpp"
 #include "tools/cli/doctor_command.hpp"
@@ -72,10 +74,15 @@ int run_command_line(const Application* application, const Program& program, int
   hold_standard_descriptors();
   int code = 0;
   try {
-    code = parse_and_run(application, program, argc, argv);
+    code = run_within_rlimits([&] { return parse_and_run(application, program, argc, argv); });
+  } catch (const std::bad_alloc&) {
+    return static_cast<int>(report({ErrorCode::io, "out of memory; free memory, or raise ulimit -v and ulimit -d"}));
   } catch (const std::system_error& error) {
     const bool stdout_failed = std::ferror(stdout) != 0;
-    const Error fatal{ErrorCode::io, fmt::format("fatal error: {}", error.what())};
+    const bool lacks_threads = error.code() == std::errc::resource_unavailable_try_again;
+    const Error fatal{ErrorCode::io, lacks_threads
+                                         ? "cannot start a thread; raise ulimit -u, -v or -d, or the cgroup's pids.max"
+                                         : fmt::format("fatal error: {}", error.what())};
     return static_cast<int>(report(stdout_failed ? stdout_error(error.code().value()) : fatal));
   } catch (const std::exception& error) {
     return static_cast<int>(report({ErrorCode::io, fmt::format("fatal error: {}", error.what())}));

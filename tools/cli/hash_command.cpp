@@ -23,6 +23,7 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "server/admin/admin_client.hpp"
+#include "tools/cli/admin_options.hpp"
 #include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 
@@ -96,12 +97,12 @@ HashSource load_from_directory(const std::string& directory) {
   return source;
 }
 
-Result<HashResponse> fetch_hashes(const io::Endpoint& admin, int timeout_ms) {
+Result<HashResponse> fetch_hashes(const AdminAddress& admin, int timeout_ms) {
   const auto body = LOCKSTEP_TRY(admin_get(admin, "/hash", timeout_ms));
   return parse_hash_response(body);
 }
 
-HashSource load_from_node(const std::string& name, const io::Endpoint& admin, int timeout_ms) {
+HashSource load_from_node(const std::string& name, const AdminAddress& admin, int timeout_ms) {
   HashSource source{.name = name, .checkpoints = {}, .closing = {}, .error = {}, .lost = {}, .origin = {}};
   auto page = fetch_hashes(admin, timeout_ms);
   if (page) {
@@ -244,7 +245,7 @@ void print_json(const std::vector<HashSource>& sources, const HashVerdict& verdi
 
 /// Returns true if `name` looks like an address, even an invalid one.
 bool looks_like_address(const std::string& name) {
-  if (name.starts_with("http://")) return true;
+  if (name.starts_with("http://") || name.starts_with("https://")) return true;
   const auto colon = name.rfind(':');
   return colon != std::string::npos && colon + 1 != name.size() && name.find('/') == std::string::npos &&
          name.find_first_not_of("0123456789", colon + 1) == std::string::npos;
@@ -355,6 +356,7 @@ void add_hash(cli::Command parent) {
     if (handler == hash_show_command) source.single();
     command.integer("--at", &options->at_batch, at_help, 1);
     command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each node", 1, 600'000);
+    add_admin_options(command);
     command.json_flag(&options->json);
   };
   add("compare", "Compare nodes or data directories at their latest common checkpoint",

@@ -7,6 +7,7 @@
 #include <cerrno>
 #include <csignal>
 #include <cstdio>
+#include <cstdlib>
 #include <filesystem>
 #include <map>
 #include <memory>
@@ -24,6 +25,9 @@
 #include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/executor/crash_handler.hpp"
 #include "server/config.hpp"
+#include "server/host/environment.hpp"
+#include "server/host/resources.hpp"
+#include "server/host/service.hpp"
 #include "server/node.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
@@ -81,9 +85,10 @@ class ReadyFile {
   std::FILE* file_ = nullptr;
 };
 
-std::string ready_file_text(const Node& node) {
+std::string ready_file_text(const Node& node, const Service& service) {
   const nlohmann::json page{{"schema", "lockstep.ready/1"},
                             {"pid", getpid()},
+                            {"monitoring", service.monitoring_address()},
                             {"listen", node.native_endpoint().text()},
                             {"resp", node.resp_endpoint().port == 0 ? "" : node.resp_endpoint().text()},
                             {"admin", node.admin_endpoint().port == 0 ? "" : node.admin_endpoint().text()}};
@@ -115,7 +120,7 @@ class NodeSupervisor {
   /// Returns true if a signal interrupted startup.
   [[nodiscard]] bool stopped_at_start() const { return stopped_at_start_; }
   /// Runs until a signal arrives or the node fails.
-  [[nodiscard]] Result<void> serve();
+  [[nodiscard]] Result<void> serve(const BlockedSignals& hangup);
   [[nodiscard]] Result<void> stop();
 
  private:
@@ -129,10 +134,12 @@ class NodeSupervisor {
   std::optional<ReadyFile> ready_;  ///< Empty once the file has been written, or without --ready-file.
   SystemClock clock_;
   std::unique_ptr<Node> node_;
+  Service service_;  // Destroyed before node_, which its threads use.
   bool stopped_at_start_ = false;
 };
 
 Result<void> NodeSupervisor::start() {
+  LOCKSTEP_TRY(service_.begin_recovery(config_));
   // Reserve extra connections so that clients cannot crowd out peers.
   const io::ReactorOptions reactor_options{.max_connections =
                                                config_.max_connections + cluster::PeerMesh::max_peer_connections};
@@ -147,15 +154,18 @@ Result<void> NodeSupervisor::start() {
   node_ = LOCKSTEP_TRY(Node::open(application_, options_.program.resp, config_, clock_, make_reactor, show));
   log(LogLevel::info, "node", "{}", node_->summary());
   node_->start();
+  service_.attach(*node_);
   if (!serves_clients()) return {};
   log(LogLevel::info, "node", "serving {}", addresses(*node_));
-  return ready_ ? std::exchange(ready_, std::nullopt)->write(ready_file_text(*node_)) : Result<void>{};
+  if (ready_) flush_log();
+  return ready_ ? std::exchange(ready_, std::nullopt)->write(ready_file_text(*node_, service_)) : Result<void>{};
 }
 
-Result<void> NodeSupervisor::serve() {
+Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
   constexpr long poll_interval_ms = 200;
   while (!signals_.wait(poll_interval_ms)) {
     if (node_->failed()) break;
+    if (hangup.wait(0)) service_.reload(*node_);
     if (!node_->wants_reopening()) continue;
     log(LogLevel::info, "node", "restarting the node in this process: reopening the data directory");
     keep_addresses();
@@ -163,6 +173,7 @@ Result<void> NodeSupervisor::serve() {
     node_.reset();
     LOCKSTEP_TRY(start());
   }
+  service_.notifier().stopping();
   return {};
 }
 
@@ -174,6 +185,7 @@ void NodeSupervisor::keep_addresses() {
 }
 
 Result<void> NodeSupervisor::stop() {
+  service_.detach();
   if (node_->failed())
     log(LogLevel::error, "node", "stopping without acknowledging further requests: {}", node_->failure().message);
   else
@@ -181,32 +193,50 @@ Result<void> NodeSupervisor::stop() {
   return node_->stop();
 }
 
+/// Starts the log and adapts the settings to the host.
+Result<void> prepare_to_serve(NodeConfig& config) {
+  LOCKSTEP_TRY(start_log(config.log_level, config.log_format, config.log_file));
+  warn_of_unknown_variables();
+  LOCKSTEP_TRY(validate(config));
+  return fit_to_host(config, host_limits());
+}
+
+/// Reports a fatal error in the log and on stderr, without mixing plain text into a JSON log.
+ExitCode report_fatal(const NodeConfig& config, const Error& error) {
+  const bool is_json = config.log_format == LogFormat::json, has_file = !config.log_file.empty();
+  if (is_json || has_file) log_line(LogLevel::error, "node", error.message);
+  return is_json && !has_file ? exit_code_of(error.code) : report(error);
+}
+
 /// Runs until SIGTERM, SIGINT or a fatal error.
-ExitCode serve_command(const Application& application, const ServeOptions& options) {
+ExitCode serve_command(const Application& application, ServeOptions& options) {
   if (const auto declared = require_schemas(application); !declared) return report(declared.error());
   const StopSignals signals;
+  const BlockedSignals hangup{SIGHUP};
   std::signal(SIGPIPE, SIG_IGN);
+  if (const auto prepared = prepare_to_serve(options.config); !prepared)
+    return report_fatal(options.config, prepared.error());
   install_crash_handler();
   std::optional<ReadyFile> ready_file;
   if (!options.ready_file.empty()) {
     auto opened = ReadyFile::open(options.ready_file);
-    if (!opened) return report(opened.error());
+    if (!opened) return report_fatal(options.config, opened.error());
     ready_file.emplace(std::move(*opened));
   }
   NodeSupervisor supervisor(application, options, signals, std::move(ready_file));
   auto done = supervisor.start();
-  if (done) done = supervisor.serve();
+  if (done) done = supervisor.serve(hangup);
   if (!done && supervisor.stopped_at_start()) {
     log(LogLevel::info, "node", "stopped while recovering: {}", done.error().message);
     return ExitCode::equal;
   }
   if (done) done = supervisor.stop();
-  if (!done) return report(done.error());
+  if (!done) return report_fatal(options.config, done.error());
   log(LogLevel::info, "node", "stopped");
   return ExitCode::equal;
 }
 
-/// Flags override the configuration file, regardless of argument order.
+/// Flags override the environment, which overrides the configuration file.
 struct ServeFlags {
   std::string config_file;
   bool dump_config = false;
@@ -234,6 +264,7 @@ ExitCode configure_and_serve(const Application& application, ServeFlags& flags) 
   NodeConfig& config = flags.options.config;
   if (!flags.config_file.empty())
     if (const auto loaded = load_config(flags.config_file, config); !loaded) return report(loaded.error());
+  if (const auto applied = apply_environment(config); !applied) return report(applied.error());
   for (const auto& [key, given] : flags.overrides)
     if (const auto set = set_config(key, given.value, given.flag, config); !set) return report(set.error());
   return flags.dump_config ? print_config(config) : serve_command(application, flags.options);
@@ -246,7 +277,10 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   cli::Command command = parent.add("serve", "Run a node until SIGTERM or SIGINT",
                                     [flags, &application] { return configure_and_serve(application, *flags); });
   flags->options.program = program;
-  command.text("--config", &flags->config_file, "TOML file with all settings, including [cluster]; flags override it");
+  if (const char* const path = std::getenv("LOCKSTEP_CONFIG")) flags->config_file = path;
+  command.text(
+      "--config", &flags->config_file,
+      "TOML file with all settings, including [cluster]; LOCKSTEP_SECTION_KEY variables and flags override it");
   command.flag("--dump-config", &flags->dump_config, "Print the effective configuration and exit");
   command.text("--ready-file", &flags->options.ready_file,
                "Write the node's addresses to this file once it is serving");
@@ -257,7 +291,11 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   setting("--listen", "node.listen",
           "HOST:PORT for the native protocol (default 127.0.0.1:7070; port 0 picks a free port)");
   setting("--resp", "node.resp", "HOST:PORT for the Redis protocol (RESP2)");
-  setting("--admin", "node.admin", "Loopback HOST:PORT for the admin HTTP server (default 127.0.0.1:0)");
+  setting("--admin", "node.admin", "HOST:PORT for the admin HTTP server (default 127.0.0.1:0)");
+  setting("--monitoring", "node.monitoring", "HOST:PORT that serves only /metrics, /livez and /readyz");
+  setting("--log-level", "log.level", "Lowest level to log: debug, info (default), warning or error");
+  setting("--log-format", "log.format", "Log format: text (default) or json");
+  setting("--log-file", "log.file", "Log file, which SIGHUP reopens (default: stderr)");
   setting("--durability", "node.durability",
           "Journal durability required before replying: fsync (default), write or none");
   setting("--io", "node.io", "I/O backend: auto (default), uring or epoll");

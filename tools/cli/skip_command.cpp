@@ -15,6 +15,7 @@
 #include "journal/repair/skips.hpp"
 #include "runtime/executor/crash_markers.hpp"
 #include "server/admin/admin_client.hpp"
+#include "tools/cli/admin_options.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -112,6 +113,7 @@ void add_skip(cli::Command parent) {
       .comma_separated();
   command.flag("--ignore-unreachable", &options->ignore_unreachable,
                "Proceed if only a majority confirms that it has not executed the invocation");
+  add_admin_options(command);
   command.json_flag(&options->json);
 }
 

@@ -17,6 +17,7 @@
 #include "journal/snapshot/snapshot_restore.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "server/admin/admin_client.hpp"
+#include "tools/cli/admin_options.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 
@@ -139,7 +140,7 @@ Result<nlohmann::json> parse_page(const Result<std::string>& body, const std::st
 
 /// Requests a snapshot and polls until it completes or the timeout expires.
 Result<nlohmann::json> take(const SnapshotTakeOptions& options) {
-  const auto at = LOCKSTEP_TRY(parse_endpoint(options.admin));
+  const auto at = LOCKSTEP_TRY(parse_admin_address(options.admin));
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(options.timeout_ms);
   auto page = parse_page(admin_post(at, "/snapshot", options.timeout_ms), options.admin);
   if (!page) return page;
@@ -224,6 +225,7 @@ void add_snapshot(cli::Command parent) {
                                 [taken] { return snapshot_take_command(*taken); });
   take.text("ADMIN", &taken->admin, "Admin address (HOST:PORT) of the node").required();
   take.integer("--timeout-ms", &taken->timeout_ms, "Time to wait for the snapshot", 1, 86'400'000);
+  add_admin_options(take);
   take.json_flag(&taken->json);
 
   auto restored = std::make_shared<SnapshotRestoreOptions>();

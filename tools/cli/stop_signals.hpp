@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Blocks SIGTERM and SIGINT in the calling thread and in threads it starts later, so that only wait() receives them.
+/// These classes block signals in the calling thread and in threads it starts later, so that only wait() receives them.
 
 #include <csignal>
 #include <ctime>
+#include <initializer_list>
 
 namespace lockstep {
 
-class StopSignals {
+class BlockedSignals {
  public:
-  StopSignals() {
+  BlockedSignals(std::initializer_list<int> signals) {
     sigemptyset(&set_);
-    sigaddset(&set_, SIGTERM);
-    sigaddset(&set_, SIGINT);
+    for (const int signal : signals) sigaddset(&set_, signal);
     pthread_sigmask(SIG_BLOCK, &set_, nullptr);
   }
   /// Returns true if a signal arrives within `timeout_ms`.
@@ -24,6 +24,10 @@ class StopSignals {
 
  private:
   sigset_t set_{};
+};
+
+struct StopSignals : BlockedSignals {
+  StopSignals() : BlockedSignals{SIGTERM, SIGINT} {}
 };
 
 }  // namespace lockstep

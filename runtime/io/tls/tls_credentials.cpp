@@ -9,7 +9,9 @@
 
 #include <algorithm>
 #include <ctime>
+#include <mutex>
 
+#include "base/log.hpp"
 #include "base/system_error.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/io/private_file.hpp"
@@ -48,7 +50,7 @@ Result<void> load_key(SSL_CTX& context, const TlsFiles& files) {
   const PrivateKey key(PEM_read_bio_PrivateKey(pem.get(), nullptr, has_no_password, nullptr));
   if (key == nullptr)
     return reject(what, files.key, openssl_error() + "; the key must be in PEM format without a password");
-  if (SSL_CTX_use_PrivateKey(&context, key.get()) != 1)
+  if (SSL_CTX_use_PrivateKey(&context, key.get()) != 1 || SSL_CTX_check_private_key(&context) != 1)
     return reject(what, files.key,
                   fmt::format("{}; the key does not match the certificate {}", openssl_error(), files.certificate));
   return {};
@@ -86,13 +88,44 @@ Result<std::int64_t> verify_chain(SSL_CTX& context, const TlsFiles& files) {
   return expiry_s;
 }
 
+/// Checks only the validity period of this node's certificate. Returns its expiry time.
+Result<std::int64_t> verify_dates(SSL_CTX& context, const TlsFiles& files) {
+  const X509* const own = SSL_CTX_get0_certificate(&context);
+  if (X509_cmp_current_time(X509_get0_notBefore(own)) > 0 || X509_cmp_current_time(X509_get0_notAfter(own)) < 0)
+    return reject("the certificate", files.certificate, "expired or not yet valid; use a currently valid certificate");
+  return expiry_of(own);
+}
+
+void warn_of_expiry(const TlsFiles& files, std::int64_t expiry_s) {
+  constexpr std::int64_t warning_days = 30;
+  const std::int64_t days = (expiry_s - std::time(nullptr)) / 86'400;
+  if (days < warning_days)
+    log(LogLevel::warning, "tls", "{}: the certificate or its issuer expires in {} days; renew it and send SIGHUP",
+        files.certificate, days);
+}
+
 }  // namespace
 
+struct TlsCredentials::Shared {
+  TlsFiles files;
+  std::mutex mutex;  // Guards the fields below.
+  std::shared_ptr<SSL_CTX> context;
+  std::int64_t expiry_s = 0;
+};
+
 Result<TlsCredentials> TlsCredentials::load(const TlsFiles& files) {
-  ERR_clear_error();
   TlsCredentials made;
-  made.context_.reset(SSL_CTX_new(TLS_method()), SSL_CTX_free);
-  SSL_CTX* const context = made.context_.get();
+  made.shared_ = std::make_shared<Shared>();
+  made.shared_->files = files;
+  LOCKSTEP_TRY(made.reload());
+  return made;
+}
+
+Result<void> TlsCredentials::reload() {
+  ERR_clear_error();
+  const TlsFiles& files = shared_->files;
+  const std::shared_ptr<SSL_CTX> loaded(SSL_CTX_new(TLS_method()), SSL_CTX_free);
+  SSL_CTX* const context = loaded.get();
   LOCKSTEP_ASSERT(context != nullptr && SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) == 1,
                   "OpenSSL must support TLS 1.3");
   SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
@@ -103,13 +136,28 @@ Result<TlsCredentials> TlsCredentials::load(const TlsFiles& files) {
   // Allow trusting only an intermediate CA, because the root CA may also sign certificates outside the cluster.
   X509_STORE_set_flags(SSL_CTX_get_cert_store(context), X509_V_FLAG_PARTIAL_CHAIN);
 
-  if (SSL_CTX_load_verify_locations(context, files.authority.c_str(), nullptr) != 1)
+  if (!files.authority.empty() && SSL_CTX_load_verify_locations(context, files.authority.c_str(), nullptr) != 1)
     return reject("the CA certificate", files.authority, openssl_error());
   if (SSL_CTX_use_certificate_chain_file(context, files.certificate.c_str()) != 1)
     return reject("the certificate", files.certificate, openssl_error());
   LOCKSTEP_TRY(load_key(*context, files));
-  made.expiry_s_ = LOCKSTEP_TRY(verify_chain(*context, files));
-  return made;
+  const std::int64_t expires_s =
+      LOCKSTEP_TRY(files.authority.empty() ? verify_dates(*context, files) : verify_chain(*context, files));
+  warn_of_expiry(files, expires_s);
+  const std::lock_guard lock(shared_->mutex);
+  shared_->context = loaded;
+  shared_->expiry_s = expires_s;
+  return {};
+}
+
+std::int64_t TlsCredentials::expiry_s() const {
+  const std::lock_guard lock(shared_->mutex);
+  return shared_->expiry_s;
+}
+
+std::shared_ptr<SSL_CTX> TlsCredentials::context() const {
+  const std::lock_guard lock(shared_->mutex);
+  return shared_->context;
 }
 
 }  // namespace lockstep::io

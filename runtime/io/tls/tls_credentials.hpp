@@ -4,7 +4,7 @@
 /// This node's certificate, private key and trusted CAs. Connections use mutual TLS 1.3 without session tickets. Host
 /// names are not checked: any certificate signed by the CA is accepted, and the caller must identify the peer.
 ///
-/// The PEM files are read once, so replacing a certificate requires a restart. Thread-safe.
+/// Copies share their state, so reload() affects the new connections of all copies. Thread-safe.
 
 #include <cstdint>
 #include <memory>
@@ -19,7 +19,8 @@ namespace lockstep::io {
 struct TlsFiles {
   std::string certificate;  ///< This node's certificate, followed by any intermediates.
   std::string key;          ///< Private key. Must be accessible only to the file's owner.
-  std::string authority;    ///< CA certificates. Include the old and the new CA during rotation.
+  /// CA certificates. Include the old and the new CA during rotation. If empty, no peer is trusted.
+  std::string authority;
 };
 
 class TlsCredentials {
@@ -27,15 +28,18 @@ class TlsCredentials {
   /// Loads and verifies the files. Fails with ErrorCode::usage if they are invalid, expired or not signed by the CA.
   [[nodiscard]] static Result<TlsCredentials> load(const TlsFiles& files);
 
+  /// Loads the same files again. After an error, the previous credentials stay in use.
+  [[nodiscard]] Result<void> reload();
+
   /// Returns the earliest expiry in this node's certificate chain, in Unix seconds.
-  [[nodiscard]] std::int64_t expiry_s() const { return expiry_s_; }
-  [[nodiscard]] ssl_ctx_st* context() const { return context_.get(); }
+  [[nodiscard]] std::int64_t expiry_s() const;
+  [[nodiscard]] std::shared_ptr<ssl_ctx_st> context() const;
 
  private:
+  struct Shared;
   TlsCredentials() = default;
 
-  std::shared_ptr<ssl_ctx_st> context_;
-  std::int64_t expiry_s_ = 0;
+  std::shared_ptr<Shared> shared_;
 };
 
 }  // namespace lockstep::io

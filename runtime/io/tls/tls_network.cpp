@@ -67,7 +67,7 @@ TlsNetwork::~TlsNetwork() = default;
 
 void TlsNetwork::begin(ConnectionId id, bool dials) {
   auto session = std::make_unique<Session>();
-  session->ssl.reset(SSL_new(credentials_.context()));
+  session->ssl.reset(SSL_new(credentials_.context().get()));
   BIO* const in = BIO_new(BIO_s_mem());
   BIO* const out = BIO_new(BIO_s_mem());
   LOCKSTEP_ASSERT(session->ssl != nullptr && in != nullptr && out != nullptr, "OpenSSL is out of memory");

@@ -16,8 +16,8 @@
 #include <fstream>
 #include <utility>
 
-#include "base/affinity.hpp"
 #include "base/descriptor.hpp"
+#include "base/host_limits.hpp"
 #include "base/system_error.hpp"
 #include "runtime/io/proc_files.hpp"
 #include "tools/cli/doctor/host_tuning.hpp"
@@ -65,11 +65,12 @@ void add_limits(std::vector<Capability>& rows) {
   rows.push_back(
       {"lockable memory", true, bytes + (has_capability(CAP_IPC_LOCK) ? ", not enforced (CAP_IPC_LOCK)" : ""), "", ""});
   ::getrlimit(RLIMIT_NOFILE, &limit);
-  rows.push_back(row("descriptors for 4096 connections", limit.rlim_cur >= 4096 + 256, std::to_string(limit.rlim_cur),
+  rows.push_back(row("descriptors for 4096 connections", limit.rlim_cur >= 4096 + 1024, std::to_string(limit.rlim_cur),
                      "fewer connections", "ulimit -n 8192, or set LimitNOFILE= in the systemd unit"));
 }
 
 void add_memory(std::vector<Capability>& rows) {
+  rows.push_back({"memory limit", true, fmt::format("{} MiB", host_limits().memory_bytes >> 20), "", ""});
   const std::string free = field_in("/proc/meminfo", "HugePages_Free").value_or("0");
   rows.push_back(row("free huge pages (2 MiB)", free != "0", free, "transparent huge pages or regular pages",
                      "sysctl -w vm.nr_hugepages=N"));
@@ -79,7 +80,7 @@ void add_memory(std::vector<Capability>& rows) {
 }
 
 void add_processors(std::vector<Capability>& rows) {
-  const std::size_t count = affinity_cpus().size();
+  const std::size_t count = host_limits().cores;
   rows.push_back(row("available CPUs", count >= 2, fmt::format("{} of {}", count, ::sysconf(_SC_NPROCESSORS_ONLN)),
                      "a single thread", "allow at least two CPUs"));
   const std::string clock = line_of("/sys/devices/system/clocksource/clocksource0/current_clocksource").value_or("?");

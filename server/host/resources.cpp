@@ -1,0 +1,126 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/host/resources.hpp"
+
+#include <malloc.h>
+#include <pthread.h>
+#include <sys/resource.h>
+
+#include <algorithm>
+#include <csignal>
+#include <future>
+#include <system_error>
+#include <thread>
+
+#include "base/decimal.hpp"
+#include "base/log.hpp"
+#include "server/thread_layout.hpp"
+
+namespace lockstep {
+namespace {
+
+constexpr std::size_t min_stack_bytes = 8 << 20;
+
+/// Raises a soft limit towards `wanted` and returns the resulting limit.
+rlim_t raise_soft_limit(int resource, rlim_t wanted) {
+  rlimit limit{};
+  ::getrlimit(resource, &limit);
+  const rlimit raised{std::clamp(wanted, limit.rlim_cur, limit.rlim_max), limit.rlim_max};
+  return ::setrlimit(resource, &raised) == 0 ? raised.rlim_cur : limit.rlim_cur;
+}
+
+void raise_thread_stack_size() {
+  pthread_attr_t attributes;
+  if (pthread_getattr_default_np(&attributes) != 0) return;
+  std::size_t bytes = 0;
+  pthread_attr_getstacksize(&attributes, &bytes);
+  pthread_attr_setstacksize(&attributes, std::max(bytes, min_stack_bytes));
+  pthread_setattr_default_np(&attributes);
+  pthread_attr_destroy(&attributes);
+}
+
+/// The new thread receives the signals that the calling thread would have received.
+int run_on_new_thread(const std::function<int()>& command) {
+  sigset_t all, before;
+  sigfillset(&all);
+  pthread_sigmask(SIG_SETMASK, &all, &before);
+  const auto run = [&] {
+    pthread_sigmask(SIG_SETMASK, &before, nullptr);
+    return command();
+  };
+  return std::async(std::launch::async, run).get();
+}
+
+template <class Number>
+void lower_setting(Number& setting, std::uint64_t highest, const char* key, const char* limit) {
+  if (setting <= highest) return;
+  log(LogLevel::warning, "host", "{} is lowered from {} to {} to fit the {}", key, setting, highest, limit);
+  setting = static_cast<Number>(highest);
+}
+
+/// Keeps descriptors for the journal, the peers and the HTTP servers.
+Result<void> fit_open_files(NodeConfig& config, std::uint64_t limit) {
+  const std::uint64_t needed = 120 + 8ULL * config.perimeters;
+  if (limit < needed)
+    return fail(ErrorCode::usage,
+                fmt::format("the limit of {} open files is too low; raise ulimit -n to at least {}", limit, needed));
+  const std::uint64_t reserved = std::min<std::uint64_t>(limit - limit / 4, 448 + 200ULL * config.perimeters);
+  lower_setting(config.max_connections, (limit - reserved) / config.perimeters, "[limits] max_connections",
+                "limit on open files (ulimit -n)");
+  return {};
+}
+
+Result<void> fit_file_size(NodeConfig& config, std::uint64_t limit) {
+  constexpr std::uint64_t min_segment_bytes = 16 << 20;
+  if (limit < min_segment_bytes)
+    return fail(
+        ErrorCode::usage,
+        fmt::format("the file size limit of {} bytes is below the smallest journal segment, 16 MiB; raise ulimit -f",
+                    limit));
+  lower_setting(config.segment_bytes, limit - limit % 4096, "[journal] segment_bytes", "file size limit (ulimit -f)");
+  return {};
+}
+
+/// Starts `count` threads as a trial, because other processes use part of the limit, and some of a node's threads start
+/// only when they are needed.
+Result<void> require_threads(std::uint32_t count) try {
+  std::vector<std::jthread> threads;
+  std::promise<void> finished;  // Its destructor releases the threads.
+  const std::shared_future<void> end = finished.get_future();
+  while (threads.size() < count) threads.emplace_back([end] { end.wait(); });
+  return {};
+} catch (const std::system_error&) {
+  return fail(ErrorCode::usage, fmt::format("cannot start the {} threads that the node may need; raise ulimit -u or "
+                                            "the cgroup's pids.max (TasksMax= in systemd)",
+                                            count));
+}
+
+}  // namespace
+
+int run_within_rlimits(const std::function<int()>& command) {
+  std::signal(SIGXFSZ, SIG_IGN);
+  raise_soft_limit(RLIMIT_NOFILE, 1 << 20);
+  // glibc would reserve 64 MiB of address space for the heap of each thread.
+  if (rlimit space{}; ::getrlimit(RLIMIT_AS, &space) == 0 && space.rlim_cur != RLIM_INFINITY)
+    ::mallopt(M_ARENA_MAX, static_cast<int>(std::clamp<rlim_t>(space.rlim_cur >> 30, 1, 64)));
+  raise_thread_stack_size();
+  return raise_soft_limit(RLIMIT_STACK, min_stack_bytes) < min_stack_bytes ? run_on_new_thread(command) : command();
+}
+
+Result<void> fit_to_host(NodeConfig& config, const HostLimits& host) {
+  log(LogLevel::info, "host", "limits: {}, {} MiB of memory, {}", pluralize(host.cores, "core"),
+      host.memory_bytes >> 20, pluralize(host.open_files, "open file"));
+  constexpr std::uint64_t min_memory_bytes = 96 << 20;
+  if (host.memory_bytes < min_memory_bytes)
+    return fail(
+        ErrorCode::usage,
+        fmt::format("a node needs at least {} MiB of memory; raise the cgroup's memory limit, ulimit -v or ulimit -d",
+                    min_memory_bytes >> 20));
+  LOCKSTEP_TRY(fit_open_files(config, host.open_files));
+  LOCKSTEP_TRY(fit_file_size(config, host.file_bytes));
+  if (config.cluster_node != 0)
+    lower_setting(config.evidence_bytes, host.memory_bytes / 8, "[cluster] evidence_bytes", "memory limit");
+  constexpr std::uint64_t ample_threads = 1024;
+  return host.threads < ample_threads ? require_threads(ThreadLayout(config, host).max_threads()) : Result<void>{};
+}
+
+}  // namespace lockstep

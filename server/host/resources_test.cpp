@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/host/resources.hpp"
+
+#include <doctest/doctest.h>
+
+#include <filesystem>
+#include <fstream>
+#include <map>
+
+#include "base/testing/results.hpp"
+#include "replay/process_support.hpp"
+#include "server/thread_layout.hpp"
+
+namespace lockstep::resources_test {
+
+TEST_CASE("the lowest limit of a cgroup and its ancestors applies") {
+  const std::string root = must(make_temporary_directory("lockstep-cgroup"));
+  std::map<std::string, std::string> files;
+  SUBCASE("version 2") {
+    files = {{"mountinfo", "1 2 0:3 / " + root + "/fs rw shared:9 - cgroup2 cgroup2 rw"},
+             {"cgroup", "0::/a/b"},
+             {"fs/a/cpu.max", "250000 100000"},
+             {"fs/a/b/cpu.max", "max 100000"},
+             {"fs/a/memory.max", "9000"},
+             {"fs/a/b/memory.max", "5000"},
+             {"fs/pids.max", "70"}};
+  }
+  SUBCASE("version 1, with a subtree mounted in a container") {
+    files = {{"mountinfo", "1 2 0:3 /a " + root + "/fs rw - cgroup cgroup rw,cpu,memory,pids"},
+             {"cgroup", "3:cpuset:/c\n2:cpu,memory,pids:/a/b"},
+             {"fs/cpu.cfs_quota_us", "-1"},
+             {"fs/b/cpu.cfs_quota_us", "100000"},
+             {"fs/b/cpu.cfs_period_us", "50000"},
+             {"fs/memory.limit_in_bytes", "5000"},
+             {"fs/b/pids.max", "70"}};
+  }
+  for (const auto& [name, text] : files) {
+    const auto path = std::filesystem::path(root) / name;
+    std::filesystem::create_directories(path.parent_path());
+    std::ofstream(path) << text << "\n";
+  }
+  HostLimits limits{.cpus = {}, .cores = 64};
+  apply_cgroup_limits(root, limits);
+  std::filesystem::remove_all(root);
+  CHECK(limits.cores == 2);
+  CHECK(limits.memory_bytes == 5000);
+  CHECK(limits.threads == 70);
+}
+
+TEST_CASE("the automatic number of executors fits the cores, the memory and the thread limit") {
+  CHECK(ThreadLayout({}, {.cpus = {}, .cores = 64}).executors() == 63);
+  CHECK(ThreadLayout({}, {.cpus = {}, .cores = 64, .memory_bytes = 512 << 20}).executors() == 6);
+  CHECK(ThreadLayout({}, {.cpus = {}, .cores = 64, .threads = 64}).max_threads() == 32);
+}
+
+}  // namespace lockstep::resources_test

@@ -1,0 +1,131 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Checks the access rules of the admin and monitoring ports, as stated in SECURITY.md.
+usage: admin_access_test.py POISON"""
+
+import contextlib
+import ctypes
+import http.client
+import http.server
+import os
+import socket
+import ssl
+import sys
+import tempfile
+import threading
+from pathlib import Path
+
+from node import run
+from support import fails, reload, run_cases, serve
+
+program, = sys.argv[1:]
+# In a private network namespace, a second address of the loopback device acts as another host.
+is_isolated = ctypes.CDLL(None).unshare(0x40000000) == 0
+other_host = ("192.0.2.1", 0)
+monitoring_paths = ("/metrics", "/livez", "/readyz")
+
+
+def status(port, request, tls=None, source=None, **headers):
+    options = {"context": ssl.create_default_context(cafile=tls)} if tls else {}
+    kind = http.client.HTTPSConnection if tls else http.client.HTTPConnection
+    with contextlib.closing(kind("127.0.0.1", port, source_address=source, **options)) as connection:
+        connection.request(*request.split(), headers=headers)
+        return connection.getresponse().status
+
+
+def write_secret(name, text):
+    path = Path(work, name)
+    path.touch(0o600)
+    path.write_text(text + "\n")
+    return str(path)
+
+
+def local_requests():
+    with serve(program, work + "/data", "--monitoring", "127.0.0.1:0") as node:
+        port, monitoring, token = node.port("admin"), node.port("monitoring"), Path(work, "data/admin.token")
+        bearer = "Bearer " + token.read_text()
+        assert token.stat().st_mode & 0o077 == 0
+        for request in ("POST /snapshot", "POST /cluster/remove?node=1", "GET /hash/actors?after=0&last=1", "GET /new"):
+            for wrong in ("", "Bearer ", bearer[:-1], bearer[:20] + "x" + bearer[21:]):
+                assert status(port, request, Authorization=wrong) == 401, (request, wrong)
+        for page in ({"Origin": "http://other.example"}, {"Origin": "null"}, {"Host": f"other.example:{port}"},
+                     {"Host": "127.0.0.1.other.example"}, {"Host": "localhost.other.example"}):
+            assert status(port, "POST /snapshot", Authorization=bearer, **page) == 403, page
+            assert status(port, "GET /status", **page) == status(monitoring, "GET /metrics", **page) == 403, page
+        assert status(port, "POST /snapshot", Authorization=bearer) == status(port, "GET /status") == 200
+        run(program, "snapshot", "take", f"localhost:{port}")
+        for path in monitoring_paths:
+            node.wait(f"{path} succeeds", lambda: status(port, "GET " + path) == status(monitoring, "GET " + path) == 200)
+        for request in ("GET /status", "GET /hash", "POST /snapshot"):
+            assert status(monitoring, request, Authorization=bearer) == 404
+    with serve(program, work + "/data") as node:
+        assert bearer.split("@")[0] != "Bearer " + token.read_text().split("@")[0]
+
+
+def impostor_gets_no_token():
+    received = []
+
+    class Impostor(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            received.append(self.headers["Authorization"])
+            self.wfile.write(f"HTTP/1.0 401 Unauthorized\r\n\r\nthe token is in:\n{named}\n".encode())
+
+    secret = write_secret("admin.token", "the token of the operator")
+    with serve(program, work + "/data") as node:
+        for address in (("127.0.0.1", 0), ("127.0.0.2", node.port("admin"))):
+            server = http.server.HTTPServer(address, Impostor)
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+            for named in (work + "/data/admin.token", secret, "/etc/passwd"):
+                fails(2, ["needs the admin token"], "env", "LOCKSTEP_ADMIN_TOKEN_FILE=" + secret,
+                      program, "snapshot", "take", "%s:%d" % server.server_address)
+    assert received == [None] * 6, received
+
+
+def issue_certificate(name):
+    """Replaces the node's certificate by a new self-signed one, and returns the path of a copy."""
+    run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=" + name,
+        "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", work + "/node.key", "-out", work + "/node.pem")
+    return write_secret(name, Path(work, "node.pem").read_text())
+
+
+def check_other_host(node, ca, token):
+    port = node.port("admin")
+    assert status(port, "GET /status", source=other_host, Authorization="Bearer " + token) == 426
+    for presented, expected in ((token, 200), ("", 401), (Path(work, "data/admin.token").read_text(), 401)):
+        assert status(port, "GET /status", ca, other_host, Host="node.example", Authorization="Bearer " + presented) == expected
+    idle = [socket.create_connection(("127.0.0.1", port), source_address=other_host) for _ in range(100)]
+    assert node.status() and idle[-1].recv(1) == b""
+
+
+def remote_requests():
+    first, token = issue_certificate("first"), write_secret("token", "a" * 32)
+    settings = {"admin.token_file": token, "admin.certificate": work + "/node.pem", "admin.certificate_key": work + "/node.key"}
+    with serve(program, work + "/data", settings=settings, admin="0.0.0.0:0" if is_isolated else "127.0.0.1:0") as node:
+        port = node.port("admin")
+        take = (program, "snapshot", "take", f"https://127.0.0.1:{port}")
+        run(*take[:-1], f"127.0.0.1:{port}")
+        run(*take, "--ca-file", first, "--token-file", token)
+        fails(2, ["cannot verify the certificate"], *take, "--token-file", token)
+        fails(2, ["cannot verify the certificate"], *take[:-1], f"https://localhost:{port}", "--ca-file", first)
+        if is_isolated:
+            check_other_host(node, first, "a" * 32)
+
+        old_token = write_secret("old", "a" * 32)
+        write_secret("node.pem", "not a certificate")
+        write_secret("token", "short")
+        reload(node, f"stay in use: the certificate {work}/node.pem")
+        run(*take, "--ca-file", first, "--token-file", old_token)
+
+        second = issue_certificate("second")
+        write_secret("token", "b" * 32)
+        reload(node)
+        fails(2, ["rejected the admin token"], *take, "--ca-file", second, "--token-file", old_token)
+        os.unlink(work + "/data/admin.token")
+        run("env", "LOCKSTEP_ADMIN_CA_FILE=" + second, "LOCKSTEP_ADMIN_TOKEN_FILE=" + token, *take)
+        node.stop()
+
+
+if is_isolated:
+    run("ip", "link", "set", "lo", "up")
+    run("ip", "address", "add", other_host[0], "dev", "lo")
+with tempfile.TemporaryDirectory() as work:
+    run_cases(local_requests, impostor_gets_no_token, remote_requests)

@@ -17,6 +17,7 @@ base_sources = files(
   'digest.cpp',
   'histogram.cpp',
   'host_limits.cpp',
+  'host_resolver.cpp',
   'json_text.cpp',
   'log.cpp',
   'output_queue.cpp',

@@ -132,9 +132,9 @@ class Engine {
   /// Appends batches and returns the index of the first. Fails with `busy` unless this node is the leader.
   virtual Result<Index> submit(std::uint64_t now_ms, std::span<const Descriptor> batches, Update& update) = 0;
 
-  /// Proposes a membership that adds, removes or changes exactly one member, and returns the entry's index. A new voter
-  /// must join as a learner and catch up before promotion. Shrinking to one voter is rejected. Tolerating a failure
-  /// takes three voters.
+  /// Proposes a membership that adds, removes or changes the role of at most one member, and returns the entry's index.
+  /// Any number of addresses may change. A new voter must join as a learner and catch up before promotion. Shrinking to
+  /// one voter is rejected. Tolerating a failure takes three voters.
   virtual Result<Index> change_membership(std::uint64_t now_ms, const Membership& membership, Update& update) = 0;
 
   /// Reports that entries up to `index` were passed to the state machine. Requires index <= commit index.

@@ -211,7 +211,7 @@ Result<void> RaftCore::check_change(const Membership& next) const {
   std::size_t differences = 0;
   for (const Member& member : next) {
     const Member* const before = find_member(membership_, member.id);
-    if (before != nullptr && *before == member) continue;
+    if (before != nullptr && before->role == member.role) continue;  // Addresses do not affect quorums.
     ++differences;
     if (before == nullptr && member.role == MemberRole::voter)
       return reject(ErrorCode::usage, "a new node cannot be a voter; add it as a learner and promote it later");
@@ -219,7 +219,7 @@ Result<void> RaftCore::check_change(const Membership& next) const {
   }
   for (const Member& member : membership_)
     if (find_member(next, member.id) == nullptr) ++differences;
-  if (differences != 1)
+  if (differences > 1 || next == membership_)
     return reject(ErrorCode::usage, "exactly one member may be added, removed or changed at a time");
   if (voter_count(next) == 1 && voter_count(membership_) > 1)
     return reject(ErrorCode::usage, "a cluster cannot shrink to one voter");

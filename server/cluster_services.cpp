@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 #include <sys/random.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <array>
@@ -11,6 +12,7 @@
 #include <utility>
 
 #include "base/clock.hpp"
+#include "base/host_resolver.hpp"
 #include "base/log.hpp"
 #include "consensus/raft_engine.hpp"
 #include "lockstep/detail/assert.hpp"
@@ -37,6 +39,32 @@ Result<std::optional<io::TlsCredentials>> load_credentials(const NodeConfig& con
   return std::optional(std::move(loaded));
 }
 
+/// Returns true if `host` is this machine's own name and resolves to 127.0.1.1, as in Debian's default /etc/hosts.
+/// Peers resolve that name to another address.
+bool is_loopback_alias(const std::string& host, const std::string& address) {
+  char own[256] = {};
+  ::gethostname(own, sizeof own - 1);
+  return address == "127.0.1.1" && (host + ".").starts_with(std::string(own) + ".");
+}
+
+/// Listens on `advertised` if it is a local address. Otherwise, as behind NAT or before a DNS record exists, listens on
+/// its port on all interfaces.
+Result<io::Endpoint> listen_as_advertised(PeerMesh& mesh, const io::Endpoint& advertised) {
+  constexpr std::chrono::seconds lookup_timeout{5};
+  HostResolver resolver(advertised.host);
+  resolver.refresh();
+  for (const std::string& address : resolver.addresses(lookup_timeout).value_or(std::vector<std::string>())) {
+    if (is_loopback_alias(advertised.host, address)) continue;
+    auto bound = mesh.listen({address, advertised.port});
+    if (bound || bound.error().code != ErrorCode::usage) return bound;
+  }
+  log(LogLevel::warning, "cluster",
+      "{} is not an address of this host; listening for peers on all interfaces, set [cluster] listen to choose one",
+      advertised.text());
+  auto bound = mesh.listen({"::", advertised.port});
+  return bound ? bound : mesh.listen({"0.0.0.0", advertised.port});
+}
+
 template <class Integer>
 bool read_number(std::string_view text, Integer& into) {
   const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), into);
@@ -57,7 +85,7 @@ Result<consensus::Membership> parse_members(std::string_view text) {
     if (equals == std::string_view::npos || !read_number(one.substr(0, equals), member.id))
       return fail(ErrorCode::usage, fmt::format("[cluster] members: '{}' is not ID=ADDRESS:PORT", one));
     member.address = one.substr(equals + 1);
-    LOCKSTEP_TRY(parse_endpoint(member.address));
+    LOCKSTEP_TRY(parse_member_address(member.address));
     members.push_back(std::move(member));
   }
   if (const auto fault = consensus::fault_of(members); !fault.empty())
@@ -143,7 +171,7 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
   for (const consensus::Member& member : members_)
     if (history.newest() == nullptr && member.id != self_)
       peers.push_back({member.id, parse_endpoint(member.address).value(), false});
-  LOCKSTEP_TRY(open_mesh(config, parts.network, parts.hello, std::move(peers), newest));
+  LOCKSTEP_TRY(open_mesh(config, parts.network, parts.hello, std::move(peers)));
   parts.sequencer.set_sequencing(false);
   std::vector<consensus::NodeId> voters;
   for (const consensus::Member& member : newest)
@@ -157,7 +185,7 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
 }
 
 Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& network, const PeerHello& hello,
-                                        std::vector<PeerAddress> peers, const consensus::Membership& newest) {
+                                        std::vector<PeerAddress> peers) {
   PeerMesh::Options options;
   options.manifest = manifest_;
   options.hello = hello;
@@ -168,16 +196,17 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   options.hello.batch_slabs = config.batch_slabs;
   options.hello.max_batch_bytes = config.max_batch_bytes;
   options.key = key_;
+  options.configured = members_;
   options.peers = std::move(peers);
   options.max_batch_bytes = config.max_batch_bytes;
   options.max_output_bytes = std::max(options.max_output_bytes, config.batch_slabs * options.max_batch_bytes);
   options.draw_nonce = fill_random;
   if (credentials_) tls_ = std::make_unique<io::TlsNetwork>(network, *credentials_);
   mesh_ = std::make_unique<PeerMesh>(tls_ != nullptr ? *tls_ : network, std::move(options));
-  const consensus::Member* own = consensus::find_member(newest, self_);
-  if (own == nullptr) own = consensus::find_member(members_, self_);
-  auto at = LOCKSTEP_TRY(parse_endpoint(own->address));
-  endpoint_ = LOCKSTEP_TRY(mesh_->listen(at));
+  const bool is_explicit = !config.cluster_listen.empty();
+  const auto at = LOCKSTEP_TRY(
+      parse_endpoint(is_explicit ? config.cluster_listen : consensus::find_member(members_, self_)->address));
+  endpoint_ = LOCKSTEP_TRY(is_explicit ? mesh_->listen(at) : listen_as_advertised(*mesh_, at));
   return {};
 }
 
@@ -190,7 +219,7 @@ Result<void> ClusterServices::repair(const NodeConfig& config, io::Network& netw
   for (const consensus::Member& member : log.members)
     if (const auto at = parse_endpoint(member.address); at && member.id != self_)
       peers.push_back({member.id, *at, member.role == consensus::MemberRole::voter});
-  LOCKSTEP_TRY(open_mesh(config, network, hello, std::move(peers), log.members));
+  LOCKSTEP_TRY(open_mesh(config, network, hello, std::move(peers)));
   repair_ = std::make_unique<JournalRepair>(*mesh_, disk, std::move(recovered), std::move(log));
   return {};
 }

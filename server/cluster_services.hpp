@@ -84,12 +84,11 @@ class ClusterServices {
   ClusterServices(consensus::NodeId self, consensus::Membership members)
       : self_(self), members_(std::move(members)), changer_(self) {}
   [[nodiscard]] Result<void> check_log(const std::string& directory) const;
-  /// Listens on this node's address in `newest`, falling back to the configured address.
   [[nodiscard]] Result<void> open_mesh(const NodeConfig& config, io::Network& network, const PeerHello& hello,
-                                       std::vector<PeerAddress> peers, const consensus::Membership& newest);
+                                       std::vector<PeerAddress> peers);
 
   consensus::NodeId self_;
-  consensus::Membership members_;  ///< Members listed in the configuration; used while the log has no membership.
+  consensus::Membership members_;  ///< Members listed in the configuration.
   MembershipChanger changer_;
   bool bootstrap_ = false;
   bool join_ = false;

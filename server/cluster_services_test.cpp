@@ -23,7 +23,7 @@ TEST_CASE("parse_members accepts only valid member lists") {
   CHECK(members[1] == consensus::Member{2, "10.0.0.2:7100", consensus::MemberRole::voter});
   CHECK(members[2].address == "[::1]:7");
   for (const char* wrong : {"", "1", "x=10.0.0.1:7", "1=10.0.0.1", "1=10.0.0.1:7 1=10.0.0.2:7",
-                            "1=10.0.0.1:7 2=10.0.0.1:7", "0=10.0.0.1:7"}) {
+                            "1=10.0.0.1:7 2=10.0.0.1:7", "0=10.0.0.1:7", "1=0.0.0.0:7", "1=[::]:7", "1=a:7,2=b:7"}) {
     CAPTURE(wrong);
     check_error(parse_members(wrong), ErrorCode::usage);
   }

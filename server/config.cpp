@@ -179,7 +179,9 @@ std::vector<Key> make_config_keys() {
           "ID of this member. 0 runs a standalone node."),
       text("cluster", "name", &NodeConfig::cluster_name, "Cluster name. Must be the same on all members."),
       text("cluster", "members", &NodeConfig::cluster_members,
-           "Initial peer addresses: \"1=10.0.0.1:7100 2=10.0.0.2:7100\". Later starts use the membership in the log."),
+           "Peer addresses: \"1=db1:7100 2=10.0.0.2:7100\". This member advertises its own entry."),
+      text("cluster", "listen", &NodeConfig::cluster_listen,
+           "Listen address for peers, such as 0.0.0.0:7100. Empty uses this member's entry in members."),
       text("cluster", "key_file", &NodeConfig::cluster_key, "File with the shared secret that authenticates members."),
       text("cluster", "certificate", &NodeConfig::cluster_certificate,
            "PEM certificate file for mutual TLS between members. Empty disables TLS."),
@@ -279,6 +281,7 @@ Result<void> validate_cluster(const NodeConfig& config) {
   if (config.cluster_node == 0) return {};
   if (config.cluster_name.empty() || config.cluster_members.empty() || config.cluster_key.empty())
     return reject("[cluster] name, members and key_file are required when node is set");
+  if (!config.cluster_listen.empty()) LOCKSTEP_TRY(parse_endpoint(config.cluster_listen));
   const bool encrypts = !config.cluster_certificate.empty();
   if (encrypts != !config.cluster_certificate_key.empty() || encrypts != !config.cluster_authority.empty())
     return reject("[cluster] TLS needs certificate, certificate_key and authority: set all three, or none");

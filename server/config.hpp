@@ -55,10 +55,11 @@ struct NodeConfig {
 
   std::uint32_t cluster_node = 0;  ///< Member ID; 0 for a standalone node.
   std::string cluster_name;
-  /// Initial peer addresses: "1=10.0.0.1:7100 2=10.0.0.2:7100". A membership in the log takes precedence.
+  /// Peer addresses: "1=db1:7100 2=10.0.0.2:7100". Only a new cluster takes its membership from this list.
   std::string cluster_members;
-  std::string cluster_key;              ///< Path of the shared secret.
-  std::string cluster_certificate;      ///< Path of the TLS certificate; empty disables TLS.
+  std::string cluster_listen;       ///< Listen address for peers; empty uses this node's entry in `cluster_members`.
+  std::string cluster_key;          ///< Path of the shared secret.
+  std::string cluster_certificate;  ///< Path of the TLS certificate; empty disables TLS.
   std::string cluster_certificate_key;  ///< Path of the private key.
   std::string cluster_authority;        ///< Path of the CA certificates.
   /// Create a new cluster if the data directory is empty.

@@ -37,6 +37,7 @@ Client::Connection::Connection(const ClientOptions& options)
       session_({1 + options.others.size(), options.connect_timeout, options.silence_timeout}) {
   nodes_.push_back({options.host, options.port});
   nodes_.insert(nodes_.end(), options.others.begin(), options.others.end());
+  for (const NodeAddress& address : nodes_) resolvers_.emplace_back(address.host).refresh();
 }
 
 ClientResult<void> Client::Connection::open() {
@@ -116,7 +117,7 @@ ClientResult<void> Client::Connection::connect(Instant deadline) {
 /// Connects to one node and completes the handshake.
 std::expected<void, std::string> Client::Connection::dial(const client::ConnectAttempt& attempt) {
   const auto& [host, port] = nodes_[attempt.node];
-  auto socket = client::ClientSocket::connect(host, port, attempt.connect_by);
+  auto socket = client::ClientSocket::connect(resolvers_[attempt.node], port, attempt.connect_by);
   if (!socket) {
     session_.on_disconnected(socket.error());
     return std::unexpected(socket.error());

@@ -42,6 +42,7 @@ class Client::Connection {
   [[nodiscard]] bool transfer(client::Instant deadline);
 
   std::vector<NodeAddress> nodes_;
+  std::vector<HostResolver> resolvers_;  ///< One for each of `nodes_`.
   std::chrono::milliseconds request_timeout_;
   client::Session session_;
   std::optional<client::ClientSocket> socket_;  ///< Set while the session is connected.

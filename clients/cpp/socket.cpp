@@ -50,29 +50,38 @@ bool would_block(int error) {
 
 std::expected<ClientSocket, std::string> ClientSocket::connect(const std::string& host, std::uint16_t port,
                                                                Deadline deadline) {
-  addrinfo hints{};
-  hints.ai_family = AF_UNSPEC;
-  hints.ai_socktype = SOCK_STREAM;
-  hints.ai_flags = AI_NUMERICSERV;
-  addrinfo* found = nullptr;
-  if (const int failed = ::getaddrinfo(host.c_str(), std::to_string(port).c_str(), &hints, &found); failed != 0)
-    return std::unexpected(fmt::format("cannot resolve {}: {}", host, ::gai_strerror(failed)));
-  const std::unique_ptr<addrinfo, decltype(&::freeaddrinfo)> addresses(found, &::freeaddrinfo);
+  HostResolver resolver(host);
+  return connect(resolver, port, deadline);
+}
 
-  int error = 0;
-  for (const addrinfo* at = addresses.get(); at != nullptr; at = at->ai_next) {
+std::expected<ClientSocket, std::string> ClientSocket::connect(HostResolver& host, std::uint16_t port,
+                                                               Deadline deadline) {
+  using std::chrono::steady_clock;
+  const bool is_known = host.addresses().has_value();
+  host.refresh();
+  // A slow name service must leave time to try the addresses from the previous lookup.
+  const HostAddresses& addresses = host.addresses((deadline - steady_clock::now()) / (is_known ? 8 : 1));
+  if (!addresses) return std::unexpected(addresses.error().message);
+
+  addrinfo hints{};
+  hints.ai_socktype = SOCK_STREAM;
+  hints.ai_flags = AI_NUMERICHOST | AI_NUMERICSERV;
+  int error = EINVAL;
+  auto untried = std::ssize(*addresses);
+  for (const std::string& address : *addresses) {
+    const Deadline now = steady_clock::now();
+    const Deadline share = now + (deadline - now) / untried--;
+    addrinfo* at = nullptr;
+    if (::getaddrinfo(address.c_str(), std::to_string(port).c_str(), &hints, &at) != 0) continue;
+    const std::unique_ptr<addrinfo, decltype(&::freeaddrinfo)> owner(at, &::freeaddrinfo);
     ClientSocket socket(::socket(at->ai_family, at->ai_socktype | SOCK_NONBLOCK | SOCK_CLOEXEC, at->ai_protocol));
-    if (socket.descriptor() < 0) {
-      error = errno;
-      continue;
-    }
-    error = finish_connect(socket.descriptor(), *at, deadline);
+    error = socket.descriptor() < 0 ? errno : finish_connect(socket.descriptor(), *at, share);
     if (error != 0) continue;
     const int on = 1;
     ::setsockopt(socket.descriptor(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     return socket;
   }
-  return std::unexpected(fmt::format("cannot connect to {}:{}: {}", host, port, errno_text(error)));
+  return std::unexpected(fmt::format("cannot connect to {}:{}: {}", host.host(), port, errno_text(error)));
 }
 
 std::expected<std::size_t, std::string> ClientSocket::write(std::span<const std::byte> bytes) {

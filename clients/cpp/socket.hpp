@@ -11,6 +11,7 @@
 #include <string>
 
 #include "base/descriptor.hpp"
+#include "base/host_resolver.hpp"
 
 namespace lockstep::client {
 
@@ -18,7 +19,9 @@ using Deadline = std::chrono::steady_clock::time_point;
 
 class ClientSocket {
  public:
-  /// Resolves `host` and tries each of its addresses in order.
+  /// Resolves `host` again and tries each of its addresses in order. `deadline` also limits the name lookup.
+  [[nodiscard]] static std::expected<ClientSocket, std::string> connect(HostResolver& host, std::uint16_t port,
+                                                                        Deadline deadline);
   [[nodiscard]] static std::expected<ClientSocket, std::string> connect(const std::string& host, std::uint16_t port,
                                                                         Deadline deadline);
 

@@ -89,6 +89,7 @@ int Replicator::advance(const Now& now) {
   done += keep_snapshots();
   done += fetch_snapshot();
   roster_.update();
+  if (parts_.leadership.sequencing.load(std::memory_order_relaxed)) roster_.record_addresses(*this);
   parts_.changer.work(state_.now_ms(), parts_.engine, *this);
   hint(now);
   repair_.reopen_if_corrupt();

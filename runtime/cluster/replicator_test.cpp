@@ -159,7 +159,7 @@ struct Fixture {
     replicator = std::make_unique<Replicator>(std::move(parts), std::move(stored), JournalPosition{});
   }
   static PeerAddress address_of(std::uint32_t node, bool is_voter = false) {
-    return {node, {.host = "n", .port = static_cast<std::uint16_t>(node)}, is_voter};
+    return {node, {.host = "10.0.0.1", .port = static_cast<std::uint16_t>(node)}, is_voter};
   }
   std::unique_ptr<PeerMesh> make_mesh(std::uint32_t self, std::uint32_t other) {
     PeerMesh::Options options;

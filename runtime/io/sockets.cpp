@@ -11,6 +11,7 @@
 #include <memory>
 #include <thread>
 
+#include "base/host_resolver.hpp"
 #include "base/system_error.hpp"
 
 namespace lockstep::io {
@@ -18,17 +19,13 @@ namespace {
 
 using AddressList = std::unique_ptr<addrinfo, decltype(&::freeaddrinfo)>;
 
-Result<AddressList> resolve(const Endpoint& at) {
+Result<AddressList> parse_numeric(const Endpoint& at) {
   addrinfo hints{};
-  hints.ai_family = AF_UNSPEC;
   hints.ai_socktype = SOCK_STREAM;
-  hints.ai_flags = AI_PASSIVE | AI_NUMERICSERV;
+  hints.ai_flags = AI_NUMERICHOST | AI_NUMERICSERV;
   addrinfo* found = nullptr;
-  const int error = ::getaddrinfo(at.host.c_str(), std::to_string(at.port).c_str(), &hints, &found);
-  if (error != 0) {
-    return fail(ErrorCode::usage, "listen on " + at.text() + ": " + ::gai_strerror(error) +
-                                      "; use a local address, such as 127.0.0.1:7000");
-  }
+  if (::getaddrinfo(at.host.c_str(), std::to_string(at.port).c_str(), &hints, &found) != 0)
+    return fail(ErrorCode::usage, at.text() + " is not a numeric address and a port, such as 10.0.0.2:7100");
   return AddressList(found, &::freeaddrinfo);
 }
 
@@ -49,17 +46,17 @@ std::uint16_t port_of(const sockaddr_storage& address) {
   return ntohs(reinterpret_cast<const sockaddr_in&>(address).sin_port);
 }
 
-}  // namespace
-
-Result<ListeningSocket> open_listener(const Endpoint& at) {
-  auto addresses = LOCKSTEP_TRY(resolve(at));
+Result<ListeningSocket> listen_on_address(const Endpoint& at, const std::string& numeric_host) {
+  auto addresses = LOCKSTEP_TRY(parse_numeric({numeric_host, at.port}));
   const addrinfo& address = *addresses;
 
   const std::string object = "on " + at.text();
   Descriptor listener(::socket(address.ai_family, SOCK_STREAM | SOCK_CLOEXEC, IPPROTO_TCP));
-  if (!listener.is_open()) return system_failure("listen", object, errno);
+  if (!listener.is_open()) return system_failure("listen", object, errno == EAFNOSUPPORT ? EADDRNOTAVAIL : errno);
   const int on = 1;
   ::setsockopt(listener.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
+  const int off = 0;  // [::] accepts IPv4 too, regardless of net.ipv6.bindv6only.
+  if (address.ai_family == AF_INET6) ::setsockopt(listener.get(), IPPROTO_IPV6, IPV6_V6ONLY, &off, sizeof off);
   if (at.shared) ::setsockopt(listener.get(), SOL_SOCKET, SO_REUSEPORT, &on, sizeof on);
   // Accepted sockets inherit this option, which saves a system call per connection.
   ::setsockopt(listener.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
@@ -73,16 +70,23 @@ Result<ListeningSocket> open_listener(const Endpoint& at) {
   return ListeningSocket{std::move(listener), Endpoint{at.host, port_of(bound), at.shared}};
 }
 
+}  // namespace
+
+Result<ListeningSocket> open_listener(const Endpoint& at) {
+  const HostAddresses hosts = resolve_host(at.host);
+  if (!hosts)
+    return fail(ErrorCode::usage, "listen on " + at.text() + ": " + hosts.error().message +
+                                      "; use a local address, such as 127.0.0.1:7000");
+  Result<ListeningSocket> listener;
+  for (const std::string& host : *hosts) {
+    listener = listen_on_address(at, host);
+    if (listener || listener.error().code != ErrorCode::usage) break;
+  }
+  return listener;
+}
+
 Result<DialingSocket> open_dialer(const Endpoint& to, int flags) {
-  addrinfo hints{};
-  hints.ai_family = AF_UNSPEC;
-  hints.ai_socktype = SOCK_STREAM;
-  hints.ai_flags = AI_NUMERICHOST | AI_NUMERICSERV;
-  addrinfo* found = nullptr;
-  if (const int error = ::getaddrinfo(to.host.c_str(), std::to_string(to.port).c_str(), &hints, &found); error != 0)
-    return fail(ErrorCode::usage, "connect to " + to.text() + ": " + ::gai_strerror(error) +
-                                      "; use a numeric address and a port, such as 10.0.0.2:7100");
-  const AddressList addresses(found, &::freeaddrinfo);
+  const AddressList found = LOCKSTEP_TRY(parse_numeric(to));
   DialingSocket dialer;
   dialer.socket = Descriptor(::socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC | flags, IPPROTO_TCP));
   if (!dialer.socket.is_open()) return system_failure("connect", "to " + to.text(), errno);

@@ -15,8 +15,9 @@ struct ListeningSocket {
   Endpoint bound;  ///< The bound address, including the kernel's choice of port if port 0 was requested.
 };
 
-/// Opens a TCP listener with SO_REUSEADDR and TCP_NODELAY. `at` may contain a host name. Retries for one second if the
-/// port is in use. The socket is blocking, because io_uring would otherwise return EAGAIN.
+/// Opens a TCP listener with SO_REUSEADDR and TCP_NODELAY on the first local address of `at.host`. Fails with `usage`
+/// if there is none. Retries for one second if the port is in use. The socket is blocking, because io_uring would
+/// otherwise return EAGAIN.
 [[nodiscard]] Result<ListeningSocket> open_listener(const Endpoint& at);
 
 /// An unconnected socket and its destination address.

@@ -179,6 +179,7 @@ void FakeNetwork::receive(FakeSocket& socket) {
 }
 
 FakeNetwork& PeerFabric::plug_in(Node node, const std::string& address) {
+  std::erase_if(addresses_, [&](const auto& entry) { return entry.second == node; });
   addresses_[address] = node;
   up_.insert(node);
   return network(node);
@@ -202,7 +203,9 @@ void PeerFabric::stall_one(std::int64_t for_ns) {
 
 io::ConnectionId PeerFabric::connect(Node from, const io::Endpoint& to) {
   const auto dialer = network(from).open_socket(++last_slot_);
-  const auto acceptor = network(addresses_[to.text()]).open_socket(++last_slot_);
+  constexpr Node nobody = UINT32_MAX;  // This node is never up.
+  const auto listener = addresses_.find(to.text());
+  const auto acceptor = network(listener == addresses_.end() ? nobody : listener->second).open_socket(++last_slot_);
   dialer->outbound = true;
   dialer->remote = acceptor.get();
   acceptor->remote = dialer.get();

@@ -34,6 +34,7 @@ end_to_end = {
 }
 if get_option('cluster')
   end_to_end += {
+    'addresses': [bank, lockstep],
     'bisect': [cards, bank],
     'certificates': [bank, lockstep, exactly_once_client],
     'cluster': [bank, lockstep, exactly_once_client],

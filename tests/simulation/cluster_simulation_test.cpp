@@ -189,6 +189,28 @@ TEST_CASE("a leader with a skewed clock gives up leadership") {
   check_all(members, test_clients);
 }
 
+TEST_CASE("members restart at new addresses, or at each other's, while clients write") {
+  for (std::uint32_t seed = 1; seed <= 3; ++seed) {
+    SimulatedMembers members(application<bank::Branch>(), 3, seed);
+    TestClients test_clients(members, 3, seed);
+    const auto move = [&](std::initializer_list<std::pair<std::uint32_t, const char*>> moves) {
+      const std::uint64_t before = test_clients.replied();
+      REQUIRE(members.wait([&] { return test_clients.act(), test_clients.replied() > before + 50; }));
+      for (const auto& [member, address] : moves) {
+        test_clients.on_member_crash(member);
+        members.kill(member);
+        members.move(member, address);
+      }
+      for (const auto& [member, address] : moves) members.start(member);
+      REQUIRE_MESSAGE(members.wait([&] { return members.all_caught_up(); }), members.describe());
+    };
+    move({{seed - 1, "10.0.1.9:7100"}});
+    move({{0, "10.0.2.1:7100"}, {1, "10.0.2.2:7100"}, {2, "[fd00::3]:7100"}});
+    move({{0, "10.0.2.2:7100"}, {1, "10.0.2.1:7100"}});
+    check_all(members, test_clients);
+  }
+}
+
 TEST_CASE("a standalone node rejects a cluster member's journal without modifying it") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);

@@ -64,7 +64,8 @@ void add_force_reconfigure(cli::Command parent) {
       "Make a stopped member the sole member after permanent quorum loss. Writes missing from its log are lost",
       [options] { return force_reconfigure_command(*options); });
   command.text("--data", &options->data, "Data directory of the stopped member").required();
-  command.text("--address", &options->address, "New peer address (HOST:PORT), if it has changed");
+  command.text("--address", &options->address,
+               "New peer address (HOST:PORT), if it has changed; also update [cluster] members");
   command.flag("--accept-tail", &options->accept_tail,
                "Truncate a corrupt journal tail. This can discard acknowledged writes");
   command.json_flag(&options->json);

@@ -96,11 +96,12 @@ bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
   config.cluster_bootstrap = !it.joins;
   config.cluster_join = it.joins;
   config.snapshot_every_bytes = snapshot_every_bytes_;
-  for (std::uint32_t i = 1; i <= size(); ++i) config.cluster_members += fmt::format("{}={} ", i, address(i - 1));
+  for (std::uint32_t i = 1; i <= size(); ++i)
+    config.cluster_members += fmt::format("{}={} ", i, members_[i - 1].moved_to.value_or(address(i - 1)));
   config.make_engine = [this, seed = static_cast<std::uint32_t>(random_())](const consensus::RaftOptions& options) {
     return make_engine(options, seed);
   };
-  open(member, nullptr, std::move(config), &fabric_.plug_in(member, address(member)));
+  open(member, nullptr, std::move(config), &fabric_.plug_in(member, it.moved_to.value_or(address(member))));
   LOCKSTEP_ASSERT(it.is_watched || !is_up(member), "a member must create its engine with NodeConfig::make_engine");
   const std::string& rejection = at(member).rejection();
   trace("node {} starts{}{}", member + 1, rejection.empty() ? "" : " and fails: ", rejection);

@@ -59,8 +59,10 @@ class SimulatedMembers {
   /// Stops the member and excludes it from further checks.
   void retire(std::uint32_t member);
   [[nodiscard]] bool is_retired(std::uint32_t member) const { return members_[member].is_retired; }
-  /// Returns the address at which other members connect to this member.
+  /// Returns the member's first peer address.
   static std::string address(std::uint32_t member) { return fmt::format("10.0.0.{}:7100", member + 1); }
+  /// Gives a stopped member another address. Each member's configuration lists it from that member's next start.
+  void move(std::uint32_t member, std::string to) { members_[member].moved_to = std::move(to); }
 
   [[nodiscard]] std::uint32_t size() const { return static_cast<std::uint32_t>(members_.size()); }
   /// Returns true if the member started successfully and has not been killed.
@@ -150,6 +152,7 @@ class SimulatedMembers {
     std::unique_ptr<SimulatedNode> node = nullptr;
     std::int64_t paused_until_ns = 0;
     std::int64_t clock_off_ns = 0;
+    std::optional<std::string> moved_to = {};
     Pace pace = Pace::normal;
     bool joins = false;
     bool is_retired = false;

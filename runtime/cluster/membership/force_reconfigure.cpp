@@ -68,7 +68,7 @@ Result<std::vector<std::byte>> last_schema(Disk& disk, const std::string& direct
 Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureRequest& request,
                                            std::vector<Finding>* findings) {
   const std::string& directory = request.directory;
-  if (!request.address.empty()) LOCKSTEP_TRY(parse_endpoint(request.address));
+  if (!request.address.empty()) LOCKSTEP_TRY(parse_member_address(request.address));
   // Finish any pending snapshot install first. Otherwise the next startup would undo the reconfiguration.
   LOCKSTEP_TRY(apply_pending_install(disk, directory));
   auto recovered = recover(disk,

@@ -26,11 +26,13 @@ std::unexpected<Error> reject(std::string message) {
 
 Result<Membership> plan_add(Membership members, const MembershipRequest& request) {
   if (request.node == 0 || request.node > 63) return reject("node ID must be from 1 to 63");
-  LOCKSTEP_TRY(parse_endpoint(request.address));
+  LOCKSTEP_TRY(parse_member_address(request.address));
   if (const Member* const known = consensus::find_member(members, request.node); known != nullptr) {
     if (known->address == request.address) return members;
-    return reject(fmt::format("node {} is already a member, at {}; remove it first or use another ID", request.node,
-                              known->address));
+    return reject(
+        fmt::format("node {} is already a member, at {}; remove it first or use another ID; to move it, restart it "
+                    "with the new address in [cluster] members",
+                    request.node, known->address));
   }
   members.push_back({request.node, request.address, MemberRole::learner});
   if (const auto fault = consensus::fault_of(members); !fault.empty())

@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/log.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/cluster/transport/peer_addresses.hpp"
 
@@ -14,6 +15,7 @@ namespace {
 
 /// For this long after an append request from a leader, this node ignores notices that it was removed.
 constexpr std::uint64_t recent_append_ms = 1000;
+constexpr std::uint64_t address_check_interval_ms = 250;
 
 }  // namespace
 
@@ -41,6 +43,18 @@ void PeerRoster::update() {
   for (const consensus::Member& member : membership_.committed()->membership)
     if (member.role == consensus::MemberRole::voter) voters.push_back(member.id);
   parts_.agreement.set_voters(std::move(voters));
+}
+
+void PeerRoster::record_addresses(MembershipLog& membership_log) {
+  if (parts_.state.now_ms() < next_address_check_ms_) return;
+  next_address_check_ms_ = parts_.state.now_ms() + address_check_interval_ms;
+  const consensus::Membership before = parts_.engine.membership();
+  const consensus::Membership after = with_advertised_addresses(before, parts_.peers);
+  if (after == before) return;
+  if (const auto index = membership_log.change_members(after); !index || !*index) return;  // The next check retries.
+  for (std::size_t i = 0; i < after.size(); ++i)
+    if (after[i] != before[i])
+      log(LogLevel::info, "cluster", "node {} moved from {} to {}", after[i].id, before[i].address, after[i].address);
 }
 
 /// Stops this node when a peer reports its removal from the cluster. The report may be stale, because the node may have

@@ -10,6 +10,7 @@
 #include "consensus/engine.hpp"
 #include "journal/disk/disk.hpp"
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
+#include "runtime/cluster/membership/membership_changer.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "runtime/cluster/run_state.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
@@ -38,13 +39,16 @@ class PeerRoster final : public RemovalHandler {
   void note_append_request() { last_append_ms_ = parts_.state.now_ms(); }
   /// Applies membership changes to the peer connections. Once a change commits, also updates whose state hashes count.
   void update();
+  /// On the leader, appends a membership entry if a member advertises an address other than the one in the log.
+  void record_addresses(MembershipLog& membership_log);
 
  private:
   void on_removed(consensus::NodeId peer, consensus::Index index) override;
 
   Parts parts_;
   MembershipHistory membership_;
-  bool membership_changed_ = true;    ///< The peer and voter sets need updating.
+  bool membership_changed_ = true;  ///< The peer and voter sets need updating.
+  std::uint64_t next_address_check_ms_ = 0;
   std::uint64_t last_append_ms_ = 0;  ///< Time of the last append request from a leader, or 0.
 };
 

@@ -28,4 +28,17 @@ PeerAddresses peer_addresses(const MembershipHistory& history, consensus::NodeId
   return addresses;
 }
 
+consensus::Membership with_advertised_addresses(const consensus::Membership& members, const PeerMesh& peers) {
+  consensus::Membership moved = members;
+  for (consensus::Member& member : moved)
+    if (const std::string_view address = peers.advertised_address(member.id); !address.empty())
+      member.address = address;
+  // Restoring one old address can create another duplicate, at most once for each member.
+  for (std::size_t pass = 0; pass < moved.size(); ++pass)
+    for (std::size_t i = 0; i < moved.size(); ++i)
+      if (std::ranges::count(moved, moved[i].address, &consensus::Member::address) > 1)
+        moved[i].address = members[i].address;
+  return moved;
+}
+
 }  // namespace lockstep::cluster

@@ -17,4 +17,9 @@ struct PeerAddresses {
 
 [[nodiscard]] PeerAddresses peer_addresses(const MembershipHistory& history, consensus::NodeId self);
 
+/// Returns `members` with the addresses that they advertise to `peers`. Addresses must be unique, so a member keeps its
+/// old address while another member has the new one.
+[[nodiscard]] consensus::Membership with_advertised_addresses(const consensus::Membership& members,
+                                                              const PeerMesh& peers);
+
 }  // namespace lockstep::cluster

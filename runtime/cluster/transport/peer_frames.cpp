@@ -10,6 +10,7 @@
 #include "journal/format/block.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/snapshot/snapshot_frames.hpp"
+#include "runtime/io/endpoint.hpp"
 
 namespace lockstep::cluster {
 
@@ -215,6 +216,7 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
     case PeerFrameKind::hello:
     case PeerFrameKind::proof:
     case PeerFrameKind::manifest:
+    case PeerFrameKind::address:
     case PeerFrameKind::alive:
     case PeerFrameKind::checkpoint:
     case PeerFrameKind::clock:
@@ -229,6 +231,12 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
       break;
   }
   return bad("frame kind is not a Raft message");
+}
+
+Result<std::string> read_address(std::span<const std::byte> body) {
+  std::string text(reinterpret_cast<const char*>(body.data()), body.size());
+  if (!parse_member_address(text)) return bad("address frame is malformed");
+  return text;
 }
 
 Result<ClockBody> read_clock(std::span<const std::byte> body) {

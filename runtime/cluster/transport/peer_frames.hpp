@@ -13,6 +13,7 @@
 ///     hello            PeerHello            starts the handshake (peer_link.hpp)
 ///     proof            PeerProof
 ///     manifest         an encoded Manifest; ends the handshake between different programs
+///     address          the sender's advertised HOST:PORT, as text; follows the handshake
 ///     vote_request     VoteRequestBody
 ///     vote_reply       VoteReplyBody
 ///     append_request   AppendRequestBody, then an EntryHead and payload per entry, zero-padded to 16 bytes:
@@ -60,7 +61,7 @@
 namespace lockstep::cluster {
 
 inline constexpr std::uint64_t peer_magic = magic("LKSTPEER");
-inline constexpr std::uint32_t peer_version = 2;
+inline constexpr std::uint32_t peer_version = 3;
 /// Required alignment of a frame body passed to a decoder.
 inline constexpr std::size_t peer_body_alignment = 16;
 
@@ -77,6 +78,7 @@ enum class PeerFrameKind : std::uint8_t {
   clock = 10,
   removed = 12,
   manifest = 13,
+  address = 14,
   install_request = 16,
   snapshot_fetch = 17,
   snapshot_piece = 18,
@@ -253,6 +255,7 @@ struct PeerMessage {
 [[nodiscard]] Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind,
                                                std::span<const std::byte> body);
 
+[[nodiscard]] Result<std::string> read_address(std::span<const std::byte> body);
 [[nodiscard]] Result<ClockBody> read_clock(std::span<const std::byte> body);
 [[nodiscard]] Result<RemovedBody> read_removed(std::span<const std::byte> body);
 [[nodiscard]] Result<SkipBody> read_skip(std::span<const std::byte> body);

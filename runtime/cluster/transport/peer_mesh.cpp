@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/log.hpp"
+#include "runtime/io/endpoint.hpp"
 
 namespace lockstep::cluster {
 
@@ -41,6 +42,7 @@ void PeerMesh::set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer
   for (Peer& peer : peers_) {
     const auto still = std::ranges::find(peers, peer.address.node, &PeerAddress::node);
     if (still != peers.end() && (peer.is_non_member || still->at.text() == peer.address.at.text())) continue;
+    if (still != peers.end() && still->at.text() == peer.advertised) continue;
     if (peer.connection == nullptr || (still == peers.end() && peer.is_non_member)) continue;
     if (still == peers.end() && peer.connection->link->is_open()) {
       send_removal_notice(*peer.connection);
@@ -111,6 +113,12 @@ std::vector<consensus::NodeId> PeerMesh::connected() const {
   return nodes;
 }
 
+std::string_view PeerMesh::advertised_address(consensus::NodeId node) const {
+  if (is_connected(node)) return find_node(node)->advertised;
+  const consensus::Member* const own = consensus::find_member(options_.configured, node);
+  return node == self_.hello.node && own != nullptr ? std::string_view(own->address) : "";
+}
+
 std::unique_ptr<PeerMesh::Connection> PeerMesh::make_connection(io::ConnectionId id, PeerSide side,
                                                                 consensus::NodeId dialed) {
   std::uint8_t nonce[32];
@@ -146,12 +154,22 @@ std::int64_t PeerMesh::dial_due_ns(const Peer& peer) const {
 }
 
 void PeerMesh::dial(Peer& peer) {
-  const auto connection = network_.connect(peer.address.at);
+  std::vector<io::Endpoint> endpoints;
+  if (!peer.advertised.empty()) endpoints.push_back(parse_endpoint(peer.advertised).value());
+  if (const consensus::Member* const configured = consensus::find_member(options_.configured, peer.address.node))
+    endpoints.push_back(parse_endpoint(configured->address).value());
+  endpoints.push_back(peer.address.at);
+  peer.dial_list.set(endpoints);
+  const auto at = peer.dial_list.next(now_ns_);
+  const auto connection = at ? network_.connect(*at) : std::unexpected(at.error());
   if (connection) {
     peer.connection = make_connection(*connection, PeerSide::dialer, peer.address.node);
     return;
   }
-  if (should_log(peer.logged, connection.error().message))
+  if (peer.first_failure_ns == 0) peer.first_failure_ns = now_ns_;
+  const bool awaits_lookup =
+      !at && at.error().code == ErrorCode::busy && now_ns_ < peer.first_failure_ns + options_.handshake_timeout_ns;
+  if (!awaits_lookup && should_log(peer.logged, connection.error().message))
     log(LogLevel::warning, "cluster", "node {}: {}", peer.address.node, connection.error().message);
   peer.dial_at_ns = now_ns_ + options_.dial_again_ns;
 }
@@ -184,6 +202,7 @@ void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, co
     if (!link.fault().empty()) return drop(connection, link.fault());
     if (!link.is_open()) continue;
     Peer* peer = owner(connection);
+    if (peer != nullptr && !was_open) peer->dial_list.repeat_last();
     if (peer == nullptr) peer = attach(connection);
     if (peer == nullptr) return;
     if (!was_open) {
@@ -203,6 +222,9 @@ void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, co
 Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& frame, const PeerHandlers& handlers) {
   switch (frame.kind) {
     case PeerFrameKind::alive:
+      return true;
+    case PeerFrameKind::address:
+      find_node(node)->advertised = LOCKSTEP_TRY(read_address(frame.body));
       return true;
     case PeerFrameKind::checkpoint:
       return dispatch(read_checkpoint(frame.body), handlers.checkpoints,
@@ -272,8 +294,11 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::detach(Connection& connection) {
   return taken;
 }
 
-/// Clears the last logged fault after a handshake, and warns once about a different build.
+/// Advertises this node's address, clears the last logged fault, and warns once about a different build.
 void PeerMesh::finish_handshake(Peer& peer) {
+  peer.advertised.clear();
+  if (const std::string_view own = advertised_address(self_.hello.node); !own.empty())
+    send(peer.address.node, PeerFrameKind::address, std::as_bytes(std::span(own)));
   peer.logged.fault.clear();
   const BuildId& build = peer.connection->link->build();
   if (build == self_.hello.build || std::exchange(peer.logged_build, build) == build) return;

@@ -6,6 +6,7 @@
 /// * The node with the lower ID dials, and retries until it connects.
 /// * A leader dials every peer, because a lagging peer may not know it yet.
 /// * A node without a leader dials every peer and admits any node with the key, because its membership may be stale.
+/// * A peer is dialed at the address that it last advertised, and at those in the configuration and in the log.
 /// * A removed member receives only a removal notice, after authentication.
 /// * Messages to a disconnected or backlogged peer are dropped, which Raft tolerates.
 /// * Silent connections time out, because a machine that loses power does not close them.
@@ -21,6 +22,7 @@
 #include <vector>
 
 #include "base/error.hpp"
+#include "runtime/cluster/transport/dial_list.hpp"
 #include "runtime/cluster/transport/peer_handlers.hpp"
 #include "runtime/cluster/transport/peer_link.hpp"
 #include "runtime/core/agent.hpp"
@@ -56,7 +58,8 @@ class PeerMesh {
     PeerHello hello;                     ///< This node's handshake message. Each connection adds a nonce.
     const Manifest* manifest = nullptr;  ///< This program's types, for reporting how a peer's differ; may be null.
     ClusterKey key;
-    std::vector<PeerAddress> peers;  ///< The other members.
+    std::vector<PeerAddress> peers;    ///< The other members.
+    consensus::Membership configured;  ///< Valid addresses from the configuration. This node advertises its own entry.
     std::size_t max_batch_bytes = 1 << 20;
     std::size_t max_output_bytes = 32 << 20;  ///< Per-peer backlog above which messages are dropped.
     std::int64_t handshake_timeout_ns = 2'000'000'000;
@@ -97,6 +100,8 @@ class PeerMesh {
 
   [[nodiscard]] bool is_connected(consensus::NodeId node) const;
   [[nodiscard]] std::vector<consensus::NodeId> connected() const;
+  /// Returns the address that this node or a connected peer advertises, or an empty string.
+  [[nodiscard]] std::string_view advertised_address(consensus::NodeId node) const;
   [[nodiscard]] std::size_t max_body() const { return self_.max_body; }
   [[nodiscard]] std::int64_t deadline_ns() const;
 
@@ -119,10 +124,13 @@ class PeerMesh {
   };
   struct Peer {
     PeerAddress address;
+    std::string advertised;  ///< The address that the peer sent after its last handshake.
+    DialList dial_list;
     std::unique_ptr<Connection> connection;  ///< Null unless connected or connecting.
     std::int64_t dial_at_ns = 0;
-    std::int64_t lost_ns = 0;    ///< Time of the last disconnect.
-    bool is_non_member = false;  ///< Not a known member; erased on disconnect.
+    std::int64_t first_failure_ns = 0;  ///< When a dial first could not start.
+    std::int64_t lost_ns = 0;           ///< Time of the last disconnect.
+    bool is_non_member = false;         ///< Not a known member; erased on disconnect.
     LoggedFault logged;
     BuildId logged_build;  ///< The peer's build ID when a build mismatch was last logged.
   };

@@ -67,7 +67,7 @@ struct Simulated {
   }
   void start(std::uint32_t i) {
     const std::array<io::Endpoint, 3> at{
-        {{.host = "a", .port = 1}, {.host = "b", .port = 2}, {.host = "c", .port = 3}}};
+        {{.host = "10.0.0.1", .port = 1}, {.host = "10.0.0.2", .port = 2}, {.host = "10.0.0.3", .port = 3}}};
     io::Network& plain = fabric.plug_in(i, at[i].text());
     if (credentials != nullptr) tls[i] = std::make_unique<io::TlsNetwork>(plain, *credentials);
     meshes[i] = std::make_unique<PeerMesh>(tls[i] != nullptr ? *tls[i] : plain, options_of(i + 1, at));
@@ -149,8 +149,8 @@ TEST_CASE("members connect over TLS and a stalled handshake times out") {
   net.meshes[0]->send({3, consensus::AppendReply{5, 0, 9}}, net.none);
   REQUIRE(net.wait([&] { return !net.inboxes[2].messages.empty(); }));
 
-  io::Network& silent = net.fabric.plug_in(7, "d:4");
-  const auto id = must(silent.connect({.host = "a", .port = 1}));
+  io::Network& silent = net.fabric.plug_in(7, "10.0.0.4:4");
+  const auto id = must(silent.connect({.host = "10.0.0.1", .port = 1}));
   const std::string beginning = "\x16\x03\x01\x02";
   bool began = false;
   bool ended = false;
@@ -187,14 +187,14 @@ TEST_CASE("keepalives preserve idle connections and partitioned connections time
 TEST_CASE("unauthenticated connections are limited and do not lock out members") {
   Simulated net(5);
   net.stop(2);
-  io::Network& outside = net.fabric.plug_in(3, "d:4");
+  io::Network& outside = net.fabric.plug_in(3, "10.0.0.4:4");
   std::size_t closed = 0;
   const auto iterations = [&](int count) {
     for (; count > 0; --count, net.poll_once())
       for (const io::NetworkEvent& event : outside.poll()) closed += event.kind == io::NetworkEventKind::closed ? 1 : 0;
   };
   for (int i = 0; i < 200; ++i) {
-    REQUIRE(outside.connect({.host = "a", .port = 1}));
+    REQUIRE(outside.connect({.host = "10.0.0.1", .port = 1}));
     iterations(1);
   }
   iterations(5'000);  // Shorter than the handshake timeout.

@@ -20,5 +20,8 @@ std::int64_t SystemClock::real_ns() {
 std::int64_t SystemClock::steady_ns() {
   return read_ns(CLOCK_MONOTONIC);
 }
+std::int64_t SystemClock::boot_ns() {
+  return read_ns(CLOCK_BOOTTIME);
+}
 
 }  // namespace lockstep

@@ -15,13 +15,16 @@ class Clock {
   [[nodiscard]] virtual std::int64_t real_ns() = 0;
   /// Returns monotonic nanoseconds since an arbitrary origin.
   [[nodiscard]] virtual std::int64_t steady_ns() = 0;
+  /// Like steady_ns(), but also counts the time during which the host was suspended.
+  [[nodiscard]] virtual std::int64_t boot_ns() { return steady_ns(); }
 };
 
-/// Reads CLOCK_REALTIME and CLOCK_MONOTONIC. Thread-safe.
+/// Reads CLOCK_REALTIME, CLOCK_MONOTONIC and CLOCK_BOOTTIME. Thread-safe.
 class SystemClock final : public Clock {
  public:
   std::int64_t real_ns() override;
   std::int64_t steady_ns() override;
+  std::int64_t boot_ns() override;
 };
 
 /// A manually advanced clock for tests, simulation and replay. Not thread-safe.

@@ -112,6 +112,7 @@ runtime_wrapped_sources = files(
   'cluster/divergence/checkpoint_agreement.cpp',
   'cluster/read_index.cpp',
   'executor/session_table.cpp',
+  'sequencer/cluster_clock.cpp',
   'sequencer/sequencer.cpp',
 )
 runtime_deps = [actors_dep, journal_dep, consensus_dep, control_messages_dep, uring_dep, openssl_dep, dw_dep]
@@ -159,6 +160,7 @@ runtime_tests = files(
   'perimeter/query_rounds_test.cpp',
   'perimeter/resp_codec_test.cpp',
   'perimeter/resp_parser_test.cpp',
+  'sequencer/cluster_clock_test.cpp',
   'sequencer/sequencer_test.cpp',
   'sequencer/session_directory_test.cpp',
   'storage/snapshot_test.cpp',

@@ -177,9 +177,9 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
   for (const consensus::Member& member : newest)
     if (member.role == consensus::MemberRole::voter) voters.push_back(member.id);
   replicator_ = std::make_unique<Replicator>(
-      Replicator::Parts{*engine_, parts.writer, parts.pool, parts.sequencer, *mesh_, parts.disk, config.data,
-                        leadership_, CheckpointAgreement(self_, std::move(voters)), changer_, parts.snapshots,
-                        parts.is_log_only, parts.skips, parts.crashes},
+      Replicator::Parts{*engine_, parts.writer, parts.pool, parts.sequencer, parts.clock, *mesh_, parts.disk,
+                        config.data, leadership_, CheckpointAgreement(self_, std::move(voters)), changer_,
+                        parts.snapshots, parts.is_log_only, parts.skips, parts.crashes},
       std::move(stored_.state), parts.committed);
   return {};
 }

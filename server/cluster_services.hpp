@@ -54,6 +54,7 @@ class ClusterServices {
     JournalWriter& writer;
     BatchPool& pool;
     Sequencer& sequencer;
+    ClusterClock& clock;
     SnapshotControl* snapshots;  ///< Null if snapshots are disabled.
     PeerHello hello;             ///< Handshake sent to peers. The caller fills in application, schema_id and genesis.
     JournalPosition committed;

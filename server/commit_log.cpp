@@ -9,6 +9,7 @@
 #include "journal/format/block.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/io/network_split.hpp"
+#include "runtime/sequencer/standalone_clock.hpp"
 #include "runtime/storage/journal_agent.hpp"
 
 namespace lockstep {
@@ -65,18 +66,20 @@ class LocalLog final : public CommitLog {
  public:
   /// If `journal` is null, the log is read-only and agents() is empty.
   LocalLog(const NodeEnvironment& env, StateMachine& state, std::unique_ptr<JournalWriter> journal)
-      : pool_(state.execution().pool()),
+      : CommitLog(env),
+        clock_agent_(clock(), state.replay_end().time_ns),
+        pool_(state.execution().pool()),
         sequencer_(make_sequencer(env, state, pool_, state.replay_end(), state.execution().snapshots())),
         writer_(std::move(journal)) {
     if (writer_ == nullptr) return;
     agent_.emplace(*writer_, pool_, env.config.durability, state.execution().snapshots());
-    if (state.replay_end().index == 0) sequencer_->append_genesis(encode(state.genesis()), env.clock.real_ns());
+    if (state.replay_end().index == 0) sequencer_->append_genesis(encode(state.genesis()), clock().real_ns());
   }
 
   Sequencer& sequencer() override { return *sequencer_; }
   std::vector<Agent*> agents() override {
     if (!agent_) return {};
-    return {sequencer_.get(), &*agent_};
+    return {sequencer_.get(), &*agent_, &clock_agent_};
   }
   JournalWriter* writer() override { return writer_.get(); }
   std::uint64_t sealed_index() const override { return pool_.sealed(); }
@@ -90,6 +93,7 @@ class LocalLog final : public CommitLog {
   }
 
  private:
+  StandaloneClock clock_agent_;
   BatchPool& pool_;
   std::unique_ptr<Sequencer> sequencer_;
   std::unique_ptr<JournalWriter> writer_;
@@ -98,7 +102,8 @@ class LocalLog final : public CommitLog {
 
 class ReplicatedLog final : public CommitLog {
  public:
-  explicit ReplicatedLog(std::unique_ptr<cluster::ClusterServices> services) : member_(std::move(services)) {}
+  ReplicatedLog(const NodeEnvironment& env, std::unique_ptr<cluster::ClusterServices> services)
+      : CommitLog(env), member_(std::move(services)) {}
   Result<void> join(const NodeEnvironment& env, StateMachine& state, Recovered journal, bool is_log_only);
 
   Sequencer& sequencer() override { return *sequencer_; }
@@ -158,6 +163,7 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
                                       .writer = *writer_,
                                       .pool = *pool_,
                                       .sequencer = *sequencer_,
+                                      .clock = clock(),
                                       .snapshots = snapshots,
                                       .hello = peer_hello(env.application, state.genesis()),
                                       .committed = committed,
@@ -172,6 +178,10 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
 
 }  // namespace
 
+CommitLog::CommitLog(const NodeEnvironment& env)
+    : clock_(env.clock, {.delay_ns = env.config.clock_jump_delay_s * 1'000'000'000,
+                         .max_ns = env.config.clock_max_jump_s * 1'000'000'000}) {}
+
 Result<std::unique_ptr<CommitLog>> CommitLog::open(const NodeEnvironment& env, NodeMode mode, StateMachine& state,
                                                    Recovered journal,
                                                    std::unique_ptr<cluster::ClusterServices> member) {
@@ -180,7 +190,7 @@ Result<std::unique_ptr<CommitLog>> CommitLog::open(const NodeEnvironment& env, N
     auto opened = LOCKSTEP_TRY(open_writer(env, std::move(journal)));
     return std::make_unique<LocalLog>(env, state, std::move(opened));
   }
-  auto replicated = std::make_unique<ReplicatedLog>(std::move(member));
+  auto replicated = std::make_unique<ReplicatedLog>(env, std::move(member));
   LOCKSTEP_TRY(replicated->join(env, state, std::move(journal), mode == NodeMode::log_only));
   return replicated;
 }

@@ -8,6 +8,7 @@
 #include <memory>
 #include <vector>
 
+#include "runtime/sequencer/cluster_clock.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 #include "server/node_recovery.hpp"
 
@@ -23,6 +24,8 @@ class CommitLog {
   virtual ~CommitLog() = default;
 
   [[nodiscard]] virtual Sequencer& sequencer() = 0;
+  /// Returns the source of timestamps. The agents must be polled with this clock.
+  [[nodiscard]] ClusterClock& clock() { return clock_; }
   /// Returns the components that the first client I/O thread must poll, in order.
   [[nodiscard]] virtual std::vector<Agent*> agents() = 0;
   /// Returns the journal writer, or null in NodeMode::halted. Use only on the polling thread, or after it has stopped.
@@ -42,6 +45,12 @@ class CommitLog {
   /// Prepares for shutdown. The agents should keep running until is_drained() returns true.
   virtual void begin_drain() {}
   [[nodiscard]] virtual bool is_drained() const = 0;
+
+ protected:
+  explicit CommitLog(const NodeEnvironment& env);
+
+ private:
+  ClusterClock clock_;
 };
 
 }  // namespace lockstep

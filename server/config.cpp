@@ -175,6 +175,12 @@ std::vector<Key> make_config_keys() {
           "journal", "inflight", [](auto& c) -> auto& { return c.journal_inflight; }, 1, 64,
           "Maximum number of concurrent block writes."),
       integer(
+          "clock", "jump_delay_s", [](auto& c) -> auto& { return c.clock_jump_delay_s; }, 0, 86'400,
+          "A standalone node follows a jump of its wall clock once the jump has lasted this long."),
+      integer(
+          "clock", "max_jump_s", [](auto& c) -> auto& { return c.clock_max_jump_s; }, 0, 4'000'000'000,
+          "A standalone node follows a larger jump only after `lockstep clock accept`."),
+      integer(
           "cluster", "node", [](auto& c) -> auto& { return c.cluster_node; }, 0, 63,
           "ID of this member. 0 runs a standalone node."),
       text("cluster", "name", &NodeConfig::cluster_name, "Cluster name. Must be the same on all members."),

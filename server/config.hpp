@@ -53,6 +53,9 @@ struct NodeConfig {
   std::uint64_t segment_bytes = 64 << 20;
   std::uint32_t journal_inflight = 8;  ///< Maximum number of journal writes in flight.
 
+  std::int64_t clock_jump_delay_s = 60;     ///< Time before a standalone node follows a jump of its wall clock.
+  std::int64_t clock_max_jump_s = 259'200;  ///< Largest jump that it follows without an operator: three days.
+
   std::uint32_t cluster_node = 0;  ///< Member ID; 0 for a standalone node.
   std::string cluster_name;
   /// Peer addresses: "1=db1:7100 2=10.0.0.2:7100". Only a new cluster takes its membership from this list.

@@ -189,7 +189,7 @@ void ServingNode::make_runners() {
   if (!is_fenced()) agents.storage.push_back(&state_->checkpoints());
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) agents.executors.push_back(&state_->execution().agent(i));
   agents.snapshots = state_->snapshots();
-  runners_ = env_.layout.make_runners(agents, env_.clock, env_.reactors);
+  runners_ = env_.layout.make_runners(agents, log_->clock(), env_.reactors);
   // The journal must be closed on the first runner's thread, which owns the disk's io_uring.
   if (JournalWriter* const writer = log_->writer())
     runners_[0]->set_on_stop(
@@ -206,7 +206,7 @@ void ServingNode::start_bundle_saver() {
 /// Returns true if a timer or a deferred message is already due. Call before the threads start.
 bool ServingNode::has_overdue_work() const {
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
-    if (state_->execution().due(i).time_ns.load(std::memory_order_relaxed) <= env_.clock.real_ns()) return true;
+    if (state_->execution().due(i).time_ns.load(std::memory_order_relaxed) <= log_->clock().real_ns()) return true;
   return false;
 }
 

@@ -2,6 +2,7 @@
 tools_sources = files(
   # The sources that use JSON are adjacent, so that one unit of a unity build instantiates its templates.
   'cli/blame_command.cpp',
+  'cli/clock_command.cpp',
   'cli/cluster_change_command.cpp',
   'cli/cluster_command.cpp',
   'cli/cluster_status.cpp',

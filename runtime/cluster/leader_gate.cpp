@@ -12,7 +12,7 @@ void LeaderGate::update() {
   // Being leader is not enough to accept writes: a sole voter is elected even if it has stopped applying the log.
   const bool may_sequence = status.role == consensus::Role::leader && status.settled && status.transferring_to == 0 &&
                             !parts_.divergence.is_fenced() && !parts_.state.is_log_only() && !is_clock_off_ &&
-                            !parts_.state.has_ended();
+                            clock_watch_.has_time() && !parts_.state.has_ended();
   Leadership& leadership = parts_.leadership;
   if (leadership.leader.load(std::memory_order_relaxed) != status.leader)
     leadership.leader.store(status.leader, std::memory_order_relaxed);
@@ -24,11 +24,18 @@ void LeaderGate::update() {
 }
 
 void LeaderGate::watch_clock(const Now& now) {
-  if (now.steady_ns < next_clock_check_ns_) return;
-  next_clock_check_ns_ = now.steady_ns + ClockWatch::every_ns;
-  for (const consensus::NodeId peer : parts_.peers.connected())
-    parts_.peers.send(peer, PeerFrameKind::clock, object_bytes(ClockBody{now.real_ns}));
-  const std::int64_t ahead_ns = clock_watch_.evaluate(parts_.engine.membership(), now);
+  // A leader accepts no requests until it knows cluster time, so a member without it checks more often.
+  constexpr std::int64_t startup_interval_ns = 20'000'000;
+  const bool has_time = clock_watch_.has_time();
+  if (now.steady_ns - clock_requested_ns_ >= (has_time ? ClusterClock::check_interval_ns : startup_interval_ns)) {
+    clock_requested_ns_ = now.steady_ns;
+    for (const consensus::NodeId peer : parts_.peers.connected())
+      parts_.peers.send(peer, PeerFrameKind::clock, object_bytes(clock_watch_.request()));
+  } else if (has_time || parts_.engine.status().role != consensus::Role::leader) {
+    return;
+  }
+  clock_watch_.check(parts_.engine.membership(), parts_.engine.status().leader, parts_.sequencer.end().time_ns);
+  const std::int64_t ahead_ns = clock_watch_.skew_ns();
   if (is_clock_off_ != (ahead_ns != 0)) {
     is_clock_off_ = ahead_ns != 0;
     parts_.engine.may_lead(!is_clock_off_ && !parts_.divergence.is_fenced() && !parts_.state.is_log_only());
@@ -45,7 +52,8 @@ void LeaderGate::watch_clock(const Now& now) {
 }
 
 void LeaderGate::on_clock(consensus::NodeId peer, const ClockBody& clock) {
-  clock_watch_.note(peer, clock.real_ns, parts_.state.now());
+  if (const auto reply = clock_watch_.receive(peer, clock))
+    parts_.peers.send(peer, PeerFrameKind::clock, object_bytes(*reply));
 }
 
 int LeaderGate::poll_read_index(const Now& now) {

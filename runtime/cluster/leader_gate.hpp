@@ -34,12 +34,12 @@ class LeaderGate final : public LeadershipHandler {
     const DivergenceMonitor& divergence;
   };
 
-  LeaderGate(const Parts& parts, consensus::NodeId self)
-      : parts_(parts), read_index_(self, parts.leadership.reads), clock_watch_(self) {}
+  LeaderGate(const Parts& parts, consensus::NodeId self, ClusterClock& clock)
+      : parts_(parts), read_index_(self, parts.leadership.reads), clock_watch_(self, clock) {}
 
   /// Publishes the leader's ID to other threads, and starts or stops accepting client writes.
   void update();
-  /// Exchanges clock readings with peers. A node with a skewed clock gives up leadership.
+  /// Samples the peers' clocks and updates cluster time. A node with a skewed clock gives up leadership.
   void watch_clock(const Now& now);
   int poll_read_index(const Now& now);
   [[nodiscard]] std::int64_t deadline_ns() const { return read_index_.deadline_ns(); }
@@ -52,7 +52,7 @@ class LeaderGate final : public LeadershipHandler {
   Parts parts_;
   ReadIndex read_index_;
   ClockWatch clock_watch_;
-  std::int64_t next_clock_check_ns_ = 0;
+  std::int64_t clock_requested_ns_ = 0;
   bool is_clock_off_ = false;  ///< Clock skew prevents this node from leading.
 };
 

@@ -32,7 +32,7 @@ Replicator::Replicator(Parts parts, consensus::StoredState stored, const Journal
       divergence_({parts_.engine, parts_.peers, parts_.disk, parts_.directory, parts_.agreement, state_, transfer_}),
       gate_({parts_.engine, parts_.pool, parts_.sequencer, parts_.peers, parts_.leadership, state_, transfer_,
              divergence_},
-            parts_.agreement.self()),
+            parts_.agreement.self(), parts_.clock),
       roster_({parts_.engine, parts_.sequencer, parts_.peers, parts_.disk, parts_.directory, parts_.agreement, state_},
               stored_),
       snapshots_({parts_.engine, parts_.writer, parts_.peers, parts_.disk, parts_.directory, state_, divergence_},

@@ -56,6 +56,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
     JournalWriter& writer;
     BatchPool& pool;
     Sequencer& sequencer;  ///< Must not be accepting client requests yet.
+    ClusterClock& clock;
     PeerMesh& peers;
     Disk& disk;
     std::string directory;  ///< Journal directory.

@@ -144,17 +144,12 @@ struct Fixture {
         [&] { return (is_voter || (leader_mesh->is_connected(1) && mesh->is_connected(2))) && writer->can_append(); }));
   }
   void serve(StoredState stored, bool is_log_only) {
-    Replicator::Parts parts{engine,
-                            *writer,
-                            pool,
-                            sequencer,
-                            *mesh,
-                            disk,
-                            "data",
-                            leadership,
-                            CheckpointAgreement(1, {1, 2}),
-                            changer,
-                            is_log_only ? nullptr : &snapshots,
+    Replicator::Parts parts{engine,        *writer,
+                            pool,          sequencer,
+                            cluster_clock, *mesh,
+                            disk,          "data",
+                            leadership,    CheckpointAgreement(1, {1, 2}),
+                            changer,       is_log_only ? nullptr : &snapshots,
                             is_log_only};
     replicator = std::make_unique<Replicator>(std::move(parts), std::move(stored), JournalPosition{});
   }
@@ -191,6 +186,7 @@ struct Fixture {
   }
 
   ManualClock clock{1'000'000'000};
+  ClusterClock cluster_clock{clock};
   testing::PeerFabric fabric;
   MemoryDisk disk;
   std::unique_ptr<JournalWriter> writer;
@@ -418,7 +414,7 @@ TEST_CASE("a member offers a snapshot for repair only if a majority confirmed it
     CAPTURE(is_log_only);
     Fixture fixture;
     StoredState stored;
-    const Membership members{{1, "n:1", MemberRole::voter}, {2, "n:2", MemberRole::voter}};
+    const Membership members{{1, "10.0.0.1:1", MemberRole::voter}, {2, "10.0.0.1:2", MemberRole::voter}};
     stored.snapshot = Snapshot{{2, 1, 1, members}, encode(SnapshotManifest{2, 4096, {}, {}, {}})};
     fixture.serve(std::move(stored), is_log_only);
     fixture.send(0, 2, 2);
@@ -442,7 +438,7 @@ TEST_CASE("a member offers a snapshot for repair only if a majority confirmed it
 
 TEST_CASE("an old snapshot is kept while a peer downloads it, unless the download stalls") {
   Fixture fixture;
-  fixture.engine.membership_ = {{1, "n:1", MemberRole::voter}, {2, "n:2", MemberRole::voter}};
+  fixture.engine.membership_ = {{1, "10.0.0.1:1", MemberRole::voter}, {2, "10.0.0.1:2", MemberRole::voter}};
   fixture.send(0, 2, 2);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
   const auto ask = [&](std::uint64_t offset) {

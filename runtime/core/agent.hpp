@@ -12,7 +12,7 @@ namespace lockstep {
 
 /// Clock readings taken at the start of a poll iteration.
 struct Now {
-  std::int64_t real_ns = 0;    ///< Wall clock, used for record timestamps.
+  std::int64_t real_ns = 0;    ///< Unix time for record timestamps. In a node, it comes from ClusterClock.
   std::int64_t steady_ns = 0;  ///< Monotonic clock, used for deadlines and to measure idle time.
 };
 

@@ -12,6 +12,7 @@
 #include "replay/hash_response.hpp"
 #include "runtime/cluster/member_metrics.hpp"
 #include "runtime/core/frames.hpp"
+#include "server/admin/clock_endpoint.hpp"
 #include "server/admin/membership_endpoint.hpp"
 #include "server/admin/prometheus_text.hpp"
 #include "server/admin/skip_endpoint.hpp"
@@ -177,6 +178,12 @@ AdminHandlers AdminApi::handlers() const {
                     .status = [*this] { return status(); },
                     .hash = [*this] { return hashes(); },
                     .snapshot = [*this](bool request) { return snapshot(request); }};
+  all.accept_clock = [*this] {
+    auto* const member = log_.member();
+    return handle_clock_accept(log_.clock(), member == nullptr
+                                                 ? mode_ == NodeMode::standalone
+                                                 : member->leadership().sequencing.load(std::memory_order_relaxed));
+  };
   all.actor_hashes = [data = env_.config.data](std::uint64_t after, std::uint64_t last) {
     return print_actor_hashes(read_actor_hashes(data, {after, last}));
   };
@@ -218,6 +225,7 @@ std::string AdminApi::metrics() const {
                  "Log lines dropped because the log could not be written.",
                  static_cast<double>(dropped_log_lines()),
                  {}});
+  add_clock_samples(log_.clock().status(), all);
   add_reactor_samples(env_.reactors, all);
   if (const SnapshotAgent* snapshots = state_.snapshots()) add_snapshot_samples(snapshots->metrics(), all);
   if (const ActorLog* actor_log = state_.actor_log()) add_actor_log_samples(*actor_log, all);
@@ -241,6 +249,8 @@ std::string AdminApi::status() const {
                       {"batch_sealed", log_.sealed_index()},
                       {"batch_executed", state_.execution().pool().executed_by_all()},
                       {"failed", log_.failed()}};
+  const ClockStatus clock = log_.clock().status();
+  page["clock"] = {{"alarm", clock.alarm}, {"offset_ms", clock.ahead_ns / 1'000'000}};
   if (log_.failed()) page["failure"] = log_.failure().message;
   if (auto* const member = log_.member()) page["cluster"] = cluster_json(env_.config, *member, member_status());
   if (mode_ == NodeMode::standalone) page["disk_full"] = log_.lacks_space();

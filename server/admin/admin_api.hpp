@@ -19,8 +19,8 @@ class AdminApi {
  public:
   using Perimeters = std::span<const std::unique_ptr<Perimeter>>;
 
-  AdminApi(const NodeEnvironment& env, NodeMode mode, StateMachine& state, const CommitLog& commit_log,
-           Perimeters perimeters, const io::Endpoint& native, const io::Endpoint& resp)
+  AdminApi(const NodeEnvironment& env, NodeMode mode, StateMachine& state, CommitLog& commit_log, Perimeters perimeters,
+           const io::Endpoint& native, const io::Endpoint& resp)
       : env_(env),
         mode_(mode),
         state_(state),
@@ -42,7 +42,7 @@ class AdminApi {
   const NodeEnvironment& env_;
   NodeMode mode_;
   StateMachine& state_;
-  const CommitLog& log_;
+  CommitLog& log_;
   Perimeters perimeters_;
   const io::Endpoint& native_;
   const io::Endpoint& resp_;

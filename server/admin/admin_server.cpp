@@ -55,6 +55,7 @@ HttpResponse route_request(const AdminHandlers& handlers, const HttpRequest& req
   // Reject unsupported parameters so that callers do not assume they took effect.
   if (!request.query.empty())
     return {400, fmt::format("{} takes no parameters, but got '{}'\n", path, request.query.begin()->first)};
+  if (is_post && path == "/clock/accept" && handlers.accept_clock) return json_response(handlers.accept_clock());
   if (is_post && path == "/snapshot") return json_response(handlers.snapshot(true));
   if (request.method != "GET" && request.method != "HEAD") return {404};
   if (path == "/status") return json_response(handlers.status());

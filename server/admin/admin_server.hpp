@@ -35,6 +35,7 @@ struct AdminHandlers {
   /// Serves /hash/actors?after=BATCH&last=BATCH.
   std::function<std::string(std::uint64_t after, std::uint64_t last)> actor_hashes = {};
   std::function<Health()> health = [] { return Health{}; };  ///< Serves /livez and /readyz.
+  std::function<std::string()> accept_clock = {};            ///< Serves POST /clock/accept.
 };
 
 /// Answers a request for /metrics, /livez or /readyz. Returns status 404 for anything else.

@@ -47,7 +47,7 @@ def members_move():
 
         # No other member's configuration lists this learner.
         cluster.join(3, 4, *on("localhost"))
-        fails(2, ["wildcard"], lockstep, "cluster", "add", "4", "0.0.0.0:1", "--admin", cluster.admin(cluster.leader()))
+        fails(5, ["wildcard"], lockstep, "cluster", "add", "4", "0.0.0.0:1", "--admin", cluster.admin(cluster.leader()))
         cluster.change("add", 4, cluster.peers[3])
         check_serves(cluster)
         cluster.peers[3], = on("127.0.0.4")

@@ -46,6 +46,10 @@ if get_option('cluster')
     'two_builds': [bank, lockstep, exactly_once_client],
   }
 endif
+# libfaketime and the sanitizers both intercept clock_gettime.
+if get_option('b_sanitize') == 'none'
+  end_to_end += {'clock': [kv, lockstep, get_option('cluster') ? 'cluster' : []]}
+endif
 # Starting the longest tests first shortens a parallel run.
 long_tests = ['cluster', 'command_line', 'kv_commands', 'log_only_member', 'poison_cluster', 'procedures',
   'quiet_executor']

@@ -10,6 +10,7 @@
 
 #include "base/testing/results.hpp"
 #include "journal/format/hard_state.hpp"
+#include "journal/read/reader.hpp"
 #include "tests/simulation/cluster_campaign.hpp"
 
 namespace lockstep::cluster_simulation_test {
@@ -208,6 +209,56 @@ TEST_CASE("members restart at new addresses, or at each other's, while clients w
     move({{0, "10.0.2.1:7100"}, {1, "10.0.2.2:7100"}, {2, "[fd00::3]:7100"}});
     move({{0, "10.0.2.2:7100"}, {1, "10.0.2.1:7100"}});
     check_all(members, test_clients);
+  }
+}
+
+TEST_CASE("timestamps follow the majority's clocks through jumps, elections and restarts") {
+  constexpr std::int64_t second_ns = 1'000'000'000;
+  constexpr std::int64_t year_ns = 31'536'000 * second_ns;
+  SimulatedMembers members(application<bank::Branch>(), 3, 1);
+  TestClients test_clients(members, 3, 1);
+  const auto kill = [&](std::uint32_t member) { test_clients.on_member_crash(member), members.kill(member); };
+  // Returns the timestamp of a request that is sent after `seconds`, minus the true time, rounded to seconds.
+  const auto error_s_after = [&](int seconds) {
+    members.wait([] { return false; }, seconds * second_ns);
+    const std::uint64_t before = test_clients.replied();
+    REQUIRE_MESSAGE(
+        members.wait([&] { return test_clients.act(), test_clients.replied() > before + 100 && members.leader(); }),
+        members.describe());
+    auto reader = must(JournalReader::open(members.at(*members.leader()).disk(), "/node", 0));
+    while (must(reader.next())) continue;
+    return (reader.position().time_ns - members.clock().real_ns() + second_ns / 2) / second_ns;
+  };
+  REQUIRE(error_s_after(0) == 0);
+  const std::uint32_t first = *members.leader();
+
+  SUBCASE("the leader fails, and the other two clocks are wrong in opposite directions") {
+    members.set_clock((first + 1) % 3, year_ns, 0);
+    members.set_clock((first + 2) % 3, -year_ns, 0);
+    CHECK(error_s_after(1) == 0);
+    kill(first);
+    CHECK(error_s_after(7) == 0);
+  }
+  SUBCASE("two members restart after a year, one with a wrong clock") {
+    for (std::uint32_t i = 0; i < 3; ++i) kill(i);
+    members.clock().advance(year_ns);
+    members.set_clock(0, year_ns, 0);
+    for (std::uint32_t i = 0; i < 2; ++i) members.start(i);
+    CHECK(error_s_after(0) == 0);
+  }
+  SUBCASE("all clocks are corrected together") {
+    for (std::uint32_t i = 0; i < 3; ++i) members.set_clock(i, 3600 * second_ns, 0);
+    CHECK(error_s_after(1) == 0);
+    CHECK(error_s_after(6) == 3600);
+  }
+  SUBCASE("the host of all members is suspended") {
+    members.clock().advance(3600 * second_ns);
+    CHECK(error_s_after(0) == 0);
+  }
+  SUBCASE("the leader's clocks run fast") {
+    members.set_clock(first, 0, 500'000);
+    CHECK(error_s_after(16) <= 6);
+    CHECK(members.leader() != first);
   }
 }
 

@@ -11,6 +11,7 @@
 
 #include "server/host/resources.hpp"
 #include "tools/cli/bench_command.hpp"
+#include "tools/cli/clock_command.hpp"
 #include "tools/cli/cluster_command.hpp"
 #include "tools/cli/doctor_command.hpp"
 #include "tools/cli/hash_command.hpp"
@@ -61,6 +62,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
   add_hash(root);
   add_manifest(root, application);
   add_cluster(root);
+  add_clock(root);
   add_snapshot(root);
   add_skip(root);
   add_doctor(root);

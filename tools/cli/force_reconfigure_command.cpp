@@ -5,7 +5,6 @@
 #include <nlohmann/json.hpp>
 #include <string>
 
-#include "base/clock.hpp"
 #include "base/join.hpp"
 #include "base/log.hpp"
 #include "journal/disk/posix_disk.hpp"
@@ -27,12 +26,8 @@ struct ForceReconfigureOptions {
 ExitCode force_reconfigure_command(const ForceReconfigureOptions& options) {
   PosixDisk disk;
   std::vector<Finding> findings;
-  const auto reconfigured = cluster::force_reconfigure(disk,
-                                                       {.directory = options.data,
-                                                        .address = options.address,
-                                                        .accept_tail = options.accept_tail,
-                                                        .now_ns = SystemClock().real_ns()},
-                                                       &findings);
+  const auto reconfigured = cluster::force_reconfigure(
+      disk, {.directory = options.data, .address = options.address, .accept_tail = options.accept_tail}, &findings);
   for (const Finding& finding : findings) log(LogLevel::warning, "journal", "{}", describe(finding));
   if (!reconfigured) return report(reconfigured.error());
   if (options.json) {

@@ -7,7 +7,6 @@
 #include <memory>
 #include <nlohmann/json.hpp>
 
-#include "base/clock.hpp"
 #include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "journal/disk/posix_disk.hpp"
@@ -42,7 +41,7 @@ Result<void> skip_on_stopped_node(const InvocationId& id, const SkipOptions& opt
   PosixDisk disk;
   const auto history = LOCKSTEP_TRY(read_crash_history(disk, options.data));
   std::vector<Finding> findings;
-  const auto seq = LOCKSTEP_TRY(append_skip(disk, options.data, id, history, SystemClock().real_ns(), {}, &findings));
+  const auto seq = LOCKSTEP_TRY(append_skip(disk, options.data, id, history, 0, {}, &findings));
   for (const Finding& finding : findings) log(LogLevel::warning, "journal", "{}", describe(finding));
   if (options.json) {
     print_json_line(

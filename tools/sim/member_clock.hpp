@@ -16,6 +16,7 @@ class MemberClock final : public Clock {
 
   std::int64_t real_ns() override { return true_time_.real_ns() + offset_ns_ + drifted_ns(); }
   std::int64_t steady_ns() override { return since_ns_ + passed_ns_ + gone_ns() + drifted_ns(); }
+  std::int64_t boot_ns() override { return steady_ns() + suspended_ns_; }
 
   /// Sets the drift rate in parts per million, up to 500,000 in magnitude.
   void drift(std::int64_t ppm) {
@@ -28,6 +29,8 @@ class MemberClock final : public Clock {
   [[nodiscard]] std::int64_t off_ns() { return offset_ns_ + drifted_ns(); }
   /// Shifts the wall clock by `by_ns`.
   void step(std::int64_t by_ns) { offset_ns_ += by_ns; }
+  /// Advances the wall and boot clocks but not the steady clock, as a suspend does.
+  void suspend(std::int64_t for_ns) { offset_ns_ += for_ns, suspended_ns_ += for_ns; }
 
  private:
   /// Returns the time elapsed on the simulation's reference clock since the last drift() call.
@@ -39,6 +42,7 @@ class MemberClock final : public Clock {
   std::int64_t from_ns_ = 0;
   std::int64_t passed_ns_ = 0;
   std::int64_t offset_ns_ = 0;
+  std::int64_t suspended_ns_ = 0;
   std::int64_t ppm_ = 0;
 };
 

@@ -5,6 +5,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstring>
 #include <map>
@@ -126,6 +127,7 @@ void SimulatedMembers::fail_disk(std::uint32_t member, std::uint64_t nth, Memory
 void SimulatedMembers::set_clock(std::uint32_t member, std::int64_t by_ns, std::int64_t drift_ppm) {
   Member& it = members_[member];
   it.clock_off_ns += by_ns;
+  it.max_clock_off_ns = std::max(it.max_clock_off_ns, it.clock_off_ns);
   if (!is_up(member)) return;
   it.clock->step(by_ns);
   it.clock->drift(drift_ppm);
@@ -234,7 +236,16 @@ std::string SimulatedMembers::describe() const {
   return text;
 }
 
+std::int64_t SimulatedMembers::latest_plausible_ns() {
+  constexpr std::int64_t drift_allowance_ns = 10'000'000'000;
+  std::vector<std::int64_t> offsets_ns{0};
+  for (const Member& member : members_) offsets_ns.push_back(member.max_clock_off_ns);
+  std::ranges::sort(offsets_ns, std::greater());
+  return clock_.real_ns() + offsets_ns[1] + drift_allowance_ns;
+}
+
 void SimulatedMembers::compare() {
+  const std::int64_t latest_ns = latest_plausible_ns();
   std::map<std::uint64_t, Digest> chains;
   for (std::uint32_t i = 0; i < size(); ++i) {
     if (is_retired(i)) continue;
@@ -244,6 +255,8 @@ void SimulatedMembers::compare() {
       if (!batch) report_violation(fmt::format("node {}: {}", i + 1, batch.error().message));
       if (!batch || !*batch) break;
       const BatchHeader& header = *(*batch)->header;
+      if (header.last_time_ns > latest_ns)
+        report_violation(fmt::format("node {}: one wrong clock moved the timestamp of batch {}", i + 1, header.index));
       if (chains.emplace(header.index, header.chain).first->second != header.chain)
         report_violation(fmt::format("node {}: batch {} differs from other members", i + 1, header.index));
     }

@@ -152,6 +152,7 @@ class SimulatedMembers {
     std::unique_ptr<SimulatedNode> node = nullptr;
     std::int64_t paused_until_ns = 0;
     std::int64_t clock_off_ns = 0;
+    std::int64_t max_clock_off_ns = 0;
     std::optional<std::string> moved_to = {};
     Pace pace = Pace::normal;
     bool joins = false;
@@ -164,6 +165,8 @@ class SimulatedMembers {
 
   void open(std::uint32_t member, const resp::Application* resp, NodeConfig config, io::Network* peers);
   void poll_once(std::uint32_t member);
+  /// Returns a bound on timestamps: shortly after the latest time that the wall clocks of two members have shown.
+  [[nodiscard]] std::int64_t latest_plausible_ns();
 
   /// Passes the member's newly recorded state hashes to ClusterOracle, which compares them across members.
   void read_roots(std::uint32_t member);

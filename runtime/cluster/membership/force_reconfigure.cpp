@@ -100,7 +100,7 @@ Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureReq
   state.recovery_target_index = 0;
   LOCKSTEP_TRY(recovered->hard_state.store(state));
   const auto batch = LOCKSTEP_TRY(append_record(disk, std::move(*recovered), {.kind = RecordKind::membership},
-                                                encode({reconfigured.member}), request.now_ns, schema, {}, state.term));
+                                                encode({reconfigured.member}), 0, schema, {}, state.term));
   reconfigured.batch = batch.index;
   return reconfigured;
 }

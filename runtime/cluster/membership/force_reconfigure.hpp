@@ -20,7 +20,6 @@ struct ForceReconfigureRequest {
   std::string directory = {};  ///< Data directory of a stopped member.
   std::string address = {};    ///< New peer address; empty keeps the current one.
   bool accept_tail = false;    ///< Proceed even if acknowledged batches may be lost.
-  std::int64_t now_ns = 0;
 };
 
 struct ForcedMembership {

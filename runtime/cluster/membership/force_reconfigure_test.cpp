@@ -50,8 +50,7 @@ TEST_CASE("force_reconfigure appends a single-member configuration in a new term
   MemoryDisk disk;
   make_member(disk, 2);
   std::vector<Finding> findings;
-  const auto reconfigured =
-      must(force_reconfigure(disk, {.directory = directory, .address = "", .now_ns = 5}, &findings));
+  const auto reconfigured = must(force_reconfigure(disk, {.directory = directory, .address = ""}, &findings));
   CHECK(reconfigured.member == consensus::Member{2, "10.0.0.2:7100"});
   CHECK(reconfigured.batch == 3);
   CHECK(reconfigured.left_out == std::vector<consensus::NodeId>{1, 3});

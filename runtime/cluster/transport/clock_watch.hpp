@@ -1,46 +1,67 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ClockWatch detects skew between the local wall clock and those of peers. The leader assigns timestamps, and they
-/// never decrease, so a leader with a fast clock would move cluster time forward irreversibly.
+/// ClockWatch sets a member's ClusterClock from the clocks of its peers, so that a minority cannot move cluster time.
 ///
-/// Network delays and process pauses distort samples. Skew is therefore reported only if it persistently exceeds a
-/// bound, in the same direction, against a majority of all voters. No I/O. Single-threaded.
+/// * A follower copies the leader's cluster time, so an election does not change it.
+/// * The leader moves cluster time only as far as a majority of all voters' wall clocks are ahead of or behind it.
+/// * If no reachable voter knows cluster time, the leader starts from the latest time that a majority has reached.
+/// * Cluster time expires if the checks stop, because a pause looks the same as a jump of the boot clock.
+///
+/// A peer's clock is sampled by request and reply (Cristian's algorithm). Delay therefore widens a sample's bounds but
+/// does not make them wrong. No I/O. Single-threaded.
 
 #include <cstdint>
 #include <map>
+#include <optional>
 
 #include "consensus/engine.hpp"
-#include "runtime/core/agent.hpp"
+#include "runtime/cluster/transport/peer_frames.hpp"
+#include "runtime/sequencer/cluster_clock.hpp"
 
 namespace lockstep::cluster {
 
 class ClockWatch {
  public:
-  static constexpr std::int64_t bound_ns = 5'000'000'000;
-  static constexpr std::int64_t grace_period_ns = 2'000'000'000;  ///< How long the skew must last.
-  static constexpr std::int64_t every_ns = 500'000'000;           ///< Interval between clock samples.
+  ClockWatch(consensus::NodeId self, ClusterClock& clock) : self_(self), clock_(clock) {}
 
-  explicit ClockWatch(consensus::NodeId self) : self_(self) {}
+  [[nodiscard]] ClockBody request() const { return {.asked_ns = clock_.boot_ns()}; }
+  /// Returns the reply if `body` is a request. Otherwise records it as a sample of the clocks of `peer`.
+  std::optional<ClockBody> receive(consensus::NodeId peer, const ClockBody& body);
+  /// Updates cluster time. `leader` is 0 if unknown. `journal_time_ns` is the last timestamp in the log.
+  void check(const consensus::Membership& members, consensus::NodeId leader, std::int64_t journal_time_ns);
 
-  /// Records a clock sample just received from `node`.
-  void note(consensus::NodeId node, std::int64_t real_ns, const Now& now) {
-    others_[node] = {real_ns - now.steady_ns, now.steady_ns};
-  }
-  /// Returns the local clock's skew (positive if ahead), or 0 unless a majority of voters disagree with it. The skew is
-  /// measured against the closest clock in that majority. Call periodically.
-  [[nodiscard]] std::int64_t evaluate(const consensus::Membership& members, const Now& now);
+  /// Returns true if cluster time was known at the last check().
+  [[nodiscard]] bool has_time() const { return has_time_; }
+  /// Returns the local wall clock's skew (positive if ahead), or 0 unless it has persistently differed from a majority
+  /// of all voters. The skew is measured against the closest clock in that majority.
+  [[nodiscard]] std::int64_t skew_ns() const { return skew_ns_; }
 
  private:
-  /// A peer's wall clock minus the local steady clock, and the time of receipt.
-  struct ClockSample {
-    std::int64_t lead_ns = 0;
-    std::int64_t last_received_ns = 0;
+  struct PeerSample {
+    std::int64_t received_ns = 0;
+    ClockOffset wall;
+    std::optional<ClockOffset> cluster;
+  };
+  /// What the wall clocks of a majority of all voters show.
+  struct Majority {
+    ClockOffset median;   ///< A majority is at or after `low_ns`, and a majority is at or before `high_ns`.
+    ClockOffset reached;  ///< Bounds on the latest time that a majority has reached.
+    bool has_all_voters = false;
   };
 
+  [[nodiscard]] std::optional<Majority> find_majority(const consensus::Membership& members) const;
+  void start_time(const consensus::Membership& members, const Majority& majority);
+  void update_skew(const std::optional<Majority>& majority);
+  [[nodiscard]] bool has_persisted(std::optional<std::int64_t>& since_ns) const;
+
   consensus::NodeId self_;
-  std::map<consensus::NodeId, ClockSample> others_;
-  std::int64_t off_since_ns_ = INT64_MAX;  ///< Steady time at which the skew began.
+  ClusterClock& clock_;
+  std::map<consensus::NodeId, PeerSample> samples_;
+  bool has_time_ = false;
+  std::int64_t skew_ns_ = 0;
+  std::optional<std::int64_t> skewed_since_ns_;
+  std::optional<std::int64_t> disputed_since_ns_;  ///< When start_time() first found that the clocks disagree.
 };
 
 }  // namespace lockstep::cluster

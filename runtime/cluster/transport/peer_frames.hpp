@@ -27,7 +27,7 @@
 ///     append_reply     AppendReplyBody
 ///     elect_now        ElectNowBody
 ///     checkpoint       CheckpointBody: the sender's state hashes after a batch
-///     clock            ClockBody: the sender's wall clock (clock_watch.hpp)
+///     clock            ClockBody: a request for the receiver's clocks, or the reply (clock_watch.hpp)
 ///     removed          RemovedBody: the receiver was removed from the cluster
 ///     install_request, snapshot_fetch, snapshot_piece
 ///                      snapshot_frames.hpp
@@ -126,9 +126,13 @@ static_assert(offsetof(PeerHello, schema_id) == 48 && offsetof(PeerHello, genesi
 static_assert(offsetof(PeerHello, build) == 72 && offsetof(PeerHello, nonce) == 88);
 
 struct ClockBody {
-  std::int64_t real_ns = 0;  ///< CLOCK_REALTIME at the time of sending.
+  static constexpr std::int64_t none = -1;
+
+  std::int64_t asked_ns = 0;       ///< The requester's boot clock; echoed in the reply.
+  std::int64_t wall_ns = none;     ///< The responder's wall clock; `none` in a request.
+  std::int64_t cluster_ns = none;  ///< The responder's cluster time; `none` if it is not set.
 };
-static_assert(sizeof(ClockBody) == 8);
+static_assert(sizeof(ClockBody) == 24 && offsetof(ClockBody, cluster_ns) == 16);
 
 struct RemovedBody {
   std::uint64_t index = 0;  ///< Index of the membership entry that excludes the receiver.

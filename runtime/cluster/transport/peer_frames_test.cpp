@@ -155,6 +155,8 @@ TEST_CASE("frames match the golden file") {
        {Message{2, VoteRequest{5, 10, 4, true, false}}, Message{2, VoteReply{5, true, false}},
         Message{2, history.request(0, 2)}, Message{2, AppendReply{5, 9, 7}}, Message{2, ElectNow{5, 12, 4}}})
     write_message(message, history, max_body_bytes(4096), frames);
+  write_frame(PeerFrameKind::address, std::as_bytes(std::span(std::string_view("db1:7100"))), frames);
+  write_frame(PeerFrameKind::clock, object_bytes(ClockBody{1, 2, 3}), frames);
   write_frame(PeerFrameKind::term_question, object_bytes(TermBody{5, 8}), frames);
   write_frame(PeerFrameKind::term_reply, object_bytes(TermBody{5, 8}), frames);
   write_frame(PeerFrameKind::skip, object_bytes(SkipBody{{812, 5, 1}, SkipBody::Step::decided}), frames);

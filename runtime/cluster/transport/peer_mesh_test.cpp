@@ -253,9 +253,7 @@ std::vector<PeerAddress> peers_of(consensus::NodeId self, std::initializer_list<
   std::vector<PeerAddress> peers;
   for (const consensus::NodeId node : members)
     if (node != self)
-      peers.push_back(
-          {node,
-           {.host = std::string(1, static_cast<char>('a' + node - 1)), .port = static_cast<std::uint16_t>(node)}});
+      peers.push_back({node, {.host = "10.0.0." + std::to_string(node), .port = static_cast<std::uint16_t>(node)}});
   return peers;
 }
 

@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/sequencer/cluster_clock.hpp"
+
+#include <algorithm>
+#include <cstdlib>
+#include <utility>
+
+#include "base/log.hpp"
+
+namespace lockstep {
+
+std::int64_t ClusterClock::real_ns() {
+  return std::min(host_.boot_ns(), expiry_ns_.load(std::memory_order_relaxed)) + offset_ns();
+}
+
+std::int64_t ClusterClock::wall_ns() {
+  return std::clamp<std::int64_t>(host_.real_ns(), 0, max_time_ns);
+}
+
+ClockOffset ClusterClock::wall_offset() {
+  const std::int64_t before_ns = boot_ns();
+  const std::int64_t read_ns = wall_ns();
+  return {read_ns - std::max(before_ns, boot_ns()), read_ns - before_ns};
+}
+
+std::int64_t ClusterClock::distance_ns(const ClockOffset& to) const {
+  return std::clamp(offset_ns(), to.low_ns, to.high_ns) - offset_ns();
+}
+
+void ClusterClock::set(const ClockOffset& range) {
+  const std::int64_t preferred_ns = is_set() ? offset_ns() : wall_offset().low_ns;
+  offset_ns_.store(std::clamp(preferred_ns, range.low_ns, range.high_ns), std::memory_order_relaxed);
+  expire_after(std::nullopt);
+  is_set_ = true;
+  jump_.reset();
+}
+
+void ClusterClock::expire_after(std::optional<std::int64_t> after_ns) {
+  expiry_ns_.store(after_ns ? boot_ns() + *after_ns : INT64_MAX, std::memory_order_relaxed);
+}
+
+void ClusterClock::raise_to(std::int64_t time_ns) {
+  move_by(std::max<std::int64_t>(0, time_ns - real_ns()));
+}
+
+void ClusterClock::steer(const ClockOffset& reference, const JumpPolicy& policy) {
+  constexpr std::int64_t max_jitter_ns = 1'000'000'000;
+  if (is_accepting_.load(std::memory_order_relaxed)) {
+    if (const std::int64_t by_ns = distance_ns(wall_offset()); by_ns > 0)
+      step_forward(by_ns, "an operator accepted this node's clock");
+    update_alarm();
+    return request_accept(false);
+  }
+  const std::int64_t now_ns = steady_ns();
+  const std::int64_t max_slew_ns =
+      std::clamp<std::int64_t>(now_ns - std::exchange(steered_at_ns_, now_ns), 0, 2 * check_interval_ns) / 10;
+  const std::int64_t error_ns = distance_ns(reference);
+  if (std::abs(error_ns) <= tolerance_ns) {
+    jump_.reset();
+  } else {
+    const std::int64_t target_ns = offset_ns() + error_ns;
+    if (!jump_ || std::abs(target_ns - jump_->offset_ns) > max_jitter_ns) jump_ = Jump{target_ns, now_ns};
+    if (now_ns - jump_->since_ns < policy.delay_ns || std::abs(error_ns) > policy.max_ns) return;
+    if (error_ns > 0) return step_forward(error_ns, "the clock jump has persisted");
+  }
+  move_by(std::clamp(error_ns, -max_slew_ns, max_slew_ns));
+}
+
+void ClusterClock::step_forward(std::int64_t by_ns, const char* reason) {
+  log(LogLevel::warning, "clock", "cluster time moves forward by {} s, because {}", by_ns / 1'000'000'000, reason);
+  move_by(by_ns);
+}
+
+void ClusterClock::update_alarm() {
+  const bool had_alarm = status().alarm;
+  const std::int64_t ahead_ns = distance_ns(wall_offset());
+  ahead_ns_.store(ahead_ns, std::memory_order_relaxed);
+  if (status().alarm == had_alarm) return;
+  if (had_alarm) return log(LogLevel::info, "clock", "this node's clock agrees with cluster time again");
+  alarms_total_.fetch_add(1, std::memory_order_relaxed);
+  log(LogLevel::error, "clock",
+      "this node's clock is {} s {} cluster time and is not used for timestamps; check its time service{}",
+      std::abs(ahead_ns) / 1'000'000'000, ahead_ns > 0 ? "ahead of" : "behind",
+      ahead_ns > 0 ? ", or run `lockstep clock accept` if the clock is right" : "");
+}
+
+ClockStatus ClusterClock::status() const {
+  const bool is_accepting =
+      is_accepting_.load(std::memory_order_acquire);  // Pairs with request_accept(false) in steer().
+  const std::int64_t ahead_ns = ahead_ns_.load(std::memory_order_relaxed);
+  return {ahead_ns, std::abs(ahead_ns) > tolerance_ns, alarms_total_.load(std::memory_order_relaxed), is_accepting};
+}
+
+}  // namespace lockstep

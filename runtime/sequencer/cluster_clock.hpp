@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// ClusterClock supplies cluster time, from which a node takes its timestamps. Timestamps never decrease, so one wrong
+/// reading of the wall clock would be permanent. Cluster time is therefore the host's boot clock, which is monotonic
+/// and counts suspends, plus an offset. A periodic check steers the offset towards a reference: the wall clock on a
+/// standalone node, or the voters' median on a leader (runtime/cluster/transport/clock_watch.hpp).
+///
+/// * A difference within `tolerance_ns` is slewed: cluster time runs up to 10% faster or slower.
+/// * A larger difference is a jump. It is ignored until it satisfies the JumpPolicy, or an operator accepts it.
+/// * A forward jump is then applied at once. A backward jump is slewed, so that timers keep firing.
+///
+/// The Clock functions, status() and request_accept() are thread-safe. Call the others on the sequencer's thread. The
+/// relaxed atomics publish no other data.
+
+#include <atomic>
+#include <cstdint>
+#include <optional>
+
+#include "base/clock.hpp"
+
+namespace lockstep {
+
+/// Bounds on another clock's reading minus the local boot clock. Their distance is the time that the reading took.
+struct ClockOffset {
+  std::int64_t low_ns = 0;
+  std::int64_t high_ns = 0;
+};
+
+/// The jumps that cluster time follows without an operator.
+struct JumpPolicy {
+  std::int64_t delay_ns = 0;  ///< How long the reference must run steadily after the jump.
+  std::int64_t max_ns = INT64_MAX;
+};
+
+struct ClockStatus {
+  std::int64_t ahead_ns = 0;  ///< The local wall clock minus cluster time.
+  bool alarm = false;         ///< The difference exceeds the tolerance.
+  std::uint64_t alarms_total = 0;
+  bool is_accepting = false;  ///< The periodic check has not yet handled request_accept().
+};
+
+class ClusterClock final : public Clock {
+ public:
+  static constexpr std::int64_t tolerance_ns = 5'000'000'000;
+  static constexpr std::int64_t check_interval_ns = 500'000'000;
+  /// Limit on clock readings, in the year 2223. It keeps the arithmetic on offsets from overflowing.
+  static constexpr std::int64_t max_time_ns = 8'000'000'000'000'000'000;
+
+  /// `policy` applies to jumps that no peer can confirm.
+  explicit ClusterClock(Clock& host, const JumpPolicy& policy = {}) : host_(host), policy_(policy) {}
+
+  /// Returns cluster time, at the cost of one reading of the host's clock. Returns 0 before set().
+  std::int64_t real_ns() override;
+  std::int64_t steady_ns() override { return host_.steady_ns(); }
+  std::int64_t boot_ns() override { return host_.boot_ns(); }
+  [[nodiscard]] std::int64_t wall_ns();
+  [[nodiscard]] ClockOffset wall_offset();
+
+  /// Returns true if the clock was set and has not expired.
+  [[nodiscard]] bool is_set() { return is_set_ && boot_ns() <= expiry_ns_.load(std::memory_order_relaxed); }
+  /// Moves cluster time into `range` at once. An unset clock takes the value nearest to the wall clock.
+  void set(const ClockOffset& range);
+  /// Makes cluster time stop `after_ns` from now, until the next set(). A later call replaces the limit.
+  void expire_after(std::optional<std::int64_t> after_ns);
+  /// Moves cluster time forward to `time_ns`, the journal's last timestamp, if it is earlier.
+  void raise_to(std::int64_t time_ns);
+  /// Moves cluster time towards `reference`, and carries out request_accept().
+  void steer(const ClockOffset& reference, const JumpPolicy& policy);
+  void steer_to_wall() { steer(wall_offset(), policy_); }
+  /// Compares the wall clock with cluster time, and raises or clears the alarm.
+  void update_alarm();
+
+  /// Asks the next steer() to move cluster time forward to the local wall clock. `false` withdraws the request.
+  void request_accept(bool wanted = true) { is_accepting_.store(wanted, std::memory_order_release); }
+  [[nodiscard]] ClockStatus status() const;
+
+ private:
+  struct Jump {
+    std::int64_t offset_ns = 0;
+    std::int64_t since_ns = 0;
+  };
+
+  [[nodiscard]] std::int64_t offset_ns() const { return offset_ns_.load(std::memory_order_relaxed); }
+  [[nodiscard]] std::int64_t distance_ns(const ClockOffset& to) const;
+  void move_by(std::int64_t by_ns) { offset_ns_.store(offset_ns() + by_ns, std::memory_order_relaxed); }
+  void step_forward(std::int64_t by_ns, const char* reason);
+
+  Clock& host_;
+  JumpPolicy policy_;
+  std::atomic<std::int64_t> offset_ns_ = 0;
+  std::atomic<std::int64_t> expiry_ns_ = 0;  ///< Boot time at which cluster time stops.
+  bool is_set_ = false;
+  std::int64_t steered_at_ns_ = 0;
+  std::optional<Jump> jump_;
+  std::atomic<bool> is_accepting_ = false;
+  std::atomic<std::int64_t> ahead_ns_ = 0;
+  std::atomic<std::uint64_t> alarms_total_ = 0;
+};
+
+}  // namespace lockstep

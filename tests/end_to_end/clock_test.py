@@ -1,0 +1,67 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Moves the wall clock of running nodes with libfaketime, and checks that a key with a 30-day lifetime survives.
+usage: clock_test.py KV LOCKSTEP [cluster]"""
+
+import glob
+import sys
+import tempfile
+from pathlib import Path
+
+from cluster import Cluster
+from node import Redis
+from support import cluster_settings, fails, run_cases, run_json, serve, skip, with_resp
+
+kv, lockstep, *with_cluster = sys.argv[1:]
+libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1") or skip("libfaketime is missing")
+
+
+def set_clock(work, offset):
+    """Sets the offset of the fake clock, and returns the environment of a process that uses that clock."""
+    Path(work, "next").write_text(offset)
+    Path(work, "next").rename(f"{work}/offset")
+    return {"LD_PRELOAD": libraries[0], "FAKETIME_TIMESTAMP_FILE": f"{work}/offset", "FAKETIME_NO_CACHE": "1",
+            "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+
+
+def write_key(node):
+    assert Redis(node.port("resp")).ask("SET", "key", "value", "EX", 30 * 86400) == "OK"
+
+
+def key_survives(node):
+    """Waits until a short-lived key expires, which shows that time advances."""
+    redis = Redis(node.port("resp"))
+    assert redis.ask("SET", "brief", "value", "PX", 50) == "OK"
+    node.wait("a key expires", lambda: redis.ask("SET", "other", "value") and redis.ask("GET", "brief") is None)
+    return redis.ask("GET", "key") == b"value"
+
+
+def standalone_clock_jumps():
+    with tempfile.TemporaryDirectory() as work, serve(kv, f"{work}/data", *with_resp, env=set_clock(work, "+0")) as node:
+        accept = (lockstep, "clock", "accept", "--admin", node.addresses["admin"])
+        write_key(node)
+        set_clock(work, "-365d")
+        fails(2, ["cannot move backward"], *accept)
+        assert key_survives(node)
+        set_clock(work, "+365d")
+        node.wait("the jump is reported", lambda: node.metrics()["lockstep_clock_offset_seconds"] > 364 * 86400)
+        assert node.metrics()["lockstep_clock_alarm"] == 1 and key_survives(node)
+        assert run_json(*accept)["outcome"] == "done"
+        assert not node.status()["clock"]["alarm"] and not key_survives(node)
+
+
+def leader_clock_jumps():
+    with (tempfile.TemporaryDirectory() as work,
+          Cluster(kv, work, cluster_settings, tool=lockstep, resp=True, start=False) as cluster):
+        cluster.env[0] = set_clock(work, "+0")
+        cluster.start(0, 1, 2)
+        cluster.change("transfer", 1)
+        write_key(cluster.nodes[cluster.leader()])
+        set_clock(work, "+365d")
+        cluster.wait_log("ahead of cluster time", 0)
+        assert key_survives(cluster.nodes[cluster.leader(among=[1, 2])])
+        fails(2, ["leader"], lockstep, "clock", "accept", "--admin", cluster.admin(0))
+        set_clock(work, "+0")
+        cluster.wait_log("agrees with cluster time again", 0)
+
+
+run_cases(standalone_clock_jumps, *[leader_clock_jumps] * len(with_cluster))

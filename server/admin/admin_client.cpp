@@ -9,6 +9,7 @@
 #include <memory>
 #include <string_view>
 
+#include "base/host_resolver.hpp"
 #include "server/admin/admin_token.hpp"
 
 namespace lockstep {
@@ -90,6 +91,11 @@ Error error_of_reply(const AdminCall& call, const httplib::Result& reply) {
 }
 
 Result<std::string> admin_request(AdminCall call) {
+  // httplib has no timeout for name lookups, and reports a failed lookup as a failed connection.
+  HostResolver resolver(call.at.endpoint.host);
+  resolver.refresh();
+  if (const HostAddresses& found = resolver.addresses(std::chrono::milliseconds(call.timeout_ms)); !found)
+    return fail(ErrorCode::incomplete, fmt::format("{}: {}", call.at.text(), found.error().message));
   httplib::Result reply = send_call(call);
   // The second attempt covers a node that reopened its directory, and so replaced its token, during the first.
   for (int attempt = 0; attempt < 2 && reply && reply->status == 401; ++attempt) {

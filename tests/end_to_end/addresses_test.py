@@ -85,6 +85,7 @@ def names_appear_and_change():
         start_on(0, "127.0.0.1")
         start_on(1, "127.0.0.2")
         cluster.wait_log("cannot resolve db2", 0)
+        fails(5, ["cannot resolve db2"], lockstep, "snapshot", "take", "db2:1")
         hosts.write_text("127.0.0.2 db2\n")
         check_serves(cluster)
         cluster.kill(1)

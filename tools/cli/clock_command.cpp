@@ -9,6 +9,7 @@
 
 #include "base/json_text.hpp"
 #include "server/admin/admin_client.hpp"
+#include "tools/cli/admin_options.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -46,6 +47,7 @@ void add_clock(cli::Command parent) {
         return done ? ExitCode::equal : report(done.error());
       });
   command.text("--admin", &options->admin, "Admin address (HOST:PORT) of the leader or standalone node").required();
+  add_admin_options(command);
   command.json_flag(&options->json);
 }
 

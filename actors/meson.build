@@ -5,7 +5,9 @@ actors_sources = files(
   'lockstep/detail/arena.cpp',
   'lockstep/detail/calls.cpp',
   'lockstep/detail/canonical_schema.cpp',
+  'lockstep/detail/conversion_plan.cpp',
   'lockstep/detail/elements.cpp',
+  'lockstep/detail/enumerators.cpp',
   'lockstep/detail/flat_writer.cpp',
   'lockstep/detail/hash_buckets.cpp',
   'lockstep/detail/log_sink.cpp',
@@ -13,6 +15,7 @@ actors_sources = files(
   'lockstep/detail/message_types.cpp',
   'lockstep/detail/message_verifier.cpp',
   'lockstep/detail/overflow.cpp',
+  'lockstep/detail/state_converter.cpp',
   'lockstep/detail/state_reader.cpp',
   'lockstep/detail/state_text.cpp',
   'lockstep/detail/timers.cpp',
@@ -20,6 +23,7 @@ actors_sources = files(
   'lockstep/manifest.cpp',
   'lockstep/state_descriptor.cpp',
   'lockstep/state_view.cpp',
+  'lockstep/upgrade_plan.cpp',
 )
 actors_deps = [base_dep, flatbuffers_dep, declare_dependency(include_directories: '.')]
 actors_lib = static_library('lockstep_actors', actors_sources, dependencies: [actors_deps, pch_dep])
@@ -37,6 +41,7 @@ actors_tests = files(
   'lockstep/hash_map_test.cpp',
   'lockstep/manifest_test.cpp',
   'lockstep/map_test.cpp',
+  'lockstep/migrate_test.cpp',
   'lockstep/optional_test.cpp',
   'lockstep/pool_test.cpp',
   'lockstep/ring_test.cpp',

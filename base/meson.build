@@ -21,6 +21,7 @@ base_sources = files(
   'json_text.cpp',
   'log.cpp',
   'output_queue.cpp',
+  'shared_memory.cpp',
   'state_digest.cpp',
   'system_error.cpp',
 )

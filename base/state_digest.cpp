@@ -17,6 +17,14 @@ Digest effects_root(std::span<const Digest> shards) {
   return xxh3_128(std::as_bytes(shards));
 }
 
+Digest arena_digest(std::span<const std::byte> image) {
+  if (image.size() <= state_page_bytes) return xxh3_128(image);
+  StateDigest state;
+  state.begin_arena(image.size());
+  state.add_pages(image);
+  return state.end_arena();
+}
+
 void TreeDigest::add(Digest leaf) {
   push(0, leaf);
 }

@@ -34,6 +34,8 @@ inline constexpr std::size_t state_page_bytes = 4096;
 /// Returns the hash of all actor state, computed from the hash of the journal's first record and each shard's hash.
 [[nodiscard]] Digest state_root(const Digest& genesis, std::span<const Digest> shards);
 [[nodiscard]] Digest effects_root(std::span<const Digest> shards);
+/// Returns the hash of one arena, given its used bytes.
+[[nodiscard]] Digest arena_digest(std::span<const std::byte> image);
 
 /// Computes a Merkle tree's root hash from a stream of leaf hashes.
 class TreeDigest {

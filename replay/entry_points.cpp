@@ -16,6 +16,9 @@ std::vector<EntryPoint> entry_points(const Application& application) {
     for (const CallType& call : type.calls) add(call.outcome.handle, "on the outcome of ", call.request_name);
     add(type.construct, "constructor", "");
     add(type.start, "start()", "");
+    for (std::uint32_t i = 0; i < type.table().types().size(); ++i) {
+      for (const detail::MigrateHook& hook : type.table().code(i).hooks) add(hook.run, "migrate()", "");
+    }
   }
   return found;
 }

@@ -105,6 +105,7 @@ replay_tests = files(
   'lint/source_file_test.cpp',
   'message_decoder_test.cpp',
   'message_json_test.cpp',
+  'migration_test.cpp',
   'periodic_timer_test.cpp',
   'recorded_roots_test.cpp',
   'stored_manifest_test.cpp',

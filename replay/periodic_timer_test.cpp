@@ -122,12 +122,10 @@ TEST_CASE("a periodic timer survives a skipped firing and a restore from its act
   CHECK(skip_firing(original) == 200);
 
   const auto image = original.shard(home.shard).find(ticker, home.hash)->arena->image();
-  const auto fill = [&](std::span<std::byte> to) -> Result<void> {
-    std::ranges::copy(image, to.begin());
-    return {};
-  };
+  GrowingBuffer copy(image.size());
+  std::ranges::copy(image, copy.data());
   ActorHost restored(app, genesis, 0, 1, monitor);
-  REQUIRE(restored.restore_arena(home.shard, ticker.type, ticker.key, image.size(), fill));
+  REQUIRE(restored.restore_arena(home.shard, ticker.type, ticker.key, image.size(), std::move(copy)));
   CHECK(skip_firing(restored) == 300);
 }
 

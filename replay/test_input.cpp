@@ -6,8 +6,11 @@
 #include "journal/repair/skips.hpp"
 #include "replay/intercept/stack_filler.hpp"
 #include "replay/recorded_roots.hpp"
+#include "replay/state/save_snapshot.hpp"
 #include "replay/stored_manifest.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
+#include "runtime/upgrade/state_migration.hpp"
 
 namespace lockstep {
 namespace {
@@ -38,7 +41,9 @@ std::deque<StackFiller> fill_stacks(InlineReplayer& replayer) {
 }  // namespace
 
 TestInput::TestInput(const Application& application, const TestKitOptions& options) : application_(application) {
-  if (options.journal.empty()) {
+  if (!options.snapshot.empty()) {
+    or_fail_test(open_snapshot(options));
+  } else if (options.journal.empty()) {
     journal_.emplace(genesis_of(application, options), application.schema_id(),
                      options.start.time_since_epoch().count());
   } else {
@@ -57,6 +62,31 @@ Result<void> TestInput::open_recorded(const TestKitOptions& options) {
   reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk_, path, start_.position.index + 1)));
   journal_.emplace(*start_.genesis, application_.schema_id(), start_.position);
   return {};
+}
+
+Result<void> TestInput::open_snapshot(const TestKitOptions& options) {
+  if (!options.journal.empty()) return fail(ErrorCode::usage, "set either `snapshot` or `journal`, but not both");
+  ReplayStart old = LOCKSTEP_TRY(start_from_snapshot(disk_, options.snapshot));
+  const Limits& limits = options.limits == Limits{} ? *old.genesis : options.limits;
+  const Genesis genesis(limits, application_.digest(), old.genesis->cluster_seed);
+  MemorySnapshot state = LOCKSTEP_TRY(MemorySnapshot::copy_of(*old.snapshot));
+  const Digest root = LOCKSTEP_TRY(migrate_snapshot(state, application_, genesis)).root;
+  if (LOCKSTEP_TRY(migrate_snapshot(*old.snapshot, application_, genesis, nullptr)).root != root)
+    return fail(
+        ErrorCode::diverged,
+        options.snapshot + ": two migrations gave different states; migrate() may depend only on the old value");
+  start_.snapshot.emplace(LOCKSTEP_TRY(state.reader()));
+  journal_.emplace(genesis, application_.schema_id(), old.position);
+  return {};
+}
+
+std::string TestInput::save_snapshot(InlineReplayer& live, const std::string& directory) {
+  std::vector<Shard*> shards;
+  for (std::uint32_t i = 0; i < journal_->genesis().shards; ++i) shards.push_back(&live.host(0).shard(i));
+  const SnapshotHeader header = snapshot_header_of(live.end(), {}, encode(journal_->genesis()));
+  or_fail_test(disk_.make_directory(directory));
+  or_fail_test(save_shards(disk_, directory, shards, header, application_));
+  return directory + "/" + snapshot_name(header.index);
 }
 
 std::unique_ptr<InlineReplayer> TestInput::start(InlineReplayer::Options options) {

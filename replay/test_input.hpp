@@ -33,6 +33,9 @@ class TestInput {
   /// Records a query that ran after the last batch.
   void add_query(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload);
 
+  /// Writes the state of `live` as a snapshot in `directory`, and returns the path of the file.
+  [[nodiscard]] std::string save_snapshot(InlineReplayer& live, const std::string& directory);
+
   /// Resolves a position in the recorded journal, like DataDirectory::resolve().
   [[nodiscard]] Position find_recorded(const std::string& position) const;
   /// Appends the next recorded batch to journal() and returns it.
@@ -53,6 +56,7 @@ class TestInput {
   };
 
   [[nodiscard]] Result<void> open_recorded(const TestKitOptions& options);
+  [[nodiscard]] Result<void> open_snapshot(const TestKitOptions& options);
   void require_only_recorded() const;
   [[nodiscard]] std::string first_difference();
 

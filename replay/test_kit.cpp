@@ -77,9 +77,9 @@ std::string describe(const ReplyFrame& frame) {
 
 struct TestKitCore::Core {
   Core(const Application& app, const TestKitOptions& options)
-      : application(app),
+      : application(app.as_release(options.release, options.retired_actors)),
         run_deferred(options.run_deferred),
-        input(app, options),
+        input(application, options),
         clock(journal.end().time_ns),
         replies(test_ring_bytes, effect_bytes(journal.genesis().message_bytes)),
         queries(test_ring_bytes, effect_bytes(journal.genesis().message_bytes)),
@@ -205,7 +205,7 @@ struct TestKitCore::Core {
     fail_at_end(text);
   }
 
-  const Application& application;
+  const Application application;
   bool run_deferred;
   TestInput input;
   MemoryJournal& journal = input.journal();
@@ -358,6 +358,10 @@ Time TestKitCore::now() const {
 
 Digest TestKitCore::hash() const {
   return core_->live->end().root;
+}
+
+std::string TestKitCore::save_snapshot(const std::string& directory) {
+  return core_->input.save_snapshot(*core_->live, directory);
 }
 
 void TestKitCore::on_failure(std::function<void(const std::string&)> handler) {

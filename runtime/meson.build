@@ -105,6 +105,9 @@ runtime_sources = files(
   'storage/checkpoint_agent.cpp',
   'storage/journal_agent.cpp',
   'storage/snapshot_agent.cpp',
+  'upgrade/actor_migrator.cpp',
+  'upgrade/memory_snapshot.cpp',
+  'upgrade/state_migration.cpp',
 )
 # The mutation tests wrap functions in these files (tests/simulation/node_bugs.cpp). The linker can wrap only calls
 # between object files, so these stay out of unity builds.

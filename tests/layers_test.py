@@ -17,7 +17,8 @@ LAYERS = {
     "": ["base schemas", "actors journal consensus", "clients runtime", "replay", "server", "tools", "examples",
          "tests bench"],
     "journal": ["disk", "format", "read", "snapshot", "write", "repair"],
-    "runtime": ["ring", "memory", "io", "log", "core", "sequencer", "perimeter", "executor", "storage", "cluster"],
+    "runtime": ["ring", "memory", "io", "log", "core", "sequencer", "perimeter", "executor", "storage", "upgrade",
+                "cluster"],
 }
 
 

@@ -10,8 +10,15 @@
 
 namespace lockstep {
 
-Application::Application(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas)
-    : actors_(actors), manifest_(actors, schemas), schema_(manifest_.encode()), digest_(xxh3_64(schema_)) {
+Application::Application(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas,
+                         std::uint32_t release_number, std::vector<std::string> retired)
+    : actors_(actors),
+      manifest_(actors, schemas, release_number),
+      schema_(manifest_.encode()),
+      digest_(xxh3_64(schema_)),
+      message_schemas_(schemas.begin(), schemas.end()),
+      retired_actors_(std::move(retired)) {
+  LOCKSTEP_ASSERT(release_number != 0, "a release number must be at least 1");
   for (const auto& bfbs : schemas) {
     if (const auto added = types_.add(bfbs); !added) {
       constexpr int usage_status = 2;
@@ -31,6 +38,10 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
       table_[at] = {actor.id, &handler};
     }
   }
+}
+
+Application Application::as_release(std::uint32_t number, std::vector<std::string> retired) const {
+  return {actors_, message_schemas_, number, std::move(retired)};
 }
 
 bool Application::verify(const Handler& handler, std::span<const std::byte> payload) const {

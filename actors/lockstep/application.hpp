@@ -8,6 +8,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <span>
+#include <string>
 #include <vector>
 
 #include "lockstep/detail/actor_type.hpp"
@@ -18,8 +19,15 @@ namespace lockstep {
 
 class Application {
  public:
-  /// `actors` and the data they reference must outlive this object. `schemas` are binary FlatBuffers schemas (.bfbs).
-  Application(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas);
+  /// `schemas` are binary FlatBuffers schemas (.bfbs). Their bytes and `actors` must outlive this object.
+  Application(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas,
+              std::uint32_t release_number = 1, std::vector<std::string> retired = {});
+
+  /// Returns the same actor types with the given Program::release and Program::retired_actors.
+  [[nodiscard]] Application as_release(std::uint32_t number, std::vector<std::string> retired = {}) const;
+  [[nodiscard]] std::uint32_t release() const { return manifest_.release(); }
+  [[nodiscard]] std::span<const std::string> retired_actors() const { return retired_actors_; }
+  [[nodiscard]] std::span<const std::span<const std::byte>> message_schemas() const { return message_schemas_; }
 
   /// Returns null if the actor type is unknown.
   [[nodiscard]] const ActorType* actor(std::uint32_t actor_type) const;
@@ -66,6 +74,8 @@ class Application {
   Manifest manifest_;
   std::vector<std::byte> schema_;
   std::uint64_t digest_ = 0;
+  std::vector<std::span<const std::byte>> message_schemas_;
+  std::vector<std::string> retired_actors_;
 };
 
 namespace detail {

@@ -5,6 +5,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <charconv>
 #include <cstring>
 
 #include "lockstep/detail/actor_type.hpp"
@@ -64,8 +65,10 @@ void list_missing(const Manifest::Properties& these, const Manifest::Properties&
 
 }  // namespace
 
-Manifest::Manifest(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas)
-    : properties_{{"release", "1"}, {"execution version", std::to_string(execution_version)}},
+Manifest::Manifest(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas,
+                   std::uint32_t release_number)
+    : properties_{{"release", std::to_string(release_number)},
+                  {"execution version", std::to_string(execution_version)}},
       schema_(detail::canonical_schema(schemas)) {
   for (const ActorType& actor : actors) {
     const std::string owner = fmt::format("{}{}", actor_key, actor.name);
@@ -117,7 +120,15 @@ std::expected<Manifest, std::string> Manifest::decode(std::span<const std::byte>
     if (!state) return std::unexpected(fmt::format("the manifest's {} is invalid: {}", key, state.error()));
     manifest.states_.emplace(actor, std::move(*state));
   }
+  if (manifest.release() == 0) return std::unexpected("the manifest has no release number");
   return manifest;
+}
+
+std::uint32_t Manifest::release() const {
+  std::uint32_t number = 0;
+  if (const auto found = properties_.find("release"); found != properties_.end())
+    std::from_chars(found->second.data(), found->second.data() + found->second.size(), number);
+  return number;
 }
 
 Manifest::Properties Manifest::properties() const {
@@ -136,9 +147,7 @@ std::vector<std::string> compare(const Manifest& before, const Manifest& after) 
     const std::string actor = actor_named_by(key);
     const auto fields =
         actor.empty() ? std::vector<StateChange>() : compare(before.states().at(actor), after.states().at(actor));
-    for (const StateChange& field : fields)
-      changes.push_back(
-          fmt::format("{}: state{} {}", key, field.path.empty() ? "" : " field " + field.path, field.what));
+    for (const StateChange& field : fields) changes.push_back(fmt::format("{}: {}", key, field.text()));
     if (fields.empty()) changes.push_back(fmt::format("{} changed from '{}' to '{}'", key, value, now->second));
   }
   list_missing(old_values, new_values, "removed", changes);

@@ -39,12 +39,15 @@ class Manifest {
   using Properties = std::map<std::string, std::string>;
 
   /// `schemas` are valid binary FlatBuffers schemas (.bfbs).
-  Manifest(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas);
+  Manifest(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas,
+           std::uint32_t release_number = 1);
 
   [[nodiscard]] std::vector<std::byte> encode() const;
   /// Parses and validates untrusted bytes.
   [[nodiscard]] static std::expected<Manifest, std::string> decode(std::span<const std::byte> bytes);
 
+  /// Returns Program::release.
+  [[nodiscard]] std::uint32_t release() const;
   /// Returns the state layout of each actor type, by name.
   [[nodiscard]] const std::map<std::string, StateDescriptor>& states() const { return states_; }
   /// Returns one binary FlatBuffers schema that contains all message types.

@@ -6,6 +6,7 @@
 
 #include "journal/testing/golden.hpp"
 #include "lockstep/actor.hpp"
+#include "lockstep/upgrade_plan.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::manifest_test {
@@ -41,10 +42,8 @@ struct Other {
   void on(const Bump&, Context&) {}
 };
 
-/// Compiles the schema `files`, and returns the manifest after encoding and decoding it.
-template <class... Actors>
-Manifest manifest_of(const std::vector<std::string>& files = {}) {
-  std::vector<flatbuffers::DetachedBuffer> compiled;
+std::vector<std::span<const std::byte>> compile(const std::vector<std::string>& files) {
+  static std::vector<flatbuffers::DetachedBuffer> compiled;
   std::vector<std::span<const std::byte>> schemas;
   for (const std::string& file : files) {
     flatbuffers::Parser parser;
@@ -54,7 +53,13 @@ Manifest manifest_of(const std::vector<std::string>& files = {}) {
     const auto& bytes = compiled.emplace_back(parser.builder_.Release());
     schemas.push_back(std::as_bytes(std::span(bytes.data(), bytes.size())));
   }
-  return Manifest::decode(Manifest(std::vector<ActorType>{actor_type<Actors>...}, schemas).encode()).value();
+  return schemas;
+}
+
+/// Compiles the schema `files`, and returns the manifest after encoding and decoding it.
+template <class... Actors>
+Manifest manifest_of(const std::vector<std::string>& files = {}) {
+  return Manifest::decode(Manifest(std::vector<ActorType>{actor_type<Actors>...}, compile(files)).encode()).value();
 }
 
 template <class... Actors>
@@ -109,6 +114,54 @@ TEST_CASE("a changed actor is reported by field, message or limit") {
   CHECK(changes_to<Wallet<Original, Accepts<Bump>, Receives<Count>>>().at(0).contains("Count changed from 'Accepts"));
   CHECK(changes_to<Wallet<Original, Accepts<Bump, Count>, Receives<>, 8192>>() ==
         Changes{"actor wallet: arena_bytes changed from '4096' to '8192'"});
+}
+
+TEST_CASE("an upgrade accepts only the schema changes that keep old messages readable") {
+  const auto accepts = [](const std::string& from, const std::string& to) {
+    const Application edited({}, compile({std::string(sample).replace(sample.find(from), from.size(), to)}));
+    return plan_upgrade(manifest_of<>({sample}), edited).is_compatible();
+  };
+  CHECK(accepts("u:U; }", "u:U; more:int = 3; } table New { text:string (required); }"));
+  CHECK(accepts("n:long", "renamed:long"));
+  CHECK(accepts("n:long; e:E; u:U;", "old_n:long; e:E; u:U; n:double;"));
+  CHECK(accepts("n:long", "n:long (deprecated)"));
+  CHECK(accepts("s:[S]", "s:[S] (deprecated)"));
+  CHECK(accepts("x, y", "x, y, z"));
+  CHECK(accepts("{ T }", "{ T, Do }"));
+  CHECK(!accepts("n:long", "n:double"));
+  CHECK(!accepts("n:long", "n:long = 5"));
+  CHECK(!accepts("s:[S];", ""));
+  CHECK(!accepts("u:U;", "u:U; more:string (required);"));
+  CHECK(!accepts("a:int; b:int", "b:int; a:int"));
+  CHECK(!accepts("b:int", "b:int; c:int"));
+  CHECK(!accepts("x, y", "y, x"));
+  CHECK(!accepts("x, y", "x, inserted, y"));
+  CHECK(!accepts("s:[S];", "inserted:[S]; s:[S];"));
+  CHECK(!accepts("E:byte", "E:short"));
+}
+
+struct RetiresCount {
+  static constexpr auto name = "wallet";
+  using Accepts = lockstep::Accepts<Bump>;
+  using Retires = lockstep::Retires<"lockstep.testing.Count">;
+  Original money;
+  void on(const Bump&, Context&) {}
+};
+
+TEST_CASE("an upgrade drops an actor type or a client message only if it is retired") {
+  const Manifest old = manifest_of<Wallet<Original>>();
+  CHECK(plan_upgrade(old, application<Wallet<Original>, Other>()).text().ends_with("no actor needs migration\n"));
+  CHECK(plan_upgrade(old, application<Wallet<Swapped>>()).text().ends_with("every wallet actor is migrated\n"));
+  CHECK(plan_upgrade(old, application<Other>()).problems.at(0).starts_with("actor wallet would be lost"));
+  CHECK(plan_upgrade(old, application<Other>().as_release(2, {"wallet"})).is_compatible());
+  CHECK(plan_upgrade(old, application<Wallet<Original, Accepts<Bump>>>()).problems.at(0).contains("no longer send"));
+  CHECK(plan_upgrade(old, application<RetiresCount>()).is_compatible());
+}
+
+TEST_CASE("an upgrade neither skips a release nor returns to an earlier one") {
+  const Application& app = application<Other>();
+  for (std::uint32_t to = 1; to <= 4; ++to)
+    CHECK(plan_upgrade(app.as_release(2).manifest(), app.as_release(to)).is_compatible() == (to == 2 || to == 3));
 }
 
 TEST_CASE("a manifest matches its golden file") {

@@ -7,6 +7,8 @@
 
 #include <cstdint>
 #include <span>
+#include <string>
+#include <vector>
 
 #include "lockstep/application.hpp"
 #include "lockstep/load_command.hpp"
@@ -26,6 +28,10 @@ struct Program {
   const resp::Application* resp = nullptr;                            ///< Enables the Redis protocol if set.
   void (*load)(std::uint64_t index, LoadCommand& command) = nullptr;  ///< Enables `bench` and generates its requests.
   std::span<const ProgramCommand> commands = {};
+  /// Identifies this version of the program. Raise it by 1 for each upgrade (docs/guides/upgrades.md).
+  std::uint32_t release = 1;
+  /// Names of actor types that the previous release had. The upgrade deletes all their actors.
+  std::vector<std::string> retired_actors = {};
 };
 
 /// Parses the command line, runs the subcommand and returns its exit code.

@@ -28,6 +28,7 @@ std::string_view take_until(std::string_view& text, char separator) {
 std::string encode_type(const StateType& type) {
   std::string line = fmt::format("{} {} {} {}", type.kind, type.bytes, type.alignment, type.parameter);
   for (const StatePart& part : type.parts) line += fmt::format(" {}@{}:{}", part.name, part.offset, part.type);
+  for (const auto& [name, value] : type.enumerators) line += fmt::format(" {}={}", name, value);
   return line;
 }
 
@@ -41,6 +42,7 @@ StateType decode_type(std::string_view line) {
   take_number(type.bytes, ' ');
   take_number(type.alignment, ' ');
   take_number(type.parameter, ' ');
+  while (line.contains('=')) take_number(type.enumerators[std::string(take_until(line, '='))], ' ');
   while (!line.empty() && type.parts.size() < max_fields) {
     type.parts.push_back({std::string(take_until(line, '@'))});
     take_number(type.parts.back().offset, ':');
@@ -104,14 +106,14 @@ bool contains_itself(const StateType& start, const std::vector<StateType>& types
   return true;
 }
 
-std::string type_name(const StateDescriptor& descriptor, const StateType& type, int levels) {
+std::string type_name(const std::vector<StateType>& types, const StateType& type, int levels) {
   if (type.kind == "int" || type.kind == "uint" || type.kind == "float")
     return fmt::format("{}{}", type.kind, type.bytes * 8);
   if (type.kind == "fixed") return fmt::format("fixed<{}>", type.parameter);
   std::string name(family_of(type));
   if (type.kind == "struct" || type.parts.empty() || levels == 0) return name;
   for (const StatePart& part : type.parts)
-    name += (&part == type.parts.data() ? "<" : ", ") + type_name(descriptor, descriptor.type(part), levels - 1);
+    name += (&part == type.parts.data() ? "<" : ", ") + type_name(types, types[part.type], levels - 1);
   if (type.kind == "array") name += fmt::format(", {}", type.parameter);
   if (type.kind == "duration") name += fmt::format(", {}/{} s", type.parameter >> 32, type.parameter & UINT32_MAX);
   return name + ">";
@@ -146,6 +148,21 @@ class LayoutComparison {
       if (was.alignment != is.alignment)
         alignments_.push_back({path, fmt::format("changed alignment from {} to {}", was.alignment, is.alignment)});
       was.kind == "struct" ? compare_fields(pair) : compare_elements(pair);
+      compare_enumerators(pair);
+    }
+  }
+
+  void compare_enumerators(const Pair& pair) {
+    for (const auto& [name, value] : pair.was.enumerators) {
+      const auto now = pair.is.enumerators.find(name);
+      if (now == pair.is.enumerators.end()) {
+        changes_.push_back({pair.path, "lost the enumerator " + name});
+      } else if (now->second != value) {
+        changes_.push_back({pair.path, fmt::format("changed enumerator {} from {} to {}", name, value, now->second)});
+      }
+    }
+    for (const auto& [name, value] : pair.is.enumerators) {
+      if (!pair.was.enumerators.contains(name)) changes_.push_back({pair.path, "gained the enumerator " + name});
     }
   }
 
@@ -241,14 +258,32 @@ std::uint64_t StateDescriptor::digest() const {
 }
 
 std::string StateDescriptor::name_of(const StateType& entry) const {
-  return type_name(*this, entry, 4);
+  return type_name(types_, entry, 4);
 }
 
 std::vector<StateChange> compare(const StateDescriptor& before, const StateDescriptor& after) {
   return LayoutComparison(before, after).run();
 }
 
-void detail::StateTableBuilder::add_part(std::uint32_t owner, std::string_view name, std::uint32_t type) {
+std::string StateChange::text() const {
+  return fmt::format("state{} {}", path.empty() ? "" : " field " + path, what);
+}
+
+std::string detail::StateTable::name_of(std::uint32_t index) const {
+  return type_name(types_, types_[index], 4);
+}
+
+std::pair<std::uint32_t, bool> detail::StateTable::find_or_add(const char* identity, std::string_view kind,
+                                                               std::uint32_t bytes, std::uint32_t alignment) {
+  const auto index = static_cast<std::uint32_t>(std::ranges::find(identities_, identity) - identities_.begin());
+  if (index < identities_.size()) return {index, false};
+  identities_.push_back(identity);
+  types_.push_back({std::string(kind), bytes, alignment});
+  code_.emplace_back();
+  return {index, true};
+}
+
+void detail::StateTable::add_part(std::uint32_t owner, std::string_view name, std::uint32_t type) {
   std::vector<StatePart>& parts = types_[owner].parts;
   // State has no padding, so each field starts where the previous one ends.
   const std::uint32_t offset =

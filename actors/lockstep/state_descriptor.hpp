@@ -5,7 +5,7 @@
 /// changes between programs, and lets StateView read state without the actor's code.
 ///
 /// The descriptor is the same with every compiler. It omits C++ type names, and describes an enum as its underlying
-/// integer. It is immutable and thread-safe.
+/// integer with named values. It is immutable and thread-safe.
 
 #include <cstdint>
 #include <expected>
@@ -13,9 +13,13 @@
 #include <string_view>
 #include <vector>
 
+#include "lockstep/detail/enumerators.hpp"
 #include "lockstep/detail/persistent.hpp"
+#include "lockstep/detail/type_code.hpp"
 
 namespace lockstep {
+
+enum class TimerId : std::uint64_t;
 
 /// A field of a struct, or an element type of a container.
 struct StatePart {
@@ -31,6 +35,7 @@ struct StateType {
   std::uint32_t alignment = 0;
   std::uint64_t parameter = 0;  ///< ContainerTraits::parameter, or 0.
   std::vector<StatePart> parts = {};
+  detail::Enumerators enumerators = {};  ///< The named values of an enum.
   friend bool operator==(const StateType&, const StateType&) = default;
 };
 
@@ -39,7 +44,8 @@ class StateDescriptor {
   /// Merges the equivalent entries of `types`, a valid table that starts with the root type.
   explicit StateDescriptor(const std::vector<StateType>& types);
 
-  /// Returns a version line, then one line per type: `KIND BYTES ALIGNMENT PARAMETER [NAME@OFFSET:TYPE]...`.
+  /// Returns a version line, then one line per type: `KIND BYTES ALIGNMENT PARAMETER [NAME@OFFSET:TYPE]...`. An enum
+  /// has `NAME=VALUE` items in place of the fields.
   [[nodiscard]] std::string encode() const;
   /// Parses and validates untrusted text. Accepts containers of other layout versions, so that compare() can name them.
   [[nodiscard]] static std::expected<StateDescriptor, std::string> decode(std::string_view text);
@@ -62,6 +68,9 @@ class StateDescriptor {
 struct StateChange {
   std::string path;  ///< Such as `accounts[].owner`. `[key]` is the key type of a map. Empty for the root type.
   std::string what;  ///< Such as "was removed" or "changed type from int64 to int32".
+
+  /// Returns a sentence such as "state field owner was removed".
+  [[nodiscard]] std::string text() const;
 };
 
 /// Lists the layout changes from `before` to `after`. The result is empty only if both read an image in the same way.
@@ -70,23 +79,26 @@ struct StateChange {
 
 namespace detail {
 
-class StateTableBuilder {
+/// Has one entry for each C++ type in an actor's state. Unlike a StateDescriptor, it includes their code.
+class StateTable {
  public:
   /// Adds T and the types in it, unless T is present. Returns the index of T.
   template <class T>
   std::uint32_t add() {
     static char identity;  // Its address identifies T. Not const, so that the linker cannot merge instances.
-    std::uint32_t index = 0;
-    while (index < identities_.size() && identities_[index] != &identity) ++index;
-    if (index < identities_.size()) return index;
-    identities_.push_back(&identity);
-    types_.push_back({std::string(kind_of<T>()), sizeof(T), alignof(T)});
+    const auto [index, is_new] = find_or_add(&identity, kind_of<T>(), sizeof(T), alignof(T));
+    if (!is_new) return index;
+    fill_type_code<T>(code_[index]);
+    if constexpr (std::is_enum_v<T> && !is_one_of<T, TimerId, std::byte>)
+      types_[index].enumerators = enumerators_of<T>();
     if constexpr (Container<T>) types_[index].parameter = ContainerTraits<T>::parameter;
     constexpr auto parts = parts_of<T>();
     if constexpr (parts.size != 0) add_parts<T>(index, parts, std::make_index_sequence<parts.size>{});
     return index;
   }
   [[nodiscard]] const std::vector<StateType>& types() const { return types_; }
+  [[nodiscard]] const TypeCode& code(std::uint32_t index) const { return code_[index]; }
+  [[nodiscard]] std::string name_of(std::uint32_t index) const;
 
  private:
   template <class T>
@@ -110,19 +122,31 @@ class StateTableBuilder {
       (add_part(owner, field_name<T, Index>, add<std::remove_cv_t<Parts>>()), ...);
     }
   }
+  std::pair<std::uint32_t, bool> find_or_add(const char* identity, std::string_view kind, std::uint32_t bytes,
+                                             std::uint32_t alignment);
   void add_part(std::uint32_t owner, std::string_view name, std::uint32_t type);
 
   std::vector<const char*> identities_;  // One address per C++ type, in the order of types_.
   std::vector<StateType> types_;
+  std::vector<TypeCode> code_;
 };
+
+/// Returns the table whose first entry is T.
+template <class T>
+[[nodiscard]] const StateTable& state_table() {
+  static const StateTable table = [] {
+    StateTable built;
+    built.add<T>();
+    return built;
+  }();
+  return table;
+}
 
 }  // namespace detail
 
 template <PersistentElement T>
 [[nodiscard]] StateDescriptor describe_state() {
-  detail::StateTableBuilder table;
-  table.add<T>();
-  return StateDescriptor(table.types());
+  return StateDescriptor(detail::state_table<T>().types());
 }
 
 }  // namespace lockstep

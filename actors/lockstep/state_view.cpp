@@ -26,11 +26,11 @@ std::optional<StateEntry> take_field(const StateView& view, const StateReader& r
   if (path.starts_with('.')) path.remove_prefix(1);
   const std::string_view name = path.substr(0, path.find_first_of(".["));
   path.remove_prefix(name.size());
-  std::string names;
-  for (std::uint64_t i = 0; const StatePart& field : reader.type().parts) {
-    if (field.name == name) return reader.at(i);
-    names += (i++ == 0 ? "" : ", ") + field.name;
+  for (std::uint64_t i = 0; i < reader.type().parts.size(); ++i) {
+    if (reader.type().parts[i].name == name) return reader.at(i);
   }
+  std::string names;
+  for (const StatePart& field : reader.type().parts) names += (names.empty() ? "" : ", ") + field.name;
   throw StateError(fmt::format("no field is named '{}'; the fields are: {}", name, names));
 }
 
@@ -204,6 +204,14 @@ std::optional<StateView> StateView::find(std::string_view path) const {
 }
 
 StateView StateView::operator[](std::string_view path) const {
+  // A migrate() hook reads fields of millions of values, so a plain field name is not parsed.
+  for (const StatePart& field : type_->parts) {
+    if (field.name != path || path.empty()) continue;
+    StateView child = *this;
+    child.type_ = &descriptor_->type(field);
+    child.offset_ += field.offset;
+    return child;
+  }
   const std::optional<StateView> view = find(path);
   if (!view) throw StateError(fmt::format("{}: no such element", path));
   return *view;
@@ -233,6 +241,14 @@ std::optional<StateLocation> StateView::locate(std::uint64_t image_offset) const
   return StateLocator(image_offset).run(*this);
 }
 
+std::string_view StateView::enumerator() const {
+  const auto stored = static_cast<std::int64_t>(integer(INT64_MIN, UINT64_MAX));
+  for (const auto& [name, value] : type_->enumerators) {
+    if (value == stored) return name;
+  }
+  return {};
+}
+
 std::string_view StateView::string() const {
   StateWalk walk;
   const StateReader reader(*this, walk);
@@ -248,6 +264,13 @@ double StateView::real() const {
 }
 
 detail::WideInt StateView::integer(detail::WideInt min, detail::WideInt max) const {
+  // A migrate() hook reads millions of plain integers, which need no StateReader.
+  using namespace std::string_view_literals;
+  if ((type_->kind == "int"sv || type_->kind == "uint"sv) && type_->bytes <= 8 &&
+      offset_ + type_->bytes <= image_.size()) {
+    const auto value = detail::load_integer(*type_, {reinterpret_cast<const char*>(&image_[offset_]), type_->bytes});
+    if (value >= min && value <= max) return value;
+  }
   StateWalk walk;
   const StateReader reader(*this, walk);
   if (!detail::is_integer(reader.type())) throw_wrong_type(*this, "an integer");

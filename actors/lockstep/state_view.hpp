@@ -44,7 +44,9 @@ struct StateLocation {
 };
 
 namespace detail {
+class StateConverter;
 class StateReader;
+void copy_state(const StateView& old, const StateTable& table, std::byte* object);
 __extension__ using WideInt = __int128;
 }  // namespace detail
 
@@ -84,9 +86,21 @@ class StateView {
     } else if constexpr (std::same_as<T, double>) {
       return real();
     } else {
-      static_assert(std::integral<T>, "lockstep: StateView::as() needs an integer, bool, double or std::string_view");
+      static_assert(std::integral<T>,
+                    "lockstep: StateView::as() needs an integer, bool, double or std::string_view; use copy_to() for "
+                    "other types");
       return static_cast<T>(integer(std::numeric_limits<T>::min(), std::numeric_limits<T>::max()));
     }
+  }
+
+  /// Returns the name of an enum's value, or "" if the value has no name.
+  [[nodiscard]] std::string_view enumerator() const;
+
+  /// Stores the value in `target`, which may be any state type. Converts it as an upgrade converts a field, including
+  /// the hooks of the structs in `target`. Call only in a migrate() hook. An impossible conversion cancels the upgrade.
+  template <PersistentElement T>
+  void copy_to(T& target) const {
+    detail::copy_state(*this, detail::state_table<T>(), reinterpret_cast<std::byte*>(&target));
   }
 
   /// Returns the value on one line, with at most `limit` elements of each container.
@@ -99,6 +113,7 @@ class StateView {
   [[nodiscard]] std::optional<StateLocation> locate(std::uint64_t image_offset) const;
 
  private:
+  friend class detail::StateConverter;
   friend class detail::StateReader;
 
   [[nodiscard]] std::string_view string() const;

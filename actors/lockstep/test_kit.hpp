@@ -55,6 +55,12 @@ struct TestKitOptions {
   /// If true, send() and together() also deliver the messages that exceed `max_rounds`, and fail the test after 10,000
   /// batches. If false, they run one batch, so that a test can send requests during a long chain of messages.
   bool run_deferred = true;
+  std::uint32_t release = 1;                     ///< See Program::release.
+  std::vector<std::string> retired_actors = {};  ///< See Program::retired_actors.
+  /// A snapshot file to start from, which replaces `seed` and `start`. Its limits apply unless `limits` is set. A
+  /// snapshot of the previous release is migrated in memory. The constructor throws TestFailure if the migration fails
+  /// or gives two different results.
+  std::string snapshot = {};
 };
 
 /// The non-template base of TestKit.
@@ -117,6 +123,8 @@ class TestKitCore {
   [[nodiscard]] Time now() const;
   /// Returns the hash of all actor state.
   [[nodiscard]] Digest hash() const;
+  /// Writes the current state as a snapshot file in `directory`, for the tests of the next release. Returns its path.
+  std::string save_snapshot(const std::string& directory);
 
   /// Returns an actor's state, which is valid until the next handler runs. Throws TestFailure if the actor does not
   /// exist.

@@ -39,6 +39,15 @@ Result<SnapshotReader> SnapshotReader::open(Disk& disk, const std::string& path,
   return reader;
 }
 
+SnapshotReader::SnapshotReader(std::string name, SnapshotContents parts, std::unique_ptr<SharedMemory> images)
+    : path_(std::move(name)),
+      header_(parts.header),
+      manifest_(std::move(parts.manifest)),
+      shards_(std::move(parts.shards)),
+      arenas_(std::move(parts.arenas)),
+      memory_(std::move(images)),
+      buffered_(memory_->bytes()) {}
+
 std::unexpected<Error> SnapshotReader::corrupt(const std::string& what) const {
   return fail(ErrorCode::corrupt, fmt::format("{}: {}; the snapshot cannot be used", path_, what));
 }
@@ -164,6 +173,14 @@ Result<void> SnapshotReader::read_image(const SnapshotArena& arena, std::span<st
     if (!all_zero(page)) std::memcpy(into.data() + done, page.data(), page.size());
   }
   return {};
+}
+
+Result<void> SnapshotReader::read_verified_image(const SnapshotArena& arena, std::vector<std::byte>& image) {
+  image.clear();
+  image.resize(arena.image_bytes);
+  LOCKSTEP_TRY(read_image(arena, image));
+  if (arena_digest(image) == arena.digest) return {};
+  return corrupt(fmt::format("digest mismatch in the arena at offset {}", arena.offset));
 }
 
 std::unexpected<Error> SnapshotVerifier::corrupt(const std::string& what) const {

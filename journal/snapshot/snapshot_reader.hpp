@@ -12,16 +12,27 @@
 #include <vector>
 
 #include "base/error.hpp"
+#include "base/shared_memory.hpp"
 #include "base/state_digest.hpp"
 #include "journal/disk/owned_file.hpp"
 #include "journal/format/snapshot_format.hpp"
 
 namespace lockstep {
 
+/// Everything in a snapshot except the images of the arenas.
+struct SnapshotContents {
+  SnapshotHeader header;
+  std::vector<std::byte> manifest = {};
+  std::vector<SnapshotShard> shards = {};
+  std::vector<SnapshotArena> arenas = {};
+};
+
 class SnapshotReader {
  public:
   /// Opens a snapshot. `mode` is `read`, or `write_direct` to bypass the page cache.
   [[nodiscard]] static Result<SnapshotReader> open(Disk& disk, const std::string& path, OpenMode mode = OpenMode::read);
+  /// Reads a snapshot whose images are in memory. Its digest() is zero, and a SnapshotVerifier cannot check it.
+  SnapshotReader(std::string name, SnapshotContents parts, std::unique_ptr<SharedMemory> images);
 
   [[nodiscard]] const std::string& path() const { return path_; }
   [[nodiscard]] const SnapshotHeader& header() const { return header_; }
@@ -34,10 +45,15 @@ class SnapshotReader {
   [[nodiscard]] std::span<const std::byte> manifest() const { return manifest_; }
   [[nodiscard]] const std::vector<SnapshotShard>& shards() const { return shards_; }
   [[nodiscard]] const std::vector<SnapshotArena>& arenas() const { return arenas_; }
+  [[nodiscard]] SnapshotContents contents() const { return {header_, manifest_, shards_, arenas_}; }
+  /// Returns null if the snapshot is a file.
+  [[nodiscard]] const SharedMemory* memory() const { return memory_.get(); }
 
   /// Copies the saved memory of `arena`, which may be any entry of arenas(). `into` must hold `arena.image_bytes`
   /// zeroed bytes, because all-zero pages are skipped to save physical memory.
   [[nodiscard]] Result<void> read_image(const SnapshotArena& arena, std::span<std::byte> into);
+  /// Replaces `image` with the saved memory of `arena`, and checks its digest.
+  [[nodiscard]] Result<void> read_verified_image(const SnapshotArena& arena, std::vector<std::byte>& image);
   /// Returns `bytes` bytes at a file offset, at most 4096. The result is valid until the next read.
   [[nodiscard]] Result<std::span<const std::byte>> view(std::uint64_t offset, std::size_t bytes);
 
@@ -52,7 +68,7 @@ class SnapshotReader {
   [[nodiscard]] Result<void> read_at(std::uint64_t offset, std::span<std::byte> into);
   [[nodiscard]] std::unexpected<Error> corrupt(const std::string& what) const;
 
-  Disk* disk_;
+  Disk* disk_ = nullptr;
   std::string path_;
   OwnedFile file_;
   SnapshotHeader header_;
@@ -61,8 +77,9 @@ class SnapshotReader {
   std::vector<std::byte> manifest_;
   std::vector<SnapshotShard> shards_;
   std::vector<SnapshotArena> arenas_;
+  std::unique_ptr<SharedMemory> memory_;
   AlignedBuffer buffer_;
-  std::span<const std::byte> buffered_;  // The valid part of buffer_.
+  std::span<const std::byte> buffered_;  // The valid part of buffer_, or all of memory_.
   std::uint64_t buffered_offset_ = 0;    // File offset of buffered_.
 };
 

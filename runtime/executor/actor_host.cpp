@@ -252,12 +252,12 @@ std::int64_t ActorHost::earliest_deadline_ns() {
 }
 
 Result<void> ActorHost::restore_arena(std::uint32_t number, std::uint32_t actor_type, std::uint64_t key,
-                                      std::uint64_t image_bytes, const ShardMemory::Fill& fill) {
+                                      std::uint64_t image_bytes, GrowingBuffer buffer) {
   Shard& shard = *shards_[number];
   const std::uint32_t index = shard.memory().arena_count();
   if (actor_type == 0) {
     if (key >= Shard::own_arenas) return fail(ErrorCode::corrupt, "snapshot contains an unknown internal shard arena");
-    return shard.restore_own(static_cast<std::uint32_t>(key), image_bytes, fill);
+    return shard.restore_own(static_cast<std::uint32_t>(key), image_bytes, std::move(buffer));
   }
   const ActorType* const type = application_.actor(actor_type);
   const Address address{actor_type, 0, key};
@@ -265,7 +265,7 @@ Result<void> ActorHost::restore_arena(std::uint32_t number, std::uint32_t actor_
     return fail(ErrorCode::incompatible,
                 fmt::format("snapshot arena {} of shard {} belongs to an actor of an unknown type or of another shard",
                             index, number));
-  const auto actor = LOCKSTEP_TRY(shard.restore_actor(address, *type, image_bytes, fill));
+  const auto actor = LOCKSTEP_TRY(shard.restore_actor(address, *type, image_bytes, std::move(buffer)));
   ActorTimers(*actor->arena, actor->header()).for_each([&](std::int64_t deadline_ns, TimerId id) {
     timers_.add({deadline_ns, address, id, actor->header().born});
   });

@@ -86,7 +86,7 @@ class ActorHost {
   /// Restores one snapshot arena into a new host; call in snapshot order. `key` is the actor key, or the index of an
   /// internal shard arena if `actor_type` is 0. The host is unusable after an error.
   [[nodiscard]] Result<void> restore_arena(std::uint32_t number, std::uint32_t actor_type, std::uint64_t key,
-                                           std::uint64_t image_bytes, const ShardMemory::Fill& fill);
+                                           std::uint64_t image_bytes, GrowingBuffer buffer);
 
   /// Returns an actor of this executor, or null. The result is valid until the next call to this object.
   [[nodiscard]] Actor* find(const Address& address) {

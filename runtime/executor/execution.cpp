@@ -106,7 +106,7 @@ Result<void> Execution::restore(SnapshotReader& snapshot) {
                 fmt::format("snapshot {} has {} shards and batch index {}; expected {} shards and batch index {}",
                             snapshot.path(), snapshot.header().shard_count, snapshot.header().index, genesis_.shards,
                             options_.last_index));
-  LOCKSTEP_TRY(load_snapshot(snapshot, executors_));
+  LOCKSTEP_TRY(load_snapshot(snapshot, executors_, /*take_memory=*/true));
   const Checkpoint restored = end(batch_at(position_of(snapshot.header())));
   if (restored.root == snapshot.header().root && restored.effects == snapshot.header().effects) return {};
   return fail(ErrorCode::diverged, fmt::format("snapshot {}: restored state hashes to {}, expected {}", snapshot.path(),

@@ -66,8 +66,8 @@ class Executor {
 
   /// These three functions load a snapshot into a new executor. Restore every shard first, then call resume().
   [[nodiscard]] Result<void> restore_arena(std::uint32_t number, std::uint32_t actor_type, std::uint64_t key,
-                                           std::uint64_t image_bytes, const ShardMemory::Fill& fill) {
-    return host_.restore_arena(number, actor_type, key, image_bytes, fill);
+                                           std::uint64_t image_bytes, GrowingBuffer buffer) {
+    return host_.restore_arena(number, actor_type, key, image_bytes, std::move(buffer));
   }
   void restore_effects(std::uint32_t number, const Digest& effects) { host_.shard(number).effects = effects; }
   void resume(const JournalPosition& position);

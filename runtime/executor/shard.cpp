@@ -59,14 +59,14 @@ void Shard::remove(const Address& address, std::uint64_t hash) {
   deselect();
 }
 
-Result<void> Shard::restore_own(std::uint32_t index, std::uint64_t image_bytes, const ShardMemory::Fill& fill) {
-  LOCKSTEP_TRY(memory_.restore(index, image_bytes, fill));
+Result<void> Shard::restore_own(std::uint32_t index, std::uint64_t image_bytes, GrowingBuffer buffer) {
+  LOCKSTEP_TRY(memory_.restore(index, image_bytes, std::move(buffer)));
   if (index == session_arena) sessions_.emplace(memory_.arena(session_arena), genesis_);
   return {};
 }
 
 Result<Actor*> Shard::restore_actor(const Address& address, const ActorType& type, std::uint64_t image_bytes,
-                                    const ShardMemory::Fill& fill) {
+                                    GrowingBuffer buffer) {
   const auto reject = [&](const char* reason) {
     return fail(ErrorCode::corrupt,
                 fmt::format("actor {} with key {} {}; the snapshot cannot be used", type.name, address.key, reason));
@@ -75,7 +75,7 @@ Result<Actor*> Shard::restore_actor(const Address& address, const ActorType& typ
   if (image_bytes < sizeof(ArenaHeader) + first_block_bytes(type)) return reject("is truncated");
   Actor* const actor = create(address, address_hash(address), type);
   if (actor == nullptr) return reject("exceeds shard_memory_bytes");
-  LOCKSTEP_TRY(memory_.restore(memory_.arena_count() - 1, image_bytes, fill));
+  LOCKSTEP_TRY(memory_.restore(memory_.arena_count() - 1, image_bytes, std::move(buffer)));
   if (actor->header().self != address || actor->header().stopped != 0) return reject("has an invalid header");
   return actor;
 }

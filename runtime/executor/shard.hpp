@@ -81,12 +81,14 @@ class Shard {
 
   /// Number of arenas for the shard's own data (deferred messages and sessions). The actors' arenas come after them.
   static constexpr std::uint32_t own_arenas = 2;
+  /// Index of the internal arena that holds the deferred messages.
+  static constexpr std::uint32_t deferred_arena = 0;
   [[nodiscard]] ShardMemory& memory() { return memory_; }
   /// Restores internal arena `index` of a new shard. The shard is unusable after an error.
-  [[nodiscard]] Result<void> restore_own(std::uint32_t index, std::uint64_t image_bytes, const ShardMemory::Fill& fill);
+  [[nodiscard]] Result<void> restore_own(std::uint32_t index, std::uint64_t image_bytes, GrowingBuffer buffer);
   /// Adds an actor whose memory is read from a snapshot. The shard is unusable after an error.
   [[nodiscard]] Result<Actor*> restore_actor(const Address& address, const ActorType& type, std::uint64_t image_bytes,
-                                             const ShardMemory::Fill& fill);
+                                             GrowingBuffer buffer);
 
   /// Returns the digest of the shard's state. Call only between handlers.
   [[nodiscard]] Digest state_digest() { return memory_.digest(); }

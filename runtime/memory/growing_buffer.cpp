@@ -10,6 +10,7 @@
 
 #include "base/aligned_buffer.hpp"
 #include "base/log.hpp"
+#include "base/shared_memory.hpp"
 
 namespace lockstep {
 
@@ -53,10 +54,25 @@ std::byte* grow_on_heap(std::span<std::byte> old, std::size_t size) {
   return memory;
 }
 
-std::byte* move_to_mapping(std::span<std::byte> old, std::size_t size) {
+std::byte* map_zeros(std::size_t size) {
   std::byte* const memory = require_memory(
       ::mmap(nullptr, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0), size);
   ::madvise(memory, size, MADV_NOHUGEPAGE);  // A huge page would use 2 MiB for one written byte.
+  return memory;
+}
+
+/// Moves the shared pages and the private pages of `old` separately, because mremap(2) handles only one mapping.
+std::byte* grow_after_shared_pages(std::span<std::byte> old, std::size_t shared, std::size_t size) {
+  constexpr int flags = MREMAP_MAYMOVE | MREMAP_FIXED;
+  std::byte* const memory = map_zeros(size);
+  require_memory(::mremap(old.data(), shared, shared, flags, memory), size);
+  if (old.size() > shared)
+    require_memory(::mremap(old.data() + shared, old.size() - shared, size - shared, flags, memory + shared), size);
+  return memory;
+}
+
+std::byte* move_to_mapping(std::span<std::byte> old, std::size_t size) {
+  std::byte* const memory = map_zeros(size);
   std::ranges::copy(old, memory);
   free_to_heap(old);
   return memory;
@@ -64,8 +80,16 @@ std::byte* move_to_mapping(std::span<std::byte> old, std::size_t size) {
 
 }  // namespace
 
+GrowingBuffer::GrowingBuffer(const SharedMemory& memory, std::size_t offset, std::size_t size)
+    : shared_bytes_(round_up(size, SharedMemory::host_page_bytes())) {
+  void* const pages = ::mmap(nullptr, shared_bytes_, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_POPULATE,
+                             memory.descriptor(), static_cast<off_t>(offset));
+  bytes_ = {require_memory(pages, size), shared_bytes_};
+}
+
 GrowingBuffer::~GrowingBuffer() {
-  if (bytes_.size() >= mapped_bytes) {
+  if (shared_bytes_ != 0) ::madvise(data(), shared_bytes_, MADV_REMOVE);
+  if (shared_bytes_ != 0 || bytes_.size() >= mapped_bytes) {
     ::munmap(data(), bytes_.size());
   } else if (!bytes_.empty()) {
     free_to_heap(bytes_);
@@ -74,7 +98,9 @@ GrowingBuffer::~GrowingBuffer() {
 
 void GrowingBuffer::grow(std::size_t size) {
   size = round_up(std::max(size, bytes_.size() + bytes_.size() / 8), 16);
-  if (size < mapped_bytes) {
+  if (shared_bytes_ != 0) {
+    bytes_ = {grow_after_shared_pages(bytes_, shared_bytes_, size), size};
+  } else if (size < mapped_bytes) {
     bytes_ = {grow_on_heap(bytes_, size), size};
   } else if (bytes_.size() < mapped_bytes) {
     bytes_ = {move_to_mapping(bytes_, size), size};

@@ -15,14 +15,23 @@
 
 namespace lockstep {
 
+class SharedMemory;
+
 class GrowingBuffer {
  public:
   static constexpr std::size_t mapped_bytes = std::size_t{4} << 20;
 
   GrowingBuffer() = default;
-  GrowingBuffer(GrowingBuffer&& other) noexcept : bytes_(std::exchange(other.bytes_, {})) {}
+  explicit GrowingBuffer(std::size_t size) { reserve(size); }
+  /// Takes over the pages of `memory` that hold `size` bytes from `offset`, which must be the start of a page. The
+  /// pages are never copied, and the destructor removes them from `memory`. A forked process shares them with its
+  /// parent.
+  GrowingBuffer(const SharedMemory& memory, std::size_t offset, std::size_t size);
+  GrowingBuffer(GrowingBuffer&& other) noexcept
+      : bytes_(std::exchange(other.bytes_, {})), shared_bytes_(std::exchange(other.shared_bytes_, 0)) {}
   GrowingBuffer& operator=(GrowingBuffer&& other) noexcept {
     std::swap(bytes_, other.bytes_);
+    std::swap(shared_bytes_, other.shared_bytes_);
     return *this;
   }
   ~GrowingBuffer();
@@ -38,6 +47,7 @@ class GrowingBuffer {
   void grow(std::size_t size);
 
   std::span<std::byte> bytes_;
+  std::size_t shared_bytes_ = 0;  // Size of the start of bytes_ that came from a SharedMemory.
 };
 
 /// An array in a GrowingBuffer. New elements are zero.

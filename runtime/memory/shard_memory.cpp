@@ -56,7 +56,7 @@ void ShardMemory::remove(std::uint32_t index) {
   tree_.mark(index);
 }
 
-Result<void> ShardMemory::restore(std::uint32_t index, std::uint64_t image_bytes, const Fill& fill) {
+Result<void> ShardMemory::restore(std::uint32_t index, std::uint64_t image_bytes, GrowingBuffer buffer) {
   const std::uint64_t capacity_bytes = arena(index).capacity_bytes();
   const auto reject = [&] {
     return fail(ErrorCode::corrupt, fmt::format("snapshot image of {} bytes is invalid for an arena of {} bytes",
@@ -64,9 +64,9 @@ Result<void> ShardMemory::restore(std::uint32_t index, std::uint64_t image_bytes
   };
   if (image_bytes > capacity_bytes) return reject();
   Slot slot;
+  slot.buffer = std::move(buffer);
   reserve(slot, image_bytes);
   const std::span<std::byte> restored = slot.buffer.bytes().first(image_bytes);
-  LOCKSTEP_TRY(fill(restored));
   if (!Arena::is_image(restored, capacity_bytes)) return reject();
   if (index >= internal_.size()) quota_.used_bytes += image_bytes - image(index).size();
   slots_[index] = std::move(slot);

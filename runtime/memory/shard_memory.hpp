@@ -13,7 +13,6 @@
 #include <cstddef>
 #include <cstdint>
 #include <deque>
-#include <functional>
 #include <memory>
 #include <span>
 #include <vector>
@@ -76,10 +75,9 @@ class ShardMemory final : private ArenaOwner {
   /// Removes an actor's arena. The last arena is renumbered to fill the gap.
   void remove(std::uint32_t index);
 
-  /// Callback that writes an arena's saved contents into `image`, which is zero.
-  using Fill = std::function<Result<void>(std::span<std::byte> image)>;
-  /// Replaces an arena's contents. Fails without a change if `fill` fails or the image is invalid for the arena.
-  [[nodiscard]] Result<void> restore(std::uint32_t index, std::uint64_t image_bytes, const Fill& fill);
+  /// Replaces an arena's memory with `buffer`, which holds an image followed by zeros. Fails without a change if the
+  /// image is invalid for the arena.
+  [[nodiscard]] Result<void> restore(std::uint32_t index, std::uint64_t image_bytes, GrowingBuffer buffer);
 
   [[nodiscard]] std::uint32_t arena_count() const { return static_cast<std::uint32_t>(slots_.size()); }
   /// Returns an arena's handle. An actor's handle is valid until remove() or until this is called for another actor.

@@ -32,11 +32,10 @@ bool same(std::span<const std::byte> one, std::span<const std::byte> other) {
   return one.size() == other.size() && std::memcmp(one.data(), other.data(), one.size()) == 0;
 }
 
-ShardMemory::Fill copy_of(std::span<const std::byte> image) {
-  return [image](std::span<std::byte> into) -> Result<void> {
-    std::ranges::copy(image, into.begin());
-    return {};
-  };
+GrowingBuffer copy_of(std::span<const std::byte> image) {
+  GrowingBuffer copy(image.size());
+  std::ranges::copy(image, copy.data());
+  return copy;
 }
 
 struct Fixture {

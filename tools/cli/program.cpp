@@ -6,7 +6,8 @@
 namespace lockstep {
 
 int run_program(const Application& application, const Program& program, int argc, char** argv) {
-  return run_command_line(&application, program, argc, argv);
+  const Application released = application.as_release(program.release, program.retired_actors);
+  return run_command_line(&released, program, argc, argv);
 }
 
 }  // namespace lockstep

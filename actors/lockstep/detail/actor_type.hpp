@@ -58,7 +58,7 @@ struct ActorType {
   std::uint32_t id = 0;
   std::uint32_t root_bytes = 0;
   const char* name = nullptr;
-  StateDescriptor (*describe)() = nullptr;             ///< Builds the descriptor of the actor struct.
+  const detail::StateTable& (*table)() = nullptr;      ///< Returns the types in the actor struct.
   std::uint64_t arena_bytes = 0;                       ///< Maximum size of one actor's state.
   void (*construct)(std::byte* root) = nullptr;        ///< Constructs the actor at `root`. The caller zeroes it first.
   void (*start)(std::byte* root, Context&) = nullptr;  ///< Calls the actor's start() method. Null if it has none.
@@ -66,6 +66,7 @@ struct ActorType {
   std::span<const std::uint32_t> sends;  ///< Ids of the message types that this actor type may send.
   std::span<const CallType> calls;
 
+  [[nodiscard]] StateDescriptor describe() const { return StateDescriptor(table().types()); }
   /// Returns null if the message is not listed in Calls.
   [[nodiscard]] const CallType* find_call(std::uint32_t request_type) const {
     const auto found = std::ranges::find(calls, request_type, &CallType::request_type);
@@ -241,7 +242,7 @@ consteval ActorType make_actor_type() {
     result.root_bytes = static_cast<std::uint32_t>(sizeof(A));
     result.name = A::name;
     result.arena_bytes = arena_bytes_of<A>();
-    if constexpr (check_state<A>()) result.describe = describe_state<A>;
+    if constexpr (check_state<A>()) result.table = state_table<A>;
     result.construct = construct<A>;
     if constexpr (Starts<A>) result.start = start<A>;
     result.handlers = HandlerTable<A, AcceptsOf<A>, ReceivesOf<A>>::value;

@@ -164,14 +164,33 @@ class alignas(8) BasicMap {
   [[nodiscard]] const Index& index() const { return index_; }
 
  private:
-  /// Adds an entry whose key is absent. Constructs the key and value separately, so that padding stays zero.
+  template <class M>
+  friend std::byte* insert_stored_key(std::byte* map, std::string_view stored);
+
+  /// Adds an entry during a migration, which usually adds keys in ascending order. Returns null if `key` exists.
+  V* add_migrated(Key key) {
+    if constexpr (Index::is_ordered) {
+      if (index_.can_append(key)) {
+        const Link link = make_entry(key);
+        index_.append(link);
+        return &Index::entry(link).second;
+      }
+    }
+    return contains(key) ? nullptr : &Index::entry(add(key).link).second;
+  }
+  /// Adds an entry whose key is absent.
   template <class... Value>
   [[gnu::noinline]] Position add(Key key, Value&&... value) {
+    return index_.insert(make_entry(key, std::forward<Value>(value)...));
+  }
+  /// Constructs the key and value separately, so that padding stays zero.
+  template <class... Value>
+  [[gnu::always_inline]] static Link make_entry(Key key, Value&&... value) {
     const Link link = allocate_block(Index::block_bytes());
     value_type& entry = writable(Index::entry(link));
     ::new (static_cast<void*>(const_cast<K*>(&entry.first))) K(Traits::make(key));
     ::new (static_cast<void*>(&entry.second)) V(std::forward<Value>(value)...);
-    return index_.insert(link);
+    return link;
   }
   void remove(Position position) {
     index_.erase(position);

@@ -6,12 +6,6 @@
 #include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
-namespace {
-
-/// Pending calls to other actors are stored in timer slots. This message type distinguishes them from real timers.
-constexpr std::uint32_t call_slot_type = 0;
-
-}  // namespace
 
 TimerId ActorCalls::open(const Address& callee, std::uint32_t request_type, std::span<const std::byte> request,
                          std::uint32_t answer_bytes) {

@@ -21,6 +21,9 @@
 
 namespace lockstep {
 
+/// Pending calls to other actors are stored in timer slots. This message type distinguishes them from real timers.
+inline constexpr std::uint32_t call_slot_type = 0;
+
 struct CallRecord {
   Address callee = {};
   std::uint32_t request_type = 0;

@@ -139,6 +139,7 @@ std::string attributes_text(const SchemaAttributes* attributes) {
   std::string text;
   if (attributes == nullptr) return text;
   for (const reflection::KeyValue* attribute : *attributes) {
+    if (std::ranges::count(kept_attributes, attribute->key()->string_view()) == 0) continue;
     const std::string value = flatbuffers::GetString(attribute->value());  // flatc stores "0" if there is no value.
     text += fmt::format(", {}{}", attribute->key()->str(), value == "0" ? "" : " " + value);
   }

@@ -98,6 +98,17 @@ class MapTree {
     add_leaf(path, right);
     return index < leaf.count ? position(leaf, index) : position(leaf_at(right), index - leaf.count);
   }
+  /// Returns true if `key` follows all other keys and fits in the last leaf. append() can then replace insert().
+  [[nodiscard]] bool can_append(Key key) const {
+    if (size_ == 0) return false;
+    const MapLeaf& leaf = leaf_at(last_);
+    return leaf.count < MapLeaf::capacity && Traits::less(key_of(leaf.links[leaf.count - 1]), key);
+  }
+  void append(Link link) {
+    MapLeaf& leaf = leaf_at(last_);
+    leaf.insert(leaf.count, label_of(key_of(link)), link);
+    ++size_;
+  }
   /// Unlinks the entry at `at`, which must be up to date (see checked()). The caller frees the entry.
   void erase(Position at) {
     auto& leaf = const_cast<MapLeaf&>(*at.leaf);

@@ -17,10 +17,6 @@
 namespace lockstep::detail {
 namespace {
 
-// Pool and HashMap store their slots in segments that double in size. A directory block links the segments.
-constexpr std::uint64_t first_segment_slots = 8;
-constexpr std::uint64_t directory_links = 28;
-constexpr std::uint64_t slot_prefix_bytes = 8;  // Size of the header before a Pool object or a HashMap entry.
 constexpr std::uint32_t max_tree_levels = 32;
 
 std::uint64_t pool_slot_bytes(const StateType& object) {

@@ -1,0 +1,236 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/detail/conversion_plan.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <bit>
+
+namespace lockstep::detail {
+namespace {
+
+using ConversionStep = Conversion::Step;
+
+bool is_retired(const TypeCode* owner, std::string_view name) {
+  return owner != nullptr && std::ranges::count(owner->retires, name) != 0;
+}
+
+std::string_view name_after_renames(const TypeCode* owner, std::string_view name) {
+  for (std::size_t i = 0; owner != nullptr && i < owner->renames.size(); i += 2) {
+    if (owner->renames[i] == name) return owner->renames[i + 1];
+  }
+  return name;
+}
+
+/// Returns the step that builds a container, or nullopt for other types and for unknown container formats.
+std::optional<ConversionStep> container_step(std::string_view kind) {
+  using enum Conversion::Step;
+  static constexpr std::pair<std::string_view, ConversionStep> steps[] = {
+      {"string/1", string}, {"array", array}, {"optional/1", optional}, {"vector/1", vector},
+      {"ring/2", ring},     {"pool/1", pool}, {"map/2", map},           {"hash_map/2", map}};
+  for (const auto& [name, step] : steps) {
+    if (name == kind) return step;
+  }
+  return std::nullopt;
+}
+
+/// Returns true if the number type `is` can hold every value of `was`.
+bool holds_all_values(const StateType& was, TargetType is) {
+  if (was.kind == is->kind) return was.bytes <= is->bytes;
+  if (was.kind == "bool") return is->kind == "int" || is->kind == "uint";
+  return was.kind == "uint" && is->kind == "int" && was.bytes < is->bytes;
+}
+
+/// Returns the number of new units in one old unit of a Fixed or a duration, or 0 if that is not a whole number.
+WideInt unit_ratio(const StateType& was, TargetType is) {
+  WideInt old_unit = 1;
+  WideInt new_unit = 1;
+  if (was.kind == "fixed") {
+    for (std::uint64_t i = 0; i < is->parameter; ++i) old_unit *= 10;
+    for (std::uint64_t i = 0; i < was.parameter; ++i) new_unit *= 10;
+  } else if (was.parameter != is->parameter) {
+    old_unit = WideInt{was.parameter >> 32} * (is->parameter & UINT32_MAX);
+    new_unit = WideInt{is->parameter >> 32} * (was.parameter & UINT32_MAX);
+  }
+  return new_unit != 0 && old_unit % new_unit == 0 ? old_unit / new_unit : 0;
+}
+
+std::int64_t all_flags(const Enumerators& names) {
+  std::int64_t mask = 0;
+  for (const auto& [name, value] : names) mask |= std::has_single_bit(static_cast<std::uint64_t>(value)) ? value : 0;
+  return mask;
+}
+
+/// Returns true for a mask of all flags, such as flatc's ANY, that grew because a flag was added. A stored value must
+/// not gain that flag.
+bool is_grown_mask(const Enumerators& before, std::int64_t old_value, const Enumerators& after, std::int64_t value) {
+  return std::popcount(static_cast<std::uint64_t>(old_value)) > 1 && old_value == all_flags(before) &&
+         value == all_flags(after) && (value & old_value) == old_value &&
+         std::ranges::count(after, old_value, &Enumerators::value_type::second) == 0;
+}
+
+bool has_same_layout(const StateDescriptor& old, const StateType& was, TargetType is,
+                     std::set<std::pair<const StateType*, std::uint32_t>>& seen) {
+  if (!seen.emplace(&was, is.index).second) return true;
+  if (was.kind != is->kind || was.bytes != is->bytes || was.parameter != is->parameter ||
+      was.enumerators != is->enumerators || was.parts.size() != is->parts.size())
+    return false;
+  for (std::size_t i = 0; i < was.parts.size(); ++i) {
+    if (was.parts[i].name != is->parts[i].name || !has_same_layout(old, old.type(was.parts[i]), is.part(i), seen))
+      return false;
+  }
+  return true;
+}
+
+/// Returns true if a struct or array keeps all its bytes.
+bool is_plain_copy(const Conversion& whole) {
+  return whole.hook == nullptr && whole.was->bytes == whole.is->bytes && whole.parts.size() == whole.is->parts.size() &&
+         std::ranges::all_of(whole.parts, [](const Conversion::Part& part) {
+           return part.conversion->step == ConversionStep::copy && part.old_offset == part.new_offset;
+         });
+}
+
+}  // namespace
+
+const Conversion& ConversionPlan::plan(const StateType& was, TargetType is, const std::string& path,
+                                       const TypeCode* owner) {
+  const bool is_struct = is->kind == "struct";
+  const auto [entry, is_new] = conversions_.try_emplace({&was, &is.code(), is_struct ? nullptr : owner});
+  Conversion& result = entry->second;
+  if (!is_new) return result;
+  result = {.was = &was, .is = is};
+  const bool is_possible = is_struct                  ? plan_struct(result, path)
+                           : container_step(is->kind) ? plan_container(result, path, owner)
+                                                      : plan_number(result, path, owner);
+  if (!is_possible)
+    problems_.push_back({path, fmt::format("cannot be converted from {} to {} automatically; list the field in Retires "
+                                           "and set it in `void migrate(lockstep::From<{}>, lockstep::StateView old)`",
+                                           old_.name_of(was), is.table->name_of(is.index), from_)});
+  return result;
+}
+
+bool ConversionPlan::plan_number(Conversion& number, const std::string& path, const TypeCode* owner) {
+  // A Fixed, a duration or a time point is converted as the number that it stores.
+  while (!number.is->parts.empty()) {
+    if (number.was->kind != number.is->kind) return false;
+    number.scale *= unit_ratio(*number.was, number.is);
+    number.was = &old_.type(number.was->parts[0]);
+    number.is = number.is.part(0);
+  }
+  const bool is_real = number.is->kind == "float";
+  if (number.scale == 0 || (is_real && number.scale != 1) || !holds_all_values(*number.was, number.is)) return false;
+  if (!number.is->enumerators.empty()) plan_enum(number, path, owner);
+  number.step = is_real ? ConversionStep::real : ConversionStep::integer;
+  if (number.was->bytes == number.is->bytes && number.scale == 1 && !number.renumbered)
+    number.step = ConversionStep::copy;
+  return true;
+}
+
+void ConversionPlan::plan_enum(Conversion& number, const std::string& path, const TypeCode* owner) {
+  const Enumerators& before = number.was->enumerators;
+  const Enumerators& after = number.is->enumerators;
+  std::map<std::int64_t, std::int64_t> values;
+  bool has_changed = false;
+  for (const auto& [name, value] : before) {
+    const auto now = after.find(after.contains(name) ? std::string_view(name) : name_after_renames(owner, name));
+    if (now != after.end() && is_grown_mask(before, value, after, now->second)) continue;
+    has_changed = has_changed || now == after.end() || now->second != value;
+    if (now != after.end()) {
+      values[value] = now->second;
+    } else if (!is_retired(owner, name)) {
+      problems_.push_back({path, fmt::format("lost the enumerator {0}; add Renames<\"{0}\", \"NEW_NAME\"> to the "
+                                             "field's struct, or Retires<\"{0}\"> if no stored value uses it",
+                                             name)});
+    }
+  }
+  if (has_changed) number.renumbered = std::move(values);
+}
+
+bool ConversionPlan::plan_container(Conversion& container, const std::string& path, const TypeCode* owner) {
+  using enum Conversion::Step;
+  const StateType& was = *container.was;
+  const TargetType is = container.is;
+  const auto old_step = container_step(was.kind);
+  const auto step = container.step = *container_step(is->kind);
+  if (step == optional && old_step != optional) {
+    container.parts.push_back({&plan(was, is.part(0), path, owner)});
+    return true;
+  }
+  const bool stays_sequence =
+      (step == vector || step == ring) && (old_step == array || old_step == vector || old_step == ring);
+  if (!stays_sequence && (old_step != step || was.parameter > is->parameter)) return false;
+  for (std::size_t i = 0; i < was.parts.size(); ++i) {
+    const char* const subscript = step == optional ? "" : i + 1 < was.parts.size() ? "[key]" : "[]";
+    container.parts.push_back({&plan(old_.type(was.parts[i]), is.part(i), path + subscript, owner)});
+  }
+  if (step == array && is_plain_copy(container)) container.step = copy;
+  if (step == map) {
+    const Conversion& key = *container.parts[0].conversion;
+    const bool stays_sorted = is->kind.starts_with("map") && key.step == integer && !key.renumbered;
+    if (was.kind != is->kind || !(key.step == copy || key.step == string || stays_sorted))
+      reordered_keys_.insert(&old_.type(was.parts[0]));
+  }
+  return true;
+}
+
+bool ConversionPlan::plan_struct(Conversion& structure, const std::string& path) {
+  plan_hook(structure, path);
+  if (structure.was->kind != "struct") return structure.hook != nullptr;
+  for (const StatePart& field : structure.was->parts)
+    plan_field(structure, field, path.empty() ? field.name : path + "." + field.name);
+  if (!structure.parts.empty() && is_plain_copy(structure)) structure.step = ConversionStep::copy;
+  return true;
+}
+
+void ConversionPlan::plan_hook(Conversion& structure, const std::string& path) {
+  const TypeCode& code = structure.is.code();
+  if (code.has_overloaded_hooks && from_ > max_overloaded_release)
+    problems_.push_back({path, fmt::format("has several migrate() hooks, which is supported only up to release {}; "
+                                           "remove the hooks of earlier releases",
+                                           max_overloaded_release)});
+  for (const MigrateHook& hook : code.hooks) {
+    if (hook.from >= to_) {
+      problems_.push_back({path, fmt::format("has a migrate() hook for From<{}>, but this program is release {}; set "
+                                             "`.release = {}` in the options of lockstep::run() or TestKit",
+                                             hook.from, to_, hook.from + 1)});
+    } else if (hook.from == from_) {
+      structure.hook = hook.run;
+      actions_.push_back({path, "is converted by its migrate() hook"});
+    }
+  }
+}
+
+void ConversionPlan::plan_field(Conversion& structure, const StatePart& field, const std::string& path) {
+  const TypeCode& code = structure.is.code();
+  const auto refuse = [&](std::string what) { problems_.push_back({path, std::move(what)}); };
+  const std::string_view name = name_after_renames(&code, field.name);
+  const auto target = std::ranges::find(structure.is->parts, name, &StatePart::name);
+  if (target == structure.is->parts.end()) {
+    if (!is_retired(&code, field.name) && !is_retired(&code, name))
+      return refuse(
+          fmt::format("would be lost; to drop it, add `using Retires = lockstep::Retires<\"{0}\">;` to its "
+                      "struct, or to keep it, `using Renames = lockstep::Renames<\"{0}\", \"NEW_NAME\">;`",
+                      field.name));
+    if (code.has_overloaded_hooks && code.hooks.empty())
+      return refuse("is retired, but migrate() cannot be called; make the hook public and check its parameters");
+    if (from_ == to_ && !code.hooks.empty())
+      return refuse("is retired, but migrate() would not run because the release is unchanged; raise the release");
+    return actions_.push_back({path, "is retired"});
+  }
+  const TargetType type{structure.is.table, target->type};
+  // A declaration that is left over from an earlier release must not reset or move a field again.
+  if (is_retired(&code, field.name) && structure.hook != nullptr) {
+    if (std::set<std::pair<const StateType*, std::uint32_t>> seen; has_same_layout(old_, old_.type(field), type, seen))
+      return refuse("is listed in Retires, but has not changed; remove it from the list");
+    return actions_.push_back({path, "is retired, and the new field of that name starts from its initialiser"});
+  }
+  if (name != field.name) {
+    if (std::ranges::count(structure.was->parts, name, &StatePart::name) != 0 ||
+        std::ranges::count(structure.parts, target->offset, &Conversion::Part::new_offset) != 0)
+      return refuse(fmt::format("cannot be renamed to {}, which another old field fills; correct Renames", name));
+    actions_.push_back({path, fmt::format("is renamed to {}", name)});
+  }
+  structure.parts.push_back({&plan(old_.type(field), type, path, &code), field.offset, target->offset, field.name});
+}
+
+}  // namespace lockstep::detail

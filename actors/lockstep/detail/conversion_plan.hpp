@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A ConversionPlan decides how the values of an old StateDescriptor become values of this program's types. It compares
+/// only types, and StateConverter applies the result to stored values. Not thread-safe.
+
+#include <map>
+#include <set>
+#include <tuple>
+
+#include "lockstep/state_view.hpp"
+
+namespace lockstep::detail {
+
+/// A type of this program.
+struct TargetType {
+  const StateTable* table = nullptr;
+  std::uint32_t index = 0;
+
+  const StateType* operator->() const { return &table->types()[index]; }
+  [[nodiscard]] const TypeCode& code() const { return table->code(index); }
+  [[nodiscard]] TargetType part(std::size_t i) const { return {table, (*this)->parts[i].type}; }
+};
+
+struct Conversion {
+  enum class Step { copy, integer, real, string, structure, array, optional, vector, ring, pool, map };
+  /// Converts a field, or the keys or elements of a container.
+  struct Part {
+    const Conversion* conversion = nullptr;
+    std::uint32_t old_offset = 0;
+    std::uint32_t new_offset = 0;
+    std::string_view old_name = {};
+  };
+
+  const StateType* was = nullptr;
+  TargetType is = {};
+  Step step = Step::structure;
+  std::vector<Part> parts = {};
+  decltype(MigrateHook::run) hook = nullptr;
+  WideInt scale = 1;  ///< Factor for an integer whose unit has become smaller.
+  /// Set if an enum's values changed. Maps each old value that is still valid to its new value.
+  std::optional<std::map<std::int64_t, std::int64_t>> renumbered = {};
+};
+
+class ConversionPlan {
+ public:
+  /// Plans the upgrade from release `from` to release `to`. `old` must outlive the plan.
+  ConversionPlan(const StateDescriptor& old, std::uint32_t from, std::uint32_t to) : old_(old), from_(from), to_(to) {}
+  ConversionPlan(const ConversionPlan&) = delete;
+  ConversionPlan& operator=(const ConversionPlan&) = delete;
+
+  /// Returns the conversion of an old type to the root type of `table`. The result is unusable if there are problems().
+  const Conversion& add(const StateType& was, const StateTable& table) { return plan(was, {&table}, "", nullptr); }
+
+  /// Returns the changes that would lose or misread data. Each states a remedy.
+  [[nodiscard]] const std::vector<StateChange>& problems() const { return problems_; }
+  /// Returns the hooks, renames and retirements that apply.
+  [[nodiscard]] const std::vector<StateChange>& actions() const { return actions_; }
+  /// Returns true if a map with this old key type may have another iteration order afterwards.
+  [[nodiscard]] bool reorders(const StateType& key) const { return reordered_keys_.contains(&key); }
+
+ private:
+  const Conversion& plan(const StateType& was, TargetType is, const std::string& path, const TypeCode* owner);
+  bool plan_number(Conversion& number, const std::string& path, const TypeCode* owner);
+  void plan_enum(Conversion& number, const std::string& path, const TypeCode* owner);
+  bool plan_container(Conversion& container, const std::string& path, const TypeCode* owner);
+  bool plan_struct(Conversion& structure, const std::string& path);
+  void plan_hook(Conversion& structure, const std::string& path);
+  void plan_field(Conversion& structure, const StatePart& field, const std::string& path);
+
+  const StateDescriptor& old_;
+  std::uint32_t from_;
+  std::uint32_t to_;
+  // The key is the old type, the new type and the struct whose Retires and Renames apply.
+  std::map<std::tuple<const StateType*, const TypeCode*, const TypeCode*>, Conversion> conversions_;
+  std::set<const StateType*> reordered_keys_;
+  std::vector<StateChange> problems_;
+  std::vector<StateChange> actions_;
+};
+
+}  // namespace lockstep::detail

@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// StateConverter builds values in the current arena from the values in an old image, as a ConversionPlan directs. The
+/// arena must be in a FinalStep. The resulting bytes depend only on the old image and the new types.
+///
+/// Containers keep their capacity. A Pool keeps its slots and a Ring its positions, so handles and cursors stay valid.
+/// Not thread-safe.
+
+#include "lockstep/detail/conversion_plan.hpp"
+#include "lockstep/detail/state_reader.hpp"
+
+namespace lockstep::detail {
+
+/// Reports the value at which a conversion failed. It is not a std::exception, so a hook does not catch it by accident.
+struct ConversionFailure {
+  std::string path;  ///< Such as `.accounts[19].cents`.
+  std::string reason;
+
+  /// Describes the exception that is being handled.
+  [[nodiscard]] static ConversionFailure current();
+};
+
+class StateConverter {
+ public:
+  /// Overwrites `object`, which has the root type of `table`, with the converted value of `old`. Throws on failure; see
+  /// ConversionFailure::current().
+  static void run(ConversionPlan& plan, const StateView& old, const StateTable& table, std::byte* object);
+
+ private:
+  StateConverter(ConversionPlan& plan, const StateView& old);
+  ~StateConverter();
+
+  // In these functions, `at` is the offset of the old value and `to` is the new value.
+  void convert(const Conversion& how, std::uint64_t at, std::byte* to);
+  void convert_integer(const Conversion& how, std::uint64_t at, std::byte* to) const;
+  void convert_struct(const Conversion& how, std::uint64_t at, std::byte* to);
+  void convert_container(const Conversion& how, std::uint64_t at, std::byte* to);
+  void convert_optional(const Conversion& how, std::uint64_t at, std::byte* to);
+  void convert_sequence(const Conversion& how, const StateReader& old, std::byte* to);
+  void convert_pool(const Conversion& how, const StateReader& old, std::byte* to);
+  void convert_map(const Conversion& how, const StateReader& old, std::byte* to);
+  void convert_element(const Conversion& how, std::uint64_t at, std::byte* to, std::uint64_t index);
+
+  [[nodiscard]] StateView view(const Conversion& how, std::uint64_t at) const;
+  [[nodiscard]] std::string_view bytes(std::uint64_t at, std::uint64_t count) const;
+
+  ConversionPlan& plan_;
+  ConversionPlan* outer_plan_;
+  StateView old_;
+  StateWalk walk_;
+  std::uint32_t depth_ = 0;
+};
+
+}  // namespace lockstep::detail

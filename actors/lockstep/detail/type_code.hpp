@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// TypeCode holds the few functions of a state type that a migration cannot derive from a StateDescriptor. The rest of
+/// a migration is compiled once, in the library.
+
+#include <cstring>
+#include <new>
+#include <span>
+#include <vector>
+
+#include "lockstep/detail/persistent.hpp"
+#include "lockstep/migrate.hpp"
+
+namespace lockstep {
+
+class StateView;
+template <class K>
+struct Cursor;
+
+namespace detail {
+
+struct MigrateHook {
+  std::uint32_t from = 0;
+  void (*run)(std::byte* object, const StateView& old) = nullptr;
+};
+
+/// C++ cannot list overloads, so overloaded hooks are found by trying each release up to this one.
+inline constexpr std::uint32_t max_overloaded_release = 1024;
+
+struct TypeCode {
+  void (*construct)(std::byte* zeros) = nullptr;  ///< Set for a struct.
+  void (*destroy)(std::byte* object) = nullptr;   ///< Set for a container that can own blocks.
+  /// Set for a map. Adds the key that has the stored bytes `key`. Returns its value, or null if the key exists.
+  std::byte* (*insert)(std::byte* map, std::string_view key) = nullptr;
+  std::vector<MigrateHook> hooks;
+  std::span<const std::string_view> retires;
+  std::span<const std::string_view> renames;
+  bool has_overloaded_hooks = false;  ///< Also true if migrate() is declared but cannot be called.
+  bool is_cursor = false;
+};
+
+template <class T>
+inline constexpr bool is_cursor_type = false;
+template <class K>
+inline constexpr bool is_cursor_type<Cursor<K>> = true;
+
+template <class M>
+std::byte* insert_stored_key(std::byte* map, std::string_view stored) {
+  std::remove_cvref_t<typename M::Key> key{};
+  if constexpr (std::is_same_v<decltype(key), std::string_view>) {
+    key = stored;
+  } else {
+    std::memcpy(static_cast<void*>(&key), stored.data(), sizeof key);
+  }
+  return reinterpret_cast<std::byte*>(reinterpret_cast<M*>(map)->add_migrated(key));
+}
+
+template <class T, std::uint32_t Release>
+concept MigratesFrom = requires(T& object, const StateView& old) { object.migrate(From<Release>{}, old); };
+
+template <class T, std::uint32_t Release>
+void run_hook(std::byte* object, const StateView& old) {
+  std::launder(reinterpret_cast<T*>(object))->migrate(From<Release>{}, old);
+}
+
+template <class T, std::uint32_t Release, class View>
+MigrateHook single_hook(void (T::*)(From<Release>, View)) {
+  return {Release, run_hook<T, Release>};
+}
+
+/// Returns the first release after `after` for which T has a hook, or 0.
+template <class T, std::uint32_t... Index>
+consteval std::uint32_t next_hook(std::uint32_t after, std::integer_sequence<std::uint32_t, Index...>) {
+  constexpr bool exists[] = {MigratesFrom<T, Index + 1>...};
+  while (after < sizeof...(Index)) {
+    if (exists[after++]) return after;
+  }
+  return 0;
+}
+
+template <class T, std::uint32_t After = 0>
+void add_overloaded_hooks(TypeCode& code) {
+  constexpr auto release = next_hook<T>(After, std::make_integer_sequence<std::uint32_t, max_overloaded_release>{});
+  static_assert(
+      release != 0 || After != 0 || !requires { &T::migrate; },
+      "lockstep: a state struct has a function named migrate that is not a hook; declare it as public `void "
+      "migrate(lockstep::From<RELEASE>, lockstep::StateView old)`, or rename it");
+  if constexpr (release != 0) {
+    code.hooks.push_back({release, run_hook<T, release>});
+    add_overloaded_hooks<T, release>(code);
+  }
+}
+
+struct MigrateName {
+  int migrate;
+};
+/// The name `migrate` is ambiguous in this struct if T declares that name in any form.
+template <class T>
+struct MigrateNameProbe : T, MigrateName {};
+
+template <class T>
+concept LacksMigrateFunction = std::is_member_object_pointer_v<decltype(&T::migrate)> ||
+                               (!std::is_final_v<T> && requires { &MigrateNameProbe<T>::migrate; });
+
+template <class T>
+void fill_type_code(TypeCode& code) {
+  if constexpr (Container<T>) {
+    if constexpr (ContainerTraits<T>::kind != "array" && !std::is_trivially_destructible_v<T>)
+      code.destroy = [](std::byte* object) { reinterpret_cast<T*>(object)->~T(); };
+    if constexpr (requires { typename T::mapped_type; }) code.insert = insert_stored_key<T>;
+  } else if constexpr (std::is_class_v<T>) {
+    code.construct = [](std::byte* zeros) { ::new (static_cast<void*>(zeros)) T{}; };
+    code.is_cursor = is_cursor_type<T>;
+    if constexpr (requires { typename T::Retires; }) code.retires = T::Retires::names;
+    if constexpr (requires { typename T::Renames; }) code.renames = T::Renames::names;
+    if constexpr (requires { single_hook(&T::migrate); }) {
+      code.hooks.push_back(single_hook(&T::migrate));
+    } else if constexpr (!LacksMigrateFunction<T>) {
+      add_overloaded_hooks<T>(code);
+      code.has_overloaded_hooks = !std::is_final_v<T> || !code.hooks.empty();
+    }
+  }
+}
+
+}  // namespace detail
+}  // namespace lockstep

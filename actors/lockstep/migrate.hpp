@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Declarations that tell an upgrade how to convert the state of the previous release. The actor struct and any struct
+/// inside it may use them. docs/reference/migration.md lists the changes that need no declaration.
+///
+///     struct Account {
+///       std::int64_t micros = 0;
+///       lockstep::String holder;
+///       using Renames = lockstep::Renames<"owner", "holder">;
+///       using Retires = lockstep::Retires<"cents">;
+///       void migrate(lockstep::From<1>, lockstep::StateView old) {
+///         micros = old["cents"].as<std::int64_t>() * 10'000;
+///       }
+///     };
+///
+/// A migrate() hook runs once for each stored value, after the other fields have been converted. Its result must depend
+/// only on `old`. Hooks of different actors may run concurrently. An exception cancels the upgrade.
+
+#include <array>
+#include <cstddef>
+#include <cstdint>
+#include <string_view>
+
+namespace lockstep {
+
+/// The first parameter of a migrate() hook. The hook runs only in the upgrade from `Release` to `Release + 1`.
+template <std::uint32_t Release>
+struct From {
+  static_assert(Release != 0, "lockstep: release numbers start at 1");
+};
+
+namespace detail {
+
+template <std::size_t Size>
+struct NameLiteral {
+  consteval NameLiteral(const char (&literal)[Size]) {
+    for (std::size_t i = 0; i < Size; ++i) text[i] = literal[i];
+  }
+  char text[Size] = {};
+};
+
+}  // namespace detail
+
+/// Lists names of the previous release that an upgrade may drop: fields of this struct, enumerators of those fields
+/// and, in an actor struct, messages that clients can no longer send (such as "bank.Deposit").
+template <detail::NameLiteral... Names>
+struct Retires {
+  static constexpr std::array<std::string_view, sizeof...(Names)> names{Names.text...};
+};
+
+/// Lists pairs of an old and a new name, for fields of this struct and for enumerators of those fields.
+template <detail::NameLiteral... Names>
+struct Renames {
+  static_assert(sizeof...(Names) % 2 == 0, "lockstep: Renames takes pairs of an old name and a new name");
+  static constexpr std::array<std::string_view, sizeof...(Names)> names{Names.text...};
+};
+
+}  // namespace lockstep

@@ -1,0 +1,232 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/migrate.hpp"
+
+#include <doctest/doctest.h>
+
+#include "lockstep/detail/state_converter.hpp"
+#include "lockstep/testing/sample_state.hpp"
+
+namespace lockstep::migrate_test {
+
+using std::int16_t, std::int32_t, std::int64_t, std::uint8_t;
+
+template <class T>
+struct Box {
+  T value = {};
+};
+
+template <class T>
+T& construct_root(StandaloneArena& memory) {
+  return *::new (memory.arena().at(memory.arena().allocate(sizeof(ActorHeader) + sizeof(T))) + sizeof(ActorHeader)) T{};
+}
+
+/// Returns the converted state as text, or "refused: ..." if the types do not allow it, or "failed: ...".
+template <class Old, class New>
+std::string migrated(void (*fill)(Old&) = nullptr, void (*use)(New&) = nullptr, std::uint32_t from = 1) {
+  StandaloneArena old_memory;
+  Old& old = construct_root<Old>(old_memory);
+  if (fill != nullptr) fill(old);
+  old_memory.commit();
+  const StateDescriptor before = StateDescriptor::decode(describe_state<Old>().encode()).value();
+  detail::ConversionPlan plan(before, from, from + 1);
+  plan.add(before.root(), detail::state_table<New>());
+  if (!plan.problems().empty()) return "refused: " + plan.problems()[0].text();
+
+  StandaloneArena memory;
+  const FinalStep step(memory.arena());
+  New& state = construct_root<New>(memory);
+  try {
+    detail::StateConverter::run(plan, {before, old_memory.arena().image()}, detail::state_table<New>(),
+                                reinterpret_cast<std::byte*>(&state));
+  } catch (const detail::ConversionFailure& failure) {
+    return "failed: " + failure.path + ": " + failure.reason;
+  }
+  if (use != nullptr) use(state);
+  const StateDescriptor after = describe_state<New>();
+  const std::string text = StateView(after, memory.arena().image()).text();
+  state.~New();
+  CHECK(memory.arena().header().allocated_bytes == class_bytes(size_class(sizeof(ActorHeader) + sizeof(New))));
+  return text;
+}
+
+template <class New, class Old>
+std::string converted(Old value) {
+  static Old stored;
+  stored = value;
+  return migrated<Box<Old>, Box<New>>([](Box<Old>& box) { box.value = stored; });
+}
+
+TEST_CASE("a number is converted only if its new type is wider") {
+  CHECK(converted<int64_t>(int16_t{-7}) == "{value: -7}");
+  CHECK(converted<int16_t>(uint8_t{255}) == "{value: 255}");
+  CHECK(converted<double>(0.5F) == "{value: 0.5}");
+  CHECK(converted<Optional<int64_t>>(7) == "{value: 7}");
+  CHECK(converted<Fixed<4>>(Fixed<2>::of_units(-150)) == "{value: -1.5000}");
+  CHECK(converted<std::chrono::milliseconds>(std::chrono::seconds(3)) == "{value: 3000}");
+  CHECK(converted<Fixed<4>>(Fixed<2>::of_units(INT64_MAX / 99)).contains("overflows"));
+  CHECK(converted<int16_t>(7).starts_with("refused: state field value cannot be converted from int32 to int16"));
+  CHECK(converted<std::uint64_t>(7).starts_with("refused"));
+  CHECK(converted<int32_t>(7U).starts_with("refused"));
+  CHECK(converted<Fixed<2>>(int64_t{7}).starts_with("refused"));
+  CHECK(converted<Fixed<2>>(Fixed<4>()).starts_with("refused"));
+  CHECK(converted<Array<int32_t, 3>>(Array<int16_t, 2>{{1, 2}}) == "{value: [1, 2, 0]}");
+  CHECK(converted<Array<int16_t, 1>>(Array<int16_t, 2>{{1, 2}}).starts_with("refused"));
+}
+
+struct Narrow {
+  int16_t a = 0, b = 0;
+  friend auto operator<=>(const Narrow&, const Narrow&) = default;
+};
+struct Wide {
+  int64_t b = 0;
+  int32_t added = 9, a = 0;
+  friend auto operator<=>(const Wide&, const Wide&) = default;
+};
+
+template <class Item>
+struct Containers {
+  Map<Item, Vector<Item>> map;
+  HashMap<Item, Optional<Item>> hashed;
+  Pool<Item> pool;
+  Ring<Item> ring;
+  Vector<Handle<Item>> handles;
+  Vector<Array<Item, 2>> pairs;
+  Vector<Containers> children;
+  String text{"an initial text that needs a block"};
+  Cursor<> cursor;
+
+  static void change(Containers& all) {
+    for (int16_t n = 0; n < 70; ++n) {
+      Item item;
+      item.a = n;
+      item.b = static_cast<int16_t>(-n);
+      all.map[item].push_back(item);
+      if (auto& entry = all.hashed[item]; n % 2 == 0) entry = item;
+      all.handles.push_back(all.pool.insert(item));
+      all.ring.push_front(item);
+      all.pairs.push_back({{item, item}});
+    }
+    for (std::size_t i = 0; i < all.handles.size(); i += 3) all.pool.erase(all.handles[i]);
+    all.ring.push_back({});
+    all.ring.sweep(all.cursor, 5, [](Item& item) { item.a = 1000; });
+    all.children.emplace_back().text = "child";
+    all.text += "!";
+  }
+};
+
+TEST_CASE("migrated containers behave as if they had always held the new type") {
+  using New = Containers<Wide>;
+  const auto change_twice = [](New& all) {
+    New::change(all);
+    New::change(all);
+  };
+  const std::string expected = migrated<New, New>(nullptr, change_twice);
+  REQUIRE(expected.starts_with("{map: {{b: -69, added: 9, a: 69}"));
+  CHECK(migrated<Containers<Narrow>, New>(Containers<Narrow>::change, New::change) == expected);
+}
+
+TEST_CASE("every compiler migrates to the same bytes") {
+  migrated<Containers<Narrow>, Containers<Wide>>(Containers<Narrow>::change, [](Containers<Wide>&) {
+    CHECK(xxh3_64(Arena::current().image()) == 15062405193557406921U);
+  });
+}
+
+TEST_CASE("migration keeps the values of unchanged containers") {
+  using testing::SampleState;
+  const auto fill = [](SampleState& state) {
+    for (int16_t n = 950; n < 1050; ++n) state.add(n);
+  };
+  const auto image = testing::sample_image(fill);
+  CHECK(migrated<SampleState, SampleState>(fill) == StateView(testing::sample_descriptor(), image).text());
+}
+
+struct Cents {
+  int64_t cents = 3, owner = 4;
+};
+struct Micros {
+  int64_t holder = 0, micros = 0;
+  using Renames = lockstep::Renames<"owner", "holder">;
+  using Retires = lockstep::Retires<"cents">;
+  void migrate(From<1>, StateView old) { micros = old["cents"].as<int16_t>() * 10'000; }
+};
+
+TEST_CASE("a field is dropped only if it is retired") {
+  CHECK(converted<Box<int64_t>>(Cents{}).starts_with("refused: state field value.cents would be lost"));
+  CHECK(converted<Micros>(Cents{}) == "{value: {holder: 4, micros: 30000}}");
+}
+
+struct TwoHooks {
+  int64_t value = 0;
+  void migrate(From<7>, StateView) { value += 7; }
+  void migrate(From<9>, const StateView&) { value += 9; }
+};
+
+TEST_CASE("a hook runs only in the upgrade from its release") {
+  CHECK(migrated<Micros, Micros>([](Micros& old) { old.micros = 5; }, nullptr, 2) == "{holder: 0, micros: 5}");
+  CHECK(migrated<Box<int64_t>, TwoHooks>(nullptr, nullptr, 9) == "{value: 9}");
+  CHECK(migrated<Box<int64_t>, TwoHooks>(nullptr, nullptr, 10) == "{value: 0}");
+  CHECK(migrated<Box<int64_t>, TwoHooks>(nullptr, nullptr, 8).contains("set `.release = 10`"));
+}
+
+struct Rekeyed {
+  Map<String, Micros> value;
+  using Retires = lockstep::Retires<"value">;
+  void migrate(From<1>, StateView old) {
+    for (const StateEntry& entry : old["value"].entries()) entry.value.copy_to(value["#" + entry.key->text()]);
+  }
+};
+struct Parity {
+  int32_t odd = 0;
+  void migrate(From<1>, StateView old) { odd = old.as<int32_t>() % 2; }
+  friend auto operator<=>(const Parity&, const Parity&) = default;
+};
+
+TEST_CASE("hooks change the types of keys and values, and failures name the value") {
+  using Old = Box<Map<int32_t, Cents>>;
+  using New = Box<HashMap<Parity, Micros>>;
+  const auto one = [](Old& old) { old.value[5] = {}; };
+  CHECK(migrated<Old, Rekeyed>(one) == R"({value: {"#5": {holder: 4, micros: 30000}}})");
+  CHECK(migrated<Old, New>(one) == "{value: {{odd: 1}: {holder: 4, micros: 30000}}}");
+  CHECK(migrated<Old, New>([](Old& old) { old.value[5] = old.value[7]; }).starts_with("failed: .value[7]: the conv"));
+  CHECK(migrated<Old, New>([](Old& old) { old.value[5].cents = 99'999; }).starts_with("failed: .value[5]: 99999 is"));
+  CHECK(migrated<Rekeyed, Rekeyed>().contains("is listed in Retires, but has not changed"));
+}
+
+template <class Key>
+struct alignas(8) Swept {
+  HashMap<Key, int16_t> map;
+  Cursor<Key> cursor;
+};
+
+TEST_CASE("a map does not change its order during a sweep") {
+  CHECK(migrated<Swept<int32_t>, Swept<int64_t>>().starts_with("{"));
+  CHECK(migrated<Swept<int32_t>, Swept<int64_t>>([](auto& old) { old.cursor.last = 1; }).contains("sweep is in"));
+}
+
+enum class Status : uint8_t { open, closed };
+enum class Reordered : int16_t { closed = -2, added = 0, open = 404 };
+enum class Renamed : uint8_t { done, open };
+enum class Flags : uint8_t { a = 1, b = 2, any = 3 };
+enum class MoreFlags : uint8_t { a = 1, b = 2, c = 4, any = 7 };
+enum Unscoped { first, second, alias = first };
+template <class, class>
+struct Scope {
+  enum class Member : std::uint64_t { bit = 1ULL << 40 };
+};
+
+TEST_CASE("enumerators are matched by name") {
+  struct Declared {
+    Renamed value = {};
+    using Renames [[maybe_unused]] = lockstep::Renames<"closed", "done">;
+  };
+  CHECK(converted<Reordered>(Status::open) == "{value: 404}");
+  CHECK(converted<Reordered>(Status::closed) == "{value: -2}");
+  CHECK(converted<Reordered>(Status{5}).starts_with("failed: .value: the stored value 5 has no name"));
+  CHECK(converted<Renamed>(Status::open).starts_with("refused: state field value lost the enumerator closed"));
+  CHECK(converted<Declared>(Box<Status>{Status::closed}) == "{value: {value: 0}}");
+  CHECK(converted<MoreFlags>(Flags::any) == "{value: 3}");
+  CHECK(describe_state<Unscoped>().encode().ends_with(" 0 first=0 second=1\n"));
+  CHECK(describe_state<Scope<int, long>::Member>().encode().ends_with(" 0 bit=1099511627776\n"));
+}
+
+}  // namespace lockstep::migrate_test

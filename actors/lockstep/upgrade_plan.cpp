@@ -1,0 +1,182 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/upgrade_plan.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstdlib>
+
+#include "lockstep/detail/canonical_schema.hpp"
+#include "lockstep/detail/conversion_plan.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Returns the properties whose keys start with `prefix`, without that prefix.
+Manifest::Properties properties_under(const Manifest::Properties& all, const std::string& prefix) {
+  Manifest::Properties found;
+  for (auto at = all.lower_bound(prefix); at != all.end() && at->first.starts_with(prefix); ++at)
+    found.emplace(at->first.substr(prefix.size()), at->second);
+  return found;
+}
+
+/// Returns the number that follows `label` in the value of a property, or 0.
+std::uint64_t number_after(const std::string& value, std::string_view label) {
+  const std::size_t at = value.find(label);
+  return at == std::string::npos ? 0 : std::strtoull(value.c_str() + at + label.size(), nullptr, 10);
+}
+
+/// Returns the fields or enum values of a schema type. Ignores deprecation, which does not change the encoding.
+Manifest::Properties schema_members(const Manifest::Properties& all, const std::string& type) {
+  constexpr std::string_view deprecated = ", deprecated";
+  Manifest::Properties members = properties_under(all, "type " + type + ": ");
+  for (auto& [name, value] : members) {
+    if (value.contains(deprecated)) value.erase(value.find(deprecated), deprecated.size());
+  }
+  return members;
+}
+
+class UpgradePlanner {
+ public:
+  UpgradePlanner(const Manifest& old, const Application& application)
+      : old_(old),
+        application_(application),
+        before_(old.properties()),
+        after_(application.manifest().properties()),
+        plan_{old.release(), application.release(), compare(old, application.manifest())} {
+    // A manifest omits deprecated fields at the end of a table, so these would appear to be removed.
+    for (const auto& schema : application.message_schemas())
+      after_.merge(detail::schema_properties(std::vector(schema.begin(), schema.end())));
+  }
+
+  UpgradePlan run() && {
+    check_release();
+    for (const auto& [name, state] : old_.states()) check_actor(name, state);
+    for (const auto& [name, kind] : properties_under(before_, "type ")) {
+      if (!name.contains(':') && after_.contains("type " + name)) check_schema_type(name, kind);
+    }
+    return std::move(plan_);
+  }
+
+ private:
+  template <class... Args>
+  void refuse(fmt::format_string<Args...> text, Args&&... args) {
+    plan_.problems.push_back(fmt::format(text, std::forward<Args>(args)...));
+  }
+
+  void check_release() {
+    if (plan_.to < plan_.from)
+      refuse("release {} is older than release {}; to roll back, build the old logic as release {}", plan_.to,
+             plan_.from, plan_.from + 1);
+    else if (plan_.to - plan_.from > 1)
+      refuse("release {} does not follow release {}; upgrade to release {} first", plan_.to, plan_.from,
+             plan_.from + 1);
+    if (number_after(before_["execution version"], "") > execution_version)
+      refuse("release {} uses a newer version of lockstep; build this program with that version", plan_.from);
+  }
+
+  void check_actor(const std::string& name, const StateDescriptor& state) {
+    const ActorType* const actor = application_.actor(name_id(name));
+    if (actor == nullptr) {
+      if (std::ranges::count(application_.retired_actors(), name) != 0)
+        return plan_.changes.push_back(fmt::format("actor {} is retired, so its actors are deleted", name));
+      return refuse(
+          "actor {0} would be lost; to delete its actors, pass `.retired_actors = {{\"{0}\"}}` to lockstep::run()",
+          name);
+    }
+    detail::ConversionPlan conversions(state, plan_.from, plan_.to);
+    conversions.add(state.root(), actor->table());
+    for (const StateChange& problem : conversions.problems()) refuse("actor {}: {}", name, problem.text());
+    for (const StateChange& action : conversions.actions())
+      plan_.changes.push_back(fmt::format("actor {}: {}", name, action.text()));
+    check_accepted_messages(*actor);
+    const bool has_larger_answers = check_calls(*actor);
+    if (has_larger_answers || !conversions.actions().empty() ||
+        state != application_.manifest().states().at(actor->name))
+      plan_.migrated_actors.push_back(name);
+  }
+
+  void check_accepted_messages(const ActorType& actor) {
+    for (const auto& [message, use] : properties_under(before_, fmt::format("actor {}: message ", actor.name))) {
+      if (!use.starts_with("Accepts") || std::ranges::count(actor.table().code(0).retires, message) != 0) continue;
+      const Handler* const handler = application_.find(actor.id, name_id(message));
+      if (handler != nullptr && handler->from_clients && handler->is_query() == use.contains("query")) continue;
+      refuse(
+          "actor {0}: old clients can no longer send the {1} {2}; keep its handler, or add `using Retires = "
+          "lockstep::Retires<\"{2}\">;` to the actor",
+          actor.name, use.contains("query") ? "query" : "request", message);
+    }
+  }
+
+  /// Returns true if open calls need more room for their answers.
+  bool check_calls(const ActorType& actor) {
+    bool has_grown = false;
+    for (const auto& [request, answer] : properties_under(before_, fmt::format("actor {}: call ", actor.name))) {
+      const CallType* const call = actor.find_call(name_id(request));
+      if (call == nullptr) continue;
+      const std::uint64_t old_bytes = number_after(answer, " at most ");
+      has_grown = has_grown || call->answer_bytes > old_bytes;
+      if (call->answer_bytes < old_bytes || !answer.starts_with(fmt::format("answer {} ", call->answer_name)))
+        refuse("actor {}: open calls of {} expect an {}; keep that answer, or call a new message", actor.name, request,
+               answer);
+    }
+    return has_grown;
+  }
+
+  void check_schema_type(const std::string& type, const std::string& kind) {
+    if (const std::string& now = after_.at("type " + type); now != kind)
+      return refuse("type {} cannot change from '{}' to '{}'; add a new type instead", type, kind, now);
+    const Manifest::Properties old_members = schema_members(before_, type);
+    const Manifest::Properties members = schema_members(after_, type);
+    const auto has_definition = [](const Manifest::Properties& all, const std::string& value) {
+      return std::ranges::count(all, value, &Manifest::Properties::value_type::second) != 0;
+    };
+    // Names are not encoded, so a member may be renamed. Its old name may be reused only for an appended field of
+    // another type, because a member that was inserted or reordered by mistake looks like a rename.
+    const auto is_replacement = [&](const std::string& was, const std::string& is) {
+      return kind == "table" && has_definition(members, was) && !has_definition(old_members, is) &&
+             was.substr(0, was.find(',')) != is.substr(0, is.find(','));
+    };
+    for (const auto& [name, value] : old_members) {
+      const auto now = members.find(name);
+      if (now == members.end()) {
+        if (!has_definition(members, value))
+          refuse("type {}: {} was removed, but old clients and stored messages may use it; keep it{}", type, name,
+                 kind == "table" ? ", or mark it as deprecated" : "");
+      } else if (now->second != value && !is_replacement(value, now->second)) {
+        refuse(
+            "type {}: {} changed from '{}' to '{}', so old clients and stored messages would be misread; keep the old "
+            "definition, and append a new one under another name",
+            type, name, value, now->second);
+      }
+    }
+    for (const auto& [name, value] : members) {
+      if (!has_definition(old_members, value) && (kind.starts_with("struct") || value.contains(", required")))
+        refuse("type {}: old clients and stored messages lack {}; add only optional fields, and only to tables", type,
+               name);
+    }
+  }
+
+  const Manifest& old_;
+  const Application& application_;
+  Manifest::Properties before_;
+  Manifest::Properties after_;
+  UpgradePlan plan_;
+};
+
+}  // namespace
+
+std::string UpgradePlan::text() const {
+  std::string lines = fmt::format("plan from release {} to release {}:\n", from, to);
+  for (const std::string& change : changes) lines += fmt::format("  {}\n", change);
+  for (const std::string& problem : problems) lines += fmt::format("  refused: {}\n", problem);
+  if (!is_compatible()) return lines;
+  for (const std::string& actor : migrated_actors) lines += fmt::format("  every {} actor is migrated\n", actor);
+  return migrated_actors.empty() ? lines + "  no actor needs migration\n" : lines;
+}
+
+UpgradePlan plan_upgrade(const Manifest& old, const Application& application) {
+  return UpgradePlanner(old, application).run();
+}
+
+}  // namespace lockstep

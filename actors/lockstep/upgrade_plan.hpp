@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Decides whether a program can take over the data and the clients of an earlier one, from their manifests alone. A
+/// migration can still fail on stored values, for example if a pending timer has no handler. Thread-safe.
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "lockstep/application.hpp"
+
+namespace lockstep {
+
+struct UpgradePlan {
+  std::uint32_t from = 0;  ///< The old release.
+  std::uint32_t to = 0;
+  std::vector<std::string> changes = {};
+  std::vector<std::string> problems = {};         ///< The reasons to refuse the upgrade, each with a remedy.
+  std::vector<std::string> migrated_actors = {};  ///< The actor types whose state is rebuilt. Others keep their bytes.
+
+  [[nodiscard]] bool is_compatible() const { return problems.empty(); }
+  /// Returns the plan as lines that each end in a newline.
+  [[nodiscard]] std::string text() const;
+};
+
+/// The new release must be the old one plus 1. It may also equal the old one, and no migrate() hook runs in that case.
+[[nodiscard]] UpgradePlan plan_upgrade(const Manifest& old, const Application& application);
+
+}  // namespace lockstep

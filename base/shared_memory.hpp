@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// SharedMemory is a writable mapping of a whole memfd, with its own descriptor. Thread-safe.
+
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <span>
+#include <string_view>
+
+#include "base/descriptor.hpp"
+#include "base/error.hpp"
+
+namespace lockstep {
+
+class SharedMemory {
+ public:
+  /// Copying a smaller range is about as fast as mapping it separately.
+  static constexpr std::size_t min_mapped_bytes = std::size_t{64} << 10;
+
+  /// `name` identifies the memory in errors.
+  [[nodiscard]] static Result<std::unique_ptr<SharedMemory>> map(int descriptor, std::string_view name);
+  ~SharedMemory();
+
+  [[nodiscard]] static std::size_t host_page_bytes();
+  [[nodiscard]] int descriptor() const { return file_.get(); }
+  [[nodiscard]] std::span<std::byte> bytes() const { return bytes_; }
+  /// Returns the whole pages between two offsets to the kernel. Their contents are lost.
+  void discard(std::uint64_t begin, std::uint64_t end) const;
+
+ private:
+  SharedMemory(Descriptor file, std::span<std::byte> mapped) : file_(std::move(file)), bytes_(mapped) {}
+
+  Descriptor file_;
+  std::span<std::byte> bytes_;
+};
+
+}  // namespace lockstep

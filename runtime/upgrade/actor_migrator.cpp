@@ -1,0 +1,184 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/upgrade/actor_migrator.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstring>
+
+#include "base/state_digest.hpp"
+#include "lockstep/detail/calls.hpp"
+#include "lockstep/detail/elements.hpp"
+#include "lockstep/detail/state_converter.hpp"
+#include "runtime/executor/shard.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Returns `count` objects from the start of a block of an old image.
+template <class T>
+std::span<const T> old_block(std::span<const std::byte> image, Link link, std::uint64_t count = 1) {
+  const std::uint64_t offset = std::uint64_t{link.units} << 4;
+  if (offset + count * sizeof(T) > image.size()) throw StateError("a block is outside the arena");
+  return {reinterpret_cast<const T*>(image.data() + offset), count};
+}
+
+std::span<const TimerSlot> old_timer_slots(std::span<const std::byte> image) {
+  const ActorHeader& header = old_block<ActorHeader>(image, Arena::first_block)[0];
+  return old_block<TimerSlot>(image, header.timer_slots, header.timer_capacity);
+}
+
+/// Copies the timers and open calls to the current arena. Each keeps its slot, which is part of its id.
+Link copy_timers(const ActorType& type, std::span<const std::byte> image) {
+  const std::span<const TimerSlot> old = old_timer_slots(image);
+  if (old.empty()) return {};
+  const Link link = detail::allocate_block(old.size_bytes());
+  const std::span slots(detail::block_at<TimerSlot>(link), old.size());
+  std::ranges::copy(old, slots.begin());
+  for (TimerSlot& slot : slots) {
+    if (slot.id == TimerId::none || slot.length == 0) continue;
+    const auto payload = old_block<std::byte>(image, slot.payload, slot.length);
+    if (slot.message_type == call_slot_type) {
+      const CallRecord& call = old_block<CallRecord>(image, slot.payload)[0];
+      const std::uint32_t answer_end = call.answer_offset() + type.find_call(call.request_type)->answer_bytes;
+      slot.length = std::max(slot.length, std::uint32_t{sizeof call} + answer_end);
+    }
+    slot.payload = detail::allocate_block(slot.length);
+    std::ranges::copy(payload, detail::block_at<std::byte>(slot.payload));
+  }
+  return link;
+}
+
+}  // namespace
+
+ActorMigrator::ActorMigrator(const Manifest& old, const Application& application, const UpgradePlan& plan)
+    : old_(old), application_(application) {
+  for (const auto& [name, state] : old.states()) {
+    OldActorType& type = types_[name_id(name)];
+    type.name = name;
+    type.state = &state;
+    type.now = application.actor(name_id(name));
+    if (std::ranges::count(plan.migrated_actors, name) != 0) type.conversions.emplace(state, plan.from, plan.to);
+  }
+}
+
+Result<std::span<const std::byte>> ActorMigrator::migrate(SnapshotArena& entry, std::span<std::byte> image) {
+  try {
+    if (!Arena::is_image(image, old_block<ArenaHeader>(image, {})[0].capacity_bytes))
+      throw StateError("the arena is corrupt or has an unknown format");
+    if (entry.actor_type == 0) {
+      if (entry.actor_key == Shard::deferred_arena) check_deferred(image);
+      return image;
+    }
+    const auto type = types_.find(entry.actor_type);
+    if (type == types_.end()) throw StateError("the snapshot's manifest lacks this actor type");
+    return migrate_actor(type->second, entry, image);
+  } catch (...) {
+    const auto [path, reason] = detail::ConversionFailure::current();
+    detail::clear_trap();
+    const std::string subject =
+        entry.actor_type == 0 ? "a shard" : fmt::format("{}/{}{}", old_name(entry.actor_type), entry.actor_key, path);
+    return fail(ErrorCode::incompatible, fmt::format("cannot migrate {}: {}", subject, reason));
+  }
+}
+
+std::span<const std::byte> ActorMigrator::migrate_actor(OldActorType& type, SnapshotArena& entry,
+                                                        std::span<std::byte> image) {
+  if (type.now == nullptr) {
+    entry.image_bytes = 0;
+    return {};
+  }
+  if (!type.now->handlers.empty() && !type.now->handlers[0].keys.contains(entry.actor_key))
+    throw StateError("its key is outside the new Keys; widen the range, or stop the actor first");
+  check_timers(entry.actor_type, image);
+  auto& header = *reinterpret_cast<ArenaHeader*>(image.data());
+  const bool must_rebuild = type.conversions.has_value();
+  if (!must_rebuild && header.capacity_bytes == type.now->arena_bytes) return image;
+
+  // A new digest would hide earlier corruption.
+  if (arena_digest(image) != entry.digest) throw StateError("its memory does not match the state hash");
+  if (!must_rebuild && image.size() > type.now->arena_bytes)
+    throw StateError(fmt::format("it uses {} bytes; raise arena_bytes from {}", image.size(), type.now->arena_bytes));
+  if (!must_rebuild) header.capacity_bytes = type.now->arena_bytes;
+  const std::span<const std::byte> result = must_rebuild ? rebuild(type, image) : image;
+  entry.image_bytes = result.size();
+  entry.digest = arena_digest(result);
+  return result;
+}
+
+std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, std::span<const std::byte> image) {
+  const ActorType& actor = *type.now;
+  if (scratch_.size() < actor.arena_bytes) {
+    auto larger = Region::reserve(actor.arena_bytes, "migration");
+    if (!larger) throw StateError(larger.error().message);
+    scratch_ = std::move(*larger);
+    dirty_.assign(scratch_.size() / page_bytes / 64 + 1, UINT64_MAX);
+  }
+  std::memset(scratch_.data(), 0, scratch_used_bytes_);
+  Arena::format(scratch_.data(), actor.arena_bytes);
+  arena_.attach({scratch_.bytes(), dirty_.data()});
+  const FinalStep step(arena_);
+  detail::clear_trap();
+
+  std::byte* const block = arena_.at(arena_.allocate(first_block_bytes(actor)));
+  auto* const header = ::new (block) ActorHeader(old_block<ActorHeader>(image, Arena::first_block)[0]);
+  header->timer_slots = copy_timers(actor, image);
+  actor.construct(block + sizeof(ActorHeader));
+  detail::StateConverter::run(*type.conversions, {*type.state, image}, actor.table(), block + sizeof(ActorHeader));
+  if (detail::pending_trap() != TrapKind::none) throw TrapError(detail::first_trap);  // A hook caught the trap.
+  scratch_used_bytes_ = arena_.image().size();
+  return arena_.image();
+}
+
+void ActorMigrator::check_timers(std::uint32_t actor_type, std::span<const std::byte> image) const {
+  for (const TimerSlot& slot : old_timer_slots(image)) {
+    if (slot.id == TimerId::none) continue;
+    if (slot.message_type == call_slot_type) {
+      require_call(actor_type, old_block<CallRecord>(image, slot.payload)[0].request_type);
+    } else {
+      require_handler(actor_type, slot.message_type, "pending timer");
+    }
+  }
+}
+
+/// Checks the messages that Shard::defer() stored.
+void ActorMigrator::check_deferred(std::span<const std::byte> image) const {
+  std::uint64_t visited_bytes = 0;
+  for (Link link = old_block<Link>(image, Arena::first_block)[0]; !link.is_null();) {
+    const EffectHeader& message = old_block<EffectHeader>(image, link)[0];
+    visited_bytes += effect_bytes(message.length);
+    if (visited_bytes > image.size()) throw StateError("the deferred messages form a cycle");
+    link = old_block<Link>(image, link, effect_bytes(message.length) / sizeof(Link) + 1).back();
+    if (message.kind != EffectKind::send) continue;
+    const auto role = static_cast<MessageRole>(message.detail);
+    if (role == MessageRole::plain || role == MessageRole::call)
+      require_handler(message.target_type, message.message_type, "deferred message");
+    if (role != MessageRole::plain)
+      require_call(role == MessageRole::call ? message.sender_type : message.target_type, message.message_type);
+  }
+}
+
+void ActorMigrator::require_handler(std::uint32_t actor_type, std::uint32_t message_type, const char* holder) const {
+  const Handler* const handler = application_.find(actor_type, message_type);
+  if (handler != nullptr && !handler->is_query()) return;
+  throw StateError(fmt::format("{} no longer handles the {} {}; keep the handler until no such message is stored",
+                               old_name(actor_type), holder, old_name(message_type)));
+}
+
+void ActorMigrator::require_call(std::uint32_t actor_type, std::uint32_t request_type) const {
+  const ActorType* const caller = application_.actor(actor_type);
+  if (caller != nullptr && caller->find_call(request_type) != nullptr) return;
+  throw StateError(fmt::format("{} has an open call of {}; keep that message in Calls until all such calls are closed",
+                               old_name(actor_type), old_name(request_type)));
+}
+
+/// Returns the name of an actor or message type of the old release.
+std::string ActorMigrator::old_name(std::uint32_t id) const {
+  if (types_.contains(id)) return std::string(types_.at(id).name);
+  for (const auto& [key, value] : old_.properties()) {
+    if (std::string name = key.substr(key.rfind(' ') + 1); name_id(name) == id) return name;
+  }
+  return fmt::format("{:08x}", id);
+}
+
+}  // namespace lockstep

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// ActorMigrator converts the arenas of a snapshot to a new release, one at a time. Each result depends only on that
+/// arena. Not thread-safe; use one migrator per thread.
+
+#include <map>
+#include <optional>
+
+#include "base/error.hpp"
+#include "journal/format/snapshot_format.hpp"
+#include "lockstep/detail/conversion_plan.hpp"
+#include "lockstep/upgrade_plan.hpp"
+#include "runtime/memory/region.hpp"
+
+namespace lockstep {
+
+class ActorMigrator final : private ArenaOwner {
+ public:
+  /// `plan` must be compatible. `old` and `application` must outlive the migrator.
+  ActorMigrator(const Manifest& old, const Application& application, const UpgradePlan& plan);
+
+  /// Returns the new image of an arena, and updates the size and digest in `entry`. The result is `image` itself, which
+  /// may be modified, or memory that is valid until the next call. It is empty if the actor type is retired. Fails if a
+  /// stored timer, call or deferred message has no handler. The migrator is unusable after an error.
+  [[nodiscard]] Result<std::span<const std::byte>> migrate(SnapshotArena& entry, std::span<std::byte> image);
+
+ private:
+  struct OldActorType {
+    std::string_view name;
+    const StateDescriptor* state = nullptr;
+    const ActorType* now = nullptr;                     ///< Null if the type is retired.
+    std::optional<detail::ConversionPlan> conversions;  ///< Set if the actors must be rebuilt.
+  };
+
+  // These functions throw; see ConversionFailure::current().
+  std::span<const std::byte> migrate_actor(OldActorType& type, SnapshotArena& entry, std::span<std::byte> image);
+  std::span<const std::byte> rebuild(OldActorType& type, std::span<const std::byte> image);
+  void check_timers(std::uint32_t actor_type, std::span<const std::byte> image) const;
+  void check_deferred(std::span<const std::byte> image) const;
+  void require_handler(std::uint32_t actor_type, std::uint32_t message_type, const char* holder) const;
+  void require_call(std::uint32_t actor_type, std::uint32_t request_type) const;
+  [[nodiscard]] std::string old_name(std::uint32_t id) const;
+
+  // The scratch arena has its whole capacity, and all its pages count as dirty.
+  void mark_dirty(std::uint32_t, std::uint64_t) override {}
+  ArenaMemory grow(std::uint32_t, std::uint64_t) override { return {scratch_.bytes(), dirty_.data()}; }
+
+  const Manifest& old_;
+  const Application& application_;
+  std::map<std::uint32_t, OldActorType> types_;
+  Region scratch_;
+  std::size_t scratch_used_bytes_ = 0;
+  std::vector<std::uint64_t> dirty_;
+  std::vector<std::byte> unused_undo_log_{WriteBarrier::min_log_bytes};
+  WriteBarrier barrier_{unused_undo_log_};
+  Arena arena_{barrier_, *this};
+};
+
+}  // namespace lockstep

@@ -1,0 +1,204 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/upgrade/memory_snapshot.hpp"
+
+#include <fcntl.h>
+#include <sys/mman.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+
+#include "base/system_error.hpp"
+#include "journal/snapshot/snapshot_writer.hpp"
+#include "runtime/executor/execution.hpp"
+
+namespace lockstep {
+namespace {
+
+constexpr const char* memory_snapshot_name = "the state in memory";
+
+std::unexpected<Error> invalid_memory_snapshot() {
+  return fail(ErrorCode::corrupt,
+              std::string(memory_snapshot_name) + " is incomplete or has the format of another version of lockstep");
+}
+
+/// Moves `count` entries from the start of `bytes` to `entries`. Returns false if `bytes` is too short.
+template <class Entry>
+bool take_entries(std::span<const std::byte>& bytes, std::uint64_t count, std::vector<Entry>& entries) {
+  if (count > bytes.size() / sizeof(Entry)) return false;
+  entries.resize(count);
+  std::ranges::copy(bytes.first(count * sizeof(Entry)), reinterpret_cast<std::byte*>(entries.data()));
+  bytes = bytes.subspan(count * sizeof(Entry));
+  return true;
+}
+
+bool has_valid_entries(const SnapshotContents& contents) {
+  std::uint64_t arenas = 0;
+  for (const SnapshotShard& shard : contents.shards) arenas += std::min(shard.arenas, contents.header.total_bytes);
+  const std::uint64_t end = sizeof(SnapshotHeader) + contents.header.image_bytes;
+  return arenas == contents.arenas.size() && std::ranges::all_of(contents.arenas, [&](const SnapshotArena& arena) {
+           return arena.offset % 16 == 0 && arena.offset <= end && arena.image_bytes - 1 < end - arena.offset;
+         });
+}
+
+}  // namespace
+
+Result<MemorySnapshot> MemorySnapshot::create(std::uint64_t reserve_bytes) {
+  MemorySnapshot snapshot{Descriptor(::memfd_create("lockstep-state", MFD_CLOEXEC))};
+  if (!snapshot.file_.is_open()) return system_failure("create", memory_snapshot_name, errno);
+  // Write the pages, because a virtual machine's host provides memory only on the first access.
+  const std::vector<std::byte> zeros(std::min<std::uint64_t>(reserve_bytes, 1U << 20U));
+  for (std::uint64_t at = 0; at < reserve_bytes; at += zeros.size()) LOCKSTEP_TRY(snapshot.write_at(at, zeros));
+  return snapshot;
+}
+
+Result<MemorySnapshot> MemorySnapshot::copy_of(SnapshotReader& source) {
+  MemorySnapshot snapshot = LOCKSTEP_TRY(create());
+  SnapshotContents contents = source.contents();
+  std::vector<std::byte> image;
+  for (SnapshotArena& arena : contents.arenas) {
+    LOCKSTEP_TRY(source.read_verified_image(arena, image));
+    arena.offset = LOCKSTEP_TRY(snapshot.append(image));
+  }
+  LOCKSTEP_TRY(snapshot.seal(contents));
+  return snapshot;
+}
+
+Result<void> MemorySnapshot::capture(Execution& execution, const SnapshotHeader& header,
+                                     std::span<const std::byte> manifest) {
+  LOCKSTEP_TRY(begin_update({}));
+  const Genesis genesis = LOCKSTEP_TRY(decode_genesis(std::as_bytes(std::span(header.genesis, header.genesis_bytes))));
+  SnapshotContents contents{header, {manifest.begin(), manifest.end()}};
+  for (std::uint32_t number = 0; number < genesis.shards; ++number) {
+    Shard& shard = execution.host(executor_of(number, execution.executors())).shard(number);
+    const ShardMemory& memory = shard.memory();
+    LOCKSTEP_ASSERT(memory.arena_digests().size() == memory.arena_count(), "captured state must have been hashed");
+    contents.shards.push_back({shard.effects, memory.arena_count(), 0});
+    for (std::uint32_t i = 0; i < memory.arena_count(); ++i) {
+      const Address owner = i < Shard::own_arenas ? Address{.key = i} : shard.owner_of(i);
+      const std::uint64_t offset = LOCKSTEP_TRY(append(memory.image(i)));
+      contents.arenas.push_back({owner.type, 0, owner.key, memory.image(i).size(), offset, memory.arena_digests()[i]});
+    }
+  }
+  return seal(contents);
+}
+
+Result<void> MemorySnapshot::set_position(const JournalPosition& position, std::uint64_t term) {
+  SnapshotHeader header = LOCKSTEP_TRY(read_header());
+  header.index = position.index;
+  header.term = term;
+  header.seq = position.seq;
+  header.time_ns = position.time_ns;
+  header.chain = position.chain;
+  return write_header(header);
+}
+
+Result<SnapshotReader> MemorySnapshot::reader() const {
+  const SnapshotHeader header = LOCKSTEP_TRY(read_header());
+  auto memory = LOCKSTEP_TRY(SharedMemory::map(file_.get(), memory_snapshot_name));
+  if (memory->bytes().size() != header.total_bytes || header.image_bytes > header.total_bytes - sizeof header)
+    return invalid_memory_snapshot();
+  SnapshotContents contents{header};
+  std::span<const std::byte> rest = memory->bytes().subspan(sizeof header + header.image_bytes);
+  if (!take_entries(rest, header.shard_count, contents.shards) ||
+      !take_entries(rest, header.arena_count, contents.arenas) ||
+      !take_entries(rest, header.manifest_bytes, contents.manifest) || !has_valid_entries(contents))
+    return invalid_memory_snapshot();
+  return SnapshotReader(memory_snapshot_name, std::move(contents), std::move(memory));
+}
+
+Result<Digest> MemorySnapshot::save(Disk& disk, const std::string& directory) const {
+  const SnapshotReader source = LOCKSTEP_TRY(reader());
+  auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, directory, source.header().index));
+  auto arena = source.arenas().begin();
+  for (const SnapshotShard& shard : source.shards()) {
+    writer.begin_shard(shard.effects);
+    for (std::uint64_t i = 0; i < shard.arenas; ++i, ++arena) {
+      writer.begin_arena(arena->actor_type, arena->actor_key, arena->image_bytes);
+      LOCKSTEP_TRY(writer.add_pages(source.memory()->bytes().subspan(arena->offset, arena->image_bytes)));
+    }
+  }
+  LOCKSTEP_TRY(writer.seal(source.header(), source.manifest()));
+  for (bool verified = false; !verified;) verified = LOCKSTEP_TRY(writer.verify());
+  LOCKSTEP_TRY(writer.publish());
+  return writer.digest();
+}
+
+Result<void> MemorySnapshot::begin_update(const SnapshotHeader& current) {
+  end_ = sizeof current + current.image_bytes;
+  buffer_.clear();
+  return write_at(0, object_bytes(SnapshotHeader{}));
+}
+
+Result<std::uint64_t> MemorySnapshot::append(std::span<const std::byte> image) {
+  constexpr std::size_t max_buffered_bytes = 1U << 20U;
+  const bool has_own_pages = image.size() >= SharedMemory::min_mapped_bytes;
+  if (has_own_pages || buffer_.size() >= max_buffered_bytes) LOCKSTEP_TRY(flush_page());
+  const std::uint64_t offset = end_ + buffer_.size();
+  if (has_own_pages) {
+    LOCKSTEP_TRY(write_next(image));
+    LOCKSTEP_TRY(flush_page());
+  } else {
+    buffer_.insert(buffer_.end(), image.begin(), image.end());
+  }
+  return offset;
+}
+
+Result<void> MemorySnapshot::seal(const SnapshotContents& contents) {
+  LOCKSTEP_TRY(flush_page());
+  SnapshotHeader header = contents.header;
+  header.image_bytes = end_ - sizeof header;
+  header.shard_count = static_cast<std::uint32_t>(contents.shards.size());
+  header.arena_count = contents.arenas.size();
+  header.manifest_bytes = contents.manifest.size();
+  header.manifest_digest = xxh3_64(contents.manifest);
+  LOCKSTEP_TRY(write_next(std::as_bytes(std::span(contents.shards))));
+  LOCKSTEP_TRY(write_next(std::as_bytes(std::span(contents.arenas))));
+  header.table_bytes = end_ - sizeof header - header.image_bytes;
+  LOCKSTEP_TRY(write_next(contents.manifest));
+  header.total_bytes = end_;
+  if (::ftruncate(file_.get(), static_cast<off_t>(end_)) != 0)
+    return system_failure("truncate", memory_snapshot_name, errno);
+  return write_header(header);
+}
+
+/// Returns the header with the magic number of a file, so that a SnapshotWriter accepts it.
+Result<SnapshotHeader> MemorySnapshot::read_header() const {
+  SnapshotHeader header;
+  const ssize_t got = ::pread(file_.get(), &header, sizeof header, 0);
+  if (got < 0) return system_failure("read", memory_snapshot_name, errno);
+  if (got != sizeof header || header.magic != memory_snapshot_magic || header.checksum != page_checksum(header) ||
+      header.version != snapshot_version || header.genesis_bytes > snapshot_genesis_bytes)
+    return invalid_memory_snapshot();
+  header.magic = snapshot_magic;
+  return header;
+}
+
+Result<void> MemorySnapshot::write_header(SnapshotHeader header) {
+  header.magic = memory_snapshot_magic;
+  header.checksum = page_checksum(header);
+  return write_at(0, object_bytes(header));
+}
+
+Result<void> MemorySnapshot::write_at(std::uint64_t offset, std::span<const std::byte> bytes) {
+  for (std::size_t done = 0; done < bytes.size();) {
+    const ssize_t written = ::pwrite(file_.get(), &bytes[done], bytes.size() - done, static_cast<off_t>(offset + done));
+    if (written < 0 && errno != EINTR) return system_failure("write", memory_snapshot_name, errno);
+    if (written > 0) done += static_cast<std::size_t>(written);
+  }
+  return {};
+}
+
+Result<void> MemorySnapshot::write_next(std::span<const std::byte> bytes) {
+  return write_at(std::exchange(end_, end_ + bytes.size()), bytes);
+}
+
+/// Writes the buffer, followed by zeros up to the end of a page.
+Result<void> MemorySnapshot::flush_page() {
+  buffer_.resize(round_up(end_ + buffer_.size(), SharedMemory::host_page_bytes()) - end_);
+  LOCKSTEP_TRY(write_next(buffer_));
+  buffer_.clear();
+  return {};
+}
+
+}  // namespace lockstep

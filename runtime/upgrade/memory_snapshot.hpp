@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A MemorySnapshot passes the whole state to another executable without disk I/O. It is a memfd, so a child process
+/// can migrate it and it survives exec. Execution::restore() maps its large arenas instead of copying them.
+///
+///     SnapshotHeader (4096 bytes) | images | SnapshotShard entries | SnapshotArena entries | manifest
+///
+/// The structs and the version are those of a snapshot file, but the magic number differs. Images may be in any order,
+/// with gaps. An image of at least SharedMemory::min_mapped_bytes has its own pages. The header is written last, so an
+/// interrupted update leaves an invalid snapshot. Blocking; not thread-safe.
+
+#include "base/descriptor.hpp"
+#include "journal/snapshot/snapshot_reader.hpp"
+
+namespace lockstep {
+
+class Execution;
+
+inline constexpr std::uint64_t memory_snapshot_magic = magic("LKSTSNPM");
+
+class MemorySnapshot {
+ public:
+  /// Creates an empty snapshot. Allocating `reserve_bytes` in advance makes capture() faster.
+  [[nodiscard]] static Result<MemorySnapshot> create(std::uint64_t reserve_bytes = 0);
+  /// Takes over the descriptor() of another process.
+  [[nodiscard]] static MemorySnapshot adopt(Descriptor file) { return MemorySnapshot(std::move(file)); }
+  /// Verifies and copies another snapshot.
+  [[nodiscard]] static Result<MemorySnapshot> copy_of(SnapshotReader& source);
+
+  /// Returns the memfd. create() sets its close-on-exec flag.
+  [[nodiscard]] int descriptor() const { return file_.get(); }
+
+  /// Copies the state of `execution`, which must not have changed since the hashes in `header` were computed. Any
+  /// thread may call this function while the executors run no handler, query or checkpoint.
+  [[nodiscard]] Result<void> capture(Execution& execution, const SnapshotHeader& header,
+                                     std::span<const std::byte> manifest);
+  /// Declares that the state is also the state after a later batch.
+  [[nodiscard]] Result<void> set_position(const JournalPosition& position, std::uint64_t term);
+
+  /// Returns a reader, which may outlive this object. Execution::restore() takes over the images, so the snapshot is
+  /// unusable afterwards.
+  [[nodiscard]] Result<SnapshotReader> reader() const;
+  /// Writes, verifies and publishes a snapshot file in `directory`. Returns the digest of that file.
+  [[nodiscard]] Result<Digest> save(Disk& disk, const std::string& directory) const;
+
+  /// Makes the snapshot invalid until seal(). Keeps the images that the `current` header describes.
+  [[nodiscard]] Result<void> begin_update(const SnapshotHeader& current);
+  /// Adds an image and returns its offset.
+  [[nodiscard]] Result<std::uint64_t> append(std::span<const std::byte> image);
+  /// Writes the table of contents, the manifest and the header.
+  [[nodiscard]] Result<void> seal(const SnapshotContents& contents);
+
+ private:
+  explicit MemorySnapshot(Descriptor file) : file_(std::move(file)) {}
+
+  [[nodiscard]] Result<SnapshotHeader> read_header() const;
+  [[nodiscard]] Result<void> write_header(SnapshotHeader header);
+  [[nodiscard]] Result<void> write_at(std::uint64_t offset, std::span<const std::byte> bytes);
+  [[nodiscard]] Result<void> write_next(std::span<const std::byte> bytes);
+  [[nodiscard]] Result<void> flush_page();
+
+  Descriptor file_;
+  std::uint64_t end_ = sizeof(SnapshotHeader);  // Offset at which buffer_ will be written.
+  std::vector<std::byte> buffer_;               // Collects small images, to save system calls.
+};
+
+}  // namespace lockstep

@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Migrates a whole snapshot to a new release. The result depends only on the snapshot, the application and the new
+/// genesis. Timers, open calls, deferred messages and client sessions are kept. All functions block.
+
+#include "journal/snapshot/snapshot_writer.hpp"
+#include "lockstep/upgrade_plan.hpp"
+#include "runtime/core/genesis.hpp"
+#include "runtime/upgrade/memory_snapshot.hpp"
+
+namespace lockstep {
+
+using MigrationProgress = std::function<void(std::uint64_t read_bytes, std::uint64_t total_bytes)>;
+
+/// Plans an upgrade that may also change the limits.
+[[nodiscard]] UpgradePlan plan_upgrade(const Manifest& old, const Limits& old_limits, const Application& application,
+                                       const Limits& limits);
+
+/// Verifies and migrates one arena at a time, and adds the results to `out` unless it is null. Returns the old header
+/// with the new root and genesis, which the caller passes to SnapshotWriter::seal(). Fails with
+/// ErrorCode::incompatible if the plan or a stored value does not allow the upgrade.
+[[nodiscard]] Result<SnapshotHeader> migrate_snapshot(SnapshotReader& old, const Application& application,
+                                                      const Genesis& genesis, SnapshotWriter* out,
+                                                      const MigrationProgress& progress = {});
+
+/// Computes the same state in place, on several threads if the state is large. An unchanged actor is neither copied nor
+/// hashed. The snapshot is unusable after an error.
+[[nodiscard]] Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Application& application,
+                                                      const Genesis& genesis);
+
+}  // namespace lockstep

@@ -52,6 +52,7 @@ runtime_sources = files(
   'executor/executor_agent.cpp',
   'executor/idle_hashes.cpp',
   'executor/actor_messages.cpp',
+  'executor/actor_metrics.cpp',
   'executor/backlog.cpp',
   'executor/invocation_monitor.cpp',
   'executor/query_quarantine.cpp',

@@ -83,6 +83,7 @@ class LocalLog final : public CommitLog {
   }
   JournalWriter* writer() override { return writer_.get(); }
   std::uint64_t sealed_index() const override { return pool_.sealed(); }
+  const LatencyHistogram* sync_latency() const override { return writer_ ? &writer_->sync_latency() : nullptr; }
   bool lacks_space() const override { return agent_ && agent_->lacks_space(); }
   bool failed() const override { return agent_ && agent_->failed(); }
   const Error& failure() const override { return agent_->failure(); }
@@ -112,6 +113,7 @@ class ReplicatedLog final : public CommitLog {
   cluster::ClusterServices* member() const override { return member_.get(); }
   io::Network* shared_network() override { return split_ ? &split_->first() : nullptr; }
   std::uint64_t sealed_index() const override { return pool_->sealed(); }
+  const LatencyHistogram* sync_latency() const override { return &writer_->sync_latency(); }
   bool lacks_space() const override { return replicator().lacks_space(); }
   bool failed() const override { return replicator().failed(); }
   const Error& failure() const override { return replicator().failure(); }

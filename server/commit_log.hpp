@@ -38,6 +38,8 @@ class CommitLog {
   // The remaining functions are thread-safe.
 
   [[nodiscard]] virtual std::uint64_t sealed_index() const = 0;
+  /// Returns the durations of the journal's syncs, or null in NodeMode::halted.
+  [[nodiscard]] virtual const LatencyHistogram* sync_latency() const = 0;
   [[nodiscard]] virtual bool lacks_space() const = 0;
   [[nodiscard]] virtual bool failed() const = 0;
   /// Valid only after failed() has returned true.

@@ -233,10 +233,10 @@ std::vector<Key> make_config_keys() {
           "Number of snapshots to keep. The journal after the second newest snapshot is always kept."),
       integer(
           "snapshots", "quota_bytes", [](auto& c) -> auto& { return c.snapshot_quota_bytes; }, 0, 1LL << 40,
-          "Memory limit for copies of pages modified during a snapshot. 0 derives the size."),
+          "Memory for pages modified during a snapshot; requests slow down to fit. 0 is a quarter of the state."),
       integer(
           "snapshots", "journal_bytes", [](auto& c) -> auto& { return c.journal_kept_bytes; }, 0, any,
-          "Journal bytes to retain for replay, beyond those the snapshots need."),
+          "Journal bytes to retain for replay, beyond those the snapshots need, if the disk has room."),
       integer(
           "snapshots", "journal_hours", [](auto& c) -> auto& { return c.journal_kept_hours; }, 0, 1'000'000,
           "Maximum age of journal records retained only for replay. 0 means no limit."),
@@ -416,6 +416,7 @@ void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema
   if (config.output_limit_bytes == 0) config.output_limit_bytes = std::max(8U << 20U, 32 * genesis.message_bytes);
   config.output_limit_bytes = std::max({config.output_limit_bytes, 64U << 10U, 4 * genesis.message_bytes});
   const std::uint64_t eight_messages_each = 8ULL * genesis.message_bytes * ThreadLayout(config).executors();
+  config.snapshot_quota_grows |= config.snapshot_quota_bytes == 0;
   if (config.snapshot_quota_bytes == 0)
     config.snapshot_quota_bytes = std::max<std::uint64_t>(64U << 20U, eight_messages_each);
   config.snapshot_quota_bytes = std::max<std::uint64_t>(config.snapshot_quota_bytes, 1U << 20U);

@@ -89,6 +89,7 @@ struct NodeConfig {
   std::uint64_t snapshot_every_bytes = 1 << 30;  ///< Journal bytes between snapshots; 0: on request only.
   std::uint32_t snapshots_kept = 2;
   std::uint64_t snapshot_quota_bytes = 0;          ///< Memory for pages modified during a snapshot; 0 is automatic.
+  bool snapshot_quota_grows = false;               ///< Set by derive_sizes() if the quota is automatic.
   std::uint64_t journal_kept_bytes = 16ULL << 30;  ///< Extra journal kept for replay, beyond what recovery needs.
   std::uint64_t journal_kept_hours = 0;            ///< Maximum age of journal kept only for replay; 0 for no limit.
 

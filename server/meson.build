@@ -10,6 +10,7 @@ server_sources = files(
   'admin/membership_endpoint.cpp',
   'admin/prometheus_text.cpp',
   'admin/skip_endpoint.cpp',
+  'admin/workload_samples.cpp',
   'build_check.cpp',
   'bundle_saver.cpp',
   'cluster_services.cpp',

@@ -44,8 +44,35 @@ Genesis genesis_for_repair(const NodeEnvironment& env) {
 struct Preflight {
   Genesis genesis;
   std::optional<cluster::Fence> fence;
-  std::optional<ReplayStart> replay_start;  ///< Where replay begins. Unset if the journal is missing batches.
+  std::optional<ReplayStart>
+      replay_start;  ///< Where replay begins. Unset if the journal is missing batches or a snapshot.
 };
+
+/// Returns where replay begins, or nullopt if a member has no usable snapshot and must fetch one from a peer.
+Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env) {
+  auto start = find_replay_start(env.disk(), env.config.data);
+  const auto state = LOCKSTEP_TRY(load_hard_state(env.disk(), env.config.data));
+  if (!start && start.error().code == ErrorCode::corrupt && env.is_member() && state.oldest_segment_id != 1) {
+    log(LogLevel::warning, "snapshot", "fetching a snapshot from a peer; if no other member is running: {}",
+        start.error().message);
+    return std::nullopt;
+  }
+  if (!start) return std::unexpected(start.error());
+  // The Raft log cannot continue from a snapshot that is older than its first entry.
+  const auto base = log_base_of(state);
+  if (env.is_member() && start->snapshot && base && *base && (*base)->index > start->position.index)
+    return std::nullopt;
+  return std::move(*start);
+}
+
+Gap missing_snapshot(const HardState& state) {
+  Gap gap;
+  gap.segment_id = state.oldest_segment_id;
+  gap.last_index = state.snapshot_index;
+  gap.cause = "no usable snapshot covers the batches before this segment";
+  gap.lacks_snapshot = true;
+  return gap;
+}
 
 /// Runs startup checks before recovery writes anything, so that a failure leaves the directory unchanged.
 Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Preflight& preflight) {
@@ -53,14 +80,12 @@ Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Pr
   const NodeConfig& config = env.config;
   Disk& disk = env.disk();
   fence = LOCKSTEP_TRY(cluster::read_fence(disk, config.data));
-  if (has_gaps) {
-    genesis = genesis_for_repair(env);
-  } else {
-    replay_start.emplace(LOCKSTEP_TRY(find_replay_start(disk, config.data)));
-    genesis = replay_start->genesis.value_or(first_genesis(env));
-  }
+  replay_start.reset();
+  if (!has_gaps)
+    if (auto start = LOCKSTEP_TRY(find_local_start(env))) replay_start.emplace(std::move(*start));
+  genesis = replay_start ? replay_start->genesis.value_or(first_genesis(env)) : genesis_for_repair(env);
   LOCKSTEP_TRY(check_application(env.application, genesis, disk, config.data));
-  if (has_gaps) return validate(genesis);
+  if (!replay_start) return validate(genesis);
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
   if (!env.is_member() && state.replica_id != 0)
     return fail(
@@ -113,6 +138,8 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   Recovered journal = LOCKSTEP_TRY(recover_journal(env.disk(), options));
   derive_sizes(env.config, preflight.genesis, env.application.schema().size());
   const bool was_fenced = preflight.fence.has_value();
+  if (journal.gaps.empty() && !preflight.replay_start)
+    journal.gaps.push_back(missing_snapshot(journal.hard_state.value()));
   if (!journal.gaps.empty())
     return RecoveredNode{NodeMode::repairing, std::move(journal), preflight.genesis,
                          was_fenced,          std::move(member),  nullptr};

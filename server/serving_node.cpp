@@ -186,6 +186,7 @@ void ServingNode::make_runners() {
   NodeAgents agents;
   for (const auto& perimeter : perimeters_) agents.perimeters.push_back(perimeter.get());
   agents.storage = log_->agents();
+  agents.storage.push_back(&state_->start_monitoring());
   if (!is_fenced()) agents.storage.push_back(&state_->checkpoints());
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) agents.executors.push_back(&state_->execution().agent(i));
   agents.snapshots = state_->snapshots();

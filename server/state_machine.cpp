@@ -92,7 +92,8 @@ Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& pla
                             .max_batch_bytes = config_.max_batch_bytes,
                             .skips = skips_.all,
                             .crash_markers = crash_markers_->slots(),
-                            .capture = {.quota_bytes = config_.snapshot_quota_bytes / env_.layout.executors()}};
+                            .capture = {.quota_bytes = config_.snapshot_quota_bytes / env_.layout.executors(),
+                                        .quota_grows = config_.snapshot_quota_grows}};
 }
 
 /// Opens the file of state hashes and drops those after batch `last_index`, which is the end of the journal.
@@ -192,12 +193,19 @@ void StateMachine::make_snapshots(std::uint64_t newest_index) {
   options.every_bytes = config_.snapshot_every_bytes;
   options.journaled_bytes = replayed_.journal_bytes;
   options.newest_index = newest_index;
+  options.segment_bytes = config_.segment_bytes;
   options.keep = config_.snapshots_kept;
   options.retention = {config_.journal_kept_bytes, static_cast<std::int64_t>(config_.journal_kept_hours) * hour_ns};
   // A dedicated snapshot thread can use blocking I/O. Without one, snapshots use the event loop's Disk.
   if (env_.layout.own_threads()) snapshot_disk_ = std::make_unique<PosixDisk>();
   Disk& disk = env_.layout.own_threads() ? *snapshot_disk_ : env_.disk();
-  snapshots_ = std::make_unique<SnapshotAgent>(disk, *execution_, *checkpoints_, std::move(options));
+  snapshots_ = std::make_unique<SnapshotAgent>(disk, *execution_, std::move(options));
+}
+
+Agent& StateMachine::start_monitoring() {
+  for (std::uint32_t i = 0; i < execution_->executors(); ++i) execution_->host(i).metrics().start_serving();
+  batch_timer_ = std::make_unique<BatchTimer>(execution_->pool());
+  return *batch_timer_;
 }
 
 /// Opens the file for the actors' log output. Call after replay, or replayed handlers would log their lines again.
@@ -213,6 +221,7 @@ Result<void> StateMachine::open_actor_log() {
 void StateMachine::finish_committed_batches() {
   BatchPool& pool = execution_->pool();
   checkpoints_->set_listener({});
+  execution_->snapshots()->abandoned.store(true, std::memory_order_relaxed);  // The snapshot thread has stopped.
   for (int work = 1; work != 0;) {
     work = checkpoints_->do_work({});
     if (pool.executed_by_all() == pool.committed().read()) return;

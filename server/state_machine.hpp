@@ -17,6 +17,7 @@
 #include "replay/replay.hpp"
 #include "replay/replay_start.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
+#include "runtime/core/batch_timer.hpp"
 #include "runtime/executor/crash_markers.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
 #include "runtime/executor/execution.hpp"
@@ -62,6 +63,10 @@ class StateMachine {
   [[nodiscard]] CheckpointAgent& checkpoints() { return *checkpoints_; }
   /// Returns null if execution has stopped after a state mismatch or repeated handler crashes.
   [[nodiscard]] SnapshotAgent* snapshots() { return snapshots_.get(); }
+  /// Starts the metrics and warnings of live operation. Returns an agent for the sequencer's thread.
+  [[nodiscard]] Agent& start_monitoring();
+  /// Valid after start_monitoring().
+  [[nodiscard]] const BatchTimer& batch_timer() const { return *batch_timer_; }
   /// Returns null if Context::log() output is discarded.
   [[nodiscard]] ActorLog* actor_log() { return actor_log_.get(); }
 
@@ -97,6 +102,7 @@ class StateMachine {
   std::unique_ptr<Execution> execution_;
   std::deque<EvidenceRecorder> recorders_;  // One for each executor of a member.
   std::unique_ptr<CheckpointAgent> checkpoints_;
+  std::unique_ptr<BatchTimer> batch_timer_;
   std::unique_ptr<Disk> snapshot_disk_;  // Blocking I/O for the snapshot thread; null without that thread.
   std::unique_ptr<SnapshotAgent> snapshots_;
 };

@@ -64,7 +64,8 @@ class DocsTest(unittest.TestCase):
 
     def test_metrics(self):
         # lockstep_add_schema is a CMake function.
-        self.check([*PAGES, ALERTS], r"(?<![\w/])lockstep_(?!add_schema)\w+", lambda _, name: f'"{name}"' in CODE)
+        self.check([*PAGES, ALERTS], r"(?<![\w/])lockstep_(?!add_schema)\w+",
+                   lambda _, name: f'"{name.removesuffix("_bucket")}"' in CODE)
 
     def test_alerts(self):
         explained = re.findall(r"`(Lockstep\w+)`", read(ROOT / "docs/guides/operations.md"))

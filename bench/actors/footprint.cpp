@@ -42,7 +42,7 @@ class Wallets {
   Wallets(Disk& disk, const std::string& directory)
       : log_(or_exit(HashLog::open(disk, directory, {}, 0, UINT64_MAX))),
         checkpoints_(node_.execution().collector(), log_, &node_.execution().pool().written()),
-        snapshots_(disk, node_.execution(), checkpoints_,
+        snapshots_(disk, node_.execution(),
                    {.directory = directory, .genesis = encode(node_.genesis()), .shards = node_.genesis().shards}) {}
 
   /// Adds `amount` to the wallets with keys in [first, end).

@@ -28,7 +28,7 @@ SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes) 
   auto writer = or_exit(JournalWriter::open(disk, std::move(recovered), {}, LedgerNode::application().schema()));
   JournalAgent journal(*writer, execution.pool(), Durability::write, execution.snapshots());
   CheckpointAgent checkpoints(execution.collector(), log, &execution.pool().written());
-  SnapshotAgent snapshots(disk, execution, checkpoints,
+  SnapshotAgent snapshots(disk, execution,
                           {.directory = directory,
                            .cluster_id = cluster,
                            .genesis = encode(LedgerNode::genesis()),

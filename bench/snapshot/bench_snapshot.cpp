@@ -49,7 +49,7 @@ class Bench {
   explicit Bench(const std::string& directory)
       : log_(std::move(*HashLog::open(disk_, directory, {}, 0, UINT64_MAX))),
         checkpoints_(node_.execution().collector(), log_, &node_.execution().pool().written()),
-        snapshots_(snapshot_disk_, node_.execution(), checkpoints_,
+        snapshots_(snapshot_disk_, node_.execution(),
                    {.directory = directory,
                     .genesis = encode(LedgerNode::genesis()),
                     .shards = LedgerNode::genesis().shards,

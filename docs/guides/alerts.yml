@@ -33,6 +33,17 @@ groups:
         for: 5m
       - alert: LockstepSnapshotsAbandoned
         expr: increase(lockstep_snapshots_abandoned_total[1h]) > 3
+      - alert: LockstepClockWrong
+        expr: lockstep_clock_alarm == 1
+      - alert: LockstepDiskLow
+        expr: lockstep_disk_available_bytes < 2 * lockstep_state_bytes + 2^28
+        for: 10m
+      - alert: LockstepArenaHalfFull
+        expr: lockstep_arena_fullest_ratio >= 0.5
+      - alert: LockstepArenaNearlyFull
+        expr: lockstep_arena_fullest_ratio >= 0.8
+      - alert: LockstepShardNearlyFull
+        expr: lockstep_shard_fullest_ratio >= 0.8
       - alert: LockstepBackpressure
         expr: rate(lockstep_connection_pauses_total[5m]) > 10
         for: 5m

@@ -71,6 +71,8 @@ class Disk {
   [[nodiscard]] virtual Result<void> lock(FileId file) = 0;
   /// Opens a directory so that it can be locked.
   [[nodiscard]] virtual Result<FileId> open_directory(const std::string& path) = 0;
+  /// Returns the free space that an unprivileged user may use in `directory`, or UINT64_MAX if it is unknown.
+  [[nodiscard]] virtual std::uint64_t available_bytes(const std::string& /*directory*/) { return UINT64_MAX; }
 
   // Asynchronous calls.
   /// Writes up to 1024 buffers contiguously at `offset`. Completes with the number of bytes written. The caller must

@@ -5,6 +5,7 @@
 #include <sys/file.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -206,6 +207,12 @@ Result<void> PosixFiles::lock(FileId file) {
   const int done = retry_on_eintr([&] { return ::flock(descriptor_of(file), LOCK_EX | LOCK_NB); });
   if (done != 0) return failure("lock", file);
   return {};
+}
+
+std::uint64_t PosixFiles::available_bytes(const std::string& directory) {
+  struct statvfs space{};
+  if (::statvfs(directory.c_str(), &space) != 0 || space.f_blocks == 0) return UINT64_MAX;
+  return std::uint64_t{space.f_bavail} * space.f_frsize;
 }
 
 Result<FileId> PosixFiles::open_directory(const std::string& path) {

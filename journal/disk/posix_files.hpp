@@ -26,6 +26,7 @@ class PosixFiles : public Disk {
   Result<std::shared_ptr<std::byte[]>> map_shared(const std::string& path, std::size_t bytes) override;
   Result<void> lock(FileId file) override;
   Result<FileId> open_directory(const std::string& path) override;
+  std::uint64_t available_bytes(const std::string& directory) override;
 };
 
 [[nodiscard]] inline int descriptor_of(FileId file) {

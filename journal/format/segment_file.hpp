@@ -14,7 +14,9 @@ namespace lockstep {
 /// Sets the header's checksum and durably creates a zero-filled segment. Returns the file locked and open for direct
 /// I/O. If the process is killed, the lock persists until in-flight writes complete, so the next process can wait for
 /// them. Removes the temporary file on error.
-[[nodiscard]] Result<FileId> make_segment(Disk& disk, const std::string& directory, SegmentHeader& header);
+/// Fails with ErrorCode::full if the segment would leave less than `reserved_bytes` of free space.
+[[nodiscard]] Result<FileId> make_segment(Disk& disk, const std::string& directory, SegmentHeader& header,
+                                          std::uint64_t reserved_bytes = 0);
 
 /// Durably copies a segment to NAME.bad (or NAME.2.bad, and so on), unless an identical copy exists. Never overwrites
 /// an earlier copy.

@@ -37,6 +37,8 @@ struct Gap {
   /// True if this gap is invalid data at the end of the journal that might have been acknowledged. It is reported only
   /// if the same segment has an earlier gap, whose repair would rewrite the segment and silently drop this data.
   bool is_uncertain = false;
+  /// True if the gap stands for the pruned batches, because no usable snapshot covers them. find_gaps() never sets it.
+  bool lacks_snapshot = false;
 
   [[nodiscard]] bool lacks_batches() const { return !chain || last_index > before.index; }
 };

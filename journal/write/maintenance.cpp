@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/log.hpp"
 #include "journal/format/directory.hpp"
 
 namespace lockstep {
@@ -14,6 +15,12 @@ JournalMaintenance::JournalMaintenance(HardStateFile&& hard_state, std::string d
       directory_(std::move(directory)),
       state_(hard_state_.value()),
       segments_(std::move(segments)) {}
+
+bool JournalMaintenance::request_prune_oldest() {
+  if (segments_.size() < 2 || segments_[1].first_index > state_.previous_snapshot_index) return false;
+  keep_from_index_ = std::max(keep_from_index_.value_or(0), segments_[1].first_index);
+  return true;
+}
 
 bool JournalMaintenance::due(std::uint64_t durable_index) const {
   return keep_from_index_ || pending_vote_ || normal_state_pending_ || truncate_flag_pending_ ||
@@ -42,7 +49,9 @@ HardState JournalMaintenance::next_state(std::uint64_t newest_segment_id, std::u
 
 void JournalMaintenance::stored(const HardState& next) {
   state_ = next;
-  if (pending_mark_ && pending_mark_->index == next.snapshot_index) pending_mark_.reset();
+  if (pending_mark_ && pending_mark_->index == next.snapshot_index &&
+      pending_mark_->previous_index == next.previous_snapshot_index)
+    pending_mark_.reset();
   if (pending_vote_ == Vote{next.term, next.voted_for}) pending_vote_.reset();
   if (next.recovery_state == RecoveryState::normal) normal_state_pending_ = false;
   if ((next.flags & hard_state_has_truncates) != 0) truncate_flag_pending_ = false;
@@ -70,11 +79,13 @@ Result<void> JournalMaintenance::run(Disk& disk) {
     fatal_ = Error{ErrorCode::io, stored.error().message};
     return stored;
   }
-  Result<void> result;
   for (std::uint64_t id = state_.oldest_segment_id; id < next_.oldest_segment_id; ++id)
-    if (auto removed = disk.remove(directory_ + "/" + segment_name(id)); !removed) result = removed;
-  if (auto synced = disk.sync_directory(directory_); !synced) fatal_ = synced.error(), result = synced;
-  return result;
+    if (auto removed = disk.remove(directory_ + "/" + segment_name(id)); !removed)
+      log(LogLevel::warning, "journal", "cannot prune the journal: {}; the next start removes the file",
+          removed.error().message);
+  auto synced = disk.sync_directory(directory_);
+  if (!synced) fatal_ = synced.error();
+  return synced;
 }
 
 std::optional<Error> JournalMaintenance::finish() {

@@ -28,7 +28,7 @@ struct SnapshotMark {
   std::uint64_t term = 0;
   Digest chain;                      ///< Journal chain hash at `index`.
   Digest digest;                     ///< Digest of the newest snapshot file.
-  std::uint64_t previous_index = 0;  ///< Last batch included in the second-newest snapshot, or 0.
+  std::uint64_t previous_index = 0;  ///< Last batch in the oldest snapshot that must stay usable, or 0.
   LogBase base = {};                 ///< Raft metadata that must survive pruning. Unused on a standalone node.
 };
 
@@ -52,6 +52,8 @@ class JournalMaintenance {
   /// Requests that the hard state record the snapshots in `mark`, once the journal is durable up to `mark.index`.
   void request_snapshot_mark(const SnapshotMark& mark) { pending_mark_ = mark; }
   void request_prune(std::uint64_t keep_from_index) { keep_from_index_ = keep_from_index; }
+  /// Requests the removal of the oldest segment. Returns false if recovery may need that segment.
+  [[nodiscard]] bool request_prune_oldest();
   /// Requests a hard state update that sets hard_state_has_truncates and records the current durable index.
   void request_truncate_flag() { truncate_flag_pending_ = true; }
   void request_normal_state() { normal_state_pending_ = true; }

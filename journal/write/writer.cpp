@@ -248,7 +248,7 @@ int JournalWriter::poll(std::int64_t now_ns) {
   done += truncate();
   done += roll();
   submit_held();
-  done += sync_written();
+  done += sync_written(now_ns);
   done += mark_when_idle(now_ns);
   done += preallocate_segment(now_ns);
   done += start_maintenance();
@@ -289,16 +289,18 @@ void JournalWriter::finish_sync(std::int64_t result, std::int64_t now_ns) {
   if (result != 0)
     return fail_with(
         fmt::format("sync {}/{}: {}", directory_, segment_name(segment_.header.segment_id), reason_of(result, 0)));
+  sync_latency_.add(now_ns - sync_started_ns_);
   durable_ = sync_covers_;
   durable_index_ = slot_of(durable_).index;
   durable_chain_ = slot_of(durable_).chain;
   idle_since_ns_ = now_ns;
 }
 
-int JournalWriter::sync_written() {
+int JournalWriter::sync_written(std::int64_t now_ns) {
   if (failure_ || sync_running_ || written_ == durable_) return 0;
   sync_running_ = true;
   sync_covers_ = written_;
+  sync_started_ns_ = now_ns;
   ++counters_.syncs;
   ++outstanding_;
   disk_->submit_sync(segment_.file, sync_token);
@@ -344,11 +346,11 @@ int JournalWriter::preallocate_segment(std::int64_t now_ns) {
   preallocation_state_ = next_hard_state(preallocation_result_.header.segment_id);
   ++outstanding_;
   disk_->submit_background(
-      [this](Disk& disk) -> Result<void> {
+      [this, reserved_bytes = reserved_bytes_](Disk& disk) -> Result<void> {
         // Remove any file left by a failed attempt or a crash.
         static_cast<void>(
             disk.remove(directory_ + "/" + segment_name(preallocation_result_.header.segment_id) + ".tmp"));
-        auto file = make_segment(disk, directory_, preallocation_result_.header);
+        auto file = make_segment(disk, directory_, preallocation_result_.header, reserved_bytes);
         if (!file) {
           preallocation_error_ = file.error();
           return std::unexpected(file.error());
@@ -371,7 +373,8 @@ void JournalWriter::finish_preallocation(std::int64_t now_ns) {
     newest_header_ = preallocation_result_.header;
     preallocated_.push_back(preallocation_result_);
   } else if (preallocation_error_->code == ErrorCode::full) {
-    out_of_space_ = preallocation_error_;
+    const bool may_prune = !closing_ && hard_state().previous_snapshot_index <= verified_index_;
+    if (!may_prune || !maintenance_.request_prune_oldest()) out_of_space_ = preallocation_error_;
     preallocate_after_ns_ = now_ns + options_.space_retry_ns;
   } else {
     if (preallocation_result_.file != FileId::none) disk_->close(preallocation_result_.file);

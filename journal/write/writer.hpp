@@ -18,6 +18,7 @@
 #include <memory>
 #include <optional>
 
+#include "base/metrics.hpp"
 #include "journal/format/segment_file.hpp"
 #include "journal/write/maintenance.hpp"
 #include "journal/write/recovery.hpp"
@@ -87,6 +88,8 @@ class JournalWriter {
   /// Returns the most recently stored hard state.
   [[nodiscard]] const HardState& hard_state() const { return maintenance_.state(); }
   [[nodiscard]] const JournalCounters& counters() const { return counters_; }
+  /// Returns the durations of the syncs. Thread-safe.
+  [[nodiscard]] const LatencyHistogram& sync_latency() const { return sync_latency_; }
 
   /// Records the two newest snapshots in the hard state, in the background, once the journal is durable up to
   /// `mark.index`. Watch hard_state() for the result. The snapshot files must already be durable under their final
@@ -95,6 +98,12 @@ class JournalWriter {
   /// Removes segments that hold only batches below `keep_from_index`, in the background. Always keeps the last durable
   /// batch and all batches after the second-newest snapshot.
   void prune(std::uint64_t keep_from_index) { maintenance_.request_prune(keep_from_index); }
+  /// Makes the disk count as full if a new segment would leave less than `reserved_bytes` free. On a full disk, the
+  /// writer prunes its oldest segments, provided that the snapshot of batch `verified_index` does not need them.
+  void share_disk(std::uint64_t reserved_bytes, std::uint64_t verified_index) {
+    reserved_bytes_ = reserved_bytes;
+    verified_index_ = verified_index;
+  }
   /// Stores the term and vote in the background, after any running task. They are durable once hard_state() shows them.
   /// A later call replaces a pending one.
   void store_vote(std::uint64_t term, std::uint64_t voted_for) { maintenance_.request_vote(term, voted_for); }
@@ -155,7 +164,7 @@ class JournalWriter {
   void finish_write(Slot& slot, std::int64_t result);
   void finish_sync(std::int64_t result, std::int64_t now_ns);
   void finish_preallocation(std::int64_t now_ns);
-  int sync_written();
+  int sync_written(std::int64_t now_ns);
   int roll();
   int preallocate_segment(std::int64_t now_ns);
   int start_maintenance();
@@ -193,6 +202,8 @@ class JournalWriter {
   std::size_t outstanding_ = 0;  ///< Disk operations awaiting completion.
   bool sync_running_ = false;
   std::uint64_t sync_covers_ = 0;
+  std::int64_t sync_started_ns_ = 0;
+  LatencyHistogram sync_latency_;
 
   JournalPosition position_;
   std::optional<BatchView> held_;  ///< Appended batch that waits for a new segment or a free write slot.
@@ -213,6 +224,8 @@ class JournalWriter {
   HardState preallocation_state_;             ///< The hard state that the preallocation task writes.
   std::optional<Error> preallocation_error_;  ///< Error from the preallocation task, if any.
   std::int64_t preallocate_after_ns_ = INT64_MIN;
+  std::uint64_t reserved_bytes_ = 0;
+  std::uint64_t verified_index_ = 0;
 
   std::optional<Error> failure_;
   std::optional<Error> out_of_space_;

@@ -429,7 +429,7 @@ TEST_CASE("a member offers a snapshot for repair only if a majority confirmed it
       });
     };
     CHECK(offers() == 0);
-    CHECK(fixture.snapshots.needed.load() != is_log_only);  // Only a member that applies the log takes snapshots.
+    CHECK(fixture.snapshots.needed.load() == (is_log_only ? 0 : 1));  // A log-only member takes no snapshots.
     fixture.writer->store_snapshots({2, 1, {}, {}});
     CHECK(fixture.wait([&] { return fixture.writer->hard_state().snapshot_index == 2; }));
     CHECK(offers() == (is_log_only ? 0 : 1));

@@ -5,12 +5,14 @@
 /// snapshot is in progress. Each arrow names the field or data that one component passes to another:
 ///
 ///     agent ──wanted──▶ sequencer ──flag of a batch──▶ executors ══state pages══▶ agent ──published──▶ journal
-///       ◀─────────────────────────── abandoned ───────────▶                          ◀────stored─────────
+///       ──────────── written_bytes, abandoned ────────────▶                          ◀────stored─────────
 
 #include <atomic>
 #include <cstdint>
+#include <vector>
 
 #include "journal/write/maintenance.hpp"
+#include "runtime/core/checkpoint.hpp"
 #include "runtime/core/cursor.hpp"
 
 namespace lockstep {
@@ -19,14 +21,34 @@ struct SnapshotControl {
   /// Requests a snapshot. The SnapshotAgent sets it, and the sequencer clears it after choosing the snapshot's batch.
   /// Release/acquire ordering ensures that a reader of `true` also sees `abandoned` cleared.
   alignas(128) std::atomic<bool> wanted{false};
-  /// Aborts the current snapshot. Set by the SnapshotAgent, or by an executor that runs out of copy-on-write memory.
-  /// The SnapshotAgent clears it once all executors have stopped sending pages. Relaxed: it guards no data.
+  /// Counts the snapshots that start after the last committed batch instead of at a checkpoint, because the journal is
+  /// stalled. The journal increments it while all executors are idle. Its release pairs with the executors' acquire.
+  std::atomic<std::uint64_t> forced{0};
+
+  // The other atomics are relaxed, because they guard no data.
+
+  /// Aborts the current snapshot. The SnapshotAgent clears it once all executors have stopped sending pages.
   std::atomic<bool> abandoned{false};
-  /// Set when another cluster member needs a snapshot and none exists, so that the SnapshotAgent takes the first one.
-  /// Never cleared. Relaxed: it guards no data.
-  std::atomic<bool> needed{false};
+  /// A follower waits for a checkpoint to start its own snapshot. The sequencer clears it at the next checkpoint.
+  std::atomic<bool> checkpoint_wanted{false};
+  /// A standalone journal cannot grow until a new snapshot allows pruning.
+  std::atomic<bool> journal_stalled{false};
+  /// A peer needs a snapshot of this batch or a later one.
+  std::atomic<std::uint64_t> needed{0};
+  /// Batch index of the newest snapshot that this process has restored or stored.
+  std::atomic<std::uint64_t> verified_index{0};
+  /// Disk space that the journal must leave free for a snapshot.
+  std::atomic<std::uint64_t> reserved_bytes{0};
+  /// The size of the state in the current snapshot, and the part of it that the SnapshotAgent has written.
+  std::atomic<std::uint64_t> total_bytes{0};
+  std::atomic<std::uint64_t> written_bytes{0};
   /// Total journal size of the batches produced since startup. Written by the sequencer.
   alignas(128) std::atomic<std::uint64_t> sealed_bytes{0};
+
+  /// The last batch in the current snapshot, and each shard's hashes after it. Executors write these fields before they
+  /// send their first frame to the SnapshotAgent.
+  BatchHeader batch;
+  std::vector<ShardDigests> shards;
 
   /// The agent advances `published` once the snapshot file is durable and the fields below describe it. The journal
   /// advances `stored` once the hard state references the snapshot; the fields must not change until then.
@@ -37,6 +59,10 @@ struct SnapshotControl {
   Digest root;  ///< Hash of the state in the snapshot.
   std::uint64_t file_bytes = 0;
   std::uint64_t keep_from_index = 0;
+
+  [[nodiscard]] bool awaits_checkpoint() const {
+    return wanted.load(std::memory_order_relaxed) || checkpoint_wanted.load(std::memory_order_relaxed);
+  }
 };
 
 }  // namespace lockstep

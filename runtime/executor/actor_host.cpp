@@ -3,8 +3,10 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <new>
 
+#include "journal/format/snapshot_format.hpp"
 #include "lockstep/context.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/timers.hpp"
@@ -63,7 +65,9 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
       detail::note_trap(TrapKind::shard_full, "shard_memory_bytes", genesis_.shard_memory_bytes);
       return TrapKind::shard_full;
     }
+    metrics_.add(*actor);
   }
+  const ArenaUse use_before(*actor);
   InvocationObserver* const observer = observer_;
   if (observer != nullptr) [[unlikely]]
     observer->before(*actor, handler, delivery);
@@ -75,11 +79,17 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
   if (observer != nullptr) [[unlikely]]
     observer->settled();
   if (trap != TrapKind::none) {
-    if (fresh) shard.remove(delivery.target, hash);
+    if (fresh) {
+      metrics_.remove(*actor);
+      shard.remove(delivery.target, hash);
+    }
     return trap;
   }
+  metrics_.of(*actor->type).messages_total.add();
+  metrics_.update(*actor, use_before);
   if (delivery.role == MessageRole::retry) calls_.retry_committed();
   if (actor->header().stopped != 0) {
+    metrics_.remove(*actor);
     stopped_.push_back(delivery.target);
     shard.deselect();
   } else if (!stage_.timers().empty()) {
@@ -102,6 +112,10 @@ void ActorHost::stage_failure(const Delivery& delivery, const Home& home, TrapKi
   TrapReporter::Source source{delivery.target, delivery.message_type, delivery.cause_seq, request};
   if (delivery.is_outcome()) source.outcome_handler = delivery.failure == TrapKind::none ? "answered" : "failed";
   traps_.report(source, trap, log_sink_);
+  if (const ActorType* const type = application_.actor(delivery.target.type)) {
+    metrics_.of(*type).messages_total.add();
+    metrics_.of(*type).traps_total.add();
+  }
   EffectHeader header = header_of(delivery);
   if (delivery.role == MessageRole::call) {
     header.send_to(delivery.sender, MessageRole::outcome);
@@ -118,9 +132,11 @@ void ActorHost::stage_failure(const Delivery& delivery, const Home& home, TrapKi
 void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind trap) {
   const Actor* const caller = shards_[home.shard]->find(outcome.target, home.hash);
   LOCKSTEP_ASSERT(caller != nullptr, "an actor must exist until its calls are closed");
+  const ArenaUse use_before(*caller);
   const FinalStep step(*caller->arena);
   if (const auto deadline_ns = calls_.postpone(calls_of(*caller), outcome, trap))
     timers_.add({*deadline_ns, outcome.target, TimerId{outcome.call}, caller->header().born});
+  metrics_.update(*caller, use_before);
 }
 
 [[gnu::flatten]] TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const Delivery& delivery) {
@@ -180,10 +196,12 @@ std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& h
     trap = handler->keys.contains(query.target.key) ? TrapKind::no_actor : TrapKind::invalid_key;
   } else {
     trap = run_query(*actor, *handler, query);
+    metrics_.of(*actor->type).queries_total.add();
   }
   if (trap != TrapKind::none) {
     // Pass no log sink: a replay does not run queries, and must produce the same actor log as the live node.
     traps_.report({query.target, query.message_type, query.cause_seq, query.request}, trap, nullptr);
+    if (const ActorType* const type = application_.actor(query.target.type)) metrics_.of(*type).traps_total.add();
     stage_.replace_by_trap(header_of(query), trap);
   }
   return stage_.staged();
@@ -213,8 +231,10 @@ std::span<const std::byte> ActorHost::reject(const Delivery& delivery, const Hom
   stage_failure(delivery, home, kind);
   if (delivery.is_timer && !delivery.is_outcome()) {
     const Actor& actor = *find(delivery.target);
+    const ArenaUse use_before(actor);
     const FinalStep step(*actor.arena);
     ActorTimers(*actor.arena, actor.header()).note_skip(TimerId{delivery.call});
+    metrics_.update(actor, use_before);
   }
   hash_effects(*shards_[home.shard], stage_.staged());
   return stage_.staged();
@@ -240,8 +260,10 @@ std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, st
   // Commit the firing now. Otherwise rolling back a failed handler would make the timer due again, forever.
   timer_payload_.assign(due->payload.begin(), due->payload.end());
   const std::uint32_t message_type = due->message_type;
+  const ArenaUse use_before(*actor);
   if (const auto next_ns = timers.fire(entry.id, now_ns)) timers_.add({*next_ns, entry.actor, entry.id, entry.born});
   barrier_.commit();
+  metrics_.update(*actor, use_before);
   return Delivery{
       .target = entry.actor, .message_type = message_type, .payload = timer_payload_, .sender = entry.actor};
 }
@@ -270,7 +292,20 @@ Result<void> ActorHost::restore_arena(std::uint32_t number, std::uint32_t actor_
     timers_.add({deadline_ns, address, id, actor->header().born});
   });
   calls_.restore(calls_of(*actor));
+  metrics_.add(*actor);
   return {};
+}
+
+void ActorHost::measure_shards() {
+  std::uint64_t state_bytes = 0;
+  std::uint64_t fullest_bytes = 0;
+  for (const std::uint32_t number : owned_) {
+    const ShardMemory& memory = shards_[number]->memory();
+    state_bytes += memory.total_bytes() + memory.arena_count() * sizeof(SnapshotArena);
+    fullest_bytes = std::max(fullest_bytes, memory.used_bytes());
+  }
+  metrics_.state_bytes.set(state_bytes);
+  metrics_.fullest_shard_bytes.set(fullest_bytes);
 }
 
 EffectHeader ActorHost::header_of(const Delivery& delivery) const {

@@ -20,6 +20,7 @@
 #include "lockstep/detail/log_sink.hpp"
 #include "lockstep/detail/write_barrier.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/executor/actor_metrics.hpp"
 #include "runtime/executor/call_manager.hpp"
 #include "runtime/executor/delivery.hpp"
 #include "runtime/executor/invocation_monitor.hpp"
@@ -101,6 +102,9 @@ class ActorHost {
   [[nodiscard]] std::span<const std::uint32_t> owned() const { return owned_; }
   [[nodiscard]] TrapReporter& traps() { return traps_; }
   [[nodiscard]] const CallManager& calls() const { return calls_; }
+  [[nodiscard]] ActorMetrics& metrics() { return metrics_; }
+  /// Updates the metrics that describe whole shards. Call only between handlers.
+  void measure_shards();
 
  private:
   [[nodiscard]] TrapKind run(Shard& shard, const Delivery& delivery, std::uint64_t hash, const Handler& handler);
@@ -131,6 +135,7 @@ class ActorHost {
   std::vector<Address> stopped_;  // Actors that stopped in the current batch, in order.
   TrapReporter traps_{application_};
   CallManager calls_{application_};
+  ActorMetrics metrics_{application_.actors()};
 };
 
 }  // namespace lockstep

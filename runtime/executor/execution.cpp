@@ -61,6 +61,7 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
              .sparse = options.sparse_slabs}),
       collector_(genesis.shards, options.executors, genesis_digest(genesis)),
       due_(options.executors) {
+  snapshots_.shards.resize(genesis.shards);
   if (options.executors > 1 && application.has_sends())
     message_rings_.emplace(options.executors, message_ring_bytes, genesis.message_bytes);
   for (std::uint32_t i = 0; i < options.executors * options.perimeters; ++i) {

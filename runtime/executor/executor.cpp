@@ -276,7 +276,7 @@ bool Executor::checkpoint() {
     if (options_.index == 0) *slot->batch = batch_;
     digest_shards(slot->shards);
     options_.collector->publish(options_.index);
-    if (take_snapshot_ && options_.capture != nullptr) options_.capture->begin(batch_.index, host_);
+    if (take_snapshot_ && options_.capture != nullptr) options_.capture->begin(batch_, host_);
   }
   finish();
   return true;
@@ -292,6 +292,7 @@ void Executor::finish() {
 }
 
 void Executor::resume(const JournalPosition& position) {
+  batch_ = batch_at(position);
   executed_ns_ = position.time_ns;
   executed_seq_ = position.seq;
   for (const std::uint32_t number : host_.owned())
@@ -338,6 +339,12 @@ int Executor::serve_queries() {
   }
   router_.publish();
   return replied;
+}
+
+int Executor::capture() {
+  if (options_.capture == nullptr) return 0;
+  if (options_.capture->take_forced()) options_.capture->begin(batch_, host_);
+  return options_.capture->capture();
 }
 
 void Executor::digest_shards(std::span<ShardDigests> shards) {

@@ -88,8 +88,13 @@ class Executor {
   /// data.
   void hold_queries(bool hold) { holds_queries_.store(hold, std::memory_order_relaxed); }
 
-  /// Advances the current snapshot capture and returns the amount of work done. Does nothing during a batch.
-  int capture() { return phase_ == Phase::idle && options_.capture != nullptr ? options_.capture->capture() : 0; }
+  /// Advances the current snapshot capture and returns the amount of work done. This also works during a batch, in
+  /// which this executor may be waiting for another one that waits for the snapshot.
+  int capture();
+  /// Returns true if the next batch must wait for the current snapshot.
+  [[nodiscard]] bool waits_for_snapshot() const {
+    return phase_ == Phase::idle && options_.capture != nullptr && options_.capture->is_behind();
+  }
 
   /// Writes the digests of the owned shards into `shards`, indexed by shard number. Call between batches.
   void digest_shards(std::span<ShardDigests> shards);
@@ -98,6 +103,7 @@ class Executor {
   void for_each_digest(Visit&& visit) {
     for (const std::uint32_t number : host_.owned())
       visit(number, ShardDigests{host_.shard(number).state_digest(), host_.shard(number).effects});
+    host_.measure_shards();
   }
 
   /// Calls visit(number, last_activity_ns) for each session in this executor's shards. Call only between batches.

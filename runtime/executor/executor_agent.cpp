@@ -2,6 +2,7 @@
 #include "runtime/executor/executor_agent.hpp"
 
 #include <algorithm>
+#include <utility>
 
 #include "runtime/executor/evidence_recorder.hpp"
 
@@ -9,9 +10,14 @@ namespace lockstep {
 
 int ExecutorAgent::do_work(const Now& now) {
   if (EvidenceRecorder* const recorder = executor_.host().recorder()) recorder->poll();
-  int done = executor_.serve_queries() + executor_.capture();
+  int done = executor_.serve_queries();
   const std::uint64_t committed = pool_.committed().read();
+  done += executor_.capture();  // After reading `committed`, so that a forced snapshot starts before any later batch.
   for (int batches = 0; batches < batches_per_poll && executed_ < committed; ++batches) {
+    if (executor_.waits_for_snapshot()) [[unlikely]] {
+      if (std::exchange(delayed_, executed_) != executed_) delayed_batches_.add();
+      break;
+    }
     const std::uint64_t before = executor_.progress();
     if (!executor_.step(pool_.view(executed_ + 1), pool_.snapshot_wanted(executed_ + 1))) {
       // The executor is waiting for another executor or for queue space. If it made progress, report work so that the

@@ -23,6 +23,8 @@ class ExecutorAgent final : public Agent {
   [[nodiscard]] std::int64_t deadline_ns() const override { return wants_idle_hash() ? next_hash_ns_ : INT64_MAX; }
   /// Makes the agent record its shards' hashes in `hashes` when it is idle. Call before its thread starts.
   void hash_when_idle(IdleHashes& hashes) { idle_hashes_ = &hashes; }
+  /// Returns the number of batches that had to wait for a snapshot. Thread-safe.
+  [[nodiscard]] std::uint64_t delayed_batches() const { return delayed_batches_.value(); }
 
  private:
   /// Limits the batches executed per poll, so that other components on the same thread are not starved.
@@ -40,6 +42,8 @@ class ExecutorAgent final : public Agent {
   BatchPool& pool_;
   std::uint32_t index_;
   std::uint64_t executed_;
+  std::uint64_t delayed_ = 0;  // Value of executed_ when a batch last waited for a snapshot.
+  Counter delayed_batches_;
   IdleHashes* idle_hashes_ = nullptr;
   std::uint64_t hashed_ = 0;  // Last batch recorded in idle_hashes_.
   std::int64_t next_hash_ns_ = 0;

@@ -14,36 +14,50 @@ SnapshotCapture::Part::Part(Shard& shard, CopyPool& pool)
     : number(shard.number()), effects(shard.effects), memory(shard.memory(), pool) {}
 
 SnapshotCapture::SnapshotCapture(SnapshotControl& control, const Options& options)
-    : control_(control),
-      pages_per_poll_(options.pages_per_poll),
-      pool_{.quota = {options.quota_bytes}},
-      ring_(options.ring_bytes) {
+    : control_(control), options_(options), ring_(options.ring_bytes) {
   LOCKSTEP_ASSERT(ring_.max_frame_bytes() >= 2 * (sizeof(CaptureFrame) + pages_per_frame * page_bytes),
                   "snapshot ring is too small for page frames");
 }
 
-void SnapshotCapture::begin(std::uint64_t batch, ActorHost& host) {
+void SnapshotCapture::begin(const BatchHeader& batch, ActorHost& host) {
   LOCKSTEP_ASSERT(!active(), "previous snapshot must end before the next begins");
-  batch_ = batch;
-  for (const std::uint32_t number : host.owned()) parts_.emplace_back(host.shard(number), pool_);
+  batch_ = batch.index;
+  if (host.owns(0)) control_.batch = batch;
+  std::uint64_t state_bytes = 0;
+  for (const std::uint32_t number : host.owned()) {
+    Shard& shard = host.shard(number);
+    control_.shards[number] = {shard.state_digest(), shard.effects};
+    state_bytes += shard.memory().total_bytes();
+    parts_.emplace_back(shard, pool_);
+  }
+  control_.total_bytes.fetch_add(state_bytes, std::memory_order_relaxed);
+  quota_bytes_ = std::max(options_.quota_bytes, options_.quota_grows ? state_bytes / 4 : 0);
   step_ = Step::begin;
+}
+
+/// Returns a limit that rises from a quarter of the quota to all of it as the snapshot is written. With a fixed limit,
+/// changes to the pages that are written last would stop all batches until the snapshot ends.
+std::uint64_t SnapshotCapture::allowed_bytes() const {
+  const std::uint64_t written = control_.written_bytes.load(std::memory_order_relaxed);
+  const std::uint64_t total = std::max(control_.total_bytes.load(std::memory_order_relaxed), written + 1);
+  const double progress = static_cast<double>(written) / static_cast<double>(total);
+  return static_cast<std::uint64_t>(static_cast<double>(quota_bytes_) * (1 + 3 * progress) / 4);
 }
 
 void SnapshotCapture::stop_capture() {
   parts_.clear();
   pool_.memory.release();
-  pool_.quota.used_bytes = 0;
-  pool_.exhausted = false;
+  pool_.used_bytes = 0;
   step_ = Step::end;
 }
 
 int SnapshotCapture::capture() {
   if (!active()) return 0;
-  if (pool_.exhausted) control_.abandoned.store(true, std::memory_order_relaxed);
   if (step_ != Step::end && control_.abandoned.load(std::memory_order_relaxed)) stop_capture();
   std::size_t frames = 0;
   sent_bytes_ = 0;
-  while (sent_bytes_ < pages_per_poll_ * page_bytes && frames < 4 * pages_per_poll_ && advance()) ++frames;
+  const std::size_t pages = options_.pages_per_poll;
+  while (sent_bytes_ < pages * page_bytes && frames < 4 * pages && advance()) ++frames;
   ring_.publish();
   return static_cast<int>(frames);
 }

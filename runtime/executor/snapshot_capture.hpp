@@ -2,9 +2,10 @@
 #pragma once
 
 /// Snapshots an executor's state using copy-on-write, while execution continues. begin() creates a FrozenMemory
-/// for each shard. Between batches, capture() queues a few of their pages for the SnapshotAgent to write.
+/// for each shard. Between handlers, capture() queues a few of their pages for the SnapshotAgent to write.
 ///
-/// Handlers never wait: if the page copies exceed their quota, the snapshot is abandoned.
+/// The next batch waits while the page copies use too much memory. A running batch never waits, so the copies can
+/// exceed their quota by the pages that one batch changes.
 ///
 /// The output order is: begin, (shard, (arena, pages*)*)*, end. Shards are in ascending order. An abandoned capture
 /// sends `end` early.
@@ -13,6 +14,7 @@
 
 #include <cstdint>
 #include <deque>
+#include <utility>
 
 #include "lockstep/address.hpp"
 #include "lockstep/detail/arena.hpp"
@@ -44,6 +46,7 @@ class SnapshotCapture {
 
   struct Options {
     std::uint64_t quota_bytes = 64U << 20U;
+    bool quota_grows = false;            ///< Raises the quota to a quarter of the executor's state.
     std::size_t ring_bytes = 4U << 20U;  ///< Size of the ring to the SnapshotAgent; must fit at least four frames.
     std::size_t pages_per_poll = 64;     ///< Limits one capture() call to this many pages, or 4 times as many frames.
   };
@@ -52,11 +55,18 @@ class SnapshotCapture {
   SnapshotCapture(const SnapshotCapture&) = delete;
   SnapshotCapture& operator=(const SnapshotCapture&) = delete;
 
-  /// Starts a snapshot of the state after `batch`. Call right after hashing the state. `host` must outlive the capture.
-  void begin(std::uint64_t batch, ActorHost& host);
-  /// Sends more of the snapshot; call between batches. Returns the number of frames sent.
+  /// Starts a snapshot of the state after `batch`. Call between batches. `host` must outlive the capture.
+  void begin(const BatchHeader& batch, ActorHost& host);
+  /// Sends more of the snapshot; call between handlers. Returns the number of frames sent.
   int capture();
   [[nodiscard]] bool active() const { return step_ != Step::idle; }
+  /// Returns true if the next batch must wait until more of the snapshot is written.
+  [[nodiscard]] bool is_behind() const { return active() && pool_.used_bytes > allowed_bytes(); }
+  /// Returns true once for each forced snapshot. See SnapshotControl::forced.
+  [[nodiscard]] bool take_forced() {
+    const std::uint64_t forced = control_.forced.load(std::memory_order_acquire);
+    return std::exchange(forced_, forced) != forced;
+  }
 
   [[nodiscard]] ByteRing& ring() { return ring_; }
 
@@ -70,6 +80,7 @@ class SnapshotCapture {
     FrozenMemory memory;
   };
 
+  [[nodiscard]] std::uint64_t allowed_bytes() const;
   [[nodiscard]] bool advance();
   [[nodiscard]] bool put(const CaptureFrame& frame, Step next);
   [[nodiscard]] bool put_arena();
@@ -77,12 +88,14 @@ class SnapshotCapture {
   void stop_capture();
 
   SnapshotControl& control_;
-  std::size_t pages_per_poll_;
+  Options options_;
   CopyPool pool_;
   ByteRing ring_;
 
   Step step_ = Step::idle;
   std::uint64_t batch_ = 0;
+  std::uint64_t quota_bytes_ = 0;
+  std::uint64_t forced_ = 0;
   std::deque<Part> parts_;        // The shards that have not been sent completely, in order.
   std::uint64_t sent_bytes_ = 0;  // Bytes of state sent by the current capture() call.
 };

@@ -41,7 +41,7 @@ std::span<const std::byte> FrozenMemory::peek() const {
 void FrozenMemory::pop() {
   image_bytes_ = image_of(rank()).size();
   if (const auto copy = copies_.find(next_); copy != copies_.end()) {
-    pool_.quota.used_bytes -= copy->second.size() + copy_overhead_bytes;
+    pool_.used_bytes -= copy->second.size() + copy_overhead_bytes;
     copies_.erase(copy);
   }
   if (++next_.second < page_count(image_bytes_)) return;
@@ -52,13 +52,11 @@ void FrozenMemory::pop() {
 
 void FrozenMemory::before_change(std::uint32_t index, std::uint64_t page) {
   const PageId id{unread_rank(index), page};
-  if (pool_.exhausted || id.first == no_rank || id < next_ || copies_.contains(id)) return;
+  if (id.first == no_rank || id < next_ || copies_.contains(id)) return;
   const std::span<const std::byte> image = image_of(id.first);
   if (page >= page_count(image.size())) return;
   const std::span<const std::byte> bytes = image_page(image, page);
-  pool_.exhausted = !pool_.quota.fits(bytes.size() + copy_overhead_bytes);
-  if (pool_.exhausted) return;
-  pool_.quota.used_bytes += bytes.size() + copy_overhead_bytes;
+  pool_.used_bytes += bytes.size() + copy_overhead_bytes;
   std::memcpy(copies_.try_emplace(id, bytes.size()).first->second.data(), bytes.data(), bytes.size());
 }
 

@@ -4,7 +4,7 @@
 /// FrozenMemory reads the arenas of a ShardMemory as they were at a checkpoint, while handlers continue to run. It
 /// returns each page once, in order of arena and page.
 ///
-/// An unread page is copied before its first change. Only the used bytes are copied, and they count against a quota.
+/// An unread page is copied before its first change. Only the used bytes are copied.
 /// An unread arena that is removed is kept without a copy. Unchanged arenas need no bookkeeping.
 ///
 /// Removal renumbers arenas. In this class, `index` is an arena's current number and `rank` is its number at the
@@ -24,8 +24,7 @@ namespace lockstep {
 
 /// The memory for page copies. The shards of an executor share one pool.
 struct CopyPool {
-  MemoryQuota quota;
-  bool exhausted = false;  ///< A copy did not fit in the quota. No FrozenMemory of this pool may be read any more.
+  std::uint64_t used_bytes = 0;
   std::pmr::unsynchronized_pool_resource memory{{.max_blocks_per_chunk = 0, .largest_required_pool_block = page_bytes}};
 };
 

@@ -92,6 +92,12 @@ class ShardMemory final : private ArenaOwner {
   }
   /// Returns the total number of bytes that the actors' arenas use.
   [[nodiscard]] std::uint64_t used_bytes() const { return quota_.used_bytes; }
+  /// Returns used_bytes() plus the bytes that the internal arenas use.
+  [[nodiscard]] std::uint64_t total_bytes() const {
+    std::uint64_t bytes = used_bytes();
+    for (const auto& handle : internal_) bytes += handle->header().high_water_bytes;
+    return bytes;
+  }
 
   /// Updates and returns the root hash over all arenas. Call only between handlers. Appends to `changed`, if given, the
   /// arenas that were created, written or renumbered since the previous call.

@@ -208,7 +208,7 @@ TEST_CASE("FrozenMemory returns the state at its checkpoint while arenas change,
     fixture.check_digest();
     std::vector<Image> images;
     for (std::uint32_t index = 0; index < fixture.memory.arena_count(); ++index) images.push_back(fixture.copy(index));
-    CopyPool pool{.quota = {1U << 30U}};
+    CopyPool pool;
     FrozenMemory frozen(fixture.memory, pool);
     for (const Image& image : images) {
       for (std::uint64_t page = 0; page < page_count(image.size()); ++page, frozen.pop()) {
@@ -219,7 +219,7 @@ TEST_CASE("FrozenMemory returns the state at its checkpoint while arenas change,
       }
     }
     CHECK(frozen.done());
-    CHECK(pool.quota.used_bytes == 0);
+    CHECK(pool.used_bytes == 0);
   }
 }
 

@@ -55,6 +55,7 @@ struct PerimeterMetrics {
   Counter orphans_total;                         ///< Replies dropped because the connection had closed.
   Counter holds_total;                           ///< Times a connection was paused by backpressure.
   Counter errors_total[wire::wire_error_count];  ///< Error counts, indexed by WireError.
+  LatencyHistogram request_latency;
 };
 
 /// Converts the reason for rejecting a message to the error code sent to the client.

@@ -17,6 +17,7 @@
 #include <vector>
 
 #include "runtime/io/network.hpp"
+#include "runtime/perimeter/request_timer.hpp"
 
 namespace lockstep {
 
@@ -56,6 +57,7 @@ struct Connection {
   std::string outgoing;               ///< Bytes being sent.
   std::string output;                 ///< Bytes for the next send.
   std::unique_ptr<RespSession> resp;  ///< Redis protocol state, created on the first input.
+  RequestTimer timer;
 
   Connection();
   ~Connection();

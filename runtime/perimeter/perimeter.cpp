@@ -101,6 +101,7 @@ void Perimeter::deliver(std::span<const std::byte> frame) {
   replied = std::min(replied, connection->in_flight);
   connection->in_flight -= replied;
   in_flight_ -= replied;
+  connection->timer.finish(replied, now_.steady_ns, metrics_.request_latency);
   const std::uint32_t limit =
       connection->codec == CodecKind::native ? options_.codec.native_in_flight() : options_.codec.max_in_flight;
   if (connection->hold == Hold::replies && connection->in_flight <= limit / 2) hold(*connection, Hold::capacity);
@@ -160,6 +161,7 @@ void Perimeter::on_accepted(const io::NetworkEvent& event) {
 
 void Perimeter::on_received(Connection& connection, std::span<const std::byte> bytes) {
   metrics_.received_bytes_total.add(bytes.size());
+  connection.timer.receive(now_.steady_ns);
   if (connection.hold == Hold::ended || connection.closing) return;
   if (connection.hold == Hold::none && connection.input.empty() && held_.empty()) {
     feed(connection, bytes);
@@ -179,6 +181,7 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
   const Consumed consumed = connection.codec == CodecKind::native ? native_.consume(connection, bytes, now_.real_ns)
                                                                   : resp_->consume(connection, bytes, now_);
   in_flight_ += connection.in_flight - in_flight_before;
+  connection.timer.start(connection.in_flight - in_flight_before);
   keep_rest(connection, bytes.subspan(consumed.bytes));
   switch (consumed.then) {
     case Consumed::Then::more:

@@ -18,6 +18,7 @@ namespace {
 constexpr int block_padding_byte = 0xA5;
 /// Snapshots start only at every Nth record. After this delay, an idle sequencer adds empty records to reach one.
 constexpr std::int64_t snapshot_idle_delay_ns = 1'000'000'000;
+constexpr std::uint64_t max_padding_records = 1U << 22U;
 
 /// The wall clock has jumped if it advances this much further than the monotonic clock between two polls.
 constexpr std::int64_t clock_jump_ns = 1'000'000'000;
@@ -213,6 +214,8 @@ bool Sequencer::takes_snapshot(const BatchHeader& batch) {
   const std::uint64_t sealed = control.sealed_bytes.load(std::memory_order_relaxed);
   control.sealed_bytes.store(sealed + block_total_bytes(batch.payload_bytes), std::memory_order_relaxed);
   if (!is_checkpoint(pool_.view(batch.index), options_.checkpoint_interval)) return false;
+  if (control.checkpoint_wanted.load(std::memory_order_relaxed))
+    control.checkpoint_wanted.store(false, std::memory_order_relaxed);
   // Pairs with the release store in SnapshotAgent::begin().
   if (!control.wanted.load(std::memory_order_acquire)) return false;
   control.wanted.store(false, std::memory_order_relaxed);
@@ -327,7 +330,7 @@ int Sequencer::stamp_tick(const Now& now) {
 /// Appends empty records to an idle journal until the next periodic state hash, because a requested snapshot can start
 /// only there. Writes at least two, because a single one would look like the no-op record that a new leader appends.
 int Sequencer::pad_to_checkpoint(const Now& now) {
-  if (options_.snapshots == nullptr || !options_.snapshots->wanted.load(std::memory_order_relaxed)) {
+  if (options_.snapshots == nullptr || !options_.snapshots->awaits_checkpoint()) {
     snapshot_due_ns_.reset();
     return 0;
   }
@@ -338,7 +341,8 @@ int Sequencer::pad_to_checkpoint(const Now& now) {
   }
   std::uint64_t missing = options_.checkpoint_interval - seq_ % options_.checkpoint_interval;
   if (missing == 1) missing += options_.checkpoint_interval;
-  if (missing > pool_.max_batch_bytes() / sizeof(RecordHeader) || pool_.executed_by_all() != index_) return 0;
+  if (missing > max_padding_records || pool_.executed_by_all() != index_) return 0;
+  missing = std::min<std::uint64_t>(missing, pool_.max_batch_bytes() / sizeof(RecordHeader));
   if (base_ == nullptr && !open_batch()) return 0;
   for (; missing != 0; --missing) append_control(RecordKind::barrier, {}, now.real_ns);
   seal();

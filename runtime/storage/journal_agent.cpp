@@ -1,12 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/storage/journal_agent.hpp"
 
+#include <utility>
+
 #include "base/log.hpp"
 
 namespace lockstep {
 
 int JournalAgent::do_work(const Now& now) {
   if (failed_.load(std::memory_order_relaxed)) return 0;
+  if (snapshots_ != nullptr)
+    writer_.share_disk(snapshots_->reserved_bytes.load(std::memory_order_relaxed),
+                       snapshots_->verified_index.load(std::memory_order_relaxed));
   int done = writer_.poll(now.steady_ns);
   watch_space();
   const std::uint64_t sealed = pool_.sealed();
@@ -18,7 +23,27 @@ int JournalAgent::do_work(const Now& now) {
     failed_.store(true, std::memory_order_release);
     return done + 1;
   }
-  return done + publish() + store_snapshots();
+  done += publish();
+  return done + store_snapshots() + force_snapshot();
+}
+
+/// Starts a requested snapshot after the last durable batch if a full disk keeps the journal from reaching a
+/// checkpoint.
+int JournalAgent::force_snapshot() {
+  if (snapshots_ == nullptr) return 0;
+  const bool stalled = lacks_space() && !writer_.can_append() && appended_ != 0 &&
+                       writer_.durable_index() == appended_ && pool_.executed_by_all() == appended_;
+  const bool would_free_space =
+      stalled && stored_ != appended_ && writer_.hard_state().previous_snapshot_index != appended_;
+  if (would_free_space != snapshots_->journal_stalled.load(std::memory_order_relaxed))
+    snapshots_->journal_stalled.store(would_free_space, std::memory_order_relaxed);
+  if (!stalled) return 0;
+  // Pairs with the release store in SnapshotAgent::begin(). The sequencer may already have chosen an unwritten batch.
+  bool wanted = snapshots_->wanted.exchange(false, std::memory_order_acquire);
+  for (std::uint64_t index = appended_ + 1; index <= pool_.sealed(); ++index)
+    wanted |= std::exchange(pool_.snapshot_wanted(index), false);
+  if (wanted) snapshots_->forced.fetch_add(1, std::memory_order_release);
+  return wanted ? 1 : 0;
 }
 
 /// Records a newly completed snapshot in the hard state, then prunes the journal.
@@ -27,7 +52,8 @@ int JournalAgent::store_snapshots() {
   const std::uint64_t published = snapshots_->published.read();
   if (published == stored_) {
     if (published == 0 || snapshots_->stored.read() == published) return 0;
-    if (writer_.hard_state().snapshot_index != published) return 0;
+    const HardState& state = writer_.hard_state();
+    if (state.snapshot_index != published || state.previous_snapshot_index != snapshots_->mark.previous_index) return 0;
     if (snapshots_->keep_from_index != 0) writer_.prune(snapshots_->keep_from_index);
     snapshots_->stored.publish(published);
     return 1;

@@ -41,6 +41,7 @@ class JournalAgent final : public Agent {
   int publish();
   void watch_space();
   int store_snapshots();
+  int force_snapshot();
 
   JournalWriter& writer_;
   BatchPool& pool_;

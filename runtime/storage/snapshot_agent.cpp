@@ -16,24 +16,27 @@ namespace {
 /// Poll intervals when idle and during a snapshot.
 constexpr std::int64_t idle_ns = 100'000'000;
 constexpr std::int64_t busy_ns = 1'000'000;
+/// Disk space that is reserved for small files, such as the hash log.
+constexpr std::uint64_t small_files_bytes = 4U << 20U;
 
 }  // namespace
 
-SnapshotAgent::SnapshotAgent(Disk& disk, Execution& execution, const CheckpointAgent& checkpoints, Options options)
+SnapshotAgent::SnapshotAgent(Disk& disk, Execution& execution, Options options)
     : disk_(disk),
       execution_(execution),
-      checkpoints_(checkpoints),
       options_(std::move(options)),
       control_(*execution.snapshots()),
-      next_at_bytes_(options_.every_bytes - std::min(options_.every_bytes, options_.journaled_bytes)),
       newest_index_(options_.newest_index),
       ended_(execution.executors()) {
   LOCKSTEP_ASSERT(options_.genesis.size() <= snapshot_genesis_bytes, "genesis record must fit the snapshot header");
   metrics_.last_index.set(newest_index_);
   reply_.last_index = newest_index_;
+  control_.verified_index.store(newest_index_, std::memory_order_relaxed);
+  measure_space(INT64_MIN);
 }
 
 int SnapshotAgent::do_work(const Now& now) {
+  if (now.steady_ns >= measure_at_ns_) measure_space(now.steady_ns);
   auto done = work(now);
   if (!done) {
     abandon(done.error().message);
@@ -44,9 +47,6 @@ int SnapshotAgent::do_work(const Now& now) {
 }
 
 Result<int> SnapshotAgent::work(const Now& now) {
-  if (stage_ != Stage::idle && stage_ != Stage::draining && control_.abandoned.load(std::memory_order_relaxed))
-    return fail(ErrorCode::full,
-                "pages modified during the snapshot exceeded [snapshots] quota_bytes; raise the quota");
   switch (stage_) {
     case Stage::idle:
       return is_due(now.steady_ns) ? begin(now.steady_ns) : 0;
@@ -56,7 +56,7 @@ Result<int> SnapshotAgent::work(const Now& now) {
     case Stage::waiting:
       return wait();
     case Stage::verifying:
-      return verify(now.real_ns);
+      return verify(now);
     case Stage::storing:
       return store(now.steady_ns);
     case Stage::draining:
@@ -65,17 +65,52 @@ Result<int> SnapshotAgent::work(const Now& now) {
   return 0;
 }
 
+/// Reads the free disk space, and reserves the unwritten part of the next snapshot plus a quarter for state growth.
+void SnapshotAgent::measure_space(std::int64_t now_ns) {
+  measure_at_ns_ = now_ns + idle_ns;
+  metrics_.available_bytes.set(disk_.available_bytes(options_.directory));
+  expected_bytes_ = 0;
+  for (std::uint32_t i = 0; i < execution_.executors(); ++i)
+    expected_bytes_ += execution_.host(i).metrics().state_bytes.value();
+  const std::uint64_t written = writer_ ? std::min(expected_bytes_, writer_->written_bytes()) : 0;
+  control_.reserved_bytes.store(expected_bytes_ - written + expected_bytes_ / 4 + small_files_bytes,
+                                std::memory_order_relaxed);
+}
+
+/// Returns the disk space into which the journal may grow.
+std::uint64_t SnapshotAgent::spare_bytes() const {
+  const std::uint64_t available = metrics_.available_bytes.value();
+  return available - std::min(available, control_.reserved_bytes.load(std::memory_order_relaxed));
+}
+
+/// Returns true if the journal can grow while the previous snapshot is kept. Call after publishing the new snapshot.
+bool SnapshotAgent::has_room_for_previous() const {
+  const auto snapshots = list_snapshots(disk_, options_.directory);
+  const std::uint64_t to_be_freed = snapshots && snapshots->size() > options_.keep ? expected_bytes_ : 0;
+  const std::uint64_t needed = control_.reserved_bytes.load(std::memory_order_relaxed) + options_.segment_bytes;
+  return metrics_.available_bytes.value() >= needed - to_be_freed;
+}
+
+/// Returns the size of the journal after the snapshot that was restored at startup.
+std::uint64_t SnapshotAgent::journal_bytes() const {
+  return options_.journaled_bytes + control_.sealed_bytes.load(std::memory_order_relaxed);
+}
+
 bool SnapshotAgent::is_due(std::int64_t now_ns) const {
   if (requested_.load(std::memory_order_relaxed) != covered_requests_) return true;
   if (now_ns < not_before_ns_) return false;
-  if (newest_index_ == 0 && control_.needed.load(std::memory_order_relaxed)) return true;
-  return options_.every_bytes != 0 && control_.sealed_bytes.load(std::memory_order_relaxed) >= next_at_bytes_;
+  if (newest_index_ < control_.needed.load(std::memory_order_relaxed)) return true;
+  if (options_.every_bytes == 0) return false;
+  if (control_.journal_stalled.load(std::memory_order_relaxed)) return true;
+  const std::uint64_t affordable_bytes = std::max(spare_bytes() / 2, options_.segment_bytes / 4);
+  return journal_bytes() - covered_bytes_ >= std::min(options_.every_bytes, affordable_bytes);
 }
 
 int SnapshotAgent::begin(std::int64_t now_ns) {
   requested_at_ns_ = now_ns;
   covered_requests_ = requested_.load(std::memory_order_relaxed);
-  checkpoint_.reset();
+  control_.total_bytes.store(0, std::memory_order_relaxed);
+  control_.written_bytes.store(0, std::memory_order_relaxed);
   shard_ = 0;
   shard_begun_ = false;
   std::fill(ended_.begin(), ended_.end(), false);
@@ -93,15 +128,12 @@ Result<int> SnapshotAgent::take() {
   for (std::size_t bytes = 0; bytes < bytes_per_poll && shard_ < options_.shards;) {
     ByteRing& ring = execution_.capture_ring(executor_of(shard_, execution_.executors()));
     const auto frame = ring.peek();
-    // Check `abandoned` after peek(): an executor that gives up sets it before sending `end` after incomplete data.
-    if (frame.empty() || control_.abandoned.load(std::memory_order_relaxed)) break;
+    if (frame.empty()) break;
     bytes += frame.size();
     LOCKSTEP_TRY(take_frame(ring, frame));
     ++taken;
   }
   for (std::uint32_t i = 0; i < execution_.executors(); ++i) execution_.capture_ring(i).flush();
-  // Copy the snapshot's expected state hash now, because only the most recent hashes stay in memory.
-  if (stage_ == Stage::taking && !checkpoint_) checkpoint_ = checkpoints_.find(index_);
   if (shard_ == options_.shards) stage_ = Stage::waiting;
   return taken;
 }
@@ -114,6 +146,11 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
       if (stage_ == Stage::requested) {
         index_ = frame.key;
         stage_ = Stage::taking;
+        // A snapshot that cannot fit would take the last free space from the hash log.
+        if (const std::uint64_t available = disk_.available_bytes(options_.directory); available < expected_bytes_)
+          return fail(ErrorCode::full,
+                      fmt::format("the snapshot needs {} bytes, but {} has {} bytes free; free disk space",
+                                  expected_bytes_, options_.directory, available));
         writer_.emplace(LOCKSTEP_TRY(SnapshotWriter::create(disk_, options_.directory, index_)));
       }
       break;
@@ -129,6 +166,7 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
       break;
     case CaptureFrame::Kind::pages:
       LOCKSTEP_TRY(writer_->add_pages(bytes.subspan(sizeof frame)));
+      control_.written_bytes.fetch_add(bytes.size() - sizeof frame, std::memory_order_relaxed);
       break;
     case CaptureFrame::Kind::end:
       shard_begun_ = false;
@@ -139,7 +177,7 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
   return true;
 }
 
-/// Finalizes the snapshot file once its state hash is known and the journal is durable up to the snapshot.
+/// Finalizes the snapshot file once every executor has finished and the journal is durable up to the snapshot.
 Result<int> SnapshotAgent::wait() {
   for (std::uint32_t i = 0; i < execution_.executors(); ++i) {
     ByteRing& ring = execution_.capture_ring(i);
@@ -154,51 +192,61 @@ Result<int> SnapshotAgent::wait() {
     ring.flush();
     if (!ended_[i]) return 0;
   }
-  if (!checkpoint_) checkpoint_ = checkpoints_.find(index_);
-  if (!checkpoint_) {
-    const auto recent = checkpoints_.recent();
-    if (recent.empty() || recent.back().batch < index_) return 0;
-    return fail(ErrorCode::incomplete, "cannot verify the snapshot: its expected state hash is no longer cached");
-  }
   if (execution_.pool().written().read() < index_) return 0;
-  const SnapshotHeader header = snapshot_header_of(*checkpoint_, options_.cluster_id, options_.genesis);
+  checkpoint_ = combine(control_.batch, xxh3_128(options_.genesis), control_.shards);
+  const SnapshotHeader header = snapshot_header_of(checkpoint_, options_.cluster_id, options_.genesis);
   LOCKSTEP_TRY(writer_->seal(header, options_.manifest));
   stage_ = Stage::verifying;
   return 1;
 }
 
-Result<int> SnapshotAgent::verify(std::int64_t real_ns) {
+Result<int> SnapshotAgent::verify(const Now& now) {
   if (!LOCKSTEP_TRY(writer_->verify())) return 1;
   LOCKSTEP_TRY(writer_->publish());
   metrics_.bytes_total.add(writer_->written_bytes());
-  const auto keep_from = first_batch_to_keep(disk_, options_.directory, options_.retention, real_ns);
-  if (!keep_from) log(LogLevel::warning, "snapshot", "cannot prune the journal: {}", keep_from.error().message);
   control_.mark = {.index = index_,
                    .term = 0,
-                   .chain = checkpoint_->chain,
+                   .chain = checkpoint_.chain,
                    .digest = writer_->digest(),
                    .previous_index = newest_index_ == index_ ? 0 : newest_index_};
-  control_.root = checkpoint_->root;
+  control_.root = checkpoint_.root;
   control_.file_bytes = writer_->written_bytes();
-  control_.keep_from_index = keep_from.value_or(0);
   writer_.reset();
+  plan_pruning(now);
   control_.published.publish(index_);
   stage_ = Stage::storing;
   return 1;
 }
 
+/// Decides how much of the journal before the new snapshot is kept. Optional history may use half of the spare space.
+void SnapshotAgent::plan_pruning(const Now& now) {
+  measure_space(now.steady_ns);
+  if (!has_room_for_previous()) {
+    log(LogLevel::warning, "snapshot",
+        "{}: the disk is nearly full; keeping only the snapshot of batch {} and the journal after it",
+        options_.directory, index_);
+    control_.mark.previous_index = index_;
+  }
+  const Retention retention{std::min(options_.retention.max_bytes, spare_bytes()), options_.retention.max_age_ns};
+  const auto keep_from = first_batch_to_keep(disk_, options_.directory, retention, now.real_ns);
+  if (!keep_from) log(LogLevel::warning, "snapshot", "cannot prune the journal: {}", keep_from.error().message);
+  control_.keep_from_index = keep_from.value_or(0);
+}
+
 int SnapshotAgent::store(std::int64_t now_ns) {
   if (control_.stored.read() != index_) return 0;
-  // Always keep the previous snapshot. Older ones are subject to the `keep` option.
-  const auto removed = remove_older_snapshots(disk_, options_.directory, options_.keep, newest_index_);
+  const std::uint64_t previous = control_.mark.previous_index;
+  const auto removed =
+      remove_older_snapshots(disk_, options_.directory, previous == index_ ? 1 : options_.keep, previous);
   if (!removed) log(LogLevel::warning, "snapshot", "cannot remove old snapshots: {}", removed.error().message);
   newest_index_ = index_;
-  next_at_bytes_ = control_.sealed_bytes.load(std::memory_order_relaxed) + options_.every_bytes;
+  control_.verified_index.store(index_, std::memory_order_relaxed);
+  covered_bytes_ = journal_bytes();
   metrics_.taken_total.add();
   metrics_.last_index.set(index_);
   metrics_.last_duration_ns.set(static_cast<std::uint64_t>(now_ns - requested_at_ns_));
-  log(LogLevel::info, "snapshot", "saved snapshot of batch {}, root {}, in {} ms", index_,
-      checkpoint_->root.short_hex(), (now_ns - requested_at_ns_) / 1'000'000);
+  log(LogLevel::info, "snapshot", "saved snapshot of batch {}, root {}, in {} ms", index_, checkpoint_.root.short_hex(),
+      (now_ns - requested_at_ns_) / 1'000'000);
   finish({});
   return 1;
 }

@@ -8,8 +8,10 @@
 ///     idle ─▶ requested ─▶ taking ─▶ waiting ─▶ verifying ─▶ storing ─▶ idle
 ///                            └──────────┴───────────┴─▶ draining (abandoned) ─▶ idle
 ///
-/// A disk error or lack of copy-on-write memory abandons the snapshot but does not stop the node. The failure is
-/// counted and logged, and the snapshot is retried later.
+/// A disk error abandons the snapshot but does not stop the node. The snapshot is retried later.
+///
+/// The agent reserves disk space for the next snapshot. As the disk fills, it takes snapshots more often and retains
+/// less journal. As a last resort, it keeps only the new snapshot and the journal after it.
 ///
 /// The agent may share its thread: each poll reads or writes about 1 MiB. Requesting a snapshot, reply() and metrics()
 /// are thread-safe.
@@ -33,10 +35,11 @@ namespace lockstep {
 
 struct SnapshotMetrics {
   Counter taken_total;       ///< Snapshots recorded in the hard state.
-  Counter abandoned_total;   ///< Snapshots aborted by the copy-on-write limit, a disk error or a hash mismatch.
+  Counter abandoned_total;   ///< Snapshots aborted by a disk error or a hash mismatch.
   Counter bytes_total;       ///< Bytes written to snapshot files.
   Counter last_index;        ///< Batch index of the newest snapshot.
   Counter last_duration_ns;  ///< Duration of the last snapshot, from request to completion.
+  Counter available_bytes;   ///< Free space on the disk.
 };
 
 class SnapshotAgent final : public Agent {
@@ -53,10 +56,11 @@ class SnapshotAgent final : public Agent {
     std::int64_t retry_ns = 10'000'000'000;  ///< Delay before retrying a failed snapshot.
     std::size_t keep = 2;                    ///< Snapshots to retain; at least 2.
     Retention retention = {};
+    std::uint64_t segment_bytes = 0;  ///< Size of a journal segment.
   };
 
   /// `execution` must have snapshots enabled. All references must outlive the agent.
-  SnapshotAgent(Disk& disk, Execution& execution, const CheckpointAgent& checkpoints, Options options);
+  SnapshotAgent(Disk& disk, Execution& execution, Options options);
 
   [[nodiscard]] std::string_view name() const override { return "snapshots"; }
   int do_work(const Now& now) override;
@@ -77,12 +81,17 @@ class SnapshotAgent final : public Agent {
  private:
   enum class Stage : std::uint8_t { idle, requested, taking, waiting, verifying, storing, draining };
 
+  [[nodiscard]] std::uint64_t journal_bytes() const;
+  void measure_space(std::int64_t now_ns);
+  [[nodiscard]] std::uint64_t spare_bytes() const;
+  [[nodiscard]] bool has_room_for_previous() const;
   [[nodiscard]] bool is_due(std::int64_t now_ns) const;
   int begin(std::int64_t now_ns);
   [[nodiscard]] Result<int> take();
   [[nodiscard]] Result<bool> take_frame(ByteRing& ring, std::span<const std::byte> bytes);
   [[nodiscard]] Result<int> wait();
-  [[nodiscard]] Result<int> verify(std::int64_t real_ns);
+  [[nodiscard]] Result<int> verify(const Now& now);
+  void plan_pruning(const Now& now);
   int store(std::int64_t now_ns);
   int drain(std::int64_t now_ns);
   void abandon(const std::string& reason);
@@ -93,7 +102,6 @@ class SnapshotAgent final : public Agent {
 
   Disk& disk_;
   Execution& execution_;
-  const CheckpointAgent& checkpoints_;
   Options options_;
   SnapshotControl& control_;
   SnapshotMetrics metrics_;
@@ -102,13 +110,15 @@ class SnapshotAgent final : public Agent {
   std::int64_t deadline_ns_ = 0;
   std::int64_t requested_at_ns_ = 0;
   std::int64_t not_before_ns_ = INT64_MIN;
-  std::uint64_t next_at_bytes_;  // Value of control_.sealed_bytes that triggers the next snapshot.
+  std::int64_t measure_at_ns_ = INT64_MIN;
+  std::uint64_t expected_bytes_ = 0;  // Size of a snapshot of the current state.
+  std::uint64_t covered_bytes_ = 0;   // Value of journal_bytes() when the newest snapshot was stored.
   std::uint64_t newest_index_;
 
   // State of the current snapshot.
   std::uint64_t covered_requests_ = 0;  // Highest request number that this snapshot satisfies.
   std::uint64_t index_ = 0;
-  std::optional<Checkpoint> checkpoint_;
+  Checkpoint checkpoint_;
   std::optional<SnapshotWriter> writer_;
   std::uint32_t shard_ = 0;
   bool shard_begun_ = false;

@@ -97,33 +97,58 @@ TEST_CASE("a node takes exactly one snapshot when a peer needs one and none exis
   for (std::size_t i = 0; i < batches; ++i) load.random_batch();
   MemoryDisk disk = data_directory();
   Fixture fixture({}, disk);
-  fixture.control().needed.store(true);
+  fixture.control().needed.store(1);
   run(fixture, load.history(), 0, 0);
   CHECK(fixture.files().size() == 1);
   CHECK(fixture.agent().reply().done == 0);
 }
 
-TEST_CASE("a snapshot that exceeds its copy-on-write memory quota is abandoned and a later one succeeds") {
+TEST_CASE("batches wait for a snapshot that exceeds its memory quota, and the snapshot finishes") {
   for (const std::uint32_t executors : {1U, 3U}) {
     CAPTURE(executors);
     Workload load(7);
     for (std::size_t i = 0; i < batches; ++i) load.random_batch();
     MemoryDisk plain_disk = data_directory();
     Fixture plain({}, plain_disk);
-    run(plain, load.history(), 0, 0);
+    run(plain, load.history(), 0, 12);
     MemoryDisk disk = data_directory();
     Fixture fixture({.executors = executors, .pages_per_poll = 1, .quota_bytes = 512}, disk);
     run(fixture, load.history(), 0, 12);
-    CHECK(fixture.agent().metrics().abandoned_total.value() > 3);
-    CHECK(fixture.agent().reply().failure.find("quota_bytes") != std::string::npos);
+    CHECK(plain.execution().agent(0).delayed_batches() == 0);
+    CHECK(fixture.execution().agent(0).delayed_batches() > 3);
+    CHECK(fixture.agent().metrics().abandoned_total.value() == 0);
+    CHECK(fixture.files().size() >= 8);
+    CHECK(fixture.files() == plain.files());
     CHECK(fixture.end() == plain.end());
-    // Without load, a snapshot fits the copy-on-write quota. Run only enough batches to reach the next checkpoint.
+  }
+}
+
+TEST_CASE("a forced snapshot restores the state and the actor metrics after any batch") {
+  Workload load(9);
+  MemoryDisk disk = data_directory();
+  Fixture fixture({.executors = 2}, disk);
+  for (std::size_t i = 0; i < 60; ++i) {
+    load.random_batch();
+    fixture.run(load.history().batch(i));
+    if (i % 13 != 7) continue;
     fixture.request_snapshot();
-    for (int i = 0; i < 20 && fixture.control().wanted.load(); ++i) fixture.run(load.random_batch());
+    fixture.control().wanted = false;
+    ++fixture.control().forced;
     fixture.settle();
-    CHECK(fixture.agent().reply().failure.empty());
-    CHECK(fixture.files().size() >= 1);
-    CHECK(list_snapshots(disk, directory)->size() == std::min<std::size_t>(fixture.files().size(), 2));
+    const Checkpoint end = fixture.end();
+    REQUIRE(fixture.agent().reply().last_index == end.batch);
+    MemoryDisk copy = data_directory();
+    copy.put(directory + "/" + snapshot_name(end.batch), fixture.files().at(end.batch));
+    Fixture restored({.executors = 2, .from = end.batch}, copy);
+    CHECK(restored.end().root == end.root);
+    for (const ActorType& type : workload().actors()) {
+      const ActorTypeMetrics& updated = fixture.execution().host(1).metrics().of(type);
+      const ActorTypeMetrics& recounted = restored.execution().host(1).metrics().of(type);
+      CHECK(updated.actors.value() == recounted.actors.value());
+      CHECK(updated.used_bytes.value() == recounted.used_bytes.value());
+      CHECK(updated.live_bytes.value() == recounted.live_bytes.value());
+      CHECK(updated.fullest_percent() == recounted.fullest_percent());
+    }
   }
 }
 

@@ -44,7 +44,7 @@ class SnapshotFixture {
                     .last_index = layout.from}),
         log_(std::move(*HashLog::open(disk, directory, {}, 0, UINT64_MAX))),
         checkpoints_(execution_.collector(), log_, &execution_.pool().written()),
-        agent_(disk, execution_, checkpoints_,
+        agent_(disk, execution_,
                {.directory = directory,
                 .genesis = encode(layout_.genesis),
                 .shards = layout_.genesis.shards,

@@ -16,6 +16,7 @@
 #include "server/admin/membership_endpoint.hpp"
 #include "server/admin/prometheus_text.hpp"
 #include "server/admin/skip_endpoint.hpp"
+#include "server/admin/workload_samples.hpp"
 
 namespace lockstep {
 namespace {
@@ -102,9 +103,10 @@ void add_snapshot_samples(const SnapshotMetrics& metrics, std::vector<Sample>& a
   using enum Sample::Kind;
   const auto value = [](const Counter& from) { return static_cast<double>(from.value()); };
   add(counter, "lockstep_snapshots_total", "Snapshots taken.", value(metrics.taken_total));
-  add(counter, "lockstep_snapshots_abandoned_total", "Snapshots abandoned for lack of memory quota or disk space.",
+  add(counter, "lockstep_snapshots_abandoned_total", "Snapshots abandoned after an error or for lack of disk space.",
       value(metrics.abandoned_total));
   add(counter, "lockstep_snapshot_bytes_total", "Bytes written to snapshots.", value(metrics.bytes_total));
+  add(gauge, "lockstep_disk_available_bytes", "Free space in the data directory.", value(metrics.available_bytes));
   add(gauge, "lockstep_snapshot_batch", "Batch index of the newest snapshot.", value(metrics.last_index));
   add(gauge, "lockstep_snapshot_duration_seconds", "Time from requesting the newest snapshot until it was durable.",
       value(metrics.last_duration_ns) / 1e9);
@@ -229,6 +231,9 @@ std::string AdminApi::metrics() const {
   add_reactor_samples(env_.reactors, all);
   if (const SnapshotAgent* snapshots = state_.snapshots()) add_snapshot_samples(snapshots->metrics(), all);
   if (const ActorLog* actor_log = state_.actor_log()) add_actor_log_samples(*actor_log, all);
+  add_latency_samples(perimeters_, log_, state_.batch_timer(), all);
+  add_actor_samples(env_.application, state_.execution(), all);
+  add_state_samples(state_, all);
   add_trap_samples(state_.execution(), all);
   add_rejection_samples(perimeters_, all);
   return prometheus_text(all);

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """On a full disk, a node pauses its clients, keeps serving queries and resumes when space is freed. It also starts on a full
-disk. Requires root to mount a small tmpfs.
-usage: full_disk_test.py POISON"""
+disk, and it prunes a journal that fills the disk. Requires root to mount a small tmpfs.
+usage: full_disk_test.py POISON KV LOCKSTEP"""
 
 import contextlib
 import glob
@@ -14,9 +14,9 @@ import tempfile
 from node import Redis, capture, run
 from support import poison_total, private_mounts, serve, skip, with_resp
 
-poison, = sys.argv[1:]
+poison, kv, lockstep = sys.argv[1:]
 pipeline = 64
-settings = {"threads.spin_us": 0}
+settings = {"threads.spin_us": 0, "snapshots.every_bytes": 0}
 
 
 @contextlib.contextmanager
@@ -76,7 +76,7 @@ class Adder:
                 queries += 1
 
 
-with small_disk(96) as mount:
+with small_disk(104) as mount:
     data, filler = mount + "/data", mount + "/filler"
     with serve(poison, data, *with_resp, settings=settings | {"node.shutdown_timeout_ms": 500}) as node:
         adder = Adder(node)
@@ -114,3 +114,28 @@ with small_disk(96) as mount:
         node.wait("the command executes", lambda: poison_total(node) == recovered + 1)
         node.stop()
     run(poison, "replay", "verify", "--data", data, "--executors", "2")
+
+
+def write_100_mib(node, before, when_stalled):
+    """Overwrites 4 MiB of values. The counter `writes` detects a lost or repeated write."""
+    redis = Redis(node.port("resp"))
+    for i in range(1, 801):
+        for command, expected in (("SET", i % 32, bytes(128 << 10)), "OK"), (("INCR", "writes"), before + i):
+            redis.send(Redis.encode(*command))
+            node.wait("the write is answered", lambda: select.select([redis.socket], [], [], 0.2)[0] or when_stalled())
+            assert redis.read() == expected
+
+
+def take_snapshot_if_full():
+    if node.status()["disk_full"]:
+        run(lockstep, "snapshot", "take", node.addresses["admin"])
+
+
+# The journal outgrows the disk. Without automatic snapshots, the operator requests one.
+for own_settings, when_stalled in ({}, lambda: None), (settings, take_snapshot_if_full):
+    with small_disk(80) as mount:
+        for writes in 0, 800:
+            with serve(kv, mount, *with_resp, settings=own_settings) as node:
+                write_100_mib(node, writes, when_stalled)
+                node.stop() if writes else node.kill()
+        run(kv, "replay", "verify", "--data", mount)

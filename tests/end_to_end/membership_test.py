@@ -54,4 +54,6 @@ with tempfile.TemporaryDirectory() as work, Cluster(bank, work, cluster_settings
         client.finish()
     status = cluster.wait_healthy()
     assert [row["node"] for row in status["members"]] == [1, 2, 4] and status["equal_up_to"] > 0, status
+    idle_follower = next(i for i in cluster.running() if i != cluster.leader())
+    assert run_json(lockstep, "snapshot", "take", cluster.admin(idle_follower))["batch"] > status["equal_up_to"]
     cluster.stop_and_verify()

@@ -51,6 +51,17 @@ std::optional<std::uint64_t> wait(SimulatedMembers& members, TestClients& test_c
   return held ? std::optional(reopened) : std::nullopt;
 }
 
+void corrupt_snapshots(MemoryDisk& disk) {
+  const auto found = list_snapshots(disk, "/node");
+  for (const std::uint64_t index : found.value()) {
+    const std::string path = "/node/" + snapshot_name(index);
+    const auto stored = disk.bytes(path);
+    std::vector bytes(stored.begin(), stored.end());
+    bytes[disk_block_bytes + 100] ^= std::byte{1};
+    disk.put(path, bytes);
+  }
+}
+
 TEST_CASE("snapshots taken at the same log index are byte-identical across members") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 100'000);
   TestClients test_clients(members, 3, 1);
@@ -116,6 +127,24 @@ TEST_CASE("a member catches up by snapshot after its peers prune their journals"
     // The member must be able to restart from the installed snapshot.
     members.kill(away);
     members.start(away);
+    check_all(members, test_clients);
+  }
+}
+
+TEST_CASE("a member without a usable snapshot fetches one, even if the snapshots of its peers are corrupt too") {
+  SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 1'200'000);
+  TestClients test_clients(members, 3, 1);
+  REQUIRE(wait(members, test_clients, [&] { return have_pruned(members); }));
+  check_all(members, test_clients);
+  for (const std::uint32_t corrupt_members : {1U, 3U}) {
+    CAPTURE(corrupt_members);
+    test_clients.on_member_crash(0);
+    for (std::uint32_t i = 0; i < corrupt_members; ++i) corrupt_snapshots(members.at(i).disk());
+    members.kill(0);
+    members.start(0);
+    // The clients are idle, so no member takes a periodic snapshot.
+    REQUIRE_MESSAGE(members.wait([&] { return reopen_pending(members, test_clients), is_close(members, 0); }),
+                    members.describe());
     check_all(members, test_clients);
   }
 }

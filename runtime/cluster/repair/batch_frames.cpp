@@ -11,7 +11,8 @@ Result<BatchFetch> read_batch_fetch(std::span<const std::byte> body) {
   if (body.size() != sizeof wanted)
     return fail(ErrorCode::corrupt, "invalid peer frame: batch_fetch has the wrong length");
   std::memcpy(&wanted, body.data(), sizeof wanted);
-  if (wanted.first == 0 || wanted.zero != 0 || (wanted.flags & ~(batch_fetch_snapshot | batch_fetch_proven)) != 0)
+  if (wanted.first == 0 || wanted.zero != 0 ||
+      (wanted.flags & ~(batch_fetch_snapshot | batch_fetch_proven | batch_fetch_checkpoint)) != 0)
     return fail(ErrorCode::corrupt, "invalid peer frame: malformed batch_fetch");
   return wanted;
 }

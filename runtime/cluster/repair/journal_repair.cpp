@@ -33,7 +33,8 @@ JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, C
       first_gap_(gaps_.front()) {
   peers_.set_local_state({.is_empty = false, .has_leader_contact = false, .leads = false});
   for (const Gap& gap : gaps_)
-    log(LogLevel::warning, "cluster", "{}/{}; repairing from peers", recovered_.directory, describe(gap));
+    if (!gap.lacks_snapshot)
+      log(LogLevel::warning, "cluster", "{}/{}; repairing from peers", recovered_.directory, describe(gap));
   begin_gap();
 }
 
@@ -61,6 +62,7 @@ void JournalRepair::begin_gap() {
   if (gaps_.empty()) return;
   restart_fetch();
   Gap& gap = gaps_.front();
+  if (gap.lacks_snapshot) return switch_to_snapshot(gap.cause);
   publish_progress("requesting batches");
   up_to_snapshot_ = !gap.chain && gap.before.index < state().snapshot_index;
   if (up_to_snapshot_) {

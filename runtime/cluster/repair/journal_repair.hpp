@@ -8,6 +8,7 @@
 ///     batches between two known chain hashes      fetch them from any peer, then fill_gap()
 ///     the tail is lost or conflicts with commits  wait for a leader, end_before_gap(), fetch committed batches
 ///     all peers have pruned the batches           replace the journal with a peer's snapshot
+///     a pruned journal has no usable snapshot     the same
 ///
 /// * Each batch's chain hash covers all earlier batches, so the hash at a gap's end verifies a repair without a leader.
 /// * A member that lost its tail cannot know how much it had acknowledged. Its voting is restricted until its log

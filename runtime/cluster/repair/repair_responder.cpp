@@ -21,6 +21,7 @@ constexpr std::uint64_t ignore_corruption_ms = 60'000;
 /// their expected hash. Sends none during a local truncation, when the journal may differ from the committed log.
 void RepairResponder::on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted) {
   if (!parts_.state.is_working()) return;
+  if ((wanted.flags & batch_fetch_checkpoint) != 0) return parts_.snapshots.request_checkpoint();
   const consensus::Status& status = parts_.engine.status();
   // Read the commit index from the batch pool, because the Raft engine forgets its own on restart.
   const consensus::Index end = parts_.writer.truncating() ? 0 : parts_.writer.durable_index();

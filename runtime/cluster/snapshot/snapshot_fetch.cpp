@@ -25,6 +25,7 @@ void SnapshotFetch::stop() {
 void SnapshotFetch::offer(consensus::NodeId peer, consensus::InstallRequest request, std::int64_t now_ns) {
   const auto manifest = decode_manifest(request.snapshot.manifest);
   if (!manifest || stage_ == Stage::whole) return;
+  if (std::pair(peer, manifest->index) == failed_ && now_ns < moved_ns_ + give_up_ns) return;
   Offer made{peer, peer, std::move(request), *manifest};
   if (offer_ && offer_->manifest == made.manifest) {
     offer_ = std::move(made);  // The same snapshot was offered again. Continue downloading it, from this peer.
@@ -72,10 +73,9 @@ int SnapshotFetch::work(std::int64_t now_ns, const Ask& ask) {
   if (!offer_ || stage_ == Stage::whole) return 0;
   if (stage_ == Stage::idle) {
     begin();
-  } else if (stage_ == Stage::verifying) {
-    verify();
   } else if (have_ == offer_->manifest.file_bytes) {
-    begin_verifying();
+    if (const auto valid = stage_ == Stage::verifying ? verify() : begin_verifying(); !valid)
+      reject_file(valid.error(), ask);
   } else if (newer_ && now_ns >= moved_ns_ + give_up_ns) {
     reject("the download stalled");
     moved_ns_ = asked_ns_ = now_ns;
@@ -103,22 +103,30 @@ std::int64_t SnapshotFetch::deadline_ns() const {
 }
 
 /// Syncs the downloaded file, so that it survives a crash, and starts verifying it.
-void SnapshotFetch::begin_verifying() {
-  if (auto synced = disk_.sync(file_.id()); !synced) return reject(synced.error().message);
+Result<void> SnapshotFetch::begin_verifying() {
+  LOCKSTEP_TRY(disk_.sync(file_.id()));
   file_.close();
-  auto reader = SnapshotReader::open(disk_, path());
-  if (!reader) return reject(reader.error().message);
-  if (const std::string fault = fault_of(*reader); !fault.empty()) return reject(fault);
-  verifier_.emplace(std::move(*reader));
+  auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk_, path()));
+  if (const std::string fault = fault_of(reader); !fault.empty()) return fail(ErrorCode::corrupt, fault);
+  verifier_.emplace(std::move(reader));
   stage_ = Stage::verifying;
+  return {};
 }
 
-void SnapshotFetch::verify() {
-  const auto done = verifier_->step();
-  if (!done) return reject(done.error().message);
-  if (!*done) return;
+Result<void> SnapshotFetch::verify() {
+  if (!LOCKSTEP_TRY(verifier_->step())) return {};
   verifier_.reset();
   stage_ = Stage::whole;
+  return {};
+}
+
+/// Discards a complete download. If its contents are invalid, tells the sender, which then takes a new snapshot.
+void SnapshotFetch::reject_file(const Error& error, const Ask& ask) {
+  const SnapshotManifest& manifest = offer_->manifest;
+  if (error.code == ErrorCode::corrupt || error.code == ErrorCode::incompatible)
+    ask(offer_->peer,
+        {.digest = manifest.digest, .index = manifest.index, .length = snapshot_piece_bytes, .rejected = 1});
+  reject(error.message);
 }
 
 std::string SnapshotFetch::fault_of(const SnapshotReader& snapshot) const {
@@ -130,6 +138,7 @@ std::string SnapshotFetch::fault_of(const SnapshotReader& snapshot) const {
 void SnapshotFetch::reject(const std::string& why) {
   log(LogLevel::warning, "cluster", "discarding the snapshot of batch {} from node {}: {}", offer_->manifest.index,
       offer_->peer, why);
+  failed_ = {offer_->peer, offer_->manifest.index};
   begin_newer();
 }
 
@@ -151,7 +160,7 @@ std::optional<FetchProgress> SnapshotFetch::progress() const {
                        offer_->manifest.file_bytes};
 }
 
-void read_piece_of(Disk& disk, const std::string& directory, const SnapshotPiece& wanted, std::string& output) {
+bool read_piece_of(Disk& disk, const std::string& directory, const SnapshotPiece& wanted, std::string& output) {
   SnapshotPiece piece = wanted;
   output.assign(sizeof piece + wanted.length, '\0');
   auto file = disk.open(directory + "/" + snapshot_name(wanted.index), OpenMode::read);
@@ -163,6 +172,7 @@ void read_piece_of(Disk& disk, const std::string& directory, const SnapshotPiece
   if (got != wanted.length) piece.length = 0;
   output.resize(sizeof piece + piece.length);
   std::memcpy(output.data(), &piece, sizeof piece);
+  return piece.length != 0;
 }
 
 }  // namespace lockstep::cluster

@@ -15,6 +15,7 @@
 #include <functional>
 #include <optional>
 #include <string>
+#include <utility>
 
 #include "base/aligned_buffer.hpp"
 #include "consensus/message.hpp"
@@ -69,8 +70,9 @@ class SnapshotFetch {
   void begin_newer();
   void begin();
   void request_more(const Ask& ask);
-  void begin_verifying();
-  void verify();
+  [[nodiscard]] Result<void> begin_verifying();
+  [[nodiscard]] Result<void> verify();
+  void reject_file(const Error& error, const Ask& ask);
   [[nodiscard]] std::string fault_of(const SnapshotReader& snapshot) const;
   void reject(const std::string& why);
 
@@ -81,6 +83,8 @@ class SnapshotFetch {
   Stage stage_ = Stage::idle;
   std::optional<Offer> offer_;  ///< The current download.
   std::optional<Offer> newer_;
+  /// Sender and batch index of the last failed download. The same offer is ignored for give_up_ns.
+  std::pair<consensus::NodeId, std::uint64_t> failed_;
   OwnedFile file_;
   std::uint64_t have_ = 0;
   std::uint64_t asked_ = 0;
@@ -89,7 +93,9 @@ class SnapshotFetch {
   std::optional<SnapshotVerifier> verifier_;
 };
 
-/// Builds a snapshot_piece body in `output` from a local snapshot. The piece has length 0 if it cannot be read.
-void read_piece_of(Disk& disk, const std::string& directory, const SnapshotPiece& wanted, std::string& output);
+/// Builds a snapshot_piece body in `output` from a local snapshot. Returns false, with a piece of length 0, if the
+/// file cannot be read.
+[[nodiscard]] bool read_piece_of(Disk& disk, const std::string& directory, const SnapshotPiece& wanted,
+                                 std::string& output);
 
 }  // namespace lockstep::cluster

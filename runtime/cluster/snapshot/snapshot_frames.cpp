@@ -23,7 +23,7 @@ Result<SnapshotPiece> read_piece(std::span<const std::byte> body) {
     return invalid_snapshot_frame("invalid peer frame: snapshot piece header is too short");
   std::memcpy(&piece, body.data(), sizeof piece);
   const bool aligned = piece.offset % disk_block_bytes == 0 && piece.length % disk_block_bytes == 0;
-  if (piece.index == 0 || piece.length > snapshot_piece_bytes || !aligned ||
+  if (piece.index == 0 || piece.length > snapshot_piece_bytes || !aligned || piece.rejected > 1 ||
       !std::ranges::all_of(piece.zero, [](std::uint8_t byte) { return byte == 0; }))
     return invalid_snapshot_frame("invalid peer frame: malformed snapshot piece header");
   return piece;

@@ -15,10 +15,10 @@
 ///     snapshot_fetch    SnapshotPiece: the requested file and byte range
 ///     snapshot_piece    SnapshotPiece, then its bytes; length 0 if the sender no longer has the file
 ///
-///         0        16      24       32       36     48
-///        +--------+-------+--------+--------+------+---------
-///        | digest | index | offset | length | zero | bytes ...
-///        +--------+-------+--------+--------+------+---------
+///         0        16      24       32       36         40     48
+///        +--------+-------+--------+--------+----------+------+---------
+///        | digest | index | offset | length | rejected | zero | bytes ...
+///        +--------+-------+--------+--------+----------+------+---------
 ///
 /// Decoders validate all input. Pure functions; thread-safe.
 
@@ -53,10 +53,12 @@ struct SnapshotPiece {
   std::uint64_t index = 0;
   std::uint64_t offset = 0;
   std::uint32_t length = 0;
-  std::uint8_t zero[12] = {};
+  std::uint32_t rejected = 0;  ///< 1 in a snapshot_fetch that only reports that the downloaded file is corrupt.
+  std::uint8_t zero[8] = {};
 };
 static_assert(sizeof(SnapshotPiece) == 48 && offsetof(SnapshotPiece, index) == 16);
 static_assert(offsetof(SnapshotPiece, offset) == 24 && offsetof(SnapshotPiece, length) == 32);
+static_assert(offsetof(SnapshotPiece, rejected) == 36);
 
 /// Encodes an install_request body. The manifest must be valid.
 [[nodiscard]] std::string encode(const consensus::InstallRequest& request);

@@ -17,6 +17,8 @@ SnapshotRetention::SnapshotRetention(SnapshotControl* control, JournalWriter& wr
 Result<int> SnapshotRetention::keep(consensus::Engine& engine, std::uint64_t agreed, std::uint64_t now_ms,
                                     consensus::Update& update) {
   if (control_ == nullptr) return 0;
+  writer_.share_disk(control_->reserved_bytes.load(std::memory_order_relaxed),
+                     control_->verified_index.load(std::memory_order_relaxed));
   const std::uint64_t published = control_->published.read();
   if (published == control_->stored.read()) return 0;
   if (storing_) {
@@ -29,8 +31,9 @@ Result<int> SnapshotRetention::keep(consensus::Engine& engine, std::uint64_t agr
   if (!mark) return 0;  // The snapshot's last entry is not yet durable or applied; retry later.
   SnapshotMark named = control_->mark;
   named.term = mark->term;
-  if (newest_ && newest_->mark.index == named.previous_index) {
-    named.base = base_of(newest_->mark);
+  const consensus::SnapshotMark& oldest = newest_ && named.previous_index != named.index ? newest_->mark : *mark;
+  if (oldest.index == named.previous_index) {
+    named.base = base_of(oldest);
     if (named.base.members.size() > log_base_members_bytes)
       return fail(ErrorCode::full, fmt::format("batch {}: the membership exceeds the {} bytes available in the hard "
                                                "state; use fewer members or shorter addresses",

@@ -1,9 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/cluster/snapshot/snapshot_transfer.hpp"
 
+#include <algorithm>
+
 #include "base/log.hpp"
+#include "journal/format/snapshot_format.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "runtime/cluster/repair/batch_frames.hpp"
 
 namespace lockstep::cluster {
 
@@ -11,6 +15,12 @@ namespace {
 
 /// A peer's download counts as inactive after this long without progress.
 constexpr std::uint64_t fetch_pause_ms = 1'000;
+/// After its download, a peer verifies and loads the snapshot without showing progress. It is assumed to need at most
+/// install_ms, plus a millisecond for each install_bytes_per_ms.
+constexpr std::uint64_t install_ms = 5'000;
+constexpr std::uint64_t install_bytes_per_ms = 20'000;
+/// A follower that waits for a checkpoint asks the leader for one at this interval.
+constexpr std::uint64_t checkpoint_request_ms = 250;
 
 struct EmptyBatchSource final : BatchSource {
   Result<BatchView> batch(consensus::Index, const consensus::Entry&) override {
@@ -28,9 +38,54 @@ SnapshotTransfer::SnapshotTransfer(const Parts& parts, SnapshotControl* control,
       fetch_(parts.disk, parts.directory, parts.writer.hard_state().cluster_id) {}
 
 Result<int> SnapshotTransfer::retain(bool lacks_space, consensus::Update& update) {
+  ask_for_checkpoint();
   // A peer that is downloading a snapshot needs that file and the log after it, so prune only if the disk is full.
-  const bool waits = parts_.state.now_ms() < hold_snapshots_until_ms_ && !lacks_space;
+  const bool waits = awaits_receiver() && !lacks_space;
   return retention_.keep(parts_.engine, waits ? 0 : parts_.divergence.agreed_batch(), parts_.state.now_ms(), update);
+}
+
+/// Returns true while a new snapshot must not be recorded, because a peer is still catching up from an older one. The
+/// wait ends when the peer reaches the new snapshot or stops making progress.
+bool SnapshotTransfer::awaits_receiver() {
+  if (control_ == nullptr || receivers_.empty()) return false;
+  const std::uint64_t now_ms = parts_.state.now_ms();
+  bool waits = false;
+  for (auto& [peer, receiver] : receivers_) {
+    if (now_ms >= receiver.hold_until_ms) continue;
+    const auto progress = parts_.engine.progress(peer);
+    if (progress && std::exchange(receiver.match_index, progress->match_index) < progress->match_index) {
+      const bool has_caught_up =
+          receiver.match_index >= std::max(control_->published.read(), receiver.fetched.first + 1);
+      receiver.hold_until_ms = has_caught_up ? 0 : std::max(receiver.hold_until_ms, now_ms + fetch_pause_ms);
+    }
+    waits = waits || now_ms < receiver.hold_until_ms;
+  }
+  return waits;
+}
+
+void SnapshotTransfer::ask_for_checkpoint() {
+  if (control_ == nullptr || !control_->wanted.load(std::memory_order_relaxed)) return ask_at_ms_.reset();
+  const consensus::Status& status = parts_.engine.status();
+  const std::uint64_t now_ms = parts_.state.now_ms();
+  if (status.role != consensus::Role::follower || status.leader == 0 || now_ms < ask_at_ms_.value_or(0)) return;
+  // The first request is delayed too, because a busy leader soon reaches a checkpoint by itself.
+  if (std::exchange(ask_at_ms_, now_ms + checkpoint_request_ms))
+    parts_.peers.send(status.leader, PeerFrameKind::batch_fetch,
+                      object_bytes(BatchFetch{.first = 1, .flags = batch_fetch_checkpoint}));
+}
+
+void SnapshotTransfer::request_checkpoint() {
+  if (control_ != nullptr) control_->checkpoint_wanted.store(true, std::memory_order_relaxed);
+}
+
+/// Schedules a new snapshot if the newest one, of batch `index`, could not be transferred intact.
+void SnapshotTransfer::replace(std::uint64_t index, consensus::NodeId peer) {
+  if (control_ == nullptr || !retention_.newest() || retention_.newest()->mark.index != index) return;
+  receivers_[peer] = {.fetched = {index, UINT64_MAX}};
+  if (control_->needed.exchange(index + 1, std::memory_order_relaxed) > index) return;
+  log(LogLevel::warning, "cluster",
+      "{}/{} is unreadable or arrived corrupt at node {}; taking a new snapshot; check both disks", parts_.directory,
+      snapshot_name(index), peer);
 }
 
 void SnapshotTransfer::offer_to(consensus::NodeId peer) {
@@ -38,7 +93,7 @@ void SnapshotTransfer::offer_to(consensus::NodeId peer) {
     EmptyBatchSource no_batches;
     parts_.peers.send({peer, consensus::InstallRequest{parts_.engine.status().term, *retention_.newest()}}, no_batches);
   } else if (control_ != nullptr && !parts_.divergence.is_fenced()) {
-    control_->needed.store(true, std::memory_order_relaxed);
+    control_->needed.store(1, std::memory_order_relaxed);
   }
 }
 
@@ -51,12 +106,18 @@ bool SnapshotTransfer::has_agreed_snapshot() const {
 
 void SnapshotTransfer::on_snapshot_fetch(consensus::NodeId peer, const SnapshotPiece& wanted) {
   if (!parts_.state.is_working()) return;
+  if (wanted.rejected != 0) return replace(wanted.index, peer);
   // Postpone pruning only when the peer makes progress. Otherwise a download that keeps restarting would block it.
-  const std::pair asked(wanted.index, wanted.offset);
-  if (auto& furthest = fetched_up_to_[peer]; asked > furthest)
-    furthest = asked, hold_snapshots_until_ms_ = parts_.state.now_ms() + fetch_pause_ms;
+  if (Receiver& receiver = receivers_[peer]; std::pair(wanted.index, wanted.offset) > receiver.fetched) {
+    const auto& newest = retention_.newest();
+    const std::uint64_t end = wanted.offset + wanted.length;
+    const bool is_last = newest && end == decode_manifest(newest->manifest).value_or(SnapshotManifest{}).file_bytes;
+    receiver.fetched = {wanted.index, wanted.offset};
+    receiver.hold_until_ms =
+        parts_.state.now_ms() + (is_last ? install_ms + end / install_bytes_per_ms : fetch_pause_ms);
+  }
   std::string body;
-  read_piece_of(parts_.disk, parts_.directory, wanted, body);
+  if (!read_piece_of(parts_.disk, parts_.directory, wanted, body)) replace(wanted.index, peer);
   parts_.peers.send(peer, PeerFrameKind::snapshot_piece, std::as_bytes(std::span(body)));
 }
 

@@ -41,6 +41,8 @@ class SnapshotTransfer final : public SnapshotHandler {
   [[nodiscard]] Result<int> retain(bool lacks_space, consensus::Update& update);
   /// Offers `peer` the newest snapshot if a majority has confirmed its state. Otherwise schedules a new snapshot.
   void offer_to(consensus::NodeId peer);
+  /// Makes an idle leader reach the next checkpoint, at which a follower can start its snapshot.
+  void request_checkpoint();
 
   /// Holds back an InstallSnapshot message until the file that it names is downloaded. Returns false if the message
   /// needs no download (for example, it is stale); the caller then passes it to Raft.
@@ -56,17 +58,26 @@ class SnapshotTransfer final : public SnapshotHandler {
   [[nodiscard]] std::int64_t deadline_ns() const { return fetch_.deadline_ns(); }
 
  private:
+  /// A peer that is catching up from a snapshot of this member.
+  struct Receiver {
+    std::pair<std::uint64_t, std::uint64_t> fetched;  ///< The highest (snapshot index, offset) requested.
+    consensus::Index match_index = 0;
+    std::uint64_t hold_until_ms = 0;  ///< Pruning waits for the peer until this time.
+  };
+
   void on_snapshot_fetch(consensus::NodeId peer, const SnapshotPiece& wanted) override;
   void on_snapshot_piece(consensus::NodeId peer, const SnapshotPiece& piece, std::span<const std::byte> bytes) override;
   [[nodiscard]] bool has_agreed_snapshot() const;
+  [[nodiscard]] bool awaits_receiver();
+  void ask_for_checkpoint();
+  void replace(std::uint64_t index, consensus::NodeId peer);
 
   Parts parts_;
   SnapshotControl* control_;
   SnapshotRetention retention_;
   SnapshotFetch fetch_;
-  std::uint64_t hold_snapshots_until_ms_ = 0;  ///< No pruning until this time, because a peer is downloading.
-  /// The highest (snapshot index, offset) requested by each peer.
-  std::map<consensus::NodeId, std::pair<std::uint64_t, std::uint64_t>> fetched_up_to_;
+  std::map<consensus::NodeId, Receiver> receivers_;
+  std::optional<std::uint64_t> ask_at_ms_;  ///< When to ask the leader for a checkpoint.
 };
 
 }  // namespace lockstep::cluster

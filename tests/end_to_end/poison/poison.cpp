@@ -29,6 +29,7 @@ struct Adder {
   using Schema = AddBinarySchema;
 
   static constexpr std::int64_t dangling_value = -663;  // The handler writes to a removed element.
+  static constexpr std::int64_t growth_value = -662;    // The handler uses over half of the arena.
 
   std::int64_t sum = 0;
   lockstep::Vector<std::int64_t> scratch;
@@ -44,6 +45,7 @@ struct Adder {
       scratch.pop_back();
       removed = sum;
     }
+    if (message.value() == growth_value) scratch.reserve(1U << 20U);
     cx.reply<Sum>(sum);
   }
   void on(const Total&, lockstep::Query& query) const { query.reply<Sum>(sum); }

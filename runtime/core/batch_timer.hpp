@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Measures how long batches take to commit and to execute, by watching the cursors of the batch pool. Runs on the
+/// sequencer's thread, after the agent that commits. Any thread may read the histograms.
+
+#include <algorithm>
+#include <cstdint>
+#include <vector>
+
+#include "base/metrics.hpp"
+#include "runtime/core/agent.hpp"
+#include "runtime/core/batch_pool.hpp"
+
+namespace lockstep {
+
+class BatchTimer final : public Agent {
+ public:
+  explicit BatchTimer(BatchPool& pool)
+      : pool_(pool),
+        since_ns_(std::size_t{2} * pool.slabs()),
+        sealed_(pool.committed().read()),
+        committed_(sealed_),
+        executed_(sealed_) {}
+
+  [[nodiscard]] std::string_view name() const override { return "batch timer"; }
+  int do_work(const Now& now) override {
+    const std::uint64_t sealed = pool_.sealed();
+    sealed_ = std::min(sealed_, sealed);  // A new leader may have truncated the log.
+    while (sealed_ < sealed) since_ns(++sealed_) = now.steady_ns;
+    advance(committed_, pool_.committed().read(), now.steady_ns, commit_);
+    if (executed_ < committed_) advance(executed_, pool_.executed_by_all(), now.steady_ns, execution_);
+    return 0;
+  }
+
+  [[nodiscard]] const LatencyHistogram& commit_latency() const { return commit_; }
+  [[nodiscard]] const LatencyHistogram& execution_latency() const { return execution_; }
+
+ private:
+  std::int64_t& since_ns(std::uint64_t index) { return since_ns_[index & (since_ns_.size() - 1)]; }
+  void advance(std::uint64_t& cursor, std::uint64_t end, std::int64_t now_ns, LatencyHistogram& latency) {
+    while (cursor < end) {
+      latency.add(now_ns - since_ns(++cursor));
+      since_ns(cursor) = now_ns;
+    }
+  }
+
+  BatchPool& pool_;
+  std::vector<std::int64_t> since_ns_;  // When each unfinished batch was sealed or, once committed, when it committed.
+  std::uint64_t sealed_;
+  std::uint64_t committed_;
+  std::uint64_t executed_;
+  LatencyHistogram commit_;
+  LatencyHistogram execution_;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Counts the messages, traps, actors and memory of each actor type on one executor, and logs a warning before an arena
+/// fills. The counters are updated as actors change, so reading them visits no actor. They affect no hash.
+///
+/// Executor thread only, except that any thread may read the counters.
+
+#include <array>
+#include <cstdint>
+#include <span>
+#include <vector>
+
+#include "base/metrics.hpp"
+#include "runtime/executor/shard.hpp"
+
+namespace lockstep {
+
+struct alignas(64) ActorTypeMetrics {
+  Counter messages_total;
+  Counter queries_total;
+  Counter traps_total;
+  Counter actors;
+  Counter used_bytes;  ///< Total size of the arenas, including freed blocks.
+  Counter live_bytes;  ///< Total size of the blocks in use.
+  /// The number of actors by the percentage of `arena_bytes` that they use, rounded down.
+  std::array<Counter, 101> by_percent;
+  std::uint64_t warned_percent = 100;  ///< The highest percentage that needs no further warning. Executor thread only.
+
+  [[nodiscard]] std::uint64_t fullest_percent() const;
+};
+
+/// The sizes of an arena at one time.
+struct ArenaUse {
+  explicit ArenaUse(const Actor& actor)
+      : used_bytes(actor.arena->header().high_water_bytes), live_bytes(actor.arena->header().allocated_bytes) {}
+  std::uint64_t used_bytes;
+  std::uint64_t live_bytes;
+};
+
+class ActorMetrics {
+ public:
+  explicit ActorMetrics(std::span<const ActorType> types) : types_(types), by_type_(types.size()) {}
+
+  /// `type` must be an element of the constructor's `types`.
+  [[nodiscard]] ActorTypeMetrics& of(const ActorType& type) {
+    return by_type_[static_cast<std::size_t>(&type - types_.data())];
+  }
+
+  void add(const Actor& actor) { count(actor, 1); }
+  void remove(const Actor& actor) { count(actor, UINT64_MAX); }
+  /// Records the changes to the actor's arena since `before`.
+  void update(const Actor& actor, const ArenaUse& before) {
+    const ArenaUse after(actor);
+    if (after.live_bytes != before.live_bytes || after.used_bytes != before.used_bytes) resize(actor, before);
+  }
+  /// Enables warnings, and resets the message counts so that they exclude the replay at startup.
+  void start_serving();
+
+  /// The size of the executor's part of a snapshot, and the actor memory of its fullest shard, at the last state hash.
+  Counter state_bytes;
+  Counter fullest_shard_bytes;
+
+ private:
+  void count(const Actor& actor, std::uint64_t times);
+  void resize(const Actor& actor, const ArenaUse& before);
+
+  std::span<const ActorType> types_;
+  std::vector<ActorTypeMetrics> by_type_;
+};
+
+}  // namespace lockstep

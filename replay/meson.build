@@ -31,6 +31,9 @@ replay_sources = files(
   'trace/record_finder.cpp',
   'trace/trace.cpp',
   'trace/value_locator.cpp',
+  'release/activation_snapshot.cpp',
+  'release/executable.cpp',
+  'release/releases.cpp',
   'replay.cpp',
   'replay_start.cpp',
   'journal_range.cpp',
@@ -113,6 +116,7 @@ replay_tests = files(
   'test_input_test.cpp',
   'test_kit_test.cpp',
   'variation/comparison_test.cpp',
+  'upgrade_records_test.cpp',
   'write_checker_test.cpp',
 )
 allocation_tests += files('replay_memory_test.cpp')

@@ -6,6 +6,7 @@
 #include <unistd.h>
 #include <cerrno>
 #include <cstdlib>
+#include <fstream>
 #include <string>
 #include <vector>
 
@@ -19,6 +20,15 @@ namespace lockstep {
   for (std::string& word : words) argv.push_back(word.data());
   argv.push_back(nullptr);
   return argv;
+}
+
+/// Returns the arguments of this process, without the program name.
+[[nodiscard]] inline std::vector<std::string> own_arguments() {
+  std::ifstream file("/proc/self/cmdline");
+  std::vector<std::string> words;
+  std::string word;
+  for (std::getline(file, word, '\0'); std::getline(file, word, '\0');) words.push_back(word);
+  return words;
 }
 
 /// Creates a private directory in $TMPDIR, /tmp or /dev/shm, and returns its path. The caller must remove it.

@@ -5,6 +5,7 @@
 
 #include "journal/read/reader.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "replay/release/releases.hpp"
 
 namespace lockstep {
 namespace {
@@ -20,22 +21,40 @@ Result<Manifest> manifest_of_snapshot(Disk& disk, const std::string& path) {
   return decode_manifest(snapshot.manifest(), path);
 }
 
-Result<Manifest> manifest_of_journal(Disk& disk, const std::string& directory) {
-  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
-  const auto batch = LOCKSTEP_TRY(reader.next());
-  if (!batch) return fail(ErrorCode::incomplete, fmt::format("{}: the journal is empty", directory));
-  return decode_manifest(reader.schema(batch->header->schema_id), directory);
+/// Returns the manifest of the first segment from batch `first_index` on whose digest `is_wanted`.
+Result<Manifest> manifest_of_journal(Disk& disk, const std::string& directory, std::uint64_t first_index,
+                                     const auto& is_wanted) {
+  auto reader = JournalReader::open(disk, directory, first_index);
+  if (!reader && reader.error().code == ErrorCode::incomplete) reader = JournalReader::open(disk, directory, 0);
+  if (!reader) return std::unexpected(reader.error());
+  for (;;) {
+    const auto batch = LOCKSTEP_TRY(reader->next());
+    if (!batch)
+      return fail(ErrorCode::incomplete,
+                  fmt::format("{}: the journal is empty{}", directory,
+                              first_index == 0 ? "" : " after the upgrade; start the node to complete the upgrade"));
+    const auto schema = reader->schema(batch->header->schema_id);
+    if (is_wanted(xxh3_64(schema))) return decode_manifest(schema, directory);
+  }
 }
 
 }  // namespace
 
 Result<Manifest> read_manifest(Disk& disk, const std::string& path) {
-  const auto snapshots = list_snapshots(disk, path);
-  if (!snapshots) return manifest_of_snapshot(disk, path);  // The path is not a directory.
-  auto of_journal = manifest_of_journal(disk, path);
+  if (!disk.list(path)) return manifest_of_snapshot(disk, path);  // The path is not a directory.
+  return read_manifest(disk, path, newest_genesis(disk, path).value_or(Genesis()));
+}
+
+Result<Manifest> read_manifest(Disk& disk, const std::string& directory, const Genesis& release) {
+  const auto is_wanted = [&](std::uint64_t digest) {
+    return release.frozen_batch == 0 || digest == release.application;
+  };
+  auto of_journal = manifest_of_journal(disk, directory, release.frozen_batch, is_wanted);
   if (of_journal) return of_journal;
-  for (const std::uint64_t index : *snapshots) {
-    if (auto found = manifest_of_snapshot(disk, path + "/" + snapshot_name(index))) return found;
+  const auto snapshots = LOCKSTEP_TRY(list_snapshots(disk, directory));
+  for (const std::uint64_t index : snapshots) {
+    auto found = manifest_of_snapshot(disk, directory + "/" + snapshot_name(index));
+    if (found && xxh3_64(found->encode()) == release.application) return found;
   }
   return of_journal;
 }
@@ -43,14 +62,12 @@ Result<Manifest> read_manifest(Disk& disk, const std::string& path) {
 Result<void> check_application(const Application& application, const Genesis& genesis, Disk& disk,
                                const std::string& directory) {
   if (genesis.application == application.digest()) return {};
-  const auto stored = read_manifest(disk, directory);
+  const auto stored = read_manifest(disk, directory, genesis);
   const std::string differences = stored ? "In this program, " + summarize_changes(*stored, application.manifest())
                                          : "The differences are unknown: " + stored.error().message;
-  return fail(
-      ErrorCode::incompatible,
-      fmt::format(
-          "{}: written by a different application. {}. Use the program that wrote the data, or a new data directory",
-          directory, differences));
+  return fail(ErrorCode::incompatible,
+              fmt::format("{}: written by a different application or release. {}. Use the executable of release {}",
+                          directory, differences, genesis.release));
 }
 
 Result<void> require_schemas(const Application& application) {

@@ -14,8 +14,10 @@
 
 namespace lockstep {
 
-/// Reads the manifest of a snapshot file or a data directory.
+/// Reads the manifest of a snapshot file or of the newest release in a data directory.
 [[nodiscard]] Result<Manifest> read_manifest(Disk& disk, const std::string& path);
+/// Reads the manifest of one release in a data directory.
+[[nodiscard]] Result<Manifest> read_manifest(Disk& disk, const std::string& directory, const Genesis& release);
 
 /// Fails with ErrorCode::incompatible, and lists the differences, unless `application` has the manifest that the
 /// directory's `genesis` names.

@@ -53,9 +53,9 @@ TestInput::TestInput(const Application& application, const TestKitOptions& optio
 
 Result<void> TestInput::open_recorded(const TestKitOptions& options) {
   const std::string& path = options.journal;
-  directory_.emplace(LOCKSTEP_TRY(DataDirectory::open(disk_, path)));
+  directory_.emplace(LOCKSTEP_TRY(DataDirectory::open(disk_, path, application_)));
   if (directory_->corruption()) return std::unexpected(*directory_->corruption());
-  start_ = LOCKSTEP_TRY(find_replay_start(disk_, path, 0));
+  start_ = LOCKSTEP_TRY(find_replay_start(disk_, path, directory_->first().batch));
   if (!start_.genesis) return fail(ErrorCode::incomplete, path + ": the journal is empty");
   LOCKSTEP_TRY(check_application(application_, *start_.genesis, disk_, path));
   if (!options.run_skipped) skips_ = LOCKSTEP_TRY(read_skips(disk_, path)).all;
@@ -116,6 +116,9 @@ Position TestInput::find_recorded(const std::string& position) const {
 BatchView TestInput::take_recorded() {
   const auto batch = or_fail_test(reader_->next());
   if (!batch) throw TestFailure(fmt::format("lockstep test kit: {} was truncated during the test", directory_->path()));
+  if (is_only(*batch, RecordKind::activate))
+    throw TestFailure(fmt::format("lockstep test kit: batch {} of {} starts another release", batch->header->index,
+                                  directory_->path()));
   ++recorded_batches_;
   return journal_->copy(*batch);
 }

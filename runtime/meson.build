@@ -105,6 +105,7 @@ runtime_sources = files(
   'sequencer/session_directory.cpp',
   'storage/checkpoint_agent.cpp',
   'storage/journal_agent.cpp',
+  'storage/old_snapshots.cpp',
   'storage/snapshot_agent.cpp',
   'upgrade/actor_migrator.cpp',
   'upgrade/memory_snapshot.cpp',

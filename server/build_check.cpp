@@ -10,6 +10,7 @@
 #include "journal/repair/skips.hpp"
 #include "replay/recorded_roots.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
+#include "server/release_switch.hpp"
 
 namespace lockstep {
 namespace {
@@ -61,8 +62,9 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
   auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), env.config.data, settings.from.index + 1));
   ReplayResult run = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
   if (run.end.index != 0) LOCKSTEP_TRY(recorded.compare_end(run.final_state));
-  if (tail_index == 0) return TrialResult{run.end.index};
+  if (tail_index == 0 || run.activation) return TrialResult{run.end.index};
   const auto continue_to = [&](std::uint64_t index) {
+    if (run.activation) return Result<ReplayResult>(run);
     settings.from = run.end;
     settings.last_index = index;
     return replay_journal(reader, *execution, env.clock, settings);
@@ -75,6 +77,7 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
   for (const std::uint64_t batch : batches) {
     if (!is_within_journal || batch <= run.end.index) continue;
     run = LOCKSTEP_TRY(continue_to(batch));
+    if (run.activation) break;
     if (const auto shard = idle.find_difference(batch, execution->shard_digests()))
       return fail(ErrorCode::diverged, fmt::format("shard {} differs after batch {}", *shard, batch));
     if (batch == *batches.begin()) verified = run;  // Only batches up to the oldest hash are verified on all shards.
@@ -103,9 +106,8 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
   if (!trial)
     return fail(ErrorCode::diverged,
                 fmt::format("{0}: this build computes different results than build {1}, which last ran the journal: "
-                            "{2}. To change the behaviour of a handler, start build {1} without clients, run `snapshot "
-                            "take`, stop the node and start this build",
-                            config.data, previous, trial.error().message));
+                            "{2}. {3}",
+                            config.data, previous, trial.error().message, upgrade_advice(config)));
   if (trial->unverified_handlers != 0)
     return fail(
         ErrorCode::incompatible,

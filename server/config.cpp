@@ -115,6 +115,8 @@ std::vector<Key> make_config_keys() {
       text("node", "data", &NodeConfig::data, "Data directory for the journal, hard state and hash log."),
       text("node", "trusted_build", &NodeConfig::trusted_build,
            "ID of a new build that may serve although the previous build did not shut down cleanly."),
+      text("node", "releases", &NodeConfig::releases,
+           "Directory with an executable NAME-N for each release N. The node runs the one that its data needs."),
       text("node", "listen", &NodeConfig::listen, "Listen address for the native protocol."),
       text("node", "resp", &NodeConfig::resp, "Listen address for the Redis protocol (RESP2). Empty disables it."),
       text("node", "admin", &NodeConfig::admin, "Address of the admin HTTP server. Port 0 picks a free port."),
@@ -228,6 +230,8 @@ std::vector<Key> make_config_keys() {
       integer(
           "snapshots", "every_bytes", [](auto& c) -> auto& { return c.snapshot_every_bytes; }, 0, any,
           "Take a snapshot after this many journal bytes. 0 disables automatic snapshots."),
+      flag("snapshots", "on_shutdown", &NodeConfig::snapshot_on_shutdown,
+           "Save the state of a standalone node when it stops. `upgrade --data` needs that state."),
       integer(
           "snapshots", "keep", [](auto& c) -> auto& { return c.snapshots_kept; }, 2, 64,
           "Number of snapshots to keep. The journal after the second newest snapshot is always kept."),
@@ -405,9 +409,20 @@ Result<void> check_genesis(const NodeConfig& config, const Genesis& existing) {
       compare_key(field.name, field.get(config.genesis), field.get(existing));
   if (differing.empty()) return {};
   return fail(ErrorCode::usage,
-              fmt::format("{}: [genesis] settings cannot change, and the journal has {}; remove these keys "
-                          "from the configuration or use a new data directory",
+              fmt::format("{}: [genesis] settings cannot change at startup, and the journal has {}; remove these keys "
+                          "from the configuration or apply new limits with `upgrade --data DIR --config FILE`",
                           config.data, differing));
+}
+
+Limits limits_for_upgrade(const NodeConfig& config, const Genesis& current) {
+  Limits limits = static_cast<const Limits&>(current);
+  for (const LimitField& field : limit_fields()) {
+    Limits unset = static_cast<const Limits&>(current);
+    field.set(unset, 0);
+    if (field.get(Genesis(unset, 0)) == field.get(current)) field.set(limits, 0);
+    if (config.genesis_keys.contains(field.name)) field.set(limits, field.get(config.genesis));
+  }
+  return limits;
 }
 
 void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema_bytes) {

@@ -4,7 +4,7 @@
 /// Settings and defaults for `serve`. The key table in config.cpp describes each setting.
 ///
 /// Settings that affect actor state are under [genesis]. They apply only to a new data directory and are stored in the
-/// first journal record.
+/// first journal record. An upgrade can change them.
 
 #include <cstdint>
 #include <functional>
@@ -30,6 +30,7 @@ struct NodeConfig {
   std::string resp;                       ///< Listen address for the Redis protocol; empty disables it.
   std::string admin = "127.0.0.1:0";      ///< Listen address of the admin HTTP server; empty disables it.
   std::string trusted_build;              ///< ID of a new build that may start without full verification.
+  std::string releases;                   ///< Directory with the executable of each release; may be empty.
   Durability durability = Durability::fsync;
   io::Backend io = io::Backend::automatic;
 
@@ -88,6 +89,7 @@ struct NodeConfig {
 
   std::uint64_t snapshot_every_bytes = 1 << 30;  ///< Journal bytes between snapshots; 0: on request only.
   std::uint32_t snapshots_kept = 2;
+  bool snapshot_on_shutdown = true;                ///< A standalone node saves its state for `upgrade` when it stops.
   std::uint64_t snapshot_quota_bytes = 0;          ///< Memory for pages modified during a snapshot; 0 is automatic.
   bool snapshot_quota_grows = false;               ///< Set by derive_sizes() if the quota is automatic.
   std::uint64_t journal_kept_bytes = 16ULL << 30;  ///< Extra journal kept for replay, beyond what recovery needs.
@@ -117,6 +119,10 @@ struct NodeConfig {
 
 /// Fails if `config` sets a [genesis] key to a value other than the one in the existing journal.
 [[nodiscard]] Result<void> check_genesis(const NodeConfig& config, const Genesis& existing);
+
+/// Returns the limits of the release after `current`. A limit that `config` does not set keeps its value, or is derived
+/// again if it has its derived value.
+[[nodiscard]] Limits limits_for_upgrade(const NodeConfig& config, const Genesis& current);
 
 /// Computes the size settings left at 0, and raises any that cannot hold the largest message or the program's schema.
 void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema_bytes);

@@ -22,6 +22,8 @@ server_sources = files(
   'host/service_notifier.cpp',
   'node.cpp',
   'node_recovery.cpp',
+  'offline_upgrade.cpp',
+  'release_switch.cpp',
   'repair_node.cpp',
   'serving_node.cpp',
   'state_machine.cpp',
@@ -37,6 +39,7 @@ server_tests = files(
   'admin/membership_endpoint_test.cpp',
   'config_test.cpp',
   'host/resources_test.cpp',
+  'offline_upgrade_test.cpp',
 )
 if get_option('cluster')
   server_tests += files('cluster_services_test.cpp')

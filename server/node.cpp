@@ -12,7 +12,7 @@ namespace lockstep {
 
 Result<std::unique_ptr<Node>> Node::open(const Application& application, const resp::Application* resp,
                                          const NodeConfig& config, Clock& clock, const ReactorFactory& make_reactor,
-                                         const StartProgress& progress) {
+                                         const StartProgress& progress, ReleaseHandover* handover) {
   std::vector<std::unique_ptr<io::Reactor>> reactors(config.perimeters);
   for (auto& reactor : reactors) reactor = LOCKSTEP_TRY(make_reactor());
   LOCKSTEP_TRY(validate(config));
@@ -20,7 +20,9 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const r
       std::make_unique<NodeEnvironment>(application, resp, config, ThreadLayout(config), clock, std::move(reactors));
   auto directory = std::make_unique<LockedDirectory>(env->disk(), config.data);
 
-  RecoveredNode recovered = LOCKSTEP_TRY(recover_node(*env, *directory, progress));
+  ReleaseHandover unused;
+  RecoveredNode recovered =
+      LOCKSTEP_TRY(recover_node(*env, *directory, progress, handover != nullptr ? *handover : unused));
   const auto open_node = recovered.mode == NodeMode::repairing ? open_repair_node : open_serving_node;
   std::unique_ptr<Node> node = LOCKSTEP_TRY(open_node(*env, std::move(recovered)));
   directory->keep();

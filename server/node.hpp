@@ -27,6 +27,7 @@ namespace lockstep {
 struct AdminHandlers;
 class LockedDirectory;
 struct NodeEnvironment;
+struct ReleaseHandover;
 namespace cluster {
 class MembershipChanger;
 }
@@ -42,11 +43,12 @@ class Node {
  public:
   /// Recovers the data directory, replays the journal and binds the ports. Fails with ErrorCode::diverged if the
   /// replayed state does not match the recorded hashes. A null `resp` disables the Redis protocol. Reference and
-  /// pointer arguments must outlive the node.
+  /// pointer arguments must outlive the node, except for `handover` (server/release_switch.hpp).
   [[nodiscard]] static Result<std::unique_ptr<Node>> open(const Application& application, const resp::Application* resp,
                                                           const NodeConfig& config, Clock& clock,
                                                           const ReactorFactory& make_reactor,
-                                                          const StartProgress& progress = {});
+                                                          const StartProgress& progress = {},
+                                                          ReleaseHandover* handover = nullptr);
   virtual ~Node();
   Node(const Node&) = delete;
   Node& operator=(const Node&) = delete;

@@ -10,7 +10,6 @@
 #include "journal/repair/repair.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "journal/snapshot/snapshots.hpp"
-#include "replay/stored_manifest.hpp"
 #include "server/build_check.hpp"
 
 namespace lockstep {
@@ -19,6 +18,7 @@ namespace {
 /// Builds the first record of a new journal. In a cluster it depends only on the configuration, so all members agree.
 Genesis first_genesis(const NodeEnvironment& env) {
   Genesis first(env.config.genesis, env.application.digest(), env.config.seed);
+  first.release = env.application.release();
   if (env.config.seed == 0 && env.is_member()) {
     first.cluster_seed = cluster::cluster_id_of(env.config.cluster_name).low;
   } else if (env.config.seed == 0) {
@@ -26,18 +26,6 @@ Genesis first_genesis(const NodeEnvironment& env) {
     first.cluster_seed = std::uint64_t{device()} << 32 | device();
   }
   return first;
-}
-
-/// Returns a damaged journal's first record (genesis). If it is unreadable, uses a snapshot's copy or else rebuilds it.
-Genesis genesis_for_repair(const NodeEnvironment& env) {
-  const std::string& data = env.config.data;
-  if (const auto genesis = read_genesis(env.disk(), data); genesis && *genesis) return **genesis;
-  for (const std::uint64_t index : list_snapshots(env.disk(), data).value_or(std::vector<std::uint64_t>())) {
-    const auto snapshot = SnapshotReader::open(env.disk(), data + "/" + snapshot_name(index));
-    if (!snapshot) continue;
-    if (const auto genesis = decode_genesis(snapshot->genesis())) return *genesis;
-  }
-  return first_genesis(env);
 }
 
 /// The results of check_before_recovery().
@@ -49,8 +37,8 @@ struct Preflight {
 };
 
 /// Returns where replay begins, or nullopt if a member has no usable snapshot and must fetch one from a peer.
-Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env) {
-  auto start = find_replay_start(env.disk(), env.config.data);
+Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env, ReleaseSwitch& releases) {
+  auto start = releases.choose_start();
   const auto state = LOCKSTEP_TRY(load_hard_state(env.disk(), env.config.data));
   if (!start && start.error().code == ErrorCode::corrupt && env.is_member() && state.oldest_segment_id != 1) {
     log(LogLevel::warning, "snapshot", "fetching a snapshot from a peer; if no other member is running: {}",
@@ -75,17 +63,20 @@ Gap missing_snapshot(const HardState& state) {
 }
 
 /// Runs startup checks before recovery writes anything, so that a failure leaves the directory unchanged.
-Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Preflight& preflight) {
+Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, ReleaseSwitch& releases,
+                                   Preflight& preflight) {
   auto& [genesis, fence, replay_start] = preflight;
   const NodeConfig& config = env.config;
   Disk& disk = env.disk();
   fence = LOCKSTEP_TRY(cluster::read_fence(disk, config.data));
   replay_start.reset();
   if (!has_gaps)
-    if (auto start = LOCKSTEP_TRY(find_local_start(env))) replay_start.emplace(std::move(*start));
-  genesis = replay_start ? replay_start->genesis.value_or(first_genesis(env)) : genesis_for_repair(env);
-  LOCKSTEP_TRY(check_application(env.application, genesis, disk, config.data));
-  if (!replay_start) return validate(genesis);
+    if (auto start = LOCKSTEP_TRY(find_local_start(env, releases))) replay_start.emplace(std::move(*start));
+  genesis = (replay_start ? replay_start->genesis : newest_genesis(disk, config.data)).value_or(first_genesis(env));
+  if (!replay_start) {
+    LOCKSTEP_TRY(releases.require({.genesis = genesis}));
+    return validate(genesis);
+  }
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
   if (!env.is_member() && state.replica_id != 0)
     return fail(
@@ -94,7 +85,7 @@ Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Pr
             "{}: belongs to member {} of a cluster and cannot run standalone; use that member's [cluster] section",
             config.data, state.replica_id));
   LOCKSTEP_TRY(check_hash_log(disk, config.data, state.cluster_id, state.replica_id));
-  if (replay_start->genesis) LOCKSTEP_TRY(check_genesis(config, genesis));
+  if (replay_start->genesis && !releases.is_superseded()) LOCKSTEP_TRY(check_genesis(config, genesis));
   return validate(genesis);
 }
 
@@ -115,6 +106,17 @@ Result<Recovered> recover_journal(Disk& disk, const RecoveryOptions& options) {
   return recover_and_log(disk, options);
 }
 
+/// Reads the Raft log. Its snapshot must be a file, because peers can ask for it.
+Result<void> read_member_log(const NodeEnvironment& env, cluster::ClusterServices& member, const Recovered& journal,
+                             const StateMachine::ReplayPlan& plan) {
+  if (!plan.is_handed_over)
+    return member.read_log(env.disk(), journal, plan.start.snapshot ? &*plan.start.snapshot : nullptr);
+  const std::uint64_t index = journal.hard_state.value().snapshot_index;
+  if (index == 0) return member.read_log(env.disk(), journal, nullptr);
+  const auto stored = LOCKSTEP_TRY(SnapshotReader::open(env.disk(), journal.directory + "/" + snapshot_name(index)));
+  return member.read_log(env.disk(), journal, &stored);
+}
+
 NodeMode serving_mode(bool is_member, const StateMachine& state) {
   if (is_member) return state.fence() || state.halted_before() ? NodeMode::log_only : NodeMode::member;
   return state.halted_before() ? NodeMode::halted : NodeMode::standalone;
@@ -122,7 +124,8 @@ NodeMode serving_mode(bool is_member, const StateMachine& state) {
 
 }  // namespace
 
-Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& directory, const StartProgress& progress) {
+Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& directory, const StartProgress& progress,
+                                   ReleaseHandover& handover) {
   const NodeConfig& config = env.config;
   std::unique_ptr<cluster::ClusterServices> member;
   RecoveryOptions options{.directory = config.data};
@@ -133,8 +136,9 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
     if (installed)
       log(LogLevel::info, "cluster", "{}: installed a snapshot from a peer; the journal starts after it", config.data);
   }
+  ReleaseSwitch releases(env.disk(), config, env.application, handover);
   Preflight preflight;
-  options.before_changes = [&](bool has_gaps) { return check_before_recovery(env, has_gaps, preflight); };
+  options.before_changes = [&](bool has_gaps) { return check_before_recovery(env, has_gaps, releases, preflight); };
   Recovered journal = LOCKSTEP_TRY(recover_journal(env.disk(), options));
   derive_sizes(env.config, preflight.genesis, env.application.schema().size());
   const bool was_fenced = preflight.fence.has_value();
@@ -149,12 +153,15 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
                                 .journal_end = journal.position,
                                 .fence = preflight.fence,
                                 .progress = progress};
+  LOCKSTEP_TRY(releases.record_start(plan.start, journal.hard_state));
+  plan.is_handed_over = releases.is_handed_over();
   if (member != nullptr) {
-    LOCKSTEP_TRY(member->read_log(env.disk(), journal, plan.start.snapshot ? &*plan.start.snapshot : nullptr));
+    LOCKSTEP_TRY(read_member_log(env, *member, journal, plan));
     plan.commit_index = member->stored().commit_index;
   }
-  LOCKSTEP_TRY(admit_build(env, preflight.genesis, plan, journal.hard_state));
+  if (!releases.is_superseded()) LOCKSTEP_TRY(admit_build(env, preflight.genesis, plan, journal.hard_state));
   auto state = LOCKSTEP_TRY(StateMachine::open(env, journal.hard_state.value(), preflight.genesis, std::move(plan)));
+  if (state->activation()) return std::unexpected(releases.leave(*state->activation(), journal.hard_state));
   LOCKSTEP_TRY(record_halt(*state, journal.hard_state));
   const NodeMode mode = serving_mode(env.is_member(), *state);
   return RecoveredNode{mode, std::move(journal), preflight.genesis, was_fenced, std::move(member), std::move(state)};

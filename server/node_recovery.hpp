@@ -9,6 +9,7 @@
 #include "server/cluster_services.hpp"
 #include "server/locked_directory.hpp"
 #include "server/node_environment.hpp"
+#include "server/release_switch.hpp"
 #include "server/state_machine.hpp"
 
 namespace lockstep {
@@ -34,7 +35,7 @@ struct RecoveredNode {
 /// Recovers and replays the journal. `directory` takes over the directory lock unless the journal needs repair.
 /// Derives the sizes in `env.config` from the genesis record.
 [[nodiscard]] Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& directory,
-                                                 const StartProgress& progress);
+                                                 const StartProgress& progress, ReleaseHandover& handover);
 
 /// Returns the handshake fields that identify the program and the journal.
 [[nodiscard]] cluster::PeerHello peer_hello(const Application& application, const Genesis& genesis);

@@ -17,6 +17,7 @@
 #include "server/admin/admin_api.hpp"
 #include "server/bundle_saver.hpp"
 #include "server/commit_log.hpp"
+#include "server/offline_upgrade.hpp"
 
 namespace lockstep {
 namespace {
@@ -48,6 +49,7 @@ class ServingNode final : public Node {
   }
   void start() override {
     started_ = true;
+    if (!env_.is_member()) (void)env_.disk().remove(config_.data + "/" + shutdown_state_name);  // It may not exist.
     for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) {
       state_->execution().traps(i).report_to(&trap_log_.sink(i));
       state_->execution().agent(i).hash_when_idle(*idle_hashes_);
@@ -240,6 +242,10 @@ Result<void> ServingNode::stop() {
   log_unfinished_work(log_->sealed_index() - durable_index);
   const Result<void> recorded = state_->record_final_hashes(durable_index);
   if (ActorLog* const actor_log = state_->actor_log()) (void)actor_log->close();  // Logs its own errors.
+  if (recorded && mode_ == NodeMode::standalone && config_.snapshot_on_shutdown) {
+    if (const auto saved = state_->save_shutdown_state(); !saved)
+      log(LogLevel::warning, "node", "cannot save the state for `upgrade --data`: {}", saved.error().message);
+  }
   return recorded;
 }
 

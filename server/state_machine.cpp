@@ -10,6 +10,9 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/recorded_roots.hpp"
+#include "replay/release/activation_snapshot.hpp"
+#include "replay/state/save_snapshot.hpp"
+#include "server/offline_upgrade.hpp"
 
 namespace lockstep {
 
@@ -34,10 +37,15 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   if (!run && fence_) return fence_after_mismatch(plan, run.error());
   if (!run) return std::unexpected(run.error());
   replayed_ = *run;
+  if (replayed_.activation) {
+    LOCKSTEP_TRY(check_old_root(*replayed_.activation, replayed_.final_state.root));
+    return save_state(replayed_.final_state);
+  }
   if (halted_before_) return {};
   // Replay succeeded, so forget earlier handler crashes. A cluster member keeps those in batches not yet replayed.
   crash_markers_->forget(env_.is_member() ? replayed_.end.index : UINT64_MAX);
-  make_snapshots(plan.start.position.index);
+  make_snapshots(plan.is_handed_over ? identity_.snapshot_index : plan.start.position.index);
+  if (plan.is_handed_over) snapshots_->request_snapshot();
   return open_actor_log();
 }
 
@@ -241,6 +249,19 @@ Result<void> StateMachine::record_final_hashes(std::uint64_t durable_index) {
     LOCKSTEP_TRY(hash_log_->append(hash_entry(end, HashKind::closing, durable_index >= last)));
   }
   return hash_log_->sync();
+}
+
+Result<void> StateMachine::save_state(const Checkpoint& hashes, const std::string& name) {
+  const SnapshotHeader header = snapshot_header_of(hashes, identity_.cluster_id, encode(genesis_));
+  return save_shards(env_.disk(), config_.data, shards_of(*execution_, genesis_), header, env_.application, name);
+}
+
+Result<void> StateMachine::save_shutdown_state() {
+  BatchPool& pool = execution_->pool();
+  const std::uint64_t last = pool.sealed();
+  if (last == 0 || pool.executed_by_all() != last) return {};
+  return save_state(last == replayed_.end.index ? replayed_.final_state : execution_->end(pool.header(last)),
+                    shutdown_state_name);
 }
 
 }  // namespace lockstep

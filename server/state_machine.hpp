@@ -38,6 +38,7 @@ class StateMachine {
     std::uint64_t commit_index = UINT64_MAX;  ///< Last batch to replay.
     std::optional<cluster::Fence> fence;      ///< A previously recorded state mismatch. If set, nothing is replayed.
     StartProgress progress;                   ///< Optional progress callback.
+    bool is_handed_over = false;              ///< The start state is only in memory, so a snapshot is taken at once.
   };
 
   /// Replays the journal, stopping before any message that keeps crashing the program, and checks the state against the
@@ -48,7 +49,11 @@ class StateMachine {
   /// Executes the remaining committed batches and records the hashes after the last one, so that a replay or another
   /// build can verify all of them. Batches up to `durable_index` are on disk. No executor thread may be running.
   [[nodiscard]] Result<void> record_final_hashes(std::uint64_t durable_index);
+  /// Saves the state for `upgrade --data`, if all batches have run. Call after record_final_hashes().
+  [[nodiscard]] Result<void> save_shutdown_state();
 
+  /// Returns the upgrade at which replay stopped. If there is one, the state is saved and the node must not serve.
+  [[nodiscard]] const std::optional<Activation>& activation() const { return replayed_.activation; }
   [[nodiscard]] const HardState& identity() const { return identity_; }
   [[nodiscard]] const Genesis& genesis() const { return genesis_; }
   [[nodiscard]] const JournalPosition& replay_end() const { return replayed_.end; }
@@ -82,6 +87,7 @@ class StateMachine {
   Result<void> fence_after_mismatch(ReplayPlan& plan, const Error& difference);
   Result<void> open_fenced(const JournalPosition& end, const Execution::Options& options);
   void make_snapshots(std::uint64_t newest_index);
+  Result<void> save_state(const Checkpoint& hashes, const std::string& name = {});
   Result<void> open_actor_log();
   void finish_committed_batches();
 

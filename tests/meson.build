@@ -38,6 +38,7 @@ foreach name, parts : unit_tests
 endforeach
 
 subdir('determinism')
+subdir('end_to_end/ledger')
 subdir('fuzz')
 subdir('simulation')
 if not get_option('unit_only')

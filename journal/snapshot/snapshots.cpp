@@ -119,11 +119,11 @@ Result<void> remove_temporary_snapshots(Disk& disk, const std::string& directory
 }
 
 Result<void> remove_older_snapshots(Disk& disk, const std::string& directory, std::size_t keep,
-                                    std::uint64_t previous_index) {
+                                    std::uint64_t previous_index, const std::function<bool(std::uint64_t)>& is_needed) {
   const auto found = LOCKSTEP_TRY(list_snapshots(disk, directory));
   Result<void> result;
   for (std::size_t i = keep; i < found.size(); ++i) {
-    if (found[i] >= previous_index) continue;
+    if (found[i] >= previous_index || (is_needed && is_needed(found[i]))) continue;
     if (auto removed = disk.remove(directory + "/" + snapshot_name(found[i])); !removed) result = removed;
   }
   return result;

@@ -7,6 +7,7 @@
 /// Corrupt snapshots are skipped. A valid snapshot is an error if it belongs to another cluster, has a different chain
 /// hash than the journal, or is ahead of the journal. Blocking; single-threaded.
 
+#include <functional>
 #include <optional>
 #include <string>
 #include <vector>
@@ -23,9 +24,11 @@ namespace lockstep {
 /// Removes temporary snapshot files left by a crash.
 [[nodiscard]] Result<void> remove_temporary_snapshots(Disk& disk, const std::string& directory);
 
-/// Removes snapshots taken before batch `previous_index`, but always retains the `keep` newest snapshots.
+/// Removes snapshots taken before batch `previous_index`, but always retains the `keep` newest snapshots, and
+/// those for which `is_needed` returns true.
 [[nodiscard]] Result<void> remove_older_snapshots(Disk& disk, const std::string& directory, std::size_t keep,
-                                                  std::uint64_t previous_index);
+                                                  std::uint64_t previous_index,
+                                                  const std::function<bool(std::uint64_t)>& is_needed = {});
 
 struct SnapshotChoice {
   std::optional<SnapshotReader> snapshot;  ///< The verified snapshot to load. If unset, replay from batch 1.

@@ -63,4 +63,10 @@ Result<BatchHeader> append_record(Disk& disk, Recovered&& recovered, RecordHeade
   return batch.header;
 }
 
+JournalPosition position_after_record(const JournalPosition& after, RecordHeader record,
+                                      std::span<const std::byte> payload, std::int64_t now_ns,
+                                      std::span<const std::byte> schema) {
+  return position_after(RecordBatch(after, record, payload, now_ns, schema_id_of(schema)).header);
+}
+
 }  // namespace lockstep

@@ -4,7 +4,9 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <ranges>
 
+#include "base/log.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
@@ -16,17 +18,88 @@
 #include "replay/stored_manifest.hpp"
 
 namespace lockstep {
+namespace {
+
+Result<std::shared_ptr<const MessageDecoder>> shared_decoder(const Manifest& manifest) {
+  return std::make_shared<const MessageDecoder>(LOCKSTEP_TRY(MessageDecoder::from_schema(manifest.encode())));
+}
+
+}  // namespace
 
 Result<DataDirectory> DataDirectory::open(Disk& disk, const std::string& path) {
   LOCKSTEP_TRY(require_journal(disk, path));
-  Manifest stored = LOCKSTEP_TRY(read_manifest(disk, path));
+  auto all = LOCKSTEP_TRY(read_releases(disk, path));
+  Manifest stored = LOCKSTEP_TRY(read_manifest(disk, path, all.back().genesis));
   DataDirectory directory(disk, path, std::move(stored));
-  directory.decoder_ = LOCKSTEP_TRY(MessageDecoder::from_schema(directory.manifest_.encode()));
+  directory.decoder_ = LOCKSTEP_TRY(shared_decoder(directory.manifest_));
   // Find the end last, so that the hashes and snapshots of a running node are not ahead of it.
   LOCKSTEP_TRY(directory.find_last_hashes());
   LOCKSTEP_TRY(directory.find_first());
   LOCKSTEP_TRY(directory.find_last());
+  std::erase_if(all, [&](const Release& each) { return each.last_batch() < directory.first_.batch; });
+  directory.release_ = all.back();
+  directory.releases_ = std::move(all);
   return directory;
+}
+
+Result<DataDirectory> DataDirectory::open(Disk& disk, const std::string& path, const Application& application) {
+  auto whole = LOCKSTEP_TRY(open(disk, path));
+  if (whole.releases_.size() == 1) return whole;
+  for (const Release& each : std::views::reverse(whole.releases_)) {
+    if (!each.is_run_by(application)) continue;
+    auto view = LOCKSTEP_TRY(whole.only(each));
+    log(LogLevel::warning, "replay", "{}: this executable covers only release {}, from seq {} to seq {}", path,
+        each.genesis.release, view.first_.seq, view.last_.seq);
+    return view;
+  }
+  return whole.only(whole.release_);  // A Replayer then lists the differences.
+}
+
+DataDirectory DataDirectory::on_disk(Disk& other) const {
+  DataDirectory copy = *this;
+  copy.disk_ = &other;
+  copy.whole_.reset();
+  return copy;
+}
+
+const Release& DataDirectory::release_at(std::uint64_t batch) const {
+  return *std::ranges::lower_bound(releases_, batch, {}, &Release::last_batch);
+}
+
+Result<DataDirectory> DataDirectory::only(const Release& one, const std::string& start_file) const {
+  DataDirectory view = *this;
+  if (releases_.size() == 1) return view;
+  view.release_ = one;
+  view.start_file_ = start_file;
+  view.manifest_ = LOCKSTEP_TRY(read_manifest(*disk_, path_, one.genesis));
+  view.decoder_ = LOCKSTEP_TRY(shared_decoder(view.manifest_));
+  std::erase_if(view.snapshots_,
+                [&](const Position& at) { return at.batch < one.first_batch() || at.batch > one.last_batch(); });
+  if (one.first_batch() > first_.batch) {
+    if (start_file.empty() && view.snapshots_.empty())
+      return fail(ErrorCode::incomplete, fmt::format("{}: release {} has no snapshot; `replay verify`, `trace` and "
+                                                     "`blame` can compute its first state with --releases",
+                                                     path_, one.genesis.release));
+    view.first_ = start_file.empty() ? view.snapshots_.front() : Position::after(one.start->position);
+  }
+  if (!one.end) return view;
+  view.last_ = LOCKSTEP_TRY(after_batch(one.last_batch()));
+  view.last_hashed_batch_ = std::min(last_hashed_batch_, one.last_batch());
+  view.last_durable_batch_ = 0;
+  view.tail_.reset();
+  view.corruption_.reset();
+  return view;
+}
+
+Result<DataDirectory> DataDirectory::part(const Release& one, const std::string& start_file) const {
+  auto view = only(one, start_file);
+  if (view) view->whole_ = std::make_shared<DataDirectory>(*this);
+  return view;
+}
+
+Position DataDirectory::clamped(const Position& position) const {
+  if (position.batch <= first_.batch) return first_;
+  return position.batch > last_.batch ? last_ : position;
 }
 
 Result<void> DataDirectory::find_last_hashes() {
@@ -83,6 +156,7 @@ const StateDescriptor* DataDirectory::descriptor_of(std::uint32_t actor_type) co
 }
 
 Result<Position> DataDirectory::resolve(std::string_view text) const {
+  if (whole_) return clamped(LOCKSTEP_TRY(whole_->resolve(text)));
   if (text == "start") return first_;
   if (text == "end") return at_time(INT64_MAX);
   if (const auto time_ns = parse_timestamp(text)) return at_time(*time_ns);
@@ -99,6 +173,7 @@ Result<Position> DataDirectory::resolve(std::string_view text) const {
 }
 
 Result<Position> DataDirectory::resolve_before(std::string_view text) const {
+  if (whole_) return clamped(LOCKSTEP_TRY(whole_->resolve_before(text)));
   if (const auto time_ns = parse_timestamp(text)) return at_time(*time_ns - 1);
   if (text == std::to_string(last_.seq + 1)) return at_seq(last_.seq);
   const Position at = LOCKSTEP_TRY(resolve(text));
@@ -175,6 +250,12 @@ Result<Position> DataDirectory::scan(std::uint64_t seq, std::int64_t time_ns) co
 
 std::unexpected<Error> DataDirectory::unavailable(const std::string& what, bool is_early) const {
   if (!is_early && corruption_) return std::unexpected(*corruption_);
+  if (is_early ? release_at(first_.batch).genesis != releases_.front().genesis : release_.end.has_value())
+    return fail(
+        ErrorCode::incomplete,
+        fmt::format("{}: {} is outside release {}, which is available from {} to {}; use the executable of {} release",
+                    path_, what, release_.genesis.release, first_.text(), last_.text(),
+                    is_early ? "an earlier" : "a later"));
   return fail(is_early ? ErrorCode::incomplete : ErrorCode::usage,
               fmt::format("{}: {} {}; the available positions are from {} to {}", path_, what,
                           is_early ? "was pruned" : "is after the end of the journal", first_.text(), last_.text()));

@@ -5,6 +5,7 @@
 /// The end of the journal is fixed when the directory is opened. Blocking; use it on one thread, like its Disk.
 
 #include <functional>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -18,6 +19,7 @@
 #include "replay/history/actor_path.hpp"
 #include "replay/history/position.hpp"
 #include "replay/message_decoder.hpp"
+#include "replay/release/releases.hpp"
 
 namespace lockstep {
 
@@ -25,11 +27,27 @@ class DataDirectory {
  public:
   /// Reads the last segment and the snapshot headers. `disk` must outlive the result.
   [[nodiscard]] static Result<DataDirectory> open(Disk& disk, const std::string& path);
+  /// Opens only the newest release that `application` can run. Logs a warning if the journal has other releases.
+  [[nodiscard]] static Result<DataDirectory> open(Disk& disk, const std::string& path, const Application& application);
+  /// Returns a copy for another thread.
+  [[nodiscard]] DataDirectory on_disk(Disk& other) const;
+
+  /// Returns the releases whose states are available, oldest first.
+  [[nodiscard]] const std::vector<Release>& releases() const { return releases_; }
+  /// Returns the release that manifest() describes and that a Replayer runs. By default it is the newest.
+  [[nodiscard]] const Release& release() const { return release_; }
+  [[nodiscard]] const Release& release_at(std::uint64_t batch) const;
+  /// Returns a view that has only the positions of one release. `start_file` may name its activation snapshot outside
+  /// the directory. Without an activation snapshot, the view starts at the release's oldest snapshot.
+  [[nodiscard]] Result<DataDirectory> only(const Release& one, const std::string& start_file = {}) const;
+  /// Like only(), but resolve() and resolve_before() move the positions of other releases to the ends of the view.
+  [[nodiscard]] Result<DataDirectory> part(const Release& one, const std::string& start_file) const;
+  [[nodiscard]] const std::string& start_file() const { return start_file_; }
 
   [[nodiscard]] Disk& disk() const { return *disk_; }
   [[nodiscard]] const std::string& path() const { return path_; }
   [[nodiscard]] const Manifest& manifest() const { return manifest_; }
-  [[nodiscard]] const MessageDecoder& decoder() const { return decoder_; }
+  [[nodiscard]] const MessageDecoder& decoder() const { return *decoder_; }
   /// Returns a name such as `bank.Branch/3`.
   [[nodiscard]] std::string name_of(const Address& actor) const;
   /// Returns the state layout of an actor type, or null if the type is unknown.
@@ -67,6 +85,7 @@ class DataDirectory {
   [[nodiscard]] Result<void> find_last_hashes();
   [[nodiscard]] Result<void> find_first();
   [[nodiscard]] Result<void> find_last();
+  [[nodiscard]] Position clamped(const Position& position) const;
   [[nodiscard]] Result<Position> at_time(std::int64_t time_ns) const;
   [[nodiscard]] Result<std::uint64_t> search_segments(const IsBefore& is_before) const;
   [[nodiscard]] Result<Position> scan(std::uint64_t seq, std::int64_t time_ns) const;
@@ -75,7 +94,11 @@ class DataDirectory {
   Disk* disk_;
   std::string path_;
   Manifest manifest_;
-  MessageDecoder decoder_;
+  std::shared_ptr<const MessageDecoder> decoder_;
+  std::vector<Release> releases_;
+  Release release_;
+  std::string start_file_;
+  std::shared_ptr<const DataDirectory> whole_;  // Set by part().
   Position first_;
   Position last_;
   std::vector<Position> snapshots_;

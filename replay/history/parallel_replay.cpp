@@ -72,12 +72,12 @@ class ParallelReplay {
 
   void work() {
     PosixDisk disk;
-    const auto own = DataDirectory::open(disk, directory_.path());
+    const DataDirectory own = directory_.on_disk(disk);
     std::unique_lock lock(mutex_);
     while (next_ < std::min(parts_.size(), first_failed_)) {
       const std::size_t index = next_++;
       lock.unlock();
-      parts_[index].result = own ? run_part(*own, index) : std::unexpected(own.error());
+      parts_[index].result = run_part(own, index);
       lock.lock();
       if (!parts_[index].result) first_failed_ = std::min(first_failed_, index);
     }

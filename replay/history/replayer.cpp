@@ -8,6 +8,7 @@
 
 #include "journal/format/hard_state.hpp"
 #include "journal/repair/skips.hpp"
+#include "replay/release/activation_snapshot.hpp"
 #include "replay/replay.hpp"
 #include "replay/replay_start.hpp"
 #include "replay/stored_manifest.hpp"
@@ -23,8 +24,26 @@ std::unexpected<Error> journal_shortened(const DataDirectory& directory, std::ui
                           directory.path(), batch));
 }
 
+/// Finds the newest state up to `batch` that belongs to the release of `directory`.
+Result<ReplayStart> start_in_release(const DataDirectory& directory, std::uint64_t batch) {
+  const Release& release = directory.release();
+  if (release.start) batch = std::max(batch, directory.first().batch);
+  auto start = LOCKSTEP_TRY(find_replay_start(directory.disk(), directory.path(), batch));
+  if (start.position.index >= release.first_batch() && start.position.index <= release.last_batch()) return start;
+  if (!directory.start_file().empty()) return start_from_snapshot(directory.disk(), directory.start_file());
+  return fail(ErrorCode::incomplete,
+              fmt::format("{}: release {} has no usable snapshot up to batch {}, and this command cannot cross an "
+                          "upgrade; `replay verify`, `trace` and `blame` can, with --releases",
+                          directory.path(), release.genesis.release, batch));
+}
+
 /// Explains a mismatch at a batch whose hashes another build recorded. Returns an empty string for any other batch.
 std::string explain_other_build(const DataDirectory& directory, std::uint64_t batch) {
+  if (const auto& end = directory.release().end) {
+    if (end->old_build == own_build_bytes()) return "";
+    return fmt::format("another build ({}) ran release {}; use that build",
+                       std::bit_cast<cluster::BuildId>(end->old_build).text(), end->from.release);
+  }
   const auto state = load_hard_state(directory.disk(), directory.path());
   if (!state || state->last_build.id == LastBuild::Id{}) return "";
   const auto last = std::bit_cast<cluster::BuildId>(state->last_build.id);
@@ -55,7 +74,7 @@ Result<std::unique_ptr<Replayer>> Replayer::open(const DataDirectory& directory,
 Result<void> Replayer::load(std::uint64_t batch) {
   Disk& disk = directory_.disk();
   const std::string& path = directory_.path();
-  auto from = LOCKSTEP_TRY(options_.snapshot_file.empty() ? find_replay_start(disk, path, batch)
+  auto from = LOCKSTEP_TRY(options_.snapshot_file.empty() ? start_in_release(directory_, batch)
                                                           : start_from_snapshot(disk, options_.snapshot_file));
   if (!from.genesis) return fail(ErrorCode::incomplete, fmt::format("{}: the journal is empty", path));
   genesis_ = *from.genesis;
@@ -74,6 +93,8 @@ Result<void> Replayer::load(std::uint64_t batch) {
   recorded_.explain_with([this](std::uint64_t differing) { return explain_other_build(directory_, differing); });
   if (!from.snapshot) return {};
   hashes_ = checkpoint_of(from.snapshot->header());
+  if (const Release& release = directory_.release(); read_.index == release.first_batch() && release.start)
+    LOCKSTEP_TRY(note_comparison(check_new_root(*release.start, hashes_.root)));
   return note_comparison(recorded_.begin_at(hashes_));
 }
 
@@ -125,6 +146,11 @@ Result<void> Replayer::run_batches(std::uint64_t batch, const std::function<bool
   position_ = Position::after(read_);
   hashes_ = run.final_state;
   traps_ += run.traps;
+  if (run.activation)
+    return fail(
+        ErrorCode::incomplete,
+        fmt::format("{}: the node has not completed the upgrade at seq {}; start the node, or replay only up to seq {}",
+                    directory_.path(), run.activation->position.seq, read_.seq));
   if (read_.index < batch && !(is_done && is_done())) return journal_shortened(directory_, read_.index + 1);
   return {};
 }
@@ -157,6 +183,8 @@ Result<void> Replayer::run_inside_batch(const Position& target) {
 
 Result<Verification> Replayer::verify_here() {
   if (mismatch_.empty() && position_.batch != 0) LOCKSTEP_TRY(note_comparison(recorded_.compare_end(hashes_)));
+  if (const Release& release = directory_.release(); mismatch_.empty() && position_.batch == release.last_batch())
+    LOCKSTEP_TRY(note_comparison(check_old_root(*release.end, hashes_.root)));
   return verification_of(position_.batch);
 }
 

@@ -22,23 +22,26 @@ Result<void> save_shard(Shard& shard, SnapshotWriter& writer) {
 }  // namespace
 
 Result<void> save_shards(Disk& disk, const std::string& to, std::span<Shard* const> shards,
-                         const SnapshotHeader& header, const Application& application) {
+                         const SnapshotHeader& header, const Application& application, const std::string& name) {
   auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, to, header.index));
   for (Shard* shard : shards) LOCKSTEP_TRY(save_shard(*shard, writer));
   LOCKSTEP_TRY(writer.seal(header, application.schema()));
   for (bool verified = false; !verified;) verified = LOCKSTEP_TRY(writer.verify());
-  return writer.publish();
+  return writer.publish(name);
+}
+
+std::vector<Shard*> shards_of(Execution& execution, const Genesis& genesis) {
+  std::vector<Shard*> shards(genesis.shards);
+  for (std::uint32_t i = 0; i < shards.size(); ++i)
+    shards[i] = &execution.host(executor_of(i, execution.executors())).shard(i);
+  return shards;
 }
 
 Result<void> save_snapshot(Replayer& replayer, const std::string& to) {
-  Execution& execution = replayer.execution();
-  std::vector<Shard*> shards(replayer.genesis().shards);
-  for (std::uint32_t i = 0; i < shards.size(); ++i)
-    shards[i] = &execution.host(executor_of(i, execution.executors())).shard(i);
   Disk& disk = replayer.directory().disk();
   const HardState state = LOCKSTEP_TRY(load_hard_state(disk, replayer.directory().path()));
   const SnapshotHeader header = snapshot_header_of(replayer.hashes(), state.cluster_id, encode(replayer.genesis()));
-  return save_shards(disk, to, shards, header, replayer.application());
+  return save_shards(disk, to, shards_of(replayer.execution(), replayer.genesis()), header, replayer.application());
 }
 
 Result<std::uint64_t> save_snapshot_before(const DataDirectory& from, const Application& application, std::uint64_t seq,

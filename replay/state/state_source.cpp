@@ -65,6 +65,7 @@ Result<std::unique_ptr<StateSource>> open_state_at(const StateAccess& access, Da
   if (has_snapshot_at(directory, position) && (access.application == nullptr || verify_snapshot(access.disk, snapshot)))
     return open_snapshot_state(access.disk, snapshot);
   if (access.application == nullptr) return needs_actor_code(available_snapshots(directory));
+  directory = LOCKSTEP_TRY(directory.only(directory.release_at(position.batch)));
   auto state = std::make_unique<ReplayedState>(std::move(directory));
   LOCKSTEP_TRY(state->run_to(position, access));
   return std::unique_ptr<StateSource>(std::move(state));

@@ -41,6 +41,9 @@ Result<TraceRoots> resolve_roots(const DataDirectory& directory, const TraceOpti
     return TraceRoots{after, through, true};
   }
   const Position at = LOCKSTEP_TRY(directory.resolve(target));
+  if (const auto& start = directory.release().start; start && at.batch == start->position.index)
+    return fail(ErrorCode::usage,
+                fmt::format("seq {} ran no handler: the record activates release {}", at.seq, start->to.release));
   if (at == directory.first())
     return fail(ErrorCode::usage, fmt::format("{}: nothing can be traced at {}; use a sequence number from {} to {}",
                                               directory.path(), at.text(), at.seq + 1, directory.last().seq));
@@ -162,6 +165,12 @@ Result<std::string> explain_empty_trace(const DataDirectory& directory, const Tr
 
 }  // namespace
 
+Result<std::pair<std::uint64_t, std::uint64_t>> traced_batches(const DataDirectory& directory,
+                                                               const TraceOptions& options) {
+  const TraceRoots roots = LOCKSTEP_TRY(resolve_roots(directory, options));
+  return std::pair(roots.after.completed_batch() + 1, roots.through.batch);
+}
+
 Result<TraceSummary> trace(const DataDirectory& directory, const Application& application, const TraceOptions& options,
                            const std::function<void(const CausalTree&)>& receive) {
   const TraceRoots roots = LOCKSTEP_TRY(resolve_roots(directory, options));
@@ -182,6 +191,11 @@ Result<TraceSummary> trace(const DataDirectory& directory, const Application& ap
       return (builder.close_trees() && pool.executed_by_all() >= roots.through.batch) || trees.is_dropping();
     };
     LOCKSTEP_TRY(replayer->run_through(UINT64_MAX, is_done));
+    if (const auto& end = directory.release().end; end && !trees.is_dropping() && !builder.close_trees())
+      summary.note = fmt::format(
+          "messages or timers of this trace were pending at the upgrade at seq {}, and are not followed into release "
+          "{}",
+          end->position.seq, end->to.release);
     if (!trees.is_dropping()) builder.close_trees(true);
   }
   summary.verification = LOCKSTEP_TRY(trees.finish());

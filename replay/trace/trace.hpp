@@ -25,9 +25,13 @@ struct TraceOptions {
 struct TraceSummary {
   std::uint64_t trees = 0;
   std::uint64_t invocations = 0;
-  std::string note = {};  ///< Explains why no handler ran, if there is no tree.
+  std::string note = {};  ///< Explains why no handler ran, or that an upgrade ended a tree.
   Verification verification = {};
 };
+
+/// Returns the first and last batch in which a tree can start.
+[[nodiscard]] Result<std::pair<std::uint64_t, std::uint64_t>> traced_batches(const DataDirectory& directory,
+                                                                             const TraceOptions& options);
 
 /// Passes each tree to `receive`. If the replay diverges, omits the trees that end after the last equal hash.
 [[nodiscard]] Result<TraceSummary> trace(const DataDirectory& directory, const Application& application,

@@ -103,7 +103,7 @@ Result<void> continue_in_new_process(Replayer& replayer, StreamSettings settings
 
 Result<void> stream_frames(const Application& application, const StreamSettings& settings) {
   PosixDisk disk;
-  const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, settings.data));
+  const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, settings.data, application));
   auto opened = Replayer::open(
       directory, application, settings.from_batch,
       {.executors = settings.variation == "executors" ? 3U : 1U, .snapshot_file = settings.saved_snapshot});

@@ -73,7 +73,7 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
   // A new cluster starts in term 1 without storing that term, so a non-empty log implies a term of at least 1.
   if (!log.state.entries.empty()) log.state.vote.term = std::max<consensus::Term>(log.state.vote.term, 1);
   const consensus::Index last = base.index + log.state.entries.size();
-  log.commit_index = std::min<std::uint64_t>(reader.commit_index(), last);
+  log.commit_index = std::min<std::uint64_t>(std::max(reader.commit_index(), hard_state.activation_index), last);
   if (snapshot == nullptr) return log;
   const SnapshotManifest manifest = manifest_of(*snapshot);
   if (last < manifest.index)

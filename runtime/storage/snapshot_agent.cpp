@@ -9,6 +9,7 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/storage/old_snapshots.hpp"
 
 namespace lockstep {
 namespace {
@@ -236,8 +237,9 @@ void SnapshotAgent::plan_pruning(const Now& now) {
 int SnapshotAgent::store(std::int64_t now_ns) {
   if (control_.stored.read() != index_) return 0;
   const std::uint64_t previous = control_.mark.previous_index;
-  const auto removed =
-      remove_older_snapshots(disk_, options_.directory, previous == index_ ? 1 : options_.keep, previous);
+  const auto removed = previous == index_
+                           ? remove_older_snapshots(disk_, options_.directory, 1, previous)
+                           : remove_unneeded_snapshots(disk_, options_.directory, options_.keep, previous);
   if (!removed) log(LogLevel::warning, "snapshot", "cannot remove old snapshots: {}", removed.error().message);
   newest_index_ = index_;
   control_.verified_index.store(index_, std::memory_order_relaxed);

@@ -28,6 +28,7 @@ end_to_end = {
   'matching_engine': [matching_engine, matching_sample],
   'power_cut': [kv],
   'quiet_executor': [bank],
+  'releases': [ledgers, lockstep, get_option('cluster') ? 'cluster' : []],
   'serve_and_bench': [bank],
   'session_crash': [bank, exactly_once_client],
   'snapshot': [kv, lockstep],

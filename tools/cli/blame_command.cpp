@@ -12,6 +12,7 @@
 #include "tools/cli/json_stream.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
+#include "tools/cli/release_replay.hpp"
 
 namespace lockstep {
 namespace {
@@ -24,11 +25,12 @@ struct BlameCommand {
   std::string to = "end";
   std::uint64_t max_changes = 20;
   bool ignore_mismatch = false;
+  ReleaseOptions releases = {};
   bool json = false;
 
   Result<BlameSummary> run_blame(const std::function<void(const BlameEntry&)>& receive) const {
     PosixDisk disk;
-    const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, data));
+    const auto directory = LOCKSTEP_TRY(releases.open(disk, data));
     BlameOptions options;
     options.path = LOCKSTEP_TRY(parse_actor_path(directory.manifest(), path));
     options.from = LOCKSTEP_TRY(directory.resolve_before(from));
@@ -68,7 +70,21 @@ struct BlameCommand {
     return summary;
   }
 
+  [[nodiscard]] ReleaseReplay across_releases() const {
+    const auto batches = [this](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
+      const Position after = LOCKSTEP_TRY(directory.resolve_before(from));
+      const Position last = LOCKSTEP_TRY(directory.resolve(to));
+      return ReleaseReplay::Batches{after.completed_batch() + 1, last.batch};
+    };
+    const auto has_value = [this](const Manifest& manifest) -> Result<void> {
+      LOCKSTEP_TRY(parse_actor_path(manifest, path));
+      return {};
+    };
+    return {data, batches, json ? "lockstep.blame/1" : nullptr, false, has_value};
+  }
+
   [[nodiscard]] ExitCode run() const {
+    if (const auto done = replay_releases(application, releases, across_releases())) return *done;
     const auto summary = json ? print_json_entries() : print_entries();
     return summary ? report_withheld(summary->verification, data, ignore_mismatch) : report(summary.error());
   }
@@ -85,6 +101,7 @@ void add_blame(cli::Command replay, const Application& application) {
   command.text("--to", &own->to, "Last sequence number or timestamp to include").show_default();
   command.integer("--max-changes", &own->max_changes, "Field changes to print for each invocation").show_default();
   command.flag("--ignore-mismatch", &own->ignore_mismatch, "Show results that differ from the recorded hashes");
+  own->releases.add_to(command);
   command.json_flag(&own->json);
 }
 

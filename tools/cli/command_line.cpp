@@ -26,6 +26,7 @@
 #include "tools/cli/skip_command.hpp"
 #include "tools/cli/snapshot_command.hpp"
 #include "tools/cli/state_command.hpp"
+#include "tools/cli/upgrade_command.hpp"
 
 namespace lockstep {
 namespace {
@@ -57,6 +58,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
     if (program.load != nullptr) add_bench(root, program);
     for (const ProgramCommand& own : program.commands) root.add(own.name, own.description);
   }
+  add_upgrade(root, application);
   add_state(root, application);
   add_journal(root, application);
   add_hash(root);

@@ -33,7 +33,7 @@ Result<void> check_gdb_options(const GdbOptions& options, const DataDirectory& d
 
 Result<void> gdb_command(const GdbOptions& options, const Application& application) {
   PosixDisk disk;
-  const DataDirectory directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.data));
+  const DataDirectory directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.data, application));
   if (options.role.empty()) {
     LOCKSTEP_TRY(check_gdb_options(options, directory, application));
     return gdb::launch(options);

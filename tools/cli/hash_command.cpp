@@ -19,7 +19,7 @@
 #include "replay/divergence/actor_hashes.hpp"
 #include "replay/hash_compare.hpp"
 #include "replay/hash_response.hpp"
-#include "replay/replay.hpp"
+#include "replay/release/releases.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "server/admin/admin_client.hpp"
@@ -37,18 +37,10 @@ struct HashCompareOptions {
   bool json = false;
 };
 
-/// Returns the cluster, program and initial settings of a journal. Sets only the cluster if the rest is unreadable.
+/// Returns the cluster, program and current settings of a journal. Sets only the cluster if the rest is unreadable.
 HashOrigin origin_of_directory(Disk& disk, const std::string& directory, const HardState& state) {
   HashOrigin origin{.cluster = state.cluster_id, .application = 0, .genesis = {}};
-  std::optional<Genesis> genesis;
-  if (state.oldest_segment_id == 1)
-    if (const auto first = read_genesis(disk, directory)) genesis = *first;
-  const auto snapshots = list_snapshots(disk, directory);
-  for (std::size_t i = 0; !genesis && snapshots && i < snapshots->size(); ++i) {
-    const auto snapshot = SnapshotReader::open(disk, fmt::format("{}/{}", directory, snapshot_name((*snapshots)[i])));
-    if (!snapshot) continue;
-    if (const auto kept = decode_genesis(snapshot->genesis())) genesis = *kept;
-  }
+  const std::optional<Genesis> genesis = newest_genesis(disk, directory);
   if (!genesis) return origin;
   origin.application = genesis->application;
   origin.genesis = genesis_digest(*genesis);

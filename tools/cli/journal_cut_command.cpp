@@ -48,7 +48,7 @@ Result<std::uint64_t> write_new_snapshot(Disk& disk, const Application* applicat
   if (application == nullptr)
     return fail(ErrorCode::usage, "--new-snapshot needs actor code; run it with your application's executable");
   install_crash_handler();
-  const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, request.from));
+  const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, request.from, *application));
   Progress progress("replaying", "messages", request.first_seq);
   return save_snapshot_before(directory, *application, request.first_seq, request.to,
                               {.on_progress = [&](std::uint64_t seq) { progress.update(seq); }});

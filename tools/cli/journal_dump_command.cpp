@@ -134,8 +134,14 @@ Result<std::uint64_t> last_readable_seq(Disk& disk, const std::string& data) {
 Result<StateSelection> actors_to_dump(Disk& disk, const JournalDumpOptions& options) {
   if (options.actor.empty()) return StateSelection{};
   const Manifest manifest = LOCKSTEP_TRY(read_manifest(disk, options.data));
-  auto actors = LOCKSTEP_TRY(StateSelection::parse(manifest, options.actor));
-  if (actors.field.empty()) return actors;
+  auto actors = StateSelection::parse(manifest, options.actor);
+  if (!actors) {  // An upgrade may have retired the actor type.
+    for (const Release& release : read_releases(disk, options.data).value_or(std::vector<Release>())) {
+      const auto older = read_manifest(disk, options.data, release.genesis);
+      if (!actors && older) actors = StateSelection::parse(*older, options.actor);
+    }
+  }
+  if (!actors || actors->field.empty()) return actors;
   return fail(ErrorCode::usage, "--actor takes TYPE or TYPE/KEY; `replay blame` lists the changes of a field");
 }
 

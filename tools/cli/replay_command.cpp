@@ -17,6 +17,7 @@
 #include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
+#include "tools/cli/release_replay.hpp"
 #include "tools/cli/replay_compare_command.hpp"
 #include "tools/cli/trace_command.hpp"
 
@@ -33,13 +34,15 @@ struct ReplayCommandOptions {
   std::uint32_t jobs = 0;  ///< Number of replays to run in parallel; 0 selects the default.
   bool use_matrix = false;
   MatrixOptions matrix;
+  ReleaseOptions releases;
   bool json = false;
 };
 
 void print_text(const ReplayCommandOptions& options, const DataDirectory& directory, const FullReplay& run) {
-  if (run.from.batch != 0)
-    fmt::print("starting from the snapshot of batch {}{}\n", with_separators(run.from.batch),
-               options.from.empty() ? ": the journal no longer starts at batch 1" : "");
+  if (run.from.batch != directory.release().first_batch())
+    fmt::print(
+        "starting from the snapshot of batch {}{}\n", with_separators(run.from.batch),
+        options.from.empty() && directory.releases().size() == 1 ? ": the journal no longer starts at batch 1" : "");
   fmt::print("replayed {}, {} on {}{} in {:.2f} s ({:.2f} M/s), {}\n",
              pluralize(run.hashes.batch - run.from.batch, "batch"), pluralize(run.hashes.seq - run.from.seq, "message"),
              pluralize(options.replay.replayer.executors, "executor"),
@@ -114,7 +117,7 @@ void print_json_failure(const ReplayCommandOptions& options, const Error& error,
 Result<ExitCode> replay_and_print(const Application& application, const ReplayCommandOptions& options,
                                   CheckedFindings& finding) {
   PosixDisk disk;
-  const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.data));
+  const auto directory = LOCKSTEP_TRY(options.releases.open(disk, options.data));
   const Position last = LOCKSTEP_TRY(directory.resolve(options.to.empty() ? "end" : options.to));
   if (directory.corruption())
     fmt::print(stderr, "note: the journal is corrupt after the replayed range: {}\n", directory.corruption()->message);
@@ -140,14 +143,16 @@ Result<ExitCode> replay_and_print(const Application& application, const ReplayCo
   return options.verify && !run.not_compared.empty() ? ExitCode::incomplete : ExitCode::equal;
 }
 
-ExitCode verify_with_matrix(const ReplayCommandOptions& options) {
+ExitCode verify_with_matrix(const Application& application, const ReplayCommandOptions& options) {
   if (options.replay.checked || !options.replay.log_file.empty() || options.replay.replayer.executors != 1)
     return report({ErrorCode::usage, "--matrix chooses its own settings; remove --checked, --executors and --log"});
+  if (!options.releases.releases.empty())
+    return report({ErrorCode::usage, "--matrix covers one release; remove --releases and run it with each executable"});
   MatrixOptions matrix = options.matrix;
   if (!options.from.empty()) matrix.from = options.from;
   if (!options.to.empty()) matrix.to = options.to;
   if (options.jobs != 0) matrix.jobs = options.jobs;
-  return matrix_command(options.data, matrix, options.json);
+  return matrix_command(application, options.data, matrix, options.json);
 }
 
 void add_verify_options(cli::Command command, ReplayCommandOptions& options) {
@@ -159,9 +164,17 @@ void add_verify_options(cli::Command command, ReplayCommandOptions& options) {
 }
 
 ExitCode replay_command(const Application& application, const ReplayCommandOptions& options) {
-  if (options.use_matrix) return verify_with_matrix(options);
+  if (options.use_matrix) return verify_with_matrix(application, options);
   if (!options.matrix.other_build.empty() || !options.matrix.skipped.empty())
     return report({ErrorCode::usage, "--with and --skip require --matrix"});
+  const auto batches = [&](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
+    const Position first = LOCKSTEP_TRY(directory.resolve(options.from.empty() ? "start" : options.from));
+    const Position last = LOCKSTEP_TRY(directory.resolve(options.to.empty() ? "end" : options.to));
+    if (first.batch > last.batch) return fail(ErrorCode::usage, "--from must not be later than --to");
+    return ReleaseReplay::Batches{first.batch, last.batch};
+  };
+  const ReleaseReplay across{options.data, batches, options.json ? "lockstep.replay/1" : nullptr, true};
+  if (const auto done = replay_releases(application, options.releases, across)) return *done;
   CheckedFindings finding;
   const auto code = replay_and_print(application, options, finding);
   if (!code && options.json) print_json_failure(options, code.error(), finding);
@@ -189,6 +202,7 @@ void add_replay(cli::Command parent, const Application& application) {
     command.text("--log", &options->replay.log_file, "Append cx.log() output to this file");
     command.flag("--checked", &options->replay.checked,
                  "Detect untracked writes and forbidden calls, such as a clock read");
+    options->releases.add_to(command);
     command.json_flag(&options->json);
   };
   add("run", "Replay the journal and print the final hashes", false);
@@ -198,6 +212,7 @@ void add_replay(cli::Command parent, const Application& application) {
   add_replay_diff(group, application);
   add_bisect(group, application);
   add_replay_gdb(group, application);
+  add_replay_boundary(group, application);
 }
 
 }  // namespace lockstep

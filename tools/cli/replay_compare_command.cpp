@@ -21,13 +21,13 @@ constexpr std::size_t max_printed_results = 12;
 
 /// Opens the directory and calls `compare` with a progress bar. With `json`, prints the result or the error.
 template <class Report, class Options>
-Result<Report> run_comparison(Result<Report> (*compare)(const DataDirectory&, const Options&), const std::string& data,
-                              Options options, bool json) {
+Result<Report> run_comparison(Result<Report> (*compare)(const DataDirectory&, const Options&),
+                              const Application& application, const std::string& data, Options options, bool json) {
   constexpr std::uint64_t steps = 1000;
   Progress progress("comparing", "steps", steps);
   options.progress = [&](double fraction) { progress.update(static_cast<std::uint64_t>(fraction * steps)); };
   PosixDisk disk;
-  const auto directory = DataDirectory::open(disk, data);
+  const auto directory = DataDirectory::open(disk, data, application);
   Result<Report> result = directory ? compare(*directory, options) : std::unexpected(directory.error());
   progress.finish();
   if (json)
@@ -120,8 +120,8 @@ struct ReplayDiffCommand {
   BuildDiffOptions options;
   bool json = false;
 
-  [[nodiscard]] ExitCode run() const {
-    const auto diff = run_comparison(diff_builds, data, options, json);
+  [[nodiscard]] ExitCode run(const Application& application) const {
+    const auto diff = run_comparison(diff_builds, application, data, options, json);
     if (!diff) return report(diff.error());
     if (!json) print_build_diff(*diff, data);
     if (diff->failure) return report(*diff->failure);
@@ -132,8 +132,8 @@ struct ReplayDiffCommand {
 
 }  // namespace
 
-ExitCode matrix_command(const std::string& data, MatrixOptions options, bool json) {
-  const auto matrix = run_comparison(verify_matrix, data, std::move(options), json);
+ExitCode matrix_command(const Application& application, const std::string& data, MatrixOptions options, bool json) {
+  const auto matrix = run_comparison(verify_matrix, application, data, std::move(options), json);
   if (!matrix) return report(matrix.error());
   if (!json) print_matrix(*matrix, data);
   constexpr std::array codes{ExitCode::equal, ExitCode::different, ExitCode::incomplete};
@@ -144,7 +144,7 @@ void add_replay_diff(cli::Command group, const Application& application) {
   auto diff = std::make_shared<ReplayDiffCommand>();
   cli::Command command =
       group.add("diff", "List the replies and fields that differ when another build runs the journal",
-                [diff] { return diff->run(); });
+                [diff, &application] { return diff->run(application); });
   command.text("--data", &diff->data, "Data directory").required();
   command.text("--with", &diff->options.other_build, "Executable of the other build").required();
   command.text("--from", &diff->options.from,

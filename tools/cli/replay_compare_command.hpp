@@ -8,7 +8,7 @@
 
 namespace lockstep {
 
-ExitCode matrix_command(const std::string& data, MatrixOptions options, bool json);
+ExitCode matrix_command(const Application& application, const std::string& data, MatrixOptions options, bool json);
 
 /// Registers `replay diff` and the internal command `replay stream`, which runs one replay in a child process.
 void add_replay_diff(cli::Command group, const Application& application);

@@ -21,6 +21,8 @@
 #include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "base/system_error.hpp"
+#include "replay/process_support.hpp"
+#include "replay/release/executable.hpp"
 #include "replay/stored_manifest.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/executor/crash_handler.hpp"
@@ -29,6 +31,7 @@
 #include "server/host/resources.hpp"
 #include "server/host/service.hpp"
 #include "server/node.hpp"
+#include "server/release_switch.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/cli/stop_signals.hpp"
@@ -125,6 +128,7 @@ class NodeSupervisor {
 
  private:
   [[nodiscard]] bool serves_clients() const { return node_->native_endpoint().port != 0; }
+  [[nodiscard]] Result<void> exec_release(std::uint32_t release);
   void keep_addresses();
 
   const Application& application_;
@@ -151,7 +155,11 @@ Result<void> NodeSupervisor::start() {
     stopped_at_start_ = stopped_at_start_ || signals_.wait(0);
     return !stopped_at_start_;
   };
-  node_ = LOCKSTEP_TRY(Node::open(application_, options_.program.resp, config_, clock_, make_reactor, show));
+  ReleaseHandover handover;
+  auto opened = Node::open(application_, options_.program.resp, config_, clock_, make_reactor, show, &handover);
+  if (handover.needed_release != 0) LOCKSTEP_TRY(exec_release(handover.needed_release));
+  if (handover.is_same_program) return start();
+  node_ = LOCKSTEP_TRY(std::move(opened));
   log(LogLevel::info, "node", "{}", node_->summary());
   node_->start();
   service_.attach(*node_);
@@ -175,6 +183,15 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
   }
   service_.notifier().stopping();
   return {};
+}
+
+/// Replaces this process with the installed executable of `release`. Returns if there is none or if it is this build.
+Result<void> NodeSupervisor::exec_release(std::uint32_t release) {
+  const auto executable = LOCKSTEP_TRY(ReleaseExecutable::find(config_.releases, release));
+  if (!executable || executable->build() == cluster::own_build()) return {};
+  log(LogLevel::info, "upgrade", "{} needs release {}; executing {}", config_.data, release, executable->path());
+  flush_log();
+  return std::unexpected(executable->exec(own_arguments()));
 }
 
 /// Saves the bound ports so that the reopened node keeps its addresses.
@@ -288,6 +305,7 @@ void add_serve(cli::Command parent, const Application& application, const Progra
     command.text(name, [flags, name, key](const std::string& value) { flags->overrides[key] = {name, value}; }, help);
   };
   setting("--data", "node.data", "Data directory; created if missing");
+  setting("--releases", "node.releases", "Directory with an executable NAME-N for each release N");
   setting("--listen", "node.listen",
           "HOST:PORT for the native protocol (default 127.0.0.1:7070; port 0 picks a free port)");
   setting("--resp", "node.resp", "HOST:PORT for the Redis protocol (RESP2)");

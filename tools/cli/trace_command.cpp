@@ -16,6 +16,7 @@
 #include "tools/cli/json_stream.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
+#include "tools/cli/release_replay.hpp"
 
 namespace lockstep {
 namespace {
@@ -26,11 +27,12 @@ struct TraceCommand {
   std::string data = {};
   std::string perfetto = {};
   std::uint64_t max_changes = 20;
+  ReleaseOptions releases = {};
   bool json = false;
 
   Result<TraceSummary> run_trace(const std::function<void(const CausalTree&)>& receive) {
     PosixDisk disk;
-    const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, data));
+    const auto directory = LOCKSTEP_TRY(releases.open(disk, data));
     Progress progress("replaying", "messages", directory.last().seq);
     options.on_progress = [&](std::uint64_t seq) { progress.update(seq); };
     install_crash_handler();
@@ -89,6 +91,15 @@ struct TraceCommand {
   }
 
   ExitCode run() {
+    const auto batches = [this](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
+      const auto [first, last] = LOCKSTEP_TRY(traced_batches(directory, options));
+      if (perfetto.empty() || directory.release_at(first).last_batch() >= last)
+        return ReleaseReplay::Batches{first, last};
+      return fail(ErrorCode::usage, fmt::format("--perfetto covers one release; split the range at seq {}",
+                                                directory.release_at(first).end->position.seq));
+    };
+    if (const auto done = replay_releases(application, releases, {data, batches, json ? "lockstep.trace/1" : nullptr}))
+      return *done;
     const auto summary = !perfetto.empty() ? export_trees() : json ? print_json_trees() : print_trees();
     return summary ? report_withheld(summary->verification, data, options.ignore_mismatch) : report(summary.error());
   }
@@ -111,6 +122,7 @@ void add_trace(cli::Command replay, const Application& application) {
       .show_default();
   command.integer("--max-changes", &own->max_changes, "Field changes to print for each invocation").show_default();
   command.flag("--ignore-mismatch", &own->options.ignore_mismatch, "Show results that differ from the recorded hashes");
+  own->releases.add_to(command);
   command.json_flag(&own->json);
 }
 

@@ -9,6 +9,7 @@
 #include <sys/stat.h>
 
 #include <algorithm>
+#include <bit>
 #include <cstddef>
 #include <cstring>
 #include <span>
@@ -51,19 +52,22 @@ int find_in_program(dl_phdr_info* program, std::size_t, void* into) {
   return 1;
 }
 
-/// Hashes the executable. Returns zeros if it cannot be read, so all unreadable executables count as one build.
-BuildId digest_of_program() {
-  const Descriptor file(::open("/proc/self/exe", O_RDONLY | O_CLOEXEC));
-  struct stat about{};
-  if (!file.is_open() || ::fstat(file.get(), &about) != 0 || about.st_size == 0) return {};
-  const auto bytes = static_cast<std::size_t>(about.st_size);
-  void* const mapped = ::mmap(nullptr, bytes, PROT_READ, MAP_PRIVATE, file.get(), 0);
-  if (mapped == MAP_FAILED) return {};
-  const Digest digest = xxh3_128({static_cast<const std::byte*>(mapped), bytes});
-  ::munmap(mapped, bytes);
-  BuildId build;
-  std::memcpy(build.bytes, &digest, sizeof digest);
-  return build;
+/// Returns zeros if the untrusted `image` is not an ELF file with a build ID.
+BuildId find_in_image(std::span<const std::byte> image) {
+  const auto holds = [&](std::uint64_t at, std::uint64_t bytes) {
+    return at <= image.size() && bytes <= image.size() - at;
+  };
+  BuildId found;
+  ElfW(Ehdr) header;
+  if (!holds(0, sizeof header) || std::memcmp(image.data(), ELFMAG, SELFMAG) != 0) return found;
+  std::memcpy(&header, image.data(), sizeof header);
+  ElfW(Phdr) segment;
+  for (std::size_t i = 0; i < header.e_phnum && holds(header.e_phoff, (i + 1) * sizeof segment); ++i) {
+    std::memcpy(&segment, image.data() + header.e_phoff + i * sizeof segment, sizeof segment);
+    if (segment.p_type != PT_NOTE || !holds(segment.p_offset, segment.p_filesz)) continue;
+    if (find_in_notes(image.subspan(segment.p_offset, segment.p_filesz), segment.p_align == 8 ? 8 : 4, found)) break;
+  }
+  return found;
 }
 
 }  // namespace
@@ -74,11 +78,24 @@ std::string BuildId::text() const {
   return digits;
 }
 
+BuildId build_of(int descriptor) {
+  struct stat about{};
+  if (::fstat(descriptor, &about) != 0 || about.st_size == 0) return {};
+  const auto bytes = static_cast<std::size_t>(about.st_size);
+  void* const mapped = ::mmap(nullptr, bytes, PROT_READ, MAP_PRIVATE, descriptor, 0);
+  if (mapped == MAP_FAILED) return {};
+  const std::span image(static_cast<const std::byte*>(mapped), bytes);
+  BuildId build = find_in_image(image);
+  if (build == BuildId{}) build = std::bit_cast<BuildId>(xxh3_128(image));
+  ::munmap(mapped, bytes);
+  return build;
+}
+
 const BuildId& own_build() {
   static const BuildId build = [] {
     BuildId found;
     ::dl_iterate_phdr(find_in_program, &found);
-    return found == BuildId{} ? digest_of_program() : found;
+    return found == BuildId{} ? build_of(Descriptor(::open("/proc/self/exe", O_RDONLY | O_CLOEXEC)).get()) : found;
   }();
   return build;
 }

@@ -18,6 +18,8 @@ struct BuildId {
 };
 static_assert(sizeof(BuildId) == 16);
 
+/// Returns the build ID of an open executable, or zeros if the file cannot be read.
+[[nodiscard]] BuildId build_of(int descriptor);
 /// Returns the cached build ID of this process.
 [[nodiscard]] const BuildId& own_build();
 

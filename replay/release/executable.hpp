@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The executable of one release. The file is opened once and then runs through that descriptor, so replacing the file
+/// cannot change the code between a check and its use. Blocking; thread-safe.
+
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/descriptor.hpp"
+#include "base/error.hpp"
+#include "runtime/cluster/transport/build_id.hpp"
+
+namespace lockstep {
+
+class ReleaseExecutable {
+ public:
+  /// Opens the file whose name ends in `-RELEASE`, such as bank-8. Returns nullopt if there is none or if `directory`
+  /// is "". Fails if there are several.
+  [[nodiscard]] static Result<std::optional<ReleaseExecutable>> find(const std::string& directory,
+                                                                     std::uint32_t release);
+  /// Opens the executable of this process.
+  [[nodiscard]] static Result<ReleaseExecutable> own();
+
+  [[nodiscard]] const std::string& path() const { return path_; }
+  /// Returns a path to the open file, for posix_spawn().
+  [[nodiscard]] std::string descriptor_path() const { return "/proc/self/fd/" + std::to_string(file_.get()); }
+  [[nodiscard]] cluster::BuildId build() const { return cluster::build_of(file_.get()); }
+
+  /// Replaces this process, and returns only on failure. `arguments` exclude the program name.
+  [[nodiscard]] Error exec(std::vector<std::string> arguments) const;
+  /// Runs a child process and returns its exit status. Its stdout goes to `output_file`, unless that is empty.
+  [[nodiscard]] Result<int> run(std::vector<std::string> arguments, const std::string& output_file = {}) const;
+
+ private:
+  ReleaseExecutable(std::string path, Descriptor file) : path_(std::move(path)), file_(std::move(file)) {}
+  [[nodiscard]] static Result<ReleaseExecutable> open(const std::string& file, std::string name);
+
+  std::string path_;
+  Descriptor file_;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Finds the releases of a data directory without scanning its journal. The newest snapshot or the hard state leads to
+/// the newest activate record, and each activate record leads to the one before. Blocking and read-only.
+
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "journal/disk/disk.hpp"
+#include "lockstep/application.hpp"
+#include "runtime/core/upgrade_record.hpp"
+
+namespace lockstep {
+
+struct Release {
+  Genesis genesis = {};
+  std::optional<Activation> start = {};  ///< Unset for the first release, and if the record was pruned.
+  std::optional<Activation> end = {};    ///< Unset for the newest release.
+
+  /// The state after each batch from first_batch() to last_batch() has the layout of this release.
+  [[nodiscard]] std::uint64_t first_batch() const { return start ? start->position.index : 0; }
+  [[nodiscard]] std::uint64_t last_batch() const { return end ? end->position.index - 1 : UINT64_MAX; }
+  /// Returns true if this process can be the release. Build IDs distinguish adjacent releases with equal manifests.
+  [[nodiscard]] bool is_run_by(const Application& application) const;
+};
+
+/// Returns the build ID of this process as an upgrade record stores it.
+[[nodiscard]] UpgradeRecord::Build own_build_bytes();
+
+/// Returns the activate record in batch `index`, or nullopt if the journal has none there.
+[[nodiscard]] Result<std::optional<Activation>> read_activation(Disk& disk, const std::string& directory,
+                                                                std::uint64_t index);
+/// Returns the activate record that started the release of `genesis`, if the journal has it.
+[[nodiscard]] Result<std::optional<Activation>> find_activation(Disk& disk, const std::string& directory,
+                                                                const Genesis& genesis);
+
+/// Returns the settings of the newest release, or nullopt if none are readable.
+[[nodiscard]] std::optional<Genesis> newest_genesis(Disk& disk, const std::string& directory);
+/// Returns at least one release, oldest first.
+[[nodiscard]] Result<std::vector<Release>> read_releases(Disk& disk, const std::string& directory);
+
+}  // namespace lockstep

@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Upgrades the data directory of a stopped standalone node to this program, without the code of the old release.
+///
+/// The migrated state is written and verified first. Appending the activate record then decides the upgrade. After a
+/// power cut before that point the old release can still serve, and after it the new release can. Blocking.
+
+#include <functional>
+
+#include "journal/disk/disk.hpp"
+#include "lockstep/application.hpp"
+#include "runtime/core/upgrade_record.hpp"
+#include "server/config.hpp"
+
+namespace lockstep {
+
+/// The file in which a standalone node saves its state when it stops. It has the format of a snapshot.
+inline constexpr const char* shutdown_state_name = "shutdownstate";
+
+struct OfflineUpgradeOptions {
+  bool dry_run = false;  ///< Runs the migration, but writes nothing.
+  std::int64_t now_ns = 0;
+  std::function<void(std::uint64_t bytes, std::uint64_t total_bytes)> on_progress = {};
+};
+
+struct OfflineUpgrade {
+  bool is_needed =
+      false;  ///< If false, the directory already belongs to this program, and only `from` and `to` are set.
+  Activation activation = {};
+  std::vector<std::string> changes = {};
+};
+
+/// Upgrades `config.data`, with the limits that `config` sets. Can be repeated after any failure.
+[[nodiscard]] Result<OfflineUpgrade> upgrade_offline(Disk& disk, const NodeConfig& config,
+                                                     const Application& application,
+                                                     const OfflineUpgradeOptions& options);
+
+}  // namespace lockstep

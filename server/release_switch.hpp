@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Selects the state and the release with which a node starts. An executable runs only the batches of its own release.
+///
+/// A committed activate record decides an upgrade, and everything else can be computed again. If the new release has
+/// no usable snapshot, it migrates the last state of the old release. If that state is missing too, the old release
+/// replays up to the record and saves it. Blocking; for startup only.
+
+#include "journal/format/hard_state.hpp"
+#include "replay/release/releases.hpp"
+#include "replay/replay_start.hpp"
+#include "server/config.hpp"
+
+namespace lockstep {
+
+/// Connects Node::open() with the code that starts executables.
+struct ReleaseHandover {
+  /// Input: a migrated state that is not in the data directory, positioned at a committed activate record.
+  std::optional<SnapshotReader> state = {};
+  /// Output: the release that must open the directory instead, or 0. Set only if Node::open() fails.
+  std::uint32_t needed_release = 0;
+  bool is_same_program = false;  ///< Output: this program is also `needed_release`, so call Node::open() again.
+};
+
+class ReleaseSwitch {
+ public:
+  /// All arguments must outlive this object.
+  ReleaseSwitch(Disk& disk, const NodeConfig& config, const Application& application, ReleaseHandover& handover)
+      : disk_(disk), config_(config), application_(application), handover_(handover) {}
+
+  /// Returns where replay starts, after migrating if necessary. Fails without writing if another release must run.
+  [[nodiscard]] Result<ReplayStart> choose_start();
+  /// Records in the hard state that `start`, the result of choose_start(), begins a release. Otherwise does nothing.
+  [[nodiscard]] Result<void> record_start(const ReplayStart& start, HardStateFile& hard_state) const;
+  /// Fails unless this process is the executable of `release`.
+  [[nodiscard]] Result<void> require(const Release& release);
+  /// Records that replay has reached `activation`, and returns the error that asks for the next release.
+  [[nodiscard]] Error leave(const Activation& activation, HardStateFile& hard_state);
+
+  /// Returns true if the start state came from ReleaseHandover::state.
+  [[nodiscard]] bool is_handed_over() const { return is_handed_over_; }
+  /// Returns true if this release only replays up to an upgrade, and will not serve.
+  [[nodiscard]] bool is_superseded() const { return is_superseded_; }
+
+ private:
+  [[nodiscard]] Result<ReplayStart> take_handover();
+  [[nodiscard]] Result<ReplayStart> resume_upgrade(ReplayStart stored);
+  [[nodiscard]] Result<ReplayStart> migrate(const Release& release, SnapshotReader& frozen);
+  [[nodiscard]] Error ask_for(std::uint32_t release, const std::string& reason);
+
+  Disk& disk_;
+  const NodeConfig& config_;
+  const Application& application_;
+  ReleaseHandover& handover_;
+  bool is_handed_over_ = false;
+  bool is_migrated_ = false;
+  bool is_superseded_ = false;
+};
+
+/// Records in the hard state of a stopped node that the activate record in batch `index` is committed.
+[[nodiscard]] Result<void> note_activation(Disk& disk, const std::string& directory, std::uint64_t index);
+
+/// Records a published activation snapshot, and this build, in the hard state.
+[[nodiscard]] Result<void> record_activation_snapshot(HardStateFile& hard_state, const SnapshotReader& snapshot,
+                                                      std::uint64_t term);
+
+/// Returns the advice that ends an error about a changed program.
+[[nodiscard]] std::string upgrade_advice(const NodeConfig& config);
+
+}  // namespace lockstep

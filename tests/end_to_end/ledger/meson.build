@@ -1,0 +1,8 @@
+# SPDX-License-Identifier: Apache-2.0
+ledger_messages = custom_target('ledger_messages', input: 'ledger.fbs', kwargs: compile_schema)
+ledger_dep = declare_dependency(sources: ledger_messages, include_directories: '.')
+ledgers = []
+foreach release : ['1', '2', '3']
+  ledgers += executable('ledger-' + release, 'ledger.cpp', cpp_args: '-DLEDGER_RELEASE=' + release,
+    dependencies: [ledger_dep, tools_dep], build_by_default: not get_option('unit_only'))
+endforeach

@@ -1,0 +1,151 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Upgrades of a stopped node, recovery across releases, and the commands that read an upgraded directory.
+usage: releases_test.py LEDGER-1 LEDGER-2 LEDGER-3 LOCKSTEP [cluster]"""
+
+import glob
+import json
+import os
+import re
+import shutil
+import sys
+import tempfile
+
+from cluster import Cluster, write_config
+from node import run
+from support import any_ports, cluster_settings, fails, flip_bit, load, patched_build, run_cases, run_json, serve
+
+first, second, third, lockstep, *with_cluster = sys.argv[1:]
+installed = ("--releases", os.path.dirname(first))
+account = "ledger.Branch/0.accounts[0]"
+
+
+def served_balance(program, data, *arguments, deposit=False, **options):
+    """Starts a node, optionally deposits 100 cents, and stops the node."""
+    with serve(program, data, *arguments, **options) as node:
+        if deposit:
+            load(node, 1)
+        reply = run_json(first, "query", "ledger.Branch/0", "ledger.GetBalance", "--connect", node.addresses["listen"],
+                         "--timeout-ms", "100000")
+        node.stop()
+    return reply["body"]["amount"]
+
+
+def refuses(program, data, *phrases):
+    fails(4, phrases, program, "serve", "--data", data, *any_ports)
+
+
+def snapshots(data):
+    return sorted(glob.glob(data + "/*.snp"))
+
+
+def copy_of_history(with_snapshots=True):
+    shutil.rmtree(work + "/copy", ignore_errors=True)
+    return shutil.copytree(history, work + "/copy", ignore=None if with_snapshots else shutil.ignore_patterns("*.snp"))
+
+
+def records(kind):
+    return [json.loads(line) for line in run(lockstep, "journal", "dump", history, "--type", kind, "--json").splitlines()]
+
+
+def three_releases():
+    with serve(first, history) as node:
+        load(node, 1)
+    fails(5, ["did not shut down cleanly", "SIGTERM"], second, "upgrade", "--data", history)
+    assert served_balance(first, history) == 100
+    refuses(second, history, "rejected was added", f"{second} upgrade --data {history}")
+    rehearsal = run_json(second, "upgrade", "--data", history, "--dry-run")
+    assert run_json(second, "upgrade", "--data", history) == rehearsal | {"outcome": "upgraded"}
+    refuses(first, history, "release 2")
+    assert served_balance(second, history, deposit=True) == 200
+    assert "release 2 to release 3" in run(third, "upgrade", "--data", history)
+    run(third, "replay", "verify", "--data", history, *installed)
+    assert served_balance(first, history, *installed, deposit=True) == 300
+    assert run_json(third, "upgrade", "--data", history)["outcome"] == "unchanged"
+
+
+def verify_across_releases():
+    for data in (history, copy_of_history(with_snapshots=False)):
+        result = run_json(third, "replay", "verify", "--data", data, *installed, "--jobs", "2")
+        assert (result["verdict"], result["handlers"], result["from_batch"]) == ("equal", 3, 0), result
+        assert [each["migration_verified"] for each in result["releases"]] == [False, True, True]
+    assert len(run_json(third, "replay", "verify", "--data", data, status=5)["not_run"]) == 3
+    to_second, to_third = (record["seq"] for record in records("activate"))
+    result = run_json(third, "replay", "verify", "--data", history, status=5)
+    assert (result["verdict"], result["equal_up_to_batch"], result["handlers"]) == ("incomplete", 0, 1), result
+    assert [(gap["first_seq"], gap["last_seq"]) for gap in result["not_run"]] == [(1, to_second - 1), (to_second, to_third - 1)]
+    run(third, "replay", "verify", "--data", history, "--from", str(to_third))
+
+
+def trace_and_blame_across_releases():
+    deposits = [record["seq"] for record in records("ledger.Deposit") if record["body"]["amount"] == 100]
+    for data in (history, copy_of_history(with_snapshots=False)):
+        assert len(run_json(third, "replay", "blame", account, "--data", data, *installed)["invocations"]) == 3
+        assert len(run_json(third, "replay", "trace", "start..end", "--data", data, *installed)["trees"]) == 3
+        assert "micros" in run(first, "replay", "trace", str(deposits[2]), "--data", data, *installed)
+    assert run_json(third, "replay", "blame", account + ".cents", "--data", history, *installed)["value_text"] == "200"
+    assert run_json(third, "replay", "blame", account, "--data", history, status=5)["verification"]["verdict"] == "incomplete"
+    fails(5, ["of release 1 did not run"], third, "replay", "trace", str(deposits[0]), "--data", history)
+
+
+def other_commands():
+    early = str(records("ledger.Deposit")[0]["seq"] - 1)
+    assert "3000000" in run(third, "state", "show", account, "--data", history)
+    run(first, "state", "show", "--data", history, "--at", early)
+    fails(4, ["executable of release 1"], third, "state", "show", "--data", history, "--at", early)
+    fails(5, ["is outside release 3"], third, "replay", "gdb", "--data", history, "--at", early)
+    fails(0, ["covers only release 2"], second, "replay", "diff", "--data", history, "--with", second)
+    run(third, "manifest", "diff", history)
+    copy = copy_of_history()
+    for command in (("journal", "verify"), ("journal", "repair"), ("hash", "compare", history), ("state", "diff", history),
+                    ("replay", "bisect", history)):
+        run(third, *command, copy)
+    run(lockstep, "journal", "cut", history, "--range=1..end", "-o", work + "/whole")
+    run(third, "replay", "verify", "--data", work + "/whole", *installed)
+    run(lockstep, "journal", "cut", history, "--range=-1..end", "-o", work + "/backup")
+    run(third, "replay", "verify", "--data", work + "/backup")
+    assert served_balance(third, work + "/backup") == 300
+    run(lockstep, "snapshot", "restore", snapshots(history)[-1], "--data", work + "/restored")
+    assert served_balance(third, work + "/restored") == 200
+
+
+def lost_snapshots():
+    data = copy_of_history()
+    flip_bit(snapshots(data)[-1], 5000)
+    assert served_balance(third, data) == 300
+    data = copy_of_history(with_snapshots=False)
+    refuses(third, data, "needs release 1")
+    refuses(first, data, "needs release 2")
+    assert served_balance(third, data, *installed) == 300
+
+
+def activation_snapshots_are_kept():
+    data = copy_of_history()
+    with serve(third, data) as node:
+        for _ in range(2):
+            run(third, "snapshot", "take", node.addresses["admin"])
+    assert [int(path[-20:-4], 16) for path in snapshots(data)[:-2]] == [record["batch"] for record in records("activate")]
+
+
+def same_manifest():
+    data = copy_of_history()
+    rebuilt = patched_build(third, re.search(r"Build ID: (\w{12})", run("readelf", "-n", third))[1], work + "/rebuilt")
+    assert "only the code changed" in run(rebuilt, "upgrade", "--data", data)
+    refuses(third, data, "release 4 has replaced this build")
+    raised = {"genesis.message_bytes": 1 << 20}
+    write_config(work + "/raised.toml", raised)
+    assert run_json(third, "upgrade", "--data", data, "--config", work + "/raised.toml")["to"] == 5
+    assert served_balance(third, data, settings=raised) == 300
+    assert [gap["release"] for gap in run_json(third, "replay", "verify", "--data", data, *installed, status=5)["not_run"]] == [4]
+
+
+def cluster_member():
+    with Cluster(first, tempfile.mkdtemp(dir=work), cluster_settings, start=False) as cluster:
+        cluster.start(0)
+        cluster.stop(0)
+        fails(2, ["belongs to member 1", "upgrade --admin"], second, "upgrade", "--data", cluster.data(0))
+
+
+with tempfile.TemporaryDirectory() as work:
+    history = work + "/history"
+    run_cases(three_releases, verify_across_releases, trace_and_blame_across_releases, other_commands, lost_snapshots,
+              activation_snapshots_are_kept, same_manifest, *([cluster_member] if with_cluster else []))

@@ -1,0 +1,282 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/release_replay.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <filesystem>
+#include <fstream>
+#include <nlohmann/json.hpp>
+
+#include "journal/disk/posix_disk.hpp"
+#include "replay/process_support.hpp"
+#include "replay/release/activation_snapshot.hpp"
+#include "replay/release/executable.hpp"
+#include "replay/state/save_snapshot.hpp"
+#include "replay/stored_manifest.hpp"
+#include "tools/cli/output.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Returns the path of the release's activation snapshot in `directory`, or "" if there is no such file.
+std::string activation_file(const std::string& directory, const Release& release) {
+  const std::string path = directory + "/" + snapshot_name(release.first_batch());
+  return release.start && std::filesystem::exists(path) ? path : "";
+}
+
+Result<Release> numbered_release(const DataDirectory& directory, std::uint32_t number) {
+  for (const Release& release : directory.releases())
+    if (release.genesis.release == number) return release;
+  return fail(ErrorCode::usage, fmt::format("{} has no release {}", directory.path(), number));
+}
+
+Result<void> save_first_state(const Application& application, const ReleaseOptions& options, const std::string& data) {
+  PosixDisk disk;
+  const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, data));
+  const Release release = LOCKSTEP_TRY(numbered_release(directory, options.part));
+  LOCKSTEP_TRY(check_application(application, release.genesis, disk, data));
+  for (const std::string& place : {options.states, data}) {
+    if (auto frozen = release.start ? find_frozen_state(disk, place, *release.start) : std::nullopt)
+      return write_activation_snapshot(disk, options.states, *frozen, application, *release.start);
+  }
+  return fail(ErrorCode::incomplete,
+              fmt::format("{}: the state before release {} is not available", data, options.part));
+}
+
+Result<void> save_last_state(const Application& application, const ReleaseOptions& options, const std::string& data) {
+  PosixDisk disk;
+  const auto directory = LOCKSTEP_TRY(options.open(disk, data));
+  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, UINT64_MAX, {.stop_at_mismatch = true}));
+  LOCKSTEP_TRY(replayer->run_to(directory.last()));
+  LOCKSTEP_TRY(replayer->verify_here());
+  return save_snapshot(*replayer, options.states);
+}
+
+/// Extends the JSON result of the earlier releases by that of the next. Other fields take the newest value.
+void merge_release_result(nlohmann::json& whole, const nlohmann::json& next) {
+  constexpr std::string_view counters[] = {"checkpoints", "compared", "not_recorded", "handlers",
+                                           "traps",       "parts",    "invocations"};
+  whole.erase("value_text");
+  for (const auto& [key, value] : next.items()) {
+    nlohmann::json& merged = whole[key];
+    if (merged.is_array()) {
+      merged.insert(merged.end(), value.begin(), value.end());
+    } else if (merged.is_number_float()) {
+      merged = merged.get<double>() + value.get<double>();
+    } else if (merged.is_number() && std::ranges::count(counters, key) != 0) {
+      merged = merged.get<std::uint64_t>() + value.get<std::uint64_t>();
+    } else if (merged.is_null() || !key.starts_with("from")) {
+      merged = value;
+    }
+  }
+}
+
+class ReleaseRunner {
+ public:
+  ReleaseRunner(const Application& application, const ReleaseOptions& options, const ReleaseReplay& replay,
+                const DataDirectory& directory)
+      : application_(application), options_(options), replay_(replay), directory_(directory) {}
+  ~ReleaseRunner() {
+    if (std::error_code ignored; !states_.empty()) std::filesystem::remove_all(states_, ignored);
+  }
+
+  Result<ExitCode> run() {
+    batches_ = LOCKSTEP_TRY(replay_.batches(directory_));
+    batches_.first = std::min(batches_.first, batches_.last);
+    states_ = LOCKSTEP_TRY(make_temporary_directory("lockstep-releases"));
+    const std::vector<Release> selected = LOCKSTEP_TRY(select_releases());
+    for (const Release& release : selected) {
+      if (code_ == ExitCode::equal || code_ == ExitCode::incomplete) LOCKSTEP_TRY(run_release(release));
+    }
+    if (replay_.json_schema != nullptr) print_json();
+    return code_;
+  }
+
+ private:
+  Result<std::vector<Release>> select_releases() const {
+    std::vector<Release> selected;
+    Result<void> applies;
+    std::string notes;
+    for (const Release& release : directory_.releases()) {
+      if (release.last_batch() < batches_.first || release.first_batch() > batches_.last) continue;
+      if (replay_.applies_to)
+        applies = replay_.applies_to(LOCKSTEP_TRY(read_manifest(directory_.disk(), replay_.data, release.genesis)));
+      if (applies) selected.push_back(release);
+      if (!applies)
+        notes += fmt::format("note: omitting release {}: {}\n", release.genesis.release, applies.error().message);
+    }
+    if (selected.empty()) LOCKSTEP_TRY(applies);
+    fmt::print(stderr, "{}", notes);
+    return selected;
+  }
+
+  Result<std::optional<ReleaseExecutable>> executable_of(const Release& release) const {
+    auto installed = ReleaseExecutable::find(options_.releases, release.genesis.release);
+    if (!installed || *installed || !release.is_run_by(application_)) return installed;
+    return std::optional(LOCKSTEP_TRY(ReleaseExecutable::own()));
+  }
+
+  Result<ExitCode> run_child(const ReleaseExecutable& executable, const Release& release,
+                             std::vector<std::string> arguments, const std::string& output_file = {}) const {
+    arguments.insert(arguments.begin() + 2,
+                     {"--part", std::to_string(release.genesis.release), "--part-states", states_});
+    return static_cast<ExitCode>(LOCKSTEP_TRY(executable.run(std::move(arguments), output_file)));
+  }
+
+  /// Saves the "first" or "last" state of a release. Returns false if its executable is missing.
+  Result<bool> save_boundary(const Release& release, const char* which) const {
+    const auto executable = LOCKSTEP_TRY(executable_of(release));
+    if (!executable) return false;
+    const ExitCode code =
+        LOCKSTEP_TRY(run_child(*executable, release, {"replay", "boundary", which, "--data", replay_.data}));
+    if (code == ExitCode::equal) return true;
+    return fail(code == ExitCode::different ? ErrorCode::diverged : ErrorCode::incomplete,
+                fmt::format("{} could not reproduce the {} state of release {}", executable->path(), which,
+                            release.genesis.release));
+  }
+
+  /// Returns true if a replay of the release can start at or before `batch` without a migration.
+  [[nodiscard]] bool has_state(const Release& release, std::uint64_t batch) const {
+    if (release.first_batch() <= directory_.first().batch || !activation_file(states_, release).empty()) return true;
+    return std::ranges::any_of(directory_.snapshots(), [&](const Position& at) {
+      return at.batch >= release.first_batch() && at.batch <= batch &&
+             verify_snapshot(directory_.disk(), replay_.data + "/" + snapshot_name(at.batch));
+    });
+  }
+
+  /// Repeats the migration to a release. Returns false if an executable is missing.
+  Result<bool> migrate_to(const Release& release) const {
+    if (release.first_batch() <= directory_.first().batch) return false;
+    if (!find_frozen_state(directory_.disk(), replay_.data, *release.start)) {
+      const Release& previous = directory_.release_at(release.first_batch() - 1);
+      if (!has_state(previous, previous.last_batch()) && !LOCKSTEP_TRY(migrate_to(previous))) return false;
+      if (!LOCKSTEP_TRY(save_boundary(previous, "last"))) return false;
+    }
+    return save_boundary(release, "first");
+  }
+
+  Result<void> run_release(const Release& release) {
+    const std::uint32_t number = release.genesis.release;
+    const std::uint64_t first = std::max(release.first_batch(), batches_.first);
+    const std::uint64_t last = std::min(release.last_batch(), batches_.last);
+    const auto executable = LOCKSTEP_TRY(executable_of(release));
+    if (!executable)
+      return note_not_run(
+          release, last,
+          fmt::format("its executable is missing; pass --releases DIR, where DIR contains NAME-{}", number));
+    const bool can_start = has_state(release, first == release.first_batch() ? first : first - 1);
+    const bool wants_migration = !can_start || (replay_.repeats_migrations && first == release.first_batch());
+    const bool is_migrated = wants_migration && LOCKSTEP_TRY(migrate_to(release));
+    if (!can_start && !is_migrated) {
+      const auto rest = directory_.only(release);
+      const std::uint64_t gap_end = rest ? std::min(rest->first().batch, last) : last;
+      LOCKSTEP_TRY(
+          note_not_run(release, gap_end, "its first state needs the earlier executables; pass --releases DIR"));
+      if (gap_end == last) return {};
+    }
+    const bool is_json = replay_.json_schema != nullptr;
+    if (!is_json)
+      fmt::print("== release {} ({}){}{}\n", number, executable->path(),
+                 release.start ? fmt::format(", activated at seq {}", release.start->position.seq) : "",
+                 is_migrated ? "; the migration gives the recorded root" : "");
+    const std::string output_file = is_json ? states_ + "/result.json" : "";
+    const ExitCode code = LOCKSTEP_TRY(run_child(*executable, release, own_arguments(), output_file));
+    if (is_json) add_json(output_file, {{"release", number}, {"migration_verified", is_migrated}});
+    if (code != ExitCode::equal) code_ = code;
+    return {};
+  }
+
+  Result<void> note_not_run(const Release& release, std::uint64_t last_batch, const std::string& reason) {
+    const std::uint64_t before = std::max({release.first_batch(), batches_.first, directory_.first().batch + 1}) - 1;
+    const std::uint64_t last_seq = LOCKSTEP_TRY(directory_.after_batch(last_batch)).seq;
+    const std::uint64_t first_seq = std::min(LOCKSTEP_TRY(directory_.after_batch(before)).seq + 1, last_seq);
+    const std::string text = fmt::format("seq {} to {} of release {} did not run, because {}", first_seq, last_seq,
+                                         release.genesis.release, reason);
+    if (replay_.json_schema == nullptr) fmt::print("INCOMPLETE: {}\n", text);
+    json_["not_run"].push_back(
+        {{"release", release.genesis.release}, {"first_seq", first_seq}, {"last_seq", last_seq}});
+    if (first_gap_.is_null()) first_gap_ = {{"verdict", "incomplete"}, {"equal_up_to_batch", before}, {"reason", text}};
+    code_ = ExitCode::incomplete;
+    return {};
+  }
+
+  /// Returns the object that holds the verdict: the result of `replay verify`, or a field of the other results.
+  nlohmann::json& verdict() { return replay_.repeats_migrations ? json_ : json_["verification"]; }
+
+  void add_json(const std::string& file, nlohmann::json release) {
+    json_["releases"].push_back(std::move(release));
+    const auto result = nlohmann::json::parse(std::ifstream(file), nullptr, false);
+    if (result.is_object()) merge_release_result(json_, result);
+    if (!result.is_object() || (result.contains("error") && !result.contains("verdict")))
+      verdict()["verdict"] = "failed";
+    if (!first_gap_.is_null() || !verdict().contains("reason")) return;
+    for (const char* key : {"verdict", "equal_up_to_batch", "reason"}) first_gap_[key] = verdict()[key];
+  }
+
+  void print_json() {
+    json_["schema"] = replay_.json_schema;
+    if (!first_gap_.is_null() && (code_ == ExitCode::equal || code_ == ExitCode::incomplete))
+      verdict().update(first_gap_);
+    print_json_line(json_);
+  }
+
+  const Application& application_;
+  const ReleaseOptions& options_;
+  const ReleaseReplay& replay_;
+  const DataDirectory& directory_;
+  ReleaseReplay::Batches batches_;
+  std::string states_;
+  ExitCode code_ = ExitCode::equal;
+  nlohmann::json json_{{"releases", nlohmann::json::array()}, {"not_run", nlohmann::json::array()}};
+  nlohmann::json first_gap_;  // The verdict of the first range that was not compared. Later releases cannot improve it.
+};
+
+}  // namespace
+
+void ReleaseOptions::add_to(cli::Command command) {
+  command.text("--releases", &releases, "Directory with an executable NAME-N for each release N in the journal");
+  command.integer("--part", &part, "Internal: the release that a child process runs", 1, UINT32_MAX);
+  command.text("--part-states", &states, "Internal: the temporary directory of a child process");
+}
+
+Result<DataDirectory> ReleaseOptions::open(Disk& disk, const std::string& data) const {
+  auto directory = DataDirectory::open(disk, data);
+  if (!directory || part == 0) return directory;
+  const Release release = LOCKSTEP_TRY(numbered_release(*directory, part));
+  return directory->part(release, activation_file(states, release));
+}
+
+std::optional<ExitCode> replay_releases(const Application& application, const ReleaseOptions& options,
+                                        const ReleaseReplay& replay) {
+  PosixDisk disk;
+  if (options.part != 0 || newest_genesis(disk, replay.data).value_or(Genesis()).frozen_batch == 0) return std::nullopt;
+  const auto directory = DataDirectory::open(disk, replay.data);
+  if (!directory || (directory->releases().size() == 1 && options.releases.empty())) return std::nullopt;
+  const auto code = ReleaseRunner(application, options, replay, *directory).run();
+  if (code) return *code;
+  if (replay.json_schema != nullptr)
+    print_json_line({{"schema", replay.json_schema},
+                     {"verdict", code.error().code == ErrorCode::diverged ? "diverged" : "failed"},
+                     {"error", code.error().message}});
+  return report(code.error());
+}
+
+void add_replay_boundary(cli::Command replay, const Application& application) {
+  struct Options : ReleaseOptions {
+    std::string which;
+    std::string data;
+  };
+  auto own = std::make_shared<Options>();
+  cli::Command command =
+      replay.add("boundary", "Internal: save the first or last state of a release", [own, &application] {
+        if (own->states.empty()) return report({ErrorCode::usage, "--part-states is required"});
+        const auto saved = (own->which == "first" ? save_first_state : save_last_state)(application, *own, own->data);
+        return saved ? ExitCode::equal : report(saved.error());
+      });
+  command.choice("STATE", &own->which, "The state to save", {"first", "last"}).required();
+  command.text("--data", &own->data, "Data directory").required();
+  own->add_to(command);
+}
+
+}  // namespace lockstep

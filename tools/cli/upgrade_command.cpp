@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/upgrade_command.hpp"
+
+#include <fmt/format.h>
+
+#include <cstdlib>
+#include <memory>
+#include <nlohmann/json.hpp>
+
+#include "base/clock.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "replay/stored_manifest.hpp"
+#include "server/host/environment.hpp"
+#include "server/offline_upgrade.hpp"
+#include "tools/cli/history_output.hpp"
+#include "tools/cli/output.hpp"
+#include "tools/cli/progress.hpp"
+
+namespace lockstep {
+namespace {
+
+struct UpgradeCommand {
+  const Application* application;
+  std::string data = {};
+  std::string config_file = {};
+  bool dry_run = false;
+  bool json = false;
+
+  Result<OfflineUpgrade> upgrade_directory() {
+    NodeConfig config;
+    if (!config_file.empty()) LOCKSTEP_TRY(load_config(config_file, config));
+    LOCKSTEP_TRY(apply_environment(config));
+    if (data.empty()) data = config.data;
+    config.data = data;
+    if (data.empty()) return fail(ErrorCode::usage, "nothing to upgrade; specify --data DIR, or see `upgrade --help`");
+    if (application == nullptr)
+      return fail(ErrorCode::usage, "'upgrade --data' needs actor code; run it with the executable of the new release");
+    LOCKSTEP_TRY(require_schemas(*application));
+    std::optional<Progress> progress;
+    const auto show = [&](std::uint64_t bytes, std::uint64_t total_bytes) {
+      if (!progress) progress.emplace("migrating", "bytes", total_bytes);
+      progress->update(bytes);
+    };
+    PosixDisk disk;
+    return upgrade_offline(disk, config, *application, {dry_run, SystemClock().real_ns(), show});
+  }
+
+  void print_text(const OfflineUpgrade& upgrade) const {
+    const Activation& record = upgrade.activation;
+    if (!upgrade.is_needed)
+      return fmt::print("{} already belongs to this program, as release {}\n", data, record.to.release);
+    fmt::print("{}: release {} to release {}\n", data, record.from.release, record.to.release);
+    for (const std::string& change : upgrade.changes) fmt::print("  {}\n", change);
+    if (upgrade.changes.empty()) fmt::print("  only the code changed\n");
+    if (dry_run) return fmt::print("dry run: the migration succeeded, and nothing was written\n");
+    fmt::print("upgraded at seq {}; the state root was {} and is now {}\n", record.position.seq,
+               record.old_root.short_hex(), record.new_root.short_hex());
+    fmt::print("next: {}\n",
+               next_command(config_file.empty() ? "serve" : "serve --config " + shell_word(config_file), data));
+  }
+
+  [[nodiscard]] nlohmann::json json_of(const OfflineUpgrade& upgrade) const {
+    const Activation& record = upgrade.activation;
+    nlohmann::json out{{"outcome", "unchanged"},
+                       {"from", record.from.release},
+                       {"to", record.to.release},
+                       {"changes", upgrade.changes}};
+    if (upgrade.is_needed)
+      out.update({{"outcome", dry_run ? "rehearsed" : "upgraded"},
+                  {"batch", record.position.index},
+                  {"seq", record.position.seq},
+                  {"old_root", record.old_root.hex()},
+                  {"new_root", record.new_root.hex()}});
+    return out;
+  }
+
+  ExitCode run() {
+    const auto upgrade = upgrade_directory();
+    if (json) {
+      auto out =
+          upgrade ? json_of(*upgrade) : nlohmann::json{{"outcome", "failed"}, {"error", upgrade.error().message}};
+      out.update({{"schema", "lockstep.upgrade-data/1"}, {"data", data}});
+      print_json_line(out);
+    }
+    if (upgrade && !json) print_text(*upgrade);
+    return upgrade ? ExitCode::equal : report(upgrade.error());
+  }
+};
+
+}  // namespace
+
+void add_upgrade(cli::Command parent, const Application* application) {
+  auto own = std::make_shared<UpgradeCommand>(application);
+  cli::Command command = parent.add("upgrade", "Move the data to a new release", [own] { return own->run(); });
+  if (const char* const path = std::getenv("LOCKSTEP_CONFIG")) own->config_file = path;
+  command.text("--data", &own->data, "Upgrade this directory of a stopped standalone node to this program");
+  command.text("--config", &own->config_file, "The node's TOML file; its [genesis] keys become the new limits");
+  command.flag("--dry-run", &own->dry_run, "Print the plan and try the migration, but change nothing");
+  command.json_flag(&own->json);
+}
+
+}  // namespace lockstep

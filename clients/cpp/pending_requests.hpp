@@ -4,8 +4,10 @@
 /// Keeps a copy of each unanswered request or query for resending, and assigns them consecutive numbers from 1. Storage
 /// is reused, so a steady workload does not allocate. Not thread-safe.
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
+#include <cstring>
 #include <span>
 #include <string>
 #include <vector>
@@ -36,11 +38,10 @@ class PendingRequests {
   /// Removes request `number`. Returns false if it was not pending.
   bool erase(std::uint64_t number) {
     if (!contains(number)) return false;
-    entries_[number - first_].erased = true;
+    entries_[index_of(number)].erased = true;
     --size_;
     advance_oldest_request();
-    while (oldest_ != next_ && at(oldest_).erased) ++oldest_;
-    if (oldest_ - first_ > 3 * (next_ - oldest_)) compact();
+    if (entries_.size() > 4 * size_) compact();
     return true;
   }
   /// Appends pending frame `number` to `output`. A request frame also acknowledges the replies before oldest_request().
@@ -52,10 +53,12 @@ class PendingRequests {
   }
 
   [[nodiscard]] bool contains(std::uint64_t number) const {
-    return number >= oldest_ && number < next_ && !at(number).erased;
+    const std::size_t index = index_of(number);
+    return index != entries_.size() && entries_[index].header.request == number && !entries_[index].erased;
   }
   [[nodiscard]] bool empty() const { return size_ == 0; }
   [[nodiscard]] std::size_t size() const { return size_; }
+  [[nodiscard]] std::size_t stored_bytes() const { return payloads_.size(); }
   [[nodiscard]] std::uint64_t next_number() const { return next_; }
   /// Returns the number of the oldest pending request, ignoring queries, or next_number() if there is none.
   [[nodiscard]] std::uint64_t oldest_request() const { return oldest_request_; }
@@ -76,27 +79,35 @@ class PendingRequests {
     bool erased = false;
   };
 
-  [[nodiscard]] const Entry& at(std::uint64_t number) const { return entries_[number - first_]; }
+  /// Returns the index of the first entry that is not below `number`.
+  [[nodiscard]] std::size_t index_of(std::uint64_t number) const {
+    const std::size_t guess = entries_.size() - (next_ - number);  // Right unless a later entry was discarded.
+    if (guess < entries_.size() && entries_[guess].header.request == number) return guess;
+    const auto found =
+        std::ranges::lower_bound(entries_, number, {}, [](const Entry& each) { return each.header.request; });
+    return static_cast<std::size_t>(found - entries_.begin());
+  }
+  [[nodiscard]] const Entry& at(std::uint64_t number) const { return entries_[index_of(number)]; }
   void advance_oldest_request() {
     while (oldest_request_ != next_ &&
-           (at(oldest_request_).erased || at(oldest_request_).header.kind != wire::FrameKind::request))
+           (!contains(oldest_request_) || at(oldest_request_).header.kind != wire::FrameKind::request))
       ++oldest_request_;
   }
-  /// Discards the entries below oldest_.
+  /// Discards the erased entries and their payloads.
   void compact() {
-    const std::size_t bytes = empty() ? payloads_.size() : at(oldest_).offset;
-    payloads_.erase(0, bytes);
-    entries_.erase(entries_.begin(), entries_.begin() + static_cast<std::ptrdiff_t>(oldest_ - first_));
-    for (Entry& entry : entries_) entry.offset -= bytes;
-    first_ = oldest_;
+    std::erase_if(entries_, [](const Entry& entry) { return entry.erased; });
+    std::size_t bytes = 0;
+    for (Entry& entry : entries_) {
+      std::memmove(payloads_.data() + bytes, payloads_.data() + entry.offset, entry.header.length);
+      entry.offset = bytes;
+      bytes += entry.header.length;
+    }
+    payloads_.resize(bytes);
   }
 
-  std::vector<Entry> entries_;  ///< One for each number in [first_, next_).
+  std::vector<Entry> entries_;  ///< Sorted by number.
   std::string payloads_;
   std::size_t size_ = 0;
-  // first_ <= oldest_ <= oldest_request_ <= next_.
-  std::uint64_t first_ = 1;
-  std::uint64_t oldest_ = 1;
   std::uint64_t oldest_request_ = 1;
   std::uint64_t next_ = 1;
 };

@@ -212,4 +212,19 @@ TEST_CASE_FIXTURE(Fixture, "protocol errors are not retried") {
   CHECK_FALSE(session.next_attempt(now, Instant::max()).has_value());
 }
 
+TEST_CASE("an unanswered query does not retain the payloads of later requests") {
+  client::PendingRequests pending;
+  const auto add = [&](wire::FrameKind kind, std::string_view text) {
+    return pending.add({.kind = kind}, std::as_bytes(std::span(text)));
+  };
+  const std::uint64_t first = add(wire::FrameKind::request, "first");
+  const std::uint64_t query = add(wire::FrameKind::query, "query");
+  REQUIRE(pending.erase(first));
+  for (int i = 0; i != 100; ++i) REQUIRE(pending.erase(add(wire::FrameKind::request, "later")));
+  CHECK(pending.stored_bytes() <= 20);
+  std::string resent;
+  pending.append_to(resent, query);
+  CHECK(resent.ends_with("query"));
+}
+
 }  // namespace lockstep::client::session_test

@@ -142,6 +142,13 @@ TEST_CASE("a connection beyond the limit waits until another one closes") {
   CHECK(::recv(waiting.get(), &byte, 1, 0) == 1);
 }
 
+TEST_CASE("a listen queue full of stalled clients does not lock out an operator") {
+  const auto server = echo_server();
+  std::vector<Descriptor> idle;
+  for (int i = 0; i < 640; ++i) idle.emplace_back(idle_client(server->endpoint(), i % 4 == 0 ? "GET /sta" : ""));
+  CHECK(admin_get(server->endpoint(), "/status", 15'000).value_or("") == "x");  // Their timeouts add up to 20 s.
+}
+
 TEST_CASE("the admin server decodes parameters and reports errors by status code") {
   const auto server = echo_server();
   const auto reply_to = [&](const std::string& request, const std::string& form = "") {

@@ -4,6 +4,7 @@
 #include <fcntl.h>
 #include <microhttpd.h>
 #include <netdb.h>
+#include <netinet/tcp.h>
 #include <poll.h>
 #include <sys/socket.h>
 
@@ -22,6 +23,8 @@ namespace {
 using SteadyClock = std::chrono::steady_clock;
 
 constexpr auto connection_timeout = std::chrono::seconds(2);
+/// The time to send a request while the server is full. It includes the time in the listen queue.
+constexpr unsigned crowded_timeout_ms = 500;
 constexpr unsigned max_http_connections = 64;
 constexpr std::size_t max_body_bytes = 4096;
 
@@ -146,10 +149,11 @@ class HttpAcceptor {
   /// Runs until the listener is shut down.
   void run() {
     for (;;) {
+      if (is_full()) end_slowest_request();
       std::vector<pollfd> polled;  // poll(2) reports a hangup even if no events are requested.
       for (const Accepted& connection : open_)
         polled.push_back({connection.socket.get(), static_cast<short>(connection.server ? 0 : POLLIN), 0});
-      polled.push_back({listener_, static_cast<short>(open_.size() < http_connection_limit() ? POLLIN : 0), 0});
+      polled.push_back({listener_, static_cast<short>(is_full() ? 0 : POLLIN), 0});
       if (::poll(polled.data(), polled.size(), timeout_ms()) < 0) continue;
       if ((polled.back().revents & POLLHUP) != 0) return;
       for (std::size_t i = open_.size(); i-- > 0;) {
@@ -168,10 +172,27 @@ class HttpAcceptor {
     SteadyClock::time_point deadline;
     std::string remote_host;
     std::shared_ptr<MHD_Daemon> server = {};  ///< Null until the first byte arrives.
+    bool is_reading = true;
   };
+
+  bool is_full() const { return open_.size() >= http_connection_limit(); }
+
+  /// Stops reading from one overdue connection. If its request is complete, the client still gets the response.
+  void end_slowest_request() {
+    for (Accepted& connection : open_) {
+      tcp_info info{};
+      socklen_t bytes = sizeof info;
+      if (connection.is_reading) ::getsockopt(connection.socket.get(), IPPROTO_TCP, TCP_INFO, &info, &bytes);
+      if (info.tcpi_last_data_sent < crowded_timeout_ms) continue;  // Counts from the TCP handshake until a first send.
+      connection.is_reading = false;
+      ::shutdown(connection.socket.get(), SHUT_RD);
+      return;
+    }
+  }
 
   int timeout_ms() const {
     if (open_.empty()) return -1;
+    if (is_full()) return 10;
     const auto left = std::chrono::ceil<std::chrono::milliseconds>(open_.front().deadline - SteadyClock::now());
     return std::max(0, static_cast<int>(left.count()));
   }

@@ -15,6 +15,7 @@ base_sources = files(
   'assert.cpp',
   'clock.cpp',
   'digest.cpp',
+  'eviction.cpp',
   'histogram.cpp',
   'host_limits.cpp',
   'host_resolver.cpp',
@@ -33,5 +34,6 @@ base_dep = declare_dependency(link_with: base_lib, dependencies: base_deps)
 base_tests = files(
   'decimal_test.cpp',
   'digest_test.cpp',
+  'eviction_test.cpp',
   'histogram_test.cpp',
 )

@@ -15,12 +15,18 @@
 namespace lockstep {
 namespace {
 
+/// A session takes memory in every shard, so the leader keeps only a few sessions for each possible connection.
+std::uint32_t session_limit(const NodeConfig& config, const Genesis& genesis) {
+  return std::min(genesis.max_sessions, std::max(16'384U, 4 * config.max_connections * config.perimeters));
+}
+
 std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachine& state, BatchPool& pool,
                                           const JournalPosition& after, SnapshotControl* snapshots) {
   const Sequencer::Options options{.seal_depth = env.config.seal_depth,
                                    .spare_slabs = env.is_member() ? env.config.batch_slabs / 4 : 0,
                                    .schema_id = env.application.schema_id(),
                                    .session_expiry_ns = std::int64_t{state.genesis().session_expiry_ms} * 1'000'000,
+                                   .session_limit = session_limit(env.config, state.genesis()),
                                    .snapshots = snapshots,
                                    .checkpoint_interval = state.genesis().checkpoint_interval};
   auto sequencer = std::make_unique<Sequencer>(pool, after, options);

@@ -15,6 +15,7 @@
 #include <type_traits>
 
 #include "base/decimal.hpp"
+#include "base/host_limits.hpp"
 #include "base/system_error.hpp"
 #include "journal/format/format.hpp"
 #include "journal/format/record.hpp"
@@ -118,7 +119,9 @@ std::vector<Key> make_config_keys() {
       text("node", "releases", &NodeConfig::releases,
            "Directory with an executable NAME-N for each release N. The node runs the one that its data needs."),
       text("node", "listen", &NodeConfig::listen, "Listen address for the native protocol."),
-      text("node", "resp", &NodeConfig::resp, "Listen address for the Redis protocol (RESP2). Empty disables it."),
+      text("node", "resp", &NodeConfig::resp, "Listen address for the Redis protocol. Empty disables it."),
+      text("node", "advertise_resp", &NodeConfig::advertise_resp,
+           "HOST:PORT that Redis Sentinel clients are sent to. Empty uses the local address of their connection."),
       text("node", "admin", &NodeConfig::admin, "Address of the admin HTTP server. Port 0 picks a free port."),
       text("node", "monitoring", &NodeConfig::monitoring,
            "Address that serves only /metrics, /livez and /readyz. Empty disables it."),
@@ -159,8 +162,11 @@ std::vector<Key> make_config_keys() {
           "limits", "output_limit_bytes", [](auto& c) -> auto& { return c.output_limit_bytes; }, 0, 1 << 30,
           "Disconnect a client whose unread replies exceed this size. 0 derives the size."),
       integer(
+          "limits", "client_memory_bytes", [](auto& c) -> auto& { return c.client_memory_bytes; }, 0, 1LL << 40,
+          "Disconnect the slowest clients if all client buffers together exceed this size. 0 derives the size."),
+      integer(
           "limits", "frame_timeout_ms", [](auto& c) -> auto& { return c.frame_timeout_ms; }, 100, 86'400'000,
-          "Disconnect a client that takes longer to complete a frame or its handshake."),
+          "Disconnect a client that takes longer to complete a frame or its handshake, or to read 1 MiB of replies."),
       integer(
           "batches", "slabs", [](auto& c) -> auto& { return c.batch_slabs; }, 4, 1024,
           "Number of batch buffers. Must be a power of two."),
@@ -430,6 +436,11 @@ void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema
   if (config.max_frame_bytes == 0) config.max_frame_bytes = genesis.message_bytes;
   if (config.output_limit_bytes == 0) config.output_limit_bytes = std::max(8U << 20U, 32 * genesis.message_bytes);
   config.output_limit_bytes = std::max({config.output_limit_bytes, 64U << 10U, 4 * genesis.message_bytes});
+  if (config.client_memory_bytes == 0)
+    config.client_memory_bytes =
+        std::min<std::uint64_t>(8ULL * std::max(config.output_limit_bytes, 32U << 20U), host_limits().memory_bytes / 8);
+  const std::uint64_t largest_message = std::max({genesis.message_bytes, config.max_frame_bytes, 1U << 20U});
+  config.client_memory_bytes = std::max(config.client_memory_bytes, 16 * largest_message * config.perimeters);
   const std::uint64_t eight_messages_each = 8ULL * genesis.message_bytes * ThreadLayout(config).executors();
   config.snapshot_quota_grows |= config.snapshot_quota_bytes == 0;
   if (config.snapshot_quota_bytes == 0)

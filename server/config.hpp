@@ -28,6 +28,7 @@ struct NodeConfig {
   std::string data;                       ///< Data directory.
   std::string listen = "127.0.0.1:7070";  ///< Listen address for lockstep's own client protocol.
   std::string resp;                       ///< Listen address for the Redis protocol; empty disables it.
+  std::string advertise_resp;             ///< Address that SENTINEL reports; empty is automatic.
   std::string admin = "127.0.0.1:0";      ///< Listen address of the admin HTTP server; empty disables it.
   std::string trusted_build;              ///< ID of a new build that may start without full verification.
   std::string releases;                   ///< Directory with the executable of each release; may be empty.
@@ -45,6 +46,7 @@ struct NodeConfig {
   std::uint32_t max_connections = 4096;
   std::uint32_t max_frame_bytes = 0;        ///< Maximum size of a request or query; 0 uses message_bytes.
   std::uint32_t output_limit_bytes = 0;     ///< Limit on unread replies per client; 0 is automatic.
+  std::uint64_t client_memory_bytes = 0;    ///< Limit on the buffers of all clients; 0 is automatic.
   std::uint32_t frame_timeout_ms = 30'000;  ///< Time a client has to finish sending a frame or its handshake.
   std::uint32_t shutdown_timeout_ms = 5000;
 

@@ -96,6 +96,7 @@ class ServingNode final : public Node {
   NodeMode mode_;
   io::Endpoint native_;
   io::Endpoint resp_;
+  std::optional<io::Endpoint> advertised_resp_;
   bool started_ = false;
   Result<void> journal_closed_;  // Result of closing the journal. Set on runners_[0]'s thread; read after joining it.
 
@@ -114,6 +115,7 @@ class ServingNode final : public Node {
 
 Result<void> ServingNode::prepare() {
   idle_hashes_ = LOCKSTEP_TRY(IdleHashes::open(env_.disk(), config_.data, state_->genesis().shards));
+  if (!config_.advertise_resp.empty()) advertised_resp_ = LOCKSTEP_TRY(parse_endpoint(config_.advertise_resp));
   for (std::uint32_t i = 0; i < config_.perimeters; ++i) {
     make_perimeter(i);
     LOCKSTEP_TRY(listen(*perimeters_.back(), config_.listen, CodecKind::native, native_));
@@ -159,12 +161,14 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.max_connections = config_.max_connections;
   options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
   options.max_output_bytes = config_.output_limit_bytes;
+  options.shares.memory_bytes = config_.client_memory_bytes / config_.perimeters;
   options.max_payload_bytes = config_.max_frame_bytes;
   options.codec.reply_window = state_->genesis().reply_window;
   options.codec.session_expiry_ms = state_->genesis().session_expiry_ms;
   // Make connection IDs unique across members. Every member computes every reply and routes it by connection ID.
   options.incarnation = state_->identity().incarnation * (env_.is_member() ? 64 : 1) + config_.cluster_node;
   options.index = static_cast<std::uint8_t>(index);
+  options.advertised_resp = advertised_resp_;
   options.schema_id = env_.application.schema_id();
   if (env_.resp != nullptr) options.resp = *env_.resp;
   io::Network* const shared = log_->shared_network();

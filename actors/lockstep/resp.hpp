@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Support for Redis clients. A node with a resp::Application serves RESP2
+/// Support for Redis clients. A node with a resp::Application serves RESP2 and RESP3
 /// (https://redis.io/docs/latest/develop/reference/protocol-spec/) in addition to the native protocol. translate()
 /// converts each command to one actor message, and render() converts the actor's reply to RESP. Replies are sent in
-/// command order. PING, ECHO, SELECT, COMMAND, CLIENT, CONFIG GET, INFO, HELLO 2 and QUIT are built in.
+/// command order. docs/reference/redis.md lists the built-in commands, such as PING and SELECT.
 ///
 ///     void translate(resp::Command& command) {
 ///       if (command.name() == "GET" && command.has_arguments(1))
@@ -17,6 +17,7 @@
 /// Both functions run on a client I/O thread. They must not block and should leave application logic to the actor.
 /// If either function throws, the client gets an error reply.
 
+#include <algorithm>
 #include <charconv>
 #include <cstdint>
 #include <optional>
@@ -33,23 +34,49 @@
 
 namespace lockstep::resp {
 
-/// Appends RESP2 values to a client's output.
+/// Parses a decimal integer as Redis does: without spaces, a plus sign or leading zeros.
+[[nodiscard]] inline std::optional<std::int64_t> parse_integer(std::string_view text) {
+  if (text.starts_with("-0") || (text.starts_with('0') && text.size() > 1)) return std::nullopt;
+  std::int64_t value = 0;
+  const auto [end, failed] = std::from_chars(text.data(), text.data() + text.size(), value);
+  if (failed != std::errc{} || end != text.data() + text.size()) return std::nullopt;
+  return value;
+}
+
+/// Returns true if `word` equals `keyword`, ignoring the case of ASCII letters.
+[[nodiscard]] inline bool is_keyword(std::string_view word, std::string_view keyword) {
+  const auto upper = [](char c) { return c >= 'a' && c <= 'z' ? c - 'a' + 'A' : c; };
+  return std::ranges::equal(word, keyword, {}, upper, upper);
+}
+
+/// The protocol version of a connection. A client chooses it with HELLO.
+enum class Protocol : std::uint8_t { resp2 = 2, resp3 = 3 };
+
+/// Appends RESP values to a client's output.
 class Writer {
  public:
-  explicit Writer(std::string& output) : output_(output) {}
+  explicit Writer(std::string& output, Protocol protocol = Protocol::resp2)
+      : output_(output), is_resp3_(protocol == Protocol::resp3) {}
 
   /// Writes a simple string, which must not contain CR or LF.
   void simple(std::string_view text) { line('+', text); }
-  /// Writes a one-line error. `text` starts with an upper-case code such as "ERR".
-  void error(std::string_view text) { line('-', text); }
+  /// Writes a one-line error. `text` starts with an upper-case code such as "ERR". CR and LF become spaces.
+  void error(std::string_view text) {
+    line('-', text);
+    std::ranges::replace_if(
+        std::span(output_).last(text.size() + 2).first(text.size()), [](char c) { return c == '\r' || c == '\n'; },
+        ' ');
+  }
   void integer(std::int64_t value) { number(':', value); }
   void bulk(std::string_view bytes) {
     number('$', static_cast<std::int64_t>(bytes.size()));
     output_.append(bytes).append("\r\n", 2);
   }
-  void nil() { output_.append("$-1\r\n", 5); }
+  void nil() { output_.append(is_resp3_ ? "_\r\n" : "$-1\r\n"); }
   /// Starts an array. The caller must then write `count` values.
   void array(std::size_t count) { number('*', static_cast<std::int64_t>(count)); }
+  /// Starts a map, which is a flat array in RESP2. The caller must then write `count` pairs of key and value.
+  void map(std::size_t count) { is_resp3_ ? number('%', static_cast<std::int64_t>(count)) : array(2 * count); }
 
  private:
   void line(char type, std::string_view text) {
@@ -64,6 +91,7 @@ class Writer {
   }
 
   std::string& output_;
+  bool is_resp3_;
 };
 
 /// A Redis command, valid during one call to translate(). Call ask() to forward it to an actor, or reply() to reply
@@ -72,8 +100,13 @@ class Command {
  public:
   /// `arguments[0]` is the command name as sent. `name` is its upper-case form.
   Command(std::string_view name, std::span<const std::string_view> arguments, std::uint32_t database,
-          MessageBuilder& builder, std::string& reply)
-      : name_(name), arguments_(arguments.subspan(1)), database_(database), builder_(builder), reply_(reply) {}
+          MessageBuilder& builder, std::string& reply, Protocol protocol = Protocol::resp2)
+      : name_(name),
+        arguments_(arguments.subspan(1)),
+        database_(database),
+        builder_(builder),
+        reply_(reply),
+        protocol_(protocol) {}
   Command(const Command&) = delete;
   Command& operator=(const Command&) = delete;
 
@@ -89,8 +122,10 @@ class Command {
   [[nodiscard]] std::uint32_t database() const { return database_; }
 
   /// Returns true if the argument count is in [min_count, max_count]. Otherwise replies with the standard Redis error.
+  /// Inside MULTI, that error also aborts the transaction. Other errors become part of the reply to EXEC.
   [[nodiscard]] bool has_arguments(std::size_t min_count, std::size_t max_count) {
     if (arguments_.size() >= min_count && arguments_.size() <= max_count) return true;
+    malformed_ = true;
     fail_arguments();
     return false;
   }
@@ -102,10 +137,7 @@ class Command {
       fail_arguments();
       return std::nullopt;
     }
-    const std::string_view text = arguments_[index];
-    std::int64_t value = 0;
-    const auto [end, failed] = std::from_chars(text.data(), text.data() + text.size(), value);
-    if (failed == std::errc{} && end == text.data() + text.size()) return value;
+    if (const auto value = parse_integer(arguments_[index])) return value;
     reply().error("ERR value is not an integer or out of range");
     return std::nullopt;
   }
@@ -127,7 +159,7 @@ class Command {
   /// Returns a writer for replying immediately, without involving an actor.
   [[nodiscard]] Writer reply() {
     replied_ = true;
-    return Writer(reply_);
+    return Writer(reply_, protocol_);
   }
   void fail_arguments() {
     std::string text = "ERR wrong number of arguments for '";
@@ -141,6 +173,7 @@ class Command {
   // Accessors for the server's RESP protocol handler.
   [[nodiscard]] bool is_forwarded() const { return asked_ && !replied_; }
   [[nodiscard]] bool has_reply() const { return replied_; }
+  [[nodiscard]] bool is_malformed() const { return malformed_; }
   [[nodiscard]] const Address& to() const { return to_; }
   [[nodiscard]] std::uint32_t message_type() const { return message_type_; }
   [[nodiscard]] std::span<const std::byte> payload() const { return payload_; }
@@ -152,12 +185,14 @@ class Command {
   std::uint32_t database_;
   MessageBuilder& builder_;
   std::string& reply_;
+  Protocol protocol_;
   Address to_;
   std::uint32_t message_type_ = 0;
   std::span<const std::byte> payload_;
   std::uint32_t shape_ = 0;
   bool asked_ = false;
   bool replied_ = false;
+  bool malformed_ = false;
 };
 
 /// An actor's reply to a command.
@@ -165,6 +200,8 @@ struct Reply {
   std::uint32_t shape = 0;  ///< The value passed to Command::set_shape().
   std::uint32_t message_type = 0;
   const std::byte* payload = nullptr;
+  /// Set if this is the reply to a transaction: the index of the message whose result render() must write.
+  std::optional<std::uint32_t> step = std::nullopt;
 
   /// Returns the reply as an `M`, or null if it has another type.
   template <Message M>
@@ -173,11 +210,20 @@ struct Reply {
   }
 };
 
+/// A message that translate() built for a command between MULTI and EXEC.
+struct Queued {
+  std::uint32_t message_type = 0;  ///< The message_id of the message.
+  const std::byte* payload = nullptr;
+};
+
 struct Application {
   void (*translate)(Command& command) = nullptr;
   /// Converts an actor's reply to RESP. Must write exactly one RESP value.
   void (*render)(const Reply& reply, Writer& out) = nullptr;
   std::uint32_t databases = 16;  ///< Number of databases available to SELECT.
+  /// Enables MULTI and EXEC. Must call exec.ask() with one message that contains all of `messages`, so that one handler
+  /// runs them atomically. The messages have the same target, `actor`. render() is later called once for each message.
+  void (*combine)(Command& exec, const Address& actor, std::span<const Queued> messages) = nullptr;
 };
 
 }  // namespace lockstep::resp

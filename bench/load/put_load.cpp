@@ -33,7 +33,7 @@ class KvWorkload final : public Workload {
   LoadRequest make(std::uint64_t index) override {
     LoadCommand command(builder_);
     command.ask<kv::Set>(ref<kv::Database>(0), key_of(index), value_, std::int64_t{0}, false, kv::Condition::Always,
-                         false);
+                         false, false);
     return {wire::FrameKind::request, command.to(), command.message_type(), command.payload()};
   }
 

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Key-value store for Redis clients (RESP2). Expiry uses command timestamps, so a key expires at the same journal
+/// Key-value store for Redis clients. Expiry uses command timestamps, so a key expires at the same journal
 /// position on every replica and in every replay.
 
 #include <lockstep/actor.hpp>
+#include <lockstep/resp.hpp>
 
 #include <algorithm>
 #include <charconv>
+#include <chrono>
 #include <cstdint>
-#include <limits>
 #include <optional>
 #include <ranges>
 #include <string_view>
@@ -17,22 +18,22 @@
 
 #include "kv_bfbs_generated.h"
 #include "kv_generated.h"
+#include "transaction.hpp"
 
 namespace kv {
 
 using lockstep::Context;
 
-/// A stored value and its expiry time. An expires_ns of 0 means that it never expires.
-struct Entry {
-  lockstep::String value;
-  std::int64_t expires_ns = 0;
-};
-
-/// Key of the `expiries` map, ordered by expiry time. The serial number breaks ties.
+/// Key of the `expiries` map. The serial number breaks ties.
 struct Expiry {
-  std::int64_t at_ns = 0;
+  std::int64_t at_ms = 0;  ///< The last Unix time at which the key exists, or 0 if the key never expires.
   std::uint64_t serial = 0;
   friend auto operator<=>(const Expiry&, const Expiry&) = default;
+};
+
+struct Entry {
+  lockstep::String value;
+  Expiry expiry;
 };
 
 /// Number of databases. Each is an actor, keyed by the number that SELECT takes.
@@ -41,181 +42,200 @@ inline constexpr std::uint32_t databases = 16;
 struct Database {
   static constexpr auto name = "kv.Database";
   static constexpr std::uint64_t arena_bytes = std::uint64_t{4} << 30;
-  using Accepts = lockstep::Accepts<Set, Get, Del, Exists, IncrBy, Mget, Mset, Expire, Persist, Ttl, Size, Flush>;
+  using Accepts = Requests::Accepts;
   using Receives = lockstep::Receives<Sweep>;
   using Keys = lockstep::Keys<0, databases - 1>;
   using Schema = SetBinarySchema;
 
   lockstep::HashMap<lockstep::String, Entry> entries;
-  lockstep::Map<Expiry, lockstep::String> expiries;  // Keys by expiry time. May include outdated entries.
+  lockstep::Map<Expiry, lockstep::String> expiries;  // Keys by expiry time.
   std::uint64_t next_serial = 0;
-  std::uint64_t sweeping = 0;  // 1 while a Sweep timer is pending.
+  lockstep::TimerId sweep_timer = lockstep::TimerId::none;
+  std::int64_t sweep_at_ms = 0;  // The expiry time that sweep_timer waits for, or 0.
 
-  void on(const Set& m, Context& cx) {
-    const std::string_view key = m.key()->string_view();
-    Entry* entry = find(key, cx);
-    const bool present = entry != nullptr;
-    const bool wanted = m.condition() == Condition::Always || (m.condition() == Condition::IfPresent) == present;
-    if (m.want_old()) {
-      reply_value(entry, cx);
-    } else if (wanted) {
-      cx.reply<Ok>();
-    } else {
-      cx.reply<Nil>();
-    }
-    if (!wanted) return;
-    Entry& target = present ? *entry : entries[key];
-    target.value.assign(m.value()->string_view());
-    if (m.ttl_ms() > 0) {
-      expire_at(key, target, deadline_ns(m.ttl_ms(), cx), cx);
-    } else if (!m.keep_ttl()) {
-      target.expires_ns = 0;
-    }
-  }
-
-  void on(const Get& m, Context& cx) { reply_value(find(m.key()->string_view(), cx), cx); }
-
-  void on(const Del& m, Context& cx) {
-    std::int64_t removed = 0;
-    for (const auto* key : *m.keys())
-      if (find(key->string_view(), cx) != nullptr) removed += entries.erase(key->string_view()) ? 1 : 0;
-    cx.reply<Integer>(removed);
-  }
-
-  void on(const Exists& m, Context& cx) {
-    std::int64_t present = 0;
-    for (const auto* key : *m.keys()) present += find(key->string_view(), cx) != nullptr ? 1 : 0;
-    cx.reply<Integer>(present);
-  }
-
-  void on(const IncrBy& m, Context& cx) {
-    const std::string_view key = m.key()->string_view();
-    Entry* entry = find(key, cx);
-    const std::optional<std::int64_t> old = entry == nullptr ? 0 : parse(entry->value.view());
-    if (!old) return cx.reply<Failure>(Fault::NotAnInteger);
-    std::int64_t sum = 0;
-    if (__builtin_add_overflow(*old, m.by(), &sum)) return cx.reply<Failure>(Fault::Overflow);
-    char digits[24];
-    const auto end = std::to_chars(digits, digits + sizeof digits, sum).ptr;
-    (entry == nullptr ? entries[key] : *entry).value.assign({digits, end});
-    cx.reply<Integer>(sum);
-  }
-
-  void on(const Mget& m, Context& cx) {
-    const auto value = [&](const flatbuffers::String* key) {
-      const Entry* entry = find(key->string_view(), cx);
-      return entry == nullptr ? std::string_view() : entry->value.view();
-    };
-    const auto presence = [&](flatbuffers::FlatBufferBuilder& fbb) {
-      std::uint8_t* present = nullptr;
-      const auto made = fbb.CreateUninitializedVector(m.keys()->size(), &present);
-      for (const auto* key : *m.keys()) *present++ = find(key->string_view(), cx) != nullptr ? 1 : 0;
-      return made;
-    };
-    cx.reply<Values>(std::views::transform(*m.keys(), value), presence);
-  }
-
-  void on(const Mset& m, Context& cx) {
-    const auto& pairs = *m.pairs();
-    for (flatbuffers::uoffset_t i = 0; i + 1 < pairs.size(); i += 2) {
-      Entry& entry = entries[pairs[i]->string_view()];
-      entry.value.assign(pairs[i + 1]->string_view());
-      entry.expires_ns = 0;
-    }
-    cx.reply<Ok>();
-  }
-
-  void on(const Expire& m, Context& cx) {
-    const std::string_view key = m.key()->string_view();
-    Entry* entry = find(key, cx);
-    if (entry == nullptr) return cx.reply<Integer>(0);
-    if (m.ttl_ms() <= 0) {
-      entries.erase(key);
-    } else {
-      expire_at(key, *entry, deadline_ns(m.ttl_ms(), cx), cx);
-    }
-    cx.reply<Integer>(1);
-  }
-
-  void on(const Persist& m, Context& cx) {
-    Entry* entry = find(m.key()->string_view(), cx);
-    const bool had_deadline = entry != nullptr && entry->expires_ns != 0;
-    if (had_deadline) entry->expires_ns = 0;
-    cx.reply<Integer>(had_deadline ? 1 : 0);
-  }
-
-  /// Replies -2 if the key does not exist and -1 if it has no expiry.
-  void on(const Ttl& m, Context& cx) {
-    const Entry* entry = find(m.key()->string_view(), cx);
-    if (entry == nullptr) return cx.reply<Integer>(-2);
-    if (entry->expires_ns == 0) return cx.reply<Integer>(-1);
-    const std::int64_t left_ms = (entry->expires_ns - now_ns(cx) + 999'999) / 1'000'000;
-    cx.reply<Integer>(m.unit() == Unit::Seconds ? (left_ms + 500) / 1000 : left_ms);
-  }
-
-  void on(const Size&, Context& cx) { cx.reply<Integer>(static_cast<std::int64_t>(entries.size())); }
-
-  void on(const Flush&, Context& cx) {
-    entries.clear();
-    expiries.clear();
-    cx.reply<Ok>();
-  }
-
-  void on(const Sweep&, Context& cx) {
-    sweeping = 0;
-    for (int budget = sweep_keys; budget > 0 && !expiries.empty(); --budget) {
-      const auto due = expiries.cbegin();
-      const Expiry at = due->first;
-      if (at.at_ns > now_ns(cx)) break;
-      (void)find(due->second, cx);  // Erases the key if it has expired.
-      expiries.erase(at);
-    }
+  template <class M>
+  void on(const M& m, Context& cx) {
+    run(m, time_ms(cx), cx);
     schedule_sweep(cx);
   }
 
  private:
   static constexpr int sweep_keys = 256;  ///< Maximum keys expired per timer call, to avoid stalling requests.
 
-  static std::int64_t now_ns(const Context& cx) { return cx.now().time_since_epoch().count(); }
-
-  /// Returns now + ttl_ms, saturating on overflow.
-  static std::int64_t deadline_ns(std::int64_t ttl_ms, const Context& cx) {
-    constexpr std::int64_t latest_ns = std::numeric_limits<std::int64_t>::max();
-    const std::int64_t now = now_ns(cx);
-    return ttl_ms > (latest_ns - now) / 1'000'000 ? latest_ns : now + ttl_ms * 1'000'000;
+  void run(const Transaction& m, std::int64_t now_ms, Context& cx) {
+    const auto run_step = [&](const Step* step) {
+      return [this, step, now_ms](flatbuffers::FlatBufferBuilder& fbb) {
+        StepOutput out{fbb};
+        if (!Requests::visit(*step, [&](const auto& request) { this->run(request, now_ms, out); })) reply<Nil>(out);
+        return out.result;
+      };
+    };
+    cx.reply<Results>(std::views::transform(*m.steps(), run_step));  // Runs each step as it encodes the result.
   }
 
-  static std::optional<std::int64_t> parse(std::string_view text) {
-    std::int64_t value = 0;
-    const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), value);
-    if (error != std::errc{} || end != text.data() + text.size()) return std::nullopt;
-    return value;
+  void run(const Set& m, std::int64_t now_ms, auto& out) {
+    std::int64_t at_ms = 0;
+    if (m.ttl_ms() > 0 && __builtin_add_overflow(m.from_epoch() ? 0 : now_ms, m.ttl_ms(), &at_ms))
+      return reply<Failure>(out, Fault::InvalidExpiry);
+    const std::string_view key = m.key()->string_view();
+    Entry* entry = find(key, now_ms);
+    const bool present = entry != nullptr;
+    const bool wanted = m.condition() == Condition::Always || (m.condition() == Condition::IfPresent) == present;
+    if (m.want_old()) {
+      reply_value(out, entry);
+    } else if (wanted) {
+      reply<Ok>(out);
+    } else {
+      reply<Nil>(out);
+    }
+    if (!wanted) return;
+    Entry& target = present ? *entry : entries[key];
+    target.value.assign(m.value()->string_view());
+    if (!m.keep_ttl()) set_expiry(key, target, at_ms);
   }
+
+  void run(const Get& m, std::int64_t now_ms, auto& out) { reply_value(out, find(m.key()->string_view(), now_ms)); }
+
+  void run(const Del& m, std::int64_t now_ms, auto& out) {
+    std::int64_t removed = 0;
+    for (const auto* key : *m.keys()) {
+      if (const Entry* entry = find(key->string_view(), now_ms)) {
+        erase(key->string_view(), entry->expiry);
+        ++removed;
+      }
+    }
+    reply<Integer>(out, removed);
+  }
+
+  void run(const Exists& m, std::int64_t now_ms, auto& out) {
+    std::int64_t present = 0;
+    for (const auto* key : *m.keys()) present += find(key->string_view(), now_ms) != nullptr ? 1 : 0;
+    reply<Integer>(out, present);
+  }
+
+  void run(const IncrBy& m, std::int64_t now_ms, auto& out) {
+    const std::string_view key = m.key()->string_view();
+    Entry* entry = find(key, now_ms);
+    const std::optional<std::int64_t> old = entry == nullptr ? 0 : lockstep::resp::parse_integer(entry->value.view());
+    if (!old) return reply<Failure>(out, Fault::NotAnInteger);
+    std::int64_t sum = 0;
+    if (__builtin_add_overflow(*old, m.by(), &sum)) return reply<Failure>(out, Fault::Overflow);
+    char digits[24];
+    const auto end = std::to_chars(digits, digits + sizeof digits, sum).ptr;
+    (entry == nullptr ? entries[key] : *entry).value.assign({digits, end});
+    reply<Integer>(out, sum);
+  }
+
+  void run(const Mget& m, std::int64_t now_ms, auto& out) {
+    const auto value = [&](const flatbuffers::String* key) {
+      const Entry* entry = find(key->string_view(), now_ms);
+      return entry == nullptr ? std::string_view("") : entry->value.view();
+    };
+    const auto presence = [&](flatbuffers::FlatBufferBuilder& fbb) {
+      std::uint8_t* present = nullptr;
+      const auto made = fbb.CreateUninitializedVector(m.keys()->size(), &present);
+      for (const auto* key : *m.keys()) *present++ = find(key->string_view(), now_ms) != nullptr ? 1 : 0;
+      return made;
+    };
+    reply<Values>(out, std::views::transform(*m.keys(), value), presence);
+  }
+
+  void run(const Mset& m, std::int64_t, auto& out) {
+    const auto& pairs = *m.pairs();
+    for (flatbuffers::uoffset_t i = 0; i + 1 < pairs.size(); i += 2) {
+      Entry& entry = entries[pairs[i]->string_view()];
+      entry.value.assign(pairs[i + 1]->string_view());
+      set_expiry(pairs[i]->string_view(), entry, 0);
+    }
+    reply<Ok>(out);
+  }
+
+  void run(const Expire& m, std::int64_t now_ms, auto& out) {
+    std::int64_t at_ms = 0;
+    if (__builtin_add_overflow(now_ms, m.ttl_ms(), &at_ms)) return reply<Failure>(out, Fault::InvalidExpiry);
+    const std::string_view key = m.key()->string_view();
+    Entry* entry = find(key, now_ms);
+    if (entry == nullptr) return reply<Integer>(out, 0);
+    const std::int64_t old_ms = entry->expiry.at_ms;
+    if (old_ms == 0 ? m.xx() || m.gt() : m.nx() || (m.gt() && at_ms <= old_ms) || (m.lt() && at_ms >= old_ms))
+      return reply<Integer>(out, 0);
+    if (at_ms <= now_ms) {
+      erase(key, entry->expiry);
+    } else {
+      set_expiry(key, *entry, at_ms);
+    }
+    reply<Integer>(out, 1);
+  }
+
+  void run(const Persist& m, std::int64_t now_ms, auto& out) {
+    Entry* entry = find(m.key()->string_view(), now_ms);
+    reply<Integer>(out, entry != nullptr && entry->expiry.at_ms != 0 ? 1 : 0);
+    if (entry != nullptr) set_expiry(m.key()->string_view(), *entry, 0);
+  }
+
+  /// Replies -2 if the key does not exist and -1 if it has no expiry.
+  void run(const Ttl& m, std::int64_t now_ms, auto& out) {
+    const Entry* entry = find(m.key()->string_view(), now_ms);
+    if (entry == nullptr) return reply<Integer>(out, -2);
+    if (entry->expiry.at_ms == 0) return reply<Integer>(out, -1);
+    const std::int64_t left_ms = entry->expiry.at_ms - now_ms;
+    reply<Integer>(out, m.unit() == Unit::Seconds ? (left_ms / 500 + 1) / 2 : left_ms);
+  }
+
+  void run(const Size&, std::int64_t, auto& out) { reply<Integer>(out, static_cast<std::int64_t>(entries.size())); }
+
+  void run(const Flush&, std::int64_t, auto& out) {
+    entries.clear();
+    expiries.clear();
+    reply<Ok>(out);
+  }
+
+  void run(const Sweep&, std::int64_t now_ms, Context&) {
+    sweep_at_ms = 0;
+    for (int budget = sweep_keys; budget > 0 && !expiries.empty(); --budget) {
+      const auto due = expiries.cbegin();
+      if (due->first.at_ms >= now_ms) break;
+      erase(due->second, due->first);
+    }
+  }
+
+  static std::int64_t time_ms(const Context& cx) { return cx.now().time_since_epoch().count() / 1'000'000; }
 
   /// Returns the entry, or null if it is missing or expired. Erases an expired entry.
-  Entry* find(std::string_view key, const Context& cx) {
+  Entry* find(std::string_view key, std::int64_t now_ms) {
     Entry* entry = entries.get_if(key);
-    if (entry == nullptr || entry->expires_ns == 0 || entry->expires_ns > now_ns(cx)) return entry;
-    entries.erase(key);
+    if (entry == nullptr || entry->expiry.at_ms == 0 || entry->expiry.at_ms >= now_ms) return entry;
+    erase(key, entry->expiry);
     return nullptr;
   }
 
-  static void reply_value(const Entry* entry, Context& cx) {
-    if (entry == nullptr) return cx.reply<Nil>();
-    cx.reply<Bulk>(entry->value.view());
+  void erase(std::string_view key, Expiry expiry) {
+    entries.erase(key);
+    if (expiry.at_ms != 0) expiries.erase(expiry);
   }
 
-  void expire_at(std::string_view key, Entry& entry, std::int64_t at_ns, Context& cx) {
-    entry.expires_ns = at_ns;
-    expiries[Expiry{at_ns, next_serial++}].assign(key);
-    schedule_sweep(cx);
+  static void reply_value(auto& out, const Entry* entry) {
+    if (entry == nullptr) return reply<Nil>(out);
+    reply<Bulk>(out, entry->value.view());
   }
 
+  void set_expiry(std::string_view key, Entry& entry, std::int64_t at_ms) {
+    if (entry.expiry.at_ms != 0) expiries.erase(std::exchange(entry.expiry, {}));
+    if (at_ms == 0) return;
+    entry.expiry = {at_ms, next_serial++};
+    expiries[entry.expiry].assign(key);
+  }
+
+  /// Sets the timer for the earliest expiry, unless the timer already fires by then.
   void schedule_sweep(Context& cx) {
-    if (sweeping != 0 || expiries.empty()) return;
-    sweeping = 1;
-    const std::int64_t wait_ns = std::max<std::int64_t>(expiries.cbegin()->first.at_ns - now_ns(cx), 1'000'000);
-    cx.after<Sweep>(std::chrono::nanoseconds(wait_ns));
+    if (expiries.empty()) return;
+    const std::int64_t earliest_ms = expiries.cbegin()->first.at_ms;
+    if (sweep_at_ms != 0 && sweep_at_ms <= earliest_ms) return;
+    cx.cancel(sweep_timer);
+    sweep_at_ms = earliest_ms;
+    constexpr std::int64_t day_ms = 86'400'000;  // A much longer delay would overflow when converted to nanoseconds.
+    const std::int64_t wait_ms = std::clamp<std::int64_t>(earliest_ms - time_ms(cx), 0, day_ms) + 1;
+    sweep_timer = cx.after<Sweep>(std::chrono::milliseconds(wait_ms));
   }
 };
 

@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "kv_resp.hpp"
 
+#include <fmt/format.h>
+
 #include <algorithm>
+#include <array>
 #include <limits>
 #include <optional>
 #include <string_view>
@@ -12,73 +15,82 @@ namespace kv {
 namespace {
 
 using lockstep::resp::Command;
+using lockstep::resp::is_keyword;
 using lockstep::resp::Reply;
 using lockstep::resp::Writer;
 
 constexpr std::size_t any_number = std::numeric_limits<std::size_t>::max();
 
-/// Selects the RESP encoding when the reply's message type does not determine it.
-enum Shape : std::uint32_t { as_is = 0, ok_as_integer = 1 };
+/// Tells render() which command it answers, where several commands share a message.
+enum Shape : std::uint32_t { for_set, for_setnx, for_setex, for_psetex, for_expire, for_pexpire };
+constexpr std::array command_names{"set", "setnx", "setex", "psetex", "expire", "pexpire"};
 
 lockstep::Ref<Database> database(const Command& command) {
   return lockstep::ref<Database>(command.database());
 }
 
-bool same_word(std::string_view given, std::string_view upper) {
-  return std::ranges::equal(given, upper,
-                            [](char a, char b) { return (a >= 'a' && a <= 'z' ? a - 'a' + 'A' : a) == b; });
+void invalid_expiry(Writer out, std::uint32_t shape) {
+  out.error(fmt::format("ERR invalid expire time in '{}' command", command_names.at(shape)));
 }
 
-/// Parses argument `index` as a TTL in units of `unit_ms` and returns milliseconds. Replies with an error if the value
-/// is not positive or too large.
-std::optional<std::int64_t> positive_ttl_ms(Command& command, std::size_t index, std::int64_t unit_ms) {
+/// Parses argument `index` as a time in units of `unit_ms` and returns milliseconds. Replies with an error if the value
+/// is below `lowest` or overflows.
+std::optional<std::int64_t> parse_ms(Command& command, std::size_t index, std::int64_t unit_ms, std::int64_t lowest) {
   const auto value = command.integer(index);
   if (!value) return std::nullopt;
-  if (*value > 0 && *value <= std::numeric_limits<std::int64_t>::max() / unit_ms) return *value * unit_ms;
-  command.reply().error("ERR invalid expire time");
+  if (std::int64_t ms = 0; *value >= lowest && !__builtin_mul_overflow(*value, unit_ms, &ms)) return ms;
+  invalid_expiry(command.reply(), command.shape());
   return std::nullopt;
 }
 
-/// Translates the Redis command `SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | KEEPTTL]`.
+/// Translates `SET key value [NX | XX] [GET] [EX time | PX time | EXAT time | PXAT time | KEEPTTL]`.
 void set(Command& command) {
-  if (!command.has_arguments(2, 8)) return;
+  if (!command.has_arguments(2, any_number)) return;
   auto condition = Condition::Always;
   bool want_old = false;
-  bool keep_ttl = false;
-  std::int64_t ttl_ms = 0;
+  std::string_view expiry;  // The expiry option, in upper case. It may be repeated but not combined with another.
+  std::size_t time_index = 0;
   for (std::size_t i = 2; i < command.arguments().size(); ++i) {
     const std::string_view word = command.argument(i);
-    const bool has_value = i + 1 < command.arguments().size();
-    const bool seconds = same_word(word, "EX");
-    if ((seconds || same_word(word, "PX")) && has_value && ttl_ms == 0 && !keep_ttl) {
-      const auto given_ms = positive_ttl_ms(command, ++i, seconds ? 1000 : 1);
-      if (!given_ms) return;
-      ttl_ms = *given_ms;
-    } else if (same_word(word, "KEEPTTL") && ttl_ms == 0) {
-      keep_ttl = true;
-    } else if (same_word(word, "NX") && condition == Condition::Always) {
+    const auto takes = [&](std::string_view option) {
+      if (expiry.empty() && is_keyword(word, option)) expiry = option;
+      return expiry == option && is_keyword(word, option);
+    };
+    if (i + 1 < command.arguments().size() && (takes("EX") || takes("PX") || takes("EXAT") || takes("PXAT"))) {
+      time_index = ++i;
+    } else if (is_keyword(word, "NX") && condition != Condition::IfPresent) {
       condition = Condition::IfMissing;
-    } else if (same_word(word, "XX") && condition == Condition::Always) {
+    } else if (is_keyword(word, "XX") && condition != Condition::IfMissing) {
       condition = Condition::IfPresent;
-    } else if (same_word(word, "GET")) {
+    } else if (is_keyword(word, "GET")) {
       want_old = true;
-    } else {
+    } else if (!takes("KEEPTTL")) {
       return command.reply().error("ERR syntax error");
     }
   }
-  command.ask<Set>(database(command), command.argument(0), command.argument(1), ttl_ms, keep_ttl, condition, want_old);
+  if (const auto ttl_ms = time_index == 0 ? 0 : parse_ms(command, time_index, expiry[0] == 'E' ? 1000 : 1, 1))
+    command.ask<Set>(database(command), command.argument(0), command.argument(1), *ttl_ms, expiry == "KEEPTTL",
+                     condition, want_old, expiry.ends_with("AT"));
 }
 
-/// Translates the Redis commands `SETEX key seconds value` and `PSETEX key milliseconds value`.
-void set_with_ttl(Command& command, std::int64_t unit_ms) {
+/// Translates `SETEX key seconds value` and `PSETEX key milliseconds value`.
+void set_with_ttl(Command& command, Shape shape) {
   if (!command.has_arguments(3)) return;
-  if (const auto ttl_ms = positive_ttl_ms(command, 1, unit_ms))
+  command.set_shape(shape);
+  if (const auto ttl_ms = parse_ms(command, 1, shape == for_setex ? 1000 : 1, 1))
     command.ask<Set>(database(command), command.argument(0), command.argument(2), *ttl_ms, false, Condition::Always,
-                     false);
+                     false, false);
+}
+
+void set_plain(Command& command, Shape shape, Condition condition, bool want_old) {
+  if (!command.has_arguments(2)) return;
+  command.set_shape(shape);
+  command.ask<Set>(database(command), command.argument(0), command.argument(1), 0, false, condition, want_old, false);
 }
 
 void mset(Command& command) {
-  if (command.arguments().empty() || command.arguments().size() % 2 != 0) return command.fail_arguments();
+  if (!command.has_arguments(2, any_number)) return;
+  if (command.arguments().size() % 2 != 0) return command.fail_arguments();
   command.ask<Mset>(database(command), command.arguments());
 }
 
@@ -101,14 +113,30 @@ void increment(Command& command, std::int64_t sign) {
   command.ask<IncrBy>(database(command), command.argument(0), *by * sign);
 }
 
-void expire(Command& command, std::int64_t unit_ms) {
-  if (!command.has_arguments(2)) return;
-  const auto value = command.integer(1);
-  if (!value) return;
-  constexpr std::int64_t largest = std::numeric_limits<std::int64_t>::max();
-  if (*value > largest / unit_ms || *value < -largest / unit_ms)
-    return command.reply().error("ERR invalid expire time in 'expire' command");
-  command.ask<Expire>(database(command), command.argument(0), *value * unit_ms);
+/// Translates `EXPIRE key seconds [NX | XX | GT | LT]` and PEXPIRE.
+void expire(Command& command, Shape shape) {
+  if (!command.has_arguments(2, any_number)) return;
+  constexpr std::array options{"NX", "XX", "GT", "LT"};
+  std::array<bool, options.size()> given{};
+  for (const std::string_view word : command.arguments().subspan(2)) {
+    const auto found = std::ranges::find_if(options, [&](const char* option) { return is_keyword(word, option); });
+    if (found == options.end()) return command.reply().error(fmt::format("ERR Unsupported option {}", word));
+    given[static_cast<std::size_t>(found - options.begin())] = true;
+  }
+  const auto [nx, xx, gt, lt] = given;
+  if (nx && (xx || gt || lt))
+    return command.reply().error("ERR NX and XX, GT or LT options at the same time are not compatible");
+  if (gt && lt) return command.reply().error("ERR GT and LT options at the same time are not compatible");
+  command.set_shape(shape);
+  if (const auto ttl_ms = parse_ms(command, 1, shape == for_expire ? 1000 : 1, INT64_MIN))
+    command.ask<Expire>(database(command), command.argument(0), *ttl_ms, nx, xx, gt, lt);
+}
+
+void flush(Command& command) {
+  const auto words = command.arguments();
+  if (words.empty() || (words.size() == 1 && (is_keyword(words[0], "SYNC") || is_keyword(words[0], "ASYNC"))))
+    return command.ask<Flush>(database(command));
+  command.reply().error("ERR syntax error");
 }
 
 void translate(Command& command) {
@@ -123,32 +151,25 @@ void translate(Command& command) {
   if (name == "INCRBY") return increment(command, 1);
   if (name == "DECRBY") return increment(command, -1);
   if (name == "DECR") return on_key<IncrBy>(command, std::int64_t{-1});
-  if (name == "EXPIRE") return expire(command, 1000);
-  if (name == "PEXPIRE") return expire(command, 1);
+  if (name == "EXPIRE") return expire(command, for_expire);
+  if (name == "PEXPIRE") return expire(command, for_pexpire);
   if (name == "PERSIST") return on_key<Persist>(command);
   if (name == "TTL") return on_key<Ttl>(command, Unit::Seconds);
   if (name == "PTTL") return on_key<Ttl>(command, Unit::Milliseconds);
-  if (name == "SETEX") return set_with_ttl(command, 1000);
-  if (name == "PSETEX") return set_with_ttl(command, 1);
-  if (name == "SETNX") {
-    if (!command.has_arguments(2)) return;
-    command.set_shape(ok_as_integer);
-    return command.ask<Set>(database(command), command.argument(0), command.argument(1), std::int64_t{0}, false,
-                            Condition::IfMissing, false);
-  }
-  if (name == "GETSET") {
-    if (!command.has_arguments(2)) return;
-    return command.ask<Set>(database(command), command.argument(0), command.argument(1), std::int64_t{0}, false,
-                            Condition::Always, true);
-  }
-  if (name == "DBSIZE") {
-    if (command.has_arguments(0)) command.ask<Size>(database(command));
-    return;
-  }
-  if (name == "FLUSHDB") {
-    if (command.has_arguments(0, 1)) command.ask<Flush>(database(command));
-    return;
-  }
+  if (name == "SETEX") return set_with_ttl(command, for_setex);
+  if (name == "PSETEX") return set_with_ttl(command, for_psetex);
+  if (name == "SETNX") return set_plain(command, for_setnx, Condition::IfMissing, false);
+  if (name == "GETSET") return set_plain(command, for_set, Condition::Always, true);
+  if (name == "FLUSHDB") return flush(command);
+  if (name == "DBSIZE" && command.has_arguments(0)) command.ask<Size>(database(command));
+}
+
+void combine(Command& exec, const lockstep::Address& actor, std::span<const lockstep::resp::Queued> messages) {
+  const auto step = [](const lockstep::resp::Queued& message) {
+    const void* request = flatbuffers::GetRoot<flatbuffers::Table>(message.payload);
+    return lockstep::table<Step>(Requests::tag_of(message.message_type), request);
+  };
+  exec.ask<Transaction>(lockstep::ref<Database>(actor.key), std::views::transform(messages, step));
 }
 
 void render_values(const Values& values, Writer& out) {
@@ -162,29 +183,28 @@ void render_values(const Values& values, Writer& out) {
   }
 }
 
-std::string_view fault_text(Fault fault) {
-  switch (fault) {
-    case Fault::NotAnInteger:
-      return "ERR value is not an integer or out of range";
-    case Fault::Overflow:
-      return "ERR increment or decrement would overflow";
-  }
-  return "ERR the command failed";
+/// Returns the reply to one command as an `M`, or null if it has another type.
+template <class M>
+const M* as(const Reply& reply) {
+  return reply.step ? reply.as<Results>()->steps()->Get(*reply.step)->response_as<M>() : reply.as<M>();
 }
 
 void render(const Reply& reply, Writer& out) {
-  const bool integer = reply.shape == ok_as_integer;
-  if (const auto* bulk = reply.as<Bulk>()) return out.bulk(bulk->value()->string_view());
-  if (reply.as<Ok>() != nullptr) return integer ? out.integer(1) : out.simple("OK");
-  if (reply.as<Nil>() != nullptr) return integer ? out.integer(0) : out.nil();
-  if (const auto* number = reply.as<Integer>()) return out.integer(number->value());
-  if (const auto* values = reply.as<Values>()) return render_values(*values, out);
-  const auto* failure = reply.as<Failure>();
-  out.error(failure != nullptr ? fault_text(failure->fault()) : "ERR unexpected reply type from the actor");
+  const bool integer = reply.shape == for_setnx;
+  if (const auto* bulk = as<Bulk>(reply)) return out.bulk(bulk->value()->string_view());
+  if (as<Ok>(reply) != nullptr) return integer ? out.integer(1) : out.simple("OK");
+  if (as<Nil>(reply) != nullptr) return integer ? out.integer(0) : out.nil();
+  if (const auto* number = as<Integer>(reply)) return out.integer(number->value());
+  if (const auto* values = as<Values>(reply)) return render_values(*values, out);
+  const Fault fault = as<Failure>(reply)->fault();
+  if (fault == Fault::InvalidExpiry) return invalid_expiry(out, reply.shape);
+  out.error(fault == Fault::Overflow ? "ERR increment or decrement would overflow"
+                                     : "ERR value is not an integer or out of range");
 }
 
 }  // namespace
 
-const lockstep::resp::Application resp_application{.translate = translate, .render = render, .databases = databases};
+const lockstep::resp::Application resp_application{
+    .translate = translate, .render = render, .databases = databases, .combine = combine};
 
 }  // namespace kv

@@ -7,8 +7,7 @@
 
 namespace kv {
 
-/// Supports GET SET SETEX PSETEX SETNX GETSET DEL UNLINK EXISTS INCR DECR INCRBY DECRBY MGET MSET EXPIRE PEXPIRE
-/// PERSIST TTL PTTL DBSIZE FLUSHDB. The codec handles connection commands such as PING and SELECT.
+/// docs/reference/redis.md lists the supported commands.
 extern const lockstep::resp::Application resp_application;
 
 }  // namespace kv

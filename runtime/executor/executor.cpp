@@ -312,9 +312,10 @@ void Executor::publish_due() {
 
 int Executor::serve_queries() {
   if (phase_ != Phase::idle || holds_queries_.load(std::memory_order_relaxed)) return 0;
+  constexpr int queries_per_ring = 256;  // A client that keeps a ring full must not delay batches forever.
   int replied = 0;
   for (ByteRing* ring : options_.queries) {
-    while (router_.flush()) {
+    for (int taken = 0; router_.flush() && taken != queries_per_ring; ++taken) {
       const std::span<const std::byte> frame = ring->peek();
       if (frame.empty()) break;
       const auto& query = frame_at<QueryFrame>(frame);

@@ -5,6 +5,8 @@
 #include <cstring>
 #include <utility>
 
+#include "base/eviction.hpp"
+
 namespace lockstep {
 namespace {
 
@@ -40,12 +42,14 @@ SessionTable::SessionTable(Arena& arena, const Genesis& genesis)
     : arena_(arena),
       max_sessions_(genesis.max_sessions),
       session_reply_bytes_(genesis.session_reply_bytes),
+      max_reply_bytes_(2 * std::max<std::uint64_t>(session_reply_bytes_, 32U << 20U)),
       slots_(initial_slots) {
   waiting_.reserve(first_waiting);
   const FinalStep step(arena_);
   if (arena_.header().blocks == 0) static_cast<void>(arena_.allocate(sizeof(Sessions)));
   sessions().for_each([this](Handle<Session> handle, const Session& session) {
     add_slot({session.number, handle, arena_.offset_of(&session)});
+    reply_bytes_ += session.reply_bytes;
     for (std::uint32_t i = 0; i < session.requests.size(); ++i) {
       const SessionRequest& entry = session.requests.peek(i);
       if (entry.state == SessionRequest::State::running) waiting_.push_back({session.number, entry.request});
@@ -165,6 +169,7 @@ bool SessionTable::insert(Session& session, std::uint64_t request) {
 void SessionTable::drop_oldest(Session& session) {
   const SessionRequest& oldest = session.requests.peek(0);
   session.reply_bytes -= oldest.length;
+  reply_bytes_ -= oldest.length;
   arena_.free(oldest.payload, oldest.length);
   session.requests.pop_front();
 }
@@ -179,6 +184,7 @@ void SessionTable::drop_oldest(Session& session) {
   if (session->requests.peek(index).state != SessionRequest::State::running) return std::nullopt;
   SessionRequest& entry = session->requests[index];
   entry.state = keep(*session, entry, reply) ? SessionRequest::State::replied : SessionRequest::State::lost;
+  if (reply_bytes_ > max_reply_bytes_) evict_replies(session->last_activity_ns);
   return Recipient{session->route, entry.epoch == session->epoch ? entry.waiters : 0U};
 }
 
@@ -192,12 +198,32 @@ bool SessionTable::keep(Session& session, SessionRequest& entry, const Reply& re
   if (!has_capacity(bytes, arena_.capacity_bytes() / 2)) return false;
   arena_.before_write(&session, sizeof session);
   session.reply_bytes += bytes;
+  reply_bytes_ += bytes;
   entry.payload = arena_.allocate(bytes);
   entry.length = bytes;
   std::byte* const to = arena_.at(entry.payload);
   arena_.before_write(to, bytes);
   std::memcpy(to, reply.payload.data(), bytes);
   return true;
+}
+
+/// Marks the replies of some sessions as lost. Their requests stay recorded, so a retry never runs again.
+[[gnu::noinline]] void SessionTable::evict_replies(std::int64_t now_ns) {
+  std::vector<MemoryHolder> holders;
+  sessions().for_each([&](Handle<Session>, const Session& each) {
+    if (each.reply_bytes != 0) holders.push_back({each.number, each.reply_bytes, now_ns - each.last_activity_ns});
+  });
+  for (const MemoryHolder& victim : choose_memory_victims(std::move(holders), max_reply_bytes_)) {
+    Session& session = *session_of(victim.id);
+    arena_.before_write(&session, sizeof session);
+    reply_bytes_ -= std::exchange(session.reply_bytes, 0U);
+    for (std::uint32_t i = 0; i < session.requests.size(); ++i) {
+      if (session.requests.peek(i).length == 0) continue;
+      SessionRequest& entry = session.requests[i];
+      arena_.free(std::exchange(entry.payload, Link{}), std::exchange(entry.length, 0U));
+      entry.state = SessionRequest::State::lost;
+    }
+  }
 }
 
 /// Returns true if a block can be allocated without growing the arena beyond `limit_bytes`.

@@ -9,8 +9,10 @@
 /// Journal records open and close them identically in every shard.
 ///
 /// The table is stored in a shard arena, so it is hashed, snapshotted and identical on all replicas. Changes are never
-/// rolled back. Each session may cache session_reply_bytes, whatever other sessions use. A reply that does not fit is
-/// marked as lost. Replies may grow the arena to half of its capacity and request entries to three quarters, so that
+/// rolled back. Each session may cache session_reply_bytes. A reply that does not fit is marked as lost. So are the
+/// replies of the largest idle sessions, once all sessions together exceed the shard's limit.
+///
+/// Replies may grow the arena to half of its capacity and request entries to three quarters, so that
 /// opening a session cannot fail in one shard only. The session index and the waiting list are derived from the arena.
 ///
 /// The owning executor calls the table between handlers.
@@ -157,6 +159,7 @@ class SessionTable {
   [[nodiscard]] bool insert(Session& session, std::uint64_t request);
   void drop_oldest(Session& session);
   [[nodiscard]] bool keep(Session& session, SessionRequest& entry, const Reply& reply);
+  void evict_replies(std::int64_t now_ns);
   [[nodiscard]] bool has_capacity(std::uint64_t bytes, std::uint64_t limit_bytes) const;
   void add_slot(const Slot& slot);
   void remove_slot(Slot* slot);
@@ -166,8 +169,10 @@ class SessionTable {
   Arena& arena_;
   std::uint32_t max_sessions_;
   std::uint32_t session_reply_bytes_;
-  std::vector<Slot> slots_;  // Open-addressing hash table of sessions; the size is a power of two.
-  Slot last_;                // Caches the last lookup, because reply() usually follows admit().
+  std::uint64_t max_reply_bytes_;
+  std::uint64_t reply_bytes_ = 0;  // Sum of Session::reply_bytes.
+  std::vector<Slot> slots_;        // Open-addressing hash table of sessions; the size is a power of two.
+  Slot last_;                      // Caches the last lookup, because reply() usually follows admit().
   std::vector<Waiting> waiting_;
   bool sorted_ = false;
 };

@@ -284,4 +284,21 @@ TEST_CASE("the session table matches a reference model under random operations, 
   }
 }
 
+TEST_CASE("sessions that never acknowledge lose their cached replies first, also after a restore") {
+  StandaloneArena arena(1U << 30U);
+  const std::string large(4'000'000, 'x');
+  for (std::uint64_t session = 1; session <= 24; ++session) {
+    SessionTable table(arena.arena(), Genesis());
+    const auto now_ns = static_cast<std::int64_t>(session) * 1'000'000'000;
+    REQUIRE(table.open(session, 99, route_a, now_ns));
+    REQUIRE(table.admit(session, 1, 0, now_ns).verdict == Verdict::fresh);
+    REQUIRE(table.reply(session, 1, reply(session == 1 ? std::string("small") : large)));
+    CHECK(table.admit(session, 1, 0, now_ns).verdict == Verdict::replied);
+  }
+  CHECK(arena.arena().header().high_water_bytes < 80U << 20U);
+  SessionTable table(arena.arena(), Genesis());
+  CHECK(table.admit(1, 1, 0, 0).verdict == Verdict::replied);
+  CHECK(table.admit(2, 1, 0, 0).verdict == Verdict::lost);
+}
+
 }  // namespace lockstep::session_table_test

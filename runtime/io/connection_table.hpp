@@ -14,6 +14,7 @@
 
 #include "runtime/io/network.hpp"
 #include "runtime/io/receive_buffers.hpp"
+#include "runtime/io/sockets.hpp"
 
 namespace lockstep::io {
 
@@ -43,6 +44,11 @@ class ConnectionTable {
     Connection& connection = slots_[slot];
     const bool alive = connection.fd >= 0 && connection.generation == static_cast<std::uint64_t>(id) >> 32;
     return alive ? &connection : nullptr;
+  }
+
+  [[nodiscard]] Endpoints endpoints(ConnectionId id) {
+    const Connection* const connection = find(id);
+    return connection == nullptr ? Endpoints{} : endpoints_of(connection->fd);
   }
 
   [[nodiscard]] static std::uint32_t slot_of(ConnectionId id) { return static_cast<std::uint32_t>(id); }

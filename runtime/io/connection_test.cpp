@@ -9,6 +9,7 @@
 #include <thread>
 
 #include "base/clock.hpp"
+#include "runtime/io/sockets.hpp"
 #include "runtime/io/testing/test_support.hpp"
 
 namespace lockstep::connection_test {
@@ -129,7 +130,8 @@ TEST_CASE("a listener backs off while file descriptors are exhausted") {
     // Accept attempts must be at least 100 ms apart.
     const auto rests = (std::chrono::steady_clock::now() - since) / std::chrono::milliseconds(100);
     CHECK(server.reactor().counters().accept_pauses <= 2 + static_cast<std::uint64_t>(rests));
-    CHECK(server.reactor().counters().completions == server.reactor().counters().accept_pauses);
+    const std::uint64_t per_attempt = backend == Backend::uring ? accepts_per_poll : 1;
+    CHECK(server.reactor().counters().completions == per_attempt * server.reactor().counters().accept_pauses);
     CHECK(server.accepted.empty());
     limit.restore();
     server.accept();

@@ -32,6 +32,12 @@ struct Endpoint {
   }
 };
 
+/// The numeric addresses of a connection's two ends.
+struct Endpoints {
+  Endpoint local;
+  Endpoint remote;
+};
+
 enum class NetworkEventKind : std::uint8_t {
   accepted,   ///< An inbound connection is open and being read.
   connected,  ///< An outbound connection is open and being read.
@@ -63,11 +69,13 @@ class Network {
   /// Sends all of `bytes`, then reports `sent`. Must not be called while a send of this connection is in flight.
   virtual void send(ConnectionId connection, std::span<const std::byte> bytes) = 0;
   /// Stops reading. Undelivered data, and an end of stream that follows it, is held until resume(). Events that poll()
-  /// has already returned stay valid.
+  /// has already returned stay valid. If paused connections hold too many receive buffers, data is delivered anyway.
   virtual void pause(ConnectionId connection) = 0;
   virtual void resume(ConnectionId connection) = 0;
   /// Closes a connection. Its only further event is `closed`, delivered once all its operations have finished.
   virtual void close(ConnectionId connection) = 0;
+  /// Returns a connection's addresses, or default values if they are unknown. Makes system calls.
+  [[nodiscard]] virtual Endpoints endpoints(ConnectionId) { return {}; }
 };
 
 }  // namespace lockstep::io

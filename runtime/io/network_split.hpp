@@ -35,6 +35,7 @@ class NetworkSplit {
     void pause(ConnectionId id) override { split_.network_.pause(id); }
     void resume(ConnectionId id) override { split_.network_.resume(id); }
     void close(ConnectionId id) override { split_.network_.close(id); }
+    Endpoints endpoints(ConnectionId id) override { return split_.network_.endpoints(id); }
 
    private:
     friend NetworkSplit;

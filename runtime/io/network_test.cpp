@@ -263,4 +263,28 @@ TEST_CASE("a failed connect reports its error") {
   });
 }
 
+TEST_CASE("a paused connection cannot hold all receive buffers") {
+  on_each_backend([](Backend backend) {
+    Server server(backend, {.receive_buffer_bytes = 64});
+    const Descriptor flooding = connect_to(server.port());
+    const ConnectionId paused = server.accept();
+    const auto bytes = pattern(40'000, 7);
+    server.network().pause(paused);
+    server.settle(2);
+    send_all(flooding.get(), bytes);
+    for (int i = 0; i != 50; ++i) {  // io_uring reads some data before it cancels each receive.
+      server.network().resume(paused);
+      server.network().pause(paused);
+      server.step();
+    }
+    const Descriptor socket = connect_to(server.port());
+    const ConnectionId other = server.accept();
+    CHECK(server.network().endpoints(other).local.port == server.port());
+    send_all(socket.get(), bytes);
+    server.until([&] { return server.received[other] == bytes; });
+    server.network().resume(paused);
+    server.until([&] { return server.received[paused] == bytes; });
+  });
+}
+
 }  // namespace lockstep::network_test

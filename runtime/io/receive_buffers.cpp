@@ -50,10 +50,12 @@ void ReceiveBuffers::hold(HeldBuffers& chain, std::span<const std::byte> data) {
     links_[chain.last].next = index;
   }
   chain.last = index;
+  ++held_;
 }
 
 std::span<const std::byte> ReceiveBuffers::pop_held(HeldBuffers& chain) {
   const std::uint32_t index = chain.first;
+  --held_;
   chain.first = links_[index].next;
   if (chain.empty()) chain.last = HeldBuffers::none;
   return buffer(index).first(links_[index].length);

@@ -31,6 +31,8 @@ class ReceiveBuffers {
   [[nodiscard]] Result<void> map(std::uint32_t count, std::uint32_t bytes);
 
   [[nodiscard]] std::uint32_t count() const { return count_; }
+  /// Returns the number of buffers that paused connections hold.
+  [[nodiscard]] std::uint32_t held() const { return held_; }
   [[nodiscard]] std::span<std::byte> buffer(std::uint32_t index) {
     return {memory_ + std::size_t{index} * bytes_, bytes_};
   }
@@ -52,6 +54,7 @@ class ReceiveBuffers {
   std::byte* memory_ = nullptr;
   std::size_t mapped_bytes_ = 0;
   std::uint32_t count_ = 0;
+  std::uint32_t held_ = 0;
   std::uint32_t bytes_ = 0;
   std::vector<Link> links_;
 };

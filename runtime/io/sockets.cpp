@@ -46,6 +46,29 @@ std::uint16_t port_of(const sockaddr_storage& address) {
   return ntohs(reinterpret_cast<const sockaddr_in&>(address).sin_port);
 }
 
+/// `get` is getsockname or getpeername.
+Endpoint read_endpoint(int socket, int (*get)(int, sockaddr*, socklen_t*)) {
+  sockaddr_storage storage{};
+  auto* const address = reinterpret_cast<sockaddr*>(&storage);
+  socklen_t length = sizeof storage;
+  char host[NI_MAXHOST];
+  if (get(socket, address, &length) != 0 ||
+      ::getnameinfo(address, length, host, sizeof host, nullptr, 0, NI_NUMERICHOST) != 0)
+    return {};
+  return {host, port_of(storage)};
+}
+
+/// Makes the kernel close an accepted connection whose remote host has been gone for two minutes. Also limits the data
+/// that the kernel queues for a client that does not read.
+void limit_accepted_sockets(int listener) {
+  const auto set = [&](int level, int name, int value) { ::setsockopt(listener, level, name, &value, sizeof value); };
+  set(SOL_SOCKET, SO_KEEPALIVE, 1);
+  set(IPPROTO_TCP, TCP_KEEPIDLE, 60);
+  set(IPPROTO_TCP, TCP_KEEPINTVL, 10);
+  set(IPPROTO_TCP, TCP_KEEPCNT, 6);
+  set(IPPROTO_TCP, TCP_NOTSENT_LOWAT, 128 << 10);
+}
+
 Result<ListeningSocket> listen_on_address(const Endpoint& at, const std::string& numeric_host) {
   auto addresses = LOCKSTEP_TRY(parse_numeric({numeric_host, at.port}));
   const addrinfo& address = *addresses;
@@ -60,6 +83,7 @@ Result<ListeningSocket> listen_on_address(const Endpoint& at, const std::string&
   if (at.shared) ::setsockopt(listener.get(), SOL_SOCKET, SO_REUSEPORT, &on, sizeof on);
   // Accepted sockets inherit this option, which saves a system call per connection.
   ::setsockopt(listener.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+  limit_accepted_sockets(listener.get());
   if (const int error = bind_and_listen(listener.get(), address); error != 0)
     return system_failure("listen", object, error);
 
@@ -95,6 +119,10 @@ Result<DialingSocket> open_dialer(const Endpoint& to, int flags) {
   std::memcpy(&dialer.to, found->ai_addr, found->ai_addrlen);
   dialer.to_bytes = found->ai_addrlen;
   return dialer;
+}
+
+Endpoints endpoints_of(int socket) {
+  return {read_endpoint(socket, ::getsockname), read_endpoint(socket, ::getpeername)};
 }
 
 bool is_accept_retryable(int error) {

@@ -29,10 +29,16 @@ struct DialingSocket {
 /// Creates a socket for connecting to the numeric address `to`. `flags` is passed to socket(2).
 [[nodiscard]] Result<DialingSocket> open_dialer(const Endpoint& to, int flags);
 
+/// Returns the addresses of a connected socket. An address that cannot be read has the default value.
+[[nodiscard]] Endpoints endpoints_of(int socket);
+
 /// Returns true if an accept error affects only one connection. After other errors, such as EMFILE, the listener must
 /// back off.
 [[nodiscard]] bool is_accept_retryable(int error);
 
 inline constexpr std::int64_t accept_pause_ns = 100'000'000;
+/// Connections that one listener accepts per poll. The owner closes surplus connections between polls, so a flood on
+/// one port cannot use up the descriptors of the other ports.
+inline constexpr int accepts_per_poll = 16;
 
 }  // namespace lockstep::io

@@ -42,8 +42,9 @@ struct CodecLimits {
 struct PerimeterMetrics {
   Counter connections;  ///< Connections currently open.
   Counter connections_total;
-  Counter connections_rejected_total;  ///< Rejected because of max_connections.
-  Counter cut_off_total;               ///< Clients disconnected for not reading replies.
+  Counter connections_rejected_total;  ///< Closed because of max_connections.
+  Counter memory_bytes;                ///< Size of the buffers of all connections.
+  Counter cut_off_total;               ///< Clients disconnected for not reading replies or holding too much memory.
   Counter overdue_total;               ///< Clients disconnected by the frame or handshake timeout.
   Counter received_bytes_total;
   Counter sent_bytes_total;

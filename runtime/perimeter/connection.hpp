@@ -21,6 +21,7 @@
 
 namespace lockstep {
 
+struct Connection;
 struct RespSession;
 
 enum class CodecKind : std::uint8_t { native, resp };
@@ -29,8 +30,25 @@ enum class CodecKind : std::uint8_t { native, resp };
 enum class Hold : std::uint8_t {
   none,
   capacity,  ///< The node's request or query queue is full.
-  replies,   ///< max_in_flight requests are outstanding.
+  replies,   ///< `allowance` requests are outstanding.
   ended,     ///< The connection is closing; input is ignored.
+};
+
+/// A connection's entry in a DeadlineList.
+struct DeadlineLink {
+  std::int64_t at_ns = 0;  ///< Monotonic deadline, or 0 if the connection is not in the list.
+  Connection* previous = nullptr;
+  Connection* next = nullptr;
+};
+
+/// What a connection uses of the resources that all clients share. Maintained by ClientShares.
+struct ConnectionUsage {
+  std::uint64_t serial = 0;  ///< Higher for a newer connection.
+  std::uint64_t source = 0;  ///< Hash of the client's IP address.
+  std::uint64_t uses = 0;    ///< Reads that completed at least one frame.
+  std::int64_t last_use_ns = 0;
+  std::size_t memory_bytes = 0;
+  std::uint32_t window = 0;  ///< Requests that the connection may have in flight even if the node is busy.
 };
 
 struct Connection {
@@ -40,6 +58,7 @@ struct Connection {
   std::uint64_t secret = 0;                      ///< Token that the client must present to resume its session.
   std::uint32_t capabilities = 0;                ///< Feature flags agreed in the native protocol's handshake.
   std::uint32_t in_flight = 0;                   ///< Requests, queries and session records awaiting a reply.
+  std::uint32_t allowance = 0;                   ///< The current limit on `in_flight`.
   CodecKind codec = CodecKind::native;
   Hold hold = Hold::none;
   bool handshake_done = false;   ///< The client has sent the native protocol's hello frame.
@@ -50,9 +69,10 @@ struct Connection {
   bool close_when_flushed = false;
   bool closing = false;                ///< close() was called.
   std::int64_t close_deadline_ns = 0;  ///< Monotonic time at which a closing connection stops waiting to flush.
-  std::int64_t frame_deadline_ns = 0;  ///< Monotonic deadline to receive the rest of a frame or handshake, or 0.
-  Connection* deadline_prev = nullptr;
-  Connection* deadline_next = nullptr;
+  DeadlineLink frame_deadline;         ///< For receiving the rest of a frame or handshake.
+  DeadlineLink send_deadline;          ///< For completing the send in flight.
+  ConnectionUsage usage;
+  std::size_t sent_bytes = 0;         ///< Bytes at the start of `outgoing` that have been sent.
   std::string input;                  ///< A partial frame, or input buffered while paused.
   std::string outgoing;               ///< Bytes being sent.
   std::string output;                 ///< Bytes for the next send.
@@ -64,7 +84,7 @@ struct Connection {
   Connection(Connection&&) noexcept;
   Connection& operator=(Connection&&) noexcept;
 
-  [[nodiscard]] std::size_t unsent_bytes() const { return outgoing.size() + output.size(); }
+  [[nodiscard]] std::size_t unsent_bytes() const { return outgoing.size() - sent_bytes + output.size(); }
 };
 
 class ConnectionTable {

@@ -95,6 +95,7 @@ Admission Intake::submit_session(RecordKind kind, std::uint64_t session, std::ui
   header.timestamp_ns = arrival_ns;
   header.check = record_check(header, payload);
   if (routes_.sequencer != nullptr) {
+    if (!routes_.sequencer->make_room_for(header)) return Admission::no_capacity;
     std::byte* const at = routes_.sequencer->claim(payload.size());
     if (at == nullptr) return Admission::no_capacity;
     copy(at, payload);

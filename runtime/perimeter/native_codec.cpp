@@ -83,7 +83,7 @@ Consumed::Then NativeCodec::take(Connection& connection, const FrameHeader& head
   if (header.kind == FrameKind::hello) return take_hello(connection, payload, arrival_ns);
   if (connection.opening) return Then::wait_replies;
   if (header.kind == FrameKind::goodbye) return take_goodbye(connection, arrival_ns);
-  if (connection.in_flight >= limits_.native_in_flight()) return Then::wait_replies;
+  if (connection.in_flight >= connection.allowance) return Then::wait_replies;
   return take_message(connection, header, payload, arrival_ns);
 }
 

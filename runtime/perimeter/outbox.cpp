@@ -7,7 +7,7 @@
 namespace lockstep {
 namespace {
 
-constexpr std::size_t spare_buffers = 256;
+constexpr std::size_t max_spare_bytes = 16U << 20;
 /// Larger buffers are freed instead of pooled.
 constexpr std::size_t largest_kept_bytes = 256 * 1024;
 constexpr std::size_t first_bytes = 4096;
@@ -21,14 +21,16 @@ std::string Outbox::take_buffer() {
   } else {
     buffer.swap(spare_.back());
     spare_.pop_back();
+    spare_bytes_ -= buffer.capacity();
   }
   return buffer;
 }
 
 void Outbox::release_buffer(std::string& buffer) {
   std::string taken = std::exchange(buffer, std::string());
-  if (taken.capacity() < first_bytes || taken.capacity() > largest_kept_bytes || spare_.size() == spare_buffers) return;
+  if (taken.capacity() < first_bytes || taken.capacity() > largest_kept_bytes || spare_bytes_ > max_spare_bytes) return;
   taken.clear();
+  spare_bytes_ += taken.capacity();
   spare_.push_back(std::move(taken));
 }
 
@@ -38,38 +40,46 @@ void Outbox::mark(Connection& connection) {
   if (connection.output.capacity() < first_bytes) connection.output = take_buffer();
 }
 
-void Outbox::flush(std::vector<Connection*>& cut_off) {
+void Outbox::flush(std::int64_t now_ns) {
   for (Connection* const connection : dirty_) {
     connection->dirty = false;
-    if (connection->closing) continue;
-    if (connection->unsent_bytes() > max_output_bytes_) {
-      cut_off.push_back(connection);
-      continue;
-    }
-    if (connection->sending) continue;
-    if (connection->output.empty()) {
-      release_buffer(connection->output);
-      continue;
-    }
-    connection->outgoing.swap(connection->output);
-    connection->sending = true;
-    bytes_sent_ += connection->outgoing.size();
-    network_.send(connection->id, std::as_bytes(std::span(connection->outgoing)));
+    if (connection->output.empty()) release_buffer(connection->output);
+    if (connection->closing || connection->sending) continue;
+    if (connection->outgoing.empty()) connection->outgoing.swap(connection->output);
+    if (!connection->outgoing.empty()) send_piece(*connection, now_ns);
   }
   dirty_.clear();
 }
 
+void Outbox::send_piece(Connection& connection, std::int64_t now_ns) {
+  const auto piece = std::string_view(connection.outgoing).substr(connection.sent_bytes, piece_bytes);
+  connection.sending = true;
+  bytes_sent_ += piece.size();
+  deadlines_.start(connection, now_ns);
+  network_.send(connection.id, std::as_bytes(std::span(piece)));
+}
+
 void Outbox::sent(Connection& connection) {
   connection.sending = false;
-  release_buffer(connection.outgoing);
-  if (!connection.output.empty() && !connection.dirty) mark(connection);
+  deadlines_.stop(connection);
+  connection.sent_bytes += piece_bytes;
+  if (connection.sent_bytes >= connection.outgoing.size()) {
+    connection.sent_bytes = 0;
+    release_buffer(connection.outgoing);
+  }
+  if (connection.unsent_bytes() != 0 && !connection.dirty) mark(connection);
+}
+
+void Outbox::discard(Connection& connection) {
+  deadlines_.stop(connection);
+  release_buffer(connection.input);
+  release_buffer(connection.output);
 }
 
 void Outbox::forget(Connection& connection) {
   if (connection.dirty) std::erase(dirty_, &connection);
-  release_buffer(connection.input);
+  discard(connection);
   release_buffer(connection.outgoing);
-  release_buffer(connection.output);
 }
 
 }  // namespace lockstep

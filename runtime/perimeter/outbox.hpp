@@ -5,7 +5,7 @@
 /// flight; further output collects in a second buffer. Buffers are pooled, so memory scales with traffic rather than
 /// connection count.
 ///
-/// A client with more than `max_output_bytes` unsent is disconnected, so a slow reader cannot stall the node.
+/// Large output is sent in pieces, each with its own deadline, so only a client that stops reading times out.
 ///
 /// Client I/O thread only.
 
@@ -16,12 +16,17 @@
 
 #include "runtime/io/network.hpp"
 #include "runtime/perimeter/connection.hpp"
+#include "runtime/perimeter/deadline_list.hpp"
 
 namespace lockstep {
 
 class Outbox {
  public:
-  Outbox(io::Network& network, std::size_t max_output_bytes) : network_(network), max_output_bytes_(max_output_bytes) {}
+  using SendDeadlines = DeadlineList<&Connection::send_deadline>;
+  static constexpr std::size_t piece_bytes = 1U << 20;
+
+  Outbox(io::Network& network, std::size_t max_output_bytes, std::int64_t send_timeout_ns)
+      : network_(network), max_output_bytes_(max_output_bytes), deadlines_(send_timeout_ns) {}
 
   /// Returns the connection's output buffer, valid until flush().
   [[nodiscard]] std::string& open(Connection& connection) {
@@ -29,28 +34,34 @@ class Outbox {
     return connection.output;
   }
 
-  /// Sends buffered output. Connections over the output limit are added to `cut_off` instead.
-  void flush(std::vector<Connection*>& cut_off);
+  /// Sends buffered output.
+  void flush(std::int64_t now_ns);
   /// Handles a send completion.
   void sent(Connection& connection);
 
   /// Returns an empty buffer, from the pool if possible.
   [[nodiscard]] std::string take_buffer();
   void release_buffer(std::string& buffer);
+  /// Reclaims the buffers of a closing connection, except the one that the network may still read.
+  void discard(Connection& connection);
   /// Reclaims the buffers of a connection that is about to be released.
   void forget(Connection& connection);
 
+  [[nodiscard]] const SendDeadlines& deadlines() const { return deadlines_; }
   [[nodiscard]] std::size_t max_output_bytes() const { return max_output_bytes_; }
   [[nodiscard]] std::uint64_t bytes_sent() const { return bytes_sent_; }
 
  private:
   void mark(Connection& connection);
+  void send_piece(Connection& connection, std::int64_t now_ns);
 
   io::Network& network_;
   std::size_t max_output_bytes_;
+  SendDeadlines deadlines_;
   std::uint64_t bytes_sent_ = 0;
   std::vector<Connection*> dirty_;
   std::vector<std::string> spare_;
+  std::size_t spare_bytes_ = 0;
 };
 
 }  // namespace lockstep

@@ -12,6 +12,9 @@
 namespace lockstep {
 namespace {
 
+/// Extra table slots for evicted connections, which keep their slot until the network reports them closed.
+constexpr std::uint32_t closing_slots = 128;
+
 std::span<const std::byte> bytes_of(const std::string& text) {
   return std::as_bytes(std::span(text));
 }
@@ -30,14 +33,18 @@ Perimeter::Perimeter(io::Network& network, const Application& application, Intak
                      const Options& options)
     : network_(network),
       options_(options),
-      connections_(options.max_connections, options.incarnation, options.index),
+      connections_(options.max_connections + closing_slots, options.incarnation, options.index),
+      shares_(connections_, options.shares),
       intake_(application, std::move(routes), options.max_payload_bytes),
-      outbox_(network, options.max_output_bytes),
+      outbox_(network, options.max_output_bytes, options.frame_timeout_ns),
       native_(intake_, outbox_, metrics_, options.codec, options.schema_id,
               options.draw_secret != nullptr ? options.draw_secret : random_secret),
       frames_(options.frame_timeout_ns),
       was_leader_(intake_.may_sequence()) {
-  if (options.resp) resp_.emplace(intake_, outbox_, metrics_, options.codec, *options.resp);
+  const auto address_of = [this](io::ConnectionId id) {
+    return options_.advertised_resp.value_or(network_.endpoints(id).local);
+  };
+  if (options.resp) resp_.emplace(address_of, intake_, outbox_, metrics_, options.codec, *options.resp);
 }
 
 Result<io::Endpoint> Perimeter::listen(const io::Endpoint& at, CodecKind codec) {
@@ -54,6 +61,7 @@ void Perimeter::request_stop(std::int64_t deadline_ns) {
 
 int Perimeter::do_work(const Now& now) {
   now_ = now;
+  if (resp_) resp_->begin_poll();
   int done = drain_replies();
   follow_leadership();
   done += intake_.release_queries();
@@ -62,17 +70,22 @@ int Perimeter::do_work(const Now& now) {
   intake_.flush();
   close_timed_out();
   step_stop();
-  flush_output();
+  outbox_.flush(now.steady_ns);
   close_ended();
   metrics_.connections.set(connections_.count());
+  metrics_.memory_bytes.set(shares_.memory_bytes());
   metrics_.sent_bytes_total.set(outbox_.bytes_sent());
   return done;
 }
 
+/// Takes a bounded amount from each ring, so that large replies cannot delay the journal and the peers on this thread.
 int Perimeter::drain_replies() {
   int done = 0;
   for (ByteRing* const ring : replies_) {
-    for (std::span<const std::byte> frame = ring->peek(); !frame.empty(); frame = ring->peek()) {
+    for (std::size_t bytes = 0; bytes < Outbox::piece_bytes;) {
+      const std::span<const std::byte> frame = ring->peek();
+      if (frame.empty()) break;
+      bytes += frame.size();
       deliver(frame);
       ring->release();
       ++done;
@@ -88,6 +101,7 @@ void Perimeter::deliver(std::span<const std::byte> frame) {
   Connection* const connection = connections_.find_session(reply.route);
   if (connection == nullptr || connection->closing) {
     metrics_.orphans_total.add();
+    shares_.note_orphan(now_.steady_ns);
     return;
   }
   metrics_.replies_total.add();
@@ -102,19 +116,24 @@ void Perimeter::deliver(std::span<const std::byte> frame) {
   connection->in_flight -= replied;
   in_flight_ -= replied;
   connection->timer.finish(replied, now_.steady_ns, metrics_.request_latency);
-  const std::uint32_t limit =
-      connection->codec == CodecKind::native ? options_.codec.native_in_flight() : options_.codec.max_in_flight;
-  if (connection->hold == Hold::replies && connection->in_flight <= limit / 2) hold(*connection, Hold::capacity);
+  ClientShares::note_reply(*connection, reply.length);
+  if (connection->hold == Hold::replies && connection->in_flight <= connection->allowance / 2)
+    hold(*connection, Hold::capacity);
   if (ends || (connection->close_when_idle && connection->in_flight == 0)) end(*connection);
+  limit_memory(*connection);
 }
 
 int Perimeter::retry_held() {
   std::size_t tried = 0;
   while (tried != held_.size()) {
     Connection& connection = *held_[tried];
+    const std::size_t bytes_before = connection.input.size();
     if (connection.hold == Hold::capacity) feed(connection, bytes_of(connection.input));
-    if (connection.hold == Hold::capacity) break;  // Still blocked; preserve FIFO order.
+    if (connection.hold == Hold::capacity && connection.input.size() == bytes_before) break;
     ++tried;
+    if (connection.hold != Hold::capacity) continue;
+    held_.push_back(&connection);  // The connection has had its turn.
+    break;
   }
   held_.erase(held_.begin(), held_.begin() + static_cast<std::ptrdiff_t>(tried));
   return static_cast<int>(tried);
@@ -135,6 +154,7 @@ int Perimeter::take_events() {
         break;
       case io::NetworkEventKind::sent:
         outbox_.sent(*connection);
+        limit_memory(*connection);
         break;
       case io::NetworkEventKind::closed:
         on_closed(*connection);
@@ -154,6 +174,13 @@ void Perimeter::on_accepted(const io::NetworkEvent& event) {
     network_.close(event.connection);
     return;
   }
+  if (shares_.count() == options_.max_connections) {
+    for (Connection* const victim : shares_.slot_victims()) {
+      metrics_.connections_rejected_total.add();
+      close(*victim);
+    }
+  }
+  shares_.add(*connection, network_.endpoints(event.connection).remote.host, now_.steady_ns);
   connection->codec = listeners_[event.listener];
   metrics_.connections_total.add();
   update_frame_deadline(*connection, true);
@@ -169,6 +196,7 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
   }
   if (connection.input.empty()) connection.input = outbox_.take_buffer();
   connection.input.append(reinterpret_cast<const char*>(bytes.data()), bytes.size());
+  limit_memory(connection);
   if (connection.hold != Hold::none) return;
   if (held_.empty())
     feed(connection, bytes_of(connection.input));
@@ -178,6 +206,9 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
 
 void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
   const std::uint32_t in_flight_before = connection.in_flight;
+  const std::uint32_t max_in_flight =
+      connection.codec == CodecKind::native ? options_.codec.native_in_flight() : options_.codec.max_in_flight;
+  connection.allowance = std::min(max_in_flight, shares_.allowance(connection, in_flight_, now_.steady_ns));
   const Consumed consumed = connection.codec == CodecKind::native ? native_.consume(connection, bytes, now_.real_ns)
                                                                   : resp_->consume(connection, bytes, now_);
   in_flight_ += connection.in_flight - in_flight_before;
@@ -203,21 +234,28 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
       break;
   }
   update_frame_deadline(connection, consumed.bytes != 0);
+  if (consumed.bytes != 0) {
+    ++connection.usage.uses;
+    connection.usage.last_use_ns = now_.steady_ns;
+  }
+  limit_memory(connection);
 }
 
 /// Starts or stops the timeout for receiving a complete frame. `restart` indicates a new frame. A paused connection has
 /// no timeout, because the rest of its frame may be unread in the socket buffer.
 void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
-  const bool unfinished =
-      !connection.input.empty() || (connection.codec == CodecKind::native && !connection.handshake_done);
+  const bool unfinished = !connection.input.empty() ||
+                          (connection.codec == CodecKind::native && !connection.handshake_done) ||
+                          (connection.resp != nullptr && connection.resp->has_large_transaction());
   if (connection.hold != Hold::none || !unfinished)
     frames_.stop(connection);
-  else if (restart || connection.frame_deadline_ns == 0)
+  else if (restart || connection.frame_deadline.at_ns == 0)
     frames_.start(connection, now_.steady_ns);
 }
 
-/// Closes connections whose frame timeout has expired, so that they cannot occupy a slot forever.
+/// Closes connections that take too long to send a frame or to read their replies.
 void Perimeter::close_timed_out() {
+  while (Connection* const connection = outbox_.deadlines().overdue(now_.steady_ns)) cut_off(*connection);
   while (Connection* const connection = frames_.overdue(now_.steady_ns)) {
     metrics_.overdue_total.add();
     end(*connection);
@@ -260,28 +298,48 @@ void Perimeter::end(Connection& connection) {
 }
 
 void Perimeter::close(Connection& connection) {
-  if (std::exchange(connection.closing, true)) return;
-  frames_.stop(connection);
-  in_flight_ -= std::exchange(connection.in_flight, 0U);
+  if (connection.closing) return;
+  retire(connection);
   network_.close(connection.id);
 }
 
+/// Releases everything that the connection holds, except its table slot and a send in flight.
+void Perimeter::retire(Connection& connection) {
+  connection.closing = true;
+  connection.hold = Hold::ended;
+  connection.resp.reset();
+  frames_.stop(connection);
+  outbox_.discard(connection);
+  shares_.remove(connection, now_.steady_ns);
+  in_flight_ -= std::exchange(connection.in_flight, 0U);
+}
+
 void Perimeter::on_closed(Connection& connection) {
-  in_flight_ -= connection.in_flight;
+  if (!connection.closing) retire(connection);
   std::erase(held_, &connection);
   if (connection.close_when_flushed) std::erase(ended_, &connection);
-  frames_.stop(connection);
   outbox_.forget(connection);
   connections_.release(connection);
 }
 
-void Perimeter::flush_output() {
-  outbox_.flush(cut_off_);
-  for (Connection* const connection : cut_off_) {
-    metrics_.cut_off_total.add();
-    close(*connection);
-  }
-  cut_off_.clear();
+/// Enforces the memory limits after the connection's buffers have changed. May close any connection.
+void Perimeter::limit_memory(Connection& connection) {
+  if (connection.closing) return;
+  if (connection.unsent_bytes() > options_.max_output_bytes) return cut_off(connection);
+  shares_.measure(connection);
+  if (shares_.exceeds_memory()) reclaim_memory();
+}
+
+[[gnu::cold]] void Perimeter::reclaim_memory() {
+  const auto stalled_ns = [this](const Connection& each) {
+    return std::max(frames_.waited_ns(each, now_.steady_ns), outbox_.deadlines().waited_ns(each, now_.steady_ns));
+  };
+  for (Connection* const victim : shares_.memory_victims(stalled_ns)) cut_off(*victim);
+}
+
+void Perimeter::cut_off(Connection& connection) {
+  metrics_.cut_off_total.add();
+  close(connection);
 }
 
 void Perimeter::close_ended() {
@@ -289,7 +347,7 @@ void Perimeter::close_ended() {
     if (connection->unsent_bytes() == 0 || connection->close_deadline_ns <= now_.steady_ns) close(*connection);
   std::erase_if(ended_, [](const Connection* connection) { return connection->closing; });
   deadline_ns_ = stop_ == Stop::draining ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
-  deadline_ns_ = std::min(deadline_ns_, frames_.next_ns());
+  deadline_ns_ = std::min({deadline_ns_, frames_.next_ns(), outbox_.deadlines().next_ns()});
   for (const Connection* const connection : ended_)
     deadline_ns_ = std::min(deadline_ns_, connection->close_deadline_ns);
 }

@@ -7,11 +7,11 @@
 ///     requests:  Network ──▶ codec ──▶ Intake ──▶ sequencer
 ///     replies:   executors ──▶ codec ──▶ Outbox ──▶ Network
 ///
-/// When the sequencer or an executor is full, connections are paused and later resumed in FIFO order. Backpressure
+/// When the sequencer or an executor is full, connections are paused and later resumed in turn. Backpressure
 /// never drops a sequenced request. Reply rings are always drained, so executors never wait for clients.
 ///
-/// Limits apply to connection count, frame size, in-flight requests, unsent output and the time to complete a frame.
-/// There is no idle timeout between frames.
+/// A client must finish each frame, and read its replies, within a timeout. ClientShares bounds what all clients hold
+/// together. An idle connection stays open unless its slot is needed.
 ///
 /// Native clients use durable sessions; hello and goodbye complete when their journal records execute. RESP clients use
 /// ephemeral sessions (see frames.hpp).
@@ -28,9 +28,10 @@
 #include "base/error.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/io/network.hpp"
+#include "runtime/perimeter/client_shares.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
-#include "runtime/perimeter/frame_deadlines.hpp"
+#include "runtime/perimeter/deadline_list.hpp"
 #include "runtime/perimeter/intake.hpp"
 #include "runtime/perimeter/native_codec.hpp"
 #include "runtime/perimeter/outbox.hpp"
@@ -46,13 +47,15 @@ class Perimeter final : public Agent {
     std::size_t max_output_bytes = 16U << 20;        ///< A client with more unsent output is disconnected.
     std::size_t max_payload_bytes = 64U << 10;       ///< Maximum payload size of one client message.
     std::int64_t linger_ns = 2'000'000'000;          ///< Time allowed to flush output before closing.
-    std::int64_t frame_timeout_ns = 30'000'000'000;  ///< Time allowed to complete a frame or the handshake.
+    std::int64_t frame_timeout_ns = 30'000'000'000;  ///< Time allowed to complete a frame, handshake or send.
     CodecLimits codec;
+    ClientShares::Limits shares;
     std::uint64_t incarnation = 1;  ///< The node's start count; keeps session ids unique across restarts.
     std::uint8_t index = 0;         ///< Index of this client I/O thread, embedded in session ids.
     std::uint64_t schema_id = 0;
     NativeCodec::DrawSecret draw_secret = nullptr;  ///< Generates session secrets. If null, getrandom(2) is used.
     std::optional<resp::Application> resp;          ///< RESP command mapping; required for a RESP listener.
+    std::optional<io::Endpoint> advertised_resp;    ///< Overrides the address that SENTINEL reports.
   };
 
   Perimeter(io::Network& network, const Application& application, Intake::Routes routes, const Options& options);
@@ -89,7 +92,10 @@ class Perimeter final : public Agent {
   void hold(Connection& connection, Hold hold);
   void end(Connection& connection);
   void close(Connection& connection);
-  void flush_output();
+  void retire(Connection& connection);
+  void limit_memory(Connection& connection);
+  void reclaim_memory();
+  void cut_off(Connection& connection);
   void close_ended();
   void update_frame_deadline(Connection& connection, bool restart);
   void close_timed_out();
@@ -100,6 +106,7 @@ class Perimeter final : public Agent {
   Options options_;
   PerimeterMetrics metrics_;
   ConnectionTable connections_;
+  ClientShares shares_;
   Intake intake_;
   Outbox outbox_;
   NativeCodec native_;
@@ -110,9 +117,8 @@ class Perimeter final : public Agent {
   Now now_;                         ///< Time of the current poll iteration.
   std::vector<Connection*> held_;   ///< Connections paused by backpressure, oldest first; some may be closing.
   std::vector<Connection*> ended_;  ///< Connections that will close once their output is sent.
-  FrameDeadlines frames_;
-  std::vector<Connection*> cut_off_;  ///< Connections over the output limit in this iteration.
-  std::uint64_t in_flight_ = 0;       ///< Requests awaiting a reply, across all connections.
+  DeadlineList<&Connection::frame_deadline> frames_;
+  std::uint64_t in_flight_ = 0;  ///< Requests awaiting a reply, across all connections.
   std::int64_t deadline_ns_ = INT64_MAX;
 
   bool was_leader_;  ///< Whether the node accepted requests as leader in the previous poll iteration.

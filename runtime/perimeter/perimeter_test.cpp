@@ -340,22 +340,6 @@ TEST_CASE_FIXTURE(Connected, "a reply to a closed connection is dropped even if 
   CHECK(fixture.read(next).empty());
 }
 
-TEST_CASE("connections over the limit are rejected until a slot is freed") {
-  PerimeterFixture::Options options;
-  options.perimeter.max_connections = 2;
-  PerimeterFixture fixture(options);
-  const auto first = fixture.connect_client();
-  fixture.connect_client();
-  const auto third = fixture.network.connect();
-  fixture.poll_times(2);
-  CHECK_FALSE(fixture.network.is_open(third));
-  CHECK(fixture.perimeter.metrics().connections_rejected_total.value() == 1);
-  fixture.network.client_closes(first);
-  fixture.poll_times(2);
-  fixture.connect_client();
-  CHECK(fixture.handshake.header.kind == FrameKind::hello_ok);
-}
-
 TEST_CASE_FIXTURE(Connected, "a query goes to the executor that owns the actor and is never journaled") {
   const std::string payload = payload_of<GetBalance>(std::uint64_t{6});
   fixture.send_and_poll(client, message_frame<GetBalance>(FrameKind::query, 3, 6, payload));
@@ -388,6 +372,7 @@ TEST_CASE("a node that does not serve queries rejects them as unsupported") {
 TEST_CASE("a full query ring pauses the connection without losing queries") {
   PerimeterFixture::Options options;
   options.perimeter.codec.reply_window = 4096;
+  options.perimeter.shares.shared_in_flight = 4096;
   PerimeterFixture fixture(options);
   const auto client = fixture.connect_client();
   const std::string payload = payload_of<GetBalance>(std::uint64_t{6});

@@ -18,6 +18,13 @@ std::string query_frame(std::uint64_t request, std::uint8_t flags = 0) {
   return message_frame<GetBalance>(FrameKind::query, request, 6, payload_of<GetBalance>(std::uint64_t{6}), flags);
 }
 
+/// Lets a few new clients fill the query queue.
+Perimeter::Options without_windows() {
+  Perimeter::Options options;
+  options.shares.shared_in_flight = 4096;
+  return options;
+}
+
 /// The client I/O layer of a cluster member, with one connected client that has no session.
 struct MemberFixture {
   explicit MemberFixture(bool leads) {
@@ -36,7 +43,7 @@ struct MemberFixture {
   void pass_round() { leadership.reads.passed = ++leadership.reads.begun; }
 
   Leadership leadership;
-  PerimeterFixture fixture{{.leadership = &leadership}};
+  PerimeterFixture fixture{{.perimeter = without_windows(), .leadership = &leadership}};
   io::ConnectionId reader{};
 };
 

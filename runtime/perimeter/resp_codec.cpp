@@ -13,6 +13,12 @@
 namespace lockstep {
 namespace {
 
+/// Commands such as PING never wait for the journal, so only this limit keeps them from occupying the thread.
+constexpr std::uint32_t local_commands_per_poll = 4096;
+
+constexpr std::string_view oversized_transaction =
+    "-ERR the transaction is larger than [genesis] message_bytes; split it, or pipeline without MULTI\r\n";
+
 /// Derives the command size limit, allowing for RESP framing around each argument.
 RespLimits limits_for(std::size_t max_payload_bytes) {
   RespLimits limits;
@@ -23,9 +29,10 @@ RespLimits limits_for(std::size_t max_payload_bytes) {
 
 }  // namespace
 
-RespCodec::RespCodec(Intake& intake, Outbox& outbox, PerimeterMetrics& metrics, const CodecLimits& limits,
-                     const resp::Application& application)
-    : intake_(intake),
+RespCodec::RespCodec(AddressOf address_of, Intake& intake, Outbox& outbox, PerimeterMetrics& metrics,
+                     const CodecLimits& limits, const resp::Application& application)
+    : address_of_(std::move(address_of)),
+      intake_(intake),
       outbox_(outbox),
       metrics_(metrics),
       limits_(limits),
@@ -44,10 +51,12 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
   Consumed consumed;
   while (consumed.bytes != text.size()) {
     // Stop reading once out-of-order replies fill half the output limit, because a client over it is disconnected.
-    if (session.count >= limits_.max_in_flight || session.early_bytes >= outbox_.max_output_bytes() / 2) {
+    if (connection.in_flight >= connection.allowance || session.count >= limits_.max_in_flight ||
+        session.early_bytes >= outbox_.max_output_bytes() / 2) {
       consumed.then = Then::wait_replies;
       return consumed;
     }
+    if (local_commands_ >= local_commands_per_poll) return {consumed.bytes, Then::wait_capacity};
     const RespParsed parsed = parser_.parse(text.substr(consumed.bytes), session.scan);
     if (parsed.status == RespParsed::Status::incomplete) return consumed;
     if (parsed.status == RespParsed::Status::broken) {
@@ -56,7 +65,10 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
       consumed.then = Then::drain;
       return consumed;
     }
-    if (!parser_.arguments().empty()) consumed.then = run(connection, now);
+    if (parser_.arguments().empty())
+      ++local_commands_;
+    else
+      consumed.then = run(connection, now);
     if (consumed.then == Then::wait_capacity) return consumed;
     consumed.bytes += parsed.bytes;
     if (consumed.then != Then::more) return consumed;
@@ -64,42 +76,111 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
   return consumed;
 }
 
-Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
-  const std::span<const std::string_view> arguments = parser_.arguments();
-  reply_.clear();
-  resp::Command command(uppercase_name(arguments[0]), arguments, connection.resp->database, builder_, reply_);
+/// Returns false, with an error in reply_, if `call` throws.
+template <class Call>
+bool RespCodec::call_application(const Call& call) {
   try {
-    application_.translate(command);
-  } catch (const TrapError& trap) {  // translate() tried to build an invalid or oversized actor message.
+    call();
+    return true;
+  } catch (const TrapError& trap) {  // The application tried to build an invalid or oversized actor message.
     detail::clear_trap();
     reply_ = rejection_reply(trap.kind == TrapKind::misuse ? wire::WireError::verification_failed
                                                            : wire::WireError::too_large);
-    reply_now(connection, reply_);
-    return Then::more;
   } catch (...) {
-    reply_now(connection, "-ERR the command was not executed, because translate() threw an exception\r\n");
-    return Then::more;
+    reply_ = "-ERR the command was not executed, because translate() threw an exception\r\n";
   }
-  return run_translated(connection, command, now);
+  return false;
 }
 
-Consumed::Then RespCodec::run_translated(Connection& connection, resp::Command& command, const Now& now) {
-  if (command.is_forwarded()) return ask(connection, command, now);
-  bool ends = false;
-  if (!command.has_reply()) {
-    const RespServerInfo info{metrics_.connections.value(), metrics_.requests_total.value(),
-                              static_cast<std::uint64_t>(now.steady_ns - started_ns_) / 1'000'000'000,
-                              application_.databases, connection.session};
-    ends = reply_to_server_command(command, *connection.resp, info);
-  }
-  if (!command.has_reply()) {
-    constexpr std::size_t longest_echo = 128;
-    std::string name(parser_.arguments()[0].substr(0, longest_echo));
-    std::ranges::replace_if(name, [](char c) { return c < ' ' || c > '~'; }, '?');
-    resp::Writer(reply_).error(fmt::format("ERR unknown command '{}'", name));
+Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
+  const RespSession& session = *connection.resp;
+  const std::span<const std::string_view> arguments = parser_.arguments();
+  reply_.clear();
+  resp::Command command(uppercase_name(arguments[0]), arguments, session.database, builder_, reply_, session.protocol);
+  if (session.transaction != nullptr && name_ != "QUIT") return run_in_transaction(connection, command, now);
+  if (call_application([&] { application_.translate(command); })) {
+    if (command.is_forwarded()) return ask(connection, command, now);
+    if (!command.has_reply()) (void)run_built_in(connection, command, now);
   }
   reply_now(connection, reply_);
-  return ends ? Then::drain : Then::more;
+  return name_ == "QUIT" ? Then::drain : Then::more;
+}
+
+/// Writes the command's reply to reply_. Returns false if the command is unknown.
+bool RespCodec::run_built_in(Connection& connection, resp::Command& command, const Now& now) {
+  const RespServerInfo info{.connections = metrics_.connections.value(),
+                            .commands = metrics_.requests_total.value(),
+                            .uptime_seconds = static_cast<std::uint64_t>(now.steady_ns - started_ns_) / 1'000'000'000,
+                            .databases = application_.databases,
+                            .session = connection.session,
+                            .is_leader = intake_.may_sequence() && !intake_.is_halted(),
+                            .has_transactions = application_.combine != nullptr,
+                            .address = [&] { return address_of_(connection.id); }};
+  reply_to_server_command(command, *connection.resp, info, reply_);
+  if (!reply_.empty()) return true;
+  constexpr std::size_t longest_echo = 128;
+  std::string name(parser_.arguments()[0].substr(0, longest_echo));
+  std::ranges::replace_if(name, [](char c) { return c < ' ' || c > '~'; }, '?');
+  command.reply().error(fmt::format("ERR unknown command '{}'", name));
+  return false;
+}
+
+Consumed::Then RespCodec::run_in_transaction(Connection& connection, resp::Command& command, const Now& now) {
+  std::unique_ptr<RespTransaction>& transaction = connection.resp->transaction;
+  if (name_ == "EXEC") return exec(connection, command, now);
+  if (name_ == "DISCARD" && command.arguments().empty()) {
+    transaction.reset();
+    command.reply().simple("OK");
+  } else if (name_ == "MULTI" && command.arguments().empty()) {
+    command.reply().error("ERR MULTI calls can not be nested");
+  } else if (enqueue(connection, command, now)) {
+    reply_ = "+QUEUED\r\n";
+  } else {
+    transaction->abort();
+  }
+  reply_now(connection, reply_);
+  return Then::more;
+}
+
+/// Adds a command to the open transaction. Returns false, with an error in reply_, if the transaction must abort.
+bool RespCodec::enqueue(Connection& connection, resp::Command& command, const Now& now) {
+  RespTransaction& transaction = *connection.resp->transaction;
+  const auto reject = [&](std::string_view error) {
+    reply_ = error;
+    return false;
+  };
+  // These commands change the connection at once, which DISCARD could not undo.
+  if (name_ == "SELECT" || name_ == "HELLO" || name_ == "CLIENT")
+    return reject("-ERR Command not allowed inside a transaction\r\n");
+  if (!call_application([&] { application_.translate(command); })) return false;
+  if (command.is_forwarded()) {
+    if (!transaction.add_message(command)) return reject("-ERR all commands of a transaction must use one actor\r\n");
+  } else {
+    if ((!command.has_reply() && !run_built_in(connection, command, now)) || command.is_malformed()) return false;
+    transaction.add_reply(reply_);
+  }
+  // The factor allows for padding and spare capacity. exec() checks the exact size.
+  return transaction.memory_bytes() <= 4 * intake_.max_payload_bytes() || reject(oversized_transaction);
+}
+
+Consumed::Then RespCodec::exec(Connection& connection, resp::Command& command, const Now& now) {
+  RespSession& session = *connection.resp;
+  const RespTransaction& transaction = *session.transaction;
+  const std::vector<resp::Queued> messages = transaction.messages();
+  if (!command.arguments().empty()) {
+    (void)run_built_in(connection, command, now);
+  } else if (transaction.is_aborted()) {
+    command.reply().error("EXECABORT Transaction discarded because of previous errors.");
+  } else if (messages.empty()) {
+    transaction.render(application_, {}, session.protocol, reply_);
+  } else if (call_application([&] { application_.combine(command, transaction.actor(), messages); })) {
+    if (!command.has_reply()) return ask(connection, command, now);
+  } else if (reply_.contains(rejection_text(wire::WireError::too_large))) {
+    reply_ = oversized_transaction;
+  }
+  session.transaction.reset();
+  reply_now(connection, reply_);
+  return Then::more;
 }
 
 Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& command, const Now& now) {
@@ -111,10 +192,12 @@ Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& comma
   const Admission admission = intake_.submit(message, now.real_ns);
   if (admission == Admission::no_capacity) return Then::wait_capacity;
   if (admission == Admission::accepted) {
-    session.push(command.shape());
+    RespSession::Pending& slot = session.push(command.shape());
+    if (session.transaction != nullptr) session.submit_transaction(slot);
     ++connection.in_flight;
     metrics_.requests_total.add();
   } else {
+    session.transaction.reset();
     reply_now(connection, rejection_reply(rejection(admission)));
   }
   return Then::more;
@@ -123,13 +206,12 @@ Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& comma
 /// Queues a reply that needs no actor, such as PONG or an error, after the replies to all earlier commands.
 void RespCodec::reply_now(Connection& connection, std::string_view text) {
   RespSession& session = *connection.resp;
+  ++local_commands_;
   if (session.count == 0) {
     outbox_.open(connection).append(text);
     return;
   }
-  RespSession::Pending& slot = *session.find(session.push(0));
-  slot.early.assign(text);
-  session.keep(slot);
+  session.keep(session.push(0), text);
 }
 
 bool RespCodec::send_reply(Connection& connection, const ReplyFrame& reply, const std::byte* payload) {
@@ -138,8 +220,9 @@ bool RespCodec::send_reply(Connection& connection, const ReplyFrame& reply, cons
   RespSession::Pending* const slot = session.find(reply.request);
   if (slot == nullptr || slot->replied) return false;
   if (slot != &session.front()) {
-    render(*slot, reply, payload, slot->early);
-    session.keep(*slot);
+    reply_.clear();
+    render(*slot, reply, payload, reply_);
+    session.keep(*slot, reply_);
     return true;
   }
   std::string& output = outbox_.open(connection);
@@ -151,12 +234,14 @@ bool RespCodec::send_reply(Connection& connection, const ReplyFrame& reply, cons
 
 void RespCodec::render(const RespSession::Pending& slot, const ReplyFrame& reply, const std::byte* payload,
                        std::string& output) const {
-  resp::Writer out(output);
+  resp::Writer out(output, slot.protocol);
   const std::size_t start = output.size();
   switch (reply.outcome) {
     case Outcome::reply:
       try {
-        application_.render({slot.shape, reply.message_type, payload}, out);
+        const resp::Reply message{slot.shape, reply.message_type, payload};
+        if (slot.transaction != nullptr) return slot.transaction->render(application_, message, slot.protocol, output);
+        application_.render(message, out);
       } catch (...) {
         output.resize(start);
         out.error("ERR the command was executed, but render() threw an exception");
@@ -186,7 +271,8 @@ std::string_view RespCodec::uppercase_name(std::string_view name) {
 
 std::string RespCodec::rejection_reply(wire::WireError error) {
   metrics_.errors_total[static_cast<std::size_t>(error)].add();
-  return fmt::format("-ERR {}\r\n", rejection_text(error));
+  // READONLY makes Redis clients look for the new leader.
+  return fmt::format("-{} {}\r\n", error == wire::WireError::not_leader ? "READONLY" : "ERR", rejection_text(error));
 }
 
 }  // namespace lockstep

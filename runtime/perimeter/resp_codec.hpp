@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Translates Redis (RESP2) commands into actor messages using the application's mapping (lockstep/resp.hpp) and
+/// Translates Redis commands into actor messages using the application's mapping (lockstep/resp.hpp) and
 /// replies in command order. Commands such as PING are answered directly. Rejections and handler failures become error
 /// replies. A protocol error also closes the connection once earlier commands have completed.
 ///
@@ -9,6 +9,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -26,9 +27,14 @@ namespace lockstep {
 
 class RespCodec {
  public:
-  RespCodec(Intake& intake, Outbox& outbox, PerimeterMetrics& metrics, const CodecLimits& limits,
+  /// Returns the address at which the client of a connection can reach this node.
+  using AddressOf = std::function<io::Endpoint(io::ConnectionId)>;
+
+  RespCodec(AddressOf address_of, Intake& intake, Outbox& outbox, PerimeterMetrics& metrics, const CodecLimits& limits,
             const resp::Application& application);
 
+  /// Call at the start of each poll iteration.
+  void begin_poll() { local_commands_ = 0; }
   /// Consumes complete commands from the start of `bytes`.
   [[nodiscard]] Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now);
   /// Writes a reply, or buffers it until earlier commands complete. Returns false if the command already has a reply.
@@ -38,7 +44,12 @@ class RespCodec {
   using Then = Consumed::Then;
 
   [[nodiscard]] Then run(Connection& connection, const Now& now);
-  [[nodiscard]] Then run_translated(Connection& connection, resp::Command& command, const Now& now);
+  template <class Call>
+  [[nodiscard]] bool call_application(const Call& call);
+  [[nodiscard]] bool run_built_in(Connection& connection, resp::Command& command, const Now& now);
+  [[nodiscard]] Then run_in_transaction(Connection& connection, resp::Command& command, const Now& now);
+  [[nodiscard]] bool enqueue(Connection& connection, resp::Command& command, const Now& now);
+  [[nodiscard]] Then exec(Connection& connection, resp::Command& command, const Now& now);
   [[nodiscard]] Then ask(Connection& connection, const resp::Command& command, const Now& now);
   void reply_now(Connection& connection, std::string_view text);
   void render(const RespSession::Pending& slot, const ReplyFrame& reply, const std::byte* payload,
@@ -46,6 +57,7 @@ class RespCodec {
   [[nodiscard]] std::string_view uppercase_name(std::string_view name);
   [[nodiscard]] std::string rejection_reply(wire::WireError error);
 
+  AddressOf address_of_;
   Intake& intake_;
   Outbox& outbox_;
   PerimeterMetrics& metrics_;
@@ -53,8 +65,9 @@ class RespCodec {
   resp::Application application_;
   RespParser parser_;
   MessageBuilder builder_;
-  std::string name_;   ///< Upper-case name of the current command.
-  std::string reply_;  ///< Reply to the current command, if it is answered without an actor.
+  std::string name_;                  ///< Upper-case name of the current command.
+  std::string reply_;                 ///< Reply to the current command, if it is answered without an actor.
+  std::uint32_t local_commands_ = 0;  ///< Commands handled without an actor in this poll iteration.
   std::int64_t started_ns_ = -1;
 };
 

@@ -102,8 +102,9 @@ TEST_CASE_FIXTURE(Connected, "common client setup commands are supported") {
   CHECK(fixture.talk(client, "CONFIG GET save\r\n") == "*2\r\n$4\r\nsave\r\n$0\r\n\r\n");
   CHECK(fixture.talk(client, "CONFIG GET nothing\r\n") == "*0\r\n");
   CHECK(fixture.talk(client, "INFO\r\n").find("redis_version:") != std::string::npos);
-  CHECK(fixture.talk(client, "HELLO 3\r\n") == "-NOPROTO unsupported protocol version\r\n");
-  CHECK(fixture.talk(client, "HELLO 2\r\n").substr(0, 5) == "*12\r\n");
+  CHECK(fixture.talk(client, "HELLO 4\r\n") == "-NOPROTO unsupported protocol version\r\n");
+  CHECK(fixture.talk(client, "HELLO 2\r\n").substr(0, 5) == "*14\r\n");
+  CHECK(fixture.talk(client, "HELLO 3\r\n").starts_with("%7\r\n"));
 }
 
 TEST_CASE("client ids are positive and unique, and CLIENT ID and HELLO report the same id") {
@@ -263,6 +264,46 @@ TEST_CASE("a full batch pool pauses pipelined commands without losing or repeati
 TEST_CASE("listening for RESP fails without a command mapping") {
   PerimeterFixture fixture;
   check_error(fixture.perimeter.listen({}, CodecKind::resp), ErrorCode::usage);
+}
+
+TEST_CASE("no line of an HTTP or TLS request runs as a command") {
+  RespFixture fixture;
+  for (const std::string start : {"POST / HTTP/1.1", "GET /a HTTP/1.0", "PRI * HTTP/2.0", "host:a", "\x16\x03\x01"}) {
+    const auto client = fixture.client();
+    CHECK(fixture.talk(client, start + "\r\n\r\nDEPOSIT 1 1\r\n").starts_with("-ERR Protocol error"));
+    CHECK_FALSE(fixture.network.is_open(client));
+  }
+  CHECK(fixture.stamped() == 0);
+}
+
+TEST_CASE_FIXTURE(Connected, "an application without transactions runs no command between MULTI and EXEC") {
+  CHECK(fixture.talk(client, "MULTI\r\nDEPOSIT 1 1\r\nEXEC\r\n").contains("-EXECABORT"));
+  CHECK(fixture.stamped() == 0);
+}
+
+TEST_CASE("a transaction is bounded in targets, size and time") {
+  RespFixture::Options options;
+  options.perimeter.resp = bank_resp_application();
+  options.perimeter.resp->combine = [](resp::Command&, const Address&, std::span<const resp::Queued>) {};
+  RespFixture fixture(options);
+  const auto client = fixture.client();
+  CHECK(fixture.talk(client, "MULTI\nDEPOSIT 1 1\nDEPOSIT 2 1\nEXEC\n").contains("one actor\r\n-EXECABORT"));
+  CHECK(fixture.talk(client, "MULTI\nBIG 60000\nBIG 60000\nBIG 60000\nBIG 60000\nBIG 60000\nEXEC\n")
+            .contains("-EXECABORT"));
+  CHECK(fixture.talk(client, "MULTI\nBIG 60000\n") == "+OK\r\n+QUEUED\r\n");
+  CHECK(fixture.perimeter.metrics().memory_bytes.value() > 60'000);
+  fixture.steady_ns += options.perimeter.frame_timeout_ns;
+  fixture.poll_times(3);
+  CHECK_FALSE(fixture.network.is_open(client));
+}
+
+TEST_CASE_FIXTURE(Connected, "a flood of commands that need no actor takes turns with other clients") {
+  const auto other = fixture.client();
+  fixture.send_and_poll(client, std::string(100'000, '\n') + "PING\r\n", 2);
+  CHECK(fixture.talk(other, "PING\r\n") == "+PONG\r\n");
+  CHECK(fixture.network.client_reads(client).empty());
+  while (fixture.poll() != 0) continue;
+  CHECK(fixture.network.client_reads(client) == "+PONG\r\n");
 }
 
 }  // namespace lockstep::resp_codec_test

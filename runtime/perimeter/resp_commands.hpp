@@ -4,22 +4,29 @@
 /// Built-in Redis connection and server commands, such as PING and INFO. Call only on the client I/O thread.
 
 #include <cstdint>
+#include <functional>
+#include <string>
 
 #include "lockstep/resp.hpp"
+#include "runtime/io/network.hpp"
 #include "runtime/perimeter/resp_session.hpp"
 
 namespace lockstep {
 
-/// Values reported by INFO and HELLO.
+/// Values reported by INFO, HELLO and SENTINEL.
 struct RespServerInfo {
   std::uint64_t connections = 0;
   std::uint64_t commands = 0;
   std::uint64_t uptime_seconds = 0;
   std::uint32_t databases = 16;
   std::uint64_t session = 0;  ///< Id of the connection, from which the Redis client id is derived.
+  bool is_leader = true;
+  bool has_transactions = false;
+  std::function<io::Endpoint()> address;  ///< Returns the address at which the client reached this node.
 };
 
-/// Replies to `command` if it is built in. Returns true for QUIT.
-[[nodiscard]] bool reply_to_server_command(resp::Command& command, RespSession& session, const RespServerInfo& info);
+/// Replies to `command` if it is built in. `output` is the buffer that command.reply() writes to.
+void reply_to_server_command(resp::Command& command, RespSession& session, const RespServerInfo& info,
+                             std::string& output);
 
 }  // namespace lockstep

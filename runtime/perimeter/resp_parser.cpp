@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/perimeter/resp_parser.hpp"
 
+#include "lockstep/resp.hpp"
+
 namespace lockstep {
 namespace {
 
@@ -64,12 +66,20 @@ char escaped(char c) {
   }
 }
 
+// A web page can make a browser send HTTP or TLS to this port. The lines of such a request must not run as commands.
+constexpr char tls_handshake = 0x16;
+
+bool is_http(const std::vector<std::string_view>& words) {
+  if (words.size() == 3 && words[2].starts_with("HTTP/") && (words[1].contains('/') || words[1] == "*")) return true;
+  return !words.empty() && (resp::is_keyword(words[0], "POST") || resp::is_keyword(words[0].substr(0, 5), "Host:"));
+}
+
 }  // namespace
 
 RespParsed RespParser::parse(std::string_view bytes, RespScan& scan) {
   arguments_.clear();
   if (bytes.empty()) return {};
-  if (bytes[0] != '*') return parse_inline(bytes);
+  if (bytes[0] != '*') return parse_inline(bytes, scan);
   const bool collect = scan.at == 0;
   RespParsed parsed = parse_array(bytes, scan, collect);
   if (parsed.status == Status::complete) {
@@ -111,11 +121,14 @@ RespParsed RespParser::parse_array(std::string_view bytes, RespScan& scan, bool 
   return {Status::complete, scan.at, {}};
 }
 
-RespParsed RespParser::parse_inline(std::string_view bytes) {
-  const std::size_t end = bytes.substr(0, limits_.max_inline_bytes).find('\n');
+RespParsed RespParser::parse_inline(std::string_view bytes, RespScan& scan) {
+  if (bytes[0] == tls_handshake) return broken("Protocol error: this port does not use TLS");
+  const std::size_t end = bytes.substr(0, limits_.max_inline_bytes).find('\n', scan.at);
+  scan.at = end == std::string_view::npos ? bytes.size() : 0;
   if (end == std::string_view::npos)
     return bytes.size() >= limits_.max_inline_bytes ? broken("Protocol error: too big inline request") : RespParsed{};
   if (!split_inline(bytes.substr(0, end))) return broken("Protocol error: unbalanced quotes in request");
+  if (is_http(arguments_)) return broken("Protocol error: this port serves the Redis protocol, not HTTP");
   return {Status::complete, end + 1, {}};
 }
 

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Incremental parser for RESP2 requests: arrays of bulk strings, and inline commands with Redis quoting. Parsing of a
-/// partial array resumes where it stopped, so the cost is linear. Lengths are checked before anything is stored.
+/// partial command resumes where it stopped, so the cost is linear. Lengths are checked before anything is stored.
 /// Instances share no state.
 
 #include <cstddef>
@@ -43,7 +43,7 @@ class RespParser {
 
  private:
   [[nodiscard]] RespParsed parse_array(std::string_view bytes, RespScan& scan, bool collect);
-  [[nodiscard]] RespParsed parse_inline(std::string_view bytes);
+  [[nodiscard]] RespParsed parse_inline(std::string_view bytes, RespScan& scan);
   [[nodiscard]] bool split_inline(std::string_view line);
   [[nodiscard]] std::string_view unquote(std::string_view line, std::size_t& at, bool& balanced);
 

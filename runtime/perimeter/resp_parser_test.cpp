@@ -138,4 +138,13 @@ TEST_CASE("a randomly split stream parses to the same commands") {
   }
 }
 
+TEST_CASE("parsing of a partial inline command resumes where it stopped") {
+  RespParser parser({});
+  RespScan scan;
+  CHECK(parser.parse("ECHO a", scan).status == RespParsed::Status::incomplete);
+  CHECK(scan.at == 6);
+  CHECK(parser.parse("ECHO ab\n", scan).bytes == 8);
+  CHECK(scan.at == 0);
+}
+
 }  // namespace lockstep::resp_parser_test

@@ -6,11 +6,13 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <memory>
 #include <string>
 #include <utility>
 #include <vector>
 
 #include "runtime/perimeter/resp_parser.hpp"
+#include "runtime/perimeter/resp_transaction.hpp"
 
 namespace lockstep {
 
@@ -18,36 +20,66 @@ struct RespSession {
   struct Pending {
     std::uint32_t shape = 0;
     bool replied = false;
-    std::string early;  ///< Encoded reply, buffered until earlier commands complete.
+    resp::Protocol protocol{};
+    std::unique_ptr<RespTransaction> transaction;  ///< Set if the command is EXEC.
+    std::string early;                             ///< Encoded reply, buffered until earlier commands complete.
   };
 
-  /// Appends a pending command and returns its request number.
-  std::uint64_t push(std::uint32_t shape) {
+  /// Appends a pending command.
+  Pending& push(std::uint32_t shape) {
     if (count == slots.size()) grow();
     Pending& slot = at(count++);
     slot.shape = shape;
     slot.replied = false;
-    return first + count - 1;
+    slot.protocol = protocol;
+    return slot;
+  }
+  /// Moves the open transaction to the pending EXEC command in `slot`.
+  void submit_transaction(Pending& slot) {
+    slot_bytes += transaction->memory_bytes();
+    slot.transaction = std::move(transaction);
   }
   /// Returns nullptr if `request` is not pending.
   [[nodiscard]] Pending* find(std::uint64_t request) {
     return request - first < count ? &at(request - first) : nullptr;
   }
   [[nodiscard]] Pending& front() { return at(0); }
-  /// Marks a command as answered. The caller must already have buffered the reply in `slot.early`.
-  void keep(Pending& slot) {
+  /// Marks a command as answered, and buffers its reply.
+  void keep(Pending& slot, std::string_view reply) {
     slot.replied = true;
-    early_bytes += slot.early.size();
+    slot_bytes -= slot.early.capacity();
+    slot_bytes += slot.early.assign(reply).capacity();
+    early_bytes += reply.size();
   }
   void pop() {
     Pending& slot = at(0);
     early_bytes -= slot.early.size();
-    if (slot.early.capacity() > largest_kept_bytes) slot.early = std::string();
+    if (slot.early.capacity() > largest_kept_bytes) {
+      slot_bytes -= std::exchange(slot.early, {}).capacity();
+      slot_bytes += slot.early.capacity();
+    }
+    if (slot.transaction != nullptr) slot_bytes -= std::exchange(slot.transaction, nullptr)->memory_bytes();
     slot.early.clear();
     ++first;
     --count;
   }
 
+  [[nodiscard]] std::size_t memory_bytes() const {
+    return slot_bytes + (transaction != nullptr ? transaction->memory_bytes() : 0);
+  }
+  /// Returns true if the open transaction is too large to keep without a timeout.
+  [[nodiscard]] bool has_large_transaction() const {
+    return transaction != nullptr && transaction->memory_bytes() > largest_kept_bytes;
+  }
+  /// Frees the slots if no command is pending.
+  void shrink() {
+    if (count != 0) return;
+    slots = std::vector<Pending>();
+    slot_bytes = 0;
+  }
+
+  std::unique_ptr<RespTransaction> transaction;  ///< Set between MULTI and EXEC.
+  resp::Protocol protocol = resp::Protocol::resp2;
   RespScan scan;
   std::uint32_t database = 0;
   std::string name;             ///< Set by CLIENT SETNAME.
@@ -62,10 +94,12 @@ struct RespSession {
   void grow() {
     std::vector<Pending> larger(slots.empty() ? 16 : slots.size() * 2);
     for (std::uint64_t i = 0; i != count; ++i) larger[(first + i) & (larger.size() - 1)] = std::move(at(i));
+    slot_bytes += (larger.size() - slots.size()) * sizeof(Pending);
     slots = std::move(larger);
   }
 
   std::vector<Pending> slots;  ///< Ring buffer of pending commands; the size is a power of two.
+  std::size_t slot_bytes = 0;  ///< Size of `slots` and of the memory that they own.
 };
 
 }  // namespace lockstep

@@ -70,6 +70,7 @@ void Sequencer::note_session(const RecordHeader& record) {
       if (is_durable(record.session)) sessions_.touch(record.session, record.timestamp_ns);
       break;
     case RecordKind::session_open:
+      if (record.session != 0 && !sessions_.contains(record.session)) break;  // The resume will fail.
       sessions_.touch(record.session != 0 ? record.session : record.seq, record.timestamp_ns);
       break;
     case RecordKind::session_close:
@@ -269,6 +270,7 @@ bool Sequencer::take_frame(ByteRing& ring) {
     ring.release();
     return true;
   }
+  if (!make_room_for(header)) return false;
   std::byte* const payload = claim(header.length);
   if (payload == nullptr) return false;
   std::memcpy(payload, frame.data() + sizeof header, header.length);
@@ -287,22 +289,38 @@ std::int64_t Sequencer::earliest_due_ns() const {
 int Sequencer::expire_sessions(const Now& now) {
   int closed = 0;
   while (const auto idle = sessions_.find_expired(now.real_ns)) {
-    flatbuffers::FlatBufferBuilder fbb;
-    fbb.Finish(control::CreateSessionClose(fbb, control::CloseReason::expired, idle->last_activity_ns));
-    const auto payload = std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()));
-    std::byte* const at = claim(payload.size());
-    if (at == nullptr) return closed;  // Retry when the batch pool has a free buffer.
-    std::memcpy(at, payload.data(), payload.size());
-    RecordHeader header;
-    header.kind = RecordKind::session_close;
-    header.length = static_cast<std::uint32_t>(payload.size());
-    header.session = idle->session;
-    header.check = record_check(header, payload);
-    commit(header, now.real_ns);
+    if (!close_session(*idle, now.real_ns)) return closed;  // Retry when the batch pool has a free buffer.
     ++closed;
   }
   schedule_wakeup(sessions_.next_expiry_ns(), now);
   return closed;
+}
+
+bool Sequencer::make_room_for(const RecordHeader& next) {
+  if (next.kind != RecordKind::session_open || next.session != 0) return true;
+  while (sessions_.size() >= options_.session_limit) {
+    if (claim(0) == nullptr) return false;  // Avoids a search whose result could not be used.
+    for (const SessionDirectory::Expired& victim : sessions_.choose_victims())
+      if (!close_session(victim, next.timestamp_ns)) return false;
+  }
+  return true;
+}
+
+/// Returns false if the batch pool is full.
+bool Sequencer::close_session(const SessionDirectory::Expired& idle, std::int64_t now_ns) {
+  flatbuffers::FlatBufferBuilder fbb;
+  fbb.Finish(control::CreateSessionClose(fbb, control::CloseReason::expired, idle.last_activity_ns));
+  const auto payload = std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()));
+  std::byte* const at = claim(payload.size());
+  if (at == nullptr) return false;
+  std::memcpy(at, payload.data(), payload.size());
+  RecordHeader header;
+  header.kind = RecordKind::session_close;
+  header.length = static_cast<std::uint32_t>(payload.size());
+  header.session = idle.session;
+  header.check = record_check(header, payload);
+  commit(header, now_ns);
+  return true;
 }
 
 void Sequencer::schedule_wakeup(std::int64_t real_ns, const Now& now) {

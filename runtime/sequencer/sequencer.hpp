@@ -44,6 +44,7 @@ class Sequencer final : public Agent {
     std::uint32_t spare_slabs = 0;             ///< Batch buffers reserved for Raft records, such as a leader's no-op.
     std::uint64_t schema_id = 0;               ///< Application schema id, written to every batch.
     std::int64_t session_expiry_ns = 0;        ///< Idle time after which a session expires; 0 disables expiry.
+    std::uint32_t session_limit = UINT32_MAX;  ///< With this many sessions open, a new session evicts idle ones.
     SnapshotControl* snapshots = nullptr;      ///< Source of snapshot requests; null disables snapshots.
     std::uint64_t checkpoint_interval = 1024;  ///< Number of records between state hashes.
   };
@@ -61,6 +62,10 @@ class Sequencer final : public Agent {
 
   /// Registers a recovered session. Call before do_work().
   void add_session(std::uint64_t session, std::int64_t last_activity_ns) { sessions_.touch(session, last_activity_ns); }
+
+  /// Closes idle sessions if `next` opens a session beyond the limit. Call before claiming space for a session record.
+  /// Returns false if the pool is full; retry on a later poll.
+  [[nodiscard]] bool make_room_for(const RecordHeader& next);
 
   /// Reserves 16-byte aligned payload space in the open batch. Returns nullptr if the pool is full; retry on a later
   /// poll. Calling it again before commit() discards the reservation. Requires payload_bytes <= max_payload_bytes().
@@ -116,6 +121,7 @@ class Sequencer final : public Agent {
   int pad_to_checkpoint(const Now& now);
   void note_session(const RecordHeader& header);
   int expire_sessions(const Now& now);
+  [[nodiscard]] bool close_session(const SessionDirectory::Expired& idle, std::int64_t now_ns);
   void schedule_wakeup(std::int64_t real_ns, const Now& now);
   [[nodiscard]] std::int64_t earliest_due_ns() const;
 

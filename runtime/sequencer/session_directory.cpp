@@ -5,6 +5,8 @@
 #include <functional>
 #include <utility>
 
+#include "base/eviction.hpp"
+
 namespace lockstep {
 namespace {
 
@@ -38,6 +40,7 @@ void SessionDirectory::touch_slowly(std::uint64_t session, std::int64_t stamp_ns
     push({due_ns(stamp_ns), session});
   }
   slots_[at].last_activity_ns = stamp_ns;
+  ++slots_[at].uses;
   last_session_ = session;
   last_slot_ = at;
 }
@@ -78,6 +81,16 @@ std::optional<SessionDirectory::Expired> SessionDirectory::find_expired(std::int
     push({due, session});
   }
   return std::nullopt;
+}
+
+std::vector<SessionDirectory::Expired> SessionDirectory::choose_victims() const {
+  std::vector<SlotHolder> holders;
+  for (const Slot& slot : slots_)
+    if (slot.session != 0) holders.push_back({slot.session, 0, slot.uses - 1, slot.last_activity_ns});
+  std::vector<Expired> victims;
+  for (const SlotHolder& holder : choose_slot_victims(std::move(holders)))
+    victims.push_back({holder.id, holder.last_use_ns});
+  return victims;
 }
 
 void SessionDirectory::push(const Due& due) {

@@ -22,10 +22,12 @@ class SessionDirectory {
   void touch(std::uint64_t session, std::int64_t stamp_ns) {
     if (session == last_session_) {
       slots_[last_slot_].last_activity_ns = stamp_ns;
+      ++slots_[last_slot_].uses;
       return;
     }
     if (expiry_ns_ != 0) touch_slowly(session, stamp_ns);
   }
+  [[nodiscard]] bool contains(std::uint64_t session) const { return slots_[find(session)].session != 0; }
   /// Removes the session. Returns its last activity time, or nullopt if it is unknown.
   std::optional<std::int64_t> remove(std::uint64_t session);
 
@@ -38,6 +40,8 @@ class SessionDirectory {
   };
   /// Returns the next session that has expired at `now_ns`, without removing it.
   [[nodiscard]] std::optional<Expired> find_expired(std::int64_t now_ns);
+  /// Returns sessions to close early so that a new one fits (see base/eviction.hpp). Requires size() > 0.
+  [[nodiscard]] std::vector<Expired> choose_victims() const;
   /// Returns a lower bound on the next expiry time in O(1), or INT64_MAX if none is queued.
   [[nodiscard]] std::int64_t next_expiry_ns() const { return queue_.empty() ? INT64_MAX : queue_.front().due_ns; }
   [[nodiscard]] std::size_t size() const { return size_; }
@@ -46,6 +50,7 @@ class SessionDirectory {
   struct Slot {
     std::uint64_t session = 0;  ///< Session id, or 0 if the slot is free.
     std::int64_t last_activity_ns = 0;
+    std::uint64_t uses = 0;  ///< Number of records, including the one that opened the session.
   };
   /// Each session has one heap entry. Its deadline is recomputed when the entry reaches the top.
   struct Due {

@@ -31,12 +31,13 @@ void add_perimeter_samples(AdminApi::Perimeters perimeters, std::vector<Sample>&
   using M = PerimeterMetrics;
   add(Kind::gauge, "lockstep_connections", "Open client connections.", &M::connections);
   add(Kind::counter, "lockstep_connections_total", "Client connections accepted.", &M::connections_total);
-  add(Kind::counter, "lockstep_connections_rejected_total", "Client connections rejected at the connection limit.",
+  add(Kind::counter, "lockstep_connections_rejected_total", "Client connections closed at the connection limit.",
       &M::connections_rejected_total);
   add(Kind::counter, "lockstep_client_timeouts_total", "Clients that timed out during a handshake or a frame.",
       &M::overdue_total);
-  add(Kind::counter, "lockstep_slow_clients_closed_total", "Clients disconnected for not reading replies.",
-      &M::cut_off_total);
+  add(Kind::counter, "lockstep_slow_clients_closed_total",
+      "Clients disconnected for not reading replies or holding too much memory.", &M::cut_off_total);
+  add(Kind::gauge, "lockstep_client_memory_bytes", "Size of the buffers of all clients.", &M::memory_bytes);
   add(Kind::counter, "lockstep_received_bytes_total", "Bytes received from clients.", &M::received_bytes_total);
   add(Kind::counter, "lockstep_sent_bytes_total", "Bytes sent to clients.", &M::sent_bytes_total);
   add(Kind::counter, "lockstep_requests_total", "Requests sequenced.", &M::requests_total);

@@ -41,7 +41,7 @@ def commands(redis):
     expect(redis, None, "SET", "a", "other", "NX")
     expect(redis, b"11", "SET", "a", "other", "GET")
     expect(redis, "ERR syntax error", "SET", "a", "b", "NX", "XX")
-    expect(redis, "ERR invalid expire time", "SET", "a", "b", "EX", "0")
+    expect(redis, "ERR invalid expire time in 'set' command", "SET", "a", "b", "EX", "0")
     expect(redis, -1, "TTL", "a")
     expect(redis, -2, "TTL", "missing")
     started = time.monotonic()
@@ -80,6 +80,22 @@ def keys_expire(redis):
     expect(redis, -2, "PTTL", "brief")
 
 
+def a_long_ttl_does_not_delay_the_sweep(redis):
+    expect(redis, "OK", "SET", "long", "v", "EX", "3600")
+    size = redis.ask("DBSIZE")
+    expect(redis, "OK", "SET", "short", "v", "PX", "30")
+    wait_until("the key is swept", lambda: redis.ask("DBSIZE") == size)
+
+
+def a_failed_transaction_writes_nothing(redis):
+    large = ("SET", "large", b"x" * 600_000)
+    for error, *rest in (("EXECABORT", ("NOSUCHCOMMAND",)), ("EXECABORT", ("SELECT", 1)), ("message_bytes", large, large),
+                         ("changed no state", large, ("GET", "large"), ("GET", "large"))):
+        replies = [redis.ask(*words) for words in (("MULTI",), ("INCR", "unset"), *rest, ("EXEC",))]
+        assert error in str(replies[-1]), replies
+        expect(redis, 0, "EXISTS", "unset", "large")
+
+
 def flushdb_empties_a_database_larger_than_the_undo_log(redis):
     for first in range(0, 70_000, 100):
         expect(redis, "OK", "MSET", *(word for i in range(first, first + 100) for word in (f"key:{i:012}", "v" * 500)))
@@ -106,6 +122,8 @@ def serve_and_check(work, *arguments):
         commands(redis)
         pipelines_keep_their_order(redis)
         keys_expire(redis)
+        a_long_ttl_does_not_delay_the_sweep(redis)
+        a_failed_transaction_writes_nothing(redis)
         clients_do_not_share_a_reply_limit(node)
         cli = run("redis-cli", "-p", str(node.port("resp")), "--no-raw", "MGET", "y", "nothing")
         assert cli == '1) "2"\n2) (nil)\n', cli

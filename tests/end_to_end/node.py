@@ -185,7 +185,9 @@ class ExactlyOnceClient(Process):
 
 
 class Redis:
-    """A minimal RESP2 client. Error replies are returned as RuntimeError objects, not raised."""
+    """A minimal RESP client. Error replies are returned as RuntimeError objects, not raised."""
+
+    null = "(RESP3 null)"
 
     def __init__(self, port, host="127.0.0.1", timeout=timeout_s):
         self.socket = socket.create_connection((host, port), timeout=timeout)
@@ -226,7 +228,11 @@ class Redis:
             return data[:-2]
         if kind == b"*":
             return [self.read() for _ in range(int(rest))]
-        raise AssertionError(f"not RESP2: {line!r}")
+        if kind == b"%":
+            return {self.read(): self.read() for _ in range(int(rest))}
+        if kind == b"_":
+            return Redis.null
+        raise AssertionError(f"not RESP: {line!r}")
 
     def ask(self, *words):
         self.send(self.encode(*words))

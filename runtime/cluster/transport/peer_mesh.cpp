@@ -174,13 +174,20 @@ void PeerMesh::dial(Peer& peer) {
   peer.dial_at_ns = now_ns_ + options_.dial_again_ns;
 }
 
-void PeerMesh::take_event(const io::NetworkEvent& event, const PeerHandlers& handlers) {
-  if (event.kind == io::NetworkEventKind::accepted) {
-    while (unauthenticated_.size() >= max_unauthenticated)
-      drop(*unauthenticated_.front(), "too many unauthenticated connections");
-    unauthenticated_.push_back(make_connection(event.connection, PeerSide::acceptor, 0));
-    return;
+void PeerMesh::accept(io::ConnectionId id) {
+  while (unauthenticated_.size() >= max_unauthenticated) {
+    std::vector<SlotHolder> holders;
+    for (const auto& each : unauthenticated_) holders.push_back(each->usage);
+    const std::uint64_t victim = choose_slot_victims(std::move(holders)).front().id;
+    drop(**std::ranges::find(unauthenticated_, victim, [](const auto& each) { return each->usage.id; }),
+         "too many unauthenticated connections");
   }
+  unauthenticated_.push_back(make_connection(id, PeerSide::acceptor, 0));
+  unauthenticated_.back()->usage = {++accepted_, std::hash<std::string>{}(network_.endpoints(id).remote.host)};
+}
+
+void PeerMesh::take_event(const io::NetworkEvent& event, const PeerHandlers& handlers) {
+  if (event.kind == io::NetworkEventKind::accepted) return accept(event.connection);
   if (event.kind == io::NetworkEventKind::closed) return closed(event);
   Connection* const connection = find(event.connection);
   if (connection == nullptr) return;  // Already closing.
@@ -196,6 +203,7 @@ void PeerMesh::take_event(const io::NetworkEvent& event, const PeerHandlers& han
 void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, const PeerHandlers& handlers) {
   PeerLink& link = *connection.link;
   connection.last_received_ns = now_ns_;
+  ++connection.usage.uses;
   while (!bytes.empty()) {
     const bool was_open = link.is_open();
     bytes = bytes.subspan(link.take(bytes));

@@ -22,6 +22,7 @@
 #include <vector>
 
 #include "base/error.hpp"
+#include "base/eviction.hpp"
 #include "runtime/cluster/transport/dial_list.hpp"
 #include "runtime/cluster/transport/peer_handlers.hpp"
 #include "runtime/cluster/transport/peer_link.hpp"
@@ -49,7 +50,7 @@ struct RemovedPeer {
 
 class PeerMesh {
  public:
-  /// Limit on pending handshakes. The oldest is dropped first.
+  /// Limit on pending handshakes.
   static constexpr std::size_t max_unauthenticated = 64;
   /// Limit on all connections, including authenticated ones.
   static constexpr std::uint32_t max_peer_connections = 192;
@@ -109,6 +110,7 @@ class PeerMesh {
   struct Connection {
     io::ConnectionId id{};
     std::unique_ptr<PeerLink> link;
+    SlotHolder usage;       ///< Decides which unauthenticated connection is dropped first.
     std::string in_flight;  ///< Bytes being sent. They must stay unchanged until the `sent` event.
     bool sending = false;
     bool connected = false;
@@ -140,6 +142,7 @@ class PeerMesh {
   [[nodiscard]] Connection* find(io::ConnectionId id);
   std::unique_ptr<Connection> make_connection(io::ConnectionId id, PeerSide side, consensus::NodeId dialed);
   void dial(Peer& peer);
+  void accept(io::ConnectionId id);
   void take_event(const io::NetworkEvent& event, const PeerHandlers& handlers);
   [[nodiscard]] Result<bool> deliver(consensus::NodeId node, const PeerLink::Frame& frame,
                                      const PeerHandlers& handlers);
@@ -168,6 +171,7 @@ class PeerMesh {
   Options options_;
   PeerLink::Self self_;
   std::int64_t now_ns_ = 0;
+  std::uint64_t accepted_ = 0;
   bool dials_all_ = false;
   std::vector<Peer> peers_;
   std::vector<RemovedPeer> removed_;

@@ -16,8 +16,6 @@
 namespace lockstep::io {
 namespace {
 
-constexpr int accepts_per_poll = 64;
-
 bool would_block(int error) {
   return error == EAGAIN || error == EWOULDBLOCK;
 }

@@ -35,6 +35,7 @@ class EpollNetwork final : public Network {
   void pause(ConnectionId id) override;
   void resume(ConnectionId id) override;
   void close(ConnectionId id) override;
+  Endpoints endpoints(ConnectionId id) override { return connections_.endpoints(id); }
 
   // Called by the reactor.
   void on_ready(Tag tag, std::uint32_t readiness);

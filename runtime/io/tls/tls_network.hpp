@@ -38,6 +38,7 @@ class TlsNetwork final : public Network {
   void send(ConnectionId id, std::span<const std::byte> bytes) override;
   void pause(ConnectionId id) override { network_.pause(id); }
   void resume(ConnectionId id) override { network_.resume(id); }
+  Endpoints endpoints(ConnectionId id) override { return network_.endpoints(id); }
   void close(ConnectionId id) override;
 
  private:

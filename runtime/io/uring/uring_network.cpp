@@ -15,6 +15,8 @@ namespace lockstep::io {
 namespace {
 
 constexpr std::uint16_t buffer_group = 1;
+// Paused clients must leave receive buffers for the peers, whose acknowledgements end the pause.
+constexpr std::uint32_t max_held_buffers = ReactorOptions{}.receive_buffers / 2;
 // The result of a send must fit in a signed 32-bit integer.
 constexpr std::size_t send_limit_bytes = std::size_t{1} << 30;
 
@@ -91,24 +93,27 @@ void UringNetwork::on_connect(const RingCompletion& completion) {
 void UringNetwork::stop_listening() {
   for (Listener& listener : listeners_) {
     if (std::exchange(listener.stopping, true)) continue;
-    // close() does not stop a multishot accept. shutdown() stops it and frees the port.
+    // close() does not stop a pending accept. shutdown() stops it and frees the port.
     ::shutdown(listener.socket.get(), SHUT_RDWR);
-    if (listener.backing_off) listener.socket.reset();
+    if (listener.accepting == 0) listener.socket.reset();
   }
 }
 
+/// Uses single-shot requests, because a multishot accept would take the whole listen queue at once.
 void UringNetwork::arm_accept(std::uint32_t listener) {
-  ring_.queue({TagKind::accept, 0, listener}, [&](io_uring_sqe* entry) {
-    io_uring_prep_multishot_accept(entry, listeners_[listener].socket.get(), nullptr, nullptr, SOCK_CLOEXEC);
-  });
+  for (int& accepting = listeners_[listener].accepting; accepting < accepts_per_poll; ++accepting) {
+    ring_.queue({TagKind::accept, 0, listener}, [&](io_uring_sqe* entry) {
+      io_uring_prep_accept(entry, listeners_[listener].socket.get(), nullptr, nullptr, SOCK_CLOEXEC);
+    });
+  }
 }
 
 void UringNetwork::on_accept(const RingCompletion& completion) {
   const std::uint32_t index = completion.tag.slot;
   Listener& listener = listeners_[index];
   if (completion.result >= 0) add_connection(completion.result, index);
-  if (has_more(completion)) return;
-  if (listener.stopping) return listener.socket.reset();
+  if (--listener.accepting == 0 && listener.stopping) listener.socket.reset();
+  if (listener.stopping || listener.backing_off) return;
   if (completion.result >= 0 || is_accept_retryable(-completion.result)) return arm_accept(index);
   log(LogLevel::warning, "io", "{}; accepting again in {} ms",
       system_error("accept", "a connection", -completion.result).message, accept_pause_ns / 1'000'000);
@@ -198,8 +203,17 @@ void UringNetwork::take_data(std::uint32_t slot, const RingCompletion& completio
   buffer_ring_.consumed();
   if (completion.result <= 0 || connection.ending) return buffer_ring_.recycle(index);
   const auto data = buffers_.buffer(index).first(static_cast<std::size_t>(completion.result));
-  if (connection.paused) return buffers_.hold(connection.held, data);
+  if (connection.paused) {
+    if (buffers_.held() < max_held_buffers) return buffers_.hold(connection.held, data);
+    deliver_held(slot);
+  }
   events_.push({.kind = NetworkEventKind::received, .connection = connections_.id_of(slot), .data = data});
+}
+
+void UringNetwork::deliver_held(std::uint32_t slot) {
+  for (HeldBuffers& held = connections_.at(slot).held; !held.empty();)
+    events_.push(
+        {.kind = NetworkEventKind::received, .connection = connections_.id_of(slot), .data = buffers_.pop_held(held)});
 }
 
 void UringNetwork::on_receive(const RingCompletion& completion) {
@@ -286,11 +300,8 @@ void UringNetwork::resume(ConnectionId id) {
   Connection* connection = find_open(id);
   if (connection == nullptr || !connection->paused) return;
   connection->paused = false;
-  while (!connection->held.empty()) {
-    const auto data = buffers_.pop_held(connection->held);
-    events_.push({.kind = NetworkEventKind::received, .connection = id, .data = data});
-  }
   const std::uint32_t slot = ConnectionTable<Connection>::slot_of(id);
+  deliver_held(slot);
   if (connection->peer_ended) return end(slot, connection->error);
   // If the receive that pause() cancelled is still in flight, its completion handler starts the new receive instead.
   if (!connection->receiving) arm_receive(slot);

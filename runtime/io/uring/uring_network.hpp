@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// io_uring implementation of Network. Accepts and receives are multishot: one request yields many completions. Not
-/// thread-safe.
+/// io_uring implementation of Network. Receives are multishot: one request yields many completions. Not thread-safe.
 ///
 /// The kernel can end a multishot receive at any completion by clearing IORING_CQE_F_MORE. The receive is then
 /// resubmitted, as soon as a receive buffer is free.
@@ -45,6 +44,7 @@ class UringNetwork final : public Network {
   void pause(ConnectionId id) override;
   void resume(ConnectionId id) override;
   void close(ConnectionId id) override;
+  Endpoints endpoints(ConnectionId id) override { return connections_.endpoints(id); }
 
   // Called by the reactor.
   void on_completion(const RingCompletion& completion);
@@ -66,6 +66,7 @@ class UringNetwork final : public Network {
   };
   struct Listener {
     Descriptor socket;
+    int accepting = 0;  ///< Accept requests in flight.
     bool stopping = false;
     bool backing_off = false;
   };
@@ -82,6 +83,7 @@ class UringNetwork final : public Network {
   void on_send(const RingCompletion& completion);
   /// Queues received data as an event, or holds it if the connection is paused. Recycles the buffer if it is unneeded.
   void take_data(std::uint32_t slot, const RingCompletion& completion);
+  void deliver_held(std::uint32_t slot);
   void add_connection(int fd, std::uint32_t listener);
   void peer_ended(std::uint32_t slot, int error);
   void end(std::uint32_t slot, int error);

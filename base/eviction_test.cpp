@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "base/eviction.hpp"
+
+#include <doctest/doctest.h>
+
+namespace lockstep::eviction_test {
+
+/// Floods a table of 32 slots with holders from source 1 that have one use each. Adds `client` when the flood reaches
+/// its id, and returns true if the client is never evicted.
+bool survives_flood(const SlotHolder& client) {
+  std::vector<SlotHolder> table;
+  for (std::uint64_t id = 1; id != 300; ++id) {
+    table.push_back(id == client.id ? client : SlotHolder{id, 1, 1, static_cast<std::int64_t>(id)});
+    if (table.size() <= 32) continue;
+    const std::uint64_t victim = choose_slot_victims(table).at(0).id;
+    if (victim == client.id) return false;
+    std::erase_if(table, [&](const SlotHolder& holder) { return holder.id == victim; });
+  }
+  return true;
+}
+
+TEST_CASE("a flood evicts only holders that resemble the flood") {
+  CHECK_FALSE(survives_flood({.id = 100, .source = 1, .uses = 1}));
+  CHECK(survives_flood({.id = 1, .source = 1, .uses = 1}));
+  CHECK(survives_flood({.id = 100, .source = 2, .uses = 1}));
+  CHECK(survives_flood({.id = 100, .source = 1, .uses = 0}));
+  CHECK(survives_flood({.id = 100, .source = 1, .uses = 2}));
+  CHECK(survives_flood({.id = 100, .source = 1, .uses = 1, .last_use_ns = 300}));
+}
+
+TEST_CASE("memory is taken from a stalled holder before a larger active one, and never from a small one") {
+  const auto victims = choose_memory_victims({{1, 500, 0}, {2, 300, 1'000'000'000}, {3, 100, INT64_MAX}}, 800);
+  REQUIRE(victims.size() == 1);
+  CHECK(victims[0].id == 2);
+}
+
+}  // namespace lockstep::eviction_test

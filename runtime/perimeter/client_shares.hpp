@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Divides one client I/O thread's connection slots, buffer memory and request queue among its clients. The class keeps
+/// the totals and chooses the connections to close. Perimeter closes them. docs/reference/limits.md states the rules.
+///
+/// Client I/O thread only.
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "runtime/perimeter/connection.hpp"
+#include "runtime/perimeter/resp_session.hpp"
+
+namespace lockstep {
+
+class ClientShares {
+ public:
+  struct Limits {
+    std::size_t memory_bytes = 256U << 20;  ///< Total size of the buffers of all connections.
+    /// Once this many requests are in flight in total, each connection is limited to its own window.
+    std::uint32_t shared_in_flight = 1024;
+  };
+
+  ClientShares(ConnectionTable& connections, const Limits& limits) : connections_(connections), limits_(limits) {}
+
+  void add(Connection& connection, const std::string& remote_host, std::int64_t now_ns);
+  /// Releases the shares of a connection that is closing. Call once for each add().
+  void remove(Connection& connection, std::int64_t now_ns);
+  /// Returns the number of connections that are not closing.
+  [[nodiscard]] std::uint32_t count() const { return count_; }
+  /// Returns the connections to close so that a new one fits.
+  [[nodiscard]] std::vector<Connection*> slot_victims();
+
+  /// Updates the memory total after the connection's buffers have changed.
+  void measure(Connection& connection) {
+    std::size_t bytes = connection.input.capacity() + connection.output.capacity() + connection.outgoing.capacity();
+    if (connection.resp != nullptr) bytes += connection.resp->memory_bytes();
+    memory_bytes_ += bytes - std::exchange(connection.usage.memory_bytes, bytes);
+  }
+  [[nodiscard]] std::size_t memory_bytes() const { return memory_bytes_; }
+  [[nodiscard]] bool exceeds_memory() const { return memory_bytes_ > limits_.memory_bytes; }
+  /// Frees unused memory, and returns the connections to close so that the rest fits.
+  [[nodiscard]] std::vector<Connection*> memory_victims(const std::function<std::int64_t(Connection&)>& stalled_ns);
+
+  /// Returns how many requests the connection may have in flight now. `total` counts those of all open connections.
+  [[nodiscard]] std::uint32_t allowance(const Connection& connection, std::uint64_t total, std::int64_t now_ns);
+  /// Widens the connection's window by one request, or narrows the window to `window_bytes` of replies of this size.
+  static void note_reply(Connection& connection, std::uint32_t bytes) {
+    std::uint32_t& window = connection.usage.window;
+    if (std::uint64_t{++window} * (bytes + 1) > window_bytes) window = std::max(min_window, window_bytes / (bytes + 1));
+  }
+  /// Records a reply whose connection has closed.
+  void note_orphan(std::int64_t now_ns) {
+    if (abandoned_ == 0) return;
+    --abandoned_;
+    abandoned_changed_ns_ = now_ns;
+  }
+
+ private:
+  static constexpr std::uint32_t min_window = 4;
+  static constexpr std::uint32_t window_bytes = 4U << 20;
+
+  ConnectionTable& connections_;
+  Limits limits_;
+  std::uint64_t last_serial_ = 0;
+  std::uint32_t count_ = 0;
+  std::size_t memory_bytes_ = 0;
+  /// Requests of closed connections that are still queued. Counting them denies a reconnecting client a new share.
+  std::uint64_t abandoned_ = 0;
+  std::int64_t abandoned_changed_ns_ = 0;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/perimeter/client_shares.hpp"
+
+#include <doctest/doctest.h>
+
+#include "runtime/testing/perimeter_fixture.hpp"
+
+namespace lockstep::client_shares_test {
+
+using namespace lockstep::testing;
+
+std::string deposits(std::uint64_t count) {
+  std::string bytes;
+  for (std::uint64_t request = 1; request <= count; ++request) bytes += deposit_frame(request);
+  return bytes;
+}
+
+/// Sends requests and returns the number of replies that the client can read.
+std::size_t round_trip(PerimeterFixture& fixture, io::ConnectionId client, std::uint64_t requests) {
+  fixture.send_and_poll(client, deposits(requests));
+  fixture.execute();
+  fixture.poll_times(2);
+  return fixture.read(client).size();
+}
+
+TEST_CASE("a flood of connections stays within max_connections and locks no client out") {
+  PerimeterFixture::Options options;
+  options.perimeter.max_connections = 8;
+  PerimeterFixture fixture(options);
+  const auto established = fixture.connect_client();
+  for (int i = 0; i != 100; ++i) fixture.connect_client();
+  CHECK(round_trip(fixture, fixture.connect_client(), 1) == 1);
+  CHECK(round_trip(fixture, established, 1) == 1);
+  CHECK(fixture.network.open_count() == 8);
+  CHECK(fixture.perimeter.metrics().connections_rejected_total.value() == 94);
+}
+
+TEST_CASE("unread replies and partial frames share one memory limit, and time out") {
+  PerimeterFixture::Options options;
+  options.perimeter.shares.memory_bytes = 200'000;
+  PerimeterFixture fixture(options);
+  const auto reader = fixture.connect_client();
+  const auto large = message_frame<Deposit>(wire::FrameKind::request, 1, 1, std::string(20'000, 'x'));
+  for (int i = 0; i != 20; ++i) {
+    const auto stalled = fixture.connect_client();
+    fixture.network.set_reading(stalled, false);
+    CHECK(round_trip(fixture, stalled, 100) == 0);
+    fixture.send_and_poll(fixture.connect_client(), large.substr(0, 15'000));
+    fixture.steady_ns += 100'000'000;
+    CHECK(round_trip(fixture, reader, 300) == 300);
+    CHECK(fixture.perimeter.metrics().memory_bytes.value() <= 200'000);
+  }
+  CHECK(fixture.network.open_count() < 25);
+  fixture.steady_ns += options.perimeter.frame_timeout_ns;
+  fixture.poll_times(3);
+  CHECK(fixture.network.open_count() == 1);
+  CHECK(fixture.perimeter.metrics().memory_bytes.value() < 100);
+}
+
+TEST_CASE("on a busy node, each connection is limited to the window that its replies have earned") {
+  PerimeterFixture::Options options;
+  options.perimeter.shares.shared_in_flight = 100;
+  PerimeterFixture fixture(options);
+  const auto established = fixture.connect_client();
+  const auto first = fixture.connect_client();
+  const auto second = fixture.connect_client();
+  REQUIRE(round_trip(fixture, established, 50) == 50);
+  const auto admitted = [&](io::ConnectionId client, std::uint64_t requests) {
+    const std::uint64_t before = fixture.stamped();
+    fixture.send_and_poll(client, deposits(requests));
+    return fixture.stamped() - before;
+  };
+  CHECK(admitted(first, 100) == 100);
+  fixture.network.client_closes(first);  // Its requests remain queued.
+  fixture.poll_times(2);
+  CHECK(admitted(second, 200) == 5);
+  CHECK(admitted(established, 200) == 55);
+}
+
+}  // namespace lockstep::client_shares_test

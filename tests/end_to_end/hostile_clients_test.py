@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Well-behaved clients keep working while clients at the same IP address try to exhaust the node.
+usage: hostile_clients_test.py KV [cluster]"""
+
+import random
+import socket
+import struct
+import sys
+import tempfile
+
+from cluster import Cluster
+from hostile import Attacker, get_request, hello
+from node import Redis, timeout_s
+from support import cluster_settings, run_cases, serve, with_resp
+
+kv = sys.argv[1]
+memory_bytes = 16 << 20
+limits = {"limits.max_connections": 128, "limits.client_memory_bytes": memory_bytes, "genesis.max_sessions": 256,
+          "genesis.session_expiry_ms": 600_000, "genesis.shards": 4}
+# The counter that shows that an attack has reached its limit.
+evidence = {"slow_readers": "lockstep_slow_clients_closed_total", "partial_frames": "lockstep_slow_clients_closed_total",
+            "open_transactions": "lockstep_slow_clients_closed_total",
+            "unacknowledged_replies": "lockstep_slow_clients_closed_total",
+            "idle_connections": "lockstep_connections_rejected_total"}
+
+
+class GoodClient:
+    """One RESP connection and one native session. It never reconnects."""
+
+    def __init__(self, node):
+        self.redis, self.requests = Redis(node.port("resp")), 0
+        assert self.redis.ask("SELECT", 15) == "OK"
+        self.native = socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s).makefile("rwb")
+        self.exchange(hello(), reply_kind=2)
+
+    def exchange(self, frame, reply_kind):
+        self.native.write(frame)
+        self.native.flush()
+        length, kind = struct.unpack_from("<IB", self.native.read(32))
+        payload = self.native.read(length)
+        assert kind == reply_kind, payload
+        return payload
+
+    def check(self):
+        self.requests += 1
+        assert self.redis.ask("GET", "good") == b"kept"
+        assert b"kept" in self.exchange(get_request(self.requests, b"good"), reply_kind=5)
+
+
+def clients_survive_each_attack():
+    for backend in ("auto", "epoll"):
+        with serve(kv, f"{work}/{backend}", *with_resp, "--io", backend, settings=limits) as node:
+            established = GoodClient(node)
+            established.redis.ask("SET", "good", "kept")
+            for kind in Attacker.kinds:
+                print(backend, kind, flush=True)
+                before = node.metrics()
+                with Attacker(node.addresses, random.Random(1), scale=0.06) as attacker:
+                    getattr(attacker, kind)()
+                    if counter := evidence.get(kind):
+                        node.wait(f"{counter} grows", lambda: node.metrics()[counter] > before[counter])
+                    established.check()
+                    GoodClient(node).check()
+                    assert node.metrics()["lockstep_client_memory_bytes"] <= memory_bytes
+            node.stop()
+            assert len(node.log_text().splitlines()) < 50, node.log_text()
+
+
+def a_member_rejoins_while_all_ports_are_full():
+    with Cluster(kv, work, cluster_settings | limits, resp=True) as cluster:
+        cluster.leader()
+        cluster.kill(0)
+        cluster.kill(1)
+        with Attacker(cluster.nodes[2].addresses | {"peer": cluster.peers[2]}, random.Random(1), scale=0.1) as attacker:
+            attacker.idle_connections()
+            cluster.start(0)
+            cluster.leader()
+
+
+with tempfile.TemporaryDirectory() as work:
+    run_cases(clients_survive_each_attack, *([a_member_rejoins_while_all_ports_are_full] if "cluster" in sys.argv else []))

@@ -245,7 +245,8 @@ Result<void> ServingNode::stop() {
       mode_ == NodeMode::halted ? log_->sealed_index() : log_->writer()->durable_index();
   log_unfinished_work(log_->sealed_index() - durable_index);
   const Result<void> recorded = state_->record_final_hashes(durable_index);
-  if (ActorLog* const actor_log = state_->actor_log()) (void)actor_log->close();  // Logs its own errors.
+  if (ActorLog* const actor_log = state_->actor_log())
+    actor_log->close_within(std::chrono::milliseconds(config_.shutdown_timeout_ms));
   if (recorded && mode_ == NodeMode::standalone && config_.snapshot_on_shutdown) {
     if (const auto saved = state_->save_shutdown_state(); !saved)
       log(LogLevel::warning, "node", "cannot save the state for `upgrade --data`: {}", saved.error().message);

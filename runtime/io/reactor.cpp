@@ -24,7 +24,8 @@ Result<std::unique_ptr<Reactor>> make_reactor(Backend backend, const ReactorOpti
   if (backend == Backend::epoll) return EpollReactor::make(options);
   auto reactor = make_uring(options);
   if (reactor || backend != Backend::automatic) return reactor;
-  log(LogLevel::warning, "io", "{} Continuing with epoll (--io=auto).", reactor.error().message);
+  const std::string& reason = reactor.error().message;
+  log(LogLevel::warning, "io", "{}{} Continuing with epoll (--io=auto).", reason, reason.ends_with('.') ? "" : ".");
   return EpollReactor::make(options);
 }
 

@@ -1,6 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/log/actor_log.hpp"
 
+#include <future>
+#include <thread>
+
+#include "base/log.hpp"
+
 namespace lockstep {
 
 Result<std::unique_ptr<ActorLog>> ActorLog::open(const std::string& path, std::uint32_t executors,
@@ -13,6 +18,15 @@ Result<std::unique_ptr<ActorLog>> ActorLog::open(const std::string& path, std::u
   std::unique_ptr<ActorLog> log(new ActorLog(std::move(opened)));
   for (std::uint32_t i = 0; i < executors; ++i) log->sinks_.emplace_back(log->log_->producer(i));
   return log;
+}
+
+void ActorLog::close_within(std::chrono::milliseconds limit) {
+  std::packaged_task<void()> task([records = log_] { (void)records->close(); });
+  const std::future<void> closed = task.get_future();
+  std::thread closer(std::move(task));
+  if (closed.wait_for(limit) == std::future_status::ready) return closer.join();
+  closer.detach();
+  log(LogLevel::warning, "log", "the actor log's file is blocked, so its last lines may be lost");
 }
 
 }  // namespace lockstep

@@ -7,6 +7,7 @@
 /// Each thread that runs actors must use its own sink. counters() is thread-safe. Other calls are for the owning
 /// thread.
 
+#include <chrono>
 #include <cstdint>
 #include <deque>
 #include <memory>
@@ -29,6 +30,9 @@ class ActorLog {
   void reopen() { log_->reopen(); }
   /// Flushes and closes the log. All threads that run actors must have stopped.
   [[nodiscard]] Result<void> close() { return log_->close(); }
+  /// Like close(), but only logs errors. If the file is still blocked after `limit`, closing continues in the
+  /// background.
+  void close_within(std::chrono::milliseconds limit);
 
  private:
   class Sink final : public LogSink {
@@ -45,7 +49,7 @@ class ActorLog {
 
   explicit ActorLog(std::unique_ptr<RecordLog> log) : log_(std::move(log)) {}
 
-  std::unique_ptr<RecordLog> log_;
+  std::shared_ptr<RecordLog> log_;
   std::deque<Sink> sinks_;
 };
 

@@ -86,6 +86,7 @@ with small_disk(104) as mount:
         fill(filler)
         adder.add_until_paused()
         assert adder.total > 1000, f"the preallocated segments held only {adder.total} commands"
+        node.wait("the pause is logged", lambda: "clients are paused" in node.log_text())
         assert not node.status()["failed"] and node.log_text().count("clients are paused") == 1, node.log_text()
 
         os.unlink(filler)

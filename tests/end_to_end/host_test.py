@@ -125,6 +125,17 @@ def stalled_log():
         node.stop()
 
 
+def blocked_actor_log():
+    path = work + "/blocked.log"
+    with start(settings={"log.actor_file": path, "node.shutdown_timeout_ms": 1000}) as node:
+        os.unlink(path)
+        os.mkfifo(path)  # Opening it blocks for ever.
+        reload(node)
+        assert add(node, 1) == 1
+        node.stop()
+        assert "the actor log's file is blocked" in node.log_text(), node.log_text()
+
+
 def systemd():
     def expect(*prefixes):
         for prefix in prefixes:
@@ -150,4 +161,4 @@ def systemd():
 
 
 with tempfile.TemporaryDirectory() as work:
-    run_cases(cpu_set, rlimits, fresh_volumes, environment, log_rotation, stalled_log, systemd)
+    run_cases(cpu_set, rlimits, fresh_volumes, environment, log_rotation, stalled_log, blocked_actor_log, systemd)

@@ -35,7 +35,9 @@ class BlockingDisk final : public PosixFiles {
 }  // namespace
 
 DiskThreads::DiskThreads(std::string name, unsigned threads, std::function<void()> notify)
-    : name_(std::move(name)), thread_count_(threads), notify_(std::move(notify)) {}
+    : name_(std::move(name)), thread_count_(threads), notify_(std::move(notify)) {
+  start();  // A host that cannot provide the threads must fail at startup, not during a write.
+}
 
 DiskThreads::~DiskThreads() {
   for (std::jthread& thread : threads_) thread.request_stop();
@@ -54,7 +56,6 @@ void DiskThreads::start() {
 }
 
 void DiskThreads::submit(std::function<std::int64_t()> job, std::uint64_t token) {
-  if (threads_.empty()) start();
   {
     const std::lock_guard lock(mutex_);
     jobs_.push_back({std::move(job), token});

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Thread pool for blocking disk work, started on the first job. Only the thread that owns the Disk may call submit()
+/// Thread pool for blocking disk work. Only the thread that owns the Disk may call submit()
 /// and collect(). Results arrive in completion order. The destructor waits for running jobs and drops queued jobs.
 
 #include <atomic>

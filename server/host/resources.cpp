@@ -13,6 +13,7 @@
 
 #include "base/decimal.hpp"
 #include "base/log.hpp"
+#include "runtime/memory/region.hpp"
 #include "server/thread_layout.hpp"
 
 namespace lockstep {
@@ -121,6 +122,11 @@ Result<void> fit_to_host(NodeConfig& config, const HostLimits& host) {
     lower_setting(config.evidence_bytes, host.memory_bytes / 8, "[cluster] evidence_bytes", "memory limit");
   constexpr std::uint64_t ample_threads = 1024;
   return host.threads < ample_threads ? require_threads(ThreadLayout(config, host).max_threads()) : Result<void>{};
+}
+
+Result<void> require_spare_memory() {
+  if (Region::reserve(32 << 20, "a trial")) return {};
+  return fail(ErrorCode::usage, "less than 32 MiB of memory is left after startup; raise ulimit -v and ulimit -d");
 }
 
 }  // namespace lockstep

@@ -19,4 +19,7 @@ namespace lockstep {
 /// Lowers the settings that `host` cannot support, and logs each change. Fails if a node cannot run within the limits.
 [[nodiscard]] Result<void> fit_to_host(NodeConfig& config, const HostLimits& host);
 
+/// Fails if the rlimits leave a started node too little memory for snapshots and admin requests.
+[[nodiscard]] Result<void> require_spare_memory();
+
 }  // namespace lockstep

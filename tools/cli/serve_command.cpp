@@ -162,6 +162,7 @@ Result<void> NodeSupervisor::start() {
   node_ = LOCKSTEP_TRY(std::move(opened));
   log(LogLevel::info, "node", "{}", node_->summary());
   node_->start();
+  LOCKSTEP_TRY(require_spare_memory());
   service_.attach(*node_);
   if (!serves_clients()) return {};
   log(LogLevel::info, "node", "serving {}", addresses(*node_));

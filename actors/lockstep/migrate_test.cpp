@@ -214,6 +214,11 @@ struct Scope {
   enum class Member : std::uint64_t { bit = 1ULL << 40 };
 };
 
+auto local_enum(int, int) {
+  enum class Local : uint8_t { only };
+  return Local::only;
+}
+
 TEST_CASE("enumerators are matched by name") {
   struct Declared {
     Renamed value = {};
@@ -225,6 +230,7 @@ TEST_CASE("enumerators are matched by name") {
   CHECK(converted<Renamed>(Status::open).starts_with("refused: state field value lost the enumerator closed"));
   CHECK(converted<Declared>(Box<Status>{Status::closed}) == "{value: {value: 0}}");
   CHECK(converted<MoreFlags>(Flags::any) == "{value: 3}");
+  CHECK(describe_state<decltype(local_enum(0, 0))>().encode().ends_with(" 0 only=0\n"));
   CHECK(describe_state<Unscoped>().encode().ends_with(" 0 first=0 second=1\n"));
   CHECK(describe_state<Scope<int, long>::Member>().encode().ends_with(" 0 bit=1099511627776\n"));
 }

@@ -7,7 +7,6 @@
 #include <bit>
 #include <cstring>
 
-#include "base/aligned_buffer.hpp"
 #include "lockstep/detail/hash_buckets.hpp"
 #include "lockstep/detail/key.hpp"
 #include "lockstep/detail/map_node.hpp"
@@ -19,8 +18,13 @@ namespace {
 
 constexpr std::uint32_t max_tree_levels = 32;
 
+/// Rounds up to a power of two without a division, which would dominate the cost of visiting a map entry.
+std::uint64_t align_up(std::uint64_t bytes, std::uint64_t alignment) {
+  return (bytes + alignment - 1) & ~(alignment - 1);
+}
+
 std::uint64_t pool_slot_bytes(const StateType& object) {
-  return round_up(round_up(slot_prefix_bytes, object.alignment) + object.bytes, alignof(std::uint32_t));
+  return align_up(align_up(slot_prefix_bytes, object.alignment) + object.bytes, alignof(std::uint32_t));
 }
 
 std::string_view key_bytes(const StateView& key) {
@@ -229,15 +233,15 @@ std::optional<StateEntry> StateReader::pool_slot(std::uint64_t index) const {
   const std::uint64_t slot = slot_offset(index);
   const auto generation = load<std::uint32_t>(slot);
   if (generation % 2 == 0) return std::nullopt;
-  return StateEntry{.value = child(0, slot + round_up(slot_prefix_bytes, part(0).alignment)),
+  return StateEntry{.value = child(0, slot + align_up(slot_prefix_bytes, part(0).alignment)),
                     .index = index,
                     .generation = generation};
 }
 
 /// Returns the map entry in a block that holds `prefix_bytes`, a key and a value.
 StateEntry StateReader::visit_pair(std::uint64_t link_at, std::uint64_t prefix_bytes) const {
-  const std::uint64_t key_at = round_up(prefix_bytes, std::max(part(0).alignment, part(1).alignment));
-  const std::uint64_t value_at = round_up(key_at + part(0).bytes, part(1).alignment);
+  const std::uint64_t key_at = align_up(prefix_bytes, std::max(part(0).alignment, part(1).alignment));
+  const std::uint64_t value_at = align_up(key_at + part(0).bytes, part(1).alignment);
   const std::uint64_t block = visit_block(link_at, value_at + part(1).bytes);
   return {.value = child(1, block + value_at), .key = child(0, block + key_at)};
 }
@@ -258,7 +262,7 @@ bool StateReader::visit_tree(std::uint64_t link_at, std::uint32_t parent_level, 
     }
     return true;
   }
-  const std::uint64_t links_at = round_up(labels_at + capacity * part(0).bytes, alignof(Link));
+  const std::uint64_t links_at = align_up(labels_at + capacity * part(0).bytes, alignof(Link));
   const std::uint64_t block = visit_block(link_at, links_at + capacity * sizeof(Link));
   for (std::uint64_t i = 0; i < node.count; ++i) {
     if (key != nullptr && i + 1 < node.count) {

@@ -100,7 +100,7 @@ static_assert(offsetof(Hello, resume_session) == 16 && offsetof(Hello, schema_id
 struct HelloOk {
   std::uint64_t magic = wire::protocol_magic;
   std::uint16_t version = wire::protocol_version;  ///< The negotiated version.
-  std::uint16_t zero = 0;
+  std::uint16_t release = 0;                       ///< Program::release of the node, or 65,535 if that is higher.
   std::uint32_t capabilities = 0;
   std::uint64_t session = 0;         ///< Session id, or 0 for a query-only connection.
   std::uint64_t session_secret = 0;  ///< Required to resume the session.

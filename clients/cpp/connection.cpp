@@ -34,7 +34,7 @@ ClientResult<Reply> result_of(const client::Response& response) {
 
 Client::Connection::Connection(const ClientOptions& options)
     : request_timeout_(options.request_timeout),
-      session_({1 + options.others.size(), options.connect_timeout, options.silence_timeout}) {
+      session_({1 + options.others.size(), options.connect_timeout, options.silence_timeout}, options.min_release) {
   nodes_.push_back({options.host, options.port});
   nodes_.insert(nodes_.end(), options.others.begin(), options.others.end());
   for (const NodeAddress& address : nodes_) resolvers_.emplace_back(address.host).refresh();

@@ -159,6 +159,10 @@ void Session::on_hello_ok(std::span<const std::byte> payload) {
   if (payload.size() < sizeof node_ || node_.magic != wire::protocol_magic)
     return end_connection(State::failed, make_error(ClientError::Kind::unreachable, "server is not a lockstep node"));
   id_ = node_.session;
+  if (node_.release < min_release_)  // The error is not final, because only this member may be behind.
+    return on_disconnected("the node runs release " + std::to_string(node_.release) +
+                           ", but this client needs release " + std::to_string(min_release_) +
+                           "; upgrade the nodes first");
   if (std::exchange(state_, State::ready) == State::handshaking)
     for (const std::uint64_t number : pending_.numbers()) pending_.append_to(output_, number);
   if (needs_session_ && !session_requested_) send_hello(State::opening_session);

@@ -57,7 +57,8 @@ class Session {
  public:
   enum class State : std::uint8_t { disconnected, handshaking, ready, opening_session, failed };
 
-  explicit Session(const SearchOptions& options = {}) : search_(options) {}
+  explicit Session(const SearchOptions& options = {}, std::uint16_t min_release = 0)
+      : search_(options), min_release_(min_release) {}
 
   // Sending requests and receiving responses.
 
@@ -120,6 +121,7 @@ class Session {
 
   State state_ = State::disconnected;
   LeaderSearch search_;
+  std::uint16_t min_release_;
   PendingRequests pending_;
   std::vector<std::uint64_t> expired_;  ///< Expired requests that next_response() has yet to report.
   wire::HelloOk node_;

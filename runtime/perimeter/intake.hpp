@@ -81,6 +81,7 @@ class Intake {
   /// Publishes accepted messages to the other threads. Call once per poll.
   void flush();
 
+  [[nodiscard]] std::uint32_t release() const { return application_.release(); }
   [[nodiscard]] std::size_t max_payload_bytes() const { return max_payload_bytes_; }
   [[nodiscard]] bool is_halted() const { return routes_.halted; }
   /// Returns true on a standalone node or on a leader that is ready for requests.

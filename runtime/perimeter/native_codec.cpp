@@ -131,6 +131,7 @@ void NativeCodec::send_handshake(Connection& connection) {
   ok.capabilities = connection.capabilities | (connection.durable != 0 ? wire::capability_sessions : 0U);
   ok.session = connection.durable;
   ok.session_secret = connection.secret;
+  ok.release = static_cast<std::uint16_t>(std::min<std::uint32_t>(intake_.release(), UINT16_MAX));
   ok.schema_id = schema_id_;
   ok.max_payload_bytes = static_cast<std::uint32_t>(intake_.max_payload_bytes());
   ok.max_in_flight = limits_.native_in_flight();

@@ -55,6 +55,8 @@ struct ClientOptions {
   /// The client switches to the next node if a reply is pending and no data arrives for this long. Ignored if `others`
   /// is empty.
   std::chrono::milliseconds silence_timeout{2'000};
+  /// The client refuses nodes that run an earlier release, because they would ignore newer message fields.
+  std::uint16_t min_release = 0;
 };
 
 struct ClientError {

@@ -23,4 +23,5 @@ if get_option('bench')
   subdir('replay')
   subdir('ring')
   subdir('snapshot')
+  subdir('upgrade')
 endif

@@ -3,6 +3,8 @@
 
 #include <fmt/format.h>
 
+#include <bit>
+
 #include "journal/read/reader.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/release/releases.hpp"
@@ -19,6 +21,23 @@ Result<Manifest> decode_manifest(std::span<const std::byte> bytes, const std::st
 Result<Manifest> manifest_of_snapshot(Disk& disk, const std::string& path) {
   const auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
   return decode_manifest(snapshot.manifest(), path);
+}
+
+/// Reads a snapshot, or a file that `manifest export` wrote.
+Result<Manifest> manifest_of_file(Disk& disk, const std::string& path) {
+  constexpr std::uint64_t max_manifest_bytes = 64U << 20U;
+  const OwnedFile file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
+  std::uint64_t first_word = 0;
+  LOCKSTEP_TRY(disk.read(file.id(), 0, std::as_writable_bytes(std::span(&first_word, 1))));
+  if (first_word != std::bit_cast<std::uint64_t>(ManifestHeader{}.magic)) {
+    auto manifest = manifest_of_snapshot(disk, path);
+    if (!manifest && !path.ends_with(".snp"))
+      manifest.error().message += "; to create a manifest file, run `manifest export`";
+    return manifest;
+  }
+  std::vector<std::byte> bytes(std::min(LOCKSTEP_TRY(disk.size(file.id())), max_manifest_bytes));
+  LOCKSTEP_TRY(disk.read(file.id(), 0, bytes));
+  return decode_manifest(bytes, path);
 }
 
 /// Returns the manifest of the first segment from batch `first_index` on whose digest `is_wanted`.
@@ -41,7 +60,7 @@ Result<Manifest> manifest_of_journal(Disk& disk, const std::string& directory, s
 }  // namespace
 
 Result<Manifest> read_manifest(Disk& disk, const std::string& path) {
-  if (!disk.list(path)) return manifest_of_snapshot(disk, path);  // The path is not a directory.
+  if (!disk.list(path)) return manifest_of_file(disk, path);  // The path is not a directory.
   return read_manifest(disk, path, newest_genesis(disk, path).value_or(Genesis()));
 }
 

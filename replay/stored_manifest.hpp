@@ -14,7 +14,7 @@
 
 namespace lockstep {
 
-/// Reads the manifest of a snapshot file or of the newest release in a data directory.
+/// Reads the manifest of an exported file, a snapshot file or of the newest release in a data directory.
 [[nodiscard]] Result<Manifest> read_manifest(Disk& disk, const std::string& path);
 /// Reads the manifest of one release in a data directory.
 [[nodiscard]] Result<Manifest> read_manifest(Disk& disk, const std::string& directory, const Genesis& release);

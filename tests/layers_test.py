@@ -63,7 +63,8 @@ def types_in(text):
             namespaces.append(opened[1])
         elif line.startswith("}  // namespace"):
             namespaces.pop()
-        elif (defined := re.match(r"(?:class|struct|enum class) (\w+)(?: final)? [:{]", line)) and all(namespaces):
+        elif (defined := re.match(r"(?:class|struct|enum class) (\w+)(?: final)? (?:\{|:(?![^{]*;))", line)) \
+                and all(namespaces):
             yield "::".join([*namespaces, defined[1]])
 
 

@@ -25,6 +25,7 @@ tools_sources = files(
   'cli/snapshot_command.cpp',
   'cli/trace_command.cpp',
   'cli/upgrade_command.cpp',
+  'cli/upgrade_check.cpp',
   'load/load_report.cpp',
 
   'cli/bench_command.cpp',

@@ -138,6 +138,18 @@ def same_manifest():
     assert [gap["release"] for gap in run_json(third, "replay", "verify", "--data", data, *installed, status=5)["not_run"]] == [4]
 
 
+def check_before_shipping():
+    manifest = work + "/manifest"
+    run(second, "manifest", "export", manifest)
+    run(second, "manifest", "diff", manifest)
+    plan = run_json(third, "upgrade", "--check", manifest)
+    assert plan["migrated_actors"] == ["ledger.Branch"] and not plan["tried_migration"], plan
+    fails(4, ["counters.rejected would be lost", "no longer send the query ledger.GetRejected"], first, "upgrade", "--check", manifest)
+    assert run_json(third, "upgrade", "--check", snapshots(history)[-1])["tried_migration"]
+    os.truncate(manifest, os.path.getsize(manifest) - len("release\t2\n"))
+    fails(4, ["no release number"], third, "upgrade", "--check", manifest)
+
+
 def cluster_member():
     with Cluster(first, tempfile.mkdtemp(dir=work), cluster_settings, start=False) as cluster:
         cluster.start(0)
@@ -148,4 +160,4 @@ def cluster_member():
 with tempfile.TemporaryDirectory() as work:
     history = work + "/history"
     run_cases(three_releases, verify_across_releases, trace_and_blame_across_releases, other_commands, lost_snapshots,
-              activation_snapshots_are_kept, same_manifest, *([cluster_member] if with_cluster else []))
+              activation_snapshots_are_kept, same_manifest, check_before_shipping, *([cluster_member] if with_cluster else []))

@@ -3,9 +3,12 @@
 
 #include <fmt/format.h>
 
+#include <cerrno>
+#include <fstream>
 #include <memory>
 #include <nlohmann/json.hpp>
 
+#include "base/system_error.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/stored_manifest.hpp"
 #include "tools/cli/output.hpp"
@@ -17,6 +20,7 @@ struct ManifestOptions {
   const Application* application = nullptr;
   std::string path;
   std::string new_path;
+  std::string file;
   bool json = false;
 };
 
@@ -43,6 +47,16 @@ ExitCode show_manifest(const ManifestOptions& options) {
   return ExitCode::equal;
 }
 
+ExitCode export_manifest(const ManifestOptions& options) {
+  const auto manifest = chosen_manifest(options.application, options.path);
+  if (!manifest) return report(manifest.error());
+  const std::vector<std::byte> bytes = manifest->encode();
+  std::ofstream file(options.file, std::ios::binary);
+  file.write(reinterpret_cast<const char*>(bytes.data()), std::ssize(bytes));
+  file.close();
+  return file ? ExitCode::equal : report(system_error("write", options.file, errno));
+}
+
 ExitCode diff_manifests(const ManifestOptions& options) {
   const auto before = chosen_manifest(nullptr, options.path);
   if (!before) return report(before.error());
@@ -65,12 +79,16 @@ void add_manifest(cli::Command parent, const Application* application) {
   options->application = application;
   cli::Command group = parent.add("manifest", "Show or compare actor types, state layouts and messages");
   cli::Command show = group.add("show", "Print a manifest", [options] { return show_manifest(*options); });
-  show.text("PATH", &options->path, "Data directory or snapshot file (default: this program)");
+  show.text("PATH", &options->path, "Data directory, snapshot or exported manifest (default: this program)");
   show.json_flag(&options->json);
+  cli::Command save =
+      group.add("export", "Save a manifest for `upgrade --check`", [options] { return export_manifest(*options); });
+  save.text("FILE", &options->file, "File to write").required();
+  save.text("--from", &options->path, "Data directory or snapshot (default: this program)");
   cli::Command diff = group.add("diff", "List the changes between two manifests; exit with 4 if there are any",
                                 [options] { return diff_manifests(*options); });
-  diff.text("OLD", &options->path, "Data directory or snapshot file").required();
-  diff.text("NEW", &options->new_path, "Data directory or snapshot file (default: this program)");
+  diff.text("OLD", &options->path, "Data directory, snapshot or exported manifest").required();
+  diff.text("NEW", &options->new_path, "Data directory, snapshot or exported manifest (default: this program)");
   diff.json_flag(&options->json);
 }
 

@@ -15,6 +15,7 @@
 #include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
+#include "tools/cli/upgrade_check.hpp"
 
 namespace lockstep {
 namespace {
@@ -23,6 +24,7 @@ struct UpgradeCommand {
   const Application* application;
   std::string data = {};
   std::string config_file = {};
+  std::optional<std::string> check = {};
   bool dry_run = false;
   bool json = false;
 
@@ -75,6 +77,8 @@ struct UpgradeCommand {
   }
 
   ExitCode run() {
+    if (check && !data.empty()) return report({ErrorCode::usage, "--check upgrades nothing, so omit --data"});
+    if (check) return check_upgrade(application, *check, json);
     const auto upgrade = upgrade_directory();
     if (json) {
       auto out =
@@ -95,6 +99,9 @@ void add_upgrade(cli::Command parent, const Application* application) {
   if (const char* const path = std::getenv("LOCKSTEP_CONFIG")) own->config_file = path;
   command.text("--data", &own->data, "Upgrade this directory of a stopped standalone node to this program");
   command.text("--config", &own->config_file, "The node's TOML file; its [genesis] keys become the new limits");
+  command.text(
+      "--check", [own](const std::string& path) { own->check = path; },
+      "Only check this program against an old manifest, snapshot or data directory; exit with 4 if incompatible");
   command.flag("--dry-run", &own->dry_run, "Print the plan and try the migration, but change nothing");
   command.json_flag(&own->json);
 }

@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/upgrade_check.hpp"
+
+#include <fmt/format.h>
+
+#include <nlohmann/json.hpp>
+
+#include "journal/disk/posix_disk.hpp"
+#include "replay/stored_manifest.hpp"
+#include "runtime/upgrade/state_migration.hpp"
+#include "tools/cli/output.hpp"
+
+namespace lockstep {
+namespace {
+
+struct CheckedUpgrade {
+  UpgradePlan plan;
+  bool has_tried_migration = false;
+};
+
+Result<CheckedUpgrade> check_upgrade_from(const Application* application, const std::string& path) {
+  if (application == nullptr)
+    return fail(ErrorCode::usage, "'upgrade --check' needs actor code; run it with the executable of the new release");
+  LOCKSTEP_TRY(require_schemas(*application));
+  PosixDisk disk;
+  const Manifest old = LOCKSTEP_TRY(read_manifest(disk, path));
+  CheckedUpgrade checked{plan_upgrade(old, *application)};
+  auto snapshot = SnapshotReader::open(disk, path);
+  checked.has_tried_migration = snapshot && checked.plan.is_compatible();
+  if (!checked.has_tried_migration) return checked;
+
+  Genesis genesis = LOCKSTEP_TRY(decode_genesis(snapshot->genesis()));
+  genesis.application = application->digest();
+  const auto migrated = migrate_snapshot(*snapshot, *application, genesis, nullptr);
+  if (migrated) return checked;
+  if (migrated.error().code != ErrorCode::incompatible) return std::unexpected(migrated.error());
+  checked.plan.problems.push_back(migrated.error().message);
+  return checked;
+}
+
+void print_checked_upgrade(const CheckedUpgrade& checked) {
+  const UpgradePlan& plan = checked.plan;
+  fmt::print("{}", plan.text());
+  if (!plan.is_compatible()) return fmt::print("INCOMPATIBLE: correct the refused changes\n");
+  if (plan.from == plan.to && !plan.changes.empty())
+    fmt::print("to upgrade running nodes, pass {{.release = {}}} to lockstep::run()\n", plan.from + 1);
+  fmt::print("compatible: {}\n", checked.has_tried_migration ? "the trial migration of the snapshot succeeded"
+                                                             : "pass a snapshot file to also check the stored values");
+}
+
+}  // namespace
+
+ExitCode check_upgrade(const Application* application, const std::string& path, bool json) {
+  constexpr const char* json_schema = "lockstep.upgrade-check/1";
+  const auto checked = check_upgrade_from(application, path);
+  if (!checked && json) print_json_line({{"schema", json_schema}, {"error", checked.error().message}});
+  if (!checked) return report(checked.error());
+  const UpgradePlan& plan = checked->plan;
+  if (json) {
+    print_json_line({{"schema", json_schema},
+                     {"compatible", plan.is_compatible()},
+                     {"from", plan.from},
+                     {"to", plan.to},
+                     {"changes", plan.changes},
+                     {"problems", plan.problems},
+                     {"migrated_actors", plan.migrated_actors},
+                     {"tried_migration", checked->has_tried_migration}});
+  } else {
+    print_checked_upgrade(*checked);
+  }
+  return plan.is_compatible() ? ExitCode::equal : ExitCode::incompatible;
+}
+
+}  // namespace lockstep

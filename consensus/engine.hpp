@@ -164,6 +164,9 @@ class Engine {
   /// does not make a current leader step down: use transfer().
   virtual void may_lead(bool allowed) = 0;
 
+  /// Reports that this node, which must not be the leader, has lost entries that it acknowledged. It then behaves as
+  /// if it had started with unknown_recovery_target.
+  virtual void start_recovery() = 0;
   /// A node that lost log entries may not campaign until its log reaches a target index. This call lowers the target to
   /// `last_index`, the end of the leader's log in `term`. Obtain `last_index` after start(), so that it covers every
   /// committed entry that this node acknowledged earlier.

@@ -353,6 +353,13 @@ void RaftCore::may_lead(bool allowed) {
   raft_set_pre_vote(&raft_, options_.pre_vote || !may_campaign());
 }
 
+void RaftCore::start_recovery() {
+  recovery_target_index_ = unknown_recovery_target;
+  recovery_target_term_ = std::numeric_limits<Term>::max();
+  raft_set_pre_vote(&raft_, true);
+  refresh();
+}
+
 /// Lowers the index that a node with lost log entries must reach before it campaigns. Does nothing if the loss happened
 /// before `term`, because storing any committed entry of a newer term already ends the node's recovery.
 void RaftCore::limit_recovery_target(Term term, Index last_index) {

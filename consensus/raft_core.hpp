@@ -34,6 +34,7 @@ class RaftCore final : public Engine {
   Result<void> catch_up(std::uint64_t now_ms, NodeId member, Update& update) override;
   void hint(std::uint64_t now_ms, Update& update) override;
   void may_lead(bool allowed) override;
+  void start_recovery() override;
   void limit_recovery_target(Term term, Index last_index) override;
 
   [[nodiscard]] const Status& status() const override { return status_; }

@@ -3,6 +3,8 @@ runtime_sources = files(
   'cluster/catch_up_reader.cpp',
   'cluster/divergence/divergence_monitor.cpp',
   'cluster/divergence/marker_files.cpp',
+  'cluster/health/loss_detector.cpp',
+  'cluster/health/progress_monitor.cpp',
   'cluster/leader_gate.cpp',
   'cluster/log_appender.cpp',
   'cluster/log_entry.cpp',

@@ -67,6 +67,7 @@ void BundleSaver::save(const cluster::DivergenceAlarm& alarm) try {
   // A member can execute a batch before its own disk has stored the batch.
   while (!stopped_ && state_.execution().pool().written().read() < saved_batch_)
     std::this_thread::sleep_for(bundle_poll_interval);
+  state_.checkpoints().save();
   const auto path = save_bundle(config_.data, alarm.batch, evidence);
   if (!path)
     return log(LogLevel::error, "cluster",

@@ -141,6 +141,10 @@ RecoveryOptions ClusterServices::recovery_options(const NodeConfig& config) cons
 Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered, const SnapshotReader* snapshot) {
   const std::string& directory = recovered.directory;
   stored_ = LOCKSTEP_TRY(read_stored_log(disk, directory, recovered.hard_state.value(), snapshot));
+  if (bootstrap_ && !is_bootstrapping())
+    log(LogLevel::warning, "cluster",
+        "[cluster] bootstrap is still set although the cluster exists; remove it, so that members whose disks are "
+        "erased cannot create a second cluster");
   return check_log(directory);
 }
 
@@ -179,7 +183,7 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
   replicator_ = std::make_unique<Replicator>(
       Replicator::Parts{*engine_, parts.writer, parts.pool, parts.sequencer, parts.clock, *mesh_, parts.disk,
                         config.data, leadership_, CheckpointAgreement(self_, std::move(voters)), changer_,
-                        parts.snapshots, parts.is_log_only, parts.skips, parts.crashes},
+                        parts.snapshots, parts.is_log_only, parts.skips, parts.crashes, parts.progress},
       std::move(stored_.state), parts.committed);
   return {};
 }

@@ -61,6 +61,7 @@ class ClusterServices {
     bool is_log_only = false;  ///< True if the member stores the log but does not execute it.
     Skips skips = {};
     CrashHistory crashes = {};
+    ProgressOptions progress = {};
   };
   /// Listens for peers and creates the replicator. `config` must match the one passed to make().
   [[nodiscard]] Result<void> join(const NodeConfig& config, const Parts& parts);

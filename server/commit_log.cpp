@@ -164,6 +164,9 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
   sequencer_->set_sequencing(false);
   if (!is_bootstrapping) LOCKSTEP_TRY(load_uncommitted(env, committed.index, *pool_, *sequencer_));
 
+  const cluster::ProgressOptions progress{.election_ms = config.election_ms,
+                                          .local_work = [&state] { return state.activity().local_work; },
+                                          .local_work_ms = std::uint64_t{config.query_timeout_ms} * 5 / 4};
   io::Network* peers = env.reactor().peers();
   if (peers == nullptr) peers = &split_.emplace(env.reactor().network()).second();
   LOCKSTEP_TRY(member_->join(config, {.network = *peers,
@@ -177,7 +180,8 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
                                       .committed = committed,
                                       .is_log_only = is_log_only,
                                       .skips = state.skips(),
-                                      .crashes = state.crash_history()}));
+                                      .crashes = state.crash_history(),
+                                      .progress = progress}));
   if (!is_log_only)
     state.checkpoints().set_listener(
         [this](const Checkpoint& checkpoint) { replicator().take_checkpoint(checkpoint); });

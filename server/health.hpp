@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-/// A node's verdict on itself, for /livez, /readyz and service managers.
 #pragma once
+
+/// A node's verdict on itself, for /livez, /readyz and service managers.
 
 #include <string>
 

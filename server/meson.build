@@ -16,6 +16,8 @@ server_sources = files(
   'cluster_services.cpp',
   'commit_log.cpp',
   'config.cpp',
+  'file_saver.cpp',
+  'health_monitor.cpp',
   'host/environment.cpp',
   'host/resources.cpp',
   'host/service.cpp',

@@ -21,6 +21,7 @@
 #include "lockstep/resp.hpp"
 #include "runtime/io/reactor.hpp"
 #include "server/config.hpp"
+#include "server/health.hpp"
 
 namespace lockstep {
 
@@ -56,13 +57,20 @@ class Node {
   /// Polls each component once on the calling thread and returns the amount of work done. Simulators use this instead
   /// of start(). Requires the single-threaded layout (`threads` = "one").
   virtual int poll_once() = 0;
+  /// Like poll_once(), but simulates stuck executors.
+  virtual int poll_without_executors() { return poll_once(); }
+  /// Starts or continues the shutdown of a node that poll_once() drives. Returns true once stop() may be called.
+  [[nodiscard]] virtual bool poll_shutdown() { return true; }
 
   /// Starts the threads. A standalone node fires its overdue timers before it returns or answers a query.
   virtual void start() = 0;
   /// Stops accepting, completes in-flight requests, closes connections and syncs the journal. Work left after
-  /// shutdown_timeout_ms is logged and abandoned. Returns an error if a write failed.
+  /// shutdown_timeout_ms is logged and abandoned. Returns an error if a write failed. Ends the process with status 7
+  /// if a thread does not stop, as on a frozen file system.
   [[nodiscard]] virtual Result<void> stop() = 0;
 
+  /// Thread-safe. Does not wait for the disk or for a stuck thread.
+  [[nodiscard]] virtual Health health() const = 0;
   /// Returns true after a fatal error such as a failed write. The node acknowledges nothing more and should be stopped.
   [[nodiscard]] virtual bool failed() const = 0;
   [[nodiscard]] virtual const Error& failure() const = 0;

@@ -12,6 +12,7 @@
 #include "replay/hash_response.hpp"
 #include "server/admin/admin_server.hpp"
 #include "server/admin/prometheus_text.hpp"
+#include "server/shutdown_deadline.hpp"
 
 namespace lockstep {
 namespace {
@@ -41,11 +42,15 @@ class RepairNode final : public Node {
   }
   Result<void> stop() override {
     if (!std::exchange(started_, false)) return {};
+    const auto deadline = shutdown_deadline(config_, join_timeout_ms(config_));
     runner_.request_stop();
     runner_.join();
     return failed() ? std::unexpected(failure()) : Result<void>{};
   }
 
+  Health health() const override {
+    return failed() ? Health{failure().message, failure().message} : Health{{}, "it is repairing its journal"};
+  }
   bool failed() const override { return repair_.failed(); }
   const Error& failure() const override { return repair_.failure(); }
   bool wants_reopening() const override { return repair_.wants_reopening(); }
@@ -97,7 +102,8 @@ AdminHandlers RepairNode::admin_handlers() const {
   return {.metrics = [this] { return prometheus_text(samples()); },
           .status = [this] { return status(); },
           .hash = [page = print_hash_response(no_hashes)] { return page; },
-          .snapshot = [page = json_text(no_snapshot)](bool) { return page; }};
+          .snapshot = [page = json_text(no_snapshot)](bool) { return page; },
+          .health = [this] { return health(); }};
 }
 
 std::vector<Sample> RepairNode::samples() const {

@@ -17,7 +17,10 @@
 #include "server/admin/admin_api.hpp"
 #include "server/bundle_saver.hpp"
 #include "server/commit_log.hpp"
+#include "server/file_saver.hpp"
+#include "server/health_monitor.hpp"
 #include "server/offline_upgrade.hpp"
+#include "server/shutdown_deadline.hpp"
 
 namespace lockstep {
 namespace {
@@ -47,6 +50,8 @@ class ServingNode final : public Node {
     LOCKSTEP_ASSERT(!env_.layout.own_threads(), "manual polling requires the single-threaded layout");
     return runners_[0]->poll();
   }
+  int poll_without_executors() override { return runners_[0]->poll_except("executor"); }
+  bool poll_shutdown() override { return started_ = poll_drain(); }
   void start() override {
     started_ = true;
     if (!env_.is_member()) (void)env_.disk().remove(config_.data + "/" + shutdown_state_name);  // It may not exist.
@@ -55,6 +60,7 @@ class ServingNode final : public Node {
       state_->execution().agent(i).hash_when_idle(*idle_hashes_);
     }
     trap_log_.start();
+    files_.emplace(env_, *state_, *idle_hashes_);
     if (state_->records_evidence()) start_bundle_saver();
     const bool is_overdue = mode_ == NodeMode::standalone && has_overdue_work();
     hold_queries(is_overdue);
@@ -63,6 +69,7 @@ class ServingNode final : public Node {
   }
   Result<void> stop() override;
 
+  Health health() const override { return health_.health(); }
   bool failed() const override { return log_->failed(); }
   const Error& failure() const override { return log_->failure(); }
   bool wants_reopening() const override { return member_ != nullptr && member_->replicator()->wants_reopening(); }
@@ -88,7 +95,9 @@ class ServingNode final : public Node {
   bool has_overdue_work() const;
   void hold_queries(bool hold);
   void await_overdue_work();
-  void drain();
+  bool poll_drain();
+  void stop_threads();
+  void close_journal();
   void log_unfinished_work(std::uint64_t unwritten) const;
 
   const NodeEnvironment& env_;
@@ -98,6 +107,7 @@ class ServingNode final : public Node {
   io::Endpoint resp_;
   std::optional<io::Endpoint> advertised_resp_;
   bool started_ = false;
+  std::optional<std::int64_t> drain_deadline_ns_;  // Set once the shutdown has begun.
   Result<void> journal_closed_;  // Result of closing the journal. Set on runners_[0]'s thread; read after joining it.
 
   // Declaration order matters: each field uses those above it. All threads stop before any field is destroyed.
@@ -109,6 +119,8 @@ class ServingNode final : public Node {
   std::vector<std::unique_ptr<ByteRing>> inbound_;  // Requests to the sequencer from each I/O thread but the first.
   std::vector<std::unique_ptr<Perimeter>> perimeters_;
   std::vector<std::unique_ptr<Runner>> runners_;
+  mutable HealthMonitor health_{env_, *state_, *log_, runners_};
+  std::optional<FileSaver> files_;  // Set while the threads run.
   std::optional<BundleSaver> bundles_;
   std::unique_ptr<AdminServer> admin_;
 };
@@ -131,7 +143,7 @@ Result<void> ServingNode::prepare() {
 }
 
 AdminHandlers ServingNode::admin_handlers() const {
-  return AdminApi(env_, mode_, *state_, *log_, perimeters_, native_, resp_).handlers();
+  return AdminApi(env_, mode_, *state_, *log_, health_, perimeters_, native_, resp_).handlers();
 }
 
 std::vector<Result<void>> ServingNode::reload() {
@@ -195,12 +207,16 @@ void ServingNode::make_runners() {
   agents.storage.push_back(&state_->start_monitoring());
   if (!is_fenced()) agents.storage.push_back(&state_->checkpoints());
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) agents.executors.push_back(&state_->execution().agent(i));
+  agents.storage.push_back(&health_);
   agents.snapshots = state_->snapshots();
   runners_ = env_.layout.make_runners(agents, log_->clock(), env_.reactors);
   // The journal must be closed on the first runner's thread, which owns the disk's io_uring.
+  runners_[0]->set_on_stop([this] { close_journal(); });
+}
+
+void ServingNode::close_journal() {
   if (JournalWriter* const writer = log_->writer())
-    runners_[0]->set_on_stop(
-        [this, writer] { journal_closed_ = writer->close([this] { env_.reactor().run_once(); }); });
+    journal_closed_ = writer->close([this] { env_.reactor().run_once(); });
 }
 
 void ServingNode::start_bundle_saver() {
@@ -234,9 +250,7 @@ void ServingNode::await_overdue_work() {
 
 Result<void> ServingNode::stop() {
   if (!std::exchange(started_, false)) return {};
-  drain();
-  for (auto& runner : runners_) runner->request_stop();
-  for (auto& runner : runners_) runner->join();
+  files_ ? stop_threads() : close_journal();
   bundles_.reset();
   if (failed()) return std::unexpected(failure());
   LOCKSTEP_TRY(journal_closed_);
@@ -254,15 +268,27 @@ Result<void> ServingNode::stop() {
   return recorded;
 }
 
-/// Stops accepting requests and waits up to shutdown_timeout_ms for those in flight.
-void ServingNode::drain() {
-  const std::int64_t deadline_ns = env_.clock.steady_ns() + std::int64_t{config_.shutdown_timeout_ms} * 1'000'000;
-  log_->begin_drain();
-  for (auto& perimeter : perimeters_) perimeter->request_stop(deadline_ns - 500'000'000);
-  for (auto& runner : runners_) runner->notify();
-  const auto is_drained = [&] { return std::ranges::all_of(perimeters_, &Perimeter::stopped) && log_->is_drained(); };
-  while (env_.clock.steady_ns() < deadline_ns && !failed() && !is_drained())
-    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+/// Stops accepting requests. Returns true once those in flight are complete or shutdown_timeout_ms has passed.
+bool ServingNode::poll_drain() {
+  if (!drain_deadline_ns_) {
+    drain_deadline_ns_ = env_.clock.steady_ns() + std::int64_t{config_.shutdown_timeout_ms} * 1'000'000;
+    health_.note_stopping();
+    log_->begin_drain();
+    for (auto& perimeter : perimeters_) perimeter->request_stop(*drain_deadline_ns_ - 500'000'000);
+    for (auto& runner : runners_) runner->notify();
+  }
+  return env_.clock.steady_ns() >= *drain_deadline_ns_ || failed() ||
+         (std::ranges::all_of(perimeters_, &Perimeter::stopped) && log_->is_drained());
+}
+
+void ServingNode::stop_threads() {
+  while (!poll_drain()) std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  // A node that has already stalled gets only the rest of shutdown_timeout_ms.
+  const std::int64_t left_ms = std::max<std::int64_t>((*drain_deadline_ns_ - env_.clock.steady_ns()) / 1'000'000, 500);
+  const auto deadline = shutdown_deadline(config_, health_.is_stalled() ? left_ms : join_timeout_ms(config_));
+  for (auto& runner : runners_) runner->request_stop();
+  for (auto& runner : runners_) runner->join();
+  files_.reset();
 }
 
 /// Logs work left over after a shutdown timeout, usually due to a full disk. Call after all threads have stopped.

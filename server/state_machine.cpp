@@ -58,6 +58,7 @@ void StateMachine::review_crashes(const ReplayPlan& plan) {
     log(LogLevel::info, "node", "the previous process was killed during {}; this is not counted as a crash",
         text_of(each));
   crash_markers_->forget(plan.start.position.index);
+  crash_markers_->assume_executed(plan.commit_index);
   crash_markers_->truncate(plan.journal_end.index);
   const auto poison = crash_markers_->poison(skips_.all);
   if (!poison || fence_) return;
@@ -77,6 +78,19 @@ void StateMachine::review_crashes(const ReplayPlan& plan) {
                         id.text(), config_.data));
   if (poison->invocation.kind == InvocationKind::timer)
     log(LogLevel::warning, "node", "skipping two consecutive firings of a periodic timer cancels that timer");
+}
+
+ExecutorActivity StateMachine::activity() {
+  ExecutorActivity sum;
+  for (const CrashMarker& marker : std::span(crash_markers_->slots(), execution_->executors())) {
+    const std::uint64_t steps = marker.steps.load(std::memory_order_relaxed);
+    sum.handlers += steps;
+    if (marker.limit.load(std::memory_order_relaxed) != TimeLimit::handler) sum.local_work += steps;
+  }
+  // Executors wait for the snapshot writer if it falls behind.
+  if (const SnapshotControl* const control = execution_->snapshots())
+    sum.local_work += control->written_bytes.load(std::memory_order_relaxed);
+  return sum;
 }
 
 CrashHistory StateMachine::crash_history() const {

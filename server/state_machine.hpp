@@ -30,6 +30,12 @@
 
 namespace lockstep {
 
+/// Numbers that change while the executors work.
+struct ExecutorActivity {
+  std::uint64_t handlers = 0;    ///< Changes with each handler call.
+  std::uint64_t local_work = 0;  ///< Changes during work that other members do not share: queries and snapshots.
+};
+
 class StateMachine {
  public:
   struct ReplayPlan {
@@ -64,6 +70,8 @@ class StateMachine {
   /// Call before the executors start.
   [[nodiscard]] CrashHistory crash_history() const;
 
+  [[nodiscard]] ExecutorActivity activity();
+  [[nodiscard]] CrashMarkers& crash_markers() { return *crash_markers_; }
   [[nodiscard]] Execution& execution() { return *execution_; }
   [[nodiscard]] CheckpointAgent& checkpoints() { return *checkpoints_; }
   /// Returns null if execution has stopped after a state mismatch or repeated handler crashes.

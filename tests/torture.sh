@@ -6,8 +6,8 @@
 set -uo pipefail
 build=$1 length=${2:---long}
 case $length in
-  --short) form=--short seeds=16 kills=4 cuts=6 rounds=5 seconds=30 ;;
-  --long) form='' seeds=2000 kills=200 cuts=60 rounds=50 seconds=7200 ;;
+  --short) form=--short seeds=16 kills=4 cuts=6 rounds=5 seconds=30 campaigns=50 ;;
+  --long) form='' seeds=2000 kills=200 cuts=60 rounds=50 seconds=7200 campaigns=5000 ;;
   *) echo "torture: unknown option $length" >&2; exit 2 ;;
 esac
 here=$(dirname "$(readlink -f "$0")")
@@ -33,6 +33,8 @@ attempt "node simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests
 cluster=$build/tests/consensus_test
 if [[ -x $cluster ]]; then
   attempt "Raft simulation, $seeds seeds per fault profile" env LOCKSTEP_SEEDS=$seeds "$cluster" --minimal -sf='*/simulation_test.cpp'
+  attempt "cluster simulation with membership changes and clean shutdowns, seeds 1 to $campaigns" \
+    "$here"/simulation/torture.sh "$build" 0 1 $campaigns
   attempt "cluster simulation, $seconds s" "$here"/simulation/torture.sh "$build" $seconds
 else
   attempt "cluster simulation (built without libraft)" exit_with 77

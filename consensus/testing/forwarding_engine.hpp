@@ -59,6 +59,10 @@ class ForwardingEngine : public Engine {
     (void)pass(now_ms, update, [&](Update& own) -> Result<void> { return inner_->hint(now_ms, own), Result<void>{}; });
   }
   void may_lead(bool allowed) override { inner_->may_lead(allowed); }
+  void start_recovery() override {
+    inner_->start_recovery();
+    status_ = inner_->status();
+  }
   void limit_recovery_target(Term term, Index last_index) override {
     inner_->limit_recovery_target(term, last_index);
     status_ = inner_->status();

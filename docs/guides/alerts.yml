@@ -10,6 +10,11 @@ groups:
         for: 10s
       - alert: LockstepDiverged
         expr: lockstep_cluster_peer_diverged == 1 or lockstep_cluster_fenced == 1
+      - alert: LockstepNotReady
+        expr: lockstep_ready == 0
+        for: 1m
+      - alert: LockstepDataLost
+        expr: lockstep_cluster_data_losses_total > 0
       - alert: LockstepHalted
         expr: lockstep_halted == 1
       - alert: LockstepDiskFull

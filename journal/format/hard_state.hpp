@@ -18,6 +18,8 @@
 ///     +---------------+------+------------+-------------+-----------+------+------------+------------+------------+
 ///      200             201    208          216           224         228    232          2280         2312      2320
 ///
+/// The last 512 bytes hold the members' acknowledged indexes.
+///
 /// A running node locks this file as well as the data directory. Not thread-safe.
 
 #include <array>
@@ -60,6 +62,9 @@ struct LastBuild {
 };
 static_assert(sizeof(LastBuild) == 32);
 
+/// For each node ID, the highest committed batch that the member is known to have stored, or 0.
+using AcknowledgedIndexes = std::array<std::uint64_t, 64>;
+
 struct HardState {
   Digest checksum;  ///< XXH3-128 of bytes [16, 4096), computed with copy = 0.
   std::uint64_t magic = hard_state_magic;
@@ -91,9 +96,11 @@ struct HardState {
   std::uint8_t config[2048] = {};
   LastBuild last_build;
   std::uint64_t activation_index = 0;  ///< Batch of the newest upgrade that the node has reached, or 0.
-  std::uint8_t zero2[disk_block_bytes - 2320] = {};
+  std::uint8_t zero2[3584 - 2320] = {};
+  AcknowledgedIndexes acknowledged = {};
 };
 static_assert(sizeof(HardState) == 4096 && alignof(HardState) == 8);
+static_assert(offsetof(HardState, acknowledged) == 3584);
 static_assert(offsetof(HardState, magic) == 16 && offsetof(HardState, version) == 24);
 static_assert(offsetof(HardState, copy) == 26 && offsetof(HardState, flags) == 28);
 static_assert(offsetof(HardState, cluster_id) == 32 && offsetof(HardState, replica_id) == 48);

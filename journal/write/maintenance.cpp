@@ -24,7 +24,7 @@ bool JournalMaintenance::request_prune_oldest() {
 
 bool JournalMaintenance::due(std::uint64_t durable_index) const {
   return keep_from_index_ || pending_vote_ || normal_state_pending_ || truncate_flag_pending_ ||
-         (pending_mark_ && pending_mark_->index <= durable_index);
+         acknowledged_pending_ || (pending_mark_ && pending_mark_->index <= durable_index);
 }
 
 HardState JournalMaintenance::next_state(std::uint64_t newest_segment_id, std::uint64_t durable_index,
@@ -41,6 +41,7 @@ HardState JournalMaintenance::next_state(std::uint64_t newest_segment_id, std::u
     next.previous_snapshot_index = pending_mark_->previous_index;
     if (pending_mark_->base.index != 0) put_log_base(pending_mark_->base, next);
   }
+  next.acknowledged = acknowledged_;
   if (pending_vote_) next.term = pending_vote_->term, next.voted_for = pending_vote_->voted_for;
   if (truncate_flag_pending_) next.flags |= hard_state_has_truncates;
   if (normal_state_pending_) next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
@@ -49,6 +50,7 @@ HardState JournalMaintenance::next_state(std::uint64_t newest_segment_id, std::u
 
 void JournalMaintenance::stored(const HardState& next) {
   state_ = next;
+  acknowledged_pending_ = false;
   if (pending_mark_ && pending_mark_->index == next.snapshot_index &&
       pending_mark_->previous_index == next.previous_snapshot_index)
     pending_mark_.reset();

@@ -56,6 +56,10 @@ class JournalMaintenance {
   [[nodiscard]] bool request_prune_oldest();
   /// Requests a hard state update that sets hard_state_has_truncates and records the current durable index.
   void request_truncate_flag() { truncate_flag_pending_ = true; }
+  void request_acknowledged(const AcknowledgedIndexes& indexes, bool is_urgent) {
+    acknowledged_ = indexes;
+    acknowledged_pending_ = acknowledged_pending_ || is_urgent;
+  }
   void request_normal_state() { normal_state_pending_ = true; }
   void request_vote(std::uint64_t term, std::uint64_t voted_for) { pending_vote_ = Vote{term, voted_for}; }
   [[nodiscard]] bool due(std::uint64_t durable_index) const;
@@ -89,6 +93,8 @@ class JournalMaintenance {
   std::optional<SnapshotMark> pending_mark_;
   std::optional<std::uint64_t> keep_from_index_;
   std::optional<Vote> pending_vote_;
+  AcknowledgedIndexes acknowledged_ = state_.acknowledged;
+  bool acknowledged_pending_ = false;
   bool normal_state_pending_ = false;
   bool truncate_flag_pending_ = false;
   HardState next_;              ///< The hard state that run() writes to disk.

@@ -107,6 +107,10 @@ class JournalWriter {
   /// Stores the term and vote in the background, after any running task. They are durable once hard_state() shows them.
   /// A later call replaces a pending one.
   void store_vote(std::uint64_t term, std::uint64_t voted_for) { maintenance_.request_vote(term, voted_for); }
+  /// Includes `indexes` in the next hard state update. If `is_urgent`, starts an update unless one is in progress.
+  void store_acknowledged(const AcknowledgedIndexes& indexes, bool is_urgent) {
+    maintenance_.request_acknowledged(indexes, is_urgent);
+  }
   /// Clears the recovering state in the background. Call only after the leader has confirmed that this member holds
   /// every batch it may have acknowledged.
   void end_recovering() { maintenance_.request_normal_state(); }

@@ -22,6 +22,8 @@ using consensus::EntryKind;
 
 /// Limit on batches buffered while the journal is busy. Above it, incoming entries are dropped.
 constexpr std::size_t kept_bytes_limit = 16U << 20U;
+/// Limit on actions queued behind a stalled disk. Above it, outgoing messages are dropped, which Raft tolerates.
+constexpr std::size_t queued_actions_limit = 1024;
 
 }  // namespace
 
@@ -95,7 +97,8 @@ void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>&
     actions_.emplace_back(std::move(action));
   }
   if (update.install) actions_.emplace_back(InstallAction{*update.install});
-  for (consensus::Message& message : update.messages) actions_.emplace_back(std::move(message));
+  for (consensus::Message& message : update.messages)
+    if (actions_.size() < queued_actions_limit) actions_.emplace_back(std::move(message));
   update.clear();
 }
 
@@ -130,17 +133,27 @@ int LogAppender::run_actions() {
   return done;
 }
 
+/// Returns true if this node created the batches of `action`, and the batch pool already holds them.
+bool LogAppender::extends_own_log(const AppendAction& action) const {
+  const consensus::Append& append = action.append;
+  return action.batches.empty() && append.first_index + append.entries.size() - 1 <= parts_.sequencer.end().index;
+}
+
 /// Lets votes and replies overtake a blocked append, to avoid deadlock. For example, a deposed leader's no-op entry may
 /// wait for a batch buffer that is freed only after the new leader receives this node's reply.
+/// A leader's append requests also overtake its own writes, so that a slow disk does not stop its heartbeats.
 int LogAppender::send_ahead() {
   if (!std::holds_alternative<AppendAction>(actions_.front())) return 0;
   int sent = 0;
-  for (auto each = actions_.begin() + 1; each != actions_.end() && !parts_.state.has_ended();) {
+  bool has_batches = true;  // The batch pool matches the Raft log as of the current action.
+  for (auto each = actions_.begin(); each != actions_.end() && !parts_.state.has_ended();) {
     if (std::holds_alternative<InstallAction>(*each)) break;
     if (auto* const vote = std::get_if<VoteAction>(&*each); vote != nullptr && !run(*vote)) break;
     auto* const message = std::get_if<consensus::Message>(&*each);
     const bool needs_batches = message != nullptr && std::holds_alternative<AppendRequest>(message->body);
-    if (std::holds_alternative<AppendAction>(*each) || needs_batches) {
+    const auto* const append = std::get_if<AppendAction>(&*each);
+    if (append != nullptr && !extends_own_log(*append)) has_batches = false;
+    if (append != nullptr || (needs_batches && !has_batches)) {
       ++each;
       continue;
     }

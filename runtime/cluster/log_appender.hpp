@@ -3,7 +3,7 @@
 
 /// LogAppender queues and performs the Raft engine's actions: store a vote, append, install a snapshot, send a message.
 ///
-/// * Actions run in the engine's order, except that votes and replies may overtake a blocked append.
+/// * Actions run in the engine's order, except that votes and messages may overtake a blocked append.
 /// * A message is sent only after earlier votes are durable and the entries it carries are in memory. It does not wait
 ///   for earlier appends to reach the disk, so the leader writes and replicates in parallel.
 /// * Durable appends are reported to the engine in order. Conflicting entries are truncated only after that report. The
@@ -108,6 +108,7 @@ class LogAppender {
   };
 
   int send_ahead();
+  [[nodiscard]] bool extends_own_log(const AppendAction& action) const;
   [[nodiscard]] bool run(VoteAction& action);
   [[nodiscard]] bool run(AppendAction& action);
   [[nodiscard]] bool run(const InstallAction& action);

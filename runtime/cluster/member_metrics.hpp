@@ -15,6 +15,7 @@ namespace lockstep::cluster {
 /// Counters that the replicator's thread updates.
 struct ReplicatorCounters {
   Counter leaders_total;  ///< Number of terms in which this member saw a leader.
+  Counter losses_total;   ///< Number of times this member found that it had lost acknowledged batches.
 };
 
 struct MemberFacts {

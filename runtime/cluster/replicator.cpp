@@ -28,6 +28,9 @@ Replicator::Replicator(Parts parts, consensus::StoredState stored, const Journal
       stored_(std::move(stored)),
       state_(parts_.leadership, parts_.is_log_only),
       publisher_({parts_.engine, parts_.writer, parts_.peers, parts_.agreement}),
+      losses_({parts_.engine, parts_.writer, parts_.peers, state_, parts_.agreement.self()}),
+      progress_({parts_.engine, parts_.writer, parts_.peers, state_, losses_, parts_.agreement.self()},
+                parts_.progress),
       transfer_({parts_.engine, parts_.peers, parts_.agreement}),
       divergence_({parts_.engine, parts_.peers, parts_.disk, parts_.directory, parts_.agreement, state_, transfer_}),
       gate_({parts_.engine, parts_.pool, parts_.sequencer, parts_.peers, parts_.leadership, state_, transfer_,
@@ -53,6 +56,7 @@ int Replicator::do_work(const Now& now) {
   // Drain network events even if the replicator has not started or has stopped.
   done += parts_.peers.poll(now, {.raft = this,
                                   .leadership = &gate_,
+                                  .progress = &progress_,
                                   .removal = &roster_,
                                   .checkpoints = &divergence_,
                                   .snapshots = &snapshots_,
@@ -95,8 +99,9 @@ int Replicator::advance(const Now& now) {
   repair_.reopen_if_corrupt();
   gate_.watch_clock(now);
   step_down();
+  if (const consensus::NodeId successor = progress_.poll()) (void)transfer_leadership_to(successor);  // Retried later.
   divergence_.reopen_if_fenced();
-  repair_.poll_recovery();
+  if (!losses_.lacks_batches()) repair_.poll_recovery();
   gate_.update();
   done += gate_.poll_read_index(now);
   publish_status();
@@ -109,6 +114,7 @@ bool Replicator::start() {
   state_.start();
   if (parts_.is_log_only) parts_.engine.may_lead(false);
   accept(parts_.engine.start(state_.now_ms(), std::move(stored_), update_));
+  if (state_.is_working()) losses_.update();
   return true;
 }
 
@@ -314,10 +320,10 @@ bool Replicator::is_transferring_leadership() const {
 }
 
 void Replicator::publish_status() {
-  publisher_.publish(state_.now_ms(), snapshots_.progress());
-  deadline_ns_ =
-      std::min({parts_.writer.deadline_ns(), parts_.peers.deadline_ns(), snapshots_.deadline_ns(), gate_.deadline_ns(),
-                appender_.hint_due_ns(), static_cast<std::int64_t>(parts_.engine.status().deadline_ms) * 1'000'000});
+  publisher_.publish(state_.now_ms(), snapshots_.progress(), progress_.health());
+  deadline_ns_ = std::min({parts_.writer.deadline_ns(), parts_.peers.deadline_ns(), snapshots_.deadline_ns(),
+                           gate_.deadline_ns(), progress_.deadline_ns(), appender_.hint_due_ns(),
+                           static_cast<std::int64_t>(parts_.engine.status().deadline_ms) * 1'000'000});
 }
 
 }  // namespace lockstep::cluster

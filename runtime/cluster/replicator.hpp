@@ -29,6 +29,7 @@
 #include "runtime/cluster/catch_up_reader.hpp"
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
+#include "runtime/cluster/health/progress_monitor.hpp"
 #include "runtime/cluster/leader_gate.hpp"
 #include "runtime/cluster/log_appender.hpp"
 #include "runtime/cluster/membership/leadership_transfer.hpp"
@@ -67,6 +68,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
     bool is_log_only = false;              ///< The member stores the log and votes, but does not apply batches.
     Skips skips = {};                      ///< Crashing handler calls that an operator chose to skip.
     CrashHistory crashes = {};
+    ProgressOptions progress = {};
   };
 
   /// `stored` is the Raft state read from disk; in a new cluster it includes batch 1, not yet written.
@@ -102,6 +104,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   [[nodiscard]] const Error& failure() const { return state_.failure(); }
   /// Returns the engine status as of the last poll iteration.
   [[nodiscard]] consensus::Status status() const { return publisher_.status(); }
+  [[nodiscard]] MemberHealth health() const { return publisher_.health(); }
   /// Returns the periodically refreshed view of the members.
   [[nodiscard]] MembershipView members() const { return publisher_.members(); }
   /// Returns the progress of the current snapshot download, if any.
@@ -141,6 +144,8 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   // Each component refers only to those declared before it.
   RunState state_;
   StatusPublisher publisher_;
+  LossDetector losses_;
+  ProgressMonitor progress_;
   LeadershipTransfer transfer_;
   DivergenceMonitor divergence_;
   LeaderGate gate_;

@@ -68,6 +68,7 @@ class ScriptedEngine final : public Engine {
   }
   void hint(std::uint64_t, Update&) override { ++hints; }
   void may_lead(bool) override {}
+  void start_recovery() override {}
   void limit_recovery_target(Term, Index) override {}
   [[nodiscard]] const Status& status() const override { return status_; }
   [[nodiscard]] const Membership& membership() const override { return membership_; }

@@ -13,12 +13,15 @@ constexpr std::uint64_t members_refresh_interval_ms = 50;
 
 }  // namespace
 
-void StatusPublisher::publish(std::uint64_t now_ms, const std::optional<FetchProgress>& download) {
+void StatusPublisher::publish(std::uint64_t now_ms, const std::optional<FetchProgress>& download,
+                              const MemberHealth& verdict) {
   const consensus::Status& current = parts_.engine.status();
   if (current.leader != 0 && std::exchange(led_term_, current.term) != current.term) counters_.leaders_total.add();
   const std::lock_guard lock(mutex_);
   status_ = current;
   fetching_ = download;
+  if (verdict.has_lost_batches && !health_.has_lost_batches) counters_.losses_total.add();
+  health_ = verdict;
   if (now_ms < next_refresh_ms_) return;
   next_refresh_ms_ = now_ms + members_refresh_interval_ms;
   members_ = view_of(parts_.engine, [this](consensus::NodeId node) { return parts_.peers.is_connected(node); });
@@ -41,6 +44,11 @@ void StatusPublisher::watch_space() {
 consensus::Status StatusPublisher::status() const {
   const std::lock_guard lock(mutex_);
   return status_;
+}
+
+MemberHealth StatusPublisher::health() const {
+  const std::lock_guard lock(mutex_);
+  return health_;
 }
 
 MembershipView StatusPublisher::members() const {

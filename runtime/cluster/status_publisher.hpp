@@ -11,6 +11,7 @@
 #include "consensus/engine.hpp"
 #include "journal/write/writer.hpp"
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
+#include "runtime/cluster/health/progress_monitor.hpp"
 #include "runtime/cluster/member_metrics.hpp"
 #include "runtime/cluster/membership/membership_view.hpp"
 #include "runtime/cluster/snapshot/snapshot_fetch.hpp"
@@ -29,11 +30,12 @@ class StatusPublisher {
 
   explicit StatusPublisher(const Parts& parts) : parts_(parts) {}
 
-  void publish(std::uint64_t now_ms, const std::optional<FetchProgress>& download);
+  void publish(std::uint64_t now_ms, const std::optional<FetchProgress>& download, const MemberHealth& verdict);
   /// Updates lacks_space() and logs each change.
   void watch_space();
 
   [[nodiscard]] consensus::Status status() const;
+  [[nodiscard]] MemberHealth health() const;
   [[nodiscard]] MembershipView members() const;
   [[nodiscard]] std::optional<FetchProgress> fetching() const;
   [[nodiscard]] bool lacks_space() const { return lacks_space_.load(std::memory_order_relaxed); }
@@ -48,6 +50,7 @@ class StatusPublisher {
 
   mutable std::mutex mutex_;  // Guards the members below.
   consensus::Status status_;
+  MemberHealth health_;
   MembershipView members_;
   std::optional<FetchProgress> fetching_;
 };

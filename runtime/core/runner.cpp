@@ -53,8 +53,17 @@ void Runner::join() {
 
 int Runner::poll() {
   const Now now{clock_.real_ns(), clock_.steady_ns()};
+  due_ns_.store(now.steady_ns, std::memory_order_relaxed);
   int done = reactor_ != nullptr ? reactor_->run_once() : 0;
   for (Agent* agent : agents_) done += agent->do_work(now);
+  return done;
+}
+
+int Runner::poll_except(std::string_view stuck) {
+  const std::vector<Agent*> all = agents_;
+  std::erase_if(agents_, [&](const Agent* agent) { return agent->name() == stuck; });
+  const int done = poll();
+  agents_ = all;
   return done;
 }
 
@@ -83,6 +92,7 @@ void Runner::loop() {
     }
     const std::int64_t deadline_ns = next_deadline_ns();
     const std::int64_t timeout_ns = deadline_ns == INT64_MAX ? -1 : std::max<std::int64_t>(0, deadline_ns - now_ns);
+    due_ns_.store(std::max(deadline_ns, now_ns), std::memory_order_relaxed);
     if (!stop_.load(std::memory_order_acquire)) sleep(timeout_ns);
     asleep_.store(0, std::memory_order_relaxed);
     idle_since_ns = -1;

@@ -53,6 +53,10 @@ class Runner {
 
   /// Runs one poll iteration without sleeping. Returns the number of work items.
   int poll();
+  /// Like poll(), but omits the agents named `stuck`. Simulates a stuck thread.
+  int poll_except(std::string_view stuck);
+  /// Returns the monotonic time since which the next poll iteration has been due, or INT64_MAX. Thread-safe.
+  [[nodiscard]] std::int64_t due_ns() const { return due_ns_.load(std::memory_order_relaxed); }
 
   /// Wakes the runner if it sleeps.
   void notify();
@@ -76,6 +80,7 @@ class Runner {
   std::thread thread_;
   std::atomic<bool> stop_{false};
   std::atomic<std::uint64_t> sleeps_{0};
+  std::atomic<std::int64_t> due_ns_{INT64_MAX};  // Relaxed: publishes no other data.
   // 1 while sleeping or about to sleep. The runner sets it before its final poll; the waking thread clears it. Both put
   // a seq_cst fence between their store and their load (Dekker).
   alignas(64) std::atomic<std::uint32_t> asleep_{0};

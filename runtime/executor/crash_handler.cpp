@@ -61,6 +61,7 @@ void pass_to_previous_handler(int signal, siginfo_t* info, void* registers) {
 [[noreturn]] void report_and_die(CrashContext& context) {
   context.marker->has_crashed = 1;
   alarm(report_timeout_s);  // Ends the process if the report deadlocks.
+  if (context.marker->store != nullptr) context.marker->store->save();
   const bool is_timeout = context.signal == timeout_signal;
   fmt::memory_buffer line = describe_invocation(*context.application, context.marker->invocation);
   fmt::format_to(std::back_inserter(line), " crashed the program: {}{}", context.cause,

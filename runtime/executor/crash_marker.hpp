@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Records what an executor is running. A node keeps its markers in memory that survives a process crash (see
+/// Records what an executor is running. A node keeps its markers in a file that survives a process crash (see
 /// crash_markers.hpp). Only the executor's thread and its signal handlers use the fields that are not atomic.
 
 #include <atomic>
@@ -35,6 +35,16 @@ static_assert(sizeof(InvocationInfo) == 48 && offsetof(InvocationInfo, actor_typ
 /// Selects the time limit that the watchdog applies.
 enum class TimeLimit : std::uint32_t { handler, query, reduced_query };
 
+/// Writes markers that are in ordinary memory to their file.
+class CrashMarkerStore {
+ public:
+  /// May block on the disk. Thread-safe, and safe in an executor's signal handler.
+  virtual void save() = 0;
+
+ protected:
+  ~CrashMarkerStore() = default;
+};
+
 /// Records the handler that one executor is running. Relaxed ordering suffices: if the watchdog thread reads a stale
 /// value and signals a timeout, the signal handler rechecks `steps` and ignores the signal.
 struct alignas(128) CrashMarker {
@@ -45,7 +55,9 @@ struct alignas(128) CrashMarker {
   std::atomic<TimeLimit> limit{TimeLimit::handler};
   std::atomic<std::int32_t> thread{0};  ///< Kernel ID of the executor's thread.
   std::uint32_t has_crashed = 0;        ///< 1 if `invocation` itself ended the process.
-  std::uint32_t zero[11] = {};
+  std::uint32_t zero0 = 0;
+  CrashMarkerStore* store = nullptr;  ///< Null if the marker needs no saving. Always null in the file.
+  std::uint64_t zero1[4] = {};
 
   void step() { steps.store(steps.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed); }
 };

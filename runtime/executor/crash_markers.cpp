@@ -1,9 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/executor/crash_markers.hpp"
 
+#include <sys/mman.h>
 #include <algorithm>
+#include <cerrno>
+#include <cstring>
 #include <new>
+#include <thread>
+#include <utility>
 
+#include "base/system_error.hpp"
 #include "journal/disk/owned_file.hpp"
 
 namespace lockstep {
@@ -17,12 +23,77 @@ constexpr std::uint32_t crash_markers_version = 2;
 struct CrashMarkers::File {
   std::uint64_t magic = crash_markers_magic;
   std::uint32_t version = crash_markers_version;
-  std::uint32_t zero = 0;
+  std::uint32_t lags = 0;
   std::uint64_t executed_batch = 0;
   Crashes crashes[executors_limit] = {};  ///< Newest first.
   std::uint64_t padding[13] = {};
   CrashMarker slots[executors_limit] = {};
 };
+
+class CrashMarkers::Store final : public CrashMarkerStore {
+ public:
+  Store(CrashMarkers live, CrashMarkers saved, bool executes)
+      : live_(std::move(live)), saved_(std::move(saved)), executes_(executes) {
+    save();
+    for (CrashMarker& slot : live_.file().slots) slot.store = this;
+  }
+  Store(const Store&) = delete;
+  Store& operator=(const Store&) = delete;
+  ~Store() {
+    save();
+    saved_.file().lags = 0;
+  }
+
+  void save() override {
+    while (is_saving_.test_and_set(std::memory_order_acquire)) std::this_thread::yield();  // Pairs with clear().
+    bool is_stopped = !executes_;  // An invocation that crashed or hangs keeps its batch from completing.
+    for (std::uint32_t i = 0; i < executors_limit; ++i) {
+      CrashMarker& saved = saved_.slots()[i];
+      const std::uint64_t steps = saved.steps.load(std::memory_order_relaxed);
+      copy_marker(live_.slots()[i], saved);
+      const bool hangs = steps % 2 == 1 && steps == saved.steps.load(std::memory_order_relaxed);
+      is_stopped = is_stopped || saved.has_crashed != 0 || (hangs && saved.invocation.id.is_valid());
+    }
+    if (const std::uint32_t lags = is_stopped ? 0 : 1; saved_.file().lags != lags) saved_.file().lags = lags;
+    is_saving_.clear(std::memory_order_release);
+  }
+
+ private:
+  /// Copies the words that changed, so that an idle node dirties no page. The copy of a running executor's marker may
+  /// mix two invocations. Such a copy is only logged, because the marker of a crashed executor no longer changes.
+  __attribute__((no_sanitize("thread"))) static void copy_marker(const CrashMarker& from, CrashMarker& to) {
+    using Word [[gnu::may_alias]] = std::uint64_t;
+    const auto* const source = reinterpret_cast<const volatile Word*>(&from);
+    auto* const target = reinterpret_cast<volatile Word*>(&to);
+    for (std::size_t i = 0; i < offsetof(CrashMarker, store) / sizeof(Word); ++i)
+      if (target[i] != source[i]) target[i] = source[i];
+  }
+
+  CrashMarkers live_;
+  CrashMarkers saved_;
+  bool executes_;
+  std::atomic_flag is_saving_;
+};
+
+Result<void> CrashMarkers::detach(Disk& disk, const std::string& directory, bool executes) {
+  const std::string path = directory + "/" + file_name;
+  CrashMarkers saved(LOCKSTEP_TRY(disk.map_shared(path, sizeof(File))));
+  void* const copy = ::mmap(nullptr, sizeof(File), PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+  if (copy == MAP_FAILED) return system_failure("allocate a copy of", path, errno);
+  std::memcpy(copy, saved.memory_.get(), sizeof(File));
+  if (::mremap(copy, sizeof(File), sizeof(File), MREMAP_MAYMOVE | MREMAP_FIXED, memory_.get()) == MAP_FAILED) {
+    const int error = errno;
+    ::munmap(copy, sizeof(File));
+    return system_failure("remap", path, error);
+  }
+  store_ = std::make_shared<Store>(CrashMarkers(memory_), std::move(saved), executes);
+  return {};
+}
+
+void CrashMarkers::assume_executed(std::uint64_t committed_batch) {
+  if (file().lags != 0) file().executed_batch = std::max(file().executed_batch, committed_batch);
+  file().lags = 0;
+}
 
 Result<CrashMarkers> CrashMarkers::open(Disk& disk, const std::string& directory) {
   static_assert(sizeof(File) == 11904 && offsetof(File, crashes) == 24 && offsetof(File, slots) == 3712);

@@ -7,9 +7,13 @@
 /// The markers are in a memory-mapped file in the data directory. The file survives a process crash but may be stale
 /// after a power failure. A file that is invalid or has another version is reset.
 ///
+/// A store to a mapped page blocks while the file system is stalled. A node therefore moves the markers to ordinary
+/// memory before it serves clients, and saves them periodically and on a crash. The field `lags` is 1 while the
+/// executors may be ahead of the file.
+///
 ///      0       8         12     16         24                   3712       3840
 ///     +-------+---------+------+----------+--------------------+----------+----------+--
-///     | magic | version | zero | executed | crashes: 64 × 56 B | marker 0 | marker 1 | ... 64
+///     | magic | version | lags | executed | crashes: 64 × 56 B | marker 0 | marker 1 | ... 64
 ///     +-------+---------+------+----------+--------------------+----------+----------+--
 ///
 /// Single-threaded, except that each executor writes its own marker.
@@ -57,8 +61,20 @@ class CrashMarkers {
   /// Returns an array of executors_limit markers, valid for the lifetime of this object.
   [[nodiscard]] CrashMarker* slots();
 
+  /// Moves slots() to ordinary memory at the same address. The caller must then call save() periodically. `executes`
+  /// is false if only queries will run. `disk` must be a real disk, and no executor may be running.
+  [[nodiscard]] Result<void> detach(Disk& disk, const std::string& directory, bool executes);
+  /// Copies detached markers to the file, as the destructor does. May block on the disk. Thread-safe.
+  void save() {
+    if (store_) store_->save();
+  }
+  /// Raises executed_batch() to `committed_batch` if the previous process was killed while the file lagged. That
+  /// process may have replied to any committed request.
+  void assume_executed(std::uint64_t committed_batch);
+
  private:
   struct File;
+  class Store;
   explicit CrashMarkers(std::shared_ptr<std::byte[]> memory) : memory_(std::move(memory)) {}
   [[nodiscard]] File& file() const;
   void initialize();
@@ -66,6 +82,7 @@ class CrashMarkers {
 
   std::shared_ptr<std::byte[]> memory_;
   std::vector<InvocationInfo> interrupted_;
+  std::shared_ptr<CrashMarkerStore> store_;  // Null until detach().
 };
 
 }  // namespace lockstep

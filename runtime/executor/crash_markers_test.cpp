@@ -86,6 +86,35 @@ TEST_CASE("the executed batch is the highest that all executors of one process c
   CHECK(CrashMarkers::inspect(disk, scratch.path())->executed_batch() == 7);
 }
 
+TEST_CASE("after a kill, committed batches count as executed unless an invocation had crashed or was hanging") {
+  const ScratchDirectory scratch;
+  PosixDisk disk;
+  std::optional live = must(CrashMarkers::open(disk, scratch.path()));
+  REQUIRE(live->detach(disk, scratch.path(), true));
+  const auto executed_after_kill = [&] {
+    auto found = must(CrashMarkers::inspect(disk, scratch.path()));
+    found.assume_executed(9);
+    return found.executed_batch();
+  };
+  CrashMarker& marker = live->slots()[0];
+  marker.next_batch = 7;
+  CHECK(CrashMarkers::inspect(disk, scratch.path())->executed_batch() == 0);  // The store did not touch the file.
+  marker.invocation.id = {7, 0, 1};
+  marker.step();
+  live->save();
+  CHECK(executed_after_kill() == 9);
+  SUBCASE("a hang") {
+    live->save();
+  }
+  SUBCASE("a crash") {
+    marker.step(), mark_crashed(marker, 7), live->save();
+  }
+  SUBCASE("a clean stop") {
+    marker.step(), live.reset();
+  }
+  CHECK(executed_after_kill() == 6);
+}
+
 TEST_CASE("the crash marker file matches its golden file") {
   const ScratchDirectory scratch;
   crash_at(scratch, 0, 5);

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <atomic>
 #include <cstring>
+#include <utility>
 
 #include "journal/format/format.hpp"
 
@@ -19,18 +20,31 @@ Result<IdleHashes> IdleHashes::open(Disk& disk, const std::string& directory, st
     std::ranges::fill(file.entries_, Entry{});
     std::memcpy(file.memory_.get(), header, sizeof header);
   }
+  file.unsaved_ = std::make_unique<Unsaved>();
+  file.unsaved_->entries.assign(file.entries_.begin(), file.entries_.end());
   return file;
 }
 
 void IdleHashes::record(std::uint32_t shard, std::uint64_t batch, const ShardDigests& digests) {
-  // The fences keep the stores in order, so that a kill cannot leave the hash of one batch with the index of another.
-  Entry& entry = entries_[shard];
-  const std::uint64_t hash = xxh3_64(object_bytes(digests));
-  entry.batch = 0;
-  std::atomic_signal_fence(std::memory_order_seq_cst);
-  entry.hash = hash;
-  std::atomic_signal_fence(std::memory_order_seq_cst);
-  entry.batch = batch;
+  const std::lock_guard lock(unsaved_->mutex);
+  unsaved_->entries[shard] = {batch, xxh3_64(object_bytes(digests))};
+  unsaved_->has_changed = true;
+}
+
+void IdleHashes::save() {
+  std::unique_lock lock(unsaved_->mutex);
+  if (!std::exchange(unsaved_->has_changed, false)) return;
+  const std::vector<Entry> newest = unsaved_->entries;
+  lock.unlock();
+  for (std::size_t shard = 0; shard < newest.size(); ++shard) {
+    // The fences order the stores, so that a kill cannot leave the hash of one batch with the index of another.
+    Entry& entry = entries_[shard];
+    entry.batch = 0;
+    std::atomic_signal_fence(std::memory_order_seq_cst);
+    entry.hash = newest[shard].hash;
+    std::atomic_signal_fence(std::memory_order_seq_cst);
+    entry.batch = newest[shard].batch;
+  }
 }
 
 std::set<std::uint64_t> IdleHashes::batches() const {

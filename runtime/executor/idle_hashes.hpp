@@ -3,16 +3,18 @@
 
 /// The file `idlehashes` holds a hash of each shard from the last time that its executor was idle. If the process is
 /// killed, a new build can use these hashes to verify the batches after the last checkpoint. The file is memory-mapped
-/// and never synced, so recording makes no system call. Deleting the file loses no data.
+/// and never synced. Deleting the file loses no data.
 ///
-/// Executors may call record() concurrently, each for its own shards. All other calls are for startup.
+/// Executors may call record() concurrently while one other thread calls save(). All other calls are for startup.
 
 #include <cstdint>
 #include <memory>
+#include <mutex>
 #include <optional>
 #include <set>
 #include <span>
 #include <string>
+#include <vector>
 
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
@@ -26,6 +28,8 @@ class IdleHashes {
   [[nodiscard]] static Result<IdleHashes> open(Disk& disk, const std::string& directory, std::uint32_t shards);
 
   void record(std::uint32_t shard, std::uint64_t batch, const ShardDigests& digests);
+  /// Copies the recorded hashes to the file. May block on the disk.
+  void save();
   /// Returns the batches after which the shards were hashed. A shard without a hash contributes 0.
   [[nodiscard]] std::set<std::uint64_t> batches() const;
   /// Returns a shard that was hashed after `batch` with a different result than in `shards`, if there is one.
@@ -40,10 +44,17 @@ class IdleHashes {
   };
   static_assert(sizeof(Entry) == 16);
 
+  struct Unsaved {
+    std::mutex mutex;  // Guards the other fields.
+    std::vector<Entry> entries;
+    bool has_changed = false;
+  };
+
   IdleHashes() = default;
 
   std::shared_ptr<std::byte[]> memory_;
   std::span<Entry> entries_;
+  std::unique_ptr<Unsaved> unsaved_;
 };
 
 }  // namespace lockstep

@@ -33,7 +33,7 @@ int CheckpointAgent::do_work(const Now&) {
   while (const auto checkpoint = collector_.poll()) {
     ++taken;
     remember(*checkpoint);
-    if (!log_failed_) append(*checkpoint);
+    append(*checkpoint);
     if (listener_) listener_(*checkpoint);  // May start a divergence bundle, which copies the hash log.
   }
   return taken;
@@ -41,7 +41,22 @@ int CheckpointAgent::do_work(const Now&) {
 
 void CheckpointAgent::append(const Checkpoint& checkpoint) {
   const bool is_durable = durable_ != nullptr && checkpoint.batch <= durable_->read();
-  if (const auto written = log_.append(hash_entry(checkpoint, HashKind::checkpoint, is_durable)); !written) {
+  std::unique_lock lock(mutex_);
+  unsaved_.push_back(hash_entry(checkpoint, HashKind::checkpoint, is_durable));
+  lock.unlock();
+  request_save_ ? request_save_() : save();
+}
+
+void CheckpointAgent::save() {
+  const std::lock_guard log_lock(log_mutex_);
+  std::unique_lock lock(mutex_);
+  const std::vector<HashEntry> entries = unsaved_;
+  unsaved_.clear();
+  lock.unlock();
+  for (const HashEntry& entry : entries) {
+    if (log_failed_) return;
+    const auto written = log_.append(entry);
+    if (written) continue;
     // The hash log can be rebuilt from the journal, so the node keeps running. Appends do not resume, because a gap
     // would look like a checkpoint that was never taken.
     log_failed_ = true;

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Appends the periodic state hashes (checkpoints) to the hash log file and keeps the latest ones for comparison
-/// between nodes. Single-threaded, except that recent() and find() are thread-safe.
+/// between nodes. Single-threaded, except that recent(), find() and save() are thread-safe.
 
 #include <deque>
 #include <functional>
@@ -41,10 +41,14 @@ class CheckpointAgent final : public Agent {
   /// Sets a callback that runs on the agent's thread for each checkpoint. Call before do_work().
   void set_listener(std::function<void(const Checkpoint&)> listener) { listener_ = std::move(listener); }
 
+  /// Makes do_work() call `request_save` instead of writing to the file. An empty function restores direct writes.
+  void defer_writes(std::function<void()> request_save) { request_save_ = std::move(request_save); }
+  /// Appends the pending checkpoints to the hash log. May block on the disk.
+  void save();
   /// Adds a checkpoint to recent(), for example one computed during recovery.
   void remember(const Checkpoint& checkpoint);
 
-  /// Returns true after a failed append. Nothing may then be appended to the hash log. Agent thread only.
+  /// Returns true after a failed append. Nothing may then be appended to the hash log. Do not call during save().
   [[nodiscard]] bool log_failed() const { return log_failed_; }
 
   [[nodiscard]] std::vector<Checkpoint> recent() const;
@@ -58,9 +62,12 @@ class CheckpointAgent final : public Agent {
   HashLog& log_;
   const SharedCursor* durable_;                      // Last batch synced to the local journal; may be null.
   std::function<void(const Checkpoint&)> listener_;  // Optional callback for each checkpoint.
+  std::function<void()> request_save_;
+  std::mutex log_mutex_;  // Guards log_ and log_failed_.
   bool log_failed_ = false;
-  mutable std::mutex mutex_;  // Guards recent_.
+  mutable std::mutex mutex_;  // Guards the fields below.
   std::deque<Checkpoint> recent_;
+  std::vector<HashEntry> unsaved_;
 };
 
 }  // namespace lockstep

@@ -148,8 +148,8 @@ nlohmann::json members_of(const cluster::MembershipView& view, consensus::NodeId
   return members;
 }
 
-nlohmann::json cluster_json(const NodeConfig& config, cluster::ClusterServices& member,
-                            const consensus::Status& status) {
+nlohmann::json cluster_json(const NodeConfig& config, cluster::ClusterServices& member, const consensus::Status& status,
+                            bool is_stale) {
   const cluster::Replicator& replicator = *member.replicator();
   nlohmann::json page{{"node", config.cluster_node},
                       {"name", config.cluster_name},
@@ -159,7 +159,9 @@ nlohmann::json cluster_json(const NodeConfig& config, cluster::ClusterServices& 
                       {"role", role_names[static_cast<std::size_t>(status.role)]},
                       {"term", status.term},
                       {"leader", status.leader},
-                      {"accepts_requests", member.leadership().sequencing.load(std::memory_order_relaxed)},
+                      {"stale", is_stale},
+                      {"lost_batches", replicator.health().has_lost_batches},
+                      {"accepts_requests", !is_stale && member.leadership().sequencing.load(std::memory_order_relaxed)},
                       {"last_batch", status.last_index},
                       {"durable_batch", status.durable_index},
                       {"committed_batch", status.commit_index},
@@ -181,6 +183,7 @@ AdminHandlers AdminApi::handlers() const {
                     .status = [*this] { return status(); },
                     .hash = [*this] { return hashes(); },
                     .snapshot = [*this](bool request) { return snapshot(request); }};
+  all.health = [*this] { return health_.health(); };
   all.accept_clock = [*this] {
     auto* const member = log_.member();
     return handle_clock_accept(log_.clock(), member == nullptr
@@ -205,8 +208,8 @@ std::string AdminApi::metrics() const {
   };
   add_perimeter_samples(perimeters_, all);
   gauge("lockstep_batch_sealed", "Index of the last sealed batch.", log_.sealed_index());
-  gauge("lockstep_batch_executed", "Index of the last batch completed by all executors.",
-        state_.execution().pool().executed_by_all());
+  gauge("lockstep_batch_executed", "Index of the last batch completed by all executors.", executed_batch());
+  gauge("lockstep_ready", "1 if the node is making progress and can serve clients.", health_.health().is_ready());
   gauge("lockstep_halted", "1 if the node is halted before a message that crashes the program.",
         state_.halted_before() ? 1.0 : 0.0);
   gauge("lockstep_disk_full", "1 if there is no disk space for the next journal segment.",
@@ -215,13 +218,19 @@ std::string AdminApi::metrics() const {
     if (const auto expiry_s = member->certificate_expiry_s())
       gauge("lockstep_certificate_expiry_timestamp_seconds",
             "Earliest expiry in this member's certificate chain, as Unix time.", *expiry_s);
-    cluster::add_member_samples({.self = env_.config.cluster_node,
-                                 .status = member_status(),
-                                 .accepts_requests = member->leadership().sequencing.load(std::memory_order_relaxed),
-                                 .is_fenced = state_.fence().has_value(),
-                                 .members = member->replicator()->members(),
-                                 .leaders_total = member->replicator()->counters().leaders_total.value()},
-                                all);
+    all.push_back({Sample::Kind::counter,
+                   "lockstep_cluster_data_losses_total",
+                   "Times this member found that it had lost acknowledged batches.",
+                   static_cast<double>(member->replicator()->counters().losses_total.value()),
+                   {}});
+    cluster::add_member_samples(
+        {.self = env_.config.cluster_node,
+         .status = member_status(),
+         .accepts_requests = !is_status_stale() && member->leadership().sequencing.load(std::memory_order_relaxed),
+         .is_fenced = state_.fence().has_value(),
+         .members = member->replicator()->members(),
+         .leaders_total = member->replicator()->counters().leaders_total.value()},
+        all);
   }
   all.push_back({Sample::Kind::counter,
                  "lockstep_log_dropped_lines_total",
@@ -253,12 +262,17 @@ std::string AdminApi::status() const {
                       {"listen", native_.text()},
                       {"resp", resp_.port == 0 ? "" : resp_.text()},
                       {"batch_sealed", log_.sealed_index()},
-                      {"batch_executed", state_.execution().pool().executed_by_all()},
+                      {"batch_executed", executed_batch()},
                       {"failed", log_.failed()}};
   const ClockStatus clock = log_.clock().status();
   page["clock"] = {{"alarm", clock.alarm}, {"offset_ms", clock.ahead_ns / 1'000'000}};
+  const Health health = health_.health();
+  page["live"] = health.is_live();
+  page["ready"] = health.is_ready();
+  if (!health.is_ready()) page["not_ready"] = health.not_ready;
   if (log_.failed()) page["failure"] = log_.failure().message;
-  if (auto* const member = log_.member()) page["cluster"] = cluster_json(env_.config, *member, member_status());
+  if (auto* const member = log_.member())
+    page["cluster"] = cluster_json(env_.config, *member, member_status(), is_status_stale());
   if (mode_ == NodeMode::standalone) page["disk_full"] = log_.lacks_space();
   if (const auto& fence = state_.fence()) page["fenced"] = {{"at_batch", fence->batch}};
   if (const auto& poison = state_.halted_before())
@@ -289,10 +303,19 @@ std::string AdminApi::snapshot(bool request) const {
   return json_text(page);
 }
 
+/// Returns the last executed batch. For a fenced member, which loads no state, returns the batch at which it diverged.
+std::uint64_t AdminApi::executed_batch() const {
+  return state_.fence() ? state_.fence()->batch : state_.execution().pool().executed_by_all();
+}
+
+bool AdminApi::is_status_stale() const {
+  return log_.member()->replicator()->health().is_stale(env_.clock.steady_ns());
+}
+
 /// Returns the Raft status. If this member has stopped executing, reports its last executed batch as the applied index.
 consensus::Status AdminApi::member_status() const {
   consensus::Status raft = log_.member()->replicator()->status();
-  if (mode_ == NodeMode::log_only) raft.applied_index = state_.replay_end().index;
+  if (mode_ == NodeMode::log_only) raft.applied_index = executed_batch();
   return raft;
 }
 

@@ -11,6 +11,7 @@
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_server.hpp"
 #include "server/commit_log.hpp"
+#include "server/health_monitor.hpp"
 #include "server/state_machine.hpp"
 
 namespace lockstep {
@@ -19,12 +20,13 @@ class AdminApi {
  public:
   using Perimeters = std::span<const std::unique_ptr<Perimeter>>;
 
-  AdminApi(const NodeEnvironment& env, NodeMode mode, StateMachine& state, CommitLog& commit_log, Perimeters perimeters,
-           const io::Endpoint& native, const io::Endpoint& resp)
+  AdminApi(const NodeEnvironment& env, NodeMode mode, StateMachine& state, CommitLog& commit_log, HealthMonitor& health,
+           Perimeters perimeters, const io::Endpoint& native, const io::Endpoint& resp)
       : env_(env),
         mode_(mode),
         state_(state),
         log_(commit_log),
+        health_(health),
         perimeters_(perimeters),
         native_(native),
         resp_(resp) {}
@@ -38,11 +40,14 @@ class AdminApi {
   [[nodiscard]] std::string hashes() const;
   [[nodiscard]] std::string snapshot(bool request) const;
   [[nodiscard]] consensus::Status member_status() const;
+  [[nodiscard]] std::uint64_t executed_batch() const;
+  [[nodiscard]] bool is_status_stale() const;
 
   const NodeEnvironment& env_;
   NodeMode mode_;
   StateMachine& state_;
   CommitLog& log_;
+  HealthMonitor& health_;
   Perimeters perimeters_;
   const io::Endpoint& native_;
   const io::Endpoint& resp_;

@@ -42,6 +42,7 @@ if get_option('cluster')
     'bisect': [cards, bank],
     'certificates': [bank, lockstep, exactly_once_client],
     'cluster': [bank, lockstep, exactly_once_client],
+    'health': [poison, lockstep],
     'membership': [bank, lockstep, exactly_once_client],
     'poison_cluster': [poison, lockstep],
     'procedures': [poison, lockstep],

@@ -298,6 +298,7 @@ TEST_CASE("random faults lose no acknowledged writes and all members converge") 
   for (; run < seeds && !progress.is_over(); ++run) {
     // Odd seeds enable snapshots and pruning.
     ClusterCampaign campaign(campaign_application(), first + run, {}, (first + run) % 2 == 0 ? 0 : snapshots_often);
+    campaign.enable_maintenance();
     campaign.run();
     CHECK_MESSAGE(campaign.members().violation().empty(),
                   fmt::format("{}reproduce with: LOCKSTEP_SEED={} {} -tc='random faults*'",
@@ -309,6 +310,8 @@ TEST_CASE("random faults lose no acknowledged writes and all members converge") 
   if (one != 0) return;  // Skip the minimum request counts, which a single seed may not reach.
   CHECK(sum.replied > 100 * run);
   CHECK(sum.queries > 50 * run);
+  CHECK(sum.maintenance.changes >= run / 2);
+  CHECK(sum.maintenance.shutdowns >= run / 2);
 }
 
 }  // namespace lockstep::cluster_simulation_test

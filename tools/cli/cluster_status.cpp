@@ -79,6 +79,8 @@ void read_notes(const json& page, const json& cluster, ClusterRow& row) {
   if (is_set(cluster, "disk_full")) row.notes.emplace_back("no space left for its journal");
   if (is_set(cluster, "recovering"))
     row.notes.emplace_back("recovering: its log may be incomplete; cannot lead or vote normally until caught up");
+  if (row.has_lost_data) row.notes.emplace_back("LOST acknowledged batches: its directory was erased or restored");
+  if (row.notes.empty() && !row.not_ready.empty()) row.notes.push_back("NOT READY: " + row.not_ready);
   if (is_set(cluster, "installing")) row.notes.emplace_back("installing a snapshot");
   if (const std::uint64_t to = number_in(cluster, "transferring_to"); to != 0)
     row.notes.push_back(fmt::format("transferring leadership to node {}", to));
@@ -168,13 +170,17 @@ void assess_health(ClusterReport& summary) {
     if (row.has_lost_data)
       return set_verdict(
           ExitCode::incomplete,
-          fmt::format("node {} has lost acknowledged batches; stop it and replace it with a member that has a new ID",
+          fmt::format("node {} has lost acknowledged batches and has not caught up; check its data directory",
                       row.node));
   if (summary.voters == 0) return set_verdict(ExitCode::incomplete, "no reachable node knows the membership");
   if (2 * summary.reachable <= summary.voters)
     return set_verdict(ExitCode::incomplete,
                        fmt::format("{} of {} voters reachable: no quorum", summary.reachable, summary.voters));
   if (summary.leader == 0) return set_verdict(ExitCode::incomplete, "no reachable leader");
+  const ClusterRow& leader = *std::ranges::find(summary.rows, summary.leader, &ClusterRow::node);
+  if (!leader.not_ready.empty())
+    return set_verdict(ExitCode::incomplete,
+                       fmt::format("the leader, node {}, is not ready: {}", leader.node, leader.not_ready));
   set_verdict(ExitCode::equal, {});
 }
 
@@ -184,17 +190,11 @@ Result<ClusterRow> query_member(const std::string& admin, int timeout_ms) {
   return read_cluster_row(admin, body);
 }
 
-/// Flags members whose durable index is below the leader's match index. Queries them again to rule out a stale reply.
-void detect_data_loss(std::vector<ClusterRow>& rows, int timeout_ms) {
-  const ClusterRow* const best = most_authoritative(rows);
-  if (best == nullptr || best->role != "leader") return;
-  const ClusterRow leader = *best;
+/// Changes the role of each leader that has not yet learned of a later leader.
+void mark_deposed_leaders(std::vector<ClusterRow>& rows) {
   for (ClusterRow& row : rows) {
-    const KnownMember* const known = row.error ? nullptr : find_known(leader.members, row.node);
-    if (known == nullptr || !known->durable_batch || row.durable_batch >= *known->durable_batch) continue;
-    const auto again = query_member(row.admin, timeout_ms);
-    row.has_lost_data = !row.is_recovering && again && !again->is_recovering && again->node == row.node &&
-                        again->term == leader.term && again->durable_batch < *known->durable_batch;
+    const auto knows_later_leader = [&](const ClusterRow& other) { return other.leader != 0 && other.term > row.term; };
+    if (row.role == "leader" && std::ranges::any_of(rows, knows_later_leader)) row.role = "deposed";
   }
 }
 
@@ -211,8 +211,9 @@ Result<ClusterRow> read_cluster_row(const std::string& admin, const std::string&
   row.admin = admin;
   row.node = number_in(*cluster, "node");
   row.address = text_in(*cluster, "peers");
-  row.role = text_in(*cluster, "role");
-  row.is_recovering = row.role == repairing_role || is_set(*cluster, "recovering");
+  row.role = is_set(*cluster, "stale") ? "stuck" : text_in(*cluster, "role");
+  row.not_ready = text_in(page, "not_ready");
+  row.has_lost_data = is_set(*cluster, "lost_batches");
   row.build = text_in(*cluster, "build");
   row.term = number_in(*cluster, "term");
   row.leader = number_in(*cluster, "leader");
@@ -235,6 +236,7 @@ Result<ClusterRow> read_cluster_row(const std::string& admin, const std::string&
 ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vector<HashSource>& sources) {
   ClusterReport summary;
   summary.rows = std::move(rows);
+  mark_deposed_leaders(summary.rows);
   summary.roots = compare_hashes(sources, std::nullopt);
   if (const ClusterRow* const best = most_authoritative(summary.rows); best != nullptr) {
     const ClusterRow authority = *best;
@@ -276,7 +278,6 @@ ClusterReport query_cluster(const std::vector<std::string>& admins, int timeout_
     }
     rows.push_back(std::move(*row));
   }
-  detect_data_loss(rows, timeout_ms);
   return make_cluster_report(std::move(rows), sources);
 }
 

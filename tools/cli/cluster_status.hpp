@@ -2,7 +2,8 @@
 #pragma once
 
 /// Combines the members' status into a health report. A cluster is healthy if a quorum is reachable, it has a leader
-/// and no state has diverged. Missing information is reported as unknown. Thread-safe.
+/// whose progress a quorum has recently confirmed, and no state has diverged. Missing information is reported as
+/// unknown. Thread-safe.
 
 #include <cstdint>
 #include <optional>
@@ -30,7 +31,7 @@ struct ClusterRow {
   std::optional<Error> error;  ///< Why the status is unavailable. If set, only node, address and role below are valid.
   std::uint64_t node = 0;      ///< Member ID, or 0 if unknown.
   std::string address;
-  std::string role;   ///< leader, follower, candidate, learner, repairing or non-member.
+  std::string role;   ///< leader, follower, candidate, learner, repairing, non-member, stuck or deposed.
   std::string build;  ///< Short build ID.
   std::uint64_t term = 0;
   std::uint64_t leader = 0;  ///< ID of the leader known to this member, or 0.
@@ -38,7 +39,7 @@ struct ClusterRow {
   std::uint64_t durable_batch = 0;
   std::uint64_t committed_batch = 0;
   std::uint64_t applied_batch = 0;
-  bool is_recovering = false;              ///< True while the member refetches lost or corrupt batches.
+  std::string not_ready;                   ///< Why the member cannot serve clients; empty if it can.
   bool has_lost_data = false;              ///< True if batches that the member acknowledged are missing from its disk.
   std::optional<std::uint64_t> fenced_at;  ///< Batch at which the member's state differed from the majority's.
   std::optional<std::uint64_t> lag;        ///< Number of the leader's batches not yet durable on this member.

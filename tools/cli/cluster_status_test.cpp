@@ -190,6 +190,25 @@ TEST_CASE("a member whose state differs is shown with the command that fixes it 
   CHECK(summary.reason.find("node 2 diverged from the majority") != std::string::npos);
 }
 
+TEST_CASE("a leader that is stalled, stuck or deposed does not make the cluster healthy") {
+  json page = page_of({.role = "leader"});
+  MemberState follower{.node = 2};
+  std::string reason = "no reachable leader";
+  SUBCASE("stalled") {
+    page["not_ready"] = "its disk has stalled";
+    reason = "the leader, node 1, is not ready: its disk has stalled";
+  }
+  SUBCASE("stuck") {
+    page["cluster"]["stale"] = true;
+  }
+  SUBCASE("deposed") {
+    follower.term = 4, follower.leader = 3;
+  }
+  const auto summary = make_cluster_report({must(read_cluster_row("a", page.dump())), row_of(follower)}, {});
+  CHECK(summary.verdict == ExitCode::incomplete);
+  CHECK(summary.reason == reason);
+}
+
 TEST_CASE("a member that lost acknowledged batches makes the cluster unhealthy") {
   std::vector<ClusterRow> rows{row_of({.role = "leader"}), row_of({.node = 2}), row_of({.node = 3})};
   CHECK(make_cluster_report(rows, {}).verdict == ExitCode::equal);
@@ -212,7 +231,7 @@ TEST_CASE("a member repairing its journal reports the missing batches and does n
                 {"fetched_batches", 1},
                 {"activity", "fetching batches"}}}}}};
   const auto repairing = must(read_cluster_row("127.0.0.1:9002", page.dump()));
-  CHECK(repairing.is_recovering);  // Batches under repair do not count as data loss.
+  CHECK_FALSE(repairing.has_lost_data);  // Batches under repair do not count as data loss.
   REQUIRE(repairing.notes.size() == 1);
   CHECK(repairing.notes[0].find("batches 17 to 19") != std::string::npos);
   CHECK(repairing.notes[0].find("2 gaps") != std::string::npos);

@@ -25,7 +25,8 @@ void FaultInjector::stop() {
     members_.pause(i, 0);
     members_.reset_clock(i);
     members_.set_disk(i, Pace::normal);
-    if (!members_.is_up(i)) members_.start(i);
+    members_.pause_executors(i, 0);
+    if (!members_.is_up(i) && !members_.is_retired(i)) members_.start(i);
   }
 }
 
@@ -43,7 +44,7 @@ void FaultInjector::crash_member(std::uint32_t member) {
 
 void FaultInjector::inject_fault() {
   const std::uint32_t member = target();
-  const auto other = static_cast<std::uint32_t>((member + 1 + below(2)) % 3);
+  const auto other = static_cast<std::uint32_t>((member + 1 + below(members_.size() - 1)) % members_.size());
   switch (below(6)) {
     case 0:
       return below(3) == 0 ? start_all() : members_.is_up(member) ? crash_member(member) : start_all();
@@ -62,11 +63,11 @@ void FaultInjector::inject_fault() {
 
 void FaultInjector::start_all() {
   for (std::uint32_t i = 0; i < members_.size(); ++i)
-    if (!members_.is_up(i)) start(i);
+    if (!members_.is_up(i) && !members_.is_retired(i)) start(i);
 }
 
 void FaultInjector::start(std::uint32_t member) {
-  if (below(2) == 0 && others_have_all(member)) return start_corrupt(member);
+  if (below(2) == 0 && members_.others_have_all(member)) return start_corrupt(member);
   members_.start(member);
 }
 
@@ -113,7 +114,7 @@ void FaultInjector::inject_disk_fault(std::uint32_t member) {
       return members_.set_disk(member, Pace::stopped);
     case 1:
       members_.trace("node {}'s disk is slow", member + 1);
-      return members_.set_disk(member, Pace::slow);
+      return members_.set_disk(member, below(4) == 0 ? Pace::very_slow : Pace::slow);
     case 2:
       members_.trace("disk error scheduled on node {}", member + 1);
       return members_.fail_disk(member, 1 + below(30),
@@ -141,21 +142,14 @@ void FaultInjector::inject_clock_fault(std::uint32_t member) {
     default: {
       const std::uint64_t max_ns = below(8) == 0 ? 3'000'000'000 : 600'000'000;
       const auto for_ns = static_cast<std::int64_t>(below(max_ns));
+      if (below(3) == 0) {
+        members_.trace("node {}'s executors pause for {} ms", member + 1, 2 * for_ns / 1'000'000);
+        return members_.pause_executors(member, 2 * for_ns);
+      }
       members_.trace("node {} pauses for {} ms", member + 1, for_ns / 1'000'000);
       return members_.pause(member, for_ns);
     }
   }
-}
-
-bool FaultInjector::others_have_all(std::uint32_t member) const {
-  for (std::uint32_t i = 0; i < members_.size(); ++i) {
-    if (i == member) continue;
-    const auto status = members_.is_up(i) ? members_.status(i) : std::nullopt;
-    if (!status || status->recovering || status->durable_index < members_.oracle().committed_index() ||
-        status->commit_index < members_.oracle().committed_index())
-      return false;
-  }
-  return true;
 }
 
 void FaultInjector::start_corrupt(std::uint32_t member) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Injects seeded network, disk, clock and crash faults into a three-member cluster. A disk is corrupted only while
-/// both other members hold all committed entries. Does not cover membership changes, empty disks or upgrades.
+/// Injects seeded network, disk, clock and crash faults into a cluster. A disk is corrupted only while
+/// all other members hold all committed entries. See also SimulatedOperator.
 
 #include <cstdint>
 #include <functional>
@@ -51,8 +51,6 @@ class FaultInjector {
   void inject_disk_fault(std::uint32_t member);
   void inject_clock_fault(std::uint32_t member);
 
-  /// Returns true if every committed entry is durable on both other members.
-  [[nodiscard]] bool others_have_all(std::uint32_t member) const;
   /// Damages the stopped member's journal at random, then starts the member, which must repair it from peers.
   void start_corrupt(std::uint32_t member);
 

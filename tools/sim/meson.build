@@ -7,5 +7,6 @@ sim_sources = files(
   'register_history.cpp',
   'simulated_members.cpp',
   'simulated_node.cpp',
+  'simulated_operator.cpp',
 )
 sim_tests = files('register_history_test.cpp')

@@ -98,7 +98,8 @@ bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
   config.cluster_join = it.joins;
   config.snapshot_every_bytes = snapshot_every_bytes_;
   for (std::uint32_t i = 1; i <= size(); ++i)
-    config.cluster_members += fmt::format("{}={} ", i, members_[i - 1].moved_to.value_or(address(i - 1)));
+    if (it.joins || !members_[i - 1].joins)
+      config.cluster_members += fmt::format("{}={} ", i, members_[i - 1].moved_to.value_or(address(i - 1)));
   config.make_engine = [this, seed = static_cast<std::uint32_t>(random_())](const consensus::RaftOptions& options) {
     return make_engine(options, seed);
   };
@@ -106,9 +107,10 @@ bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
   LOCKSTEP_ASSERT(it.is_watched || !is_up(member), "a member must create its engine with NodeConfig::make_engine");
   const std::string& rejection = at(member).rejection();
   trace("node {} starts{}{}", member + 1, rejection.empty() ? "" : " and fails: ", rejection);
-  if (!rejection.empty() && !may_reject)
+  if (!rejection.empty() && !may_reject && !(it.is_leaving && rejection.contains("was removed")))
     oracle_.report_violation(invariant::members_start, fmt::format("node {}: {}", member + 1, rejection));
   if (rejection.empty() && at(member).node().is_fenced()) oracle_.fenced(member + 1);
+  if (!rejection.empty() && it.is_leaving) it.is_retired = true;
   return rejection.empty();
 }
 
@@ -146,6 +148,17 @@ void SimulatedMembers::kill(std::uint32_t member, Crash how, std::optional<std::
   members_[member].node.reset();
   fabric_.unplug(member, how != Crash::silent_cut);
   trace("node {} crashes (crash kind {})", member + 1, static_cast<int>(how));
+}
+
+void SimulatedMembers::stop(std::uint32_t member) {
+  stall_disk(member, false);
+  const auto stopped = at(member).node().stop();
+  read_roots(member);
+  trace("node {} has shut down", member + 1);
+  if (!stopped && !may_fail(member) && !has_failed(member))
+    oracle_.report_violation(invariant::members_stay_up,
+                             fmt::format("node {}: {}", member + 1, stopped.error().message));
+  kill(member);  // The host loses power after the process has ended.
 }
 
 bool SimulatedMembers::wants_reopening(std::uint32_t member) const {
@@ -219,6 +232,16 @@ bool SimulatedMembers::all_caught_up() const {
   return true;
 }
 
+bool SimulatedMembers::others_have_all(std::uint32_t member) const {
+  for (std::uint32_t i = 0; i < size(); ++i) {
+    if (i == member || is_retired(i)) continue;
+    const auto other = is_up(i) ? status(i) : std::nullopt;
+    if (!other || other->recovering || std::min(other->durable_index, other->commit_index) < oracle_.committed_index())
+      return false;
+  }
+  return true;
+}
+
 std::string SimulatedMembers::describe() const {
   std::string text = fmt::format("{}: {}\n", oracle_.broken(), violation());
   for (std::uint32_t i = 0; i < size(); ++i) {
@@ -274,6 +297,7 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
   it.clock = std::make_unique<MemberClock>(clock_);
   it.clock->step(it.clock_off_ns);
   it.hash_log_read_bytes = sizeof(HashLogHeader);
+  ++it.starts;
   it.may_fail = it.failed = it.is_watched = false;
   if (before_poll_) before_poll_(member);
   it.node =
@@ -283,7 +307,13 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
 void SimulatedMembers::poll_once(std::uint32_t member) {
   Node& node = at(member).node();
   if (before_poll_) before_poll_(member);
-  node.poll_once();
+  Member& it = members_[member];
+  if (it.pace == Pace::very_slow) {
+    const bool is_due = clock_.steady_ns() >= it.next_completion_ns;
+    MemoryDisk& disk = at(member).disk();
+    if (is_due) disk.complete_only(disk.in_flight()), it.next_completion_ns = clock_.steady_ns() + 60'000'000;
+  }
+  clock_.steady_ns() < it.executors_paused_until_ns ? node.poll_without_executors() : node.poll_once();
   read_roots(member);
   if (!node.failed()) return;
   members_[member].failed = true;
@@ -291,7 +321,7 @@ void SimulatedMembers::poll_once(std::uint32_t member) {
   trace("{}", text);
   if (text.find("no majority") != std::string::npos)
     oracle_.report_violation(invariant::equal_states, text);
-  else if (!members_[member].may_fail)
+  else if (!members_[member].may_fail && !(members_[member].is_leaving && text.contains("was removed")))
     oracle_.report_violation(invariant::members_stay_up, text);
 }
 

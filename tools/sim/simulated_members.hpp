@@ -55,7 +55,7 @@ class SimulatedMembers {
   /// Restarts a member after retire(), with an empty disk and its old id, configured to join the cluster.
   void join_again(std::uint32_t member);
   /// Allows the member to stop without failing the test. Call before removing it from the cluster.
-  void may_end(std::uint32_t member) { members_[member].may_fail = true; }
+  void may_end(std::uint32_t member) { members_[member].is_leaving = true; }
   /// Stops the member and excludes it from further checks.
   void retire(std::uint32_t member);
   [[nodiscard]] bool is_retired(std::uint32_t member) const { return members_[member].is_retired; }
@@ -75,7 +75,12 @@ class SimulatedMembers {
   bool start(std::uint32_t member, bool may_reject = false);
 
   /// Speed at which a disk completes I/O.
-  enum class Pace { normal, slow, stopped };
+  enum class Pace {
+    normal,
+    slow,       ///< About 1 ms per operation.
+    very_slow,  ///< About 60 ms per operation.
+    stopped,
+  };
   void set_disk(std::uint32_t member, Pace pace);
   void stall_disk(std::uint32_t member, bool stalled) { set_disk(member, stalled ? Pace::stopped : Pace::normal); }
   /// Lets the disk complete `calls` operations and then stall.
@@ -106,6 +111,11 @@ class SimulatedMembers {
   [[nodiscard]] bool wants_reopening(std::uint32_t member) const;
   void reopen(std::uint32_t member);
 
+  /// Starts or continues a clean shutdown, as after SIGTERM. Returns true once the member is ready for stop().
+  [[nodiscard]] bool poll_shutdown(std::uint32_t member) { return at(member).node().poll_shutdown(); }
+  void stop(std::uint32_t member);
+  /// Returns how often the member has been started.
+  [[nodiscard]] std::uint64_t starts(std::uint32_t member) const { return members_[member].starts; }
   /// Replaces the disk of a stopped member.
   void replace_disk(std::uint32_t member, MemoryDisk disk) { members_[member].disk = std::move(disk); }
   [[nodiscard]] const MemoryDisk& disk_of(std::uint32_t member) const { return members_[member].disk; }
@@ -114,6 +124,11 @@ class SimulatedMembers {
   void isolate(std::uint32_t member);
   /// Suspends the member for `for_ns`, like a descheduled process.
   void pause(std::uint32_t member, std::int64_t for_ns);
+
+  /// Suspends only the member's executors for `for_ns`.
+  void pause_executors(std::uint32_t member, std::int64_t for_ns) {
+    members_[member].executors_paused_until_ns = clock_.steady_ns() + for_ns;
+  }
 
   /// Polls each member up to twice and advances time by 20 to 220 microseconds.
   void step();
@@ -127,6 +142,8 @@ class SimulatedMembers {
   /// Returns true if there is a leader and all members have applied the whole log.
   [[nodiscard]] bool all_caught_up() const;
 
+  /// Returns true if all members other than `member` are running and have stored every committed entry.
+  [[nodiscard]] bool others_have_all(std::uint32_t member) const;
   /// Formats the violation, member statuses and fault trace for a failure report.
   [[nodiscard]] std::string describe() const;
 
@@ -151,11 +168,15 @@ class SimulatedMembers {
     std::unique_ptr<MemberClock> clock = nullptr;  // Must outlive the node.
     std::unique_ptr<SimulatedNode> node = nullptr;
     std::int64_t paused_until_ns = 0;
+    std::int64_t executors_paused_until_ns = 0;
+    std::int64_t next_completion_ns = 0;  ///< When a very slow disk next completes its operations.
+    std::uint64_t starts = 0;
     std::int64_t clock_off_ns = 0;
     std::int64_t max_clock_off_ns = 0;
     std::optional<std::string> moved_to = {};
     Pace pace = Pace::normal;
     bool joins = false;
+    bool is_leaving = false;
     bool is_retired = false;
     bool may_fail = false;
     bool failed = false;

@@ -22,6 +22,8 @@ class SimulatedNode {
   /// protocol. A null `resp` disables the Redis protocol. `peers` is null for a standalone node.
   SimulatedNode(const Application& application, const resp::Application* resp, NodeConfig config, MemoryDisk disk,
                 Clock& clock, io::Network* peers);
+  /// Resumes a stalled disk, because the node's destructor waits for in-flight I/O.
+  ~SimulatedNode() { disk_.complete_only(UINT64_MAX); }
 
   /// Returns the startup error, or an empty string on success.
   [[nodiscard]] const std::string& rejection() const { return rejection_; }

@@ -46,6 +46,7 @@ class StubEngine final : public Engine {
   Result<void> catch_up(std::uint64_t, NodeId, Update&) override { return unexpected_call(); }
   void hint(std::uint64_t, Update&) override {}
   void may_lead(bool) override {}
+  void start_recovery() override {}
   void limit_recovery_target(Term, Index) override {}
   [[nodiscard]] const Status& status() const override { return status_; }
   [[nodiscard]] const Membership& membership() const override { return membership_; }

@@ -64,10 +64,10 @@ void RepairResponder::reopen_if_corrupt() {
 }
 
 void RepairResponder::poll_recovery() {
-  if (parts_.writer.hard_state().recovery_state == RecoveryState::normal) return;
   const consensus::Status& status = parts_.engine.status();
-  if (!status.recovering) return parts_.writer.end_recovering();
-  if (status.leader == 0 || parts_.state.now_ms() < next_leader_query_ms_) return;
+  if (!status.recovering && parts_.writer.hard_state().recovery_state != RecoveryState::normal)
+    parts_.writer.end_recovering();
+  if (!status.recovering || status.leader == 0 || parts_.state.now_ms() < next_leader_query_ms_) return;
   next_leader_query_ms_ = parts_.state.now_ms() + leader_query_interval_ms;
   parts_.peers.send(status.leader, PeerFrameKind::batch_fetch, object_bytes(BatchFetch{.first = 1, .last = 0}));
 }

@@ -220,6 +220,7 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
     case PeerFrameKind::alive:
     case PeerFrameKind::checkpoint:
     case PeerFrameKind::clock:
+    case PeerFrameKind::progress:
     case PeerFrameKind::removed:
     case PeerFrameKind::snapshot_fetch:
     case PeerFrameKind::snapshot_piece:
@@ -242,6 +243,12 @@ Result<std::string> read_address(std::span<const std::byte> body) {
 Result<ClockBody> read_clock(std::span<const std::byte> body) {
   const auto read = read_body<ClockBody>(body);
   if (!read) return bad("clock frame has the wrong length");
+  return *read;
+}
+
+Result<ProgressBody> read_progress(std::span<const std::byte> body) {
+  const auto read = read_body<ProgressBody>(body);
+  if (!read) return bad("progress frame has the wrong length");
   return *read;
 }
 

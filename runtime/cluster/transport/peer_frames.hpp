@@ -28,6 +28,7 @@
 ///     elect_now        ElectNowBody
 ///     checkpoint       CheckpointBody: the sender's state hashes after a batch
 ///     clock            ClockBody: a request for the receiver's clocks, or the reply (clock_watch.hpp)
+///     progress         ProgressBody: the sender's health (progress_monitor.hpp)
 ///     removed          RemovedBody: the receiver was removed from the cluster
 ///     install_request, snapshot_fetch, snapshot_piece
 ///                      snapshot_frames.hpp
@@ -53,6 +54,7 @@
 #include "base/error.hpp"
 #include "consensus/message.hpp"
 #include "journal/format/format.hpp"
+#include "journal/format/hard_state.hpp"
 #include "journal/format/invocation_id.hpp"
 #include "journal/format/stored_batch.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
@@ -76,6 +78,7 @@ enum class PeerFrameKind : std::uint8_t {
   alive = 8,
   checkpoint = 9,
   clock = 10,
+  progress = 11,
   removed = 12,
   manifest = 13,
   address = 14,
@@ -133,6 +136,23 @@ struct ClockBody {
   std::int64_t cluster_ns = none;  ///< The responder's cluster time; `none` if it is not set.
 };
 static_assert(sizeof(ClockBody) == 24 && offsetof(ClockBody, cluster_ns) == 16);
+
+struct ProgressBody {
+  static constexpr std::uint64_t can_lead = 1;
+  static constexpr std::uint64_t is_stalled = 2;
+  static constexpr std::uint64_t is_confirmed_leader = 4;
+  static constexpr std::uint64_t has_lost_batches = 8;
+
+  std::uint64_t term = 0;
+  std::uint64_t leader = 0;
+  std::uint64_t flags = 0;
+  std::uint64_t disk_ms = 0;       ///< Recent time between completed journal syncs, while a sync was needed.
+  std::uint64_t execution_ms = 0;  ///< Recent time between executed batches, while a batch was waiting.
+  AcknowledgedIndexes acknowledged = {};
+
+  [[nodiscard]] bool has(std::uint64_t flag) const { return (flags & flag) != 0; }
+};
+static_assert(sizeof(ProgressBody) == 552 && offsetof(ProgressBody, acknowledged) == 40);
 
 struct RemovedBody {
   std::uint64_t index = 0;  ///< Index of the membership entry that excludes the receiver.
@@ -261,6 +281,7 @@ struct PeerMessage {
 
 [[nodiscard]] Result<std::string> read_address(std::span<const std::byte> body);
 [[nodiscard]] Result<ClockBody> read_clock(std::span<const std::byte> body);
+[[nodiscard]] Result<ProgressBody> read_progress(std::span<const std::byte> body);
 [[nodiscard]] Result<RemovedBody> read_removed(std::span<const std::byte> body);
 [[nodiscard]] Result<SkipBody> read_skip(std::span<const std::byte> body);
 /// Decodes a term_question or term_reply.

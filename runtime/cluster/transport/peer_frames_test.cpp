@@ -164,6 +164,14 @@ TEST_CASE("frames match the golden file") {
   CHECK(dump(bytes) == golden("runtime/cluster/golden/peer_frames.txt", bytes));
 }
 
+TEST_CASE("a progress frame matches its golden file") {
+  std::string frame;
+  write_frame(PeerFrameKind::progress, object_bytes(ProgressBody{5, 2, ProgressBody::can_lead, 3, 4, {0, 7, 8}}),
+              frame);
+  const auto bytes = std::as_bytes(std::span(frame));
+  CHECK(dump(bytes) == golden("runtime/cluster/golden/progress_frame.txt", bytes));
+}
+
 TEST_CASE("the checksum detects a change in any body byte") {
   History history({40});
   std::string output;

@@ -28,6 +28,14 @@ class LeadershipHandler {
   virtual void on_term_reply(consensus::NodeId peer, const TermBody& reply) = 0;
 };
 
+class ProgressHandler {
+ public:
+  virtual ~ProgressHandler() = default;
+  /// Called when the handshake with `peer` completes, before any Raft message is sent to it.
+  virtual void on_connected(consensus::NodeId peer) = 0;
+  virtual void on_progress(consensus::NodeId peer, const ProgressBody& report) = 0;
+};
+
 class RemovalHandler {
  public:
   virtual ~RemovalHandler() = default;
@@ -71,6 +79,7 @@ class SkipHandler {
 struct PeerHandlers {
   RaftHandler* raft = nullptr;
   LeadershipHandler* leadership = nullptr;
+  ProgressHandler* progress = nullptr;
   RemovalHandler* removal = nullptr;
   CheckpointHandler* checkpoints = nullptr;
   SnapshotHandler* snapshots = nullptr;

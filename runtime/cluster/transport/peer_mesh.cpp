@@ -215,6 +215,7 @@ void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, co
     if (peer == nullptr) return;
     if (!was_open) {
       finish_handshake(*peer);
+      if (handlers.progress != nullptr) handlers.progress->on_connected(peer->address.node);
       if (handlers.skips != nullptr) handlers.skips->on_connected(peer->address.node);
       if (handlers.checkpoints != nullptr)
         handlers.checkpoints->on_handshake_done(peer->address.node, link.is_log_only());
@@ -243,6 +244,9 @@ Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& fr
     case PeerFrameKind::skip:
       return dispatch(read_skip(frame.body), handlers.skips,
                       [&](auto& handler, const SkipBody& body) { handler.on_skip(node, body); });
+    case PeerFrameKind::progress:
+      return dispatch(read_progress(frame.body), handlers.progress,
+                      [&](auto& handler, const ProgressBody& report) { handler.on_progress(node, report); });
     case PeerFrameKind::removed:
       return dispatch(read_removed(frame.body), handlers.removal,
                       [&](auto& handler, const RemovedBody& body) { handler.on_removed(node, body.index); });

@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/health/loss_detector.hpp"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/log.hpp"
+
+namespace lockstep::cluster {
+
+void LossDetector::merge(const AcknowledgedIndexes& reported) {
+  std::ranges::transform(acknowledged_, reported, acknowledged_.begin(), std::ranges::max);
+  if (parts_.state.is_working()) update();
+}
+
+void LossDetector::update() {
+  const consensus::Status& status = parts_.engine.status();
+  const consensus::Membership& members = parts_.engine.membership();
+  if (status.installing) return;
+  AcknowledgedIndexes next = {};  // Omits former members, whose IDs may be reused.
+  next[parts_.self] = acknowledged_[parts_.self];
+  for (const consensus::Member& member : members) {
+    if (member.id >= next.size()) continue;
+    const consensus::Index stored =
+        member.id == parts_.self ? status.durable_index
+                                 : parts_.engine.progress(member.id).value_or(consensus::PeerProgress{}).match_index;
+    next[member.id] = std::max(acknowledged_[member.id], std::min(stored, status.commit_index));
+  }
+  // After `cluster force-reconfigure`, the log of the only member is complete by definition.
+  if (members.size() == 1 && members[0].id == parts_.self) next[parts_.self] = 0;
+  acknowledged_ = next;
+  check_own_log();
+}
+
+void LossDetector::check_own_log() {
+  const consensus::Status& status = parts_.engine.status();
+  if (status.recovering) return;
+  if (std::exchange(has_lost_batches_, false))
+    log(LogLevel::info, "cluster", "this member has recovered its batches and votes again");
+  if (status.last_index >= acknowledged_[parts_.self]) return;
+  const std::string loss = fmt::format(
+      "this member has lost acknowledged batches: it had stored batch {}, but its log ends at batch {}; check whether "
+      "its data directory was erased or restored from a copy",
+      acknowledged_[parts_.self], status.last_index);
+  if (status.role == consensus::Role::leader) return parts_.state.fail_with({ErrorCode::corrupt, loss});
+  log(LogLevel::error, "cluster", "{}; it does not vote until it has caught up with a leader", loss);
+  has_lost_batches_ = true;
+  parts_.engine.start_recovery();
+}
+
+/// Requests a write at once if it would reveal the loss of a whole directory, or of any batch of a member that is down.
+void LossDetector::store() {
+  constexpr std::uint64_t interval_ms = 10'000;
+  const AcknowledgedIndexes& stored = parts_.writer.hard_state().acknowledged;
+  bool is_urgent = has_lost_batches_ && stored[parts_.self] <= parts_.engine.status().last_index && lacks_batches();
+  for (consensus::NodeId node = 1; node < stored.size(); ++node) {
+    if (node == parts_.self || stored[node] == acknowledged_[node]) continue;
+    // A member that bootstraps with an empty directory creates batch 1 itself.
+    is_urgent =
+        is_urgent || stored[node] <= 1 || !parts_.peers.is_connected(node) || parts_.state.now_ms() >= next_store_ms_;
+  }
+  if (is_urgent) next_store_ms_ = parts_.state.now_ms() + interval_ms;
+  parts_.writer.store_acknowledged(acknowledged_, is_urgent);
+}
+
+}  // namespace lockstep::cluster

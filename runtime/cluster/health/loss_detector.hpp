@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// LossDetector notices that this member's data directory was erased or restored from an old copy.
+///
+/// Each member keeps the highest committed index that every member has stored. Raft never removes a committed entry, so
+/// a shorter log proves a loss. Members exchange these indexes before any Raft message and keep them in the hard state.
+/// The proof therefore survives leader changes and restarts. After a loss, the member neither votes nor campaigns until
+/// a leader has sent it the missing entries.
+///
+/// Runs on the replicator's thread.
+
+#include <cstdint>
+
+#include "consensus/engine.hpp"
+#include "journal/write/writer.hpp"
+#include "runtime/cluster/run_state.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+
+namespace lockstep::cluster {
+
+class LossDetector {
+ public:
+  struct Parts {
+    consensus::Engine& engine;
+    JournalWriter& writer;
+    const PeerMesh& peers;
+    RunState& state;
+    consensus::NodeId self;
+  };
+
+  explicit LossDetector(const Parts& parts) : parts_(parts), acknowledged_(parts.writer.hard_state().acknowledged) {}
+
+  /// Adds the indexes that a peer knows.
+  void merge(const AcknowledgedIndexes& reported);
+  /// Adds the indexes that the Raft engine knows, and checks this member's log. The engine must be started.
+  void update();
+  /// Passes the indexes to the journal writer. Call periodically.
+  void store();
+
+  [[nodiscard]] const AcknowledgedIndexes& acknowledged() const { return acknowledged_; }
+  /// Returns true from the detection of a loss until the member has caught up with a leader.
+  [[nodiscard]] bool has_lost_batches() const { return has_lost_batches_; }
+  /// Returns true while batches that are known to be lost have not been stored again.
+  [[nodiscard]] bool lacks_batches() const {
+    return has_lost_batches_ && parts_.engine.status().durable_index < acknowledged_[parts_.self];
+  }
+
+ private:
+  void check_own_log();
+
+  Parts parts_;
+  AcknowledgedIndexes acknowledged_;
+  bool has_lost_batches_ = false;
+  std::uint64_t next_store_ms_ = 0;
+};
+
+}  // namespace lockstep::cluster

@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/health/progress_monitor.hpp"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/log.hpp"
+
+namespace lockstep::cluster {
+
+consensus::NodeId ProgressMonitor::poll() {
+  measure();
+  const consensus::Status& status = parts_.engine.status();
+  const bool is_due = parts_.state.now_ms() >= next_report_ms_;
+  const bool has_new_leader = status.term != own_.term || status.leader != own_.leader;
+  if (!is_due && !has_new_leader && !has_new_report_ && status.settled == was_settled_) return 0;
+  has_new_report_ = false;
+  was_settled_ = status.settled;
+  if (recent_report(status.leader) != nullptr && std::exchange(followed_term_, status.term) != status.term)
+    log(LogLevel::info, "cluster", "following node {}, the leader in term {}", status.leader, status.term);
+  parts_.losses.update();
+  if (update_verdict() || has_new_leader || is_due)
+    for (const consensus::NodeId peer : parts_.peers.connected()) send_report(peer);
+  if (!is_due) return 0;
+  next_report_ms_ = parts_.state.now_ms() + options_.election_ms / 4 + 1;
+  parts_.losses.store();
+  watch_local_work();
+  return choose_successor();
+}
+
+void ProgressMonitor::measure() {
+  const consensus::Status& status = parts_.engine.status();
+  const std::uint64_t now_ms = parts_.state.now_ms();
+  // A new cluster starts in term 1 without storing that term.
+  const bool stores_term = status.term > std::max<consensus::Term>(parts_.writer.hard_state().term, 1);
+  disk_.update(now_ms, status.durable_index < status.last_index || stores_term, status.durable_index);
+  execution_.update(now_ms, status.applied_index < status.commit_index, status.applied_index);
+}
+
+void ProgressMonitor::watch_local_work() {
+  const std::uint64_t work = options_.local_work();
+  if (std::exchange(local_work_, work) != work) local_work_until_ms_ = parts_.state.now_ms() + options_.local_work_ms;
+}
+
+/// Returns true if the flags of this member's report have changed.
+bool ProgressMonitor::update_verdict() {
+  const consensus::Status& status = parts_.engine.status();
+  problem_ = find_problem();
+  std::uint64_t flags = 0;
+  if (!status.recovering && !parts_.state.is_log_only()) flags |= ProgressBody::can_lead;
+  if (!find_stall().empty()) flags |= ProgressBody::is_stalled;
+  if (problem_.empty() && status.role == consensus::Role::leader) flags |= ProgressBody::is_confirmed_leader;
+  if (parts_.losses.has_lost_batches()) flags |= ProgressBody::has_lost_batches;
+  own_.term = status.term;
+  own_.leader = status.leader;
+  return std::exchange(own_.flags, flags) != flags;
+}
+
+std::string_view ProgressMonitor::find_stall() const {
+  if (disk_.current_ms() >= stall_limit_ms) return "its disk has stalled";
+  return execution_.current_ms() >= stall_limit_ms ? "its executors have stalled" : "";
+}
+
+std::string_view ProgressMonitor::find_problem() const {
+  const consensus::Status& status = parts_.engine.status();
+  if (parts_.losses.has_lost_batches()) return "it has lost acknowledged batches";
+  if (const std::string_view stall = find_stall(); !stall.empty()) return stall;
+  if (status.recovering) return "it has not caught up with a leader";
+  if (status.role != consensus::Role::leader) {
+    const ProgressBody* const leader = recent_report(status.leader);
+    return leader != nullptr && leader->has(ProgressBody::is_confirmed_leader) ? "" : "it has no working leader";
+  }
+  if (2 * (working_followers().size() + 1) <= consensus::voter_count(parts_.engine.membership()))
+    return "no quorum has confirmed its progress recently";
+  return status.settled ? "" : "it has not yet applied a batch of its term";
+}
+
+/// Returns the peer's report if it is recent and names this member's term and leader, or else null.
+const ProgressBody* ProgressMonitor::recent_report(consensus::NodeId peer) const {
+  const auto found = reports_.find(peer);
+  if (found == reports_.end() || parts_.state.now_ms() > found->second.expires_ms) return nullptr;
+  const ProgressBody& report = found->second.body;
+  const consensus::Status& status = parts_.engine.status();
+  return report.term == status.term && report.leader == status.leader ? &report : nullptr;
+}
+
+std::vector<consensus::NodeId> ProgressMonitor::working_followers() const {
+  std::vector<consensus::NodeId> working;
+  for (const consensus::Member& member : parts_.engine.membership()) {
+    const ProgressBody* const report = member.role == consensus::MemberRole::voter ? recent_report(member.id) : nullptr;
+    if (report != nullptr && !report->has(ProgressBody::is_stalled | ProgressBody::has_lost_batches))
+      working.push_back(member.id);
+  }
+  return working;
+}
+
+/// Returns the much faster voters that can lead. Returns none if the much faster voters are not a quorum.
+std::vector<consensus::NodeId> ProgressMonitor::faster_candidates(std::uint64_t own_ms) const {
+  if (parts_.engine.status().role != consensus::Role::leader || own_ms <= options_.election_ms / 4) return {};
+  std::vector<consensus::NodeId> faster = working_followers();
+  std::erase_if(faster, [&](consensus::NodeId peer) {
+    return std::max(recent_report(peer)->disk_ms, recent_report(peer)->execution_ms) > own_ms / 4;
+  });
+  if (2 * faster.size() <= consensus::voter_count(parts_.engine.membership())) return {};
+  std::erase_if(faster, [&](consensus::NodeId peer) { return !recent_report(peer)->has(ProgressBody::can_lead); });
+  return faster;
+}
+
+consensus::NodeId ProgressMonitor::choose_successor() {
+  const std::uint64_t now_ms = parts_.state.now_ms();
+  const std::uint64_t disk_ms = disk_.has_work() ? disk_.recent_ms() : 0;
+  const std::uint64_t execution_ms =
+      execution_.has_work() && now_ms >= local_work_until_ms_ ? execution_.recent_ms() : 0;
+  const std::uint64_t own_ms = std::max(disk_ms, execution_ms);
+  const std::vector<consensus::NodeId> candidates = faster_candidates(own_ms);
+  if (candidates.empty()) {
+    step_down_at_ms_ = transfers_ = 0;
+    return 0;
+  }
+  // If the peers have only just completed a long step, allow this member about twice their time.
+  if (step_down_at_ms_ == 0)
+    step_down_at_ms_ = now_ms + std::clamp(own_ms, 3 * options_.election_ms, 20 * options_.election_ms);
+  if (now_ms < step_down_at_ms_ || parts_.engine.status().transferring_to != 0) return 0;
+  // Clients wait during a transfer, so pause longer after each one that fails.
+  step_down_at_ms_ = now_ms + std::min<std::uint64_t>(++transfers_, 20) * options_.election_ms;
+  const consensus::NodeId successor = candidates[transfers_ % candidates.size()];
+  log(LogLevel::warning, "cluster",
+      "this leader's {} made no progress for {} ms while a quorum did; transferring leadership to node {}",
+      disk_ms >= execution_ms ? "disk" : "executors", own_ms, successor);
+  return successor;
+}
+
+void ProgressMonitor::send_report(consensus::NodeId peer) {
+  own_.disk_ms = disk_.recent_ms();
+  own_.execution_ms = execution_.recent_ms();
+  own_.acknowledged = parts_.losses.acknowledged();
+  parts_.peers.send(peer, PeerFrameKind::progress, object_bytes(own_));
+}
+
+void ProgressMonitor::on_progress(consensus::NodeId peer, const ProgressBody& report) {
+  if (peer >= report.acknowledged.size()) return;
+  PeerReport& known = reports_[peer];
+  if (report.has(ProgressBody::has_lost_batches) && !known.body.has(ProgressBody::has_lost_batches))
+    log(LogLevel::error, "cluster", "node {} has lost acknowledged batches; it does not vote until it has caught up",
+        peer);
+  known = {report, parts_.state.now_ms() + 2 * options_.election_ms};
+  has_new_report_ = true;
+  // A former member may know batches that `cluster force-reconfigure` discarded.
+  if (report.term >= parts_.engine.status().term || consensus::find_member(parts_.engine.membership(), peer) != nullptr)
+    parts_.losses.merge(report.acknowledged);
+}
+
+}  // namespace lockstep::cluster

@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// ProgressMonitor decides whether this member is healthy, and whether a leader should step down. Each member sends a
+/// report to all its peers four times per election timeout, and whenever its verdict or leader changes.
+///
+/// * A leader is *confirmed* while a quorum, including the leader, reports that it follows the leader and is not
+///   stalled.
+/// * A leader is *slow* if its disk or its executors need more than a quarter of an election timeout for one step, and
+///   a quorum of other voters is four times as fast. A leader that stays slow for three election timeouts steps down.
+///   Members that are equally slow therefore keep their leader.
+///
+/// Runs on the replicator's thread. If that thread is stuck, heartbeats stop and the peers elect another leader.
+
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <optional>
+#include <string_view>
+#include <vector>
+
+#include "runtime/cluster/health/loss_detector.hpp"
+#include "runtime/core/stall_timer.hpp"
+
+namespace lockstep::cluster {
+
+struct ProgressOptions {
+  std::uint64_t election_ms = 150;
+  /// Returns a number that changes during executor work that other members do not share, such as queries.
+  std::function<std::uint64_t()> local_work = [] { return std::uint64_t{0}; };
+  /// The executors do not count as slow for this long after `local_work` has changed.
+  std::uint64_t local_work_ms = 0;
+};
+
+struct MemberHealth {
+  std::string_view problem = "it is starting";  ///< Why the member is unhealthy, or empty. A string literal.
+  bool has_lost_batches = false;
+  std::optional<std::uint64_t> expires_ms = {};  ///< Monotonic time after which the published status is out of date.
+
+  [[nodiscard]] bool is_stale(std::int64_t steady_ns) const {
+    return expires_ms && static_cast<std::uint64_t>(steady_ns / 1'000'000) > *expires_ms;
+  }
+};
+
+class ProgressMonitor final : public ProgressHandler {
+ public:
+  struct Parts {
+    const consensus::Engine& engine;
+    const JournalWriter& writer;
+    PeerMesh& peers;
+    const RunState& state;
+    LossDetector& losses;
+    consensus::NodeId self;
+  };
+
+  ProgressMonitor(const Parts& parts, ProgressOptions options) : parts_(parts), options_(std::move(options)) {}
+
+  /// Measures this member's progress and sends a report if one is due. Returns the member to which this leader should
+  /// transfer leadership, or 0.
+  [[nodiscard]] consensus::NodeId poll();
+  [[nodiscard]] MemberHealth health() const {
+    return {problem_, parts_.losses.has_lost_batches(), parts_.state.now_ms() + 2 * options_.election_ms};
+  }
+  [[nodiscard]] std::int64_t deadline_ns() const { return static_cast<std::int64_t>(next_report_ms_) * 1'000'000; }
+
+ private:
+  struct PeerReport {
+    ProgressBody body;
+    std::uint64_t expires_ms = 0;
+  };
+
+  void on_connected(consensus::NodeId peer) override { send_report(peer); }
+  void on_progress(consensus::NodeId peer, const ProgressBody& report) override;
+
+  void measure();
+  void watch_local_work();
+  [[nodiscard]] bool update_verdict();
+  [[nodiscard]] std::string_view find_stall() const;
+  [[nodiscard]] std::string_view find_problem() const;
+  [[nodiscard]] const ProgressBody* recent_report(consensus::NodeId peer) const;
+  [[nodiscard]] std::vector<consensus::NodeId> working_followers() const;
+  [[nodiscard]] std::vector<consensus::NodeId> faster_candidates(std::uint64_t own_ms) const;
+  [[nodiscard]] consensus::NodeId choose_successor();
+  void send_report(consensus::NodeId peer);
+
+  Parts parts_;
+  ProgressOptions options_;
+  StallTimer disk_;
+  StallTimer execution_;
+  std::uint64_t local_work_ = 0;
+  std::uint64_t local_work_until_ms_ = 0;
+  std::map<consensus::NodeId, PeerReport> reports_;
+  bool has_new_report_ = false;
+  bool was_settled_ = false;
+  consensus::Term followed_term_ = 0;  ///< Last term whose leader was logged.
+  ProgressBody own_;
+  std::string_view problem_ = MemberHealth{}.problem;
+  std::uint64_t next_report_ms_ = 0;
+  std::uint64_t step_down_at_ms_ = 0;  ///< 0 unless this member is a slow leader.
+  std::size_t transfers_ = 0;          ///< Attempts since this leader became slow.
+};
+
+}  // namespace lockstep::cluster

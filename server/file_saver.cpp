@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/file_saver.hpp"
+
+#include "base/log.hpp"
+
+namespace lockstep {
+
+FileSaver::FileSaver(const NodeEnvironment& env, StateMachine& state, IdleHashes& idle_hashes)
+    : checkpoints_(state.checkpoints()), idle_hashes_(idle_hashes), markers_(state.crash_markers()) {
+  const bool executes = !state.halted_before() && !state.fence();
+  if (const auto detached = markers_.detach(env.disk(), env.config.data, executes); !detached)
+    log(LogLevel::warning, "node", "{}; a stalled disk will also stall the executors", detached.error().message);
+  thread_.emplace("file-saver", std::chrono::milliseconds(10), [this] { save(); });
+  checkpoints_.defer_writes([this] { thread_->wake(); });
+}
+
+FileSaver::~FileSaver() {
+  checkpoints_.defer_writes({});
+  thread_.reset();
+  save();
+}
+
+void FileSaver::save() {
+  markers_.save();
+  checkpoints_.save();
+  idle_hashes_.save();
+}
+
+}  // namespace lockstep

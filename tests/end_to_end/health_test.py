@@ -1,0 +1,107 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A leader with a frozen disk or a stuck thread is replaced, a lost directory raises an alarm, and the status says so.
+usage: health_test.py POISON LOCKSTEP"""
+
+import contextlib
+import ctypes
+import os
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+
+from cluster import Cluster
+from node import Redis, capture, run
+from support import cluster_settings, poison_add, poison_total, private_mounts, run_cases
+
+poison, lockstep = sys.argv[1:]
+ptrace = ctypes.CDLL(None).ptrace
+ptrace_seize, ptrace_interrupt, ptrace_detach, wait_for_threads = 0x4206, 0x4207, 17, 0x40000000
+
+
+def wait_status(phrase, status):
+    def is_shown():
+        done = capture(lockstep, "cluster", "status", "--admin", *cluster.admins())
+        return done.returncode == status and phrase in done.stdout + done.stderr
+    cluster.wait(f"cluster status shows '{phrase}'", is_shown)
+
+
+def wait_replaced(leader, reason):
+    redis = Redis(cluster.nodes[leader].port("resp"))
+    redis.send(Redis.encode("ADD", 1))
+    cluster.leader(among=[i for i in range(3) if i != leader])
+    poison_add(cluster, 1)
+    wait_status("NOT READY: " + reason, 0)
+    assert not cluster.status(leader)["accepts_requests"]
+    cluster.nodes[leader].get("/readyz", 503)
+
+
+def stuck_threads():
+    for name, reason in (("executor-0", "its executors have stalled"), ("perimeter", "its thread 'perimeter' is stuck")):
+        cluster.wait_healthy()
+        leader = cluster.leader()
+        tasks = Path(f"/proc/{cluster.nodes[leader].process.pid}/task")
+        thread = min(int(task.name) for task in tasks.iterdir() if (task / "comm").read_text() == name + "\n")
+        if ptrace(ptrace_seize, thread, None, None) != 0:
+            return print("skipped: ptrace is not permitted")
+        try:
+            ptrace(ptrace_interrupt, thread, None, None)
+            os.waitpid(thread, wait_for_threads)
+            wait_replaced(leader, reason)
+        finally:
+            ptrace(ptrace_detach, thread, None, None)
+        cluster.wait_log("following node", leader)
+
+
+def erased_voter():
+    poison_add(cluster, 1)
+    cluster.wait_healthy()
+    cluster.stop(2)
+    cluster.stop()
+    shutil.rmtree(cluster.data(2))
+    cluster.start(1, 2)
+    cluster.wait_log("bootstrap is still set", 1)
+    cluster.wait_log("node 3 has lost acknowledged batches", 1)
+    wait_status("node 3 has lost acknowledged batches", 5)
+    cluster.start(0)
+    cluster.wait_healthy()
+    assert cluster.nodes[2].metrics()["lockstep_cluster_data_losses_total"] == 1
+
+
+def frozen_disk():
+    if not os.path.ismount(cluster.data(0)):
+        return print("skipped: loop mounts require root")
+    cluster.restart(0, {"node.io": "epoll", "node.shutdown_timeout_ms": 1000})
+    cluster.wait_healthy()
+    cluster.change("transfer", 1)
+    node, total = cluster.nodes[0], poison_add(cluster, 1)
+    run("fsfreeze", "--freeze", cluster.data(0))
+    try:
+        wait_replaced(0, "its disk has stalled")
+        assert poison_total(node) >= total and node.get("/livez") == "ok\n"  # No agent is blocked.
+        node.process.terminate()
+        node.wait("the node gives up", lambda: "cannot shut down cleanly" in node.log_text())
+    finally:
+        run("fsfreeze", "--unfreeze", cluster.data(0))
+    assert cluster.wait_exit(0).process.returncode == 7
+    cluster.start(0)
+    cluster.wait_healthy()
+
+
+@contextlib.contextmanager
+def own_file_system(directory):
+    """Mounts a new file system at `directory`, if this user may."""
+    os.mkdir(directory)
+    if os.geteuid() == 0 and private_mounts():
+        run("mkfs.ext4", "-q", directory + ".image", "256M")
+        capture("mount", "-o", "loop", directory + ".image", directory)
+    try:
+        yield
+    finally:
+        capture("umount", "--lazy", directory)
+
+
+settings = cluster_settings | {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1, "threads.layout": "dedicated"}
+with (tempfile.TemporaryDirectory() as work, own_file_system(work + "/data1"),
+      Cluster(poison, work, settings, tool=lockstep, resp=True) as cluster):
+    run_cases(stuck_threads, erased_voter, frozen_disk)

@@ -1,0 +1,130 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests that a slow leader is replaced, that health verdicts are true, and that a member notices lost batches.
+#include <doctest/doctest.h>
+
+#include "tests/simulation/cluster_checks.hpp"
+
+namespace lockstep::member_health_test {
+
+using namespace lockstep::testing;
+using Pace = SimulatedMembers::Pace;
+
+constexpr std::int64_t election_ns = 150'000'000;
+
+struct Fixture {
+  Fixture() {
+    REQUIRE(serves(20 * election_ns));
+    leader = *members.leader();
+    second = (leader + 1) % 3;
+    third = (leader + 2) % 3;
+    run_for(election_ns);
+    for (std::uint32_t i = 0; i < 3; ++i) REQUIRE(not_ready(i) == "");
+  }
+  bool run_until(const std::function<bool()>& holds, std::int64_t limit_ns) {
+    return members.wait(
+        [&] {
+          if (++steps % 16 == 0) clients.act();
+          return holds();
+        },
+        limit_ns);
+  }
+  void run_for(std::int64_t duration_ns) {
+    run_until([] { return false; }, duration_ns);
+  }
+  bool serves(std::int64_t limit_ns) {
+    return run_until([this, before = clients.replied()] { return clients.replied() > before + 40; }, limit_ns);
+  }
+  std::string not_ready(std::uint32_t member) { return members.at(member).node().health().not_ready; }
+  void kill(std::uint32_t member) { clients.on_member_crash(member), members.kill(member); }
+  void heal_and_check() {
+    members.fabric().heal();
+    for (std::uint32_t i = 0; i < 3; ++i)
+      members.set_disk(i, Pace::normal), members.pause(i, 0), members.pause_executors(i, 0);
+    check_convergence(members, clients);
+    CHECK_MESSAGE(members.wait([&] { return (not_ready(0) + not_ready(1) + not_ready(2)).empty(); }),
+                  members.describe());
+  }
+
+  SimulatedMembers members{application<bank::Branch>(), 3, 1};
+  TestClients clients{members, 2, 1};
+  std::uint64_t steps = 0;
+  std::uint32_t leader = 0, second = 0, third = 0;
+};
+
+TEST_CASE_FIXTURE(Fixture, "a leader that makes no progress is replaced and reports why") {
+  std::string reason = "it has no working leader";
+  SUBCASE("frozen disk") {
+    members.set_disk(leader, Pace::stopped), reason = "its disk has stalled";
+  }
+  SUBCASE("slow disk") {
+    members.set_disk(leader, Pace::very_slow), reason = "";
+  }
+  SUBCASE("stuck executor") {
+    members.pause_executors(leader, 100 * election_ns), reason = "its executors have stalled";
+  }
+  SUBCASE("stuck replicator") {
+    members.pause(leader, 100 * election_ns), reason = "its replicator is not running, so its status is out of date";
+  }
+  SUBCASE("cannot send") {
+    members.fabric().cut(leader, second), members.fabric().cut(leader, third);
+  }
+  SUBCASE("cannot receive") {
+    members.fabric().cut(second, leader), members.fabric().cut(third, leader);
+  }
+  REQUIRE_MESSAGE(run_until([&] { return members.leader().value_or(leader) != leader; }, 7 * election_ns),
+                  members.describe());
+  CHECK(serves(3 * election_ns));
+  CHECK_MESSAGE(members.wait([&] { return not_ready(leader) == reason; }, 20 * election_ns), not_ready(leader));
+  CHECK(members.at(leader).node().health().is_live());
+  CHECK(not_ready(second) == "");
+  heal_and_check();
+}
+
+TEST_CASE_FIXTURE(Fixture, "a leader keeps leading if no quorum would be faster without it") {
+  const consensus::Term term = members.status(leader)->term;
+  std::string reason;
+  SUBCASE("all disks are slow") {
+    for (std::uint32_t i = 0; i < 3; ++i) members.set_disk(i, Pace::very_slow);
+  }
+  SUBCASE("two disks are slow") {
+    members.set_disk(leader, Pace::very_slow), members.set_disk(second, Pace::very_slow);
+  }
+  SUBCASE("a long batch takes half as long again on the leader") {
+    for (std::uint32_t i = 0; i < 3; ++i) members.pause_executors(i, (i == leader ? 12 : 8) * election_ns);
+  }
+  SUBCASE("the followers' disks are frozen") {
+    members.set_disk(second, Pace::stopped), members.set_disk(third, Pace::stopped);
+    reason = "no quorum has confirmed its progress recently";
+  }
+  run_for(15 * election_ns);
+  CHECK(members.status(leader)->term == term);
+  CHECK(not_ready(leader) == reason);
+  heal_and_check();
+}
+
+TEST_CASE_FIXTURE(Fixture, "a voter that lost batches does not help to elect a member that lacks them") {
+  MemoryDisk returning;
+  SUBCASE("erased") {}
+  SUBCASE("restored") {
+    returning = members.at(third).disk().copy();
+  }
+  REQUIRE(serves(10 * election_ns));
+  kill(third);  // Makes the peers store what this member has acknowledged.
+  run_for(election_ns);
+  members.start(third);
+  kill(second);
+  REQUIRE(serves(20 * election_ns));
+  kill(leader);
+  kill(third);
+  members.replace_disk(third, std::move(returning));
+  members.start(second);
+  members.start(third);
+  CHECK_FALSE(members.wait([&] { return members.leader().has_value(); }, 10 * election_ns));
+  CHECK(not_ready(third) == "it has lost acknowledged batches");
+  members.start(leader);
+  heal_and_check();
+  kill(*members.leader() == third ? second : *members.leader());
+  CHECK(serves(20 * election_ns));
+}
+
+}  // namespace lockstep::member_health_test

@@ -35,6 +35,7 @@ runtime_sources = files(
   'cluster/transport/peer_frames.cpp',
   'cluster/transport/peer_link.cpp',
   'cluster/transport/peer_mesh.cpp',
+  'cluster/upgrade_channel.cpp',
   'core/batch_pool.cpp',
   'core/checkpoint.cpp',
   'core/genesis.cpp',
@@ -114,6 +115,7 @@ runtime_sources = files(
   'upgrade/actor_migrator.cpp',
   'upgrade/memory_snapshot.cpp',
   'upgrade/state_migration.cpp',
+  'upgrade/upgrade_message.cpp',
 )
 # The mutation tests wrap functions in these files (tests/simulation/node_bugs.cpp). The linker can wrap only calls
 # between object files, so these stay out of unity builds.

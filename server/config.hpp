@@ -8,6 +8,7 @@
 
 #include <cstdint>
 #include <functional>
+#include <memory>
 #include <set>
 #include <string>
 #include <string_view>
@@ -23,6 +24,8 @@
 namespace lockstep {
 
 [[nodiscard]] std::string_view durability_name(Durability durability);
+
+class NextRelease;
 
 struct NodeConfig {
   std::string data;                       ///< Data directory.
@@ -78,6 +81,8 @@ struct NodeConfig {
   std::uint64_t evidence_bytes = 64 << 20;  ///< Memory for the recent writes of all executors; 0 disables bundles.
   /// Creates the Raft engine. Not configurable from a file; the simulator replaces it to seed and observe the engine.
   std::function<decltype(consensus::make_raft_engine)> make_engine = consensus::make_raft_engine;
+  /// Creates the object that runs the migrations of one online upgrade. Not configurable from a file; `serve` sets it.
+  std::function<std::shared_ptr<NextRelease>()> next_release;
 
   std::string admin_token_file;       ///< Path of the token for remote access to the admin server.
   std::string admin_certificate;      ///< Path of the admin server's TLS certificate; empty disables TLS.

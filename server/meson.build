@@ -10,6 +10,7 @@ server_sources = files(
   'admin/membership_endpoint.cpp',
   'admin/prometheus_text.cpp',
   'admin/skip_endpoint.cpp',
+  'admin/upgrade_endpoint.cpp',
   'admin/workload_samples.cpp',
   'build_check.cpp',
   'bundle_saver.cpp',
@@ -31,6 +32,12 @@ server_sources = files(
   'state_machine.cpp',
   'thread_layout.cpp',
   'unfence.cpp',
+  'upgrade/member_migration.cpp',
+  'upgrade/next_release.cpp',
+  'upgrade/process_handover.cpp',
+  'upgrade/release_process.cpp',
+  'upgrade/upgrade_agent.cpp',
+  'upgrade/upgrade_coordinator.cpp',
 )
 server_lib = static_library('lockstep_server', server_sources, override_options: cold_code,
   dependencies: [replay_dep, prometheus_dep, httplib_dep, microhttpd_dep, openssl_dep, toml_dep, pch_dep])

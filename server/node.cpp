@@ -21,10 +21,11 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const r
   auto directory = std::make_unique<LockedDirectory>(env->disk(), config.data);
 
   ReleaseHandover unused;
-  RecoveredNode recovered =
-      LOCKSTEP_TRY(recover_node(*env, *directory, progress, handover != nullptr ? *handover : unused));
-  const auto open_node = recovered.mode == NodeMode::repairing ? open_repair_node : open_serving_node;
-  std::unique_ptr<Node> node = LOCKSTEP_TRY(open_node(*env, std::move(recovered)));
+  if (handover == nullptr) handover = &unused;
+  RecoveredNode recovered = LOCKSTEP_TRY(recover_node(*env, *directory, progress, *handover));
+  std::unique_ptr<Node> node =
+      LOCKSTEP_TRY(recovered.mode == NodeMode::repairing ? open_repair_node(*env, std::move(recovered))
+                                                         : open_serving_node(*env, std::move(recovered), *handover));
   directory->keep();
   node->environment_ = std::move(env);
   node->directory_ = std::move(directory);

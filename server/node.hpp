@@ -28,7 +28,9 @@ namespace lockstep {
 struct AdminHandlers;
 class LockedDirectory;
 struct NodeEnvironment;
+struct PendingSwitch;
 struct ReleaseHandover;
+class UpgradeAgent;
 namespace cluster {
 class MembershipChanger;
 }
@@ -78,6 +80,11 @@ class Node {
   /// Returns true if the node must restart to continue, for example after a journal repair. Stop and destroy it, then
   /// open a new Node on the same directory.
   [[nodiscard]] virtual bool wants_reopening() const = 0;
+
+  /// Returns the object that runs online upgrades, or null during journal repair.
+  [[nodiscard]] virtual UpgradeAgent* upgrades() { return nullptr; }
+  /// Like stop(), once UpgradeAgent::wants_switch() is true. Fills `next` with what the next release takes over.
+  [[nodiscard]] virtual Result<void> stop_for_switch(PendingSwitch& /*next*/) { return stop(); }
 
   [[nodiscard]] virtual const io::Endpoint& native_endpoint() const = 0;
   /// Returns the Redis protocol address. The port is 0 if that protocol is disabled.

@@ -10,6 +10,7 @@
 #include "journal/repair/repair.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "replay/release/executable.hpp"
 #include "server/build_check.hpp"
 
 namespace lockstep {
@@ -62,6 +63,14 @@ Gap missing_snapshot(const HardState& state) {
   return gap;
 }
 
+/// Accepts other [genesis] settings if the next release is installed, because an operator edits them before an upgrade.
+Result<void> check_limits(const NodeConfig& config, const Genesis& genesis) {
+  const Result<void> same = check_genesis(config, genesis);
+  if (same || !ReleaseExecutable::find(config.releases, genesis.release + 1).value_or(std::nullopt)) return same;
+  log(LogLevel::warning, "upgrade", "the changed [genesis] settings take effect with release {}", genesis.release + 1);
+  return {};
+}
+
 /// Runs startup checks before recovery writes anything, so that a failure leaves the directory unchanged.
 Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, ReleaseSwitch& releases,
                                    Preflight& preflight) {
@@ -85,7 +94,7 @@ Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Re
             "{}: belongs to member {} of a cluster and cannot run standalone; use that member's [cluster] section",
             config.data, state.replica_id));
   LOCKSTEP_TRY(check_hash_log(disk, config.data, state.cluster_id, state.replica_id));
-  if (replay_start->genesis && !releases.is_superseded()) LOCKSTEP_TRY(check_genesis(config, genesis));
+  if (replay_start->genesis && !releases.is_superseded()) LOCKSTEP_TRY(check_limits(config, genesis));
   return validate(genesis);
 }
 
@@ -137,6 +146,7 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
       log(LogLevel::info, "cluster", "{}: installed a snapshot from a peer; the journal starts after it", config.data);
   }
   ReleaseSwitch releases(env.disk(), config, env.application, handover);
+  options.is_handover = handover.state.has_value();
   Preflight preflight;
   options.before_changes = [&](bool has_gaps) { return check_before_recovery(env, has_gaps, releases, preflight); };
   Recovered journal = LOCKSTEP_TRY(recover_journal(env.disk(), options));
@@ -163,6 +173,11 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   auto state = LOCKSTEP_TRY(StateMachine::open(env, journal.hard_state.value(), preflight.genesis, std::move(plan)));
   if (state->activation()) return std::unexpected(releases.leave(*state->activation(), journal.hard_state));
   LOCKSTEP_TRY(record_halt(*state, journal.hard_state));
+  if (releases.is_superseded() && member != nullptr)
+    return fail(ErrorCode::incompatible,
+                fmt::format("{0}: the cluster has left release {1}, but this member is fenced or halted and cannot "
+                            "migrate; run `lockstep cluster unfence --data {0}` and restart it, or replace it",
+                            config.data, preflight.genesis.release));
   const NodeMode mode = serving_mode(env.is_member(), *state);
   return RecoveredNode{mode, std::move(journal), preflight.genesis, was_fenced, std::move(member), std::move(state)};
 }
@@ -172,6 +187,7 @@ cluster::PeerHello peer_hello(const Application& application, const Genesis& gen
   hello.application = application.digest();
   hello.schema_id = application.schema_id();
   hello.genesis = genesis_digest(genesis);
+  hello.frozen_batch = genesis.frozen_batch;
   return hello;
 }
 

@@ -146,7 +146,8 @@ Result<void> record_activation_snapshot(HardStateFile& hard_state, const Snapsho
 
 std::string upgrade_advice(const NodeConfig& config) {
   if (config.cluster_node != 0)
-    return "To move the cluster to this program, run `upgrade --admin ADDRESS` while the current release serves";
+    return "To move the cluster to this program, run `upgrade RELEASE --admin ADDRESS` while the current release "
+           "serves";
   return fmt::format("To move the data to this program, run: {} upgrade --data {}", program_invocation_name,
                      config.data);
 }

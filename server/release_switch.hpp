@@ -10,6 +10,7 @@
 #include "journal/format/hard_state.hpp"
 #include "replay/release/releases.hpp"
 #include "replay/replay_start.hpp"
+#include "runtime/perimeter/client_sockets.hpp"
 #include "server/config.hpp"
 
 namespace lockstep {
@@ -18,6 +19,8 @@ namespace lockstep {
 struct ReleaseHandover {
   /// Input: a migrated state that is not in the data directory, positioned at a committed activate record.
   std::optional<SnapshotReader> state = {};
+  std::int64_t frozen_at_ns = 0;            ///< Input: see PendingSwitch.
+  std::vector<ClientSockets> clients = {};  ///< Input: the sockets of each perimeter of the previous release.
   /// Output: the release that must open the directory instead, or 0. Set only if Node::open() fails.
   std::uint32_t needed_release = 0;
   bool is_same_program = false;  ///< Output: this program is also `needed_release`, so call Node::open() again.

@@ -21,6 +21,7 @@
 #include "server/health_monitor.hpp"
 #include "server/offline_upgrade.hpp"
 #include "server/shutdown_deadline.hpp"
+#include "server/upgrade/upgrade_agent.hpp"
 
 namespace lockstep {
 namespace {
@@ -44,7 +45,7 @@ class ServingNode final : public Node {
         member_(log_->member()) {}
   ~ServingNode() override { (void)stop(); }
   /// Binds the client and admin ports and sets up the threads without starting them.
-  Result<void> prepare();
+  Result<void> prepare(ReleaseHandover& handover, bool is_handover);
 
   int poll_once() override {
     LOCKSTEP_ASSERT(!env_.layout.own_threads(), "manual polling requires the single-threaded layout");
@@ -68,6 +69,8 @@ class ServingNode final : public Node {
     if (is_overdue) await_overdue_work();
   }
   Result<void> stop() override;
+  Result<void> stop_for_switch(PendingSwitch& next) override;
+  UpgradeAgent* upgrades() override { return upgrades_.get(); }
 
   Health health() const override { return health_.health(); }
   bool failed() const override { return log_->failed(); }
@@ -89,7 +92,8 @@ class ServingNode final : public Node {
 
  private:
   void make_perimeter(std::uint32_t index);
-  Result<void> listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec, io::Endpoint& bound);
+  Result<void> listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec, io::Endpoint& bound,
+                      const ClientSockets& inherited);
   void make_runners();
   void start_bundle_saver();
   bool has_overdue_work() const;
@@ -118,6 +122,7 @@ class ServingNode final : public Node {
   cluster::ClusterServices* member_;                // Null on a standalone node.
   std::vector<std::unique_ptr<ByteRing>> inbound_;  // Requests to the sequencer from each I/O thread but the first.
   std::vector<std::unique_ptr<Perimeter>> perimeters_;
+  std::unique_ptr<UpgradeAgent> upgrades_;
   std::vector<std::unique_ptr<Runner>> runners_;
   mutable HealthMonitor health_{env_, *state_, *log_, runners_};
   std::optional<FileSaver> files_;  // Set while the threads run.
@@ -125,16 +130,25 @@ class ServingNode final : public Node {
   std::unique_ptr<AdminServer> admin_;
 };
 
-Result<void> ServingNode::prepare() {
+Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
+  upgrades_ = std::make_unique<UpgradeAgent>(env_, *state_, *log_, handover.frozen_at_ns);
+  // Redis clients do not follow the leader, so the member that led the upgrade gets time to win the next election.
+  const std::int64_t elected_by_ns = env_.clock.steady_ns() + std::int64_t{config_.election_ms} * 10 * 1'000'000;
+  const bool has_led = handover.frozen_at_ns != 0;
+  if (is_handover && !has_led && member_ != nullptr) member_->replicator()->defer_election(elected_by_ns);
+  // Inherited listeners have SO_REUSEPORT only if there were several perimeters.
+  if (handover.clients.size() != config_.perimeters) handover.clients = std::vector<ClientSockets>(config_.perimeters);
   idle_hashes_ = LOCKSTEP_TRY(IdleHashes::open(env_.disk(), config_.data, state_->genesis().shards));
   if (!config_.advertise_resp.empty()) advertised_resp_ = LOCKSTEP_TRY(parse_endpoint(config_.advertise_resp));
   for (std::uint32_t i = 0; i < config_.perimeters; ++i) {
     make_perimeter(i);
-    LOCKSTEP_TRY(listen(*perimeters_.back(), config_.listen, CodecKind::native, native_));
+    ClientSockets inherited = std::move(handover.clients[i]);
+    perimeters_.back()->inherit(std::move(inherited.connections), has_led ? elected_by_ns : 0);
+    LOCKSTEP_TRY(listen(*perimeters_.back(), config_.listen, CodecKind::native, native_, inherited));
     if (config_.resp.empty()) continue;
     if (env_.resp == nullptr)
       return fail(ErrorCode::usage, "this program does not support the Redis protocol; omit --resp");
-    LOCKSTEP_TRY(listen(*perimeters_.back(), config_.resp, CodecKind::resp, resp_));
+    LOCKSTEP_TRY(listen(*perimeters_.back(), config_.resp, CodecKind::resp, resp_, inherited));
   }
   make_runners();
   if (config_.admin.empty()) return {};
@@ -143,7 +157,7 @@ Result<void> ServingNode::prepare() {
 }
 
 AdminHandlers ServingNode::admin_handlers() const {
-  return AdminApi(env_, mode_, *state_, *log_, health_, perimeters_, native_, resp_).handlers();
+  return AdminApi(env_, mode_, *state_, *log_, health_, *upgrades_, perimeters_, native_, resp_).handlers();
 }
 
 std::vector<Result<void>> ServingNode::reload() {
@@ -165,6 +179,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   }
   for (std::uint32_t i = 0; !state_->fence() && i < env_.layout.executors(); ++i)
     routes.queries.push_back(&state_->execution().queries(i, index));
+  routes.pause_number = &log_->sequencer().pause_number();
   routes.executor_of = executor_of_actor;
   routes.context = &state_->execution();
   routes.halted = mode_ == NodeMode::halted;
@@ -191,11 +206,13 @@ void ServingNode::make_perimeter(std::uint32_t index) {
 }
 
 /// The first client I/O thread binds the configured address. The other threads listen on the same port.
-Result<void> ServingNode::listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec,
-                                 io::Endpoint& bound) {
+Result<void> ServingNode::listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec, io::Endpoint& bound,
+                                 const ClientSockets& inherited) {
   auto at = LOCKSTEP_TRY(parse_endpoint(wanted));
   at.shared = config_.perimeters > 1;
   if (bound.port != 0) at.port = bound.port;
+  const std::size_t index = codec == CodecKind::native ? 0 : 1;
+  if (index < inherited.listeners.size()) at.inherited = inherited.listeners[index].get();
   bound = LOCKSTEP_TRY(perimeter.listen(at, codec));
   return {};
 }
@@ -208,6 +225,7 @@ void ServingNode::make_runners() {
   if (!is_fenced()) agents.storage.push_back(&state_->checkpoints());
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) agents.executors.push_back(&state_->execution().agent(i));
   agents.storage.push_back(&health_);
+  agents.storage.push_back(upgrades_.get());
   agents.snapshots = state_->snapshots();
   runners_ = env_.layout.make_runners(agents, log_->clock(), env_.reactors);
   // The journal must be closed on the first runner's thread, which owns the disk's io_uring.
@@ -252,6 +270,7 @@ Result<void> ServingNode::stop() {
   if (!std::exchange(started_, false)) return {};
   files_ ? stop_threads() : close_journal();
   bundles_.reset();
+  upgrades_->stop();
   if (failed()) return std::unexpected(failure());
   LOCKSTEP_TRY(journal_closed_);
   // A node halted by a crashing handler has no journal writer. Startup has already synced all of its batches.
@@ -268,17 +287,32 @@ Result<void> ServingNode::stop() {
   return recorded;
 }
 
+Result<void> ServingNode::stop_for_switch(PendingSwitch& next) {
+  constexpr std::int64_t handover_limit_ns = 1'000'000'000;  // A client that reads its replies too slowly is closed.
+  next = upgrades_->take_switch();
+  if (!next.state) return stop();
+  LOCKSTEP_TRY(next.state->set_position(next.activation.position, 0));
+  drain_deadline_ns_ = env_.clock.steady_ns() + handover_limit_ns;
+  for (auto& perimeter : perimeters_) perimeter->request_handover(*drain_deadline_ns_);
+  for (auto& runner : runners_) runner->notify();
+  started_ = true;  // A simulated node has no threads, but must also close its journal.
+  LOCKSTEP_TRY(stop());
+  for (auto& perimeter : perimeters_) next.clients.push_back(perimeter->take_sockets());
+  return {};
+}
+
 /// Stops accepting requests. Returns true once those in flight are complete or shutdown_timeout_ms has passed.
 bool ServingNode::poll_drain() {
   if (!drain_deadline_ns_) {
     drain_deadline_ns_ = env_.clock.steady_ns() + std::int64_t{config_.shutdown_timeout_ms} * 1'000'000;
     health_.note_stopping();
+    upgrades_->cancel();
     log_->begin_drain();
     for (auto& perimeter : perimeters_) perimeter->request_stop(*drain_deadline_ns_ - 500'000'000);
     for (auto& runner : runners_) runner->notify();
   }
   return env_.clock.steady_ns() >= *drain_deadline_ns_ || failed() ||
-         (std::ranges::all_of(perimeters_, &Perimeter::stopped) && log_->is_drained());
+         (std::ranges::all_of(perimeters_, &Perimeter::stopped) && (log_->is_drained() || upgrades_->wants_switch()));
 }
 
 void ServingNode::stop_threads() {
@@ -314,11 +348,13 @@ std::string ServingNode::summary() const {
 
 }  // namespace
 
-Result<std::unique_ptr<Node>> open_serving_node(const NodeEnvironment& env, RecoveredNode recovered) {
+Result<std::unique_ptr<Node>> open_serving_node(const NodeEnvironment& env, RecoveredNode recovered,
+                                                ReleaseHandover& handover) {
+  const bool is_handover = recovered.journal.is_handover;
   auto commit_log = LOCKSTEP_TRY(CommitLog::open(env, recovered.mode, *recovered.state, std::move(recovered.journal),
                                                  std::move(recovered.member)));
   auto node = std::make_unique<ServingNode>(env, recovered.mode, std::move(recovered.state), std::move(commit_log));
-  LOCKSTEP_TRY(node->prepare());
+  LOCKSTEP_TRY(node->prepare(handover, is_handover));
   return node;
 }
 

@@ -12,6 +12,7 @@
 namespace lockstep {
 
 /// `env` must outlive the node.
-[[nodiscard]] Result<std::unique_ptr<Node>> open_serving_node(const NodeEnvironment& env, RecoveredNode recovered);
+[[nodiscard]] Result<std::unique_ptr<Node>> open_serving_node(const NodeEnvironment& env, RecoveredNode recovered,
+                                                              ReleaseHandover& handover);
 
 }  // namespace lockstep

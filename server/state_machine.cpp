@@ -45,7 +45,7 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   // Replay succeeded, so forget earlier handler crashes. A cluster member keeps those in batches not yet replayed.
   crash_markers_->forget(env_.is_member() ? replayed_.end.index : UINT64_MAX);
   make_snapshots(plan.is_handed_over ? identity_.snapshot_index : plan.start.position.index);
-  if (plan.is_handed_over) snapshots_->request_snapshot();
+  if (plan.is_handed_over) execution_->snapshots()->needed.store(plan.start.position.index, std::memory_order_relaxed);
   return open_actor_log();
 }
 

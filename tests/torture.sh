@@ -35,6 +35,8 @@ if [[ -x $cluster ]]; then
   attempt "Raft simulation, $seeds seeds per fault profile" env LOCKSTEP_SEEDS=$seeds "$cluster" --minimal -sf='*/simulation_test.cpp'
   attempt "cluster simulation with membership changes and clean shutdowns, seeds 1 to $campaigns" \
     "$here"/simulation/torture.sh "$build" 0 1 $campaigns
+  attempt "upgrade simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
+    -tc='an upgrade survives*'
   attempt "cluster simulation, $seconds s" "$here"/simulation/torture.sh "$build" $seconds
 else
   attempt "cluster simulation (built without libraft)" exit_with 77

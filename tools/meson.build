@@ -26,6 +26,7 @@ tools_sources = files(
   'cli/trace_command.cpp',
   'cli/upgrade_command.cpp',
   'cli/upgrade_check.cpp',
+  'cli/upgrade_online.cpp',
   'load/load_report.cpp',
 
   'cli/bench_command.cpp',

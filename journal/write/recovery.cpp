@@ -40,6 +40,7 @@ class Recovery {
   Result<void> load_durable_positions();
   Result<void> list_segments();
   Result<void> sync_segments();
+  Result<std::size_t> count_started();
   Result<void> find_last_used();
   Result<void> check_headers();
   void check_ids();
@@ -126,8 +127,20 @@ Result<void> Recovery::sync_segments() {
   return disk_.sync_directory(options_.directory);
 }
 
+/// Counts the segments up to the last one whose first block is valid. A closed journal records its end in the hard
+/// state, so check_anchors() detects a count that is too low.
+Result<std::size_t> Recovery::count_started() {
+  std::size_t count = files_.segments.size();
+  for (; count > 0; --count) {
+    LOCKSTEP_TRY(segment_.open(path_of(files_.segments[count - 1])));
+    if (!segment_.header_known() || segment_.examine().verdict == BlockVerdict::valid) break;
+  }
+  return count;
+}
+
 Result<void> Recovery::find_last_used() {
-  used_ = LOCKSTEP_TRY(count_used(disk_, options_.directory, files_.segments, known_.state));
+  used_ = LOCKSTEP_TRY(options_.is_handover ? count_started()
+                                            : count_used(disk_, options_.directory, files_.segments, known_.state));
   if (used_ == 0) return {};
   LOCKSTEP_TRY(segment_.open(path_of(files_.segments[used_ - 1])));
   last_header_ = segment_.header();
@@ -137,7 +150,7 @@ Result<void> Recovery::find_last_used() {
 Result<void> Recovery::check_headers() {
   const HardState& state = hard_state_.value();
   std::optional<SegmentHeader> previous;
-  for (std::size_t i = 0; i < files_.segments.size(); ++i) {
+  for (std::size_t i = 0; i < (options_.is_handover ? used_ : files_.segments.size()); ++i) {
     const std::uint64_t id = files_.segments[i];
     LOCKSTEP_TRY(segment_.open(path_of(id)));
     const SegmentHeader& header = segment_.header();
@@ -175,6 +188,11 @@ Result<void> Recovery::scan_all() {
   for (std::size_t i = 0; i < used_; ++i) {
     context.begins_journal = pruned && i == 0;
     LOCKSTEP_TRY(segment_.open(path_of(files_.segments[i])));
+    if (options_.is_handover && i + 2 < used_ && segment_.examine().verdict == BlockVerdict::valid) {
+      starts_.push_back({files_.segments[i], position_before(*segment_.examine().header).index + 1});
+      context.before.reset();
+      continue;
+    }
     context.later_segment_has_blocks = i + 1 < used_;
     auto scan = LOCKSTEP_TRY(scan_segment(segment_, context));
     if (scan.finding) findings_.push_back(*scan.finding);
@@ -417,6 +435,7 @@ Result<Recovered> recover(Disk& disk, const RecoveryOptions& options, std::vecto
   Recovered recovered = recovery.take(std::move(lock));
   recovered.created = created;
   recovered.seed = seed;
+  recovered.is_handover = options.is_handover;
   return recovered;
 }
 

@@ -41,6 +41,9 @@ struct RecoveryOptions {
   /// Called after successful verification and before any change. An error aborts recovery.
   std::function<Result<void>(bool has_gaps)> before_changes = {};
   std::uint64_t seed = 0;  ///< Random seed. 0 uses std::random_device.
+  /// This process has just closed the journal, and clients are waiting for the next release. Only the last two used
+  /// segments are scanned, and the writer starts with a small segment.
+  bool is_handover = false;
 };
 
 struct Recovered {
@@ -55,6 +58,7 @@ struct Recovered {
   std::vector<SegmentStart> segments;  ///< Id and first batch index of each segment in use.
   std::vector<Gap> gaps;               ///< Corrupt ranges. Call fill_gap() and recover() again before writing.
   std::uint64_t seed = 0;              ///< Seed for the random ids (nonces) of new segments.
+  bool is_handover = false;
 };
 
 /// Recovers the directory. `findings`, if given, receives every defect found, even if recovery fails.

@@ -50,6 +50,7 @@ JournalWriter::JournalWriter(Disk& disk, Recovered&& recovered, const JournalOpt
   pad_for_journal(schema_.span(), schema_bytes_);
   newest_header_.segment_id = recovered.last_segment_id;
   newest_header_.nonce = recovered.last_nonce;
+  if (recovered.is_handover) small_segment_id_ = recovered.last_segment_id + 1;
 }
 
 Result<std::unique_ptr<JournalWriter>> JournalWriter::open(Disk& disk, Recovered&& recovered,
@@ -109,6 +110,9 @@ SegmentHeader JournalWriter::next_segment_header() const {
   const std::uint64_t nonce_input[2] = {header.segment_id, hard_state().incarnation};
   header.nonce = xxh3_64(std::as_bytes(std::span(nonce_input)), seed_);
   header.segment_bytes = options_.segment_bytes;
+  if (header.segment_id == small_segment_id_)
+    header.segment_bytes =
+        std::min(header.segment_bytes, min_segment_bytes + 4 * block_total_bytes(options_.max_batch_bytes));
   header.max_inflight = options_.max_inflight;
   header.max_batch_bytes = options_.max_batch_bytes;
   header.max_record_bytes = options_.max_record_bytes;

@@ -222,10 +222,11 @@ class JournalWriter {
   bool closing_ = false;
 
   std::vector<Segment> preallocated_;
-  SegmentHeader newest_header_;               ///< Header of the newest segment.
-  bool background_running_ = false;           ///< A preallocation or maintenance task is running (at most one).
-  Segment preallocation_result_;              ///< The new segment. Read only after the preallocation task completes.
-  HardState preallocation_state_;             ///< The hard state that the preallocation task writes.
+  SegmentHeader newest_header_;         ///< Header of the newest segment.
+  std::uint64_t small_segment_id_ = 0;  ///< The segment that is kept small because clients wait for its preallocation.
+  bool background_running_ = false;     ///< A preallocation or maintenance task is running (at most one).
+  Segment preallocation_result_;        ///< The new segment. Read only after the preallocation task completes.
+  HardState preallocation_state_;       ///< The hard state that the preallocation task writes.
   std::optional<Error> preallocation_error_;  ///< Error from the preallocation task, if any.
   std::int64_t preallocate_after_ns_ = INT64_MIN;
   std::uint64_t reserved_bytes_ = 0;

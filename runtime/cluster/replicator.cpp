@@ -48,7 +48,9 @@ Replicator::Replicator(Parts parts, consensus::StoredState stored, const Journal
                 committed),
       skips_({parts_.engine, parts_.pool, parts_.sequencer, parts_.peers, parts_.disk, parts_.directory,
               parts_.leadership, state_, parts_.agreement.self()},
-             parts_.skips, parts_.crashes) {}
+             parts_.skips, parts_.crashes),
+      upgrades_({parts_.engine, parts_.writer, parts_.pool, parts_.peers, parts_.leadership, state_, snapshots_,
+                 parts_.agreement.self()}) {}
 
 int Replicator::do_work(const Now& now) {
   state_.set_time(now);
@@ -61,7 +63,8 @@ int Replicator::do_work(const Now& now) {
                                   .checkpoints = &divergence_,
                                   .snapshots = &snapshots_,
                                   .repair = &repair_,
-                                  .skips = &skips_});
+                                  .skips = &skips_,
+                                  .upgrades = &upgrades_});
   if (state_.is_working()) done += advance(now);
   parts_.peers.flush();
   return done;
@@ -118,8 +121,13 @@ bool Replicator::start() {
   return true;
 }
 
+std::uint64_t Replicator::timeout_ms() const {
+  return std::max(parts_.engine.status().deadline_ms, no_election_until_ms_);
+}
+
 void Replicator::check_timeout() {
-  if (state_.now_ms() < parts_.engine.status().deadline_ms) return;
+  if (parts_.engine.status().leader != 0) no_election_until_ms_ = 0;
+  if (state_.now_ms() < timeout_ms()) return;
   accept(parts_.engine.timeout(state_.now_ms(), update_));
 }
 
@@ -144,6 +152,7 @@ bool Replicator::on_message(PeerMessage message) {
   consensus::Index first_batch = 0;
   if (auto* const request = std::get_if<AppendRequest>(&message.message.body); request != nullptr) {
     roster_.note_append_request();
+    upgrades_.drop_other_releases(message.message.peer, *request, message.batches);
     appender_.fit(*request, message.batches);
     first_batch = request->previous_index + 1;
   }
@@ -181,7 +190,7 @@ int Replicator::publish_commit(const Now& now) {
   if (status.installing) return moved;
   const std::uint64_t committed = appender_.committed_here();
   parts_.writer.set_commit_index(committed);
-  if (committed > pool.committed().read() && !divergence_.is_fenced()) {
+  if (committed > pool.committed().read() && !divergence_.is_fenced() && !upgrades_.is_copying()) {
     skips_.note_committed(committed);
     if (state_.has_ended()) return moved + 1;
     pool.committed().publish(committed);
@@ -258,6 +267,7 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   if (payload.size() > sequencer.max_payload_bytes())
     return fail(ErrorCode::usage,
                 "cannot change the membership: the member list does not fit in a batch; raise [batches] max_bytes");
+  if (sequencer.is_frozen()) return fail(ErrorCode::busy, "cannot change the membership during an upgrade; retry");
   sequencer.seal_open();
   submit_sealed();
   const consensus::Index index = sequencer.end().index + 1;
@@ -321,9 +331,9 @@ bool Replicator::is_transferring_leadership() const {
 
 void Replicator::publish_status() {
   publisher_.publish(state_.now_ms(), snapshots_.progress(), progress_.health());
-  deadline_ns_ = std::min({parts_.writer.deadline_ns(), parts_.peers.deadline_ns(), snapshots_.deadline_ns(),
-                           gate_.deadline_ns(), progress_.deadline_ns(), appender_.hint_due_ns(),
-                           static_cast<std::int64_t>(parts_.engine.status().deadline_ms) * 1'000'000});
+  deadline_ns_ =
+      std::min({parts_.writer.deadline_ns(), parts_.peers.deadline_ns(), snapshots_.deadline_ns(), gate_.deadline_ns(),
+                progress_.deadline_ns(), appender_.hint_due_ns(), static_cast<std::int64_t>(timeout_ms()) * 1'000'000});
 }
 
 }  // namespace lockstep::cluster

@@ -42,6 +42,7 @@
 #include "runtime/cluster/snapshot/snapshot_transfer.hpp"
 #include "runtime/cluster/status_publisher.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
+#include "runtime/cluster/upgrade_channel.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/core/batch_pool.hpp"
 #include "runtime/core/leadership.hpp"
@@ -95,6 +96,12 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
     return skips_.request(id, ignore_unreachable);
   }
 
+  [[nodiscard]] UpgradeGroup& upgrades() { return upgrades_; }
+  /// Starts no election before the monotonic time `until_ns`, unless a leader appears first. Call before do_work().
+  void defer_election(std::int64_t until_ns) {
+    no_election_until_ms_ = static_cast<std::uint64_t>(until_ns / 1'000'000);
+  }
+
   /// Returns true while appends are paused because the disk has no space for the next segment.
   [[nodiscard]] bool lacks_space() const { return publisher_.lacks_space(); }
   [[nodiscard]] bool failed() const { return state_.failed(); }
@@ -120,6 +127,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   int work_on_log(const Now& now);
   int advance(const Now& now);
   [[nodiscard]] bool start();
+  [[nodiscard]] std::uint64_t timeout_ms() const;
   void check_timeout();
   int submit_sealed();
   int report_durable();
@@ -140,6 +148,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   consensus::Update update_;
   consensus::Index compacted_index_ = 0;  ///< Applied index when compact_engine_log() last trimmed the log.
   std::int64_t deadline_ns_ = 0;
+  std::uint64_t no_election_until_ms_ = 0;
 
   // Each component refers only to those declared before it.
   RunState state_;
@@ -155,6 +164,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   CatchUpReader catch_up_;
   LogAppender appender_;
   SkipAgreement skips_;
+  UpgradeChannel upgrades_;
 };
 
 }  // namespace lockstep::cluster

@@ -311,7 +311,9 @@ void Executor::publish_due() {
 }
 
 int Executor::serve_queries() {
-  if (phase_ != Phase::idle || holds_queries_.load(std::memory_order_relaxed)) return 0;
+  if (phase_ != Phase::idle) return 0;
+  if (Queries seen = queries_.load(); seen != Queries::served)
+    return seen == Queries::stopping && queries_.compare_exchange_strong(seen, Queries::stopped) ? 1 : 0;
   constexpr int queries_per_ring = 256;  // A client that keeps a ring full must not delay batches forever.
   int replied = 0;
   for (ByteRing* ring : options_.queries) {

@@ -84,9 +84,10 @@ class Executor {
 
   /// Runs pending queries and returns their count. Does nothing during a batch.
   int serve_queries();
-  /// Leaves queries in their rings while `hold` is true. Thread-safe. The flag is relaxed, because it publishes no
-  /// data.
-  void hold_queries(bool hold) { holds_queries_.store(hold, std::memory_order_relaxed); }
+  /// Leaves queries in their rings while `hold` is true. Thread-safe.
+  void hold_queries(bool hold) { queries_.store(hold ? Queries::stopping : Queries::served); }
+  /// Returns true once the executor has seen hold_queries(true), so that no query is running. Thread-safe.
+  [[nodiscard]] bool has_stopped_queries() const { return queries_.load() == Queries::stopped; }
 
   /// Advances the current snapshot capture and returns the amount of work done. This also works during a batch, in
   /// which this executor may be waiting for another one that waits for the snapshot.
@@ -176,7 +177,8 @@ class Executor {
   std::uint32_t batch_round_ = 0;
   std::vector<TimerIndex::Entry> due_;
   std::size_t next_due_ = 0;
-  std::atomic<bool> holds_queries_ = false;
+  enum class Queries : std::uint8_t { served, stopping, stopped };
+  std::atomic<Queries> queries_ = Queries::served;  // Sequentially consistent.
   std::size_t next_message_ = 0;
   std::vector<std::uint32_t> deferred_;  // Shards that hold messages deferred from one batch to the next.
 

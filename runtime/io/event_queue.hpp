@@ -18,6 +18,11 @@ class EventQueue {
   /// Returns true if the last take() returned any events. Their receive buffers stay in use until the next take().
   [[nodiscard]] bool has_delivered() const { return !delivered_.empty(); }
 
+  /// Returns true if an undelivered event has this kind.
+  [[nodiscard]] bool has(NetworkEventKind kind) const {
+    return std::ranges::find(gathered_, kind, &NetworkEvent::kind) != gathered_.end();
+  }
+
   void push(const NetworkEvent& event) { gathered_.push_back(event); }
 
   /// Calls `release(data)` for each `received` event of the previous batch, then returns the next batch.

@@ -11,9 +11,11 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <string>
 
+#include "base/descriptor.hpp"
 #include "base/error.hpp"
 
 namespace lockstep::io {
@@ -25,6 +27,7 @@ struct Endpoint {
   std::string host = "127.0.0.1";
   std::uint16_t port = 0;  ///< TCP port. Pass 0 to listen() to let the kernel choose one.
   bool shared = false;     ///< Use SO_REUSEPORT. Every listener on the port must set this.
+  int inherited = -1;      ///< A socket that already listens at this address. listen() duplicates it.
   /// Returns HOST:PORT, with an IPv6 host in brackets.
   [[nodiscard]] std::string text() const {
     const bool brackets = host.find(':') != std::string::npos;
@@ -76,6 +79,17 @@ class Network {
   virtual void close(ConnectionId connection) = 0;
   /// Returns a connection's addresses, or default values if they are unknown. Makes system calls.
   [[nodiscard]] virtual Endpoints endpoints(ConnectionId) { return {}; }
+
+  // These functions pass sockets to another executable. A release function returns nullopt while operations on the
+  // socket are in flight; call it again after the next poll(). A closed Descriptor means that there is no socket.
+
+  /// Stops accepting on a listener, whose queue keeps filling. All its `accepted` events have then been delivered.
+  [[nodiscard]] virtual std::optional<Descriptor> release_listener(std::uint32_t /*index*/) { return Descriptor(); }
+  /// Takes the socket of a paused connection with no send in flight, and appends its undelivered data to `input`. The
+  /// connection's last event is `closed`.
+  [[nodiscard]] virtual std::optional<Descriptor> release(ConnectionId, std::string& /*input*/) { return Descriptor(); }
+  /// Starts reading from a connected socket. Returns ConnectionId::none at the connection limit.
+  [[nodiscard]] virtual ConnectionId adopt(Descriptor) { return ConnectionId::none; }
 };
 
 }  // namespace lockstep::io

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/io/network_split.hpp"
 
+#include <algorithm>
 #include <utility>
 
 namespace lockstep::io {
@@ -22,6 +23,12 @@ std::span<const NetworkEvent> NetworkSplit::Side::poll() {
   delivered_.clear();
   std::swap(delivered_, events_);
   return delivered_;
+}
+
+std::optional<Descriptor> NetworkSplit::Side::release_listener(std::uint32_t index) {
+  const auto found = std::ranges::find_if(
+      split_.listeners_, [&](const Listener& each) { return each.side == index_ && each.index == index; });
+  return split_.network_.release_listener(static_cast<std::uint32_t>(found - split_.listeners_.begin()));
 }
 
 void NetworkSplit::gather() {

@@ -36,6 +36,12 @@ class NetworkSplit {
     void resume(ConnectionId id) override { split_.network_.resume(id); }
     void close(ConnectionId id) override { split_.network_.close(id); }
     Endpoints endpoints(ConnectionId id) override { return split_.network_.endpoints(id); }
+    std::optional<Descriptor> release_listener(std::uint32_t index) override;
+    std::optional<Descriptor> release(ConnectionId id, std::string& input) override {
+      return split_.network_.release(id, input);
+    }
+    /// The connection belongs to first().
+    ConnectionId adopt(Descriptor socket) override { return split_.network_.adopt(std::move(socket)); }
 
    private:
     friend NetworkSplit;

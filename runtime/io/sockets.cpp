@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/io/sockets.hpp"
 
+#include <fcntl.h>
 #include <netdb.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
@@ -97,6 +98,12 @@ Result<ListeningSocket> listen_on_address(const Endpoint& at, const std::string&
 }  // namespace
 
 Result<ListeningSocket> open_listener(const Endpoint& at) {
+  if (at.inherited >= 0) {
+    Descriptor copy(::fcntl(at.inherited, F_DUPFD_CLOEXEC, 0));
+    if (!copy.is_open() || ::fcntl(copy.get(), F_SETFL, 0) != 0)
+      return system_failure("listen", "on " + at.text(), errno);
+    return ListeningSocket{std::move(copy), Endpoint{at.host, at.port, at.shared}};
+  }
   const HostAddresses hosts = resolve_host(at.host);
   if (!hosts)
     return fail(ErrorCode::usage, "listen on " + at.text() + ": " + hosts.error().message +

@@ -31,6 +31,7 @@ enum class Hold : std::uint8_t {
   none,
   capacity,  ///< The node's request or query queue is full.
   replies,   ///< `allowance` requests are outstanding.
+  handover,  ///< The input is kept for the next release.
   ended,     ///< The connection is closing; input is ignored.
 };
 

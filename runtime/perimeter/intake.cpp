@@ -66,6 +66,7 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
 
 Admission Intake::submit_to_ring(const RecordHeader& header, std::span<const std::byte> payload,
                                  const Handler& handler) {
+  if (is_paused()) return Admission::no_capacity;
   const std::span<std::byte> frame = routes_.records->claim(sizeof(RecordHeader) + payload.size());
   if (frame.empty()) {
     routes_.records->publish();
@@ -102,6 +103,7 @@ Admission Intake::submit_session(RecordKind kind, std::uint64_t session, std::ui
     routes_.sequencer->commit(header, arrival_ns);
     return Admission::accepted;
   }
+  if (is_paused()) return Admission::no_capacity;
   const std::span<std::byte> frame = routes_.records->claim(sizeof header + payload.size());
   if (frame.empty()) {
     routes_.records->publish();
@@ -162,6 +164,18 @@ int Intake::release_queries() {
 void Intake::drop_queries() {
   if (waiting_ == nullptr) return;
   while (!waiting_->peek().empty()) waiting_->release();
+}
+
+void Intake::follow_pause() {
+  if (routes_.pause_number == nullptr) return;
+  const std::uint64_t number = routes_.pause_number->load(std::memory_order_relaxed);
+  if (number == pause_number_) return;
+  if (routes_.records != nullptr && number % 2 != 0) {
+    const std::span<std::byte> frame = routes_.records->claim(sizeof(RecordHeader));
+    if (frame.empty()) return;
+    copy(frame.data(), object_bytes(RecordHeader{.kind = void_record, .seq = number}));
+  }
+  pause_number_ = number;
 }
 
 void Intake::flush() {

@@ -62,6 +62,7 @@ class Intake {
     bool halted = false;
     /// Current leadership state, or null on a standalone node. Followers accept only queries that allow stale reads.
     Leadership* leadership = nullptr;
+    const std::atomic<std::uint64_t>* pause_number = nullptr;  ///< See Sequencer::pause_number().
   };
 
   /// `application` must outlive this object. A message of `max_payload_bytes` must fit in a batch and in each ring.
@@ -78,11 +79,15 @@ class Intake {
   [[nodiscard]] Admission submit_session(RecordKind kind, std::uint64_t session, std::uint64_t route,
                                          std::span<const std::byte> payload, std::int64_t arrival_ns);
 
+  /// Pauses or resumes as the sequencer asks. Call once per poll.
+  void follow_pause();
   /// Publishes accepted messages to the other threads. Call once per poll.
   void flush();
 
   [[nodiscard]] std::uint32_t release() const { return application_.release(); }
   [[nodiscard]] std::size_t max_payload_bytes() const { return max_payload_bytes_; }
+  /// Returns true while an upgrade delays all requests.
+  [[nodiscard]] bool is_paused() const { return pause_number_ % 2 != 0; }
   [[nodiscard]] bool is_halted() const { return routes_.halted; }
   /// Returns true on a standalone node or on a leader that is ready for requests.
   [[nodiscard]] bool may_sequence() const {
@@ -108,6 +113,7 @@ class Intake {
   const Application& application_;
   Routes routes_;
   std::size_t max_payload_bytes_;
+  std::uint64_t pause_number_ = 0;
   std::unique_ptr<Unit[]> scratch_;    ///< Aligned buffer for verifying queries.
   std::unique_ptr<ByteRing> waiting_;  ///< Queries awaiting a ReadIndex round. Used only by this thread.
 };

@@ -56,7 +56,17 @@ Result<io::Endpoint> Perimeter::listen(const io::Endpoint& at, CodecKind codec) 
 }
 
 void Perimeter::request_stop(std::int64_t deadline_ns) {
-  stop_by_ns_.store(deadline_ns, std::memory_order_relaxed);
+  stop_by_ns_.store(deadline_ns, std::memory_order_release);  // Pairs with the acquire load in step_stop().
+}
+
+void Perimeter::request_handover(std::int64_t deadline_ns) {
+  hands_over_ = true;
+  request_stop(deadline_ns);
+}
+
+void Perimeter::inherit(std::vector<KeptConnection> connections, std::int64_t leader_by_ns) {
+  inherited_ = std::move(connections);
+  leader_by_ns_ = leader_by_ns;
 }
 
 int Perimeter::do_work(const Now& now) {
@@ -64,6 +74,8 @@ int Perimeter::do_work(const Now& now) {
   if (resp_) resp_->begin_poll();
   int done = drain_replies();
   follow_leadership();
+  intake_.follow_pause();
+  if (!inherited_.empty()) adopt_inherited();
   done += intake_.release_queries();
   done += retry_held();
   done += take_events();
@@ -143,7 +155,7 @@ int Perimeter::take_events() {
   const std::span<const io::NetworkEvent> events = network_.poll();
   for (const io::NetworkEvent& event : events) {
     if (event.kind == io::NetworkEventKind::accepted) {
-      on_accepted(event);
+      admit(event.connection, listeners_[event.listener]);
       continue;
     }
     Connection* const connection = connections_.find(event.connection);
@@ -167,12 +179,13 @@ int Perimeter::take_events() {
   return static_cast<int>(events.size());
 }
 
-void Perimeter::on_accepted(const io::NetworkEvent& event) {
-  Connection* const connection = stop_ == Stop::no ? connections_.open(event.connection) : nullptr;
+/// Adds a new connection, or closes it and returns null.
+Connection* Perimeter::admit(io::ConnectionId id, CodecKind codec) {
+  Connection* const connection = stop_ == Stop::no ? connections_.open(id) : nullptr;
   if (connection == nullptr) {
     metrics_.connections_rejected_total.add();
-    network_.close(event.connection);
-    return;
+    network_.close(id);
+    return nullptr;
   }
   if (shares_.count() == options_.max_connections) {
     for (Connection* const victim : shares_.slot_victims()) {
@@ -180,17 +193,18 @@ void Perimeter::on_accepted(const io::NetworkEvent& event) {
       close(*victim);
     }
   }
-  shares_.add(*connection, network_.endpoints(event.connection).remote.host, now_.steady_ns);
-  connection->codec = listeners_[event.listener];
+  shares_.add(*connection, network_.endpoints(id).remote.host, now_.steady_ns);
+  connection->codec = codec;
   metrics_.connections_total.add();
   update_frame_deadline(*connection, true);
+  return connection;
 }
 
 void Perimeter::on_received(Connection& connection, std::span<const std::byte> bytes) {
   metrics_.received_bytes_total.add(bytes.size());
   connection.timer.receive(now_.steady_ns);
   if (connection.hold == Hold::ended || connection.closing) return;
-  if (connection.hold == Hold::none && connection.input.empty() && held_.empty()) {
+  if (connection.hold == Hold::none && connection.input.empty() && !has_queue()) {
     feed(connection, bytes);
     return;
   }
@@ -198,13 +212,17 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
   connection.input.append(reinterpret_cast<const char*>(bytes.data()), bytes.size());
   limit_memory(connection);
   if (connection.hold != Hold::none) return;
-  if (held_.empty())
+  if (!has_queue())
     feed(connection, bytes_of(connection.input));
   else
     hold(connection, Hold::capacity);  // Queue after the connections that are already paused.
 }
 
 void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
+  if (leader_by_ns_ != INT64_MAX && connection.codec == CodecKind::resp) [[unlikely]] {
+    keep_rest(connection, bytes);
+    return hold(connection, Hold::capacity);
+  }
   const std::uint32_t in_flight_before = connection.in_flight;
   const std::uint32_t max_in_flight =
       connection.codec == CodecKind::native ? options_.codec.native_in_flight() : options_.codec.max_in_flight;
@@ -346,8 +364,8 @@ void Perimeter::close_ended() {
   for (Connection* const connection : ended_)
     if (connection->unsent_bytes() == 0 || connection->close_deadline_ns <= now_.steady_ns) close(*connection);
   std::erase_if(ended_, [](const Connection* connection) { return connection->closing; });
-  deadline_ns_ = stop_ == Stop::draining ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
-  deadline_ns_ = std::min({deadline_ns_, frames_.next_ns(), outbox_.deadlines().next_ns()});
+  deadline_ns_ = stop_ != Stop::closing ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
+  deadline_ns_ = std::min({deadline_ns_, leader_by_ns_, frames_.next_ns(), outbox_.deadlines().next_ns()});
   for (const Connection* const connection : ended_)
     deadline_ns_ = std::min(deadline_ns_, connection->close_deadline_ns);
 }
@@ -355,6 +373,7 @@ void Perimeter::close_ended() {
 /// Disconnects clients when leadership is lost. Their requests may or may not commit, so they retry on the new leader
 /// with the same request numbers. Idle native connections without a session stay open.
 void Perimeter::follow_leadership() {
+  if (intake_.may_sequence() || now_.steady_ns >= leader_by_ns_) leader_by_ns_ = INT64_MAX;
   if (std::exchange(was_leader_, intake_.may_sequence()) <= intake_.may_sequence()) return;
   for (Connection& connection : connections_.all()) {
     if (connection.id == io::ConnectionId::none || connection.closing || connection.close_when_flushed) continue;
@@ -365,18 +384,62 @@ void Perimeter::follow_leadership() {
   intake_.drop_queries();
 }
 
+/// Returns true once the listeners, and the connections that ClientSockets describes, are in kept_.
+bool Perimeter::release_sockets() {
+  while (kept_.listeners.size() != listeners_.size()) {
+    auto socket = network_.release_listener(static_cast<std::uint32_t>(kept_.listeners.size()));
+    if (!socket) return false;
+    kept_.listeners.push_back(std::move(*socket));
+  }
+  bool is_done = true;
+  for (Connection& connection : connections_.all()) {
+    if (connection.id == io::ConnectionId::none || connection.hold == Hold::ended || connection.handshake_done)
+      continue;
+    hold(connection, Hold::handover);
+    if (connection.in_flight == 0 && connection.unsent_bytes() == 0) release(connection);
+    is_done = is_done && connection.closing;
+  }
+  return is_done;
+}
+
+void Perimeter::release(Connection& connection) {
+  const RespSession unused;
+  const RespSession& session = connection.resp != nullptr ? *connection.resp : unused;
+  if (session.transaction != nullptr && session.transaction->is_aborted()) return close(connection);
+  auto socket = network_.release(connection.id, connection.input);
+  if (!socket) return;
+  const auto version = connection.codec == CodecKind::resp ? static_cast<std::uint32_t>(session.protocol) : 0;
+  if (socket->is_open())
+    kept_.connections.push_back(
+        {std::move(*socket), connection.input, version, session.database, session.name, session.transcript});
+  close(connection);
+}
+
+void Perimeter::adopt_inherited() {
+  for (KeptConnection& kept : std::exchange(inherited_, {})) {
+    const bool is_resp = kept.resp_version != 0;
+    const io::ConnectionId id = network_.adopt(std::move(kept.socket));
+    Connection* const connection =
+        id == io::ConnectionId::none ? nullptr : admit(id, is_resp ? CodecKind::resp : CodecKind::native);
+    if (connection == nullptr) continue;
+    if (is_resp) resp_->restore(*connection, kept, now_);
+    if (!kept.input.empty()) on_received(*connection, bytes_of(kept.input));
+  }
+}
+
 void Perimeter::step_stop() {
-  const std::int64_t stop_by_ns = stop_by_ns_.load(std::memory_order_relaxed);
+  const std::int64_t stop_by_ns = stop_by_ns_.load(std::memory_order_acquire);
   if (stop_by_ns == INT64_MAX || stopped()) return;
   if (stop_ == Stop::no) {
+    if (hands_over_ && !release_sockets() && now_.steady_ns < stop_by_ns) return;
     stop_ = Stop::draining;
     network_.stop_listening();
     for (Connection& connection : connections_.all())
       if (connection.id != io::ConnectionId::none && !connection.closing) hold(connection, Hold::ended);
   }
-  if (stop_ == Stop::draining && (in_flight_ == 0 || now_.steady_ns >= stop_by_ns)) {
+  if (stop_ == Stop::draining && (in_flight_ == 0 || hands_over_ || now_.steady_ns >= stop_by_ns)) {
     stop_ = Stop::closing;
-    metrics_.outstanding_total.add(in_flight_);
+    if (!hands_over_) metrics_.outstanding_total.add(in_flight_);
     for (Connection& connection : connections_.all()) {
       if (connection.id == io::ConnectionId::none || connection.closing) continue;
       if (!connection.close_when_flushed && connection.codec == CodecKind::native) native_.goodbye(connection);

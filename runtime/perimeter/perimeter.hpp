@@ -29,6 +29,7 @@
 #include "runtime/core/agent.hpp"
 #include "runtime/io/network.hpp"
 #include "runtime/perimeter/client_shares.hpp"
+#include "runtime/perimeter/client_sockets.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/deadline_list.hpp"
@@ -70,6 +71,12 @@ class Perimeter final : public Agent {
   /// Starts a graceful shutdown: stops accepting and reading, waits for in-flight requests until `deadline_ns` (steady
   /// time), then sends goodbye and closes all connections.
   void request_stop(std::int64_t deadline_ns);
+  /// Like request_stop(), but keeps sockets open for the next release. Call take_sockets() after the thread has ended.
+  void request_handover(std::int64_t deadline_ns);
+  [[nodiscard]] ClientSockets take_sockets() { return std::move(kept_); }
+  /// Takes over connections from the previous release. Redis commands then wait until this node leads, at most until
+  /// the monotonic time `leader_by_ns`. Call before do_work().
+  void inherit(std::vector<KeptConnection> connections, std::int64_t leader_by_ns);
   /// Returns true once shutdown has closed all connections.
   [[nodiscard]] bool stopped() const { return stopped_.load(std::memory_order_acquire); }
 
@@ -84,7 +91,7 @@ class Perimeter final : public Agent {
   void deliver(std::span<const std::byte> frame);
   int retry_held();
   int take_events();
-  void on_accepted(const io::NetworkEvent& event);
+  Connection* admit(io::ConnectionId id, CodecKind codec);
   void on_received(Connection& connection, std::span<const std::byte> bytes);
   void on_closed(Connection& connection);
   void feed(Connection& connection, std::span<const std::byte> bytes);
@@ -100,6 +107,10 @@ class Perimeter final : public Agent {
   void update_frame_deadline(Connection& connection, bool restart);
   void close_timed_out();
   void step_stop();
+  [[nodiscard]] bool release_sockets();
+  void release(Connection& connection);
+  void adopt_inherited();
+  [[nodiscard]] bool has_queue() const { return !held_.empty() && !intake_.is_paused(); }
   void follow_leadership();
 
   io::Network& network_;
@@ -125,8 +136,13 @@ class Perimeter final : public Agent {
 
   enum class Stop : std::uint8_t { no, draining, closing };
   Stop stop_ = Stop::no;
-  std::atomic<std::int64_t> stop_by_ns_{INT64_MAX};  ///< Shutdown deadline. Relaxed: it guards no data.
+  std::atomic<std::int64_t> stop_by_ns_{INT64_MAX};  ///< Shutdown deadline. Its release store publishes hands_over_.
   std::atomic<bool> stopped_{false};
+
+  bool hands_over_ = false;
+  ClientSockets kept_;
+  std::vector<KeptConnection> inherited_;
+  std::int64_t leader_by_ns_ = INT64_MAX;  ///< INT64_MAX unless Redis commands are waiting for an election.
 };
 
 }  // namespace lockstep

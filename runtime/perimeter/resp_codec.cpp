@@ -70,10 +70,28 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
     else
       consumed.then = run(connection, now);
     if (consumed.then == Then::wait_capacity) return consumed;
+    if (session.transaction != nullptr && !session.transaction->is_aborted())
+      session.transcript.append(text.substr(consumed.bytes, parsed.bytes));
+    else if (!session.transcript.empty())
+      std::string().swap(session.transcript);
     consumed.bytes += parsed.bytes;
     if (consumed.then != Then::more) return consumed;
   }
   return consumed;
+}
+
+void RespCodec::restore(Connection& connection, const KeptConnection& kept, const Now& now) {
+  connection.resp = std::make_unique<RespSession>();
+  connection.resp->protocol = static_cast<resp::Protocol>(kept.resp_version);
+  connection.resp->database = kept.database;
+  connection.resp->name = kept.name;
+  connection.allowance = 1;
+  auto rest = std::as_bytes(std::span(kept.transaction));
+  for (std::size_t bytes = 1; bytes != 0; rest = rest.subspan(bytes)) {
+    begin_poll();
+    bytes = consume(connection, rest, now).bytes;
+  }
+  connection.output.clear();  // The client already has these replies.
 }
 
 /// Returns false, with an error in reply_, if `call` throws.

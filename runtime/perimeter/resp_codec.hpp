@@ -16,6 +16,7 @@
 
 #include "lockstep/resp.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/perimeter/client_sockets.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/intake.hpp"
@@ -39,6 +40,8 @@ class RespCodec {
   [[nodiscard]] Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now);
   /// Writes a reply, or buffers it until earlier commands complete. Returns false if the command already has a reply.
   [[nodiscard]] bool send_reply(Connection& connection, const ReplyFrame& reply, const std::byte* payload);
+  /// Restores the protocol state that a connection had in the previous release.
+  void restore(Connection& connection, const KeptConnection& kept, const Now& now);
 
  private:
   using Then = Consumed::Then;

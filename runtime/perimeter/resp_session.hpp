@@ -65,7 +65,7 @@ struct RespSession {
   }
 
   [[nodiscard]] std::size_t memory_bytes() const {
-    return slot_bytes + (transaction != nullptr ? transaction->memory_bytes() : 0);
+    return slot_bytes + (transaction != nullptr ? transaction->memory_bytes() + transcript.capacity() : 0);
   }
   /// Returns true if the open transaction is too large to keep without a timeout.
   [[nodiscard]] bool has_large_transaction() const {
@@ -80,6 +80,7 @@ struct RespSession {
 
   std::unique_ptr<RespTransaction> transaction;  ///< Set between MULTI and EXEC.
   resp::Protocol protocol = resp::Protocol::resp2;
+  std::string transcript;  ///< The commands of `transaction` as received, so that the next release can repeat them.
   RespScan scan;
   std::uint32_t database = 0;
   std::string name;             ///< Set by CLIENT SETNAME.

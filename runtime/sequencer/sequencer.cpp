@@ -140,6 +140,42 @@ bool Sequencer::seal_skip(const InvocationId& id) {
   return true;
 }
 
+bool Sequencer::freeze() {
+  pause_number_.fetch_or(1, std::memory_order_relaxed);
+  if (paused_rings_ != inbound_.size()) return false;
+  seal_open();
+  base_ = nullptr;
+  is_frozen_ = true;
+  return true;
+}
+
+void Sequencer::unfreeze() {
+  pause_number_.store((pause_number_.load(std::memory_order_relaxed) | 1U) + 1, std::memory_order_relaxed);
+  paused_rings_ = 0;
+  if (std::exchange(is_frozen_, false)) clock_lead_ns_ = unknown_lead_ns;  // Restarts the session timeouts.
+}
+
+bool Sequencer::seal_upgrade(RecordKind kind, std::span<const std::byte> payload) {
+  LOCKSTEP_ASSERT(is_frozen_ && sequencing_, "an upgrade record requires a frozen leader");
+  is_frozen_ = false;
+  const bool is_open = open_batch();
+  is_frozen_ = true;
+  if (!is_open) return false;
+  append_control(kind, payload, time_ns_);
+  seal();
+  note_activation();
+  return true;
+}
+
+void Sequencer::note_activation() {
+  if (!activation_) activation_ = activation_in(pool_.view(index_)).value_or(std::nullopt);
+}
+
+bool Sequencer::has_reached_activation() const {
+  return activation_ && activation_->position.index <=
+                            std::min({pool_.committed().read(), pool_.written().read(), pool_.executed_by_all() + 1});
+}
+
 void Sequencer::follow() {
   const BatchHeader& batch = pool_.header(index_ + 1);
   LOCKSTEP_ASSERT(!sequencing_ && batch.index == index_ + 1 && batch.prev_chain == chain_,
@@ -153,6 +189,7 @@ void Sequencer::follow() {
   time_ns_ = end_.time_ns;
   chain_ = end_.chain;
   pool_.publish_sealed(index_);
+  if (batch.schema_id == 0) note_activation();
 }
 
 void Sequencer::rewind_to(const JournalPosition& end) {
@@ -164,6 +201,7 @@ void Sequencer::rewind_to(const JournalPosition& end) {
   time_ns_ = end.time_ns;
   chain_ = end.chain;
   end_ = end;
+  if (activation_ && activation_->position.index > end.index) activation_.reset();
   // If a snapshot was scheduled after one of the truncated batches, request the snapshot again.
   for (std::uint64_t gone = end.index + 1; gone <= pool_.sealed(); ++gone)
     if (std::exchange(pool_.snapshot_wanted(gone), false))
@@ -176,6 +214,7 @@ void Sequencer::rewind_to(const JournalPosition& end) {
 }
 
 bool Sequencer::open_batch() {
+  if (is_frozen_ && sequencing_) return false;
   if (!pool_.can_open(index_ + 1 + (sequencing_ ? options_.spare_slabs : 0))) return false;
   base_ = pool_.payload(index_ + 1);
   used_bytes_ = 0;
@@ -225,7 +264,7 @@ bool Sequencer::takes_snapshot(const BatchHeader& batch) {
 
 int Sequencer::do_work(const Now& now) {
   deadline_ns_ = INT64_MAX;
-  if (!sequencing_) return 0;
+  if (!sequencing_ || is_frozen_) return 0;
   watch_clock(now);
   int done = merge_inbound() + expire_sessions(now);
   if (record_count_ != 0) {
@@ -267,6 +306,7 @@ bool Sequencer::take_frame(ByteRing& ring) {
   RecordHeader header;
   std::memcpy(&header, frame.data(), sizeof header);
   if (header.kind == void_record) {
+    if (header.seq != 0 && header.seq == pause_number_.load(std::memory_order_relaxed)) ++paused_rings_;
     ring.release();
     return true;
   }

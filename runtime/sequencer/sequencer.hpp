@@ -29,6 +29,7 @@
 #include "runtime/core/batch_pool.hpp"
 #include "runtime/core/next_due.hpp"
 #include "runtime/core/snapshot_control.hpp"
+#include "runtime/core/upgrade_record.hpp"
 #include "runtime/ring/byte_ring.hpp"
 #include "runtime/sequencer/session_directory.hpp"
 
@@ -96,6 +97,23 @@ class Sequencer final : public Agent {
   /// Returns the position after the last complete batch, whether built locally or received from the leader.
   [[nodiscard]] const JournalPosition& end() const { return end_; }
 
+  // Called during an upgrade, on the sequencer's thread.
+
+  /// Stops accepting requests and creating ticks. Returns false, and must be called again, until the other client I/O
+  /// threads have paused and their rings are empty.
+  [[nodiscard]] bool freeze();
+  void unfreeze();
+  [[nodiscard]] bool is_frozen() const { return is_frozen_; }
+  /// Returns a counter that is odd while client I/O threads must pause. A thread confirms with a void record whose
+  /// `seq` is that value. Loads may be relaxed.
+  [[nodiscard]] const std::atomic<std::uint64_t>& pause_number() const { return pause_number_; }
+  /// Publishes an upgrade record as its own batch. Requires is_frozen(). Returns false if the batch pool is full.
+  [[nodiscard]] bool seal_upgrade(RecordKind kind, std::span<const std::byte> payload);
+  /// Returns the activate record that ends this release, if the log has one. It may be uncommitted.
+  [[nodiscard]] const std::optional<Activation>& activation() const { return activation_; }
+  /// Returns true once that record is committed and durable, and all batches before it have run.
+  [[nodiscard]] bool has_reached_activation() const;
+
   [[nodiscard]] std::size_t max_payload_bytes() const { return pool_.max_batch_bytes() - sizeof(RecordHeader); }
   [[nodiscard]] std::uint64_t last_seq() const { return seq_; }
   [[nodiscard]] bool has_open_records() const { return record_count_ != 0; }
@@ -108,6 +126,7 @@ class Sequencer final : public Agent {
   static constexpr std::uint32_t nothing_claimed = UINT32_MAX;
   static constexpr std::int64_t unknown_lead_ns = INT64_MIN / 2;
 
+  void note_activation();
   void note_close(std::uint64_t session);
   void watch_clock(const Now& now);
   [[nodiscard]] bool open_batch();
@@ -128,6 +147,7 @@ class Sequencer final : public Agent {
   BatchPool& pool_;
   Options options_;
   bool sequencing_ = true;
+  bool is_frozen_ = false;
   JournalPosition end_;  // Position after the last complete batch.
 
   // Current end of the journal. The open batch is index_ + 1.
@@ -156,6 +176,9 @@ class Sequencer final : public Agent {
   std::optional<std::int64_t> snapshot_due_ns_;   ///< Monotonic time at which to pad the log so a snapshot can start.
   std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< Wall clock minus monotonic clock at the last poll.
   std::int64_t deadline_ns_ = INT64_MAX;
+  std::optional<Activation> activation_;
+  std::size_t paused_rings_ = 0;
+  alignas(128) std::atomic<std::uint64_t> pause_number_{0};
 };
 
 }  // namespace lockstep

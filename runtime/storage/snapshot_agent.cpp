@@ -285,7 +285,7 @@ void SnapshotAgent::finish(const std::string& failure) {
   control_.abandoned.store(false, std::memory_order_relaxed);
   stage_ = Stage::idle;
   const std::lock_guard lock(mutex_);
-  reply_ = {covered_requests_, newest_index_, failure};
+  reply_ = {covered_requests_, newest_index_, failure, control_.file_bytes};
 }
 
 SnapshotAgent::Reply SnapshotAgent::reply() const {

@@ -16,6 +16,7 @@
 #include "server/admin/membership_endpoint.hpp"
 #include "server/admin/prometheus_text.hpp"
 #include "server/admin/skip_endpoint.hpp"
+#include "server/admin/upgrade_endpoint.hpp"
 #include "server/admin/workload_samples.hpp"
 
 namespace lockstep {
@@ -190,6 +191,7 @@ AdminHandlers AdminApi::handlers() const {
                                                  ? mode_ == NodeMode::standalone
                                                  : member->leadership().sequencing.load(std::memory_order_relaxed));
   };
+  all.upgrade = std::bind_front(handle_upgrade_request, std::ref(upgrades_));
   all.actor_hashes = [data = env_.config.data](std::uint64_t after, std::uint64_t last) {
     return print_actor_hashes(read_actor_hashes(data, {after, last}));
   };
@@ -270,6 +272,8 @@ std::string AdminApi::status() const {
   page["live"] = health.is_live();
   page["ready"] = health.is_ready();
   if (!health.is_ready()) page["not_ready"] = health.not_ready;
+  page["release"] = state_.genesis().release;
+  page["upgrade"] = upgrade_json(upgrades_, state_);
   if (log_.failed()) page["failure"] = log_.failure().message;
   if (auto* const member = log_.member())
     page["cluster"] = cluster_json(env_.config, *member, member_status(), is_status_stale());

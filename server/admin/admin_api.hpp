@@ -21,12 +21,13 @@ class AdminApi {
   using Perimeters = std::span<const std::unique_ptr<Perimeter>>;
 
   AdminApi(const NodeEnvironment& env, NodeMode mode, StateMachine& state, CommitLog& commit_log, HealthMonitor& health,
-           Perimeters perimeters, const io::Endpoint& native, const io::Endpoint& resp)
+           UpgradeAgent& upgrades, Perimeters perimeters, const io::Endpoint& native, const io::Endpoint& resp)
       : env_(env),
         mode_(mode),
         state_(state),
         log_(commit_log),
         health_(health),
+        upgrades_(upgrades),
         perimeters_(perimeters),
         native_(native),
         resp_(resp) {}
@@ -48,6 +49,7 @@ class AdminApi {
   StateMachine& state_;
   CommitLog& log_;
   HealthMonitor& health_;
+  UpgradeAgent& upgrades_;
   Perimeters perimeters_;
   const io::Endpoint& native_;
   const io::Endpoint& resp_;

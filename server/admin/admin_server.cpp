@@ -52,6 +52,8 @@ HttpResponse route_request(const AdminHandlers& handlers, const HttpRequest& req
   if (is_post && path.starts_with(cluster_prefix)) return change_membership(handlers.cluster, request);
   if (request.method == "GET" && path == "/hash/actors" && handlers.actor_hashes)
     return get_actor_hashes(handlers, request);
+  if (is_post && path == "/upgrade" && handlers.upgrade)
+    return json_response(handlers.upgrade({request.query.begin(), request.query.end()}));
   // Reject unsupported parameters so that callers do not assume they took effect.
   if (!request.query.empty())
     return {400, fmt::format("{} takes no parameters, but got '{}'\n", path, request.query.begin()->first)};

@@ -90,6 +90,9 @@ class Cluster:
     def ports(self):
         return [self.port(i) for i in self.ids]
 
+    def admin_to_bind(self, _i):
+        return "127.0.0.1:0"
+
     def admin(self, i):
         return self.nodes[i].addresses["admin"]
 
@@ -108,7 +111,7 @@ class Cluster:
         if self._resp:
             arguments += ["--resp", self.network.address(i, resp_port)]
         self.nodes[i] = Node(self.program, self.data(i), *arguments, listen=self.address(i), env=self.env.get(i),
-                             wait=False, namespace=lambda: self.network.inside(i))
+                             admin=self.admin_to_bind(i), wait=False, namespace=lambda: self.network.inside(i))
 
     def start(self, *hosts):
         for i in hosts:

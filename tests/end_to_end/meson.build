@@ -7,6 +7,7 @@ subdir('inspected')
 subdir('poison')
 alias_target('demo', lockstep, bank, exactly_once_client, failover_probe)
 alias_target('divergence_demo', cards)
+alias_target('upgrade_demo', ledgers, ledger_client)
 end_to_end = {
   'actor_log': [poison],
   'admin_access': [poison],
@@ -67,6 +68,15 @@ if get_option('cluster')
   test('divergence_demo', python, args: [files('divergence_demo.py'), meson.project_build_root()], depends: cards,
     suite: 'end_to_end', timeout: 300)
 endif
+online_upgrade = {'depends': ledgers + ledger_client, 'env': ['LEDGER_PATIENT=1'], 'suite': 'end_to_end', 'timeout': 300}
+upgrade_cases = ['standalone_node_keeps_its_connections']
+if get_option('cluster')
+  test('upgrade_demo', python, args: [files('upgrade_demo.py'), meson.project_build_root()], kwargs: online_upgrade)
+  upgrade_cases += ['failures_leave_the_old_release', 'kill_the_leader', 'kill_all_members', 'hot_fix_then_upgrade']
+endif
+foreach name : upgrade_cases
+  test('online_' + name, python, args: [files('online_upgrade_test.py'), ledger_client, name], kwargs: online_upgrade)
+endforeach
 test('linearizable', python, args: files('linearizable_test.py'), suite: 'end_to_end')
 # One round for each of seven faults; ./dev torture runs all faults. The long election timeout tolerates a loaded machine.
 if get_option('cluster')

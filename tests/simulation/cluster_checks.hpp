@@ -4,9 +4,16 @@
 /// Final checks for a simulated cluster after faults stop: all requests complete, all members catch up, and replies,
 /// states and journals agree.
 
+#include <cstdlib>
+
 #include "tests/simulation/test_clients.hpp"
 
 namespace lockstep::testing {
+
+inline std::uint64_t from_environment(const char* name, std::uint64_t otherwise) {
+  const char* const text = std::getenv(name);  // NOLINT(concurrency-mt-unsafe): one thread
+  return text == nullptr ? otherwise : std::strtoull(text, nullptr, 10);
+}
 
 /// Restarts each node that is waiting for a restart after a repair or snapshot install. Returns the number restarted.
 inline std::uint64_t reopen_pending(SimulatedMembers& members, TestClients& test_clients) {

@@ -47,11 +47,6 @@ class SeedProgress {
   double reported_s_ = 0;
 };
 
-std::uint64_t from_environment(const char* name, std::uint64_t otherwise) {
-  const char* const text = std::getenv(name);  // NOLINT(concurrency-mt-unsafe): one thread
-  return text == nullptr ? otherwise : std::strtoull(text, nullptr, 10);
-}
-
 TEST_CASE("three nodes elect a leader and reach identical states") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   REQUIRE_MESSAGE(members.wait([&] { return members.leader().has_value(); }, 5'000'000'000), members.describe());

@@ -12,7 +12,7 @@ simulation_sources = sim_tests
 wraps = []
 if get_option('cluster')
   simulations += ['cluster_repair', 'cluster_simulation', 'cluster_snapshots', 'fenced_members',
-    'member_health', 'membership_simulation']
+    'member_health', 'membership_simulation', 'upgrade_simulation']
 endif
 # An injected bug may cause memory errors, so the mutation tests do not run under sanitizers.
 if get_option('cluster') and not sanitized
@@ -41,7 +41,7 @@ test('sim', simulation_test, args: '-sf=*tools/sim/*', suite: 'simulation')
 foreach name : simulations
   # Run fewer seeds under sanitizers, which make the simulation about fifty times slower.
   test(name, simulation_test, args: '-sf=*/@0@_test.cpp'.format(name), suite: 'simulation', timeout: 600,
-    env: sanitized and name == 'cluster_simulation' ? ['LOCKSTEP_SEEDS=5'] : [])
+    env: sanitized and name in ['cluster_simulation', 'upgrade_simulation'] ? ['LOCKSTEP_SEEDS=5'] : [])
 endforeach
 if get_option('cluster') and not sanitized
   # Seeds in addition to the default 20. `./dev torture` runs thousands.

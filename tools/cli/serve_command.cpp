@@ -21,6 +21,7 @@
 #include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "base/system_error.hpp"
+#include "journal/disk/posix_disk.hpp"
 #include "replay/process_support.hpp"
 #include "replay/release/executable.hpp"
 #include "replay/stored_manifest.hpp"
@@ -32,6 +33,9 @@
 #include "server/host/service.hpp"
 #include "server/node.hpp"
 #include "server/release_switch.hpp"
+#include "server/upgrade/process_handover.hpp"
+#include "server/upgrade/release_process.hpp"
+#include "server/upgrade/upgrade_agent.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/cli/stop_signals.hpp"
@@ -119,7 +123,7 @@ class NodeSupervisor {
         ready_(std::move(ready)) {}
 
   /// Opens and starts the node. If the journal needs repair, the ready file is not written until the next start().
-  [[nodiscard]] Result<void> start();
+  [[nodiscard]] Result<void> start(ProcessHandover inherited = {});
   /// Returns true if a signal interrupted startup.
   [[nodiscard]] bool stopped_at_start() const { return stopped_at_start_; }
   /// Runs until a signal arrives or the node fails.
@@ -129,6 +133,8 @@ class NodeSupervisor {
  private:
   [[nodiscard]] bool serves_clients() const { return node_->native_endpoint().port != 0; }
   [[nodiscard]] Result<void> exec_release(std::uint32_t release);
+  [[nodiscard]] Result<void> switch_release();
+  [[nodiscard]] Result<void> exec(const ReleaseExecutable& executable, const ProcessHandover& handover);
   void keep_addresses();
 
   const Application& application_;
@@ -142,7 +148,7 @@ class NodeSupervisor {
   bool stopped_at_start_ = false;
 };
 
-Result<void> NodeSupervisor::start() {
+Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   LOCKSTEP_TRY(service_.begin_recovery(config_));
   // Reserve extra connections so that clients cannot crowd out peers.
   const io::ReactorOptions reactor_options{.max_connections =
@@ -155,7 +161,8 @@ Result<void> NodeSupervisor::start() {
     stopped_at_start_ = stopped_at_start_ || signals_.wait(0);
     return !stopped_at_start_;
   };
-  ReleaseHandover handover;
+  ReleaseHandover handover{.frozen_at_ns = inherited.frozen_at_ns, .clients = std::move(inherited.clients)};
+  if (inherited.state) handover.state.emplace(LOCKSTEP_TRY(inherited.state->reader()));
   auto opened = Node::open(application_, options_.program.resp, config_, clock_, make_reactor, show, &handover);
   if (handover.needed_release != 0) LOCKSTEP_TRY(exec_release(handover.needed_release));
   if (handover.is_same_program) return start();
@@ -171,10 +178,13 @@ Result<void> NodeSupervisor::start() {
 }
 
 Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
-  constexpr long poll_interval_ms = 200;
-  while (!signals_.wait(poll_interval_ms)) {
+  const auto poll_interval_ms = [&] {
+    return node_->upgrades() != nullptr && node_->upgrades()->is_upgrading() ? 1 : 100;
+  };
+  while (!signals_.wait(poll_interval_ms())) {
     if (node_->failed()) break;
     if (hangup.wait(0)) service_.reload(*node_);
+    if (node_->upgrades() != nullptr && node_->upgrades()->wants_switch()) LOCKSTEP_TRY(switch_release());
     if (!node_->wants_reopening()) continue;
     log(LogLevel::info, "node", "restarting the node in this process: reopening the data directory");
     keep_addresses();
@@ -191,8 +201,29 @@ Result<void> NodeSupervisor::exec_release(std::uint32_t release) {
   const auto executable = LOCKSTEP_TRY(ReleaseExecutable::find(config_.releases, release));
   if (!executable || executable->build() == cluster::own_build()) return {};
   log(LogLevel::info, "upgrade", "{} needs release {}; executing {}", config_.data, release, executable->path());
+  return exec(*executable, {});
+}
+
+/// Ends this release. Without a migrated state, recovery saves the old state and then asks for the next release.
+Result<void> NodeSupervisor::switch_release() {
+  keep_addresses();
+  service_.detach();
+  PendingSwitch next;
+  LOCKSTEP_TRY(node_->stop_for_switch(next));
+  node_.reset();
+  if (next.state)
+    return exec(static_cast<const ReleaseProcess&>(*next.migrated_by).executable(),
+                {std::move(next.state), next.frozen_at_ns, std::move(next.clients)});
+  PosixDisk disk;
+  LOCKSTEP_TRY(note_activation(disk, config_.data, next.activation.position.index));
+  return start();
+}
+
+Result<void> NodeSupervisor::exec(const ReleaseExecutable& executable, const ProcessHandover& handover) {
+  config_.monitoring = service_.monitoring_address();
+  LOCKSTEP_TRY(handover.publish(config_));
   flush_log();
-  return std::unexpected(executable->exec(own_arguments()));
+  return std::unexpected(executable.exec(own_arguments()));
 }
 
 /// Saves the bound ports so that the reopened node keeps its addresses.
@@ -216,6 +247,8 @@ Result<void> prepare_to_serve(NodeConfig& config) {
   LOCKSTEP_TRY(start_log(config.log_level, config.log_format, config.log_file));
   warn_of_unknown_variables();
   LOCKSTEP_TRY(validate(config));
+  if (!config.releases.empty())
+    config.next_release = [directory = config.releases] { return std::make_shared<ReleaseProcess>(directory); };
   return fit_to_host(config, host_limits());
 }
 
@@ -226,9 +259,24 @@ ExitCode report_fatal(const NodeConfig& config, const Error& error) {
   return is_json && !has_file ? exit_code_of(error.code) : report(error);
 }
 
+/// Runs in the child process that a node starts during an upgrade. Rejects the settings that `serve` would reject.
+Result<void> migrate_for_node(const Application& application, ServeOptions& options) {
+  LOCKSTEP_TRY(validate(options.config));
+  LOCKSTEP_TRY(fit_to_host(options.config, host_limits()));
+  if (!options.config.resp.empty() && options.program.resp == nullptr)
+    return fail(ErrorCode::usage, "the node serves the Redis protocol, but this release does not support it");
+  return run_migration_process(application, options.config);
+}
+
 /// Runs until SIGTERM, SIGINT or a fatal error.
 ExitCode serve_command(const Application& application, ServeOptions& options) {
   if (const auto declared = require_schemas(application); !declared) return report(declared.error());
+  if (is_migration_process()) {
+    const auto migrated = migrate_for_node(application, options);
+    return migrated ? ExitCode::equal : report(migrated.error());
+  }
+  auto inherited = ProcessHandover::receive(options.config);
+  if (!inherited) return report(inherited.error());
   const StopSignals signals;
   const BlockedSignals hangup{SIGHUP};
   std::signal(SIGPIPE, SIG_IGN);
@@ -242,7 +290,7 @@ ExitCode serve_command(const Application& application, ServeOptions& options) {
     ready_file.emplace(std::move(*opened));
   }
   NodeSupervisor supervisor(application, options, signals, std::move(ready_file));
-  auto done = supervisor.start();
+  auto done = supervisor.start(std::move(*inherited));
   if (done) done = supervisor.serve(hangup);
   if (!done && supervisor.stopped_at_start()) {
     log(LogLevel::info, "node", "stopped while recovering: {}", done.error().message);

@@ -16,6 +16,7 @@
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/cli/upgrade_check.hpp"
+#include "tools/cli/upgrade_online.hpp"
 
 namespace lockstep {
 namespace {
@@ -27,6 +28,7 @@ struct UpgradeCommand {
   std::optional<std::string> check = {};
   bool dry_run = false;
   bool json = false;
+  OnlineUpgradeOptions online = {};
 
   Result<OfflineUpgrade> upgrade_directory() {
     NodeConfig config;
@@ -77,6 +79,10 @@ struct UpgradeCommand {
   }
 
   ExitCode run() {
+    if (online.release != 0 || !online.admins.empty() || !online.without.empty()) {
+      if (data.empty() && !check) return upgrade_online(online, dry_run, json);
+      return report({ErrorCode::usage, "RELEASE, --admin and --without cannot be combined with --data or --check"});
+    }
     if (check && !data.empty()) return report({ErrorCode::usage, "--check upgrades nothing, so omit --data"});
     if (check) return check_upgrade(application, *check, json);
     const auto upgrade = upgrade_directory();
@@ -102,6 +108,7 @@ void add_upgrade(cli::Command parent, const Application* application) {
   command.text(
       "--check", [own](const std::string& path) { own->check = path; },
       "Only check this program against an old manifest, snapshot or data directory; exit with 4 if incompatible");
+  add_online_upgrade_options(command, own->online);
   command.flag("--dry-run", &own->dry_run, "Print the plan and try the migration, but change nothing");
   command.json_flag(&own->json);
 }

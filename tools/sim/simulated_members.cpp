@@ -15,6 +15,8 @@
 #include "journal/read/reader.hpp"
 #include "journal/repair/inspect.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "server/upgrade/upgrade_agent.hpp"
+#include "tools/sim/simulated_release.hpp"
 
 namespace lockstep::testing {
 namespace {
@@ -35,7 +37,7 @@ const std::string& key_file() {
 
 SimulatedMembers::SimulatedMembers(const Application& application, std::uint32_t size, std::uint64_t seed,
                                    EngineFaults faults, std::uint64_t snapshot_every_bytes)
-    : application_(application),
+    : releases_{{application.release(), &application}},
       random_(seed),
       clock_(1'700'000'000'000'000'000),
       fabric_(clock_, seed),
@@ -162,12 +164,30 @@ void SimulatedMembers::stop(std::uint32_t member) {
 }
 
 bool SimulatedMembers::wants_reopening(std::uint32_t member) const {
-  return is_up(member) && members_[member].node->node().wants_reopening();
+  if (!is_up(member)) return false;
+  Node& node = members_[member].node->node();
+  return node.wants_reopening() || (node.upgrades() != nullptr && node.upgrades()->wants_switch());
 }
 
 void SimulatedMembers::reopen(std::uint32_t member) {
-  kill(member, Crash::process_crash);
+  if (at(member).node().upgrades() == nullptr || !at(member).node().upgrades()->wants_switch())
+    kill(member, Crash::process_crash);
+  else if (const auto switched = switch_release(member); !switched)
+    return oracle_.report_violation(invariant::members_stay_up, switched.error().message);
   start(member);
+}
+
+/// Does what `serve` does before it executes the next release.
+Result<void> SimulatedMembers::switch_release(std::uint32_t member) {
+  stall_disk(member, false);
+  PendingSwitch next;
+  LOCKSTEP_TRY(at(member).node().stop_for_switch(next));
+  kill(member, Crash::process_crash);
+  if (!next.state) return note_activation(members_[member].disk, "/node", next.activation.position.index);
+  handover_.state.emplace(LOCKSTEP_TRY(next.state->reader()));
+  handover_.frozen_at_ns = next.frozen_at_ns;
+  handover_.needed_release = next.activation.to.release;
+  return {};
 }
 
 void SimulatedMembers::isolate(std::uint32_t member) {
@@ -300,8 +320,21 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
   ++it.starts;
   it.may_fail = it.failed = it.is_watched = false;
   if (before_poll_) before_poll_(member);
-  it.node =
-      std::make_unique<SimulatedNode>(application_, resp, std::move(config), std::move(it.disk), *it.clock, peers);
+  config.next_release = [this, member] {
+    return std::make_shared<SimulatedRelease>([this, member](const MigrationTask& task) -> Result<UpgradeMessage> {
+      if (before_migration_) LOCKSTEP_TRY(before_migration_(member, task));
+      return run_migration_task(*releases_.at(task.release), at(member).config(), at(member).disk(), clock_, task);
+    });
+  };
+  it.release = handover_.state ? std::exchange(handover_.needed_release, 0) : releases_.rbegin()->first;
+  for (;;) {
+    it.node = std::make_unique<SimulatedNode>(*releases_.at(it.release), resp, config, std::move(it.disk), *it.clock,
+                                              peers, &handover_);
+    const std::uint32_t needed = std::exchange(handover_, {}).needed_release;
+    if (needed == it.release || !releases_.contains(needed)) return;
+    it.release = needed;
+    it.disk = it.node->disk().copy();
+  }
 }
 
 void SimulatedMembers::poll_once(std::uint32_t member) {

@@ -8,6 +8,7 @@
 
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <random>
@@ -18,6 +19,8 @@
 #include "consensus/raft_engine.hpp"
 #include "consensus/testing/engine_mutants.hpp"
 #include "runtime/testing/fake_network.hpp"
+#include "server/release_switch.hpp"
+#include "server/upgrade/next_release.hpp"
 #include "tools/sim/cluster_oracle.hpp"
 #include "tools/sim/member_clock.hpp"
 #include "tools/sim/simulated_node.hpp"
@@ -99,6 +102,14 @@ class SimulatedMembers {
   /// Sets a hook that runs before each member starts or polls. Used to inject nondeterminism.
   void before_polls(std::function<void(std::uint32_t)> call) { before_poll_ = std::move(call); }
 
+  /// Makes another release available to all members. A member starts the newest one, unless its data needs another.
+  void install_release(const Application& application) { releases_[application.release()] = &application; }
+  void remove_release(std::uint32_t release) { releases_.erase(release); }
+  [[nodiscard]] std::uint32_t release_of(std::uint32_t member) const { return members_[member].release; }
+  /// Sets a hook that runs before each rehearsal and migration. An error replaces the result (see SimulatedRelease).
+  using MigrationHook = std::function<Result<void>(std::uint32_t member, const MigrationTask&)>;
+  void before_migrations(MigrationHook call) { before_migration_ = std::move(call); }
+
   enum class Crash {
     power_cut,      ///< Each unsynced 512-byte sector may be lost.
     silent_cut,     ///< Like power_cut, but peers see no connection reset.
@@ -107,7 +118,7 @@ class SimulatedMembers {
   /// Crashes the member. `seed` selects the unsynced sectors that survive a power cut, and defaults to a random value.
   void kill(std::uint32_t member, Crash how = Crash::power_cut, std::optional<std::uint64_t> seed = {});
 
-  /// Returns true if the node is waiting to be restarted with reopen(), for example after installing a snapshot.
+  /// Returns true if the node is waiting to be restarted with reopen(), for example after an upgrade.
   [[nodiscard]] bool wants_reopening(std::uint32_t member) const;
   void reopen(std::uint32_t member);
 
@@ -175,6 +186,7 @@ class SimulatedMembers {
     std::int64_t max_clock_off_ns = 0;
     std::optional<std::string> moved_to = {};
     Pace pace = Pace::normal;
+    std::uint32_t release = 0;
     bool joins = false;
     bool is_leaving = false;
     bool is_retired = false;
@@ -186,6 +198,7 @@ class SimulatedMembers {
 
   void open(std::uint32_t member, const resp::Application* resp, NodeConfig config, io::Network* peers);
   void poll_once(std::uint32_t member);
+  Result<void> switch_release(std::uint32_t member);
   /// Returns a bound on timestamps: shortly after the latest time that the wall clocks of two members have shown.
   [[nodiscard]] std::int64_t latest_plausible_ns();
 
@@ -195,7 +208,9 @@ class SimulatedMembers {
   /// Creates a Raft engine with the given seed and any injected bugs. ClusterOracle checks its output.
   Result<std::unique_ptr<consensus::Engine>> make_engine(consensus::RaftOptions options, std::uint32_t seed);
 
-  const Application& application_;
+  std::map<std::uint32_t, const Application*> releases_;
+  ReleaseHandover handover_;  // For the next open().
+  MigrationHook before_migration_;
   std::mt19937_64 random_;
   ManualClock clock_;
   PeerFabric fabric_;

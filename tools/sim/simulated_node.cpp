@@ -29,7 +29,7 @@ class SimulatedReactor final : public io::Reactor {
 }  // namespace
 
 SimulatedNode::SimulatedNode(const Application& application, const resp::Application* resp, NodeConfig config,
-                             MemoryDisk disk, Clock& clock, io::Network* peers)
+                             MemoryDisk disk, Clock& clock, io::Network* peers, ReleaseHandover* handover)
     : disk_(std::move(disk)) {
   disk_.shuffle_completions();
   config.data = "/node";
@@ -48,7 +48,8 @@ SimulatedNode::SimulatedNode(const Application& application, const resp::Applica
   const auto reactor = [this, peers]() -> Result<std::unique_ptr<io::Reactor>> {
     return std::make_unique<SimulatedReactor>(network_, disk_, peers);
   };
-  auto opened = Node::open(application, resp, config, clock, reactor);
+  auto opened = Node::open(application, resp, config, clock, reactor, {}, handover);
+  config_ = std::move(config);
   if (opened) {
     node_ = std::move(*opened);
   } else {

@@ -21,17 +21,19 @@ class SimulatedNode {
   /// Starts a node on data directory "/node" with small buffers and segments. Listener 0 serves the binary client
   /// protocol. A null `resp` disables the Redis protocol. `peers` is null for a standalone node.
   SimulatedNode(const Application& application, const resp::Application* resp, NodeConfig config, MemoryDisk disk,
-                Clock& clock, io::Network* peers);
+                Clock& clock, io::Network* peers, ReleaseHandover* handover = nullptr);
   /// Resumes a stalled disk, because the node's destructor waits for in-flight I/O.
   ~SimulatedNode() { disk_.complete_only(UINT64_MAX); }
 
   /// Returns the startup error, or an empty string on success.
   [[nodiscard]] const std::string& rejection() const { return rejection_; }
+  [[nodiscard]] const NodeConfig& config() const { return config_; }
   [[nodiscard]] Node& node() { return *node_; }
   [[nodiscard]] FakeNetwork& network() { return network_; }
   [[nodiscard]] MemoryDisk& disk() { return disk_; }
 
  private:
+  NodeConfig config_;
   FakeNetwork network_;
   MemoryDisk disk_;
   std::unique_ptr<Node> node_;

@@ -229,6 +229,7 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
     case PeerFrameKind::term_question:
     case PeerFrameKind::term_reply:
     case PeerFrameKind::skip:
+    case PeerFrameKind::upgrade:
       break;
   }
   return bad("frame kind is not a Raft message");
@@ -283,7 +284,7 @@ Result<Checkpoint> read_checkpoint(std::span<const std::byte> body) {
 }
 
 bool is_valid(const PeerFrameHeader& header, std::size_t max_body) {
-  return header.length <= max_body && header.kind >= PeerFrameKind::hello && header.kind <= PeerFrameKind::skip &&
+  return header.length <= max_body && header.kind >= PeerFrameKind::hello && header.kind <= PeerFrameKind::upgrade &&
          header.zero[0] == 0 && header.zero[1] == 0 && header.zero[2] == 0;
 }
 

@@ -37,6 +37,7 @@
 ///     term_question    TermBody: is the receiver still in this term? (read_index.hpp)
 ///     term_reply       TermBody: sent only if the term matches
 ///     skip             SkipBody: one step of skipping an invocation (skip_agreement.hpp)
+///     upgrade          an UpgradeMessage (runtime/upgrade/upgrade_message.hpp)
 ///     alive            empty: keepalive
 ///
 /// An entry is sent as its term and its batch (log_entry.hpp). A request that does not fit in one frame is split into
@@ -90,6 +91,7 @@ enum class PeerFrameKind : std::uint8_t {
   term_question = 24,
   term_reply = 25,
   skip = 26,
+  upgrade = 27,
 };
 
 struct PeerFrameHeader {
@@ -101,8 +103,8 @@ struct PeerFrameHeader {
 static_assert(sizeof(PeerFrameHeader) == 16 && alignof(PeerFrameHeader) == 8);
 static_assert(offsetof(PeerFrameHeader, kind) == 4 && offsetof(PeerFrameHeader, check) == 8);
 
-/// The first handshake message. Both sides must have the same cluster, application, schema, genesis record and batch
-/// sizes.
+/// The first handshake message. Both sides must have the same cluster. Within one release, they must also have the
+/// same application, schema, genesis record and batch sizes.
 struct PeerHello {
   std::uint64_t magic = peer_magic;
   std::uint32_t version = peer_version;
@@ -119,8 +121,9 @@ struct PeerHello {
   std::uint8_t nonce[32] = {};  ///< Random challenge that the peer must include in its HMAC.
   std::uint32_t batch_slabs = 0;
   std::uint32_t max_batch_bytes = 0;
+  std::uint64_t frozen_batch = 0;  ///< Identifies the release: the batch that ended the previous one, or 0.
 };
-static_assert(sizeof(PeerHello) == 128 && std::has_unique_object_representations_v<PeerHello>);
+static_assert(sizeof(PeerHello) == 136 && std::has_unique_object_representations_v<PeerHello>);
 static_assert(offsetof(PeerHello, version) == 8 && offsetof(PeerHello, is_empty) == 12);
 static_assert(offsetof(PeerHello, upgrades) == 13 && offsetof(PeerHello, is_log_only) == 14);
 static_assert(offsetof(PeerHello, cluster_id) == 16 && offsetof(PeerHello, batch_slabs) == 120);

@@ -11,6 +11,7 @@
 #include "journal/testing/batches.hpp"
 #include "journal/testing/golden.hpp"
 #include "runtime/cluster/log_entry.hpp"
+#include "runtime/upgrade/upgrade_message.hpp"
 
 namespace lockstep::peer_frames_test {
 
@@ -147,6 +148,7 @@ TEST_CASE("frames match the golden file") {
   hello.batch_slabs = 16;
   hello.max_batch_bytes = 1 << 20;
   hello.is_log_only = 1;
+  hello.frozen_batch = 0xAA;
   hello.build = {{0x88, 0x99}};
   for (std::uint8_t i = 0; i < 32; ++i) hello.nonce[i] = i;
   write_frame(PeerFrameKind::hello, object_bytes(hello), frames);
@@ -160,6 +162,8 @@ TEST_CASE("frames match the golden file") {
   write_frame(PeerFrameKind::term_question, object_bytes(TermBody{5, 8}), frames);
   write_frame(PeerFrameKind::term_reply, object_bytes(TermBody{5, 8}), frames);
   write_frame(PeerFrameKind::skip, object_bytes(SkipBody{{812, 5, 1}, SkipBody::Step::decided}), frames);
+  write_frame(PeerFrameKind::upgrade, lockstep::encode(UpgradeMessage{{1, UpgradeStep::migrate, 7, 812, 2, 5000}}),
+              frames);
   const auto bytes = std::as_bytes(std::span(frames));
   CHECK(dump(bytes) == golden("runtime/cluster/golden/peer_frames.txt", bytes));
 }

@@ -9,6 +9,7 @@
 #include "runtime/cluster/repair/batch_frames.hpp"
 #include "runtime/cluster/snapshot/snapshot_frames.hpp"
 #include "runtime/cluster/transport/peer_frames.hpp"
+#include "runtime/upgrade/upgrade_message.hpp"
 
 namespace lockstep::cluster {
 
@@ -75,6 +76,12 @@ class SkipHandler {
   virtual void on_skip(consensus::NodeId peer, const SkipBody& body) = 0;
 };
 
+class UpgradeHandler {
+ public:
+  virtual ~UpgradeHandler() = default;
+  virtual void on_upgrade(consensus::NodeId peer, const UpgradeMessage& message) = 0;
+};
+
 /// One handler per protocol. If a handler is null, its frames are validated and then dropped.
 struct PeerHandlers {
   RaftHandler* raft = nullptr;
@@ -85,6 +92,7 @@ struct PeerHandlers {
   SnapshotHandler* snapshots = nullptr;
   RepairHandler* repair = nullptr;
   SkipHandler* skips = nullptr;
+  UpgradeHandler* upgrades = nullptr;
 };
 
 }  // namespace lockstep::cluster

@@ -32,8 +32,13 @@ std::size_t PeerLink::max_body() const {
   return stage_ > Stage::proof ? self_.max_body : max_handshake_bytes;
 }
 
-bool PeerLink::runs_same_program(const PeerHello& peer) const {
-  return peer.application == hello_.application && peer.schema_id == hello_.schema_id;
+std::size_t PeerLink::max_sent_body() const {
+  return peer_.frozen_batch == hello_.frozen_batch ? self_.max_body : max_body_bytes(peer_.max_batch_bytes);
+}
+
+bool PeerLink::has_conflicting_program(const PeerHello& peer) const {
+  return peer.frozen_batch == hello_.frozen_batch &&
+         (peer.application != hello_.application || peer.schema_id != hello_.schema_id);
 }
 
 void PeerLink::fail_with(std::string why) {
@@ -101,8 +106,8 @@ void PeerLink::take_hello(std::span<const std::byte> body) {
         fmt::format("node {} is a voter with an empty directory, so its votes are lost; remove it with 'lockstep "
                     "cluster remove', start it with [cluster] join = true and add it again",
                     hello.node));
-  const bool same_program = runs_same_program(hello);
-  if (!same_program && self_.manifest == nullptr)
+  const bool same_program = hello.frozen_batch == own.frozen_batch && !has_conflicting_program(hello);
+  if (has_conflicting_program(hello) && self_.manifest == nullptr)
     return fail_with(fmt::format("node {} runs another program", hello.node));
   if (same_program && hello.genesis != own.genesis)
     return fail_with(fmt::format("node {} has another genesis (first log entry): {}, expected {}", hello.node,
@@ -137,7 +142,7 @@ void PeerLink::take_proof(std::span<const std::byte> body) {
   if (!is_equal(proof, prove(self_.key, other, peer_, hello_)))
     return fail_with(fmt::format("authentication failed: node {} has another cluster key", peer_.node));
   if (side_ == PeerSide::acceptor) send_proof();
-  stage_ = runs_same_program(peer_) ? Stage::open : Stage::manifest;
+  stage_ = has_conflicting_program(peer_) ? Stage::manifest : Stage::open;
   body_ = AlignedBuffer(self_.max_body);
   if (stage_ == Stage::manifest && side_ == PeerSide::dialer)
     write_frame(PeerFrameKind::manifest, self_.manifest->encode(), output_);

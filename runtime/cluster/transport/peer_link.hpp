@@ -66,6 +66,8 @@ class PeerLink {
   /// Returns the peer's build ID. Valid once its first handshake message is accepted.
   [[nodiscard]] const BuildId& build() const { return peer_.build; }
   [[nodiscard]] bool is_log_only() const { return peer_.is_log_only != 0; }
+  /// Returns the size limit for outgoing frames. A peer of an earlier release may have a lower limit than this node.
+  [[nodiscard]] std::size_t max_sent_body() const;
   /// Returns the failure reason, or an empty string.
   [[nodiscard]] const std::string& fault() const { return fault_; }
   /// Returns the output buffer, which the caller drains.
@@ -75,7 +77,7 @@ class PeerLink {
   enum class Stage { hello, proof, manifest, open };
 
   [[nodiscard]] std::size_t max_body() const;
-  [[nodiscard]] bool runs_same_program(const PeerHello& peer) const;
+  [[nodiscard]] bool has_conflicting_program(const PeerHello& peer) const;
   void finish_frame();
   void take_hello(std::span<const std::byte> body);
   void take_proof(std::span<const std::byte> body);

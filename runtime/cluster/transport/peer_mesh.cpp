@@ -247,6 +247,9 @@ Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& fr
     case PeerFrameKind::progress:
       return dispatch(read_progress(frame.body), handlers.progress,
                       [&](auto& handler, const ProgressBody& report) { handler.on_progress(node, report); });
+    case PeerFrameKind::upgrade:
+      return dispatch(decode_upgrade_message(frame.body), handlers.upgrades,
+                      [&](auto& handler, const UpgradeMessage& body) { handler.on_upgrade(node, body); });
     case PeerFrameKind::removed:
       return dispatch(read_removed(frame.body), handlers.removal,
                       [&](auto& handler, const RemovedBody& body) { handler.on_removed(node, body.index); });
@@ -383,7 +386,7 @@ std::string* PeerMesh::output_for(consensus::NodeId node) {
 
 void PeerMesh::send(const consensus::Message& message, BatchSource& batches) {
   if (std::string* const output = output_for(message.peer); output != nullptr)
-    write_message(message, batches, self_.max_body, *output);
+    write_message(message, batches, find_node(message.peer)->connection->link->max_sent_body(), *output);
 }
 
 void PeerMesh::send(consensus::NodeId node, PeerFrameKind kind, std::span<const std::byte> body) {

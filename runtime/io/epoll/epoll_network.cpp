@@ -250,6 +250,36 @@ void EpollNetwork::close(ConnectionId id) {
   end(ConnectionTable<Connection>::slot_of(id), 0);
 }
 
+std::optional<Descriptor> EpollNetwork::release_listener(std::uint32_t index) {
+  if (events_.has(NetworkEventKind::accepted)) return std::nullopt;
+  ::epoll_ctl(epoll_, EPOLL_CTL_DEL, listeners_[index].get(), nullptr);
+  return std::move(listeners_[index]);
+}
+
+std::optional<Descriptor> EpollNetwork::release(ConnectionId id, std::string& input) {
+  Connection* connection = connections_.find(id);
+  if (connection == nullptr) return Descriptor();
+  ::epoll_ctl(epoll_, EPOLL_CTL_DEL, connection->fd, nullptr);
+  while (!connection->held.empty()) {
+    const auto data = buffers_.pop_held(connection->held);
+    input.append(reinterpret_cast<const char*>(data.data()), data.size());
+    free_buffers_.push_back(buffers_.index_of(data));
+  }
+  Descriptor socket(connection->fd);
+  events_.push({.kind = NetworkEventKind::closed, .connection = id});
+  connections_.release(ConnectionTable<Connection>::slot_of(id));
+  return socket;
+}
+
+ConnectionId EpollNetwork::adopt(Descriptor socket) {
+  if (connections_.full()) return ConnectionId::none;
+  ::fcntl(socket.get(), F_SETFL, O_NONBLOCK);
+  const std::uint32_t slot = connections_.add(socket.release());
+  const ConnectionId id = connections_.id_of(slot);
+  watch(slot);
+  return id;
+}
+
 void EpollNetwork::end(std::uint32_t slot, int error) {
   Connection& connection = connections_.at(slot);
   while (!connection.held.empty()) free_buffers_.push_back(buffers_.index_of(buffers_.pop_held(connection.held)));

@@ -35,6 +35,9 @@ class EpollNetwork final : public Network {
   void pause(ConnectionId id) override;
   void resume(ConnectionId id) override;
   void close(ConnectionId id) override;
+  std::optional<Descriptor> release_listener(std::uint32_t index) override;
+  std::optional<Descriptor> release(ConnectionId id, std::string& input) override;
+  ConnectionId adopt(Descriptor socket) override;
   Endpoints endpoints(ConnectionId id) override { return connections_.endpoints(id); }
 
   // Called by the reactor.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/io/uring/uring_network.hpp"
 
+#include <fcntl.h>
 #include <sys/socket.h>
 
 #include <algorithm>
@@ -101,6 +102,7 @@ void UringNetwork::stop_listening() {
 
 /// Uses single-shot requests, because a multishot accept would take the whole listen queue at once.
 void UringNetwork::arm_accept(std::uint32_t listener) {
+  if (listeners_[listener].releasing) return;
   for (int& accepting = listeners_[listener].accepting; accepting < accepts_per_poll; ++accepting) {
     ring_.queue({TagKind::accept, 0, listener}, [&](io_uring_sqe* entry) {
       io_uring_prep_accept(entry, listeners_[listener].socket.get(), nullptr, nullptr, SOCK_CLOEXEC);
@@ -314,6 +316,39 @@ void UringNetwork::close(ConnectionId id) {
     return true;
   });
   end(ConnectionTable<Connection>::slot_of(id), 0);
+}
+
+std::optional<Descriptor> UringNetwork::release_listener(std::uint32_t index) {
+  Listener& listener = listeners_[index];
+  if (!std::exchange(listener.releasing, true))
+    ring_.queue({}, [&](io_uring_sqe* entry) {
+      io_uring_prep_cancel_fd(entry, listener.socket.get(), IORING_ASYNC_CANCEL_ALL);
+    });
+  if (listener.accepting != 0 || events_.has(NetworkEventKind::accepted)) return std::nullopt;
+  return std::move(listener.socket);
+}
+
+std::optional<Descriptor> UringNetwork::release(ConnectionId id, std::string& input) {
+  Connection* connection = find_open(id);
+  if (connection == nullptr) return Descriptor();
+  if (connection->outstanding != 0 || events_.has(NetworkEventKind::received)) return std::nullopt;
+  while (!connection->held.empty()) {
+    const auto data = buffers_.pop_held(connection->held);
+    input.append(reinterpret_cast<const char*>(data.data()), data.size());
+    buffer_ring_.recycle(buffers_.index_of(data));
+  }
+  Descriptor socket(connection->fd);
+  events_.push({.kind = NetworkEventKind::closed, .connection = id});
+  connections_.release(ConnectionTable<Connection>::slot_of(id));
+  return socket;
+}
+
+ConnectionId UringNetwork::adopt(Descriptor socket) {
+  if (connections_.full()) return ConnectionId::none;
+  ::fcntl(socket.get(), F_SETFL, 0);
+  const std::uint32_t slot = connections_.add(socket.release());
+  arm_receive(slot);
+  return connections_.id_of(slot);
 }
 
 void UringNetwork::end(std::uint32_t slot, int error) {

@@ -44,6 +44,9 @@ class UringNetwork final : public Network {
   void pause(ConnectionId id) override;
   void resume(ConnectionId id) override;
   void close(ConnectionId id) override;
+  std::optional<Descriptor> release_listener(std::uint32_t index) override;
+  std::optional<Descriptor> release(ConnectionId id, std::string& input) override;
+  ConnectionId adopt(Descriptor socket) override;
   Endpoints endpoints(ConnectionId id) override { return connections_.endpoints(id); }
 
   // Called by the reactor.
@@ -68,6 +71,7 @@ class UringNetwork final : public Network {
     Descriptor socket;
     int accepting = 0;  ///< Accept requests in flight.
     bool stopping = false;
+    bool releasing = false;
     bool backing_off = false;
   };
 

@@ -1,9 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "ledger.hpp"
 
+#include <lockstep/resp.hpp>
 #include <lockstep/run.hpp>
 
 #include <cstdlib>
+#include <fstream>
+#include <string>
+#include <thread>
 
 namespace {
 
@@ -18,10 +22,39 @@ void load(std::uint64_t index, lockstep::LoadCommand& command) {
   command.ask<ledger::Fill>(branch, static_cast<std::uint32_t>(std::strtoul(fill, nullptr, 10)));
 }
 
+/// Offers the Redis command `DEPOSIT account cents`.
+constexpr lockstep::resp::Application redis_commands{
+    .translate =
+        [](lockstep::resp::Command& command) {
+          if (command.name() != "DEPOSIT" || !command.has_arguments(2)) return;
+          const auto account = static_cast<std::uint64_t>(command.integer(0).value());
+          command.ask<ledger::Deposit>(lockstep::ref<Branch>(account % ledger::branches), account,
+                                       command.integer(1).value());
+        },
+    .render = [](const lockstep::resp::Reply& reply,
+                 lockstep::resp::Writer& out) { out.integer(reply.as<ledger::Balance>()->amount()); },
+    .combine =
+        [](lockstep::resp::Command& exec, const lockstep::Address&, std::span<const lockstep::resp::Queued>) {
+          exec.reply().error("ERR a transaction cannot contain DEPOSIT");
+        }};
+
+/// Crashes or waits in a step of an online upgrade while the file $LEDGER_FAULTS-crash-STEP or -hang-STEP exists.
+void inject_fault() {
+  const char* const prefix = std::getenv("LEDGER_FAULTS");
+  const char* const task = std::getenv("LOCKSTEP_MIGRATION");
+  if (prefix == nullptr) return;
+  const std::string step = task == nullptr ? "start" : std::string(task).ends_with(':') ? "migration" : "rehearsal";
+  if (std::ifstream(prefix + ("-crash-" + step))) std::abort();
+  while (std::fstream(prefix + ("-hang-" + step)) << "reached")
+    std::this_thread::sleep_for(std::chrono::milliseconds(10));
+}
+
 }  // namespace
 
 int main(int argc, char** argv) {
   lockstep::Program program{.load = load};
+  inject_fault();
+  program.resp = &redis_commands;
   program.release = LEDGER_RELEASE;
   return lockstep::run<Branch>(argc, argv, program);
 }

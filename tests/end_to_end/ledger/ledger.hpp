@@ -10,6 +10,8 @@
 #include <lockstep/actor.hpp>
 #include <lockstep/application.hpp>
 
+#include <cstdlib>
+#include <stdexcept>
 #include <type_traits>
 
 #include "ledger_bfbs_generated.h"
@@ -18,6 +20,8 @@
 namespace ledger {
 
 inline constexpr std::uint64_t branches = 16;
+/// Release 1 throws on a deposit of this amount, or crashes if LEDGER_CRASHES is set.
+inline constexpr std::int64_t fatal_amount = -666;
 
 struct Cents {
   std::int64_t cents = 0;
@@ -64,6 +68,10 @@ struct Branch {
   std::conditional_t<Release == 1, FirstCounters, Counters> counters;
 
   void on(const Deposit& m, lockstep::Context& cx) {
+    if (Release == 1 && m.amount() == fatal_amount) {
+      if (std::getenv("LEDGER_CRASHES") != nullptr) std::abort();
+      throw std::invalid_argument("invalid amount");
+    }
     ++counters.requests;
     auto& account = accounts[m.account()];
     if (Release == 1 || m.amount() >= 0) {

@@ -6,3 +6,5 @@ foreach release : ['1', '2', '3']
   ledgers += executable('ledger-' + release, 'ledger.cpp', cpp_args: '-DLEDGER_RELEASE=' + release,
     dependencies: [ledger_dep, tools_dep], build_by_default: not get_option('unit_only'))
 endforeach
+ledger_client = executable('ledger_client', 'ledger_client.cpp', dependencies: [ledger_dep, clients_dep, actors_dep, pch_dep],
+  build_by_default: not get_option('unit_only'))

@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The sockets that a perimeter passes to the next release in an upgrade. A Redis client cannot safely retry a command,
+/// and a new client does not retry at all, so their connections stay open. Other native clients resume their sessions.
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "base/descriptor.hpp"
+
+namespace lockstep {
+
+/// A connection on which every decoded command has been answered.
+struct KeptConnection {
+  Descriptor socket;
+  std::string input;               ///< Bytes that were received but not yet decoded.
+  std::uint32_t resp_version = 0;  ///< 0 for a native connection, which has not begun its handshake.
+  std::uint32_t database = 0;
+  std::string name = {};
+  std::string transaction = {};  ///< The commands of the open MULTI transaction.
+};
+
+struct ClientSockets {
+  std::vector<Descriptor> listeners;  ///< In the order of the Perimeter::listen() calls.
+  std::vector<KeptConnection> connections;
+};
+
+}  // namespace lockstep

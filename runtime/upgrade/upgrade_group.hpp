@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The nodes that take part in an online upgrade, as one of them sees them. The base class describes a standalone node,
+/// which has ID 0 and always leads. Use only on the sequencer's thread.
+
+#include <cstdint>
+#include <utility>
+#include <vector>
+
+#include "runtime/upgrade/upgrade_message.hpp"
+
+namespace lockstep {
+
+class UpgradeGroup {
+ public:
+  struct Participant {
+    std::uint64_t id = 0;
+    bool is_voter = true;
+    bool is_connected = true;
+  };
+  struct Received {
+    std::uint64_t sender = 0;
+    UpgradeMessage message;
+  };
+
+  virtual ~UpgradeGroup() = default;
+
+  [[nodiscard]] virtual std::uint64_t self() const { return 0; }
+  [[nodiscard]] virtual std::uint64_t term() const { return 0; }
+  /// Returns true if this node is the leader and may append to the log.
+  [[nodiscard]] virtual bool leads() const { return true; }
+  [[nodiscard]] virtual std::vector<Participant> participants() const { return {{}}; }
+  /// Sends a message, which may be lost unless `to` is this node.
+  virtual void send(std::uint64_t /*to*/, const UpgradeMessage& message) { deliver(self(), message); }
+
+  [[nodiscard]] bool has_received() const { return !inbox_.empty(); }
+  [[nodiscard]] std::vector<Received> take_received() { return std::exchange(inbox_, {}); }
+
+  /// While another thread copies the state, the executors must receive no further batch.
+  void set_copying(bool copying) { is_copying_ = copying; }
+  [[nodiscard]] bool is_copying() const { return is_copying_; }
+
+ protected:
+  void deliver(std::uint64_t sender, UpgradeMessage message) { inbox_.push_back({sender, std::move(message)}); }
+
+ private:
+  std::vector<Received> inbox_;
+  bool is_copying_ = false;
+};
+
+}  // namespace lockstep

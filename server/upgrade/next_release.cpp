@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/upgrade/next_release.hpp"
+
+#include <fmt/format.h>
+
+#include <bit>
+
+#include "base/host_limits.hpp"
+#include "base/join.hpp"
+#include "replay/replay_start.hpp"
+#include "runtime/cluster/transport/build_id.hpp"
+#include "runtime/upgrade/state_migration.hpp"
+#include "server/thread_layout.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Estimates for the parts of the pause that a rehearsal cannot measure.
+constexpr std::uint64_t copied_bytes_per_ms = 2'000'000;
+constexpr std::uint64_t restart_ms = 150;
+
+std::uint64_t image_bytes_of(const SnapshotReader& snapshot) {
+  std::uint64_t bytes = 0;
+  for (const SnapshotArena& arena : snapshot.arenas()) bytes += arena.image_bytes;
+  return bytes;
+}
+
+Result<UpgradeRecord> describe_upgrade(const Application& application, const NodeConfig& config,
+                                       const SnapshotReader& old, std::uint64_t frozen_batch) {
+  UpgradeRecord record{.new_build = std::bit_cast<UpgradeRecord::Build>(cluster::own_build())};
+  record.from = LOCKSTEP_TRY(decode_genesis(old.genesis()));
+  record.to = LOCKSTEP_TRY(next_release(record.from, limits_for_upgrade(config, record.from), application.digest(),
+                                        application.release(), frozen_batch));
+  LOCKSTEP_TRY(check_genesis(config, record.to));
+  return record;
+}
+
+/// Migrates `state`, and checks that the disk can hold the first snapshot of the new release. Returns the new root.
+Result<Digest> migrate_if_storable(const Application& application, const NodeConfig& config, Disk& disk,
+                                   MemorySnapshot& state, const Genesis& genesis) {
+  const SnapshotHeader header = LOCKSTEP_TRY(migrate_snapshot(state, application, genesis));
+  const std::uint64_t needed = image_bytes_of(LOCKSTEP_TRY(state.reader())) + config.segment_bytes;
+  if (const std::uint64_t available = disk.available_bytes(config.data); available < needed)
+    return fail(
+        ErrorCode::full,
+        fmt::format("{}: the migrated state and a journal segment need {} MiB, but {} MiB are free; free disk space",
+                    config.data, needed >> 20U, available >> 20U));
+  return header.root;
+}
+
+Result<void> require_memory_for(const UpgradePlan& plan, std::uint64_t state_bytes) {
+  const std::uint64_t copies = plan.migrated_actors.empty() ? 2 : 3;
+  if (copies * state_bytes <= host_limits().memory_bytes) return {};
+  return fail(ErrorCode::full,
+              fmt::format("the upgrade keeps {} copies of {} MiB of state, but the node may use {} MiB; add memory",
+                          copies, state_bytes >> 20U, host_limits().memory_bytes >> 20U));
+}
+
+/// Checks the configuration, and then times the same migration and restore as in the real upgrade.
+Result<UpgradeMessage> rehearse_upgrade(const Application& application, NodeConfig config, Disk& disk, Clock& clock,
+                                        const MigrationTask& task) {
+  const std::string& path = task.snapshot_path;
+  auto old = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
+  UpgradeRecord record = LOCKSTEP_TRY(describe_upgrade(application, config, old, 0));
+  const auto manifest = Manifest::decode(old.manifest());
+  if (!manifest) return fail(ErrorCode::corrupt, fmt::format("{}: {}", path, manifest.error()));
+  const UpgradePlan plan = plan_upgrade(*manifest, record.from, application, record.to);
+  record.reason = plan.text();
+  if (!plan.is_compatible()) return fail(ErrorCode::incompatible, join(plan.problems, "\n"));
+  if (plan.to == plan.from)
+    return fail(
+        ErrorCode::incompatible,
+        fmt::format("both executables declare release {}; pass {{.release = {}}} to lockstep::run in the new one",
+                    plan.from, plan.from + 1));
+  if (record.to.release != task.release)
+    return fail(ErrorCode::usage,
+                fmt::format("the executable is release {0}; install it as NAME-{0}", record.to.release));
+  LOCKSTEP_TRY(require_memory_for(plan, image_bytes_of(old)));
+  derive_sizes(config, record.to, application.schema().size());
+  auto state = LOCKSTEP_TRY(MemorySnapshot::copy_of(old));
+
+  const std::int64_t began_ns = clock.steady_ns();
+  LOCKSTEP_TRY(migrate_if_storable(application, config, disk, state, record.to));
+  auto migrated = LOCKSTEP_TRY(state.reader());
+  ReplayStart start{record.to, std::move(migrated), position_of(old.header())};
+  LOCKSTEP_TRY(start.execution(application, record.to,
+                               {.executors = ThreadLayout(config).executors(),
+                                .slabs = config.batch_slabs,
+                                .max_batch_bytes = config.max_batch_bytes}));
+  const std::uint64_t pause_ms = static_cast<std::uint64_t>(clock.steady_ns() - began_ns) / 1'000'000 +
+                                 image_bytes_of(old) / copied_bytes_per_ms + restart_ms +
+                                 (config.cluster_node != 0 ? 2 * config.election_ms : 0);
+  return UpgradeMessage{{.step = UpgradeStep::rehearsed, .pause_ms = static_cast<std::uint32_t>(pause_ms)}, record};
+}
+
+}  // namespace
+
+Result<UpgradeMessage> run_migration_task(const Application& application, const NodeConfig& config, Disk& disk,
+                                          Clock& clock, const MigrationTask& task) {
+  if (task.state == nullptr) return rehearse_upgrade(application, config, disk, clock, task);
+  const auto old = LOCKSTEP_TRY(task.state->reader());
+  UpgradeRecord record = LOCKSTEP_TRY(describe_upgrade(application, config, old, old.header().index));
+  record.old_root = old.header().root;
+  record.new_root = LOCKSTEP_TRY(migrate_if_storable(application, config, disk, *task.state, record.to));
+  return UpgradeMessage{{.step = UpgradeStep::migrated}, record};
+}
+
+}  // namespace lockstep

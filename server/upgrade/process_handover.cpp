@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/upgrade/process_handover.hpp"
+
+#include <cstdlib>
+#include <nlohmann/json.hpp>
+
+#include "server/upgrade/memory_files.hpp"
+
+namespace lockstep {
+namespace {
+
+constexpr const char* handover_variable = "LOCKSTEP_HANDOVER";
+constexpr std::pair<const char*, std::string NodeConfig::*> kept_addresses[] = {
+    {"listen", &NodeConfig::listen},
+    {"resp", &NodeConfig::resp},
+    {"admin", &NodeConfig::admin},
+    {"monitoring", &NodeConfig::monitoring}};
+
+int keep_across_exec(int descriptor) {
+  ::fcntl(descriptor, F_SETFD, 0);
+  return descriptor;
+}
+
+Descriptor inherit_descriptor(int descriptor) {
+  ::fcntl(descriptor, F_SETFD, FD_CLOEXEC);
+  return Descriptor(descriptor);
+}
+
+nlohmann::json publish_sockets(const ClientSockets& sockets) {
+  nlohmann::json page{{"listeners", nlohmann::json::array()}, {"connections", nlohmann::json::array()}};
+  for (const Descriptor& listener : sockets.listeners) page["listeners"].push_back(keep_across_exec(listener.get()));
+  for (const KeptConnection& each : sockets.connections)
+    page["connections"].push_back({{"socket", keep_across_exec(each.socket.get())},
+                                   {"input", each.input},
+                                   {"resp_version", each.resp_version},
+                                   {"database", each.database},
+                                   {"name", each.name},
+                                   {"transaction", each.transaction}});
+  return page;
+}
+
+ClientSockets receive_sockets(const nlohmann::json& page) {
+  ClientSockets sockets;
+  for (const auto& each : page.at("listeners")) sockets.listeners.push_back(inherit_descriptor(each.get<int>()));
+  for (const auto& each : page.at("connections"))
+    sockets.connections.push_back({inherit_descriptor(each.value("socket", -1)), each.value("input", ""),
+                                   each.value("resp_version", 0U), each.value("database", 0U), each.value("name", ""),
+                                   each.value("transaction", "")});
+  return sockets;
+}
+
+}  // namespace
+
+Result<void> ProcessHandover::publish(const NodeConfig& config) const {
+  nlohmann::json page{{"frozen_at_ns", frozen_at_ns}, {"clients", nlohmann::json::array()}};
+  for (const auto& [key, address] : kept_addresses) page[key] = config.*address;
+  if (state) page["state"] = keep_across_exec(state->descriptor());
+  for (const ClientSockets& sockets : clients) page["clients"].push_back(publish_sockets(sockets));
+  const std::vector<std::uint8_t> bytes = nlohmann::json::to_cbor(page);
+  Descriptor file = LOCKSTEP_TRY(create_memory_file("handover"));
+  LOCKSTEP_TRY(write_memory_file(file.get(), std::as_bytes(std::span(bytes))));
+  ::setenv(handover_variable, std::to_string(keep_across_exec(file.release())).c_str(), 1);
+  return {};
+}
+
+Result<ProcessHandover> ProcessHandover::receive(NodeConfig& config) {
+  const char* const number = std::getenv(handover_variable);
+  if (number == nullptr) return ProcessHandover{};
+  const Descriptor file(std::atoi(number));
+  ::unsetenv(handover_variable);
+  const auto page = nlohmann::json::from_cbor(read_memory_file(file.get(), INT32_MAX), true, false);
+  if (!page.is_object()) return fail(ErrorCode::usage, "the variable LOCKSTEP_HANDOVER is for internal use; unset it");
+  for (const auto& [key, address] : kept_addresses) config.*address = page.value(key, config.*address);
+  ProcessHandover handover{.frozen_at_ns = page.value("frozen_at_ns", std::int64_t{0})};
+  if (page.contains("state")) handover.state = MemorySnapshot::adopt(inherit_descriptor(page.value("state", -1)));
+  for (const auto& sockets : page.at("clients")) handover.clients.push_back(receive_sockets(sockets));
+  return handover;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,148 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/upgrade/upgrade_agent.hpp"
+
+#include <fmt/format.h>
+
+#include <utility>
+
+#include "base/log.hpp"
+
+namespace lockstep {
+namespace {
+
+constexpr std::int64_t upgrade_poll_ns = 1'000'000;
+/// A member frees its copy of the state after this long without an order.
+constexpr std::int64_t order_lease_ns = 10'000'000'000;
+/// The leader stays this long after the commit, so that followers learn of the commit without an election.
+constexpr std::int64_t leader_linger_ns = 10'000'000;
+
+}  // namespace
+
+UpgradeAgent::UpgradeAgent(const NodeEnvironment& env, StateMachine& state, CommitLog& commit_log,
+                           std::int64_t frozen_at_ns)
+    : env_(env),
+      state_(state),
+      sequencer_(commit_log.sequencer()),
+      group_(commit_log.member() != nullptr ? commit_log.member()->replicator()->upgrades() : alone_),
+      paused_since_ns_(frozen_at_ns) {}
+
+Result<void> UpgradeAgent::request(UpgradeRequest wanted) {
+  if (wanted.release <= state_.genesis().release)
+    return fail(ErrorCode::usage, fmt::format("cannot upgrade from release {} to {}; to roll back, build the old code "
+                                              "with a higher release number",
+                                              state_.genesis().release, wanted.release));
+  const std::lock_guard guard(mutex_);
+  if (wanted.attempt == status_.progress.attempt) return {};
+  if (is_coordinating_.exchange(true, std::memory_order_relaxed))
+    return fail(ErrorCode::busy, "another upgrade is in progress; wait until it ends");
+  status_.progress = {.attempt = wanted.attempt, .phase = UpgradePhase::rehearsing};
+  requested_ = std::move(wanted);
+  is_cancelled_ = false;
+  env_.reactor().wake();
+  return {};
+}
+
+void UpgradeAgent::cancel() {
+  const std::lock_guard guard(mutex_);
+  is_cancelled_ = true;
+}
+
+UpgradeStatus UpgradeAgent::status() const {
+  const std::lock_guard guard(mutex_);
+  return status_;
+}
+
+bool UpgradeAgent::is_active() const {
+  return is_coordinating() || migration_ != nullptr || group_.has_received() || sequencer_.activation().has_value() ||
+         paused_since_ns_ != 0;
+}
+
+int UpgradeAgent::do_work(const Now& now) {
+  deadline_ns_ = INT64_MAX;
+  if (!is_active() || wants_switch()) return 0;
+  now_ns_ = now.steady_ns;
+  deadline_ns_ = now_ns_ + upgrade_poll_ns;
+  int done = 0;
+  for (const auto& [sender, message] : group_.take_received()) {
+    if (message.is_order())
+      on_order(sender, message.header);
+    else if (coordinator_)
+      coordinator_->on_report(sender, message);
+    ++done;
+  }
+  if (migrate()) ++done;
+  if (coordinate()) ++done;
+  if (watch_activation()) ++done;
+  measure_pause();
+  return done;
+}
+
+bool UpgradeAgent::coordinate() {
+  const std::lock_guard guard(mutex_);
+  if (requested_) coordinator_.emplace(group_, sequencer_, *std::exchange(requested_, std::nullopt), now_ns_);
+  if (!coordinator_) return false;
+  if (is_cancelled_) coordinator_->abandon("the operator interrupted the command or stopped the leader");
+  const bool worked = coordinator_->poll(now_ns_);
+  if (worked) status_.progress = coordinator_->progress();
+  if (coordinator_->has_ended()) coordinator_.reset();
+  is_coordinating_.store(coordinator_.has_value(), std::memory_order_relaxed);
+  return worked;
+}
+
+void UpgradeAgent::on_order(std::uint64_t sender, const UpgradeMessageHeader& order) {
+  if (order.step == UpgradeStep::cancel || (migration_ != nullptr && migration_->order().attempt != order.attempt)) {
+    discard_at_ns_ = 0;
+    return;
+  }
+  if (migration_ == nullptr) migration_ = std::make_unique<MemberMigration>(env_, state_, order);
+  migration_->on_order(order);
+  was_ordered_.store(true, std::memory_order_relaxed);
+  ordered_by_ = sender;
+  discard_at_ns_ = now_ns_ + order_lease_ns;
+  if (migration_->report()) group_.send(sender, *migration_->report());
+}
+
+bool UpgradeAgent::migrate() {
+  if (migration_ == nullptr) return false;
+  const bool worked = migration_->poll();
+  if (worked && migration_->report()) group_.send(ordered_by_, *migration_->report());
+  group_.set_copying(migration_->is_copying());
+  if (now_ns_ >= discard_at_ns_ && !migration_->holds_queries() && !sequencer_.activation()) discard_migration();
+  return worked;
+}
+
+/// Uses another thread, because ending a child process and freeing a large copy would delay heartbeats.
+void UpgradeAgent::discard_migration() {
+  was_ordered_.store(false, std::memory_order_relaxed);
+  discarding_ =
+      std::async(std::launch::async, [unused = std::move(migration_), earlier = std::move(discarding_)]() mutable {
+        unused.reset();
+        earlier = {};
+      });
+}
+
+bool UpgradeAgent::watch_activation() {
+  if (!sequencer_.has_reached_activation() || group_.is_copying()) return false;
+  if (switch_at_ns_ == INT64_MAX) switch_at_ns_ = now_ns_ + (group_.leads() ? leader_linger_ns : 0);
+  if (now_ns_ < switch_at_ns_) return false;
+  switch_.activation = *sequencer_.activation();
+  if (migration_ != nullptr) switch_.state = migration_->take_state(switch_.activation);
+  if (switch_.state) switch_.migrated_by = migration_->next();
+  if (coordinator_) switch_.frozen_at_ns = coordinator_->progress().frozen_at_ns;
+  log(LogLevel::info, "upgrade", "switching to release {} after batch {}", switch_.activation.to.release,
+      switch_.activation.position.index);
+  wants_switch_.store(true, std::memory_order_release);
+  return true;
+}
+
+/// On a member, the pause ends when the barrier of the new release's first leader has been executed.
+void UpgradeAgent::measure_pause() {
+  if (paused_since_ns_ == 0) return;
+  if (env_.is_member() && state_.execution().pool().executed_by_all() == state_.replay_end().index) return;
+  const std::lock_guard guard(mutex_);
+  status_.pause_ms = static_cast<std::uint64_t>((now_ns_ - std::exchange(paused_since_ns_, 0)) / 1'000'000);
+  log(LogLevel::info, "upgrade", "release {} is serving; writes were paused for {} ms", state_.genesis().release,
+      *status_.pause_ms);
+}
+
+}  // namespace lockstep

@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Takes a running node through online upgrades (docs/internals/cluster.md). It coordinates an attempt if the node is
+/// the leader, carries out the leader's orders, and reports when the node must switch to the next release.
+///
+/// Runs on the sequencer's thread. The functions from request() to wants_switch() are thread-safe.
+
+#include <atomic>
+#include <cstdint>
+#include <future>
+#include <memory>
+#include <mutex>
+#include <optional>
+
+#include "runtime/core/agent.hpp"
+#include "server/commit_log.hpp"
+#include "server/upgrade/member_migration.hpp"
+#include "server/upgrade/upgrade_coordinator.hpp"
+
+namespace lockstep {
+
+/// What a node passes to the next release.
+struct PendingSwitch {
+  Activation activation = {};
+  /// The migrated state. A member that missed the freeze has none, and migrates during recovery instead.
+  std::optional<MemorySnapshot> state = {};
+  std::shared_ptr<NextRelease> migrated_by = {};
+  std::int64_t frozen_at_ns = 0;  ///< Monotonic time of the freeze if this node led the upgrade, otherwise 0.
+  std::vector<ClientSockets> clients = {};
+};
+
+struct UpgradeStatus {
+  UpgradeProgress progress = {};               ///< The last attempt that this process led.
+  std::optional<std::uint64_t> pause_ms = {};  ///< The write pause, if this node led the upgrade to its release.
+};
+
+class UpgradeAgent final : public Agent {
+ public:
+  /// `frozen_at_ns` comes from the previous release's PendingSwitch. All references must outlive the agent.
+  UpgradeAgent(const NodeEnvironment& env, StateMachine& state, CommitLog& commit_log, std::int64_t frozen_at_ns);
+
+  /// Starts an attempt. Fails with `busy` during another one. Repeating a request has no effect.
+  [[nodiscard]] Result<void> request(UpgradeRequest wanted);
+  /// Abandons the current attempt, unless it is already decided.
+  void cancel();
+  [[nodiscard]] UpgradeStatus status() const;
+  [[nodiscard]] bool is_coordinating() const { return is_coordinating_.load(std::memory_order_relaxed); }
+
+  /// Returns true during an attempt, when the caller should check wants_switch() often.
+  [[nodiscard]] bool is_upgrading() const { return was_ordered_.load(std::memory_order_relaxed); }
+  /// Returns true once an activate record is committed and durable here. Stop the node, then call take_switch().
+  [[nodiscard]] bool wants_switch() const { return wants_switch_.load(std::memory_order_acquire); }
+  [[nodiscard]] PendingSwitch take_switch() { return std::move(switch_); }
+  /// Waits until no other thread reads the node's state. Call after the agent's thread has stopped.
+  void stop() { migration_.reset(); }
+
+  [[nodiscard]] std::string_view name() const override { return "upgrade"; }
+  int do_work(const Now& now) override;
+  [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
+
+ private:
+  [[nodiscard]] bool is_active() const;
+  bool coordinate();
+  void on_order(std::uint64_t sender, const UpgradeMessageHeader& order);
+  bool migrate();
+  void discard_migration();
+  bool watch_activation();
+  void measure_pause();
+
+  const NodeEnvironment& env_;
+  StateMachine& state_;
+  Sequencer& sequencer_;
+  UpgradeGroup alone_;
+  UpgradeGroup& group_;
+  std::int64_t now_ns_ = 0;
+  std::int64_t deadline_ns_ = INT64_MAX;
+  std::int64_t paused_since_ns_;  // 0 once the pause has been measured.
+
+  std::optional<UpgradeCoordinator> coordinator_;
+  std::unique_ptr<MemberMigration> migration_;
+  std::atomic<bool> was_ordered_{false};  // True while migration_ exists. Relaxed: it is only a hint.
+  std::uint64_t ordered_by_ = 0;
+  std::int64_t discard_at_ns_ = 0;
+  std::future<void> discarding_;
+
+  std::int64_t switch_at_ns_ = INT64_MAX;
+  PendingSwitch switch_;
+  std::atomic<bool> wants_switch_{false};  // Publishes switch_: release in watch_activation().
+
+  mutable std::mutex mutex_;  // Guards the three fields below.
+  std::optional<UpgradeRequest> requested_;
+  bool is_cancelled_ = false;
+  UpgradeStatus status_;
+  std::atomic<bool> is_coordinating_{false};  // Relaxed: it changes only under the mutex.
+};
+
+}  // namespace lockstep

@@ -1,0 +1,180 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/upgrade/upgrade_coordinator.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/log.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Orders are repeated, because the peer transport may drop a message.
+constexpr std::int64_t order_interval_ns = 100'000'000;
+constexpr std::int64_t reconnect_limit_ns = 1'000'000'000;
+constexpr std::size_t journaled_reason_bytes = 1024;
+
+std::string participant_name(std::uint64_t id) {
+  return id == 0 ? "the node" : fmt::format("node {}", id);
+}
+
+/// Explains how the reports of two members differ. Returns an empty string if they agree.
+std::string report_difference(const UpgradeRecord& one, const UpgradeRecord& other) {
+  if (one.to.application != other.to.application || one.new_build != other.new_build)
+    return "have different executables of the new release; install the same file on all members";
+  if (one.to != other.to) return "have different [genesis] settings; use the same settings on all members";
+  if (one.old_root != other.old_root) return "had different states before the migration; run `lockstep cluster status`";
+  if (one.new_root == other.new_root) return {};
+  return fmt::format("computed different states (roots {} and {}); a migrate hook must depend only on the old state",
+                     one.new_root.short_hex(), other.new_root.short_hex());
+}
+
+}  // namespace
+
+UpgradeCoordinator::UpgradeCoordinator(UpgradeGroup& group, Sequencer& sequencer, UpgradeRequest request,
+                                       std::int64_t now_ns)
+    : group_(group),
+      sequencer_(sequencer),
+      request_(std::move(request)),
+      progress_{.attempt = request_.attempt, .phase = UpgradePhase::rehearsing, .term = group.term()},
+      now_ns_(now_ns),
+      deadline_ns_(now_ns + std::int64_t{request_.timeout_ms} * 1'000'000),
+      all_connected_ns_(now_ns) {
+  check_exclusions();
+}
+
+void UpgradeCoordinator::check_exclusions() {
+  std::set<std::uint64_t> unknown = request_.without;
+  int margin = 0;  // Voters that take part, minus those that do not.
+  for (const auto& each : group_.participants()) {
+    const bool is_excluded = unknown.erase(each.id) != 0;
+    if (each.is_voter) margin += is_excluded ? -1 : 1;
+  }
+  if (!unknown.empty()) abandon(fmt::format("--without names node {}, which is not a member", *unknown.begin()));
+  if (margin <= 0) abandon("--without must leave a majority of the voters");
+  if (request_.without.contains(group_.self()))
+    abandon("--without names the leader; run `lockstep cluster transfer` first");
+}
+
+void UpgradeCoordinator::abandon(std::string reason) {
+  if (!has_ended_ && progress_.phase != UpgradePhase::activating && progress_.reason.empty())
+    progress_.reason = std::move(reason);
+}
+
+void UpgradeCoordinator::on_report(std::uint64_t sender, const UpgradeMessage& report) {
+  if (report.header.attempt != request_.attempt) return;
+  if (report.header.step == UpgradeStep::failed)
+    abandon(fmt::format("the {} failed on {}: {}", is_frozen() ? "migration" : "rehearsal", participant_name(sender),
+                        report.record.reason));
+  else if (report.header.step == (is_frozen() ? UpgradeStep::migrated : UpgradeStep::rehearsed))
+    reports_[sender] = report;
+}
+
+bool UpgradeCoordinator::poll(std::int64_t now_ns) {
+  now_ns_ = now_ns;
+  if (has_ended_) return false;
+  const bool is_new_term = group_.term() != progress_.term;
+  if (progress_.phase == UpgradePhase::activating) return is_new_term && end(UpgradePhase::activating);
+  if (is_new_term || !group_.leads()) abandon("the leader changed; run the command again");
+  const bool is_complete = has_all_reports();
+  if (is_complete) compare_reports();
+  if (!progress_.reason.empty()) return end_abandoned();
+  if (is_complete) return is_frozen() ? activate() : freeze();
+  if (now_ns < next_order_ns_) return false;
+  send_order(is_frozen() ? UpgradeStep::migrate : UpgradeStep::rehearse);
+  return true;
+}
+
+bool UpgradeCoordinator::has_all_reports() {
+  bool has_all = true;
+  bool are_connected = true;
+  for (const auto& each : group_.participants()) {
+    if (request_.without.contains(each.id) || (each.is_connected && reports_.contains(each.id))) continue;
+    has_all = false;
+    are_connected = are_connected && each.is_connected;
+    if (!each.is_connected && now_ns_ >= all_connected_ns_ + reconnect_limit_ns)
+      abandon(fmt::format("node {0} is unreachable; start it, or pass --without {0}", each.id));
+    if (now_ns_ >= deadline_ns_)
+      abandon(fmt::format("{} did not finish the {}", participant_name(each.id),
+                          is_frozen() ? "migration within --max-pause" : "rehearsal within --timeout-ms"));
+  }
+  if (are_connected) all_connected_ns_ = now_ns_;
+  return has_all;
+}
+
+void UpgradeCoordinator::compare_reports() {
+  const auto& [first, expected] = *reports_.begin();
+  for (const auto& [sender, report] : reports_) {
+    if (const std::string difference = report_difference(expected.record, report.record); !difference.empty())
+      abandon(fmt::format("nodes {} and {} {}", first, sender, difference));
+    if (!is_frozen()) progress_.expected_pause_ms = std::max(progress_.expected_pause_ms, report.header.pause_ms);
+  }
+  if (is_frozen()) {
+    if (expected.record.to != freeze_.to) abandon("the [genesis] settings changed after the rehearsal");
+    return;
+  }
+  progress_.plan = expected.record.reason;
+  check_exclusions();  // The membership may have changed during the rehearsal.
+  if (!request_.is_dry_run && progress_.expected_pause_ms > request_.max_pause_ms)
+    abandon(fmt::format("the expected pause of {} ms exceeds --max-pause; raise it, and the clients' request timeout",
+                        progress_.expected_pause_ms));
+}
+
+bool UpgradeCoordinator::freeze() {
+  if (request_.is_dry_run) return end(UpgradePhase::rehearsed);
+  if (!sequencer_.freeze()) return true;
+  freeze_ = reports_.begin()->second.record;
+  freeze_.reason.clear();
+  freeze_.to.frozen_batch = sequencer_.end().index + 1;
+  if (!sequencer_.seal_upgrade(RecordKind::freeze, encode(freeze_))) return false;
+  progress_.phase = UpgradePhase::migrating;
+  progress_.frozen_batch = freeze_.to.frozen_batch;
+  progress_.frozen_at_ns = now_ns_;
+  deadline_ns_ = now_ns_ + std::int64_t{request_.max_pause_ms} * 1'000'000;
+  reports_.clear();
+  log(LogLevel::info, "upgrade", "paused writes at batch {} for the upgrade to release {}", progress_.frozen_batch,
+      request_.release);
+  send_order(UpgradeStep::migrate);
+  return true;
+}
+
+bool UpgradeCoordinator::activate() {
+  const UpgradeRecord& agreed = reports_.begin()->second.record;
+  if (!sequencer_.seal_upgrade(RecordKind::activate, encode(agreed))) return false;
+  progress_.phase = UpgradePhase::activating;
+  log(LogLevel::info, "upgrade", "activating release {} with state root {}", request_.release,
+      agreed.new_root.short_hex());
+  return true;
+}
+
+bool UpgradeCoordinator::end_abandoned() {
+  if (is_frozen() && group_.leads() && group_.term() == progress_.term) {
+    freeze_.reason = progress_.reason.substr(0, journaled_reason_bytes);
+    if (group_.is_copying() || !sequencer_.seal_upgrade(RecordKind::abandon, encode(freeze_))) return false;
+  }
+  log(LogLevel::warning, "upgrade", "abandoned the upgrade to release {}: {}", request_.release, progress_.reason);
+  return end(UpgradePhase::abandoned);
+}
+
+bool UpgradeCoordinator::end(UpgradePhase phase) {
+  progress_.phase = phase;
+  has_ended_ = true;
+  sequencer_.unfreeze();
+  if (phase != UpgradePhase::activating) send_order(UpgradeStep::cancel);
+  return true;
+}
+
+void UpgradeCoordinator::send_order(UpgradeStep step) {
+  next_order_ns_ = now_ns_ + order_interval_ns;
+  const UpgradeMessageHeader order{.step = step,
+                                   .attempt = request_.attempt,
+                                   .frozen_batch = progress_.frozen_batch,
+                                   .release = request_.release,
+                                   .pause_ms = request_.max_pause_ms};
+  for (const auto& each : group_.participants())
+    if (!request_.without.contains(each.id)) group_.send(each.id, {order});
+}
+
+}  // namespace lockstep

@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Runs one attempt at an online upgrade, on the leader:
+///
+///     rehearsing ──▶ migrating ──▶ activating        The log holds: freeze, activate.
+///         │              └───────▶ abandoned         The log holds: freeze, abandon.
+///         └──▶ rehearsed (a dry run) or abandoned    The log is unchanged.
+///
+/// An attempt is not stored and ends with the leader's term. The next leader needs no recovery step. If its log has the
+/// activate record, it cannot apply its own barrier, so it accepts no request and switches. Otherwise that record can
+/// never commit, and the old release continues.
+///
+/// Runs on the sequencer's thread.
+
+#include <cstdint>
+#include <map>
+#include <set>
+#include <string>
+
+#include "runtime/sequencer/sequencer.hpp"
+#include "runtime/upgrade/upgrade_group.hpp"
+
+namespace lockstep {
+
+struct UpgradeRequest {
+  std::uint64_t attempt = 0;  ///< Chosen at random by the caller; not 0.
+  std::uint32_t release = 0;
+  bool is_dry_run = false;
+  std::uint32_t max_pause_ms = 5000;     ///< Limits the expected pause, and the time from freeze to decision.
+  std::uint32_t timeout_ms = 600'000;    ///< Limits the rehearsal.
+  std::set<std::uint64_t> without = {};  ///< Members that migrate later, when they reach the activate record.
+};
+
+enum class UpgradePhase { idle, rehearsing, rehearsed, migrating, activating, abandoned };
+
+struct UpgradeProgress {
+  std::uint64_t attempt = 0;
+  UpgradePhase phase = UpgradePhase::idle;
+  std::uint64_t term = 0;
+  std::string plan = {};
+  std::uint32_t expected_pause_ms = 0;
+  std::uint64_t frozen_batch = 0;
+  std::int64_t frozen_at_ns = 0;  ///< Monotonic time.
+  std::string reason = {};        ///< Why the attempt was abandoned.
+};
+
+class UpgradeCoordinator {
+ public:
+  /// `group.leads()` must be true.
+  UpgradeCoordinator(UpgradeGroup& group, Sequencer& sequencer, UpgradeRequest request, std::int64_t now_ns);
+
+  void on_report(std::uint64_t sender, const UpgradeMessage& report);
+  /// Advances the attempt. Returns true if it sent a message or changed the log.
+  bool poll(std::int64_t now_ns);
+  /// Abandons the attempt, unless the activate record is already in the log.
+  void abandon(std::string reason);
+
+  [[nodiscard]] const UpgradeProgress& progress() const { return progress_; }
+  [[nodiscard]] bool has_ended() const { return has_ended_; }
+
+ private:
+  void check_exclusions();
+  /// Returns true once all participants have reported. Abandons the attempt if one is unreachable or late.
+  bool has_all_reports();
+  void compare_reports();
+  bool freeze();
+  bool activate();
+  bool end_abandoned();
+  bool end(UpgradePhase phase);
+  void send_order(UpgradeStep step);
+  [[nodiscard]] bool is_frozen() const { return progress_.frozen_batch != 0; }
+
+  UpgradeGroup& group_;
+  Sequencer& sequencer_;
+  UpgradeRequest request_;
+  UpgradeProgress progress_;
+  std::map<std::uint64_t, UpgradeMessage> reports_;  // The reports of the current phase, by sender.
+  UpgradeRecord freeze_;
+  std::int64_t now_ns_;
+  std::int64_t deadline_ns_;       // End of the time allowed for the current phase.
+  std::int64_t all_connected_ns_;  // The last time at which all participants were connected.
+  std::int64_t next_order_ns_ = 0;
+  bool has_ended_ = false;
+};
+
+}  // namespace lockstep

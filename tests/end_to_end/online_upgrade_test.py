@@ -1,0 +1,190 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Upgrades running nodes under load, with failing migrations and kill -9 at each step.
+usage: LEDGER_PATIENT=1 online_upgrade_test.py LEDGER_CLIENT [CASE...]"""
+
+import contextlib
+import json
+import os
+import signal
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from node import Node, Process, Redis, run, wait_until
+from support import fails, patched_build, run_cases, run_json, with_resp
+from upgrade_demo import Ledger, OldClient
+
+programs = os.path.dirname(os.path.abspath(sys.argv[1]))
+
+
+@contextlib.contextmanager
+def loaded_cluster():
+    """On exit, checks that each request ran once and that the members have the same valid history."""
+    with tempfile.TemporaryDirectory() as work, Ledger(programs, work, start=False) as cluster:
+        cluster.env = {i: {"LEDGER_FAULTS": f"{work}/fault{i}", "LEDGER_CRASHES": "1"} for i in range(3)}
+        cluster.install(2)
+        cluster.start(0, 1, 2)
+        with OldClient(programs, cluster.ports) as client:
+            client.wait_rounds()
+            yield cluster, client
+            client.wait_rounds()
+            client.finish()
+        cluster.wait_converged()
+        cluster.stop_and_verify(replay=False)
+        run(*cluster.verify_command(0))
+
+
+@contextlib.contextmanager
+def fault(cluster, host, name):
+    """Enables a fault of ledger/ledger.cpp on one member. Yields a function that waits until it has occurred."""
+    path = Path(f"{cluster.work}/fault{host}-{name}")
+    path.touch()
+    yield lambda: cluster.wait(f"the fault {name} occurs", path.read_text)
+    path.unlink()
+
+
+def wait_release(cluster, release):
+    cluster.wait(f"all members run release {release}",
+                 lambda: all(cluster.nodes[i].try_status().get("release") == release for i in cluster.running()))
+
+
+def failures_leave_the_old_release():
+    with loaded_cluster() as (cluster, client):
+        fails(5, ["release 3 is not installed", "release 1 continues"], *cluster.upgrade_command(3))
+        plan = run_json(*cluster.upgrade_command(2, "--dry-run"))
+        assert plan["outcome"] == "rehearsed" and "rejected" in plan["plan"] and plan["expected_pause_ms"] > 0, plan
+        with fault(cluster, 1, "crash-migration"):
+            fails(5, ["the migration failed on node 2", "crashed"], *cluster.upgrade_command(2))
+        with fault(cluster, 1, "hang-rehearsal"):
+            fails(5, ["did not finish within"], *cluster.upgrade_command(2, "--max-pause", "1"))
+        with fault(cluster, 1, "hang-migration") as reached, Process(*cluster.upgrade_command(2)) as command:
+            reached()
+            assert cluster.query(4, "ledger.GetTotal")["requests"] > 0, "queries must run while writes are paused"
+            fails(2, ["another upgrade is in progress"], *cluster.upgrade_command(2))
+            command.process.send_signal(signal.SIGINT)
+            command.finish(5)
+        client.wait_rounds()
+        wait_release(cluster, 1)
+
+        cluster.stop(2)
+        fails(5, ["--without 3"], *cluster.upgrade_command(2))
+        for i in (0, 1):
+            with open(cluster.config(i), "a") as config:
+                config.write(f"genesis.message_bytes = {2 << 20}\n")
+            if i == 0:
+                fails(5, ["different [genesis] settings"], *cluster.upgrade_command(2, "--without", "3"))
+        cluster.overrides[2] = {"genesis.message_bytes": 2 << 20}
+        with fault(cluster, 1, "hang-migration") as reached:
+            command = Process(*cluster.upgrade_command(2, "--without", "3"))
+            reached()
+            os.unlink(f"{cluster.releases}/ledger-2")  # The members must run the file that they rehearsed with.
+        command.finish()
+        cluster.install(2)
+        cluster.start(2)
+        wait_release(cluster, 2)
+        assert run_json(*cluster.upgrade_command(2))["outcome"] == "unchanged"
+        fails(2, ["to roll back"], *cluster.upgrade_command(1))
+
+
+def kill_at(cluster, release, step, kills_all):
+    """Kills the leader or all members at `step`, which is a fault or a line of the leader's log. Returns the outcome."""
+    cluster.wait("all members are connected", lambda: all(
+        member.get("connected", True) for member in cluster.status(cluster.leader())["members"]))
+    leader = cluster.leader()
+    node, victims = cluster.nodes[leader], [0, 1, 2] if kills_all else [leader]
+    with fault(cluster, leader, step) as reached:
+        command = Process(*cluster.upgrade_command(release, "--json"))
+        if step.startswith("hang"):
+            reached()
+        else:
+            node.wait(step, lambda: step.format(release) in node.log_text())
+        for i in victims:
+            cluster.nodes[i].process.kill()
+        for i in victims:
+            cluster.wait_exit(i)
+    with command:
+        cluster.start(*victims)
+        cluster.wait("the command ends", lambda: not command.running())
+        return json.loads(command.output())["outcome"]
+
+
+def kill_at_each_step(kills_all):
+    for early, *late in (("hang-rehearsal", "activating release {}", "switching to release {}"),
+                         ("hang-migration", "hang-start", "release {} is serving")):
+        with loaded_cluster() as (cluster, client):
+            cluster.install(3)
+            assert kill_at(cluster, 2, early, kills_all) == "abandoned"
+            wait_release(cluster, 1)
+            for release, step in enumerate(late, 2):
+                if kill_at(cluster, release, step, kills_all) != "upgraded":
+                    assert step.startswith("activating"), f"the upgrade must be final at: {step}"
+                    run(*cluster.upgrade_command(release))
+                wait_release(cluster, release)
+                client.wait_rounds()
+
+
+def kill_the_leader():
+    kill_at_each_step(kills_all=False)
+
+
+def kill_all_members():
+    kill_at_each_step(kills_all=True)
+
+
+def upgrade_under_redis_load(port, command):
+    """Redis clients never retry here, so a closed connection or a refused connect fails the test."""
+    transaction = Redis(port)
+    assert (transaction.ask("MULTI"), transaction.ask("PING")) == ("OK", "QUEUED")
+
+    def deposit(account, depth, reconnects):
+        redis, balance = Redis(port), 0
+        while upgrade.running():
+            redis = Redis(port) if reconnects else redis
+            redis.send(Redis.encode("DEPOSIT", account, 1) * depth)
+            for balance in range(balance + 1, balance + depth + 1):
+                assert (reply := redis.read()) == balance, reply
+
+    with ThreadPoolExecutor() as pool, Process(*command) as upgrade:
+        list(pool.map(deposit, (1, 2, 3), (1, 500, 1), (False, False, True)))
+        upgrade.finish()
+    assert transaction.ask("EXEC") == ["PONG"]
+
+
+def standalone_node_keeps_its_connections():
+    for options in (("--io", "auto"), ("--io", "epoll", "--perimeters", "2")):
+        with (tempfile.TemporaryDirectory() as data,
+              Node(f"{programs}/ledger-1", data, "--releases", programs, *options, *with_resp) as node,
+              OldClient(programs, [node.port("listen")]) as client):
+            upgrade_under_redis_load(node.port("resp"), [f"{programs}/ledger-1", "upgrade", "2", "--max-pause", "100",
+                                                         "--admin", node.addresses["admin"]])
+            client.wait_rounds()
+            client.finish()
+            assert node.status()["release"] == 2
+            node.stop()
+
+
+def hot_fix_then_upgrade():
+    with loaded_cluster() as (cluster, client):
+        build = cluster.status(0)["build"]
+        redis = cluster.redis()
+        redis.send(Redis.encode("DEPOSIT", 1, -666))
+
+        def have_halted():
+            for i in cluster.running():
+                if not cluster.nodes[i].running():
+                    cluster.wait_exit(i)
+                    cluster.launch(i)
+            return all(node.try_status().get("halted") for node in cluster.nodes)
+
+        wait_until("all members halt", have_halted, cluster.logs)
+        cluster.stop()
+        fixed = patched_build(cluster.program, build, f"{cluster.work}/fixed", (b"LEDGER_CRASHES", b"LEDGER_REPAIRS"))
+        run(fixed, "replay", "verify", "--data", cluster.data(0))
+        os.replace(fixed, cluster.program)
+        cluster.start(0, 1, 2)
+        client.wait_rounds()
+        upgrade_under_redis_load(cluster.nodes[cluster.leader()].port("resp"), cluster.upgrade_command(2))
+
+
+run_cases(*(globals()[name] for name in sys.argv[2:]))

@@ -15,7 +15,11 @@ namespace lockstep::fbs {
 namespace {
 
 const reflection::KeyValue* attribute(const auto& declaration, const char* name) {
-  return declaration.attributes() == nullptr ? nullptr : declaration.attributes()->LookupByKey(name);
+  if (declaration.attributes() == nullptr) return nullptr;
+  // LookupByKey() causes a false -Wstringop-overread warning with g++ 14.
+  for (const reflection::KeyValue* entry : *declaration.attributes())
+    if (flatbuffers::GetStringView(entry->key()) == name) return entry;
+  return nullptr;
 }
 
 Kind scalar_kind(reflection::BaseType base) {

@@ -67,15 +67,15 @@ class Attacker:
                 with contextlib.suppress(ConnectionError):
                     connection.sendall(data)
 
-    def _await_replies(self):
+    def _await_replies(self, size=1):
         with contextlib.suppress(TimeoutError):
             for connection in self._sockets:
                 with contextlib.suppress(ConnectionError):
-                    connection.recv(1)
+                    connection.makefile("rb").read(size)
 
     def _store_large_value(self):
         self._open("resp", 1, select_database + Redis.encode("SET", "large", b"x" * 100_000))
-        self._await_replies()
+        self._await_replies(2 * len(b"+OK\r\n"))
 
     def slow_readers(self):
         self._store_large_value()

@@ -54,6 +54,10 @@ adder=$build/tests/end_to_end/poison/poison
 attempt "kill -9 under load, $kills times" python3 "$here"/end_to_end/kv_crash_test.py "$kv" $kills
 attempt "file system power cut under load, $cuts times" python3 "$here"/end_to_end/power_cut_test.py "$kv" $cuts
 attempt "a full disk" python3 "$here"/end_to_end/full_disk_test.py "$adder" "$kv" "$build"/tools/lockstep
+if [[ -x $cluster && $length == --long ]]; then
+  attempt "30-minute soak of three members" \
+    env "TMPDIR=${TMPDIR:-/var/tmp}" python3 "$here"/end_to_end/cluster_soak.py --build "$build"
+fi
 attempt "equal hashes on x86-64 and aarch64" "$here"/determinism/aarch64.sh "$build"
 printf '\n%d passed, %d failed%s\n' $passed $failed "$([[ $skipped -eq 0 ]] || echo ", $skipped skipped")"
 [[ $failed -eq 0 ]]

@@ -2,25 +2,14 @@
 """Moves the wall clock of running nodes with libfaketime, and checks that a key with a 30-day lifetime survives.
 usage: clock_test.py KV LOCKSTEP [cluster]"""
 
-import glob
 import sys
 import tempfile
-from pathlib import Path
 
 from cluster import Cluster
 from node import Redis
-from support import cluster_settings, fails, run_cases, run_json, serve, skip, with_resp
+from support import cluster_settings, fails, run_cases, run_json, serve, set_clock, with_resp
 
 kv, lockstep, *with_cluster = sys.argv[1:]
-libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1") or skip("libfaketime is missing")
-
-
-def set_clock(work, offset):
-    """Sets the offset of the fake clock, and returns the environment of a process that uses that clock."""
-    Path(work, "next").write_text(offset)
-    Path(work, "next").rename(f"{work}/offset")
-    return {"LD_PRELOAD": libraries[0], "FAKETIME_TIMESTAMP_FILE": f"{work}/offset", "FAKETIME_NO_CACHE": "1",
-            "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
 
 
 def write_key(node):

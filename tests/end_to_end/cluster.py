@@ -41,8 +41,8 @@ class Cluster:
     """Three members of `program`, with their data, configuration and logs in the directory `work`.
 
     Methods take a host index i, counted from 0. Host i runs node ID i + 1 until join() replaces that member.
-    `settings` apply to all members. Changes to `program`, `overrides[i]` and `env[i]` apply from the next start.
-    Use a `with` block or call end(), which kills the remaining processes."""
+    `settings` apply to all members. Changes to `program`, `overrides[i]`, `env[i]` and `launchers[i]` apply from the
+    next start. Use a `with` block or call end(), which kills the remaining processes."""
 
     def __init__(self, program, work, settings=None, *, tool=None, network=None, resp=False, start=True):
         self.program, self.work, self.tool, self.network = program, work, tool, network or Loopback()
@@ -50,7 +50,7 @@ class Cluster:
         self.ids = {i: i + 1 for i in range(3)}
         self.peers = {i: self.network.address(i, peer_port + i + 1) for i in range(3)}
         self.initial_members = {self.ids[i]: self.peers[i] for i in range(3)}
-        self.overrides, self.env = collections.defaultdict(dict), {}
+        self.overrides, self.env, self.launchers = collections.defaultdict(dict), {}, {}
         self._settings, self._resp, self._paused = settings or {}, resp, set()
         self.write_key("key", "the shared key of the test cluster")
         if start:
@@ -111,7 +111,8 @@ class Cluster:
         if self._resp:
             arguments += ["--resp", self.network.address(i, resp_port)]
         self.nodes[i] = Node(self.program, self.data(i), *arguments, listen=self.address(i), env=self.env.get(i),
-                             admin=self.admin_to_bind(i), wait=False, namespace=lambda: self.network.inside(i))
+                             admin=self.admin_to_bind(i), wait=False, namespace=lambda: self.network.inside(i),
+                             launcher=self.launchers.get(i, ()))
 
     def start(self, *hosts):
         for i in hosts:

@@ -2,6 +2,7 @@
 """Helpers shared by the end-to-end tests."""
 
 import ctypes
+import glob
 import json
 import os
 import signal
@@ -52,6 +53,15 @@ def reload(node, outcome="reloaded the credentials"):
     before = node.log_text().count(outcome)
     node.process.send_signal(signal.SIGHUP)
     node.wait(f"the node logs '{outcome}'", lambda: node.log_text().count(outcome) > before)
+
+
+def set_clock(work, offset):
+    """Sets the offset of the fake clock, and returns the environment of a process that uses that clock."""
+    libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1") or skip("libfaketime is missing")
+    Path(work, "next").write_text(offset)
+    Path(work, "next").rename(f"{work}/offset")
+    return {"LD_PRELOAD": libraries[0], "FAKETIME_TIMESTAMP_FILE": f"{work}/offset", "FAKETIME_NO_CACHE": "1",
+            "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
 
 
 def run_json(*command, status=0):

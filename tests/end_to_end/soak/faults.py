@@ -1,0 +1,153 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The faults of the soak. Each function injects one fault into a healthy cluster, and removes it before it returns."""
+
+import contextlib
+import glob
+import http.client
+import os
+import shutil
+import time
+from pathlib import Path
+
+from node import Redis, capture, run
+from support import flip_bit, reload, set_clock
+
+
+def others(member):
+    return [i for i in range(3) if i != member]
+
+
+def take_snapshot(cluster, member):
+    run(cluster.tool, "snapshot", "take", cluster.admin(member), "--timeout-ms", "110000")
+
+
+@contextlib.contextmanager
+def special_leader(soak, *launcher):
+    """Restarts a follower through `launcher` and makes it the leader. Afterwards, restarts it normally."""
+    cluster, member = soak.cluster, soak.follower()
+    cluster.launchers[member] = launcher
+    cluster.restart(member, {})
+    soak.settle()
+    cluster.change("transfer", cluster.ids[member])
+    yield member
+    del cluster.launchers[member]
+    cluster.restart(member, {})
+
+
+def kill_leader(soak):
+    soak.cluster.kill(leader := soak.cluster.leader())
+    soak.hold()
+    soak.cluster.start(leader)
+
+
+def frozen_disk(soak):
+    cluster, leader = soak.cluster, soak.cluster.leader()
+    try:
+        run("fsfreeze", "--freeze", cluster.data(leader))
+        cluster.leader(among=others(leader))
+        cluster.wait("`cluster status` reports the fault",
+                     lambda: capture(cluster.tool, "cluster", "status", "--admin", *cluster.admins()).returncode != 0)
+        soak.hold()
+    finally:
+        capture("fsfreeze", "--unfreeze", cluster.data(leader))
+
+
+def unread_log(soak):
+    os.mkfifo(path := f"{soak.cluster.work}/pipe")
+    with open(os.open(path, os.O_RDWR | os.O_NONBLOCK), "r+b", buffering=0) as pipe:
+        while pipe.write(b"\n" * 8):
+            pass
+        with special_leader(soak, "sh", "-c", f'exec "$0" "$@" 2>{path}'):
+            soak.hold()
+    os.unlink(path)
+
+
+def wiped_voter(soak):
+    soak.cluster.kill(member := soak.follower())
+    for entry in Path(soak.cluster.data(member)).iterdir():
+        shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
+    soak.cluster.start(member)
+
+
+def clock_jump(soak):
+    cluster = soak.cluster
+    with special_leader(soak, "env", *(f"{name}={value}" for name, value in set_clock(cluster.work, "+0").items())) as member:
+        set_clock(cluster.work, soak.random.choice(("+365d", "-365d")))
+        cluster.wait_log("cluster time", member)
+        soak.hold()
+        set_clock(cluster.work, "+0")
+
+
+def new_address(soak):
+    soak.cluster.stop(leader := soak.cluster.leader())
+    soak.cluster.network.move(leader)
+    soak.cluster.start(leader)
+
+
+def host_limits(soak):
+    with special_leader(soak, "prlimit", "--nofile=1024", "--memlock=65536", "taskset", "-c", str(max(os.sched_getaffinity(0)))):
+        soak.hold()
+
+
+def sighup(soak):
+    for node in soak.cluster.nodes:
+        reload(node)
+
+
+def foreign_requests(soak):
+    """Sends the requests that a web page could send. The next check of the data detects a FLUSHDB that ran."""
+    addresses = soak.cluster.nodes[soak.cluster.leader()].addresses
+    for port in "admin", "resp":
+        with contextlib.suppress(OSError, http.client.HTTPException):
+            connection = http.client.HTTPConnection(addresses[port], timeout=10)
+            connection.request("POST", "/cluster/remove?node=3&below_three=1", "FLUSHDB\r\n", {"Origin": "http://other.example"})
+            assert connection.getresponse().status >= 400
+
+
+def snapshot_under_load(soak):
+    pause_s, soak.writer.pause_s = soak.writer.pause_s, 0
+    take_snapshot(soak.cluster, soak.cluster.leader())
+    take_snapshot(soak.cluster, soak.follower())
+    soak.writer.pause_s = pause_s
+
+
+def corrupt_snapshots(soak):
+    """Corrupts every snapshot of two members, one of which restarts."""
+    cluster, member = soak.cluster, soak.follower()
+    take_snapshot(cluster, member)
+    cluster.kill(member)
+    for i in member, others(member)[0]:
+        for path in glob.glob(cluster.data(i) + "/snap-*.snp"):
+            with contextlib.suppress(FileNotFoundError):
+                flip_bit(path, os.path.getsize(path) // 2 + soak.rounds)
+    cluster.start(member)
+
+
+def full_disk(soak):
+    """Leaves a follower too little space for a journal segment, until it prunes its journal or reports a full disk."""
+    cluster, member = soak.cluster, soak.follower()
+    data = cluster.data(member)
+    cluster.wait("the disk is filled", lambda: capture(
+        "fallocate", "-l", str(max(1, shutil.disk_usage(data).free - (32 << 20))), data + "/filler").returncode == 0)
+    oldest = min(glob.glob(data + "/seg-*.jnl"))
+    cluster.wait("the member reacts", lambda: not os.path.exists(oldest) or soak.status(member).get("disk_full"))
+    soak.hold()
+    os.unlink(data + "/filler")
+
+
+def edge_commands(soak):
+    """A transaction with an invalid command must write nothing, and a long lifetime must not delay a short one."""
+    host, port = soak.cluster.nodes[soak.cluster.leader()].addresses["resp"].split(":")
+    with contextlib.suppress(OSError):
+        redis = Redis(int(port), host)
+        if redis.ask("MULTI") == "OK":
+            for command in ("SET", "aborted", 1), ("NO-SUCH-COMMAND",), ("EXEC",):
+                redis.ask(*command)
+    soak.client.ask("SET", "brief", 1, "PX", 100)
+    time.sleep(1)
+    assert soak.client.ask("MGET", "aborted", "brief") == [None, None]
+
+
+kinds = {fault.__name__: fault for fault in (
+    kill_leader, frozen_disk, unread_log, wiped_voter, clock_jump, new_address, host_limits, sighup, foreign_requests,
+    snapshot_under_load, corrupt_snapshots, full_disk, edge_commands)}

@@ -29,7 +29,11 @@ Result<RecordedRoots> RecordedRoots::open(Disk& disk, const std::string& directo
 Result<void> RecordedRoots::advance() {
   if (++next_ != window_) return {};
   window_start_ += window_ - 1;
+  const std::uint64_t overlap = content_.entries.back().index;
   content_ = LOCKSTEP_TRY(read_hash_log(*disk_, directory_, window_start_, window_));
+  if (!content_.entries.empty() && content_.entries.front().index != overlap)
+    return fail(ErrorCode::incomplete,
+                fmt::format("{}: the node pruned its hash log during the replay; repeat the command", directory_));
   next_ = content_.entries.empty() ? 0 : 1;
   unreadable_ = describe_torn(content_, directory_);
   return {};

@@ -55,6 +55,7 @@ class ServingNode final : public Node {
   bool poll_shutdown() override { return started_ = poll_drain(); }
   void start() override {
     started_ = true;
+    state_->enable_hash_log_pruning();
     if (!env_.is_member()) (void)env_.disk().remove(config_.data + "/" + shutdown_state_name);  // It may not exist.
     for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) {
       state_->execution().traps(i).report_to(&trap_log_.sink(i));

@@ -224,6 +224,15 @@ void StateMachine::make_snapshots(std::uint64_t newest_index) {
   snapshots_ = std::make_unique<SnapshotAgent>(disk, *execution_, std::move(options));
 }
 
+void StateMachine::enable_hash_log_pruning() {
+  hash_log_disk_ = std::make_unique<PosixDisk>();
+  const auto enabled = hash_log_->enable_pruning(*hash_log_disk_, [this] {
+    const auto reader = JournalReader::open(*hash_log_disk_, config_.data, 0);
+    return reader ? reader->position().index : 0;
+  });
+  if (!enabled) log(LogLevel::warning, "node", "the hash log will not be pruned: {}", enabled.error().message);
+}
+
 Agent& StateMachine::start_monitoring() {
   for (std::uint32_t i = 0; i < execution_->executors(); ++i) execution_->host(i).metrics().start_serving();
   batch_timer_ = std::make_unique<BatchTimer>(execution_->pool());

@@ -76,6 +76,8 @@ class StateMachine {
   [[nodiscard]] CheckpointAgent& checkpoints() { return *checkpoints_; }
   /// Returns null if execution has stopped after a state mismatch or repeated handler crashes.
   [[nodiscard]] SnapshotAgent* snapshots() { return snapshots_.get(); }
+  /// Makes the hash log drop the entries of pruned batches. Needs a real disk. Call before the threads start.
+  void enable_hash_log_pruning();
   /// Starts the metrics and warnings of live operation. Returns an agent for the sequencer's thread.
   [[nodiscard]] Agent& start_monitoring();
   /// Valid after start_monitoring().
@@ -111,6 +113,7 @@ class StateMachine {
   // Declaration order matters: each field may refer to those above it.
   std::optional<CrashMarkers> crash_markers_;
   std::unique_ptr<Watchdog> watchdog_;
+  std::unique_ptr<Disk> hash_log_disk_;  // Blocking I/O for the thread that writes the hash log.
   std::unique_ptr<HashLog> hash_log_;
   std::unique_ptr<ActorLog> actor_log_;
   std::unique_ptr<Execution> execution_;

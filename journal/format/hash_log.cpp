@@ -188,7 +188,40 @@ Result<void> HashLog::append(HashEntry entry) {
   LOCKSTEP_TRY(disk_->write(file_.id(), offset_of(entries_), std::as_bytes(std::span(&entry, 1))));
   ++entries_;
   last_index_ = entry.index;
+  return first_needed_ && entries_ % prune_interval == 0 ? prune() : Result<void>{};
+}
+
+Result<void> HashLog::enable_pruning(Disk& disk, std::function<std::uint64_t()> first_needed) {
+  file_ = LOCKSTEP_TRY(OwnedFile::open(disk, path_, OpenMode::append));
+  disk_ = &disk;
+  first_needed_ = std::move(first_needed);
   return {};
+}
+
+/// Replaces the file with a copy of the needed entries. A crash leaves either the old file or the copy.
+Result<void> HashLog::prune() {
+  const std::uint64_t first_index = std::min(first_needed_(), last_index_);
+  const std::uint64_t middle = entries_ / 2;
+  if (const auto found = read_entries(*disk_, file_.id(), middle, 1); found.empty() || found[0].index >= first_index)
+    return {};
+  std::vector<HashEntry> kept = read_entries(*disk_, file_.id(), middle);
+  if (kept.size() != entries_ - middle)
+    return fail(ErrorCode::corrupt,
+                fmt::format("{}: offset {}: the entry is corrupt", path_, offset_of(middle + kept.size())));
+  std::erase_if(kept, [&](const HashEntry& entry) { return entry.index < first_index; });
+  const std::string directory = path_.substr(0, path_.rfind('/'));
+  if (disk_->available_bytes(directory) < 2 * offset_of(kept.size())) return {};
+
+  const Beginning beginning = LOCKSTEP_TRY(read_beginning(*disk_, file_.id(), path_));
+  auto copy = LOCKSTEP_TRY(OwnedFile::open(*disk_, path_ + ".tmp", OpenMode::append));
+  LOCKSTEP_TRY(disk_->truncate(copy.id(), 0));
+  LOCKSTEP_TRY(disk_->write(copy.id(), 0, object_bytes(beginning.header)));
+  LOCKSTEP_TRY(disk_->write(copy.id(), offset_of(0), std::as_bytes(std::span(kept))));
+  LOCKSTEP_TRY(disk_->sync(copy.id()));
+  LOCKSTEP_TRY(disk_->rename(path_ + ".tmp", path_));
+  file_ = std::move(copy);
+  entries_ = kept.size();
+  return disk_->sync_directory(directory);
 }
 
 Result<std::optional<HashEntry>> HashLog::find(std::uint64_t index) {

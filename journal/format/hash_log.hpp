@@ -17,6 +17,7 @@
 /// stored entry is kept. Entries flagged hash_entry_durable also let recovery detect that the journal has lost batches
 /// (journal/read/anchors.hpp). Blocking; not thread-safe.
 
+#include <functional>
 #include <optional>
 #include <string>
 #include <vector>
@@ -96,14 +97,21 @@ class HashLog {
   [[nodiscard]] bool recreated() const { return recreated_; }
   [[nodiscard]] Result<void> sync();
 
+  static constexpr std::uint64_t prune_interval = 8192;
+  /// Makes append() drop the entries before batch `first_needed()` once they fill half of the file. It checks after
+  /// every prune_interval entries. All later I/O uses `disk`, which must allow calls from the thread that appends.
+  [[nodiscard]] Result<void> enable_pruning(Disk& disk, std::function<std::uint64_t()> first_needed);
+
  private:
   HashLog(Disk& disk, FileId file, std::string path) : disk_(&disk), file_(disk, file), path_(std::move(path)) {}
   [[nodiscard]] Result<void> start(const HashLogHeader& header, std::uint64_t last_index);
   [[nodiscard]] Result<void> write_header(HashLogHeader header);
+  [[nodiscard]] Result<void> prune();
 
   Disk* disk_;
   OwnedFile file_;
   std::string path_;
+  std::function<std::uint64_t()> first_needed_;
   std::uint64_t entries_ = 0;
   std::uint64_t last_index_ = 0;
   std::uint64_t torn_bytes_ = 0;

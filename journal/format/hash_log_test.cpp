@@ -34,6 +34,20 @@ Result<HashLog> open_log(Disk& disk, std::uint64_t last_index = 1'000'000) {
   return HashLog::open(disk, "data", cluster, 0, last_index);
 }
 
+TEST_CASE("the hash log drops the entries of pruned batches once they fill half of it") {
+  constexpr std::uint64_t last = HashLog::prune_interval + 5;
+  for (const auto& [needed, first] : {std::pair{100U, 1U}, {8000U, 8000U}}) {
+    MemoryDisk disk = new_disk();
+    auto log = must(open_log(disk));
+    REQUIRE(log.enable_pruning(disk, [index = needed] { return index; }));
+    for (std::uint64_t index = 1; index <= last; ++index) REQUIRE(log.append(entry_at(index)));
+    const auto content = must(read_hash_log(disk, "data"));
+    CHECK(content.entries.front().index == first);
+    CHECK(content.entries.size() == last - first + 1);
+    CHECK(log.find(last).value());
+  }
+}
+
 TEST_CASE("hash log entries can be looked up by batch index after reopening") {
   MemoryDisk disk = new_disk();
   for (std::uint64_t run = 0; run < 3; ++run) {

@@ -318,22 +318,23 @@ TEST_CASE("a corrupt truncation record is repaired while the log is still shorte
     RepairFixture fixture(seed, 0, 60);
     const std::uint32_t first = fixture.members.leader().value();
     const auto status = [&] { return fixture.members.status(first).value(); };
-    const std::uint64_t kept = status().last_index;
     fixture.members.isolate(first);
     fixture.members.wait([&] { return fixture.test_clients.act(), false; }, 100'000'000);
     const std::uint64_t lost = status().last_index;
     REQUIRE(fixture.wait([&] { return fixture.members.leader().value_or(first) != first; }));
     fixture.members.fabric().heal();
-    const auto last_root = [&] {
-      return read_hash_log(fixture.members.at(first).disk(), "/node")->entries.back().index;
-    };
-    REQUIRE(fixture.wait([&] { return fixture.test_clients.act(), last_root() > kept; }));
+    REQUIRE(
+        fixture.wait([&] { return fixture.members.all_caught_up() && status().durable_index == status().last_index; }));
     // Skip seeds where the log regrew to its old length, or the discarded batches never reached the disk.
     if (status().last_index >= lost || truncate_blocks(fixture.members.at(first).disk()).empty()) continue;
     covered = true;
+    const std::uint64_t replaced = status().last_index;
+    // A clean shutdown records the state hash of a batch that replaced a discarded one.
+    REQUIRE(fixture.wait([&] { return fixture.members.poll_shutdown(first); }));
     fixture.test_clients.on_member_crash(first);
-    fixture.members.kill(first, SimulatedMembers::Crash::process_crash);
+    fixture.members.stop(first);
     fixture.corrupt_disk(first, [&](MemoryDisk& disk, const std::vector<std::string>&) {
+      REQUIRE(read_hash_log(disk, "/node")->entries.back().index == replaced);
       mark_durable(disk);
       const FoundBlock place = truncate_blocks(disk).back();
       disk.overwrite(place.path, place.offset, std::vector<std::byte>(512, std::byte{0x33}));

@@ -11,7 +11,7 @@ namespace {
 /// Returns the size of a field or of its elements, or 0 if they are stored as offsets.
 std::size_t inline_bytes(TypeTable table, std::size_t id) {
   const auto base = static_cast<flatbuffers::ElementaryType>(table->type_codes[id].base_type);
-  const TypeTable type = field_type(table, id);
+  const TypeTable type = type_table_of_field(table, id);
   if (base == flatbuffers::ET_STRING || (base == flatbuffers::ET_SEQUENCE && type->st != flatbuffers::ST_STRUCT))
     return 0;
   return flatbuffers::InlineSize(base, type);
@@ -19,7 +19,7 @@ std::size_t inline_bytes(TypeTable table, std::size_t id) {
 
 }  // namespace
 
-TypeTable field_type(TypeTable table, std::size_t id) {
+TypeTable type_table_of_field(TypeTable table, std::size_t id) {
   const int index = table->type_codes[id].sequence_ref;
   return index < 0 ? nullptr : table->type_refs[index]();
 }
@@ -27,7 +27,7 @@ TypeTable field_type(TypeTable table, std::size_t id) {
 std::optional<TypeTable> member_type(TypeTable members, std::uint8_t tag) {
   const auto index = static_cast<std::size_t>(flatbuffers::LookupEnum(tag, members->values, members->num_elems));
   if (tag == 0 || index >= members->num_elems) return std::nullopt;
-  return field_type(members, index);
+  return type_table_of_field(members, index);
 }
 
 Position MessageCopier::copy(TypeTable type, const void* object, std::uint8_t tag) {
@@ -63,7 +63,7 @@ Position MessageCopier::copy_child(TypeTable type, const TableView& table, std::
   const std::byte* const field = table.field(id);
   if (field == nullptr) return 0;
   const std::size_t bytes = inline_bytes(type, id);
-  const TypeTable child = field_type(type, id);
+  const TypeTable child = type_table_of_field(type, id);
   const bool is_union = child != nullptr && child->st == flatbuffers::ST_UNION;
   if (!type->type_codes[id].is_repeating)
     return bytes != 0 ? 0 : copy(child, follow(field), is_union ? table.tag(id) : std::uint8_t{0});

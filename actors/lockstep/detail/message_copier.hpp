@@ -19,7 +19,7 @@ namespace lockstep::fbs {
 using TypeTable = const flatbuffers::TypeTable*;
 
 /// Returns the type of a table's field, or of its elements if the field is a vector.
-[[nodiscard]] TypeTable field_type(TypeTable table, std::size_t id);
+[[nodiscard]] TypeTable type_table_of_field(TypeTable table, std::size_t id);
 /// Returns the union member that `tag` selects, or nullopt if the tag is NONE or unknown.
 [[nodiscard]] std::optional<TypeTable> member_type(TypeTable members, std::uint8_t tag);
 

@@ -122,11 +122,11 @@ class TableEncoder {
   UnionField union_field(const FieldsOf<T>& fields) {
     using Field = std::tuple_element_t<i, FieldsOf<T>>;
     if constexpr (std::same_as<Field, UnionValue>) {
-      return {.members = fbs::field_type(T::MiniReflectTypeTable(), field_ids<T>()[i]),
+      return {.members = fbs::type_table_of_field(T::MiniReflectTypeTable(), field_ids<T>()[i]),
               .tag = static_cast<std::uint8_t>(std::get<i - 1>(fields))};
     } else if constexpr (std::same_as<Field, flatbuffers::Offset<flatbuffers::Vector<UnionValue>>>) {
       needs_check_ = true;
-      return {.members = fbs::field_type(T::MiniReflectTypeTable(), field_ids<T>()[i]),
+      return {.members = fbs::type_table_of_field(T::MiniReflectTypeTable(), field_ids<T>()[i]),
               .tags = std::get<i - 1>(fields).o};
     } else {
       return {};

@@ -32,10 +32,6 @@ endif
 
 # Options for code that a node does not run per message. A higher level than -O1 would mainly slow down the build.
 cold_code = get_option('optimization') in ['2', '3'] ? ['optimization=1'] : []
-if cold_code != []
-  # g++ 13 and later enable this option from -O2, and reject a precompiled header that has another setting of it.
-  add_project_arguments(cpp.get_supported_arguments('-munroll-only-small-loops'), language: 'cpp')
-endif
 
 root_dep = declare_dependency(include_directories: ['.', 'base/include'])
 thread_dep = dependency('threads')

@@ -89,7 +89,7 @@ endforeach
 configure_file(input: 'gdb/gdb_modules.hpp.in', output: 'gdb_modules.hpp', configuration: {'modules': gdb_modules})
 
 replay_deps = [runtime_dep, json_dep, openssl_dep]
-replay_lib = static_library('lockstep_replay', replay_sources, dependencies: [replay_deps, pch_dep],
+replay_lib = static_library('lockstep_replay', replay_sources, dependencies: [replay_deps, cold_pch_dep],
   override_options: cold_code)
 replay_dep = declare_dependency(link_with: replay_lib, dependencies: replay_deps)
 

@@ -1,18 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
 # Precompiled headers that all targets share. Meson's cpp_pch compiles a header once per target, so one empty library
-# compiles it and the other targets include the result. Unit tests have their own, because they are not optimised.
+# compiles it and the other targets include the result. Each optimisation level needs its own, or g++ 14 rejects it.
 pch_dep = declare_dependency()
+cold_pch_dep = declare_dependency()
 test_pch_dep = declare_dependency()
 if get_option('precompiled')
   if get_option('b_staticpic') or not get_option('b_pch')
     error('-Dprecompiled=true needs -Db_staticpic=false and -Db_pch=true')
   endif
-  foreach name, options : {'pch': [], 'test_pch': ['optimization=0']}
-    library = static_library(name, 'empty.cpp', cpp_pch: 'include/@0@.hpp'.format(name), override_options: options,
+  foreach name, options : {'pch': [], 'cold_pch': cold_code, 'test_pch': ['optimization=0']}
+    header = name == 'test_pch' ? 'test_pch.hpp' : 'pch.hpp'
+    library = static_library(name, 'empty.cpp', cpp_pch: 'include' / header, override_options: options,
       dependencies: [fmt_dep, flatbuffers_dep, thread_dep], build_by_default: false)
     ready = custom_target(output: name + '_ready.h', depends: library, command: ['touch', '@OUTPUT@'])
     set_variable(name + '_dep', declare_dependency(sources: ready,
-      compile_args: ['-include', 'base/pch/lib@0@.a.p/@0@.hpp'.format(name)]))
+      compile_args: ['-include', 'base/pch/lib@0@.a.p/@1@'.format(name, header)]))
   endforeach
 endif
 

@@ -8,7 +8,7 @@ import tempfile
 from pathlib import Path
 
 from cluster import Cluster
-from node import free_ports, run
+from node import capture, free_ports, run
 from support import cluster_settings, fails, load, private_mounts, run_cases
 
 bank, lockstep = sys.argv[1:]
@@ -64,6 +64,7 @@ def advertised_address_is_not_local():
         cluster.start(0, 1)
         assert cluster.status(0)["peers"] == listen
         check_serves(cluster)
+        assert cluster.peers[0] in capture(lockstep, "cluster", "status", "--admin", *cluster.admins()).stdout
 
 
 def names_appear_and_change():

@@ -6,7 +6,7 @@ import sys
 import tempfile
 
 from cluster import Cluster
-from node import Redis
+from node import Redis, capture
 from support import cluster_settings, fails, run_cases, run_json, serve, set_clock, with_resp
 
 kv, lockstep, *with_cluster = sys.argv[1:]
@@ -48,6 +48,7 @@ def leader_clock_jumps():
         set_clock(work, "+365d")
         cluster.wait_log("ahead of cluster time", 0)
         assert key_survives(cluster.nodes[cluster.leader(among=[1, 2])])
+        assert "CLOCK" in capture(lockstep, "cluster", "status", "--admin", *cluster.admins()).stdout
         fails(2, ["leader"], lockstep, "clock", "accept", "--admin", cluster.admin(0))
         set_clock(work, "+0")
         cluster.wait_log("agrees with cluster time again", 0)

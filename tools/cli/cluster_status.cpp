@@ -76,6 +76,8 @@ void read_notes(const json& page, const json& cluster, ClusterRow& row) {
         "HALTED before {}, which crashes the program; the member stores the log and votes. Run: lockstep skip {} "
         "--admin {}. Or fix the program, stop the member and run: lockstep cluster unfence --data {}",
         text_in(*halted, "description"), text_in(*halted, "invocation"), row.admin, text_in(page, "data")));
+  if (const auto clock = page.find("clock"); clock != page.end() && is_set(*clock, "alarm"))
+    row.notes.emplace_back("CLOCK: its clock disagrees with cluster time; check its time service");
   if (is_set(cluster, "disk_full")) row.notes.emplace_back("no space left for its journal");
   if (is_set(cluster, "recovering"))
     row.notes.emplace_back("recovering: its log may be incomplete; cannot lead or vote normally until caught up");
@@ -222,6 +224,7 @@ Result<ClusterRow> read_cluster_row(const std::string& admin, const std::string&
   row.committed_batch = number_in(*cluster, "committed_batch");
   row.applied_batch = number_in(*cluster, "applied_batch");
   read_members(*cluster, row);
+  if (const KnownMember* const listed = find_known(row.members, row.node)) row.address = listed->address;
   read_notes(page, *cluster, row);
   if (row.role == repairing_role) return row;
   if (row.members.empty()) return row;  // A node that has just started does not list the members yet.

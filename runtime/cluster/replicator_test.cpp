@@ -50,10 +50,10 @@ class ScriptedEngine final : public Engine {
     status_.applied_index = index;
     return give(update);
   }
-  Result<Index> submit(std::uint64_t, std::span<const Descriptor> batches, Update& update) override {
+  Result<Index> submit(std::uint64_t, std::span<const consensus::Descriptor> batches, Update& update) override {
     const Index first = status_.last_index + 1;
     Append append{++ticket, first, {}};
-    for (const Descriptor& batch : batches) append.entries.push_back(batch_entry(1, batch));
+    for (const consensus::Descriptor& batch : batches) append.entries.push_back(batch_entry(1, batch));
     status_.last_index += batches.size();
     update.appends.push_back(std::move(append));
     return first;

@@ -117,7 +117,7 @@ class OfflineUpgrader {
     record_.old_root = frozen.header().root;
     record_.new_root = migrated.root;
     record_.position =
-        position_after_record(end_, activate_header, encode(record_), options_.now_ns, application_.schema());
+        position_after_record(end_, activate_header, encode(record_), end_.time_ns, application_.schema());
     return migrated;
   }
 
@@ -138,7 +138,7 @@ class OfflineUpgrader {
                                        .max_batch_bytes = block_bytes,
                                        .max_record_bytes = block_bytes,
                                        .preallocated_segments = 1};
-    LOCKSTEP_TRY(append_record(disk_, std::move(journal), activate_header, encode(record_), options_.now_ns,
+    LOCKSTEP_TRY(append_record(disk_, std::move(journal), activate_header, encode(record_), end_.time_ns,
                                application_.schema(), small_segment));
     return writer.publish();
   }

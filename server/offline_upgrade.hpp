@@ -20,7 +20,6 @@ inline constexpr const char* shutdown_state_name = "shutdownstate";
 
 struct OfflineUpgradeOptions {
   bool dry_run = false;  ///< Runs the migration, but writes nothing.
-  std::int64_t now_ns = 0;
   std::function<void(std::uint64_t bytes, std::uint64_t total_bytes)> on_progress = {};
 };
 

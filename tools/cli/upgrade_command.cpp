@@ -7,7 +7,6 @@
 #include <memory>
 #include <nlohmann/json.hpp>
 
-#include "base/clock.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/stored_manifest.hpp"
 #include "server/host/environment.hpp"
@@ -46,7 +45,7 @@ struct UpgradeCommand {
       progress->update(bytes);
     };
     PosixDisk disk;
-    return upgrade_offline(disk, config, *application, {dry_run, SystemClock().real_ns(), show});
+    return upgrade_offline(disk, config, *application, {dry_run, show});
   }
 
   void print_text(const OfflineUpgrade& upgrade) const {

@@ -50,7 +50,7 @@ class OnlineUpgrade {
   void show_progress(const WatchedNode& leader);
   Result<void> await_members();
   Result<void> refresh();
-  Result<void> abandoned(const std::string& reason);
+  Result<void> abandoned(const std::string& reason, bool by_election);
   [[nodiscard]] bool is_lost(const WatchedNode& node) const;
   void say(const std::string& line) const;
   [[nodiscard]] std::chrono::steady_clock::duration elapsed() const {
@@ -61,18 +61,27 @@ class OnlineUpgrade {
   const bool is_dry_run_;
   const bool as_json_;
   const StopSignals signals_;
-  const std::uint32_t attempt_ = std::random_device()() | 1U;
+  std::uint32_t attempt_ = std::random_device()() | 1U;
   std::chrono::steady_clock::time_point began_ = std::chrono::steady_clock::now();
   std::vector<WatchedNode> nodes_;
   WatchedNode* leader_ = nullptr;
   std::uint32_t from_ = 0;
   std::uint64_t term_ = 0;
   bool was_interrupted_ = false;
+  bool lost_leadership_ = false;
   nlohmann::json result_{{"schema", "lockstep.upgrade-online/1"}, {"outcome", "rejected"}};
 };
 
 ExitCode OnlineUpgrade::run() {
-  const Result<void> done = upgrade();
+  Result<void> done = upgrade();
+  // An election during the rehearsal has not paused any client, so the new leader can start again.
+  for (int retries = 3; retries > 0 && std::exchange(lost_leadership_, false); --retries) {
+    say("the leader changed during the rehearsal; starting again");
+    nodes_.clear();
+    attempt_ += 2;
+    began_ = std::chrono::steady_clock::now();
+    done = upgrade();
+  }
   result_["from"] = from_;
   result_["to"] = options_.release;
   if (!done) result_["error"] = done.error().message;
@@ -147,13 +156,14 @@ Result<void> OnlineUpgrade::await_decision() {
       term_ = std::max(term_, leader_->get<std::uint64_t>("/upgrade/term"));
       const auto phase = leader_->get<std::string>("/upgrade/phase");
       if (phase == "rehearsed") return {};
-      if (phase == "abandoned") return abandoned(leader_->get<std::string>("/upgrade/reason"));
+      const auto reason = leader_->get<std::string>("/upgrade/reason");
+      if (phase == "abandoned") return abandoned(reason, reason.starts_with("the leader changed"));
     }
     for (const WatchedNode& node : nodes_) {
       if (node.release() == options_.release) return {};
       // A later leader of the old release accepts requests only if its log has no activate record.
       if (node.leads() && (node.term() > term_ || (&node == leader_ && !is_known)))
-        return abandoned("the leader changed or restarted; run the command again");
+        return abandoned("the leader changed or restarted; run the command again", is_known);
     }
   }
 }
@@ -210,7 +220,8 @@ Result<void> OnlineUpgrade::refresh() {
   return {};
 }
 
-Result<void> OnlineUpgrade::abandoned(const std::string& reason) {
+Result<void> OnlineUpgrade::abandoned(const std::string& reason, bool by_election) {
+  lost_leadership_ = by_election && !result_.contains("plan") && !was_interrupted_;
   result_["outcome"] = "abandoned";
   return fail(ErrorCode::incomplete,
               fmt::format("the upgrade was abandoned, and release {} continues: {}", from_, reason));

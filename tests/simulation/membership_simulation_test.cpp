@@ -139,6 +139,14 @@ TEST_CASE("a removed member can rejoin with an empty disk even though the log it
   }
 }
 
+TEST_CASE("a new member catches up from a leader that is not an initial member") {
+  Operator cluster(1);
+  REQUIRE(cluster.wait([&] { return cluster.members().oracle().committed_index() > 50; }));
+  cluster.change({.kind = Kind::transfer, .node = cluster.grow() + 1});
+  cluster.grow();
+  cluster.check_all();
+}
+
 TEST_CASE("removing the leader transfers leadership") {
   Operator cluster(7);
   cluster.grow();

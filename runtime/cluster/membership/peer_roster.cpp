@@ -13,7 +13,7 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// For this long after an append request from a leader, this node ignores notices that it was removed.
+/// For this long after an append request from a leader, this node admits only members and ignores removal notices.
 constexpr std::uint64_t recent_append_ms = 1000;
 constexpr std::uint64_t address_check_interval_ms = 250;
 
@@ -25,12 +25,18 @@ PeerRoster::PeerRoster(const Parts& parts, const consensus::StoredState& stored)
       {.is_empty = parts_.sequencer.end().index == 0, .is_log_only = parts_.state.is_log_only()});
 }
 
+bool PeerRoster::has_recent_append() const {
+  return last_append_ms_ != 0 && parts_.state.now_ms() < last_append_ms_ + recent_append_ms;
+}
+
 void PeerRoster::update() {
   const consensus::Status& status = parts_.engine.status();
   if (membership_.commit(std::min(status.commit_index, parts_.sequencer.end().index))) membership_changed_ = true;
   const consensus::NodeId self = parts_.agreement.self();
+  // A node that is not a voter never forgets its leader, and its log may not list the current leader yet.
+  const bool follows_leader = status.leader != 0 && parts_.peers.is_connected(status.leader) && has_recent_append();
   parts_.peers.set_local_state({.is_empty = parts_.sequencer.end().index == 0,
-                                .has_leader_contact = status.leader != 0 && status.leader != self,
+                                .has_leader_contact = follows_leader,
                                 .leads = status.role == consensus::Role::leader,
                                 .is_log_only = parts_.state.is_log_only()});
   if (!membership_changed_) return;
@@ -64,8 +70,7 @@ void PeerRoster::on_removed(consensus::NodeId peer, consensus::Index index) {
   const MembershipHistory::Change* const newest = membership_.newest();
   const bool was_member = newest != nullptr && (membership_.was_removed(self) ||
                                                 consensus::find_member(newest->membership, self) != nullptr);
-  const bool has_recent_append = last_append_ms_ != 0 && parts_.state.now_ms() < last_append_ms_ + recent_append_ms;
-  if (!parts_.state.is_working() || !was_member || has_recent_append || newest->index > index) return;
+  if (!parts_.state.is_working() || !was_member || has_recent_append() || newest->index > index) return;
   parts_.state.fail_with(note_removal(parts_.disk, parts_.directory, self, index, peer));
 }
 

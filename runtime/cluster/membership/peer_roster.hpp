@@ -43,6 +43,7 @@ class PeerRoster final : public RemovalHandler {
   void record_addresses(MembershipLog& membership_log);
 
  private:
+  [[nodiscard]] bool has_recent_append() const;
   void on_removed(consensus::NodeId peer, consensus::Index index) override;
 
   Parts parts_;

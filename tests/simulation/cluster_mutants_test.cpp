@@ -100,7 +100,9 @@ std::vector<Mutant> mutants() {
       without_rule("lets the commit index decrease", &RaftRules::monotonic_commit, {invariant::commit_monotonic}),
       mutant_in_node("treats the whole journal as committed on restart", NodeBug::restart_commits_all, two_journals),
       mutant_in_node("does not rewind the sequencer after truncation", NodeBug::skip_rewind, two_journals),
-      mutant_in_node("forgets the previous batch's timestamp", NodeBug::drop_timestamps, {invariant::time_monotonic}),
+      // A follower may reject the decreasing timestamp, and stop, before the batch commits.
+      mutant_in_node("forgets the previous batch's timestamp", NodeBug::drop_timestamps,
+                     {invariant::time_monotonic, invariant::members_stay_up}),
       mutant_in_node("does not deduplicate requests", NodeBug::skip_deduplication,
                      {invariant::exactly_once, invariant::convergence}),  // The bug can also lose a reply.
       mutant_in_node("serves queries without confirming leadership", NodeBug::skip_leadership_check,

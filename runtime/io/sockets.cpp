@@ -56,7 +56,9 @@ Endpoint read_endpoint(int socket, int (*get)(int, sockaddr*, socklen_t*)) {
   if (get(socket, address, &length) != 0 ||
       ::getnameinfo(address, length, host, sizeof host, nullptr, 0, NI_NUMERICHOST) != 0)
     return {};
-  return {host, port_of(storage)};
+  constexpr std::string_view mapped = "::ffff:";  // The prefix of an IPv4 address on a socket that listens on [::].
+  const std::string_view text = host;
+  return {host + (text.starts_with(mapped) && text.contains('.') ? mapped.size() : 0), port_of(storage)};
 }
 
 /// Makes the kernel close an accepted connection whose remote host has been gone for two minutes. Also limits the data

@@ -3,7 +3,6 @@
 
 #include <fcntl.h>
 #include <fmt/format.h>
-#include <netdb.h>
 #include <openssl/crypto.h>
 #include <strings.h>
 #include <sys/random.h>
@@ -12,35 +11,31 @@
 #include <algorithm>
 #include <cerrno>
 
-#include "base/decimal.hpp"
 #include "base/descriptor.hpp"
+#include "base/host_resolver.hpp"
 #include "base/system_error.hpp"
 #include "runtime/io/endpoint.hpp"
 #include "runtime/io/private_file.hpp"
+#include "runtime/io/sockets.hpp"
 
 namespace lockstep {
 namespace {
 
 constexpr std::string_view local_token_prefix = "lockstep-";
 
-/// Returns the numeric endpoint at which a client on this host reaches `address`.
-io::Endpoint reachable_endpoint(const sockaddr* address, socklen_t bytes) {
-  char host[NI_MAXHOST] = {}, port[NI_MAXSERV] = {};
-  ::getnameinfo(address, bytes, host, sizeof host, port, sizeof port, NI_NUMERICHOST | NI_NUMERICSERV);
-  io::Endpoint endpoint{host, parse_decimal<std::uint16_t>(port).value_or(0)};
-  if (endpoint.host == "0.0.0.0") endpoint.host = "127.0.0.1";
-  if (endpoint.host == "::") endpoint.host = "::1";
-  return endpoint;
+bool listens_on_all_interfaces(const io::Endpoint& bound) {
+  return bound.host == "0.0.0.0" || bound.host == "::";
 }
 
-bool resolves_to(const io::Endpoint& name, const io::Endpoint& numeric) {
-  addrinfo* found = nullptr;
-  if (name.port != numeric.port || ::getaddrinfo(name.host.c_str(), nullptr, nullptr, &found) != 0) return false;
-  bool matches = false;
-  for (const addrinfo* each = found; each != nullptr; each = each->ai_next)
-    matches = matches || reachable_endpoint(each->ai_addr, each->ai_addrlen).host == numeric.host;
-  ::freeaddrinfo(found);
-  return matches;
+/// Returns true if `server` names the socket that listens at `bound` on this host.
+bool names_listener(const io::Endpoint& server, const io::Endpoint& bound) {
+  const auto matches = [&](const std::string& address) {
+    if (!listens_on_all_interfaces(bound)) return address == bound.host;
+    const bool accepts_family = bound.host == "::" || !address.contains(':');
+    return accepts_family && io::open_listener({address, 0}).has_value();  // Only a local address can be bound.
+  };
+  const HostAddresses addresses = resolve_host(server.host);
+  return server.port == bound.port && addresses && std::ranges::any_of(*addresses, matches);
 }
 
 /// Reads the first line of a file whose path is untrusted. Returns an empty line unless it is a regular file.
@@ -58,14 +53,10 @@ Result<std::string> read_untrusted_line(const std::string& path) {
 }  // namespace
 
 Result<std::string> create_local_token(const std::string& path, int listener) {
-  sockaddr_storage storage{};
-  auto* const bound = reinterpret_cast<sockaddr*>(&storage);
-  socklen_t bytes = sizeof storage;
   std::uint64_t secret[2];
-  if (::getsockname(listener, bound, &bytes) != 0 || ::getrandom(secret, sizeof secret, 0) < 0)
-    return system_failure("generate", path, errno);
+  if (::getrandom(secret, sizeof secret, 0) < 0) return system_failure("generate", path, errno);
   std::string token = fmt::format("{}{:016x}{:016x}@{}", local_token_prefix, secret[0], secret[1],
-                                  reachable_endpoint(bound, bytes).text());
+                                  io::endpoints_of(listener).local.text());
   ::unlink(path.c_str());  // On a full disk, this frees the space for the new file.
   const Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
   if (!file.is_open() || ::write(file.get(), token.data(), token.size()) != std::ssize(token))
@@ -80,9 +71,9 @@ Result<LocalToken> read_local_token(const std::string& path, const io::Endpoint&
   const auto address = parse_endpoint(text.substr(text.find('@') + 1));
   if (!text.starts_with(local_token_prefix) || !address)
     return fail(ErrorCode::usage, fmt::format("{:?} contains no token", path));
-  if (!resolves_to(server, *address))
+  if (!names_listener(server, *address))
     return fail(ErrorCode::usage, fmt::format("the token in {:?} is only for {}", path, address->text()));
-  return LocalToken{text, *address};
+  return LocalToken{text, {listens_on_all_interfaces(*address) ? "127.0.0.1" : address->host, address->port}};
 }
 
 Result<std::string> read_admin_token(const std::string& path) {

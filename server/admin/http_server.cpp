@@ -3,7 +3,7 @@
 
 #include <fcntl.h>
 #include <microhttpd.h>
-#include <netdb.h>
+#include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <sys/socket.h>
@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "base/host_limits.hpp"
+#include "runtime/io/endpoint.hpp"
 #include "runtime/io/sockets.hpp"
 
 namespace lockstep {
@@ -37,17 +38,9 @@ unsigned http_connection_limit() {
 
 /// Returns the address of a socket's peer, or an empty string if the peer is on this host.
 std::string remote_host_of(int socket) {
-  const auto host_from = [socket](auto get_name) {
-    sockaddr_storage storage{};
-    auto* const address = reinterpret_cast<sockaddr*>(&storage);
-    socklen_t bytes = sizeof storage;
-    char host[NI_MAXHOST] = "unknown";
-    if (get_name(socket, address, &bytes) == 0)
-      ::getnameinfo(address, bytes, host, sizeof host, nullptr, 0, NI_NUMERICHOST);
-    return std::string(host);
-  };
-  const std::string peer = host_from(::getpeername);
-  return peer.starts_with("127.") || peer == host_from(::getsockname) ? "" : peer;
+  const auto [local, remote] = io::endpoints_of(socket);
+  if (remote.port == 0) return "unknown";  // The connection was reset. Its request must not count as local.
+  return is_loopback(remote) || remote.host == local.host ? "" : remote.host;
 }
 
 /// Removes and returns the text up to the first `separator`, which is dropped.

@@ -92,14 +92,15 @@ def check_other_host(node, ca, token):
     assert status(port, "GET /status", source=other_host, Authorization="Bearer " + token) == 426
     for presented, expected in ((token, 200), ("", 401), (Path(work, "data/admin.token").read_text(), 401)):
         assert status(port, "GET /status", ca, other_host, Host="node.example", Authorization="Bearer " + presented) == expected
+    run(program, "snapshot", "take", f"{other_host[0]}:{port}")  # A local command may use any address of the host.
     idle = [socket.create_connection(("127.0.0.1", port), source_address=other_host) for _ in range(100)]
     assert node.status() and idle[-1].recv(1) == b""
 
 
-def remote_requests():
+def remote_requests(wildcard="0.0.0.0:0"):
     first, token = issue_certificate("first"), write_secret("token", "a" * 32)
     settings = {"admin.token_file": token, "admin.certificate": work + "/node.pem", "admin.certificate_key": work + "/node.key"}
-    with serve(program, work + "/data", settings=settings, admin="0.0.0.0:0" if is_isolated else "127.0.0.1:0") as node:
+    with serve(program, work + "/data", settings=settings, admin=wildcard if is_isolated else "127.0.0.1:0") as node:
         port = node.port("admin")
         take = (program, "snapshot", "take", f"https://127.0.0.1:{port}")
         run(*take[:-1], f"127.0.0.1:{port}")
@@ -124,8 +125,13 @@ def remote_requests():
         node.stop()
 
 
+def remote_requests_on_both_families():
+    if is_isolated and socket.has_dualstack_ipv6():
+        remote_requests("[::]:0")
+
+
 if is_isolated:
     run("ip", "link", "set", "lo", "up")
     run("ip", "address", "add", other_host[0], "dev", "lo")
 with tempfile.TemporaryDirectory() as work:
-    run_cases(local_requests, impostor_gets_no_token, remote_requests)
+    run_cases(local_requests, impostor_gets_no_token, remote_requests, remote_requests_on_both_families)

@@ -431,6 +431,9 @@ TEST_CASE("a member offers a snapshot for repair only if a majority confirmed it
     };
     CHECK(offers() == 0);
     CHECK(fixture.snapshots.needed.load() == (is_log_only ? 0 : 1));  // A log-only member takes no snapshots.
+    fixture.snapshots.needed.store(7);
+    CHECK(offers() == 0);
+    CHECK(fixture.snapshots.needed.load() == 7);  // The request for a later snapshot remains.
     fixture.writer->store_snapshots({2, 1, {}, {}});
     CHECK(fixture.wait([&] { return fixture.writer->hard_state().snapshot_index == 2; }));
     CHECK(offers() == (is_log_only ? 0 : 1));

@@ -22,6 +22,13 @@ constexpr std::uint64_t install_bytes_per_ms = 20'000;
 /// A follower that waits for a checkpoint asks the leader for one at this interval.
 constexpr std::uint64_t checkpoint_request_ms = 250;
 
+/// Requests a snapshot of batch `index` or a later one. Returns false if an earlier request already covers it.
+bool require_snapshot(SnapshotControl& control, std::uint64_t index) {
+  if (control.needed.load(std::memory_order_relaxed) >= index) return false;
+  control.needed.store(index, std::memory_order_relaxed);
+  return true;
+}
+
 struct EmptyBatchSource final : BatchSource {
   Result<BatchView> batch(consensus::Index, const consensus::Entry&) override {
     return fail(ErrorCode::incomplete, "cannot read a log batch while encoding an InstallSnapshot message");
@@ -82,7 +89,7 @@ void SnapshotTransfer::request_checkpoint() {
 void SnapshotTransfer::replace(std::uint64_t index, consensus::NodeId peer) {
   if (control_ == nullptr || !retention_.newest() || retention_.newest()->mark.index != index) return;
   receivers_[peer] = {.fetched = {index, UINT64_MAX}};
-  if (control_->needed.exchange(index + 1, std::memory_order_relaxed) > index) return;
+  if (!require_snapshot(*control_, index + 1)) return;
   log(LogLevel::warning, "cluster",
       "{}/{} is unreadable or arrived corrupt at node {}; taking a new snapshot; check both disks", parts_.directory,
       snapshot_name(index), peer);
@@ -93,7 +100,7 @@ void SnapshotTransfer::offer_to(consensus::NodeId peer) {
     EmptyBatchSource no_batches;
     parts_.peers.send({peer, consensus::InstallRequest{parts_.engine.status().term, *retention_.newest()}}, no_batches);
   } else if (control_ != nullptr && !parts_.divergence.is_fenced()) {
-    control_->needed.store(1, std::memory_order_relaxed);
+    require_snapshot(*control_, 1);
   }
 }
 

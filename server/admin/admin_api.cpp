@@ -191,7 +191,7 @@ AdminHandlers AdminApi::handlers() const {
                                                  ? mode_ == NodeMode::standalone
                                                  : member->leadership().sequencing.load(std::memory_order_relaxed));
   };
-  all.upgrade = std::bind_front(handle_upgrade_request, std::ref(upgrades_));
+  all.upgrade = std::bind_front(handle_upgrade_request, std::ref(upgrades_), std::cref(log_.clock()));
   all.actor_hashes = [data = env_.config.data](std::uint64_t after, std::uint64_t last) {
     return print_actor_hashes(read_actor_hashes(data, {after, last}));
   };

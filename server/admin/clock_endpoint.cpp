@@ -24,7 +24,7 @@ void add_clock_samples(const ClockStatus& status, std::vector<Sample>& all) {
 }
 
 std::string handle_clock_accept(ClusterClock& clock, bool leads) {
-  constexpr int max_wait_ms = 3000;
+  constexpr int max_wait_ms = 1500;  // The HTTP server closes the connection after 2 s.
   const auto reply = [](const char* outcome, const std::string& message) {
     return json_text(nlohmann::json{{"schema", "lockstep.clock.accept/1"}, {"outcome", outcome}, {"message", message}});
   };

@@ -33,10 +33,15 @@ Result<void> start_upgrade(UpgradeAgent& agent, std::map<std::string, std::strin
 
 }  // namespace
 
-std::string handle_upgrade_request(UpgradeAgent& agent, std::map<std::string, std::string> parameters) {
+std::string handle_upgrade_request(UpgradeAgent& agent, const ClusterClock& clock,
+                                   std::map<std::string, std::string> parameters) {
   nlohmann::json page{{"schema", "lockstep.upgrade.request/1"}, {"error", ""}};
   if (parameters.size() == 1 && parameters.contains("cancel"))
     agent.cancel();
+  else if (clock.status().ahead_ns > ClusterClock::tolerance_ns)
+    page["error"] =
+        "this node's clock is ahead of cluster time, and the next release could start from that clock; correct the "
+        "clock, or run `lockstep clock accept` if it is right";
   else if (const auto started = start_upgrade(agent, parameters); !started)
     page["error"] = started.error().message;
   return json_text(page);

@@ -34,6 +34,7 @@ def standalone_clock_jumps():
         set_clock(work, "+365d")
         node.wait("the jump is reported", lambda: node.metrics()["lockstep_clock_offset_seconds"] > 364 * 86400)
         assert node.metrics()["lockstep_clock_alarm"] == 1 and key_survives(node)
+        assert "clock is ahead" in node.post("/upgrade?release=2")
         assert run_json(*accept)["outcome"] == "done"
         assert not node.status()["clock"]["alarm"] and not key_survives(node)
 

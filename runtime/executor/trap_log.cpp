@@ -1,11 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/executor/trap_log.hpp"
 
-#include <pthread.h>
-
 #include <chrono>
-#include <condition_variable>
-#include <mutex>
 
 #include "base/decimal.hpp"
 #include "base/log.hpp"
@@ -79,22 +75,20 @@ std::vector<std::string> TrapLog::take_lines(std::int64_t now_ms) {
   return lines;
 }
 
+void TrapLog::log_after(std::int64_t elapsed_ms) {
+  for (const std::string& line : take_lines(now_ms_ += elapsed_ms)) log_line(LogLevel::warning, "actor", line);
+}
+
 void TrapLog::start() {
-  thread_ = std::jthread([this](const std::stop_token& stop) {
-    constexpr std::int64_t poll_ms = 200;
-    pthread_setname_np(pthread_self(), "trap-log");
-    std::int64_t now_ms = 0;
-    const auto write_after = [&](std::int64_t elapsed_ms) {
-      for (const std::string& line : take_lines(now_ms += elapsed_ms)) log_line(LogLevel::warning, "actor", line);
-    };
-    std::mutex mutex;
-    std::unique_lock lock(mutex);
-    std::condition_variable_any stopped;
-    while (!stopped.wait_for(lock, stop, std::chrono::milliseconds(poll_ms), [&] { return stop.stop_requested(); }))
-      write_after(poll_ms);
-    write_after(0);
-    write_after(group_lifetime_ms);
-  });
+  static constexpr std::chrono::milliseconds interval(200);
+  thread_.emplace("trap-log", interval, [this] { log_after(interval.count()); });
+}
+
+TrapLog::~TrapLog() {
+  if (!thread_) return;
+  thread_.reset();
+  log_after(0);
+  log_after(group_lifetime_ms);
 }
 
 }  // namespace lockstep

@@ -13,9 +13,9 @@
 #include <cstdint>
 #include <optional>
 #include <string>
-#include <thread>
 #include <vector>
 
+#include "runtime/core/periodic_thread.hpp"
 #include "runtime/executor/trap_reporter.hpp"
 
 namespace lockstep {
@@ -27,6 +27,7 @@ class TrapLog {
   static constexpr std::size_t groups_per_executor = 128;
 
   explicit TrapLog(std::uint32_t executors) : sinks_(executors) {}
+  ~TrapLog();
 
   [[nodiscard]] TrapSink& sink(std::uint32_t executor) { return sinks_[executor]; }
   /// Starts a thread that logs the results of take_lines(). The destructor logs the remaining counts and joins it.
@@ -52,8 +53,11 @@ class TrapLog {
     std::atomic<std::uint64_t> without_group{0};  // Failures that were not logged because all groups were in use.
   };
 
+  void log_after(std::int64_t elapsed_ms);
+
   std::vector<Sink> sinks_;
-  std::jthread thread_;
+  std::int64_t now_ms_ = 0;
+  std::optional<PeriodicThread> thread_;
 };
 
 }  // namespace lockstep

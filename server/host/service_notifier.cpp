@@ -8,10 +8,8 @@
 
 #include <algorithm>
 #include <chrono>
-#include <condition_variable>
 #include <cstddef>
 #include <cstdlib>
-#include <mutex>
 #include <utility>
 
 #include "base/decimal.hpp"
@@ -44,22 +42,30 @@ ServiceNotifier::ServiceNotifier(std::function<bool()> is_live)
   if (path_.empty()) return;
   if (path_[0] == '@') path_[0] = '\0';  // The abstract namespace; see unix(7).
   socket_.reset(::socket(AF_UNIX, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
-  pthread_getcpuclockid(pthread_self(), &recovery_clock_);
-  thread_ = std::jthread([this](const std::stop_token& stop) { keep_alive(stop); });
+  pthread_getcpuclockid(pthread_self(), &cpu_clock_);
+  const std::int64_t timeout_us = watchdog_timeout_us();
+  const std::chrono::milliseconds interval(timeout_us > 0 ? std::clamp<std::int64_t>(timeout_us / 4000, 1, 1000)
+                                                          : 1000);
+  thread_.emplace("sd-notify", interval, [this, timeout_us] { keep_alive(timeout_us > 0); });
 }
 
 void ServiceNotifier::recovering() {
-  is_recovering_.store(true, std::memory_order_relaxed);
+  extends_timeout_.store(true, std::memory_order_relaxed);
   send("STATUS=recovering\nEXTEND_TIMEOUT_USEC=60000000");
 }
 
 void ServiceNotifier::ready(std::string_view status) {
-  is_recovering_.store(false, std::memory_order_relaxed);
+  extends_timeout_.store(false, std::memory_order_relaxed);
   send(fmt::format("READY=1\nSTATUS={}", status));
 }
 
 void ServiceNotifier::reloading() const {
   send(fmt::format("RELOADING=1\nMONOTONIC_USEC={}", microseconds_on(CLOCK_MONOTONIC)));
+}
+
+void ServiceNotifier::stopping() {
+  extends_timeout_.store(true, std::memory_order_relaxed);
+  send("STOPPING=1\nSTATUS=stopping\nEXTEND_TIMEOUT_USEC=60000000");
 }
 
 void ServiceNotifier::send(std::string_view message) const {
@@ -70,23 +76,13 @@ void ServiceNotifier::send(std::string_view message) const {
            static_cast<socklen_t>(bytes));
 }
 
-void ServiceNotifier::keep_alive(const std::stop_token& stop) const {
-  constexpr std::int64_t second_us = 1'000'000;
-  const std::int64_t timeout_us = watchdog_timeout_us();
-  const std::chrono::microseconds interval(timeout_us > 0 ? std::clamp<std::int64_t>(timeout_us / 4, 1000, second_us)
-                                                          : second_us);
-  std::mutex mutex;
-  std::unique_lock lock(mutex);
-  std::condition_variable_any timer;
-  std::int64_t used_us = 0;
-  while (!timer.wait_for(lock, stop, interval, [&] { return stop.stop_requested(); })) {
-    if (is_recovering_.load(std::memory_order_relaxed)) {
-      const std::int64_t before_us = std::exchange(used_us, microseconds_on(recovery_clock_));
-      if (used_us == before_us) continue;
-      send("EXTEND_TIMEOUT_USEC=60000000");
-    }
-    if (timeout_us > 0 && is_live_()) send("WATCHDOG=1");
+void ServiceNotifier::keep_alive(bool has_watchdog) {
+  if (extends_timeout_.load(std::memory_order_relaxed)) {
+    const std::int64_t before_us = std::exchange(cpu_us_, microseconds_on(cpu_clock_));
+    if (cpu_us_ == before_us) return;
+    send("EXTEND_TIMEOUT_USEC=60000000");
   }
+  if (has_watchdog && is_live_()) send("WATCHDOG=1");
 }
 
 }  // namespace lockstep

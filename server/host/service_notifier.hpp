@@ -7,35 +7,39 @@
 #include <atomic>
 #include <ctime>
 #include <functional>
+#include <optional>
 #include <string>
 #include <string_view>
-#include <thread>
 
 #include "base/descriptor.hpp"
+#include "runtime/core/periodic_thread.hpp"
 
 namespace lockstep {
 
 class ServiceNotifier {
  public:
-  /// Starts a thread that resets the watchdog while `is_live` returns true. Construct on the thread that runs recovery.
+  /// Starts a thread that resets the watchdog while `is_live` returns true. Construct on the thread that opens and
+  /// stops the node.
   explicit ServiceNotifier(std::function<bool()> is_live);
 
   /// Extends the startup timeout until ready() is called, for as long as recovery keeps using the CPU.
   void recovering();
   void ready(std::string_view status);
   void reloading() const;
-  void stopping() const { send("STOPPING=1\nSTATUS=stopping"); }
+  /// Extends the stop timeout for as long as the shutdown keeps using the CPU, as it does to save a large state.
+  void stopping();
 
  private:
   void send(std::string_view message) const;
-  void keep_alive(const std::stop_token& stop) const;
+  void keep_alive(bool has_watchdog);
 
   std::function<bool()> is_live_;
   std::string path_;
   Descriptor socket_;
-  clockid_t recovery_clock_{};
-  std::atomic<bool> is_recovering_{true};  // Relaxed: the flag publishes no data.
-  std::jthread thread_;
+  clockid_t cpu_clock_{};                    // CPU time of the thread that opens and stops the node.
+  std::int64_t cpu_us_ = 0;                  // The last reading of cpu_clock_. Only thread_ uses it.
+  std::atomic<bool> extends_timeout_{true};  // Relaxed: the flag publishes no data.
+  std::optional<PeriodicThread> thread_;
 };
 
 }  // namespace lockstep

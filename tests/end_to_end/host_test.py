@@ -157,7 +157,7 @@ def systemd():
                 reload(node)
                 expect("RELOADING=1\nMONOTONIC_USEC=", "READY=1")
                 node.stop()
-                expect("STOPPING=1")
+                expect("STOPPING=1\nSTATUS=stopping\nEXTEND_TIMEOUT_USEC=")
 
 
 with tempfile.TemporaryDirectory() as work:

@@ -34,25 +34,21 @@ class BlockingDisk final : public PosixFiles {
 
 }  // namespace
 
-DiskThreads::DiskThreads(std::string name, unsigned threads, std::function<void()> notify)
-    : name_(std::move(name)), thread_count_(threads), notify_(std::move(notify)) {
-  start();  // A host that cannot provide the threads must fail at startup, not during a write.
-}
-
-DiskThreads::~DiskThreads() {
-  for (std::jthread& thread : threads_) thread.request_stop();
-}
-
-void DiskThreads::start() {
+DiskThreads::DiskThreads(const std::string& name, unsigned threads, std::function<void()> notify)
+    : notify_(std::move(notify)) {
   // Block all signals while starting the workers. They inherit the mask, so they never receive a signal.
   sigset_t all, before;
   sigfillset(&all);
   pthread_sigmask(SIG_SETMASK, &all, &before);
-  for (unsigned i = 0; i < thread_count_; ++i) {
+  for (unsigned i = 0; i < threads; ++i) {
     threads_.emplace_back([this](const std::stop_token& stop) { run(stop); });
-    pthread_setname_np(threads_.back().native_handle(), name_.c_str());
+    pthread_setname_np(threads_.back().native_handle(), name.c_str());
   }
   pthread_sigmask(SIG_SETMASK, &before, nullptr);
+}
+
+DiskThreads::~DiskThreads() {
+  for (std::jthread& thread : threads_) thread.request_stop();
 }
 
 void DiskThreads::submit(std::function<std::int64_t()> job, std::uint64_t token) {

@@ -20,8 +20,9 @@ namespace lockstep::io {
 
 class DiskThreads {
  public:
+  /// Starts all threads, so that a host that lacks threads fails at startup and not during a write.
   /// `notify` runs on a worker thread after each job.
-  DiskThreads(std::string name, unsigned threads, std::function<void()> notify);
+  DiskThreads(const std::string& name, unsigned threads, std::function<void()> notify);
   ~DiskThreads();
   DiskThreads(const DiskThreads&) = delete;
   DiskThreads& operator=(const DiskThreads&) = delete;
@@ -36,11 +37,8 @@ class DiskThreads {
     std::uint64_t token = 0;
   };
 
-  void start();
   void run(const std::stop_token& stop);
 
-  const std::string name_;
-  const unsigned thread_count_;
   const std::function<void()> notify_;
 
   std::mutex mutex_;

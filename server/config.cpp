@@ -385,6 +385,7 @@ Result<void> validate(const NodeConfig& config) {
   if (config.data.empty()) return reject("no data directory; specify one with --data DIR");
   LOCKSTEP_TRY(parse_endpoint(config.listen));
   if (!config.resp.empty()) LOCKSTEP_TRY(parse_endpoint(config.resp));
+  if (!config.advertise_resp.empty()) LOCKSTEP_TRY(parse_endpoint(config.advertise_resp));
   LOCKSTEP_TRY(validate_admin(config));
   if (!std::has_single_bit(config.batch_slabs))
     return reject(fmt::format("[batches] slabs is {}; it must be a power of two", config.batch_slabs));

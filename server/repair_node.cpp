@@ -109,7 +109,8 @@ AdminHandlers RepairNode::admin_handlers() const {
 std::vector<Sample> RepairNode::samples() const {
   const cluster::RepairProgress progress = repair_.progress();
   const std::uint64_t missing = progress.last < progress.first ? 0 : progress.last - progress.first + 1;
-  return {{Sample::Kind::gauge,
+  return {{Sample::Kind::gauge, "lockstep_ready", "1 if the node is making progress and can serve clients.", 0, {}},
+          {Sample::Kind::gauge,
            "lockstep_repairing",
            "Journal gaps being repaired from peers. The node serves no clients during repair.",
            static_cast<double>(progress.gaps),
@@ -134,6 +135,9 @@ std::string RepairNode::status() const {
                       {"incarnation", identity_.incarnation},
                       {"io", env_.reactor().backend()},
                       {"failed", failed()},
+                      {"live", health().is_live()},
+                      {"ready", false},
+                      {"not_ready", health().not_ready},
                       {"cluster",
                        {{"node", config_.cluster_node},
                         {"name", config_.cluster_name},

@@ -34,7 +34,7 @@ struct AdminHandlers {
   ClusterHandler cluster = {};                        ///< Serves /cluster. If empty, /cluster returns 404.
   /// Serves /hash/actors?after=BATCH&last=BATCH.
   std::function<std::string(std::uint64_t after, std::uint64_t last)> actor_hashes = {};
-  std::function<Health()> health = [] { return Health{}; };                     ///< Serves /livez and /readyz.
+  std::function<Health()> health = {};                                          ///< Serves /livez and /readyz.
   std::function<std::string()> accept_clock = {};                               ///< Serves POST /clock/accept.
   std::function<std::string(std::map<std::string, std::string>)> upgrade = {};  ///< Serves POST /upgrade.
 };

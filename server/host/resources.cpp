@@ -116,6 +116,9 @@ Result<void> fit_to_host(NodeConfig& config, const HostLimits& host) {
         ErrorCode::usage,
         fmt::format("a node needs at least {} MiB of memory; raise the cgroup's memory limit, ulimit -v or ulimit -d",
                     min_memory_bytes >> 20));
+  if (rlimit cpu{}; ::getrlimit(RLIMIT_CPU, &cpu) == 0 && cpu.rlim_cur != RLIM_INFINITY)
+    log(LogLevel::warning, "host", "the kernel will kill this node after {} s of CPU time; remove ulimit -t",
+        cpu.rlim_cur);
   LOCKSTEP_TRY(fit_open_files(config, host.open_files));
   LOCKSTEP_TRY(fit_file_size(config, host.file_bytes));
   if (config.cluster_node != 0)

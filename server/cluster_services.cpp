@@ -59,7 +59,7 @@ Result<io::Endpoint> listen_as_advertised(PeerMesh& mesh, const io::Endpoint& ad
     if (bound || bound.error().code != ErrorCode::usage) return bound;
   }
   log(LogLevel::warning, "cluster",
-      "{} is not an address of this host; listening for peers on all interfaces, set [cluster] listen to choose one",
+      "{} is not an address of this host; listening for peers on all interfaces; set [cluster] listen to choose one",
       advertised.text());
   auto bound = mesh.listen({"::", advertised.port});
   return bound ? bound : mesh.listen({"0.0.0.0", advertised.port});

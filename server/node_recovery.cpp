@@ -42,7 +42,8 @@ Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env, 
   auto start = releases.choose_start();
   const auto state = LOCKSTEP_TRY(load_hard_state(env.disk(), env.config.data));
   if (!start && start.error().code == ErrorCode::corrupt && env.is_member() && state.oldest_segment_id != 1) {
-    log(LogLevel::warning, "snapshot", "fetching a snapshot from a peer; if no other member is running: {}",
+    log(LogLevel::warning, "snapshot",
+        "fetching a snapshot from a peer; act on the following error only if no peer can send one: {}",
         start.error().message);
     return std::nullopt;
   }

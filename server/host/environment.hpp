@@ -10,7 +10,7 @@ namespace lockstep {
 /// Applies the environment to `config`. An error names the variable with the invalid value.
 [[nodiscard]] Result<void> apply_environment(NodeConfig& config);
 
-/// Logs a warning for each variable that resembles a setting but is none.
+/// Logs a warning for each variable that looks like a misspelt setting.
 void warn_of_unknown_variables();
 
 }  // namespace lockstep

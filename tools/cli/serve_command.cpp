@@ -357,7 +357,7 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   setting("--releases", "node.releases", "Directory with an executable NAME-N for each release N");
   setting("--listen", "node.listen",
           "HOST:PORT for the native protocol (default 127.0.0.1:7070; port 0 picks a free port)");
-  setting("--resp", "node.resp", "HOST:PORT for the Redis protocol (RESP2)");
+  setting("--resp", "node.resp", "HOST:PORT for the Redis protocol");
   setting("--admin", "node.admin", "HOST:PORT for the admin HTTP server (default 127.0.0.1:0)");
   setting("--monitoring", "node.monitoring", "HOST:PORT that serves only /metrics, /livez and /readyz");
   setting("--log-level", "log.level", "Lowest level to log: debug, info (default), warning or error");

@@ -48,7 +48,8 @@ void LossDetector::check_own_log() {
   parts_.engine.start_recovery();
 }
 
-/// Requests a write at once if it would reveal the loss of a whole directory, or of any batch of a member that is down.
+/// The indexes are normally written every 10 s. They are written at once for a disconnected peer, whose directory may
+/// be replaced, for a peer that has no stored index yet, and after this member has lost batches.
 void LossDetector::store() {
   constexpr std::uint64_t interval_ms = 10'000;
   const AcknowledgedIndexes& stored = parts_.writer.hard_state().acknowledged;

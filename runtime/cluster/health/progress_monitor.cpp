@@ -94,7 +94,8 @@ std::vector<consensus::NodeId> ProgressMonitor::working_followers() const {
   return working;
 }
 
-/// Returns the much faster voters that can lead. Returns none if the much faster voters are not a quorum.
+/// Returns the voters that can lead and are four times as fast as this leader, whose last sync or batch took `own_ms`.
+/// Returns none unless a quorum is that fast.
 std::vector<consensus::NodeId> ProgressMonitor::faster_candidates(std::uint64_t own_ms) const {
   if (parts_.engine.status().role != consensus::Role::leader || own_ms <= options_.election_ms / 4) return {};
   std::vector<consensus::NodeId> faster = working_followers();

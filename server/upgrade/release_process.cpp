@@ -2,6 +2,7 @@
 #include "server/upgrade/release_process.hpp"
 
 #include <fmt/format.h>
+#include <sched.h>
 #include <spawn.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
@@ -26,6 +27,15 @@ constexpr int migration_report_descriptor = 3;
 constexpr int migration_state_descriptor = 4;
 
 }  // namespace
+
+std::future<Result<UpgradeMessage>> ReleaseProcess::start(Job job) {
+  return std::async(std::launch::async, [work = std::move(job)]() mutable {
+    // The caller may be pinned to one CPU. Give this thread and the child process the CPUs of the main thread.
+    if (cpu_set_t cpus; ::sched_getaffinity(::getpid(), sizeof cpus, &cpus) == 0)
+      ::sched_setaffinity(0, sizeof cpus, &cpus);
+    return work();
+  });
+}
 
 Result<UpgradeMessage> ReleaseProcess::migrate(const MigrationTask& task) {
   if (!executable_) executable_ = LOCKSTEP_TRY(ReleaseExecutable::find(directory_, task.release));

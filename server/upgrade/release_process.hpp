@@ -21,9 +21,7 @@ class ReleaseProcess final : public NextRelease {
  public:
   explicit ReleaseProcess(std::string releases_directory) : directory_(std::move(releases_directory)) {}
 
-  [[nodiscard]] std::future<Result<UpgradeMessage>> start(Job job) override {
-    return std::async(std::launch::async, std::move(job));
-  }
+  [[nodiscard]] std::future<Result<UpgradeMessage>> start(Job job) override;
   [[nodiscard]] Result<UpgradeMessage> migrate(const MigrationTask& task) override;
   void cancel() override { is_cancelled_.store(true, std::memory_order_relaxed); }
 

@@ -42,7 +42,7 @@ void add_remedy(LogLine& line, std::string_view limit) {
   const auto* const remedy = std::ranges::find(limit_remedies, limit, &LimitRemedy::limit);
   if (remedy == std::end(limit_remedies)) return;
   line.add("; {}", remedy->action);
-  if (remedy->is_genesis_key) line.add(", or raise [genesis] {} for a new data directory", limit);
+  if (remedy->is_genesis_key) line.add(", or raise [genesis] {} in an upgrade", limit);
 }
 
 }  // namespace

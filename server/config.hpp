@@ -4,7 +4,7 @@
 /// Settings and defaults for `serve`. The key table in config.cpp describes each setting.
 ///
 /// Settings that affect actor state are under [genesis]. Only an upgrade can change them. They are stored in the
-/// first journal record. An upgrade can change them.
+/// first journal record.
 
 #include <cstdint>
 #include <functional>

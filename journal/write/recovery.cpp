@@ -261,7 +261,7 @@ Result<void> Recovery::verify() {
   LOCKSTEP_TRY(check_identity());
   LOCKSTEP_TRY(load_durable_positions());
   LOCKSTEP_TRY(list_segments());
-  LOCKSTEP_TRY(sync_segments());
+  if (!options_.is_handover) LOCKSTEP_TRY(sync_segments());
   LOCKSTEP_TRY(find_last_used());
   LOCKSTEP_TRY(check_headers());
   check_ids();

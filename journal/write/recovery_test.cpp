@@ -125,6 +125,37 @@ TEST_CASE("a killed process's journal recovers automatically and repeatedly") {
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 40);
 }
 
+TEST_CASE("a handover skips old segments, and its writer prepares one small segment before it appends") {
+  MemoryDisk disk(1);
+  std::vector<BatchHeader> history;
+  for (int segment = 1; segment <= 4; ++segment) {
+    const auto run = must(JournalRun::start(disk, directory, history));
+    REQUIRE(run->append_durable(5));
+    REQUIRE(run->writer().close({}));
+  }
+  disk.flip_bit(segment_path(1), 8 * 4 * disk_block_bytes);
+  REQUIRE_FALSE(recover(disk, {.directory = directory}));
+  auto recovered = must(recover(disk, {.directory = directory, .is_handover = true}));
+  CHECK(recovered.position.index == 20);
+  CHECK(recovered.segments.at(1).first_index == 6);
+
+  JournalOptions options = small_journal;
+  options.segment_bytes = 4 * min_segment_bytes;
+  BatchMaker maker(1, recovered.position, 0);
+  const auto writer = must(JournalWriter::open(disk, std::move(recovered), options, {}));
+  for (int i = 0; i < 20; ++i) writer->poll(0);
+  CHECK(writer->hard_state().newest_segment_id == 5);
+  CHECK(disk.bytes(segment_path(5)).size() < options.segment_bytes);
+  for (int batches = 0; batches < 200; ++batches) {
+    const OwnedBatch batch = maker.make({8000});
+    REQUIRE(writer->can_append());
+    writer->append(batch.view());
+    for (int i = 0; i < 20; ++i) writer->poll(0);
+  }
+  CHECK(writer->durable_index() == 220);
+  CHECK(disk.bytes(segment_path(6)).size() == options.segment_bytes);
+}
+
 TEST_CASE("T11, T18, T19: a bit flip in acknowledged data fails recovery, identifies the file and changes nothing") {
   std::mt19937_64 random(5);
   for (int sample = 0; sample < 600; ++sample) {

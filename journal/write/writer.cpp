@@ -341,8 +341,18 @@ int JournalWriter::mark_when_idle(std::int64_t now_ns) {
   return 1;
 }
 
+std::size_t JournalWriter::wanted_segments() const {
+  if (closing_) return held_ || truncate_target_ ? 1 : 0;
+  // A vote cannot be stored during a preallocation. After an upgrade, the election and the first replies go first.
+  constexpr std::uint64_t first_writes_bytes = 128U << 10U;
+  if (stage_ == Stage::open && segment_.header.segment_id == small_segment_id_ && offset_ < first_writes_bytes &&
+      fits(block_total_bytes(options_.max_batch_bytes)))
+    return 0;
+  return options_.preallocated_segments;
+}
+
 int JournalWriter::preallocate_segment(std::int64_t now_ns) {
-  const std::size_t wanted = closing_ ? (held_ || truncate_target_ ? 1 : 0) : options_.preallocated_segments;
+  const std::size_t wanted = wanted_segments();
   if (failure_ || background_running_ || preallocated_.size() >= wanted || now_ns < preallocate_after_ns_) return 0;
   background_running_ = true;
   preallocation_error_.reset();
@@ -444,7 +454,7 @@ void JournalWriter::finish_maintenance() {
 
 std::int64_t JournalWriter::deadline_ns() const {
   std::int64_t deadline = needs_mark() ? idle_since_ns_ + options_.mark_after_ns : INT64_MAX;
-  if (!failure_ && !background_running_ && preallocated_.size() < options_.preallocated_segments)
+  if (!failure_ && !background_running_ && preallocated_.size() < wanted_segments())
     deadline = std::min(deadline, preallocate_after_ns_);
   return deadline;
 }

@@ -170,6 +170,7 @@ class JournalWriter {
   void finish_preallocation(std::int64_t now_ns);
   int sync_written(std::int64_t now_ns);
   int roll();
+  [[nodiscard]] std::size_t wanted_segments() const;
   int preallocate_segment(std::int64_t now_ns);
   int start_maintenance();
   int truncate();

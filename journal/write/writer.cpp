@@ -254,8 +254,8 @@ int JournalWriter::poll(std::int64_t now_ns) {
   submit_held();
   done += sync_written(now_ns);
   done += mark_when_idle(now_ns);
+  done += start_maintenance();  // Runs first, so that a vote does not wait for another segment to be zeroed.
   done += preallocate_segment(now_ns);
-  done += start_maintenance();
   return done;
 }
 

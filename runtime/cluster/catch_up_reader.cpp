@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <cstdint>
 #include <utility>
 
@@ -13,7 +14,7 @@ namespace lockstep::cluster {
 namespace {
 
 /// Bytes scanned per step when seeking a batch for a peer. A slow disk reads this well within an election timeout.
-constexpr std::uint64_t seek_step_bytes = 8U << 20U;
+constexpr std::uint64_t seek_step_bytes = 1U << 20U;
 
 }  // namespace
 
@@ -28,33 +29,55 @@ Result<BatchView> CatchUpReader::batch(consensus::Index index, const consensus::
   const std::uint64_t end = parts_.sequencer.end().index;
   // Use the in-memory copy only if its buffer still holds this batch. A newer batch may have overwritten it.
   if (index <= end && index + parts_.pool.slabs() > end + 1 && parts_.pool.header(index).index == index) {
+    std::erase_if(cursors_, [&](const auto& each) {
+      return each.first == serving_ && each.second.reader.next_index() + parts_.pool.slabs() < index;
+    });
     const BatchView found = parts_.pool.view(index);
     return matches(found) ? Result<BatchView>(found) : missing();
   }
-  auto reader = readers_.find(serving_);
-  if (reader == readers_.end() || reader->second.next_index() != index) {
-    auto begun = JournalReader::begin(parts_.disk, parts_.directory, index);
-    if (!begun) parts_.repair.note_read_error(begun.error());
-    if (!begun) return std::unexpected(begun.error());
-    reader = readers_.insert_or_assign(serving_, std::move(*begun)).first;
+  Cursor& cursor = *LOCKSTEP_TRY(cursor_near(index));
+  if (cursor.is_seeking) return missing();  // The Raft engine will retry the request.
+  if (const Copy* const copy = read(cursor, index); copy != nullptr && copy->term == entry.term) {
+    if (const BatchView found{&copy->header, copy->payload}; matches(found)) return found;
   }
-  if (!reader->second.pass(seek_step_bytes).value_or(true)) {
-    seeking_.insert(serving_);
-    return missing();  // The Raft engine will retry the request.
-  }
-  const auto found = reader->second.next();
-  if (!found) parts_.repair.note_read_error(found.error());
-  if (found && *found && reader->second.term() == entry.term && matches(**found)) return **found;
-  readers_.erase(reader);
+  cursors_.erase(serving_);
   return missing();
 }
 
+/// Returns the recipient's cursor. Starts a new seek unless the cursor holds batch `index` or is shortly before it.
+Result<CatchUpReader::Cursor*> CatchUpReader::cursor_near(consensus::Index index) {
+  if (const auto found = cursors_.find(serving_); found != cursors_.end()) {
+    const consensus::Index next = found->second.reader.next_index();
+    if (index + found->second.recent.size() >= next && index <= next + parts_.pool.slabs()) return &found->second;
+  }
+  auto reader = JournalReader::begin(parts_.disk, parts_.directory, index);
+  if (!reader) parts_.repair.note_read_error(reader.error());
+  if (!reader) return std::unexpected(reader.error());
+  const bool is_seeking = !reader->pass(seek_step_bytes).value_or(true);
+  return &cursors_.insert_or_assign(serving_, Cursor{std::move(*reader), is_seeking}).first->second;
+}
+
+/// Reads up to batch `index` and returns its copy, or null if the journal cannot supply it.
+const CatchUpReader::Copy* CatchUpReader::read(Cursor& cursor, consensus::Index index) {
+  while (cursor.reader.next_index() <= index) {
+    const auto found = cursor.reader.next();
+    if (!found) parts_.repair.note_read_error(found.error());
+    if (!found || !*found) return nullptr;
+    if (cursor.recent.size() > parts_.pool.slabs()) cursor.recent.pop_front();
+    const BatchView& next = **found;
+    cursor.recent.push_back({*next.header, cursor.reader.term(), {next.payload.begin(), next.payload.end()}});
+  }
+  const auto copy = std::ranges::find(cursor.recent, index, [](const Copy& each) { return each.header.index; });
+  return copy == cursor.recent.end() ? nullptr : &*copy;
+}
+
 int CatchUpReader::advance() {
-  const auto done = static_cast<int>(seeking_.size());
-  std::erase_if(seeking_, [&](consensus::NodeId peer) {
-    const auto reader = readers_.find(peer);
-    return reader == readers_.end() || reader->second.pass(seek_step_bytes).value_or(true);
-  });
+  int done = 0;
+  for (auto& [peer, cursor] : cursors_) {
+    if (!cursor.is_seeking) continue;
+    cursor.is_seeking = !cursor.reader.pass(seek_step_bytes).value_or(true);
+    ++done;
+  }
   return done;
 }
 

@@ -3,10 +3,14 @@
 
 /// CatchUpReader supplies the batches of outgoing append requests. Recent batches come from memory. Older ones come
 /// from the journal, through one reader per lagging peer. Reads are blocking. Runs on the replicator's thread.
+///
+/// A follower drops the batches for which it has no buffer, and Raft sends them again. Seeking back would reread the
+/// segment from its start, so each reader keeps copies of the batches that can be in flight.
 
+#include <deque>
 #include <map>
-#include <set>
 #include <string>
+#include <vector>
 
 #include "journal/disk/disk.hpp"
 #include "journal/read/reader.hpp"
@@ -38,12 +42,24 @@ class CatchUpReader final : private BatchSource {
   int advance();
 
  private:
+  struct Copy {
+    BatchHeader header;
+    consensus::Term term = 0;
+    std::vector<std::byte> payload;
+  };
+  struct Cursor {
+    JournalReader reader;
+    bool is_seeking = false;
+    std::deque<Copy> recent = {};  ///< The batches directly before reader.next_index().
+  };
+
+  [[nodiscard]] Result<Cursor*> cursor_near(consensus::Index index);
+  [[nodiscard]] const Copy* read(Cursor& cursor, consensus::Index index);
   [[nodiscard]] Result<BatchView> batch(consensus::Index index, const consensus::Entry& entry) override;
 
   Parts parts_;
-  std::map<consensus::NodeId, JournalReader> readers_;  ///< One reader per peer that needs batches from disk.
-  std::set<consensus::NodeId> seeking_;                 ///< Peers whose reader is still seeking.
-  consensus::NodeId serving_ = 0;                       ///< Recipient of the message being encoded.
+  std::map<consensus::NodeId, Cursor> cursors_;  ///< One for each peer that needs batches from disk.
+  consensus::NodeId serving_ = 0;                ///< Recipient of the message being encoded.
 };
 
 }  // namespace lockstep::cluster

@@ -25,7 +25,7 @@ void SnapshotFetch::stop() {
 void SnapshotFetch::offer(consensus::NodeId peer, consensus::InstallRequest request, std::int64_t now_ns) {
   const auto manifest = decode_manifest(request.snapshot.manifest);
   if (!manifest || stage_ == Stage::whole) return;
-  if (std::pair(peer, manifest->index) == failed_ && now_ns < moved_ns_ + give_up_ns) return;
+  if (failed_[peer] == manifest->index && now_ns < moved_ns_ + give_up_ns) return;
   Offer made{peer, peer, std::move(request), *manifest};
   if (offer_ && offer_->manifest == made.manifest) {
     offer_ = std::move(made);  // The same snapshot was offered again. Continue downloading it, from this peer.
@@ -138,7 +138,7 @@ std::string SnapshotFetch::fault_of(const SnapshotReader& snapshot) const {
 void SnapshotFetch::reject(const std::string& why) {
   log(LogLevel::warning, "cluster", "discarding the snapshot of batch {} from node {}: {}", offer_->manifest.index,
       offer_->peer, why);
-  failed_ = {offer_->peer, offer_->manifest.index};
+  failed_[offer_->peer] = offer_->manifest.index;
   begin_newer();
 }
 

@@ -13,6 +13,7 @@
 /// Runs on the thread that owns the Disk.
 
 #include <functional>
+#include <map>
 #include <optional>
 #include <string>
 #include <utility>
@@ -83,8 +84,8 @@ class SnapshotFetch {
   Stage stage_ = Stage::idle;
   std::optional<Offer> offer_;  ///< The current download.
   std::optional<Offer> newer_;
-  /// Sender and batch index of the last failed download. The same offer is ignored for give_up_ns.
-  std::pair<consensus::NodeId, std::uint64_t> failed_;
+  /// Batch index of each peer's last failed download. The same offer is ignored for give_up_ns.
+  std::map<consensus::NodeId, std::uint64_t> failed_;
   OwnedFile file_;
   std::uint64_t have_ = 0;
   std::uint64_t asked_ = 0;

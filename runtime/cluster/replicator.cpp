@@ -273,6 +273,8 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   const consensus::Index index = sequencer.end().index + 1;
   if (!state_.is_working() || parts_.engine.status().last_index + 1 != index || !parts_.pool.can_open(index))
     return std::nullopt;
+  // Leave a quarter of the batch buffers for the barriers of future leaders, as the sequencer does.
+  if (index > parts_.pool.committed().read() + parts_.pool.slabs() - parts_.pool.slabs() / 4) return std::nullopt;
   const auto given = parts_.engine.change_membership(state_.now_ms(), members, update_);
   if (!given) {
     // If a learner cannot be promoted because it is disconnected, say so. Raft's own error says only that it lags.

@@ -39,6 +39,19 @@ struct Account {
   void on(const Pass&, Query&) const {}
 };
 
+/// Has replaced the message Do by one with another name and other fields.
+struct AccountWithoutDo {
+  static constexpr auto name = "account";
+  using Accepts = lockstep::Accepts<Pass, Alarm>;
+  using Retires = lockstep::Retires<"lockstep.testing.Do">;
+  using Schema = OrderBinarySchema;
+
+  Original fields;
+
+  void on(const Pass& m, Context&) { fields.balance += m.a(); }
+  void on(const Alarm&, Query&) const {}
+};
+
 /// The directory of a node that has acknowledged a balance of 300 and then shut down.
 struct StoppedNode {
   const Application& original = application<Account<Original>>();
@@ -74,10 +87,10 @@ struct StoppedNode {
 };
 
 TEST_CASE_FIXTURE(StoppedNode, "common changes keep the balance through an upgrade") {
-  for (const Application* changed :
-       {&swapped, &application<Account<Extended>>(), &application<Account<Original, 0>>(),
-        &application<Account<Original, 1, 32>>(), &application<Account<Original, 1, 16, Accepts<Alarm, Do>>>(),
-        &application<Account<Original, 1, 16, Accepts<Do, Alarm, Pass>>>()}) {
+  for (const Application* changed : {&swapped, &application<AccountWithoutDo>(), &application<Account<Extended>>(),
+                                     &application<Account<Original, 0>>(), &application<Account<Original, 1, 32>>(),
+                                     &application<Account<Original, 1, 16, Accepts<Alarm, Do>>>(),
+                                     &application<Account<Original, 1, 16, Accepts<Do, Alarm, Pass>>>()}) {
     MemoryDisk copy = disk.copy();
     CHECK(upgrade_offline(copy, config, *changed, {}).value().activation.to.release == 2);
     CHECK(balance(copy, *changed) == 300);

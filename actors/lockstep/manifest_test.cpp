@@ -128,7 +128,9 @@ TEST_CASE("an upgrade accepts only the schema changes that keep old messages rea
   CHECK(accepts("s:[S]", "s:[S] (deprecated)"));
   CHECK(accepts("x, y", "x, y, z"));
   CHECK(accepts("{ T }", "{ T, Do }"));
+  CHECK(accepts("Do { what:string; n:long", "DoV2 { what:string; n:double"));
   CHECK(!accepts("n:long", "n:double"));
+  CHECK(!accepts("n:long; e:E; u:U;", "old_n:long (deprecated); e:E; u:U; n:double;"));
   CHECK(!accepts("n:long", "n:long = 5"));
   CHECK(!accepts("s:[S];", ""));
   CHECK(!accepts("u:U;", "u:U; more:string (required);"));
@@ -156,6 +158,20 @@ TEST_CASE("an upgrade drops an actor type or a client message only if it is reti
   CHECK(plan_upgrade(old, application<Other>().as_release(2, {"wallet"})).is_compatible());
   CHECK(plan_upgrade(old, application<Wallet<Original, Accepts<Bump>>>()).problems.at(0).contains("no longer send"));
   CHECK(plan_upgrade(old, application<RetiresCount>()).is_compatible());
+}
+
+TEST_CASE("the refusal of a changed message field explains how to replace the message") {
+  const Manifest old = manifest_of<Wallet<Original>>({"namespace lockstep.testing; table Count { n:long; }"});
+  const auto problems = [&](const std::string& table) {
+    const std::vector<ActorType> actors{actor_type<RetiresCount>};
+    return plan_upgrade(old, Application(actors, compile({"namespace lockstep.testing; " + table}))).problems;
+  };
+  CHECK(
+      problems("table Count { n:double; }")
+          .at(0)
+          .ends_with(
+              "to CountV2, and add `using Retires = lockstep::Retires<\"lockstep.testing.Count\">;` to actor wallet"));
+  CHECK(problems("table CountV2 { n:double; }").empty());
 }
 
 TEST_CASE("an upgrade neither skips a release nor returns to an earlier one") {

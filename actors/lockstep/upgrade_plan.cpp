@@ -123,18 +123,32 @@ class UpgradePlanner {
     return has_grown;
   }
 
+  /// A message is identified by the hash of its name, so a renamed type never reads the bytes of the old one.
+  [[nodiscard]] std::string replacement_advice(const std::string& type) const {
+    std::string advice = fmt::format("rename the type in the schema, for example to {}V{}",
+                                     type.substr(type.rfind('.') + 1), plan_.from + 1);
+    for (const auto& [actor, state] : old_.states()) {
+      const auto use = before_.find(fmt::format("actor {}: message {}", actor, type));
+      if (use != before_.end() && use->second.starts_with("Accepts"))
+        advice += fmt::format(", and add `using Retires = lockstep::Retires<\"{}\">;` to actor {}", type, actor);
+    }
+    return advice;
+  }
+
   void check_schema_type(const std::string& type, const std::string& kind) {
     if (const std::string& now = after_.at("type " + type); now != kind)
-      return refuse("type {} cannot change from '{}' to '{}'; add a new type instead", type, kind, now);
+      return refuse("type {} cannot change from '{}' to '{}'; {}", type, kind, now, replacement_advice(type));
     const Manifest::Properties old_members = schema_members(before_, type);
     const Manifest::Properties members = schema_members(after_, type);
     const auto has_definition = [](const Manifest::Properties& all, const std::string& value) {
       return std::ranges::count(all, value, &Manifest::Properties::value_type::second) != 0;
     };
     // Names are not encoded, so a member may be renamed. Its old name may be reused only for an appended field of
-    // another type, because a member that was inserted or reordered by mistake looks like a rename.
+    // another type, because a member that was inserted or reordered by mistake looks like a rename. The old field must
+    // not be deprecated, or the handler would read the new field's default in place of an old value.
+    const Manifest::Properties declared = properties_under(after_, "type " + type + ": ");
     const auto is_replacement = [&](const std::string& was, const std::string& is) {
-      return kind == "table" && has_definition(members, was) && !has_definition(old_members, is) &&
+      return kind == "table" && has_definition(declared, was) && !has_definition(old_members, is) &&
              was.substr(0, was.find(',')) != is.substr(0, is.find(','));
     };
     for (const auto& [name, value] : old_members) {
@@ -145,9 +159,10 @@ class UpgradePlanner {
                  kind == "table" ? ", or mark it as deprecated" : "");
       } else if (now->second != value && !is_replacement(value, now->second)) {
         refuse(
-            "type {}: {} changed from '{}' to '{}', so old clients and stored messages would be misread; keep the old "
-            "definition, and append a new one under another name",
-            type, name, value, now->second);
+            "type {}: {} changed from '{}' to '{}', so old clients and stored messages would be misread. To keep "
+            "serving old clients, restore it and append a new one under another name. To reject old clients instead, "
+            "{}",
+            type, name, value, now->second, replacement_advice(type));
       }
     }
     for (const auto& [name, value] : members) {

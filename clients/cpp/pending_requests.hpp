@@ -56,6 +56,10 @@ class PendingRequests {
     const std::size_t index = index_of(number);
     return index != entries_.size() && entries_[index].header.request == number && !entries_[index].erased;
   }
+  /// Returns true if `number` is pending and is not a query.
+  [[nodiscard]] bool is_request(std::uint64_t number) const {
+    return contains(number) && at(number).header.kind == wire::FrameKind::request;
+  }
   [[nodiscard]] bool empty() const { return size_ == 0; }
   [[nodiscard]] std::size_t size() const { return size_; }
   [[nodiscard]] std::size_t stored_bytes() const { return payloads_.size(); }

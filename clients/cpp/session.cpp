@@ -44,6 +44,10 @@ ClientError Response::to_error() const {
                       "session expired before the reply arrived; the request may or may not have executed");
   if (error.code == WireError{}) return make_error(ClientError::Kind::closed, "node sent a malformed error frame");
   ClientError result{.kind = kind_of(error.code), .code = error.code, .message = std::string(text)};
+  if (spans_upgrade && result.kind == ClientError::Kind::rejected) {
+    result.kind = ClientError::Kind::unknown;
+    result.message += "; the request may have executed before the node was upgraded";
+  }
   if (wire::reports_trap(error.code)) {
     result.trap = static_cast<TrapKind>(error.detail);
     result.message += fmt::format(" (trap {}: {})", trap_name(result.trap), trap_text(result.trap));
@@ -78,6 +82,7 @@ std::optional<Response> Session::next_response() {
     if (header.kind == FrameKind::reply || (header.kind == FrameKind::error && header.request != 0)) {
       search_.on_reply();
       Response response = decode_response(*frame);
+      response.spans_upgrade = header.request < first_request_of_release_ && pending_.is_request(header.request);
       response.was_pending = pending_.erase(header.request);
       return response;
     }
@@ -155,10 +160,12 @@ void Session::on_control_frame(const Frame& frame) {
 
 void Session::on_hello_ok(std::span<const std::byte> payload) {
   if (state_ == State::ready) return;
+  const std::uint64_t previous_schema = node_.schema_id;
   if (payload.size() >= sizeof node_) std::memcpy(&node_, payload.data(), sizeof node_);
   if (payload.size() < sizeof node_ || node_.magic != wire::protocol_magic)
     return end_connection(State::failed, make_error(ClientError::Kind::unreachable, "server is not a lockstep node"));
   id_ = node_.session;
+  if (node_.schema_id != previous_schema) first_request_of_release_ = pending_.next_number();
   if (node_.release < min_release_)  // The error is not final, because only this member may be behind.
     return on_disconnected("the node runs release " + std::to_string(node_.release) +
                            ", but this client needs release " + std::to_string(min_release_) +

@@ -46,6 +46,7 @@ struct Response {
   std::span<const std::byte> payload = {};  ///< May be unaligned.
   wire::ErrorBody error = {};
   std::string_view text = {};  ///< Error message.
+  bool spans_upgrade = false;  ///< True for a request that was first sent to another release.
 
   /// Converts an `error` or `expired` response to a ClientError.
   [[nodiscard]] ClientError to_error() const;
@@ -126,6 +127,7 @@ class Session {
   std::vector<std::uint64_t> expired_;  ///< Expired requests that next_response() has yet to report.
   wire::HelloOk node_;
   std::uint64_t id_ = 0;
+  std::uint64_t first_request_of_release_ = 0;  ///< Lower numbers were queued before the node's schema changed.
   bool needs_session_ = false;
   Instant last_request_at_;
   ClientError error_;

@@ -102,6 +102,21 @@ TEST_CASE_FIXTURE(Fixture, "the limit on requests in flight counts from the olde
   CHECK(session.can_request());
 }
 
+TEST_CASE_FIXTURE(Fixture, "a resent request that a new release rejects has an unknown outcome") {
+  const auto outcome = [&](std::uint64_t request) {
+    return receive(FrameKind::error, request, wire::ErrorBody{WireError::unknown_type}).at(0).to_error().kind;
+  };
+  open();
+  const std::uint64_t resent = send("a");
+  const std::uint64_t query = send("q", FrameKind::query);
+  session.on_disconnected("upgrade");
+  dial();
+  receive(FrameKind::hello_ok, 0, wire::HelloOk{.session = 7, .schema_id = 2, .reply_window = 4});
+  CHECK(outcome(resent) == ClientError::Kind::unknown);
+  CHECK(outcome(query) == ClientError::Kind::rejected);
+  CHECK(outcome(send("b")) == ClientError::Kind::rejected);
+}
+
 TEST_CASE_FIXTURE(Fixture, "a reconnect resumes the session and resends unanswered requests from their first byte") {
   open();
   for (std::uint64_t number = 1; number <= 50; ++number) {

@@ -35,7 +35,7 @@ std::string_view rejection_text(wire::WireError error) {
       return "unsupported protocol version; this node supports version 1";
     case wire::WireError::unknown_type:
       return "the actor type does not accept this message from clients; check its Accepts list, whether the message "
-             "is a request or a query, and whether it needs a later release";
+             "is a request or a query, and whether the client was built for another release";
     case wire::WireError::invalid_key:
       return "the actor key is outside the range that the actor type declares in Keys";
     case wire::WireError::too_large:

@@ -68,7 +68,7 @@ struct ClientError {
     trapped,      ///< The handler failed and its changes were rolled back.
     incomplete,   ///< The request's own handler took effect, but a handler that ran because of it failed.
     reply_lost,   ///< The request executed, but its reply was too large to cache.
-    unknown,      ///< Outcome unknown: the session expired or the node halted.
+    unknown,      ///< Outcome unknown: the session expired, the node halted, or an upgrade retired the message.
     misuse,       ///< The message is invalid or too large, or the request is not in flight.
   };
   Kind kind = Kind::closed;

@@ -9,6 +9,7 @@
 
 #include "base/log.hpp"
 #include "journal/disk/directory_lock.hpp"
+#include "lockstep/upgrade_plan.hpp"
 #include "replay/release/activation_snapshot.hpp"
 #include "replay/release/executable.hpp"
 #include "replay/stored_manifest.hpp"
@@ -27,6 +28,15 @@ Result<void> raise_activation_index(HardStateFile& hard_state, std::uint64_t ind
 void begin_release(HardState& state, std::uint64_t index) {
   state.activation_index = std::max(state.activation_index, index);
   if (state.last_build.start_index < index) state.last_build = {.id = own_build_bytes(), .start_index = index};
+}
+
+/// Returns the command that upgrades the data, preceded by the first reason for which that command would fail.
+std::string checked_upgrade_advice(const NodeConfig& config, const Result<Manifest>& old,
+                                   const Application& application) {
+  const UpgradePlan plan = old ? plan_upgrade(*old, application) : UpgradePlan{};
+  if (plan.is_compatible()) return upgrade_advice(config);
+  const std::string refusal = "An upgrade would be refused: " + plan.problems.front();
+  return plan.to < plan.from ? refusal : fmt::format("{}. Correct that first. {}", refusal, upgrade_advice(config));
 }
 
 }  // namespace
@@ -107,7 +117,11 @@ Result<void> ReleaseSwitch::require(const Release& release) {
       !same ? same.error().message
             : fmt::format("{0}: release {1} has replaced this build. Use the executable of release {1}", config_.data,
                           number);
-  return fail(ErrorCode::incompatible, fmt::format("{}. {}", reason, upgrade_advice(config_)));
+  const std::string advice =
+      installed
+          ? fmt::format("{} is installed under the wrong number; the next release is {}", installed->path(), number + 1)
+          : checked_upgrade_advice(config_, read_manifest(disk_, config_.data, release.genesis), application_);
+  return fail(ErrorCode::incompatible, fmt::format("{}. {}", reason, advice));
 }
 
 Error ReleaseSwitch::leave(const Activation& activation, HardStateFile& hard_state) {

@@ -168,6 +168,17 @@ TEST_CASE("a hook runs only in the upgrade from its release") {
   CHECK(migrated<Box<int64_t>, TwoHooks>(nullptr, nullptr, 8).contains("set `.release = 10`"));
 }
 
+TEST_CASE("a hook with the wrong number does not drop or keep a retired value") {
+  struct Scaled {
+    int64_t value = 0;
+    using Retires [[maybe_unused]] = lockstep::Retires<"value">;
+    void migrate(From<1>, StateView old) { value = old["value"].as<int64_t>() * 100; }
+  };
+  CHECK(migrated<Cents, Micros>(nullptr, nullptr, 2).contains("use From<2> and `.release = 3`"));
+  CHECK(migrated<Box<int32_t>, Scaled>(nullptr, nullptr, 2).contains("use From<2> and `.release = 3`"));
+  CHECK(migrated<Scaled, Scaled>([](Scaled& old) { old.value = 5; }, nullptr, 2) == "{value: 5}");
+}
+
 struct Rekeyed {
   Map<String, Micros> value;
   using Retires = lockstep::Retires<"value">;

@@ -66,13 +66,17 @@ class UpgradePlanner {
 
   void check_release() {
     if (plan_.to < plan_.from)
-      refuse("release {} is older than release {}; to roll back, build the old logic as release {}", plan_.to,
-             plan_.from, plan_.from + 1);
+      refuse(
+          "this program declares release {}, but the data's program declares release {}; to roll back, build the old "
+          "handlers with `.release = {}`",
+          plan_.to, plan_.from, plan_.from + 1);
     else if (plan_.to - plan_.from > 1)
-      refuse("release {} does not follow release {}; upgrade to release {} first", plan_.to, plan_.from,
-             plan_.from + 1);
+      refuse(
+          "this program declares release {0}, but the data's program declares release {1}; first upgrade to the "
+          "program that declares release {2}, or set `.release = {2}` if there is none",
+          plan_.to, plan_.from, plan_.from + 1);
     if (number_after(before_["execution version"], "") > execution_version)
-      refuse("release {} uses a newer version of lockstep; build this program with that version", plan_.from);
+      refuse("the data was written by a newer version of lockstep; build this program with that version");
   }
 
   void check_actor(const std::string& name, const StateDescriptor& state) {

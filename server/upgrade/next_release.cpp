@@ -74,7 +74,8 @@ Result<UpgradeMessage> rehearse_upgrade(const Application& application, NodeConf
                     plan.from, plan.from + 1));
   if (record.to.release != task.release)
     return fail(ErrorCode::usage,
-                fmt::format("the executable is release {0}; install it as NAME-{0}", record.to.release));
+                fmt::format("the next release is {0}; install the executable as NAME-{0} and run `upgrade {0}`",
+                            record.to.release));
   LOCKSTEP_TRY(require_memory_for(plan, image_bytes_of(old)));
   derive_sizes(config, record.to, application.schema().size());
   auto state = LOCKSTEP_TRY(MemorySnapshot::copy_of(old));

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/log.hpp"
+#include "replay/release/executable.hpp"
 
 namespace lockstep {
 namespace {
@@ -15,6 +16,16 @@ constexpr std::int64_t upgrade_poll_ns = 1'000'000;
 constexpr std::int64_t order_lease_ns = 10'000'000'000;
 /// The leader stays this long after the commit, so that followers learn of the commit without an election.
 constexpr std::int64_t leader_linger_ns = 10'000'000;
+
+/// Fails if another build has been installed under the number of the running release.
+Result<void> require_installed_build(const std::string& directory, std::uint32_t release) {
+  const auto installed = LOCKSTEP_TRY(ReleaseExecutable::find(directory, release));
+  if (!installed || installed->build() == cluster::own_build()) return {};
+  return fail(ErrorCode::usage,
+              fmt::format("release {0} is running, but {1} is another build; to upgrade to that build, install it as "
+                          "NAME-{2}, install the running build as NAME-{0}, and run `upgrade {2}`",
+                          release, installed->path(), release + 1));
+}
 
 }  // namespace
 
@@ -27,10 +38,13 @@ UpgradeAgent::UpgradeAgent(const NodeEnvironment& env, StateMachine& state, Comm
       paused_since_ns_(frozen_at_ns) {}
 
 Result<void> UpgradeAgent::request(UpgradeRequest wanted) {
-  if (wanted.release <= state_.genesis().release)
-    return fail(ErrorCode::usage, fmt::format("cannot upgrade from release {} to {}; to roll back, build the old code "
-                                              "with a higher release number",
-                                              state_.genesis().release, wanted.release));
+  const std::uint32_t current = state_.genesis().release;
+  if (wanted.release == current) return require_installed_build(env_.config.releases, current);
+  if (wanted.release < current)
+    return fail(ErrorCode::usage,
+                fmt::format("release {0} is running, so the next release is {1}; to upgrade or to roll back, build the "
+                            "program with `.release = {2}`, install it as NAME-{1} and run `upgrade {1}`",
+                            current, current + 1, env_.application.release() + 1));
   const std::lock_guard guard(mutex_);
   if (wanted.attempt == status_.progress.attempt) return {};
   if (is_coordinating_.exchange(true, std::memory_order_relaxed))

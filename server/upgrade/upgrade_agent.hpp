@@ -40,7 +40,8 @@ class UpgradeAgent final : public Agent {
   /// `frozen_at_ns` comes from the previous release's PendingSwitch. All references must outlive the agent.
   UpgradeAgent(const NodeEnvironment& env, StateMachine& state, CommitLog& commit_log, std::int64_t frozen_at_ns);
 
-  /// Starts an attempt. Fails with `busy` during another one. Repeating a request has no effect.
+  /// Starts an attempt. Fails with `busy` during another one. A repeated request has no effect, and neither has a
+  /// request for the running release.
   [[nodiscard]] Result<void> request(UpgradeRequest wanted);
   /// Abandons the current attempt, unless it is already decided.
   void cancel();

@@ -11,7 +11,7 @@ import sys
 import tempfile
 
 from cluster import Cluster, write_config
-from node import run
+from node import Node, run
 from support import any_ports, cluster_settings, fails, flip_bit, load, patched_build, run_cases, run_json, serve
 
 first, second, third, lockstep, *with_cluster = sys.argv[1:]
@@ -43,6 +43,11 @@ def copy_of_history(with_snapshots=True):
     return shutil.copytree(history, work + "/copy", ignore=None if with_snapshots else shutil.ignore_patterns("*.snp"))
 
 
+def rebuild(program):
+    """Returns a copy of the program with another build ID."""
+    return patched_build(program, re.search(r"Build ID: (\w{12})", run("readelf", "-n", program))[1], work + "/rebuilt")
+
+
 def records(kind):
     return [json.loads(line) for line in run(lockstep, "journal", "dump", history, "--type", kind, "--json").splitlines()]
 
@@ -55,7 +60,7 @@ def three_releases():
     refuses(second, history, "rejected was added", f"{second} upgrade --data {history}")
     rehearsal = run_json(second, "upgrade", "--data", history, "--dry-run")
     assert run_json(second, "upgrade", "--data", history) == rehearsal | {"outcome": "upgraded"}
-    refuses(first, history, "release 2")
+    refuses(first, history, "executable of release 2", "to roll back, build the old handlers with `.release = 3`\n")
     assert served_balance(second, history, deposit=True) == 200
     assert "release 2 to release 3" in run(third, "upgrade", "--data", history)
     run(third, "replay", "verify", "--data", history, *installed)
@@ -128,7 +133,7 @@ def activation_snapshots_are_kept():
 
 def same_manifest():
     data = copy_of_history()
-    rebuilt = patched_build(third, re.search(r"Build ID: (\w{12})", run("readelf", "-n", third))[1], work + "/rebuilt")
+    rebuilt = rebuild(third)
     assert "only the code changed" in run(rebuilt, "upgrade", "--data", data)
     refuses(third, data, "release 4 has replaced this build")
     raised = {"genesis.message_bytes": 1 << 20}
@@ -136,6 +141,26 @@ def same_manifest():
     assert run_json(third, "upgrade", "--data", data, "--config", work + "/raised.toml")["to"] == 5
     assert served_balance(third, data, settings=raised) == 300
     assert [gap["release"] for gap in run_json(third, "replay", "verify", "--data", data, *installed, status=5)["not_run"]] == [4]
+
+
+def data_number_ahead_of_declared_number():
+    data, releases = work + "/ahead", tempfile.mkdtemp(dir=work)
+    assert served_balance(second, data, deposit=True) == 100
+    rebuilt = rebuild(second)
+    assert "needs From<2> and `.release = 3`" in run(rebuilt, "upgrade", "--data", data)
+    with Node(rebuilt, data, "--releases", releases) as node:
+        upgrade = (third, "upgrade", "--admin", node.addresses["admin"], "--max-pause", "100")
+        os.symlink(os.path.abspath(third), releases + "/ledger-3")
+        fails(2, ["ledger-3 is another build", "run `upgrade 4`"], *upgrade, "3")
+        fails(2, ["`.release = 3`, install it as NAME-4"], *upgrade, "2")
+        os.rename(releases + "/ledger-3", releases + "/ledger-4")
+        assert [run_json(*upgrade, "4")["outcome"] for _ in range(2)] == ["upgraded", "unchanged"]
+        node.stop()
+    rebuilt = rebuild(third)
+    assert "only the code changed" in run(rebuilt, "upgrade", "--data", data)
+    assert served_balance(rebuilt, data) == 100
+    os.symlink(os.path.abspath(second), releases + "/ledger-5")
+    fails(4, ["ledger-5 is installed under the wrong number"], second, "serve", "--data", data, "--releases", releases, *any_ports)
 
 
 def check_before_shipping():
@@ -160,4 +185,5 @@ def cluster_member():
 with tempfile.TemporaryDirectory() as work:
     history = work + "/history"
     run_cases(three_releases, verify_across_releases, trace_and_blame_across_releases, other_commands, lost_snapshots,
-              activation_snapshots_are_kept, same_manifest, check_before_shipping, *([cluster_member] if with_cluster else []))
+              activation_snapshots_are_kept, same_manifest, data_number_ahead_of_declared_number, check_before_shipping,
+              *([cluster_member] if with_cluster else []))

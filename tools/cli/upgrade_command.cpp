@@ -55,6 +55,10 @@ struct UpgradeCommand {
     fmt::print("{}: release {} to release {}\n", data, record.from.release, record.to.release);
     for (const std::string& change : upgrade.changes) fmt::print("  {}\n", change);
     if (upgrade.changes.empty()) fmt::print("  only the code changed\n");
+    if (application->release() != record.to.release)
+      fmt::print(
+          "note: this program declares release {0}, so the next migrate() hook needs From<{0}> and `.release = {1}`\n",
+          application->release(), application->release() + 1);
     if (dry_run) return fmt::print("dry run: the migration succeeded, and nothing was written\n");
     fmt::print("upgraded at seq {}; the state root was {} and is now {}\n", record.position.seq,
                record.old_root.short_hex(), record.new_root.short_hex());

@@ -94,12 +94,13 @@ Result<void> OnlineUpgrade::upgrade() {
     return fail(ErrorCode::usage, "to upgrade running nodes, use: upgrade RELEASE --admin HOST:PORT,...");
   for (const std::string& admin : options_.admins) nodes_.push_back({LOCKSTEP_TRY(parse_admin_address(admin))});
   LOCKSTEP_TRY(find_leader());
+  LOCKSTEP_TRY(start());
   if (from_ == options_.release) {
     result_["outcome"] = "unchanged";
-    say(fmt::format("release {} is already running", from_));
+    say(fmt::format("release {} is already running; the next release is {}", from_, from_ + 1));
     return {};
   }
-  LOCKSTEP_TRY(start());
+  say(fmt::format("rehearsing the upgrade from release {} to {} on a new snapshot", from_, options_.release));
   LOCKSTEP_TRY(await_decision());
   result_["outcome"] = is_dry_run_ ? "rehearsed" : "upgraded";
   if (!is_dry_run_) return await_members();
@@ -143,7 +144,6 @@ Result<void> OnlineUpgrade::start() {
     result_["outcome"] = "rejected";
     return fail(ErrorCode::usage, error);
   }
-  say(fmt::format("rehearsing the upgrade from release {} to {} on a new snapshot", from_, options_.release));
   return {};
 }
 

@@ -22,6 +22,10 @@ std::string_view name_after_renames(const TypeCode* owner, std::string_view name
   return name;
 }
 
+std::string hook_advice(std::uint32_t from) {
+  return fmt::format("use From<{}> and `.release = {}` to run the hook in this upgrade", from, from + 1);
+}
+
 /// Returns the step that builds a container, or nullopt for other types and for unknown container formats.
 std::optional<ConversionStep> container_step(std::string_view kind) {
   using enum Conversion::Step;
@@ -190,9 +194,10 @@ void ConversionPlan::plan_hook(Conversion& structure, const std::string& path) {
                                            max_overloaded_release)});
   for (const MigrateHook& hook : code.hooks) {
     if (hook.from >= to_) {
-      problems_.push_back({path, fmt::format("has a migrate() hook for From<{}>, but this program is release {}; set "
-                                             "`.release = {}` in the options of lockstep::run() or TestKit",
-                                             hook.from, to_, hook.from + 1)});
+      problems_.push_back(
+          {path, fmt::format("has a migrate() hook for From<{}>, but this program declares release {}; set `.release = "
+                             "{}` in the options of lockstep::run() or TestKit{}",
+                             hook.from, to_, hook.from + 1, hook.from == from_ ? "" : ", or " + hook_advice(from_))});
     } else if (hook.from == from_) {
       structure.hook = hook.run;
       actions_.push_back({path, "is converted by its migrate() hook"});
@@ -203,6 +208,11 @@ void ConversionPlan::plan_hook(Conversion& structure, const std::string& path) {
 void ConversionPlan::plan_field(Conversion& structure, const StatePart& field, const std::string& path) {
   const TypeCode& code = structure.is.code();
   const auto refuse = [&](std::string what) { problems_.push_back({path, std::move(what)}); };
+  const bool skips_hook = !code.hooks.empty() && structure.hook == nullptr;
+  const auto refuse_skipped_hook = [&] {
+    refuse(fmt::format("is retired, but the migrate() hook of its struct would not run; {}, or delete the hook",
+                       hook_advice(from_)));
+  };
   const std::string_view name = name_after_renames(&code, field.name);
   const auto target = std::ranges::find(structure.is->parts, name, &StatePart::name);
   if (target == structure.is->parts.end()) {
@@ -213,15 +223,16 @@ void ConversionPlan::plan_field(Conversion& structure, const StatePart& field, c
                       field.name));
     if (code.has_overloaded_hooks && code.hooks.empty())
       return refuse("is retired, but migrate() cannot be called; make the hook public and check its parameters");
-    if (from_ == to_ && !code.hooks.empty())
-      return refuse("is retired, but migrate() would not run because the release is unchanged; raise the release");
+    if (skips_hook) return refuse_skipped_hook();
     return actions_.push_back({path, "is retired"});
   }
   const TargetType type{structure.is.table, target->type};
   // A declaration that is left over from an earlier release must not reset or move a field again.
+  std::set<std::pair<const StateType*, std::uint32_t>> seen;
+  const bool is_replaced = is_retired(&code, field.name) && !has_same_layout(old_, old_.type(field), type, seen);
+  if (is_replaced && skips_hook) return refuse_skipped_hook();
   if (is_retired(&code, field.name) && structure.hook != nullptr) {
-    if (std::set<std::pair<const StateType*, std::uint32_t>> seen; has_same_layout(old_, old_.type(field), type, seen))
-      return refuse("is listed in Retires, but has not changed; remove it from the list");
+    if (!is_replaced) return refuse("is listed in Retires, but has not changed; remove it from the list");
     return actions_.push_back({path, "is retired, and the new field of that name starts from its initialiser"});
   }
   if (name != field.name) {

@@ -176,6 +176,7 @@ Result<BlameSummary> blame(const DataDirectory& directory, const Application& ap
   if (to.batch < summary.from.batch || to.seq < summary.from.seq)
     return fail(ErrorCode::usage,
                 fmt::format("the range is empty: it starts after {} and ends at {}", summary.from.text(), to.text()));
+  summary.follows_migration = directory.release().start && summary.from.batch == directory.release().first_batch();
   auto steps = LOCKSTEP_TRY(parse_field_path(*directory.descriptor_of(options.path.actor.type), options.path.field));
   const auto replayer = LOCKSTEP_TRY(
       Replayer::open(directory, application, summary.from.completed_batch(), {.on_progress = options.on_progress}));
@@ -186,6 +187,7 @@ Result<BlameSummary> blame(const DataDirectory& directory, const Application& ap
   });
   try {
     ValueWatcher watcher(*replayer, options.path, std::move(steps), entries);
+    if (const auto value = watcher.value()) summary.first_value = value->text(8);
     LOCKSTEP_TRY(replayer->run_through(to.completed_batch(), [&] { return entries.is_dropping(); }));
     if (!entries.is_dropping()) LOCKSTEP_TRY(replayer->run_to(to));
     summary.actor_existed = watcher.actor_existed();
@@ -221,6 +223,10 @@ void to_json(nlohmann::json& out, const BlameSummary& summary) {
          {"actor_existed", summary.actor_existed},
          {"verification", summary.verification}};
   if (summary.value) out["value_text"] = *summary.value;
+  if (!summary.follows_migration) return;
+  nlohmann::json& migration = out["migrations"].emplace_back();  // The results of several releases are concatenated.
+  migration["seq"] = summary.from.seq;
+  if (summary.first_value) migration["value_text"] = *summary.first_value;
 }
 
 }  // namespace lockstep

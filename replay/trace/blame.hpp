@@ -44,6 +44,8 @@ struct BlameSummary {
   bool actor_existed = false;
   std::optional<std::string> value = {};  ///< The text of the value at `to`, if the value exists.
   Verification verification = {};
+  bool follows_migration = false;               ///< True if `from` is an upgrade.
+  std::optional<std::string> first_value = {};  ///< The text of the value at `from`, if the value exists.
 };
 
 /// Passes each change to `receive`, oldest first. If the replay diverges, omits the changes after the last equal hash.

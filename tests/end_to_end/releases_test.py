@@ -87,6 +87,8 @@ def trace_and_blame_across_releases():
         assert len(run_json(third, "replay", "blame", account, "--data", data, *installed)["invocations"]) == 3
         assert len(run_json(third, "replay", "trace", "start..end", "--data", data, *installed)["trees"]) == 3
         assert "micros" in run(first, "replay", "trace", str(deposits[2]), "--data", data, *installed)
+    migrations = run_json(third, "replay", "blame", account, "--data", history, *installed)["migrations"]
+    assert [each["value_text"] for each in migrations] == ["{cents: 100}", "{micros: 2000000}"], migrations
     assert run_json(third, "replay", "blame", account + ".cents", "--data", history, *installed)["value_text"] == "200"
     assert run_json(third, "replay", "blame", account, "--data", history, status=5)["verification"]["verdict"] == "incomplete"
     fails(5, ["of release 1 did not run"], third, "replay", "trace", str(deposits[0]), "--data", history)

@@ -54,6 +54,9 @@ struct BlameCommand {
              (request ? std::to_string(request->seq) : entry.cause.firing.value_or(entry.invocation.id).text());
     }));
     if (summary.verification.verdict == Verification::Verdict::diverged && !ignore_mismatch) return summary;
+    if (summary.follows_migration)
+      fmt::print("after the migration at seq {}, the value {}\n", summary.from.seq,
+                 summary.first_value ? "was " + *summary.first_value : "did not exist");
     const char* const absent =
         summary.actor_existed ? "the value does not exist at the end" : "the actor does not exist in this range";
     fmt::print("{} from seq {} to seq {}; {}\n", pluralize(summary.entries, "change"),

@@ -124,6 +124,13 @@ void UpgradeCoordinator::compare_reports() {
 
 bool UpgradeCoordinator::freeze() {
   if (request_.is_dry_run) return end(UpgradePhase::rehearsed);
+  // Requests wait from here on, even if a stalled thread or disk delays the freeze record.
+  const std::int64_t pause_end_ns = now_ns_ + std::int64_t{request_.max_pause_ms} * 1'000'000;
+  deadline_ns_ = std::min(deadline_ns_, pause_end_ns);
+  if (now_ns_ >= deadline_ns_) {
+    abandon("the leader could not write the freeze record in time; check its disk and its load");
+    return end_abandoned();
+  }
   if (!sequencer_.freeze()) return true;
   freeze_ = reports_.begin()->second.record;
   freeze_.reason.clear();
@@ -132,7 +139,7 @@ bool UpgradeCoordinator::freeze() {
   progress_.phase = UpgradePhase::migrating;
   progress_.frozen_batch = freeze_.to.frozen_batch;
   progress_.frozen_at_ns = now_ns_;
-  deadline_ns_ = now_ns_ + std::int64_t{request_.max_pause_ms} * 1'000'000;
+  deadline_ns_ = pause_end_ns;
   reports_.clear();
   log(LogLevel::info, "upgrade", "paused writes at batch {} for the upgrade to release {}", progress_.frozen_batch,
       request_.release);

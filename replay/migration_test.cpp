@@ -9,6 +9,7 @@
 #include "lockstep/test_kit.hpp"
 #include "replay/memory_journal.hpp"
 #include "replay/replay_start.hpp"
+#include "replay/state/save_snapshot.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "test_messages_generated.h"
@@ -169,7 +170,7 @@ TEST_CASE_FIXTURE(Saved, "state that is handed over in memory equals state that 
     MemorySnapshot state = must(MemorySnapshot::create(1 << 20));
     CHECK(!state.reader());
     REQUIRE(state.capture(*live, header, releases[i - 1].schema()));
-    REQUIRE(state.save(disk, directory));
+    REQUIRE(save_shards(disk, directory, shards_of(*live, genesis), header, releases[i - 1]));
     const std::string path = directory + "/" + snapshot_name(header.index);
     SnapshotReader file = must(SnapshotReader::open(disk, path));
     SnapshotWriter writer = must(SnapshotWriter::create(disk, directory, header.index));

@@ -24,8 +24,8 @@ struct OfflineUpgradeOptions {
 };
 
 struct OfflineUpgrade {
-  bool is_needed =
-      false;  ///< If false, the directory already belongs to this program, and only `from` and `to` are set.
+  /// If false, the directory already belongs to this program, and `activation` has only `from` and `to`.
+  bool is_needed = false;
   Activation activation = {};
   std::vector<std::string> changes = {};
 };

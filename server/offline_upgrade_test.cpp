@@ -52,6 +52,16 @@ struct AccountWithoutDo {
   void on(const Alarm&, Query&) const {}
 };
 
+/// Returns `program` with the encoded manifest that another version of lockstep would write. `version` has one digit.
+Application with_execution_version(const Application& program, std::uint32_t version) {
+  Application copy = program.as_release(1);
+  const auto key =
+      std::ranges::search(copy.schema(), std::as_bytes(std::span(std::string_view("execution version\t"))));
+  REQUIRE(!key.empty());
+  const_cast<std::byte&>(*key.end()) = static_cast<std::byte>('0' + version);
+  return copy;
+}
+
 /// The directory of a node that has acknowledged a balance of 300 and then shut down.
 struct StoppedNode {
   const Application& original = application<Account<Original>>();
@@ -60,13 +70,15 @@ struct StoppedNode {
   MemoryDisk disk;
   NodeConfig config;
 
-  StoppedNode() {
+  explicit StoppedNode(std::uint32_t version = execution_version) {
     config.data = "data";
-    MemoryJournal journal(Genesis({.shards = 2}, original.digest()), original.schema_id(), 0);
+    const Application writer = with_execution_version(original, version);
+    const std::uint64_t digest = xxh3_64(writer.schema());
+    MemoryJournal journal(Genesis({.shards = 2}, digest), digest, 0);
     MessageBuilder builder(4096);
     for (int i = 0; i < 3; ++i) journal.add({account, message_id<Do>}, builder.encode<Do>(0U, 101U, 0U, ""), 1);
     journal.seal(1);
-    REQUIRE(write_data_directory(disk, "data", original, journal, {journal.size()}));
+    REQUIRE(write_data_directory(disk, "data", writer, journal, {journal.size()}));
     REQUIRE(disk.rename("data/" + snapshot_name(journal.size()), std::string("data/") + shutdown_state_name));
     REQUIRE(disk.sync_directory("data"));
   }
@@ -96,6 +108,18 @@ TEST_CASE_FIXTURE(StoppedNode, "common changes keep the balance through an upgra
     CHECK(balance(copy, *changed) == 300);
     CHECK_FALSE(upgrade_offline(copy, config, *changed, {}).value().is_needed);
   }
+}
+
+TEST_CASE("data of an earlier execution version needs an upgrade, and data of a later one is refused") {
+  StoppedNode earlier(execution_version - 1);
+  CHECK(earlier.balance(earlier.disk, earlier.original) == 0);
+  const OfflineUpgrade upgrade = upgrade_offline(earlier.disk, earlier.config, earlier.original, {}).value();
+  CHECK(upgrade.changes.at(0).starts_with("execution version changed"));
+  CHECK(earlier.balance(earlier.disk, earlier.original) == 300);
+
+  StoppedNode later(execution_version + 1);
+  CHECK(later.balance(later.disk, later.original) == 0);
+  CHECK(upgrade_offline(later.disk, later.config, later.original, {}).error().message.contains("newer version"));
 }
 
 TEST_CASE_FIXTURE(StoppedNode, "a dry run and a rejected upgrade write nothing") {

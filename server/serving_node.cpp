@@ -292,7 +292,7 @@ Result<void> ServingNode::stop_for_switch(PendingSwitch& next) {
   constexpr std::int64_t handover_limit_ns = 1'000'000'000;  // A client that reads its replies too slowly is closed.
   next = upgrades_->take_switch();
   if (!next.state) return stop();
-  LOCKSTEP_TRY(next.state->set_position(next.activation.position, 0));
+  LOCKSTEP_TRY(next.state->set_position(next.activation.position));
   drain_deadline_ns_ = env_.clock.steady_ns() + handover_limit_ns;
   for (auto& perimeter : perimeters_) perimeter->request_handover(*drain_deadline_ns_);
   for (auto& runner : runners_) runner->notify();

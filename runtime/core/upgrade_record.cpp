@@ -71,13 +71,6 @@ Result<Genesis> next_release(const Genesis& current, const Limits& limits, std::
   next.release = std::max(current.release + 1, declared_release);
   next.frozen_batch = frozen_batch;
   LOCKSTEP_TRY(validate(next));
-  if (next.shards != current.shards)
-    return fail(ErrorCode::incompatible,
-                fmt::format("an upgrade cannot change [genesis] shards; set it to {}", current.shards));
-  if (next.reply_window < current.reply_window)
-    return fail(
-        ErrorCode::incompatible,
-        fmt::format("an upgrade cannot lower [genesis] reply_window; set it to at least {}", current.reply_window));
   return next;
 }
 

@@ -47,7 +47,7 @@ struct Activation : UpgradeRecord {
 [[nodiscard]] Result<std::optional<Activation>> activation_in(const BatchView& batch);
 
 /// Returns the settings of the release that follows `current`. Its number is one higher, or `declared_release` if that
-/// is higher still. Fails if `limits` are invalid, change the number of shards or lower `reply_window`.
+/// is higher still. Fails if `limits` are invalid. plan_upgrade() decides whether the limits may change.
 [[nodiscard]] Result<Genesis> next_release(const Genesis& current, const Limits& limits, std::uint64_t application,
                                            std::uint32_t declared_release, std::uint64_t frozen_batch);
 

@@ -9,7 +9,6 @@
 #include <cstring>
 
 #include "base/system_error.hpp"
-#include "journal/snapshot/snapshot_writer.hpp"
 #include "runtime/executor/execution.hpp"
 
 namespace lockstep {
@@ -83,10 +82,9 @@ Result<void> MemorySnapshot::capture(Execution& execution, const SnapshotHeader&
   return seal(contents);
 }
 
-Result<void> MemorySnapshot::set_position(const JournalPosition& position, std::uint64_t term) {
+Result<void> MemorySnapshot::set_position(const JournalPosition& position) {
   SnapshotHeader header = LOCKSTEP_TRY(read_header());
   header.index = position.index;
-  header.term = term;
   header.seq = position.seq;
   header.time_ns = position.time_ns;
   header.chain = position.chain;
@@ -105,23 +103,6 @@ Result<SnapshotReader> MemorySnapshot::reader() const {
       !take_entries(rest, header.manifest_bytes, contents.manifest) || !has_valid_entries(contents))
     return invalid_memory_snapshot();
   return SnapshotReader(memory_snapshot_name, std::move(contents), std::move(memory));
-}
-
-Result<Digest> MemorySnapshot::save(Disk& disk, const std::string& directory) const {
-  const SnapshotReader source = LOCKSTEP_TRY(reader());
-  auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, directory, source.header().index));
-  auto arena = source.arenas().begin();
-  for (const SnapshotShard& shard : source.shards()) {
-    writer.begin_shard(shard.effects);
-    for (std::uint64_t i = 0; i < shard.arenas; ++i, ++arena) {
-      writer.begin_arena(arena->actor_type, arena->actor_key, arena->image_bytes);
-      LOCKSTEP_TRY(writer.add_pages(source.memory()->bytes().subspan(arena->offset, arena->image_bytes)));
-    }
-  }
-  LOCKSTEP_TRY(writer.seal(source.header(), source.manifest()));
-  for (bool verified = false; !verified;) verified = LOCKSTEP_TRY(writer.verify());
-  LOCKSTEP_TRY(writer.publish());
-  return writer.digest();
 }
 
 Result<void> MemorySnapshot::begin_update(const SnapshotHeader& current) {

@@ -36,13 +36,11 @@ class MemorySnapshot {
   [[nodiscard]] Result<void> capture(Execution& execution, const SnapshotHeader& header,
                                      std::span<const std::byte> manifest);
   /// Declares that the state is also the state after a later batch.
-  [[nodiscard]] Result<void> set_position(const JournalPosition& position, std::uint64_t term);
+  [[nodiscard]] Result<void> set_position(const JournalPosition& position);
 
   /// Returns a reader, which may outlive this object. Execution::restore() takes over the images, so the snapshot is
   /// unusable afterwards.
   [[nodiscard]] Result<SnapshotReader> reader() const;
-  /// Writes, verifies and publishes a snapshot file in `directory`. Returns the digest of that file.
-  [[nodiscard]] Result<Digest> save(Disk& disk, const std::string& directory) const;
 
   /// Makes the snapshot invalid until seal(). Keeps the images that the `current` header describes.
   [[nodiscard]] Result<void> begin_update(const SnapshotHeader& current);

@@ -3,13 +3,12 @@
 
 #include <fmt/format.h>
 
-#include <bit>
 #include <chrono>
 #include <utility>
 
 #include "base/log.hpp"
 #include "journal/snapshot/snapshots.hpp"
-#include "runtime/cluster/transport/build_id.hpp"
+#include "replay/release/releases.hpp"
 
 namespace lockstep {
 
@@ -116,7 +115,7 @@ void MemberMigration::hold_queries(bool hold) {
 
 void MemberMigration::finish(UpgradeMessage result) {
   result.header.attempt = order_.attempt;
-  result.record.old_build = std::bit_cast<UpgradeRecord::Build>(cluster::own_build());
+  result.record.old_build = own_build_bytes();
   report_ = std::move(result);
 }
 

@@ -3,12 +3,10 @@
 
 #include <fmt/format.h>
 
-#include <bit>
-
 #include "base/host_limits.hpp"
 #include "base/join.hpp"
+#include "replay/release/releases.hpp"
 #include "replay/replay_start.hpp"
-#include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/thread_layout.hpp"
 
@@ -27,7 +25,7 @@ std::uint64_t image_bytes_of(const SnapshotReader& snapshot) {
 
 Result<UpgradeRecord> describe_upgrade(const Application& application, const NodeConfig& config,
                                        const SnapshotReader& old, std::uint64_t frozen_batch) {
-  UpgradeRecord record{.new_build = std::bit_cast<UpgradeRecord::Build>(cluster::own_build())};
+  UpgradeRecord record{.new_build = own_build_bytes()};
   record.from = LOCKSTEP_TRY(decode_genesis(old.genesis()));
   record.to = LOCKSTEP_TRY(next_release(record.from, limits_for_upgrade(config, record.from), application.digest(),
                                         application.release(), frozen_batch));

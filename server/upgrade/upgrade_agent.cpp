@@ -12,9 +12,9 @@ namespace lockstep {
 namespace {
 
 constexpr std::int64_t upgrade_poll_ns = 1'000'000;
-/// A member frees its copy of the state after this long without an order.
+/// A member frees its copy of the state after this long without an upgrade message from the leader.
 constexpr std::int64_t order_lease_ns = 10'000'000'000;
-/// The leader stays this long after the commit, so that followers learn of the commit without an election.
+/// The leader delays its switch by this time, so that it can tell the followers that the activate record is committed.
 constexpr std::int64_t leader_linger_ns = 10'000'000;
 
 /// Fails if another build has been installed under the number of the running release.

@@ -8,8 +8,8 @@
 ///         └──▶ rehearsed (a dry run) or abandoned    The log is unchanged.
 ///
 /// An attempt is not stored and ends with the leader's term. The next leader needs no recovery step. If its log has the
-/// activate record, it cannot apply its own barrier, so it accepts no request and switches. Otherwise that record can
-/// never commit, and the old release continues.
+/// activate record, it commits that record and switches to the new release before it accepts a request. Otherwise that
+/// record can never commit, and the old release continues.
 ///
 /// Runs on the sequencer's thread.
 

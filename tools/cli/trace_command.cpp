@@ -77,6 +77,7 @@ struct TraceCommand {
     stream.finish({{"metadata", json_summary("lockstep.trace/1", summary)}});
     if (std::fflush(file.get()) != 0) return write_error();
     if (json) print_json_line(json_summary("lockstep.trace/1", summary));
+    if (!json && summary && !summary->note.empty()) fmt::print("{}\n", summary->note);
     if (!json && summary)
       fmt::print("wrote {} to {}; open the file at https://ui.perfetto.dev\n",
                  pluralize(summary->invocations, "invocation"), perfetto);

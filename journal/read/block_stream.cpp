@@ -101,6 +101,12 @@ BlockExamination BlockStream::examine() {
   return result;
 }
 
+BlockExamination BlockStream::examine_current() {
+  if (BlockExamination buffered = examine(); buffered.verdict == BlockVerdict::valid) return buffered;
+  refresh();
+  return examine();
+}
+
 void BlockStream::accept(const BlockExamination& block) {
   LOCKSTEP_ASSERT(block.verdict == BlockVerdict::valid, "only a valid block can be accepted");
   last_checksum_ = block.header->checksum;

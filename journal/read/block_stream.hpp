@@ -42,6 +42,9 @@ class BlockStream {
   void accept(const BlockExamination& block);
   /// Discards the buffer, so that examine() sees newly written data.
   void refresh();
+  /// Like examine(), but rereads a block that seems invalid, because it may have been buffered before it was written.
+  /// This spares a reader that follows a writer from scanning the rest of the journal for corruption.
+  [[nodiscard]] BlockExamination examine_current();
 
   [[nodiscard]] std::uint64_t offset() const { return offset_; }
   [[nodiscard]] std::uint32_t next_block_no() const { return next_block_no_; }

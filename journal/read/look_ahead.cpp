@@ -21,7 +21,7 @@ bool LookAhead::is_truncated(BlockLocation batch, std::uint64_t index) {
 
 bool LookAhead::step() {
   if (exhausted_ && !open_next()) return false;
-  const BlockExamination block = segment_.examine();
+  const BlockExamination block = segment_.examine_current();
   if (block.verdict != BlockVerdict::valid) return skip_corrupt_block(block);
   const BlockHeader& header = *block.header;
   if (header.type == BlockType::truncate)

@@ -138,7 +138,7 @@ Result<std::optional<BatchView>> JournalReader::next_batch() {
     if (sealed_) {
       if (!LOCKSTEP_TRY(next_segment())) return std::nullopt;
     }
-    const BlockExamination block = segment_.examine();
+    const BlockExamination block = segment_.examine_current();
     if (auto error = block_incompatibility(segment_, block, (hard_state_.flags & hard_state_has_truncates) != 0))
       return std::unexpected(std::move(*error));
     if (block.verdict != BlockVerdict::valid) {

@@ -35,6 +35,7 @@ Result<BatchView> CatchUpReader::batch(consensus::Index index, const consensus::
     const BatchView found = parts_.pool.view(index);
     return matches(found) ? Result<BatchView>(found) : missing();
   }
+  if (index > parts_.pool.written().read()) return missing();
   Cursor& cursor = *LOCKSTEP_TRY(cursor_near(index));
   if (cursor.is_seeking) return missing();  // The Raft engine will retry the request.
   if (const Copy* const copy = read(cursor, index); copy != nullptr && copy->term == entry.term) {

@@ -8,10 +8,20 @@
 namespace lockstep {
 namespace {
 
-/// The first warning is early because a container that doubles can exhaust an arena that is half full.
 constexpr std::uint64_t warning_percents[] = {50, 80, 95};
 
-std::uint64_t percent_of_arena(const Actor& actor, std::uint64_t bytes) {
+/// Estimates the size of the largest container, which the arena does not record. A container that has grown by doubling
+/// has freed about its own size. In an arena with few blocks, one reserved container may hold all the data.
+std::uint64_t largest_container_bytes(const Actor& actor, const ArenaUse& use) {
+  constexpr std::uint32_t few_blocks = 16;
+  const std::uint64_t bytes = use.live_bytes - std::min<std::uint64_t>(use.live_bytes, actor.type->root_bytes);
+  return use.blocks <= few_blocks ? bytes : std::min(bytes, use.used_bytes - use.live_bytes);
+}
+
+/// Returns the percentage of `arena_bytes` that the actor will have used after its largest container doubles.
+std::uint64_t percent_of_arena(const Actor& actor, const ArenaUse& use) {
+  const std::uint64_t bytes = use.used_bytes + 2 * largest_container_bytes(actor, use);
+  if (bytes * 100 < actor.type->arena_bytes) return 0;  // Most actors need no division.
   return std::min<std::uint64_t>(bytes * 100 / actor.type->arena_bytes, 100);
 }
 
@@ -31,6 +41,12 @@ void ActorMetrics::start_serving() {
   }
 }
 
+std::uint64_t ActorMetrics::messages() const {
+  std::uint64_t total = 0;
+  for (const ActorTypeMetrics& type : by_type_) total += type.messages_total.value();
+  return total;
+}
+
 /// Adds an actor to the totals. The counters wrap, so a `times` of UINT64_MAX subtracts the actor.
 void ActorMetrics::count(const Actor& actor, std::uint64_t times) {
   ActorTypeMetrics& type = of(*actor.type);
@@ -38,25 +54,26 @@ void ActorMetrics::count(const Actor& actor, std::uint64_t times) {
   type.actors.add(times);
   type.used_bytes.add(times * use.used_bytes);
   type.live_bytes.add(times * use.live_bytes);
-  type.by_percent[percent_of_arena(actor, use.used_bytes)].add(times);
+  type.by_percent[percent_of_arena(actor, use)].add(times);
 }
 
 void ActorMetrics::resize(const Actor& actor, const ArenaUse& before) {
   ActorTypeMetrics& type = of(*actor.type);
   const ArenaUse after(actor);
   type.live_bytes.add(after.live_bytes - before.live_bytes);
-  if (after.used_bytes == before.used_bytes) return;
   type.used_bytes.add(after.used_bytes - before.used_bytes);
-  const std::uint64_t percent = percent_of_arena(actor, after.used_bytes);
+  const std::uint64_t percent = percent_of_arena(actor, after);
   type.by_percent[percent].add();
-  type.by_percent[percent_of_arena(actor, before.used_bytes)].add(UINT64_MAX);
+  type.by_percent[percent_of_arena(actor, before)].add(UINT64_MAX);
   if (percent <= type.warned_percent) return;
   const auto is_crossed = [&](std::uint64_t level) { return type.warned_percent < level && level <= percent; };
   if (std::ranges::any_of(warning_percents, is_crossed))
     log(LogLevel::warning, "actor",
-        "{}/{} has used {}% of its arena of {} bytes, and its handlers will trap when the arena is full; "
+        "{}/{} has used {}% of its arena of {} bytes and may reach {}% when a container next doubles; "
+        "its handlers will trap when the arena is full; "
         "delete data, spread it over more actors or raise arena_bytes",
-        actor.type->name, actor.address.key, percent, actor.type->arena_bytes);
+        actor.type->name, actor.address.key, after.used_bytes * 100 / actor.type->arena_bytes, actor.type->arena_bytes,
+        percent);
   type.warned_percent = percent;
 }
 

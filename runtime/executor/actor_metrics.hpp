@@ -23,7 +23,7 @@ struct alignas(64) ActorTypeMetrics {
   Counter actors;
   Counter used_bytes;  ///< Total size of the arenas, including freed blocks.
   Counter live_bytes;  ///< Total size of the blocks in use.
-  /// The number of actors by the percentage of `arena_bytes` that they use, rounded down.
+  /// The number of actors by the percentage of `arena_bytes` that they need for their next growth, rounded down.
   std::array<Counter, 101> by_percent;
   std::uint64_t warned_percent = 100;  ///< The highest percentage that needs no further warning. Executor thread only.
 
@@ -33,9 +33,13 @@ struct alignas(64) ActorTypeMetrics {
 /// The sizes of an arena at one time.
 struct ArenaUse {
   explicit ArenaUse(const Actor& actor)
-      : used_bytes(actor.arena->header().high_water_bytes), live_bytes(actor.arena->header().allocated_bytes) {}
+      : used_bytes(actor.arena->header().high_water_bytes),
+        live_bytes(actor.arena->header().allocated_bytes),
+        blocks(actor.arena->header().blocks) {}
+  bool operator==(const ArenaUse&) const = default;
   std::uint64_t used_bytes;
   std::uint64_t live_bytes;
+  std::uint32_t blocks;
 };
 
 class ActorMetrics {
@@ -51,11 +55,12 @@ class ActorMetrics {
   void remove(const Actor& actor) { count(actor, UINT64_MAX); }
   /// Records the changes to the actor's arena since `before`.
   void update(const Actor& actor, const ArenaUse& before) {
-    const ArenaUse after(actor);
-    if (after.live_bytes != before.live_bytes || after.used_bytes != before.used_bytes) resize(actor, before);
+    if (ArenaUse(actor) != before) resize(actor, before);
   }
   /// Enables warnings, and resets the message counts so that they exclude the replay at startup.
   void start_serving();
+  /// Returns the number of messages delivered to actors of all types.
+  [[nodiscard]] std::uint64_t messages() const;
 
   /// The size of the executor's part of a snapshot, and the actor memory of its fullest shard, at the last state hash.
   Counter state_bytes;

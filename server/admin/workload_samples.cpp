@@ -52,7 +52,8 @@ void add_actor_samples(const Application& application, Execution& execution, std
   add(gauge, "lockstep_arena_live_bytes", "Total size of the arena blocks in use.", sum(&M::live_bytes));
   add(gauge, "lockstep_arena_capacity_bytes", "Maximum size of one arena.",
       [](const ActorType& type) { return type.arena_bytes; });
-  add(gauge, "lockstep_arena_fullest_ratio", "Share of its capacity that the fullest arena has used.", fullest);
+  add(gauge, "lockstep_arena_fullest_ratio",
+      "Share of its capacity that the fullest arena needs for its next doubling.", fullest);
 }
 
 void add_state_samples(StateMachine& state, std::vector<Sample>& all) {

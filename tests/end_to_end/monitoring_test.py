@@ -41,7 +41,7 @@ with tempfile.TemporaryDirectory() as data:
         redis.ask("ADD", growth_value)
         node.wait("the node warns", lambda: "adder/1 has used 50% of its arena" in node.log_text())
         sizes = of_adder(node, "arena_fullest_ratio", "arena_used_bytes", "arena_live_bytes")
-        assert sizes[0] == 0.5 and sizes[1] > sizes[2] > 8 << 20, sizes
+        assert sizes[0] == 1 and sizes[1] > sizes[2] > 8 << 20, sizes
         node.stop()
 
     with serve(poison, data) as node:

@@ -165,6 +165,7 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
   if (!is_bootstrapping) LOCKSTEP_TRY(load_uncommitted(env, committed.index, *pool_, *sequencer_));
 
   const cluster::ProgressOptions progress{.election_ms = config.election_ms,
+                                          .messages = [&state] { return state.activity().messages; },
                                           .local_work = [&state] { return state.activity().local_work; },
                                           .local_work_ms = std::uint64_t{config.query_timeout_ms} * 5 / 4};
   io::Network* peers = env.reactor().peers();

@@ -14,6 +14,7 @@ int HealthMonitor::do_work(const Now& now) {
   next_sample_ns_ = now.steady_ns + sample_interval_ns;
   const std::lock_guard lock(mutex_);
   sample();
+  watch_full_disk();
   const std::string stall = find_stall();
   if (std::exchange(was_stalled_, !stall.empty()) == !stall.empty()) return 0;
   if (was_stalled_)
@@ -21,6 +22,22 @@ int HealthMonitor::do_work(const Now& now) {
   else
     log(LogLevel::info, "node", "this node is making progress again");
   return 0;
+}
+
+void HealthMonitor::watch_full_disk() {
+  constexpr std::uint64_t max_wait_ms = 5000;
+  BatchPool& pool = state_.execution().pool();
+  const std::uint64_t written = pool.written().read();
+  const bool is_blocked = log_.lacks_space() && written < pool.sealed();
+  full_disk_.update(static_cast<std::uint64_t>(now_ns_ / 1'000'000), is_blocked, written);
+  const bool rejects = full_disk_.current_ms() >= max_wait_ms;
+  if (rejects_requests_.exchange(rejects, std::memory_order_relaxed) == rejects) return;
+  for (const auto& runner : runners_) runner->notify();
+  if (!rejects) return log(LogLevel::info, "node", "the disk no longer blocks requests");
+  log(LogLevel::error, "node",
+      "{}: the disk is full, so this node rejects all requests; enlarge the disk or delete unrelated files, "
+      "but no journal segments or snapshots; the node then resumes without a restart",
+      env_.config.data);
 }
 
 void HealthMonitor::note_stopping() {
@@ -49,7 +66,7 @@ void HealthMonitor::sample() {
   const std::uint64_t executed = pool.executed_by_all();
   const ExecutorActivity activity = state_.activity();
   disk_.update(now_ms, written < pool.sealed() && !log_.lacks_space(), written);
-  batches_.update(now_ms, executed < pool.committed().read(), executed);
+  batches_.update(now_ms, executed < pool.committed().read(), executed + activity.messages);
   handlers_.update(now_ms, true, executed + activity.handlers + activity.local_work);
 }
 

@@ -6,6 +6,7 @@
 ///
 /// The first client I/O thread polls the monitor. health() is thread-safe and does not depend on that thread.
 
+#include <atomic>
 #include <cstdint>
 #include <memory>
 #include <mutex>
@@ -35,10 +36,13 @@ class HealthMonitor final : public Agent {
   [[nodiscard]] Health health();
   /// Returns true if the disk, the executors or a client I/O thread has stalled. A full disk does not count.
   [[nodiscard]] bool is_stalled();
+  /// True while a full disk has blocked the journal for so long that clients get errors. Read it with relaxed order.
+  [[nodiscard]] const std::atomic<bool>& rejects_requests() const { return rejects_requests_; }
 
  private:
   // These functions require mutex_.
   void sample();
+  void watch_full_disk();
   [[nodiscard]] std::string find_stuck_thread(std::uint64_t limit_ms) const;
   [[nodiscard]] std::string find_stall() const;
   [[nodiscard]] std::string why_not_live() const;
@@ -50,11 +54,13 @@ class HealthMonitor final : public Agent {
   const std::vector<std::unique_ptr<Runner>>& runners_;
   std::int64_t next_sample_ns_ = 0;
   bool was_stalled_ = false;
+  std::atomic<bool> rejects_requests_{false};
 
   std::mutex mutex_;  // Guards the fields below.
   std::int64_t now_ns_ = 0;
   bool is_stopping_ = false;
   StallTimer disk_;
+  StallTimer full_disk_;
   StallTimer batches_;
   StallTimer handlers_;  // Time since an executor last did anything, even if the executors are idle.
 };

@@ -181,6 +181,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   for (std::uint32_t i = 0; !state_->fence() && i < env_.layout.executors(); ++i)
     routes.queries.push_back(&state_->execution().queries(i, index));
   routes.pause_number = &log_->sequencer().pause_number();
+  routes.disk_full = &health_.rejects_requests();
   routes.executor_of = executor_of_actor;
   routes.context = &state_->execution();
   routes.halted = mode_ == NodeMode::halted;
@@ -190,6 +191,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
   options.max_output_bytes = config_.output_limit_bytes;
   options.shares.memory_bytes = config_.client_memory_bytes / config_.perimeters;
+  options.shares.max_reply_bytes = state_->genesis().message_bytes;
   options.max_payload_bytes = config_.max_frame_bytes;
   options.codec.reply_window = state_->genesis().reply_window;
   options.codec.session_expiry_ms = state_->genesis().session_expiry_ms;

@@ -87,6 +87,7 @@ ExecutorActivity StateMachine::activity() {
     sum.handlers += steps;
     if (marker.limit.load(std::memory_order_relaxed) != TimeLimit::handler) sum.local_work += steps;
   }
+  for (std::uint32_t i = 0; i < execution_->executors(); ++i) sum.messages += execution_->host(i).metrics().messages();
   // Executors wait for the snapshot writer if it falls behind.
   if (const SnapshotControl* const control = execution_->snapshots())
     sum.local_work += control->written_bytes.load(std::memory_order_relaxed);

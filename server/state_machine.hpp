@@ -33,6 +33,7 @@ namespace lockstep {
 /// Numbers that change while the executors work.
 struct ExecutorActivity {
   std::uint64_t handlers = 0;    ///< Changes with each handler call.
+  std::uint64_t messages = 0;    ///< Changes with each message of a batch, but not with queries.
   std::uint64_t local_work = 0;  ///< Changes during work that other members do not share: queries and snapshots.
 };
 

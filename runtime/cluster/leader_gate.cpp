@@ -7,18 +7,37 @@
 
 namespace lockstep::cluster {
 
+/// Returns why this node may not accept writes, or null if it may. Being leader is not enough: a sole voter is elected
+/// even if it has stopped applying the log.
+const char* LeaderGate::find_obstacle() const {
+  const consensus::Status& status = parts_.engine.status();
+  if (parts_.divergence.is_fenced()) return "it is fenced";
+  if (parts_.state.is_log_only()) return "it has stopped applying the log";
+  if (parts_.state.has_ended()) return "it is stopping or restarting";
+  if (is_clock_off_) return "its clock disagrees with the majority";
+  if (!clock_watch_.has_time()) return "it does not know the cluster time";
+  if (status.transferring_to != 0) return "it is transferring leadership";
+  if (status.role != consensus::Role::leader)
+    return status.term != led_term_ ? "a new term has begun"
+                                    : "no quorum answered within [cluster] election_ms, or it is no longer a voter";
+  return status.settled ? nullptr : "it has not yet applied a batch of its term";
+}
+
 void LeaderGate::update() {
   const consensus::Status& status = parts_.engine.status();
-  // Being leader is not enough to accept writes: a sole voter is elected even if it has stopped applying the log.
-  const bool may_sequence = status.role == consensus::Role::leader && status.settled && status.transferring_to == 0 &&
-                            !parts_.divergence.is_fenced() && !parts_.state.is_log_only() && !is_clock_off_ &&
-                            clock_watch_.has_time() && !parts_.state.has_ended();
+  const char* const obstacle = find_obstacle();
+  const bool may_sequence = obstacle == nullptr;
   Leadership& leadership = parts_.leadership;
   if (leadership.leader.load(std::memory_order_relaxed) != status.leader)
     leadership.leader.store(status.leader, std::memory_order_relaxed);
   if (leadership.sequencing.load(std::memory_order_relaxed) == may_sequence) return;
-  log(LogLevel::info, "cluster", "{} in term {}, after batch {}",
-      may_sequence ? "this node is the leader" : "this node stepped down", status.term, parts_.sequencer.end().index);
+  const std::uint64_t batch = parts_.sequencer.end().index;
+  if (may_sequence)
+    log(LogLevel::info, "cluster", "this node is the leader in term {}, after batch {}", status.term, batch);
+  else
+    log(LogLevel::info, "cluster", "this node stepped down in term {}, after batch {}, because {}", status.term, batch,
+        obstacle);
+  led_term_ = status.term;
   parts_.sequencer.set_sequencing(may_sequence);
   leadership.sequencing.store(may_sequence, std::memory_order_relaxed);
 }

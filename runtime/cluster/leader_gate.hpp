@@ -48,12 +48,14 @@ class LeaderGate final : public LeadershipHandler {
   void on_clock(consensus::NodeId peer, const ClockBody& clock) override;
   void on_term_question(consensus::NodeId peer, const TermBody& question) override;
   void on_term_reply(consensus::NodeId peer, const TermBody& reply) override;
+  [[nodiscard]] const char* find_obstacle() const;
 
   Parts parts_;
   ReadIndex read_index_;
   ClockWatch clock_watch_;
   std::int64_t clock_requested_ns_ = 0;
-  bool is_clock_off_ = false;  ///< Clock skew prevents this node from leading.
+  consensus::Term led_term_ = 0;  ///< The term in which this node last started or stopped accepting writes.
+  bool is_clock_off_ = false;     ///< Clock skew prevents this node from leading.
 };
 
 }  // namespace lockstep::cluster

@@ -10,7 +10,8 @@ void ClientShares::add(Connection& connection, const std::string& remote_host, s
   connection.usage = {.serial = ++last_serial_,
                       .source = std::hash<std::string>{}(remote_host),
                       .last_use_ns = now_ns,
-                      .window = min_window};
+                      .window = min_window,
+                      .burst = replies_that_fit(limits_.max_reply_bytes)};
 }
 
 void ClientShares::remove(Connection& connection, std::int64_t now_ns) {
@@ -52,7 +53,8 @@ std::uint32_t ClientShares::allowance(const Connection& connection, std::uint64_
   // Some abandoned requests are never answered, for example after a change of leader.
   if (now_ns - abandoned_changed_ns_ > 1'000'000'000) abandoned_ = 0;
   const auto used = static_cast<std::uint32_t>(std::min<std::uint64_t>(total + abandoned_, limits_.shared_in_flight));
-  return std::max(connection.usage.window, connection.in_flight + limits_.shared_in_flight - used);
+  return std::clamp(connection.in_flight + limits_.shared_in_flight - used, connection.usage.window,
+                    connection.usage.burst);
 }
 
 }  // namespace lockstep

@@ -25,6 +25,7 @@ class ClientShares {
     std::size_t memory_bytes = 256U << 20;  ///< Total size of the buffers of all connections.
     /// Once this many requests are in flight in total, each connection is limited to its own window.
     std::uint32_t shared_in_flight = 1024;
+    std::uint32_t max_reply_bytes = 0;  ///< The reply size that is assumed for a new connection.
   };
 
   ClientShares(ConnectionTable& connections, const Limits& limits) : connections_(connections), limits_(limits) {}
@@ -50,10 +51,12 @@ class ClientShares {
 
   /// Returns how many requests the connection may have in flight now. `total` counts those of all open connections.
   [[nodiscard]] std::uint32_t allowance(const Connection& connection, std::uint64_t total, std::int64_t now_ns);
-  /// Widens the connection's window by one request, or narrows the window to `window_bytes` of replies of this size.
+  /// Widens the connection's window and burst, or narrows them to `window_bytes` of replies of this size.
   static void note_reply(Connection& connection, std::uint32_t bytes) {
-    std::uint32_t& window = connection.usage.window;
-    if (std::uint64_t{++window} * (bytes + 1) > window_bytes) window = std::max(min_window, window_bytes / (bytes + 1));
+    ConnectionUsage& usage = connection.usage;
+    usage.burst += burst_step;
+    if (std::uint64_t{usage.burst} * (bytes + 1) > window_bytes) usage.burst = replies_that_fit(bytes);
+    usage.window = std::min(usage.window + 1, usage.burst);
   }
   /// Records a reply whose connection has closed.
   void note_orphan(std::int64_t now_ns) {
@@ -65,6 +68,11 @@ class ClientShares {
  private:
   static constexpr std::uint32_t min_window = 4;
   static constexpr std::uint32_t window_bytes = 4U << 20;
+  static constexpr std::uint32_t burst_step = 16;
+
+  static std::uint32_t replies_that_fit(std::uint32_t bytes) {
+    return std::max(min_window, window_bytes / (bytes + 1));
+  }
 
   ConnectionTable& connections_;
   Limits limits_;

@@ -77,4 +77,14 @@ TEST_CASE("on a busy node, each connection is limited to the window that its rep
   CHECK(admitted(established, 200) == 55);
 }
 
+TEST_CASE("on an idle node, a connection may send a long pipeline only after small replies") {
+  PerimeterFixture::Options options;
+  options.perimeter.shares.max_reply_bytes = 1U << 20U;
+  PerimeterFixture fixture(options);
+  const auto client = fixture.connect_client();
+  CHECK(round_trip(fixture, client, 20) == 20);
+  CHECK(round_trip(fixture, client, 300) == 300);
+  CHECK(round_trip(fixture, fixture.connect_client(), 300) == 20);
+}
+
 }  // namespace lockstep::client_shares_test

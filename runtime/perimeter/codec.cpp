@@ -19,6 +19,8 @@ wire::WireError rejection(Admission admission) {
       return wire::WireError::halted;
     case Admission::not_leader:
       return wire::WireError::not_leader;
+    case Admission::disk_full:
+      return wire::WireError::overload;
     case Admission::accepted:
     case Admission::no_capacity:
       break;

@@ -28,6 +28,8 @@ struct Consumed {
   Then then = Then::more;
 };
 
+inline constexpr std::string_view disk_full_text = "the node's disk is full, and an operator must free space";
+
 struct CodecLimits {
   std::uint32_t max_in_flight = 4096;  ///< Reading from a connection pauses at this many outstanding requests.
   std::uint32_t reply_window = 1024;   ///< Number of recent requests that a client may retry.

@@ -50,6 +50,7 @@ struct ConnectionUsage {
   std::int64_t last_use_ns = 0;
   std::size_t memory_bytes = 0;
   std::uint32_t window = 0;  ///< Requests that the connection may have in flight even if the node is busy.
+  std::uint32_t burst = 0;   ///< Requests that the connection may have in flight if the node is idle.
 };
 
 struct Connection {

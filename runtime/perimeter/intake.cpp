@@ -42,6 +42,7 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   if (!handler->keys.contains(message.key)) return Admission::invalid_key;
   if (routes_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
+  if (is_disk_full_) return Admission::disk_full;
   if (message.payload.size() > max_payload_bytes_) return Admission::too_large;
   RecordHeader header;
   header.length = static_cast<std::uint32_t>(message.payload.size());
@@ -88,6 +89,7 @@ Admission Intake::submit_session(RecordKind kind, std::uint64_t session, std::ui
                                  std::span<const std::byte> payload, std::int64_t arrival_ns) {
   if (routes_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
+  if (is_disk_full_) return Admission::disk_full;
   RecordHeader header;
   header.kind = kind;
   header.length = static_cast<std::uint32_t>(payload.size());
@@ -176,6 +178,11 @@ void Intake::follow_pause() {
     copy(frame.data(), object_bytes(RecordHeader{.kind = void_record, .seq = number}));
   }
   pause_number_ = number;
+}
+
+bool Intake::follow_disk() {
+  const bool is_full = routes_.disk_full != nullptr && routes_.disk_full->load(std::memory_order_relaxed);
+  return !std::exchange(is_disk_full_, is_full) && is_full;
 }
 
 void Intake::flush() {

@@ -40,6 +40,7 @@ enum class Admission {
   no_capacity,  ///< Backpressure; retry on a later poll.
   halted,       ///< The node stopped applying the log because the next message repeatedly crashed it.
   not_leader,
+  disk_full,
   unknown_type,
   invalid_key,
   too_large,
@@ -63,6 +64,8 @@ class Intake {
     /// Current leadership state, or null on a standalone node. Followers accept only queries that allow stale reads.
     Leadership* leadership = nullptr;
     const std::atomic<std::uint64_t>* pause_number = nullptr;  ///< See Sequencer::pause_number().
+    /// True while a full disk blocks the journal. Relaxed, because it guards no data. May be null.
+    const std::atomic<bool>* disk_full = nullptr;
   };
 
   /// `application` must outlive this object. A message of `max_payload_bytes` must fit in a batch and in each ring.
@@ -75,12 +78,14 @@ class Intake {
   int release_queries();
   /// Drops all waiting queries. Their clients retry on another member.
   void drop_queries();
-  /// Submits a session_open or session_close record. Returns accepted, no_capacity, halted or not_leader.
+  /// Submits a session_open or session_close record. Returns accepted, no_capacity, halted, disk_full or not_leader.
   [[nodiscard]] Admission submit_session(RecordKind kind, std::uint64_t session, std::uint64_t route,
                                          std::span<const std::byte> payload, std::int64_t arrival_ns);
 
   /// Pauses or resumes as the sequencer asks. Call once per poll.
   void follow_pause();
+  /// Starts or stops rejecting requests because of a full disk. Returns true when it starts. Call once per poll.
+  [[nodiscard]] bool follow_disk();
   /// Publishes accepted messages to the other threads. Call once per poll.
   void flush();
 
@@ -114,6 +119,7 @@ class Intake {
   Routes routes_;
   std::size_t max_payload_bytes_;
   std::uint64_t pause_number_ = 0;
+  bool is_disk_full_ = false;
   std::unique_ptr<Unit[]> scratch_;    ///< Aligned buffer for verifying queries.
   std::unique_ptr<ByteRing> waiting_;  ///< Queries awaiting a ReadIndex round. Used only by this thread.
 };

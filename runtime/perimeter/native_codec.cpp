@@ -114,6 +114,10 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
     redirect(connection);
     return Then::close;
   }
+  if (admission == Admission::disk_full) {
+    report_full_disk(connection);
+    return Then::close;
+  }
   connection.handshake_done = true;
   if (admission == Admission::halted) {  // The node has stopped applying the log, so it can only serve queries.
     connection.durable = hello.resume_session;
@@ -195,6 +199,10 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
     redirect(connection);
     return Then::close;
   }
+  if (admission == Admission::disk_full) {
+    report_full_disk(connection);
+    return Then::close;
+  }
   if (admission == Admission::accepted) {
     ++connection.in_flight;
     (is_query ? metrics_.queries_total : metrics_.requests_total).add();
@@ -262,6 +270,10 @@ void NativeCodec::goodbye(Connection& connection) {
   append(outbox_.open(connection), header);
 }
 
+void NativeCodec::report_full_disk(Connection& connection) {
+  write_error(connection, 0, WireError::overload, 0, disk_full_text);
+}
+
 void NativeCodec::redirect(Connection& connection) {
   write_error(connection, 0, WireError::not_leader, static_cast<std::uint32_t>(intake_.leader()));
 }
@@ -271,8 +283,9 @@ Consumed::Then NativeCodec::end(Connection& connection, std::uint64_t request, W
   return Then::close;
 }
 
-void NativeCodec::write_error(Connection& connection, std::uint64_t request, WireError error, std::uint32_t detail) {
-  const std::string_view text = rejection_text(error);
+void NativeCodec::write_error(Connection& connection, std::uint64_t request, WireError error, std::uint32_t detail,
+                              std::string_view text) {
+  if (text.empty()) text = rejection_text(error);
   FrameHeader header;
   header.kind = FrameKind::error;
   header.length = static_cast<std::uint32_t>(sizeof(wire::ErrorBody) + text.size());

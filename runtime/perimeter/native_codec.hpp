@@ -40,6 +40,8 @@ class NativeCodec {
   void goodbye(Connection& connection);
   /// Sends a not_leader error with the leader's id. The caller closes the connection.
   void redirect(Connection& connection);
+  /// Tells the client to reconnect and retry later. The caller must close the connection.
+  void report_full_disk(Connection& connection);
 
  private:
   using Then = Consumed::Then;
@@ -55,7 +57,8 @@ class NativeCodec {
   [[nodiscard]] bool is_valid(const Connection& connection, const wire::FrameHeader& header) const;
   [[nodiscard]] std::uint32_t max_length(wire::FrameKind kind) const;
   Then end(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail = 0);
-  void write_error(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail);
+  void write_error(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail,
+                   std::string_view text = {});
 
   Intake& intake_;
   Outbox& outbox_;

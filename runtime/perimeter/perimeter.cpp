@@ -75,6 +75,7 @@ int Perimeter::do_work(const Now& now) {
   int done = drain_replies();
   follow_leadership();
   intake_.follow_pause();
+  if (intake_.follow_disk()) report_full_disk();
   if (!inherited_.empty()) adopt_inherited();
   done += intake_.release_queries();
   done += retry_held();
@@ -382,6 +383,24 @@ void Perimeter::follow_leadership() {
     end(connection);
   }
   intake_.drop_queries();
+}
+
+/// Sends an error to the clients that wait for the journal. Their requests remain queued.
+[[gnu::cold]] void Perimeter::report_full_disk() {
+  for (Connection& connection : connections_.all()) {
+    if (connection.id == io::ConnectionId::none || connection.in_flight == 0 || connection.close_when_flushed) continue;
+    if (connection.codec == CodecKind::resp) {
+      resp_->report_full_disk(connection);
+      connection.timer.finish(connection.in_flight, now_.steady_ns, metrics_.request_latency);
+      in_flight_ -= std::exchange(connection.in_flight, 0U);
+      if (connection.hold == Hold::replies) hold(connection, Hold::capacity);
+      if (connection.close_when_idle) end(connection);
+    } else if (connection.durable != 0 || connection.opening) {
+      native_.report_full_disk(connection);
+      end(connection);
+    }
+    limit_memory(connection);
+  }
 }
 
 /// Returns true once the listeners, and the connections that ClientSockets describes, are in kept_.

@@ -112,6 +112,7 @@ class Perimeter final : public Agent {
   void adopt_inherited();
   [[nodiscard]] bool has_queue() const { return !held_.empty() && !intake_.is_paused(); }
   void follow_leadership();
+  void report_full_disk();
 
   io::Network& network_;
   Options options_;

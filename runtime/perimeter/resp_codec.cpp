@@ -27,6 +27,26 @@ RespLimits limits_for(std::size_t max_payload_bytes) {
   return limits;
 }
 
+/// Returns the end of a trap's error message, which names the setting that was exceeded, if any.
+std::string_view exceeded_limit(TrapKind kind) {
+  switch (kind) {
+    case TrapKind::effect_bytes:
+      return ": its output exceeds [genesis] message_bytes or handler_effect_bytes; request less data at a time";
+    case TrapKind::too_many_effects:
+      return ": it exceeds [genesis] handler_effects; split the command";
+    case TrapKind::write_budget:
+      return ": it exceeds [genesis] handler_write_bytes; split the command";
+    case TrapKind::message_flood:
+      return ": it exceeds [genesis] cascade_bytes; split the command";
+    case TrapKind::arena_exhausted:
+      return ": the actor has reached its arena_bytes; delete data";
+    case TrapKind::shard_full:
+      return ": the shard has reached [genesis] shard_memory_bytes; delete data";
+    default:
+      return "";
+  }
+}
+
 }  // namespace
 
 RespCodec::RespCodec(AddressOf address_of, Intake& intake, Outbox& outbox, PerimeterMetrics& metrics,
@@ -216,7 +236,8 @@ Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& comma
     metrics_.requests_total.add();
   } else {
     session.transaction.reset();
-    reply_now(connection, rejection_reply(rejection(admission)));
+    reply_now(connection, admission == Admission::disk_full ? full_disk_reply("was not executed")
+                                                            : rejection_reply(rejection(admission)));
   }
   return Then::more;
 }
@@ -250,6 +271,17 @@ bool RespCodec::send_reply(Connection& connection, const ReplyFrame& reply, cons
   return true;
 }
 
+void RespCodec::report_full_disk(Connection& connection) {
+  std::string& output = outbox_.open(connection);
+  for (RespSession& session = *connection.resp; session.count != 0; session.pop())
+    output.append(session.front().replied ? session.front().early : full_disk_reply("may still be executed later"));
+}
+
+std::string RespCodec::full_disk_reply(std::string_view outcome) {
+  metrics_.errors_total[static_cast<std::size_t>(wire::WireError::overload)].add();
+  return fmt::format("-ERR {}; the command {}\r\n", disk_full_text, outcome);
+}
+
 void RespCodec::render(const RespSession::Pending& slot, const ReplyFrame& reply, const std::byte* payload,
                        std::string& output) const {
   resp::Writer out(output, slot.protocol);
@@ -269,7 +301,8 @@ void RespCodec::render(const RespSession::Pending& slot, const ReplyFrame& reply
     case Outcome::incomplete: {
       const auto error = reply.outcome == Outcome::trapped ? wire::WireError::trapped : wire::WireError::incomplete;
       metrics_.errors_total[static_cast<std::size_t>(error)].add();
-      out.error(fmt::format("ERR {} (trap {})", rejection_text(error), trap_name(static_cast<TrapKind>(reply.detail))));
+      const auto kind = static_cast<TrapKind>(reply.detail);
+      out.error(fmt::format("ERR {} (trap {}){}", rejection_text(error), trap_name(kind), exceeded_limit(kind)));
       break;
     }
     case Outcome::no_reply:

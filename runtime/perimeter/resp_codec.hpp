@@ -40,6 +40,8 @@ class RespCodec {
   [[nodiscard]] Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now);
   /// Writes a reply, or buffers it until earlier commands complete. Returns false if the command already has a reply.
   [[nodiscard]] bool send_reply(Connection& connection, const ReplyFrame& reply, const std::byte* payload);
+  /// Answers every pending command with an error. Later replies to those commands are ignored.
+  void report_full_disk(Connection& connection);
   /// Restores the protocol state that a connection had in the previous release.
   void restore(Connection& connection, const KeptConnection& kept, const Now& now);
 
@@ -59,6 +61,7 @@ class RespCodec {
               std::string& output) const;
   [[nodiscard]] std::string_view uppercase_name(std::string_view name);
   [[nodiscard]] std::string rejection_reply(wire::WireError error);
+  [[nodiscard]] std::string full_disk_reply(std::string_view outcome);
 
   AddressOf address_of_;
   Intake& intake_;

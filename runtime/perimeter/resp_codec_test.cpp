@@ -134,7 +134,8 @@ TEST_CASE_FIXTURE(Connected, "a failed handler returns an error and a handler th
   fixture.send_reply(records[1], {}, Outcome::no_reply);
   fixture.poll_times(2);
   CHECK(fixture.network.client_reads(client) ==
-        "-ERR the operation failed and changed no state (trap effect_bytes)\r\n+OK\r\n");
+        "-ERR the operation failed and changed no state (trap effect_bytes): its output exceeds [genesis] "
+        "message_bytes or handler_effect_bytes; request less data at a time\r\n+OK\r\n");
 }
 
 TEST_CASE("an exception in translate() or render() fails only that command") {

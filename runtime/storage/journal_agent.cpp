@@ -68,7 +68,8 @@ void JournalAgent::watch_space() {
   if (lacks == lacks_space()) return;
   lacks_space_.store(lacks, std::memory_order_relaxed);
   if (lacks)
-    log(LogLevel::error, "journal", "{}; clients are paused until disk space is available",
+    log(LogLevel::error, "journal",
+        "{}; the journal stops once the preallocated segments are full; free disk space or enlarge the disk",
         writer_.out_of_space()->message);
   else
     log(LogLevel::info, "journal", "disk space is available again");

@@ -31,7 +31,7 @@ class JournalAgent final : public Agent {
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return writer_.deadline_ns(); }
 
-  /// Returns true while clients are paused because the disk has no space for the next segment.
+  /// Returns true while the disk has no space for the next segment.
   [[nodiscard]] bool lacks_space() const { return lacks_space_.load(std::memory_order_relaxed); }
   [[nodiscard]] bool failed() const { return failed_.load(std::memory_order_acquire); }
   /// Returns the error that stopped the journal. Call only after failed() has returned true.

@@ -8,10 +8,12 @@ import glob
 import os
 import re
 import select
+import socket
 import sys
 import tempfile
 
-from node import Redis, capture, run
+from hostile import hello
+from node import Redis, capture, run, timeout_s
 from support import poison_total, private_mounts, serve, skip, with_resp
 
 poison, kv, lockstep = sys.argv[1:]
@@ -86,8 +88,8 @@ with small_disk(104) as mount:
         fill(filler)
         adder.add_until_paused()
         assert adder.total > 1000, f"the preallocated segments held only {adder.total} commands"
-        node.wait("the pause is logged", lambda: "clients are paused" in node.log_text())
-        assert not node.status()["failed"] and node.log_text().count("clients are paused") == 1, node.log_text()
+        node.wait("the pause is logged", lambda: "the journal stops" in node.log_text())
+        assert not node.status()["failed"] and node.log_text().count("the journal stops") == 1, node.log_text()
 
         os.unlink(filler)
         expected = adder.total + adder.pending
@@ -131,6 +133,22 @@ def take_snapshot_if_full():
     if node.status()["disk_full"]:
         run(lockstep, "snapshot", "take", node.addresses["admin"])
 
+
+# The state outgrows the disk, so no snapshot can free space.
+with small_disk(58) as mount, serve(kv, mount, *with_resp) as node:
+    redis, keys = Redis(node.port("resp")), 0
+    while (reply := redis.ask("SET", keys, bytes(500_000))) == "OK":
+        keys += 1
+    assert re.search("disk is full.*may still be executed", str(reply)), reply
+    for command in ("GET", 0), ("FLUSHDB",):
+        assert re.search("disk is full.*was not executed", str(redis.ask(*command)))
+    with socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s) as native:
+        native.sendall(hello())
+        assert b"disk is full" in native.makefile("rb").read()
+    node.wait("the remedy is logged", lambda: "rejects all requests; enlarge the disk" in node.log_text())
+    run("mount", "-o", "remount,size=200m", mount)
+    node.wait("the node resumes", lambda: redis.ask("DBSIZE") == keys + 1)
+    node.stop()
 
 # The journal outgrows the disk. Without automatic snapshots, the operator requests one.
 for own_settings, when_stalled in ({}, lambda: None), (settings, take_snapshot_if_full):

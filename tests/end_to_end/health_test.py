@@ -51,6 +51,7 @@ def stuck_threads():
         finally:
             ptrace(ptrace_detach, thread, None, None)
         cluster.wait_log("following node", leader)
+        cluster.wait_log(", because ", leader)
 
 
 def erased_voter():

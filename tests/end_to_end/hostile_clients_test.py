@@ -66,6 +66,15 @@ def clients_survive_each_attack():
             assert len(node.log_text().splitlines()) < 50, node.log_text()
 
 
+def a_client_that_does_not_read_causes_little_work():
+    with serve(kv, f"{work}/unread", *with_resp) as node:
+        redis = Redis(node.port("resp"))
+        assert redis.ask("SET", "big", bytes(900_000)) == "OK"
+        redis.send(b"GET big\r\n" * 4000)
+        node.wait("the client is disconnected", lambda: node.metrics()["lockstep_slow_clients_closed_total"] == 1)
+        assert node.metrics()["lockstep_requests_total"] < 50
+
+
 def a_member_rejoins_while_all_ports_are_full():
     with Cluster(kv, work, cluster_settings | limits, resp=True) as cluster:
         cluster.leader()
@@ -78,4 +87,5 @@ def a_member_rejoins_while_all_ports_are_full():
 
 
 with tempfile.TemporaryDirectory() as work:
-    run_cases(clients_survive_each_attack, *([a_member_rejoins_while_all_ports_are_full] if "cluster" in sys.argv else []))
+    run_cases(clients_survive_each_attack, a_client_that_does_not_read_causes_little_work,
+              *([a_member_rejoins_while_all_ports_are_full] if "cluster" in sys.argv else []))

@@ -90,7 +90,7 @@ def a_long_ttl_does_not_delay_the_sweep(redis):
 def a_failed_transaction_writes_nothing(redis):
     large = ("SET", "large", b"x" * 600_000)
     for error, *rest in (("EXECABORT", ("NOSUCHCOMMAND",)), ("EXECABORT", ("SELECT", 1)), ("message_bytes", large, large),
-                         ("changed no state", large, ("GET", "large"), ("GET", "large"))):
+                         ("output exceeds [genesis] message_bytes", large, ("GET", "large"), ("GET", "large"))):
         replies = [redis.ask(*words) for words in (("MULTI",), ("INCR", "unset"), *rest, ("EXEC",))]
         assert error in str(replies[-1]), replies
         expect(redis, 0, "EXISTS", "unset", "large")

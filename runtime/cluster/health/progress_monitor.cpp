@@ -24,7 +24,7 @@ consensus::NodeId ProgressMonitor::poll() {
   if (!is_due) return 0;
   next_report_ms_ = parts_.state.now_ms() + options_.election_ms / 4 + 1;
   parts_.losses.store();
-  watch_local_work();
+  watch_executors();
   return choose_successor();
 }
 
@@ -37,7 +37,9 @@ void ProgressMonitor::measure() {
   execution_.update(now_ms, status.applied_index < status.commit_index, status.applied_index);
 }
 
-void ProgressMonitor::watch_local_work() {
+void ProgressMonitor::watch_executors() {
+  delivery_.update(parts_.state.now_ms(), execution_.has_work(),
+                   parts_.engine.status().applied_index + options_.messages());
   const std::uint64_t work = options_.local_work();
   if (std::exchange(local_work_, work) != work) local_work_until_ms_ = parts_.state.now_ms() + options_.local_work_ms;
 }
@@ -58,7 +60,8 @@ bool ProgressMonitor::update_verdict() {
 
 std::string_view ProgressMonitor::find_stall() const {
   if (disk_.current_ms() >= stall_limit_ms) return "its disk has stalled";
-  return execution_.current_ms() >= stall_limit_ms ? "its executors have stalled" : "";
+  return std::min(execution_.current_ms(), delivery_.current_ms()) >= stall_limit_ms ? "its executors have stalled"
+                                                                                     : "";
 }
 
 std::string_view ProgressMonitor::find_problem() const {
@@ -110,8 +113,8 @@ std::vector<consensus::NodeId> ProgressMonitor::faster_candidates(std::uint64_t 
 consensus::NodeId ProgressMonitor::choose_successor() {
   const std::uint64_t now_ms = parts_.state.now_ms();
   const std::uint64_t disk_ms = disk_.has_work() ? disk_.recent_ms() : 0;
-  const std::uint64_t execution_ms =
-      execution_.has_work() && now_ms >= local_work_until_ms_ ? execution_.recent_ms() : 0;
+  const bool is_working = now_ms < local_work_until_ms_ || delivery_.recent_ms() <= options_.election_ms / 2;
+  const std::uint64_t execution_ms = execution_.has_work() && !is_working ? execution_.recent_ms() : 0;
   const std::uint64_t own_ms = std::max(disk_ms, execution_ms);
   const std::vector<consensus::NodeId> candidates = faster_candidates(own_ms);
   if (candidates.empty()) {

@@ -9,6 +9,7 @@
 /// * A leader is *slow* if its disk or its executors need more than a quarter of an election timeout for one step, and
 ///   a quorum of other voters is four times as fast. A leader that stays slow for three election timeouts steps down.
 ///   Members that are equally slow therefore keep their leader.
+/// * Executors that keep delivering the messages of a long batch are neither stalled nor slow.
 ///
 /// Runs on the replicator's thread. If that thread is stuck, heartbeats stop and the peers elect another leader.
 
@@ -26,6 +27,8 @@ namespace lockstep::cluster {
 
 struct ProgressOptions {
   std::uint64_t election_ms = 150;
+  /// Returns a number that changes with each message that the executors deliver.
+  std::function<std::uint64_t()> messages = [] { return std::uint64_t{0}; };
   /// Returns a number that changes during executor work that other members do not share, such as queries.
   std::function<std::uint64_t()> local_work = [] { return std::uint64_t{0}; };
   /// The executors do not count as slow for this long after `local_work` has changed.
@@ -73,7 +76,7 @@ class ProgressMonitor final : public ProgressHandler {
   void on_progress(consensus::NodeId peer, const ProgressBody& report) override;
 
   void measure();
-  void watch_local_work();
+  void watch_executors();
   [[nodiscard]] bool update_verdict();
   [[nodiscard]] std::string_view find_stall() const;
   [[nodiscard]] std::string_view find_problem() const;
@@ -86,7 +89,8 @@ class ProgressMonitor final : public ProgressHandler {
   Parts parts_;
   ProgressOptions options_;
   StallTimer disk_;
-  StallTimer execution_;
+  StallTimer execution_;  ///< Measures whole batches.
+  StallTimer delivery_;   ///< Measures single messages. Updated once per report, because executors write the counters.
   std::uint64_t local_work_ = 0;
   std::uint64_t local_work_until_ms_ = 0;
   std::map<consensus::NodeId, PeerReport> reports_;

@@ -114,6 +114,7 @@ runtime_sources = files(
   'storage/snapshot_agent.cpp',
   'upgrade/actor_migrator.cpp',
   'upgrade/memory_snapshot.cpp',
+  'upgrade/migration_guard.cpp',
   'upgrade/state_migration.cpp',
   'upgrade/upgrade_message.cpp',
 )

@@ -32,6 +32,8 @@ class OfflineUpgrader {
     if (!result_.is_needed) return result_;
     LOCKSTEP_TRY(plan());
     SnapshotReader frozen = LOCKSTEP_TRY(open_last_state());
+    if (runs_actor_code_ && options_.run_trial)
+      trial_root_ = LOCKSTEP_TRY(options_.run_trial(frozen.path(), record_.to));
     if (options_.dry_run) {
       LOCKSTEP_TRY(migrate(frozen, nullptr));
       return result_;
@@ -84,6 +86,7 @@ class OfflineUpgrader {
     const Manifest old = LOCKSTEP_TRY(read_manifest(disk_, data_, record_.from));
     const UpgradePlan planned = plan_upgrade(old, record_.from, application_, record_.to);
     result_.changes = planned.changes;
+    runs_actor_code_ = !planned.migrated_actors.empty();
     if (planned.is_compatible()) return {};
     return fail(ErrorCode::incompatible,
                 fmt::format("{}: cannot upgrade to this program:\n  {}", data_, join(planned.problems, "\n  ")));
@@ -114,6 +117,7 @@ class OfflineUpgrader {
   Result<SnapshotHeader> migrate(SnapshotReader& frozen, SnapshotWriter* writer) {
     const SnapshotHeader migrated =
         LOCKSTEP_TRY(migrate_snapshot(frozen, application_, record_.to, writer, options_.on_progress));
+    if (trial_root_) LOCKSTEP_TRY(require_same_migration(*trial_root_, migrated.root));
     record_.old_root = frozen.header().root;
     record_.new_root = migrated.root;
     record_.position =
@@ -163,6 +167,8 @@ class OfflineUpgrader {
   Activation& record_ = result_.activation;
   JournalPosition end_;
   bool is_halted_ = false;
+  bool runs_actor_code_ = false;
+  std::optional<Digest> trial_root_;
 };
 
 }  // namespace

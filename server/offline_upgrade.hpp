@@ -21,6 +21,8 @@ inline constexpr const char* shutdown_state_name = "shutdownstate";
 struct OfflineUpgradeOptions {
   bool dry_run = false;  ///< Runs the migration, but writes nothing.
   std::function<void(std::uint64_t bytes, std::uint64_t total_bytes)> on_progress = {};
+  /// If actor code must run, this function first migrates the file elsewhere. The upgrade must reach the same root.
+  std::function<Result<Digest>(const std::string& snapshot_path, const Genesis& genesis)> run_trial = {};
 };
 
 struct OfflineUpgrade {

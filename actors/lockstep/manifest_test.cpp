@@ -116,6 +116,27 @@ TEST_CASE("a changed actor is reported by field, message or limit") {
         Changes{"actor wallet: arena_bytes changed from '4096' to '8192'"});
 }
 
+enum class Tier : std::uint8_t { gold };
+enum class RenumberedTier : std::uint8_t { gold = 1 };
+struct Tiers {
+  Tier now, best;
+  std::uint8_t count;
+};
+struct NextTiers {
+  RenumberedTier now, best;
+  std::uint8_t visits;
+  using Renames [[maybe_unused]] = lockstep::Renames<"count", "visits">;
+};
+
+TEST_CASE("a plan lists a rename once, and a renumbered enum for each field") {
+  const std::vector<ActorType> actors{actor_type<Wallet<NextTiers>>};
+  const Application next(actors, compile({}));
+  CHECK(plan_upgrade(manifest_of<Wallet<Tiers>>(), next).changes ==
+        Changes{"actor wallet: state field money.now changed enumerator gold from 0 to 1",
+                "actor wallet: state field money.best changed enumerator gold from 0 to 1",
+                "actor wallet: state field money.count is renamed to visits"});
+}
+
 TEST_CASE("an upgrade accepts only the schema changes that keep old messages readable") {
   const auto accepts = [](const std::string& from, const std::string& to) {
     const Application edited({}, compile({std::string(sample).replace(sample.find(from), from.size(), to)}));

@@ -235,15 +235,25 @@ TEST_CASE("enumerators are matched by name") {
     Renamed value = {};
     using Renames [[maybe_unused]] = lockstep::Renames<"closed", "done">;
   };
-  CHECK(converted<Reordered>(Status::open) == "{value: 404}");
-  CHECK(converted<Reordered>(Status::closed) == "{value: -2}");
+  CHECK(converted<Reordered>(Status::open) == "{value: open}");
+  CHECK(converted<Reordered>(Status::closed) == "{value: closed}");
   CHECK(converted<Reordered>(Status{5}).starts_with("failed: .value: the stored value 5 has no name"));
   CHECK(converted<Renamed>(Status::open).starts_with("refused: state field value lost the enumerator closed"));
-  CHECK(converted<Declared>(Box<Status>{Status::closed}) == "{value: {value: 0}}");
+  CHECK(converted<Declared>(Box<Status>{Status::closed}) == "{value: {value: done}}");
   CHECK(converted<MoreFlags>(Flags::any) == "{value: 3}");
   CHECK(describe_state<decltype(local_enum(0, 0))>().encode().ends_with(" 0 only=0\n"));
   CHECK(describe_state<Unscoped>().encode().ends_with(" 0 first=0 second=1\n"));
   CHECK(describe_state<Scope<int, long>::Member>().encode().ends_with(" 0 bit=1099511627776\n"));
+}
+
+TEST_CASE("an enum is a name in text, a number in JSON, and either in a path") {
+  using State = Box<Map<Reordered, Status>>;
+  StandaloneArena memory;
+  construct_root<State>(memory).value[Reordered::closed] = Status::closed;
+  const StateDescriptor layout = describe_state<State>();
+  const StateView view(layout, memory.arena().image());
+  CHECK(view["value[closed]"].json() == "1");
+  CHECK(view["value[-2]"].text() == "closed");
 }
 
 }  // namespace lockstep::migrate_test

@@ -144,11 +144,12 @@ class LayoutComparison {
       changes_.push_back({path, fmt::format("changed type from {} to {}", before_.name_of(was), after_.name_of(is))});
     } else if (was.kind != is.kind) {
       changes_.push_back({path, fmt::format("changed container format from {} to {}", was.kind, is.kind)});
+    } else if (was.enumerators != is.enumerators) {
+      compare_enumerators(pair);
     } else if (seen_.emplace(&was, &is).second) {
       if (was.alignment != is.alignment)
         alignments_.push_back({path, fmt::format("changed alignment from {} to {}", was.alignment, is.alignment)});
       was.kind == "struct" ? compare_fields(pair) : compare_elements(pair);
-      compare_enumerators(pair);
     }
   }
 

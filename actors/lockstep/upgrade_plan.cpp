@@ -68,7 +68,8 @@ class UpgradePlanner {
     if (plan_.to < plan_.from)
       refuse(
           "this program declares release {}, but the data's program declares release {}; to roll back, build the old "
-          "handlers with `.release = {}`",
+          "handlers with `.release = {}`, and add a migrate() hook that reverses each hook that changed the meaning of "
+          "a value",
           plan_.to, plan_.from, plan_.from + 1);
     else if (plan_.to - plan_.from > 1)
       refuse(
@@ -91,13 +92,32 @@ class UpgradePlanner {
     detail::ConversionPlan conversions(state, plan_.from, plan_.to);
     conversions.add(state.root(), actor->table());
     for (const StateChange& problem : conversions.problems()) refuse("actor {}: {}", name, problem.text());
-    for (const StateChange& action : conversions.actions())
-      plan_.changes.push_back(fmt::format("actor {}: {}", name, action.text()));
+    for (const StateChange& action : conversions.actions()) add_action(name, action);
     check_accepted_messages(*actor);
     const bool has_larger_answers = check_calls(*actor);
     if (has_larger_answers || !conversions.actions().empty() ||
         state != application_.manifest().states().at(actor->name))
       plan_.migrated_actors.push_back(name);
+  }
+
+  /// Lists an action in place of the layout changes that it explains.
+  void add_action(const std::string& actor, const StateChange& action) {
+    constexpr std::string_view renamed = "is renamed to ";
+    const std::string prefix = fmt::format("actor {}: ", actor);
+    if (action.what == "is retired") std::erase(plan_.changes, prefix + StateChange{action.path, "was removed"}.text());
+    if (action.what.starts_with(renamed))
+      omit_renamed_field(prefix, action.path.substr(action.path.rfind('.') + 1), action.what.substr(renamed.size()));
+    plan_.changes.push_back(prefix + action.text());
+  }
+
+  /// Matches field names, because compare() may list a struct that occurs in several places under another path.
+  void omit_renamed_field(const std::string& prefix, const std::string& old_name, const std::string& new_name) {
+    for (const std::string& change : std::vector(plan_.changes)) {
+      const std::string parent = change.substr(0, change.rfind(old_name + " was removed"));
+      const bool is_old_field = parent.starts_with(prefix) && (parent.ends_with('.') || parent.ends_with(" field "));
+      if (is_old_field && std::erase(plan_.changes, parent + new_name + " was added") != 0)
+        std::erase(plan_.changes, change);
+    }
   }
 
   void check_accepted_messages(const ActorType& actor) {

@@ -25,6 +25,7 @@ class StateDiffer {
 
   Result<StateDiff> run(const std::string& path) && {
     const auto selection = LOCKSTEP_TRY(StateSelection::parse(left_.manifest(), path));
+    LOCKSTEP_TRY(require_equal_layouts(selection));
     std::vector<Address> actors;
     const std::vector<Address> left_actors = left_.actors();
     const std::vector<Address> right_actors = right_.actors();
@@ -43,6 +44,25 @@ class StateDiffer {
 
  private:
   using Image = std::span<const std::byte>;
+
+  /// The states may belong to different releases, if the selected actor types have the same layout in both.
+  Result<void> require_equal_layouts(const StateSelection& selection) const {
+    bool has_common_type = false;
+    for (const auto& [name, layout] : left_.manifest().states()) {
+      const auto other = right_.manifest().states().find(name);
+      if (other == right_.manifest().states().end()) continue;
+      has_common_type = true;
+      if (selection.type && *selection.type != name_id(name)) continue;
+      if (const auto changes = compare(layout, other->second); !changes.empty())
+        return fail(ErrorCode::incompatible,
+                    fmt::format("cannot compare the actors of type {}, because in the second state, {}; name another "
+                                "actor type, or use `state show` on each side",
+                                name, changes[0].text()));
+    }
+    if (has_common_type) return {};
+    return fail(ErrorCode::incompatible, "cannot compare the states of different applications: in the second, " +
+                                             summarize_changes(left_.manifest(), right_.manifest()));
+  }
 
   Result<StateDiff> finish() {
     diff_.offset = paging_.offset;
@@ -73,10 +93,11 @@ class StateDiffer {
     path_exists_ = field.empty();
     if (field.empty() && left.size() == right.size() && std::memcmp(left.data(), right.data(), left.size()) == 0)
       return {};
-    const std::string name = actor_name(left_.manifest(), actor);
+    const Manifest& manifest = (left.empty() ? right_ : left_).manifest();
+    const std::string name = actor_name(manifest, actor);
     const std::uint64_t found_before = found_;
     try {
-      const StateDescriptor& descriptor = actor_descriptor(left_.manifest(), actor);
+      const StateDescriptor& descriptor = actor_descriptor(manifest, actor);
       const auto find = [&](Image image) {
         return image.empty() ? std::nullopt : StateView(descriptor, image).find(field);
       };
@@ -106,12 +127,13 @@ class StateDiffer {
     std::map<TimerId, std::array<std::optional<StoredTimer>, 2>> by_id;
     for (const StoredTimer& timer : stored_timers(left_image)) by_id[timer.slot.id][0] = timer;
     for (const StoredTimer& timer : stored_timers(right_image)) by_id[timer.slot.id][1] = timer;
-    const auto describe = [this](const StoredTimer& timer) { return timer.describe(left_); };
+    const auto on_left = [this](const StoredTimer& timer) { return timer.describe(left_); };
+    const auto on_right = [this](const StoredTimer& timer) { return timer.describe(right_); };
     for (const auto& [id, sides] : by_id) {
       const auto& [left, right] = sides;
       if (left != right && count_difference())
         diff_.entries.push_back(
-            {actor + " " + (left ? left : right)->name(), left.transform(describe), right.transform(describe)});
+            {actor + " " + (left ? left : right)->name(), left.transform(on_left), right.transform(on_right)});
     }
   }
 
@@ -148,9 +170,6 @@ std::string StateDiff::json() const {
 }
 
 Result<StateDiff> diff_states(StateSource& left, StateSource& right, const std::string& path, const Paging& paging) {
-  if (!compare(left.manifest(), right.manifest()).empty())
-    return fail(ErrorCode::incompatible, "cannot compare the states of different applications: in the second, " +
-                                             summarize_changes(left.manifest(), right.manifest()));
   return StateDiffer(left, right, paging).run(path);
 }
 

@@ -100,13 +100,14 @@ std::span<const std::byte> ActorMigrator::migrate_actor(OldActorType& type, Snap
   if (!must_rebuild && image.size() > type.now->arena_bytes)
     throw StateError(fmt::format("it uses {} bytes; raise arena_bytes from {}", image.size(), type.now->arena_bytes));
   if (!must_rebuild) header.capacity_bytes = type.now->arena_bytes;
-  const std::span<const std::byte> result = must_rebuild ? rebuild(type, image) : image;
+  const std::span<const std::byte> result = must_rebuild ? rebuild(type, entry, image) : image;
   entry.image_bytes = result.size();
   entry.digest = arena_digest(result);
   return result;
 }
 
-std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, std::span<const std::byte> image) {
+std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const SnapshotArena& entry,
+                                                  std::span<const std::byte> image) {
   const ActorType& actor = *type.now;
   if (scratch_.size() < actor.arena_bytes) {
     auto larger = Region::reserve(actor.arena_bytes, "migration");
@@ -123,8 +124,10 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, std::span<
   std::byte* const block = arena_.at(arena_.allocate(first_block_bytes(actor)));
   auto* const header = ::new (block) ActorHeader(old_block<ActorHeader>(image, Arena::first_block)[0]);
   header->timer_slots = copy_timers(actor, image);
-  actor.construct(block + sizeof(ActorHeader));
-  detail::StateConverter::run(*type.conversions, {*type.state, image}, actor.table(), block + sizeof(ActorHeader));
+  guard_.run(entry, [&] {
+    actor.construct(block + sizeof(ActorHeader));
+    detail::StateConverter::run(*type.conversions, {*type.state, image}, actor.table(), block + sizeof(ActorHeader));
+  });
   if (detail::pending_trap() != TrapKind::none) throw TrapError(detail::first_trap);  // A hook caught the trap.
   scratch_used_bytes_ = arena_.image().size();
   return arena_.image();

@@ -12,6 +12,7 @@
 #include "lockstep/detail/conversion_plan.hpp"
 #include "lockstep/upgrade_plan.hpp"
 #include "runtime/memory/region.hpp"
+#include "runtime/upgrade/migration_guard.hpp"
 
 namespace lockstep {
 
@@ -35,7 +36,7 @@ class ActorMigrator final : private ArenaOwner {
 
   // These functions throw; see ConversionFailure::current().
   std::span<const std::byte> migrate_actor(OldActorType& type, SnapshotArena& entry, std::span<std::byte> image);
-  std::span<const std::byte> rebuild(OldActorType& type, std::span<const std::byte> image);
+  std::span<const std::byte> rebuild(OldActorType& type, const SnapshotArena& entry, std::span<const std::byte> image);
   void check_timers(std::uint32_t actor_type, std::span<const std::byte> image) const;
   void check_deferred(std::span<const std::byte> image) const;
   void require_handler(std::uint32_t actor_type, std::uint32_t message_type, const char* holder) const;
@@ -48,6 +49,7 @@ class ActorMigrator final : private ArenaOwner {
 
   const Manifest& old_;
   const Application& application_;
+  MigrationGuard guard_{application_};
   std::map<std::uint32_t, OldActorType> types_;
   Region scratch_;
   std::size_t scratch_used_bytes_ = 0;

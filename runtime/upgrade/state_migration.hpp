@@ -29,4 +29,7 @@ using MigrationProgress = std::function<void(std::uint64_t read_bytes, std::uint
 [[nodiscard]] Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Application& application,
                                                       const Genesis& genesis);
 
+/// Fails with ErrorCode::incompatible unless two migrations of one snapshot gave the same root.
+[[nodiscard]] Result<void> require_same_migration(const Digest& first_root, const Digest& second_root);
+
 }  // namespace lockstep

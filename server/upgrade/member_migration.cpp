@@ -68,14 +68,11 @@ bool MemberMigration::start_rehearsal() {
     snapshot_request_ = state_.snapshots()->request_snapshot();
     return true;
   }
-  // A rehearsal competes with clients for the CPU, and must also read the file.
-  constexpr std::uint64_t slowest_bytes_per_ms = 10'000;
-  const MigrationTask task{
-      .release = order_.release,
-      .snapshot_path = env_.config.data + "/" + snapshot_name(snapshot.last_index),
-      .timeout_ms = std::uint64_t{2} * order_.pause_ms + snapshot.last_bytes / slowest_bytes_per_ms};
+  const MigrationTask task{.release = order_.release,
+                           .snapshot_path = env_.config.data + "/" + snapshot_name(snapshot.last_index)};
   task_ = next_->start([this, task, bytes = snapshot.last_bytes]() -> Result<UpgradeMessage> {
     UpgradeMessage result = LOCKSTEP_TRY(next_->migrate(task));
+    result.record.new_root = {};  // Members rehearse at different batches, so their roots are not comparable.
     if (result.header.step == UpgradeStep::rehearsed) copy_.emplace(LOCKSTEP_TRY(MemorySnapshot::create(bytes)));
     return result;
   });
@@ -96,7 +93,7 @@ bool MemberMigration::start_migration() {
 
   log(LogLevel::info, "upgrade", "migrating the state of batch {} to release {}", frozen->batch, order_.release);
   const SnapshotHeader header = snapshot_header_of(*frozen, state_.identity().cluster_id, encode(state_.genesis()));
-  const MigrationTask task{.release = order_.release, .state = &*copy_, .timeout_ms = order_.pause_ms};
+  const MigrationTask task{.release = order_.release, .state = &*copy_};
   is_copying_.store(true, std::memory_order_relaxed);
   task_ = next_->start([this, header, task]() -> Result<UpgradeMessage> {
     const Result<void> copied = copy_->capture(state_.execution(), header, env_.application.schema());

@@ -79,7 +79,8 @@ Result<UpgradeMessage> rehearse_upgrade(const Application& application, NodeConf
   auto state = LOCKSTEP_TRY(MemorySnapshot::copy_of(old));
 
   const std::int64_t began_ns = clock.steady_ns();
-  LOCKSTEP_TRY(migrate_if_storable(application, config, disk, state, record.to));
+  const Digest root = LOCKSTEP_TRY(migrate_if_storable(application, config, disk, state, record.to));
+  if (!plan.migrated_actors.empty()) record.new_root = root;
   auto migrated = LOCKSTEP_TRY(state.reader());
   ReplayStart start{record.to, std::move(migrated), position_of(old.header())};
   LOCKSTEP_TRY(start.execution(application, record.to,

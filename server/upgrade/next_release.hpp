@@ -21,10 +21,10 @@ struct MigrationTask {
   std::uint32_t release = 0;
   std::string snapshot_path = {};   ///< The file to read in a rehearsal.
   MemorySnapshot* state = nullptr;  ///< The frozen state to migrate in place; null in a rehearsal.
-  std::uint64_t timeout_ms = 0;
 };
 
 /// Returns the report for `task`. `application` and `config` belong to the next release. Blocking; writes no file.
+/// The report of a rehearsal has a new root only if actor code ran.
 [[nodiscard]] Result<UpgradeMessage> run_migration_task(const Application& application, const NodeConfig& config,
                                                         Disk& disk, Clock& clock, const MigrationTask& task);
 

@@ -16,6 +16,8 @@
 
 #include "journal/disk/posix_disk.hpp"
 #include "replay/process_support.hpp"
+#include "runtime/upgrade/migration_guard.hpp"
+#include "runtime/upgrade/state_migration.hpp"
 #include "server/cluster_services.hpp"
 #include "server/upgrade/memory_files.hpp"
 
@@ -25,6 +27,25 @@ namespace {
 constexpr const char* migration_variable = "LOCKSTEP_MIGRATION";  // "RELEASE:SNAPSHOT_PATH" or "RELEASE:".
 constexpr int migration_report_descriptor = 3;
 constexpr int migration_state_descriptor = 4;
+
+/// Prepares the child process and returns its task.
+MigrationTask begin_migration_process(const NodeConfig& config) {
+  ::prctl(PR_SET_PDEATHSIG, SIGKILL);
+  std::ofstream("/proc/self/oom_score_adj") << 1000;  // If memory runs out, the kernel kills this process first.
+  // The parent quotes stderr after a failure, and the log lines of a successful startup do not explain one.
+  if (::ftruncate(STDERR_FILENO, 0) == 0) ::lseek(STDERR_FILENO, 0, SEEK_SET);
+  MigrationTask task;
+  std::istringstream text(std::getenv(migration_variable));
+  std::getline((text >> task.release).ignore(), task.snapshot_path, '\0');
+  install_crash_handler();
+  MigrationGuard::set_timeout(config.handler_timeout_ms);
+  return task;
+}
+
+Result<void> write_migration_report(const Result<UpgradeMessage>& report) {
+  return write_memory_file(migration_report_descriptor,
+                           encode(report ? *report : upgrade_failure(report.error().message)));
+}
 
 }  // namespace
 
@@ -42,33 +63,63 @@ Result<UpgradeMessage> ReleaseProcess::migrate(const MigrationTask& task) {
   if (!executable_)
     return fail(ErrorCode::usage, fmt::format("release {0} is not installed; copy its executable to {1}/NAME-{0}",
                                               task.release, directory_));
+  return task.state == nullptr ? rehearse(task) : run_child(task, task.state->descriptor());
+}
+
+/// Runs actor code twice, so that a nondeterministic hook is found before the pause, even on a standalone node.
+Result<UpgradeMessage> ReleaseProcess::rehearse(const MigrationTask& task) const {
+  // The node may delete the snapshot during the first run.
+  const Descriptor snapshot(::open(task.snapshot_path.c_str(), O_RDONLY | O_CLOEXEC));
+  if (!snapshot.is_open()) return system_failure("open", task.snapshot_path, errno);
+  auto first = run_child(task, snapshot.get());
+  if (!first || first->record.new_root == Digest{}) return first;
+  auto second = run_child({task.release, fmt::format("/proc/self/fd/{}", migration_state_descriptor)}, snapshot.get());
+  if (second && second->header.step == UpgradeStep::rehearsed)
+    LOCKSTEP_TRY(require_same_migration(first->record.new_root, second->record.new_root));
+  return second;
+}
+
+Result<Digest> ReleaseProcess::run_trial(const std::string& snapshot_path, const Genesis& genesis) {
+  // The caller has the snapshot open. With `input`, that keeps the executable off descriptors 3 and 4.
+  const Descriptor input = LOCKSTEP_TRY(create_memory_file("genesis"));
+  LOCKSTEP_TRY(write_memory_file(input.get(), encode(genesis)));
+  ReleaseProcess process("");
+  process.executable_ = LOCKSTEP_TRY(ReleaseExecutable::own());
+  const UpgradeMessage report = LOCKSTEP_TRY(process.run_child({genesis.release, snapshot_path}, input.get()));
+  if (report.header.step == UpgradeStep::failed) return fail(ErrorCode::incompatible, report.record.reason);
+  return report.record.new_root;
+}
+
+Result<UpgradeMessage> ReleaseProcess::run_child(const MigrationTask& task, int input) const {
   const Descriptor report = LOCKSTEP_TRY(create_memory_file("migration report"));
   const Descriptor errors = LOCKSTEP_TRY(create_memory_file("migration errors"));
-  const pid_t child = LOCKSTEP_TRY(spawn(task, report.get(), errors.get()));
-  const int status = LOCKSTEP_TRY(await_exit(child, task.timeout_ms));
+  const pid_t child = LOCKSTEP_TRY(spawn(task, input, report.get(), errors.get()));
+  const int status = LOCKSTEP_TRY(await_exit(child));
   const std::string bytes = read_memory_file(report.get(), 1 << 20);
-  if (status == 0 && !bytes.empty()) return decode_upgrade_message(std::as_bytes(std::span(bytes)));
+  if (!bytes.empty()) return decode_upgrade_message(std::as_bytes(std::span(bytes)));
   std::string output = read_memory_file(errors.get(), 2048);
   if (output.ends_with('\n')) output.pop_back();
   const std::string how = WIFSIGNALED(status) ? fmt::format("crashed ({})", ::strsignal(WTERMSIG(status)))
                                               : fmt::format("exited with status {}", WEXITSTATUS(status));
-  return fail(ErrorCode::incomplete,
-              fmt::format("{} {}{}{}", executable_->path(), how, output.empty() ? "" : ": ", output));
+  return fail(ErrorCode::incomplete, fmt::format("{} {} before it finished the migration{}{}", executable_->path(), how,
+                                                 output.empty() ? "" : ": ", output));
 }
 
-Result<pid_t> ReleaseProcess::spawn(const MigrationTask& task, int report, int errors) const {
+Result<pid_t> ReleaseProcess::spawn(const MigrationTask& task, int input, int report, int errors) const {
   std::vector<std::string> arguments = own_arguments();
   arguments.insert(arguments.begin(), executable_->path());
   std::vector<std::string> variables{fmt::format("{}={}:{}", migration_variable, task.release, task.snapshot_path)};
   for (char** each = environ; *each != nullptr; ++each) variables.emplace_back(*each);
 
+  // The child overwrites descriptor 3, which may be `input`.
+  const Descriptor input_copy(::fcntl(input, F_DUPFD_CLOEXEC, migration_state_descriptor + 1));
+  if (!input_copy.is_open()) return system_failure("execute", executable_->path(), errno);
   posix_spawn_file_actions_t files;
   posix_spawn_file_actions_init(&files);
   posix_spawn_file_actions_addopen(&files, STDOUT_FILENO, "/dev/null", O_WRONLY, 0);
   posix_spawn_file_actions_adddup2(&files, errors, STDERR_FILENO);
   posix_spawn_file_actions_adddup2(&files, report, migration_report_descriptor);
-  if (task.state != nullptr)
-    posix_spawn_file_actions_adddup2(&files, task.state->descriptor(), migration_state_descriptor);
+  posix_spawn_file_actions_adddup2(&files, input_copy.get(), migration_state_descriptor);
   pid_t child = 0;
   const int error = posix_spawn(&child, executable_->descriptor_path().c_str(), &files, nullptr,
                                 argv_of(arguments).data(), argv_of(variables).data());
@@ -77,19 +128,16 @@ Result<pid_t> ReleaseProcess::spawn(const MigrationTask& task, int report, int e
   return child;
 }
 
-/// Returns the wait status. Kills a child that is late or no longer needed.
-Result<int> ReleaseProcess::await_exit(pid_t child, std::uint64_t timeout_ms) const {
-  const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(timeout_ms);
-  while (!is_cancelled_.load(std::memory_order_relaxed) && std::chrono::steady_clock::now() < deadline) {
+/// Returns the wait status. Kills a child that is no longer needed.
+Result<int> ReleaseProcess::await_exit(pid_t child) const {
+  while (!is_cancelled_.load(std::memory_order_relaxed)) {
     int status = 0;
     if (::waitpid(child, &status, WNOHANG) != 0) return status;
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
   ::kill(child, SIGKILL);
   ::waitpid(child, nullptr, 0);
-  return fail(ErrorCode::incomplete,
-              fmt::format("{} did not finish within {} ms; check its migrate hooks, or raise --max-pause",
-                          executable_->path(), timeout_ms));
+  return fail(ErrorCode::incomplete, "the upgrade was cancelled");
 }
 
 bool is_migration_process() {
@@ -97,11 +145,7 @@ bool is_migration_process() {
 }
 
 Result<void> run_migration_process(const Application& application, const NodeConfig& config) {
-  ::prctl(PR_SET_PDEATHSIG, SIGKILL);
-  std::ofstream("/proc/self/oom_score_adj") << 1000;  // If memory runs out, the kernel kills this process first.
-  MigrationTask task;
-  std::istringstream text(std::getenv(migration_variable));
-  std::getline((text >> task.release).ignore(), task.snapshot_path, '\0');
+  MigrationTask task = begin_migration_process(config);
   std::optional<MemorySnapshot> state;
   if (task.snapshot_path.empty())
     task.state = &state.emplace(MemorySnapshot::adopt(Descriptor(migration_state_descriptor)));
@@ -109,9 +153,21 @@ Result<void> run_migration_process(const Application& application, const NodeCon
     LOCKSTEP_TRY(cluster::ClusterServices::make(config));  // Checks the key and the certificates.
   PosixDisk disk;
   SystemClock clock;
-  const auto report = run_migration_task(application, config, disk, clock, task);
-  return write_memory_file(migration_report_descriptor,
-                           encode(report ? *report : upgrade_failure(report.error().message)));
+  return write_migration_report(run_migration_task(application, config, disk, clock, task));
+}
+
+Result<void> run_trial_process(const Application& application, const NodeConfig& config) {
+  const MigrationTask task = begin_migration_process(config);
+  const std::string input = read_memory_file(migration_state_descriptor, 1 << 20);
+  const Genesis genesis = LOCKSTEP_TRY(decode_genesis(std::as_bytes(std::span(input))));
+  PosixDisk disk;
+  auto old = LOCKSTEP_TRY(SnapshotReader::open(disk, task.snapshot_path));
+  const auto migrated = migrate_snapshot(old, application, genesis, nullptr);
+  if (!migrated && migrated.error().code != ErrorCode::incompatible) return std::unexpected(migrated.error());
+  if (!migrated) return write_migration_report(upgrade_failure(migrated.error().message));
+  const Genesis from = LOCKSTEP_TRY(decode_genesis(old.genesis()));
+  return write_migration_report(
+      UpgradeMessage{{.step = UpgradeStep::migrated}, {.from = from, .to = genesis, .new_root = migrated->root}});
 }
 
 }  // namespace lockstep

@@ -4,6 +4,8 @@
 /// Runs a MigrationTask in a child process. The child is the next release's executable with this process's arguments,
 /// so it reads the configuration exactly as it will after the switch. The variable LOCKSTEP_MIGRATION tells `serve` to
 /// run the task instead of a node. Descriptor 3 receives the report, and descriptor 4 holds the frozen state.
+///
+/// The offline `upgrade` command starts itself in the same way for a trial. Descriptor 4 then holds the new genesis.
 
 #include <sys/types.h>
 
@@ -25,12 +27,17 @@ class ReleaseProcess final : public NextRelease {
   [[nodiscard]] Result<UpgradeMessage> migrate(const MigrationTask& task) override;
   void cancel() override { is_cancelled_.store(true, std::memory_order_relaxed); }
 
+  /// Migrates a snapshot file in a second process of this program, and returns the new root. Writes nothing.
+  [[nodiscard]] static Result<Digest> run_trial(const std::string& snapshot_path, const Genesis& genesis);
+
   /// Returns the file that ran the rehearsal, even if it has been replaced since. Requires a successful migrate().
   [[nodiscard]] const ReleaseExecutable& executable() const { return *executable_; }
 
  private:
-  [[nodiscard]] Result<pid_t> spawn(const MigrationTask& task, int report, int errors) const;
-  [[nodiscard]] Result<int> await_exit(pid_t child, std::uint64_t timeout_ms) const;
+  [[nodiscard]] Result<UpgradeMessage> rehearse(const MigrationTask& task) const;
+  [[nodiscard]] Result<UpgradeMessage> run_child(const MigrationTask& task, int input) const;
+  [[nodiscard]] Result<pid_t> spawn(const MigrationTask& task, int input, int report, int errors) const;
+  [[nodiscard]] Result<int> await_exit(pid_t child) const;
 
   std::string directory_;
   std::optional<ReleaseExecutable> executable_;
@@ -41,5 +48,7 @@ class ReleaseProcess final : public NextRelease {
 [[nodiscard]] bool is_migration_process();
 /// Runs the task that this process was started for, and writes the report.
 [[nodiscard]] Result<void> run_migration_process(const Application& application, const NodeConfig& config);
+/// Does the same in a process that run_trial() started.
+[[nodiscard]] Result<void> run_trial_process(const Application& application, const NodeConfig& config);
 
 }  // namespace lockstep

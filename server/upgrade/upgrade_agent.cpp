@@ -43,7 +43,8 @@ Result<void> UpgradeAgent::request(UpgradeRequest wanted) {
   if (wanted.release < current)
     return fail(ErrorCode::usage,
                 fmt::format("release {0} is running, so the next release is {1}; to upgrade or to roll back, build the "
-                            "program with `.release = {2}`, install it as NAME-{1} and run `upgrade {1}`",
+                            "program with `.release = {2}`, install it as NAME-{1} and run `upgrade {1}`. A rollback "
+                            "needs a migrate() hook that reverses each hook that changed the meaning of a value",
                             current, current + 1, env_.application.release() + 1));
   const std::lock_guard guard(mutex_);
   if (wanted.attempt == status_.progress.attempt) return {};

@@ -115,11 +115,14 @@ void UpgradeCoordinator::compare_reports() {
     if (expected.record.to != freeze_.to) abandon("the [genesis] settings changed after the rehearsal");
     return;
   }
+  if (!progress_.reason.empty()) return;  // The members disagree, so there is no common plan.
   progress_.plan = expected.record.reason;
   check_exclusions();  // The membership may have changed during the rehearsal.
   if (!request_.is_dry_run && progress_.expected_pause_ms > request_.max_pause_ms)
-    abandon(fmt::format("the expected pause of {} ms exceeds --max-pause; raise it, and the clients' request timeout",
-                        progress_.expected_pause_ms));
+    abandon(
+        fmt::format("the expected pause of {} ms exceeds --max-pause; pass --max-pause {}, and give clients a longer "
+                    "request timeout than that",
+                    progress_.expected_pause_ms, suggested_max_pause_s(progress_.expected_pause_ms)));
 }
 
 bool UpgradeCoordinator::freeze() {

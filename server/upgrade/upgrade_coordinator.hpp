@@ -32,6 +32,11 @@ struct UpgradeRequest {
   std::set<std::uint64_t> without = {};  ///< Members that migrate later, when they reach the activate record.
 };
 
+/// Returns a value for --max-pause, with a margin of at least 50%.
+[[nodiscard]] constexpr std::uint64_t suggested_max_pause_s(std::uint64_t expected_pause_ms) {
+  return expected_pause_ms * 3 / 2000 + 1;
+}
+
 enum class UpgradePhase { idle, rehearsing, rehearsed, migrating, activating, abandoned };
 
 struct UpgradeProgress {

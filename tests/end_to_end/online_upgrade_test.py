@@ -11,7 +11,7 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from node import Node, Process, Redis, run, wait_until
+from node import Node, Process, Redis, capture, run, wait_until
 from support import fails, patched_build, run_cases, run_json, with_resp
 from upgrade_demo import Ledger, OldClient
 
@@ -57,7 +57,7 @@ def failures_leave_the_old_release():
         with fault(cluster, 1, "crash-migration"):
             fails(5, ["the migration failed on node 2", "crashed"], *cluster.upgrade_command(2))
         with fault(cluster, 1, "hang-rehearsal"):
-            fails(5, ["did not finish within"], *cluster.upgrade_command(2, "--max-pause", "1"))
+            fails(5, ["rehearsal within --timeout-ms"], *cluster.upgrade_command(2, "--timeout-ms", "1000"))
         with fault(cluster, 1, "hang-migration") as reached, Process(*cluster.upgrade_command(2)) as command:
             reached()
             assert cluster.query(4, "ledger.GetTotal")["requests"] > 0, "queries must run while writes are paused"
@@ -73,7 +73,8 @@ def failures_leave_the_old_release():
             with open(cluster.config(i), "a") as config:
                 config.write(f"genesis.message_bytes = {2 << 20}\n")
             if i == 0:
-                fails(5, ["different [genesis] settings"], *cluster.upgrade_command(2, "--without", "3"))
+                refused = capture(*cluster.upgrade_command(2, "--without", "3"), status=5)
+                assert "different [genesis] settings" in refused.stderr and "pausing" not in refused.stdout, refused
         cluster.overrides[2] = {"genesis.message_bytes": 2 << 20}
         with fault(cluster, 1, "hang-migration") as reached:
             command = Process(*cluster.upgrade_command(2, "--without", "3"))

@@ -9,10 +9,11 @@ import re
 import shutil
 import sys
 import tempfile
+from pathlib import Path
 
 from cluster import Cluster, write_config
 from node import Node, run
-from support import any_ports, cluster_settings, fails, flip_bit, load, patched_build, run_cases, run_json, serve
+from support import any_ports, cluster_settings, fails, flip_bit, load, node_settings, patched_build, run_cases, run_json, serve
 
 first, second, third, lockstep, *with_cluster = sys.argv[1:]
 installed = ("--releases", os.path.dirname(first))
@@ -43,9 +44,10 @@ def copy_of_history(with_snapshots=True):
     return shutil.copytree(history, work + "/copy", ignore=None if with_snapshots else shutil.ignore_patterns("*.snp"))
 
 
-def rebuild(program):
+def rebuild(program, *replacements):
     """Returns a copy of the program with another build ID."""
-    return patched_build(program, re.search(r"Build ID: (\w{12})", run("readelf", "-n", program))[1], work + "/rebuilt")
+    return patched_build(program, re.search(r"Build ID: (\w{12})", run("readelf", "-n", program))[1], work + "/rebuilt",
+                         *replacements)
 
 
 def records(kind):
@@ -60,7 +62,8 @@ def three_releases():
     refuses(second, history, "rejected was added", f"{second} upgrade --data {history}")
     rehearsal = run_json(second, "upgrade", "--data", history, "--dry-run")
     assert run_json(second, "upgrade", "--data", history) == rehearsal | {"outcome": "upgraded"}
-    refuses(first, history, "executable of release 2", "to roll back, build the old handlers with `.release = 3`\n")
+    refuses(first, history, "executable of release 2", "to roll back, build the old handlers with `.release = 3`",
+            "reverses each hook")
     assert served_balance(second, history, deposit=True) == 200
     assert "release 2 to release 3" in run(third, "upgrade", "--data", history)
     run(third, "replay", "verify", "--data", history, *installed)
@@ -177,6 +180,51 @@ def check_before_shipping():
     fails(4, ["no release number"], third, "upgrade", "--check", manifest)
 
 
+def faulty_hooks():
+    data, hook = work + "/faulty", Path(work, "hook")
+    faults = {"pid": ["not deterministic"],
+              "exit": ["cannot migrate ledger.Branch/0", "call to exit()"],
+              "crash": ["cannot migrate ledger.Branch/0", "segmentation fault", "misbehave"]}
+    write_config(work + "/faulty.toml", node_settings)
+    with Node(second, data, "--config", work + "/faulty.toml", *installed, env={"LEDGER_HOOK": str(hook)}) as node:
+        load(node, 1)
+        rehearse = (third, "upgrade", "3", "--admin", node.addresses["admin"], "--dry-run", "--max-pause", "1")
+        for fault, phrases in faults.items():
+            hook.write_text(fault)
+            fails(5, phrases, *rehearse)
+        hook.write_text("slow")
+        pause_ms, suggested_s = re.search(r"pause: (\d+) ms, which needs --max-pause (\d+)", run(*rehearse)).groups()
+        assert int(suggested_s) * 1000 > int(pause_ms) > 2000
+        node.stop()
+    env, check = ("env", f"LEDGER_HOOK={hook}"), ("--check", snapshots(data)[-1])
+    for fault, phrases in faults.items():
+        hook.write_text(fault)
+        for form in (check, ("--data", data, "--dry-run"), ("--data", data)):
+            fails(4, phrases, *env, third, "upgrade", *form)
+    hook.write_text("hang")
+    fails(4, ["ledger.Branch/0", "ran for more than"], *env, "LOCKSTEP_THREADS_HANDLER_TIMEOUT_MS=100", third, "upgrade", *check)
+    hook.write_text("_exit")
+    fails(5, ["exited with status 0 before it finished the migration\n"], *env, third, "upgrade", "--data", data)
+    assert served_balance(second, data) == 100
+
+
+def state_across_releases():
+    deposits = [str(record["seq"]) for record in records("ledger.Deposit")]
+    assert "= 100" in run(third, "state", "show", account + ".cents", "--at", deposits[0], "--data", history, *installed)
+    hints = re.findall(r"next: (.*)", run(third, "replay", "blame", "ledger.Branch/9", "--data", history, *installed))
+    assert len({run(*hint.split()) for hint in hints}) == 3, hints
+    before = str(records("activate")[0]["seq"] - 1)
+    fails(4, ["counters.rejected was added"], third, "state", "diff", before, "end", "--data", history, *installed)
+
+    data, releases = copy_of_history(), tempfile.mkdtemp(dir=work)
+    os.symlink(os.path.abspath(third), releases + "/ledger-3")
+    renamed = rebuild(third, (b"\t\0\0\0period_ms\0", b"\t\0\0\0period_MS\0"))
+    upgrade = run_json(renamed, "upgrade", "--data", data)
+    assert upgrade["changes"] and served_balance(renamed, data, deposit=True) == 400
+    fails(1, ["micros: 3000000 -> 4000000"], renamed, "state", "diff", str(upgrade["seq"] - 1), "end", "--data", data,
+          "--releases", releases)
+
+
 def cluster_member():
     with Cluster(first, tempfile.mkdtemp(dir=work), cluster_settings, start=False) as cluster:
         cluster.start(0)
@@ -188,4 +236,4 @@ with tempfile.TemporaryDirectory() as work:
     history = work + "/history"
     run_cases(three_releases, verify_across_releases, trace_and_blame_across_releases, other_commands, lost_snapshots,
               activation_snapshots_are_kept, same_manifest, data_number_ahead_of_declared_number, check_before_shipping,
-              *([cluster_member] if with_cluster else []))
+              faulty_hooks, state_across_releases, *([cluster_member] if with_cluster else []))

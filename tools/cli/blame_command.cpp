@@ -46,7 +46,7 @@ struct BlameCommand {
   }
 
   Result<BlameSummary> print_entries() const {
-    std::string next = "state show";
+    std::string next;
     const BlameSummary summary = LOCKSTEP_TRY(run_blame([&](const BlameEntry& entry) {
       fmt::print("{}\n", entry.text(max_changes));
       const auto& request = entry.invocation.request;
@@ -62,7 +62,8 @@ struct BlameCommand {
     fmt::print("{} from seq {} to seq {}; {}\n", pluralize(summary.entries, "change"),
                std::min(summary.from.seq + 1, summary.to.seq), summary.to.seq,
                summary.value ? "the last value is " + *summary.value : absent);
-    fmt::print("next: {}\n", next_command(next, data));
+    if (next.empty()) next = fmt::format("state show --at {}", summary.to.seq);
+    fmt::print("next: {}\n", next_command(next + releases.argument(), data));
     return summary;
   }
 

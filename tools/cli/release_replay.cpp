@@ -14,6 +14,7 @@
 #include "replay/release/executable.hpp"
 #include "replay/state/save_snapshot.hpp"
 #include "replay/stored_manifest.hpp"
+#include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -51,6 +52,27 @@ Result<void> save_last_state(const Application& application, const ReleaseOption
   LOCKSTEP_TRY(replayer->run_to(directory.last()));
   LOCKSTEP_TRY(replayer->verify_here());
   return save_snapshot(*replayer, options.states);
+}
+
+Result<void> save_state_at(const Application& application, const ReleaseOptions& options, const std::string& data,
+                           const std::string& at) {
+  PosixDisk disk;
+  const auto directory = LOCKSTEP_TRY(options.open(disk, data));
+  const Position position = LOCKSTEP_TRY(directory.resolve(at));
+  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, position.batch, {}));
+  LOCKSTEP_TRY(replayer->run_to(position));
+  LOCKSTEP_TRY(save_snapshot(*replayer, options.states));
+  const Verification verification = LOCKSTEP_TRY(replayer->verify());
+  if (verification.verdict == Verification::Verdict::equal) return {};
+  return fail(ErrorCode::incomplete, verification.reason);
+}
+
+/// Returns the installed executable that replays to `position`, unless it is this program.
+Result<std::optional<ReleaseExecutable>> other_executable_at(const std::string& releases,
+                                                             const DataDirectory& directory, const Position& position) {
+  auto found = ReleaseExecutable::find(releases, directory.release_at(position.batch).genesis.release);
+  if (found && *found && (*found)->build() == cluster::own_build()) found->reset();
+  return found;
 }
 
 /// Extends the JSON result of the earlier releases by that of the next. Other fields take the newest value.
@@ -240,6 +262,10 @@ void ReleaseOptions::add_to(cli::Command command) {
   command.text("--part-states", &states, "Internal: the temporary directory of a child process");
 }
 
+std::string ReleaseOptions::argument() const {
+  return releases.empty() ? "" : " --releases " + shell_word(releases);
+}
+
 Result<DataDirectory> ReleaseOptions::open(Disk& disk, const std::string& data) const {
   auto directory = DataDirectory::open(disk, data);
   if (!directory || part == 0) return directory;
@@ -262,20 +288,59 @@ std::optional<ExitCode> replay_releases(const Application& application, const Re
   return report(code.error());
 }
 
+Result<void> exec_release_at(const std::string& releases, const std::string& data, const std::string& at) {
+  PosixDisk disk;
+  if (releases.empty() || !disk.list(data)) return {};
+  const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, data));
+  const Position position = LOCKSTEP_TRY(directory.resolve(at.empty() ? "end" : at));
+  const auto executable = LOCKSTEP_TRY(other_executable_at(releases, directory, position));
+  if (!executable) return {};
+  return std::unexpected(executable->exec(own_arguments()));
+}
+
+Result<std::unique_ptr<StateSource>> open_release_state(const StateAccess& access, const std::string& releases,
+                                                        const std::string& data, const std::string& at) {
+  if (releases.empty()) return open_state(access, data, at);
+  const auto directory = LOCKSTEP_TRY(DataDirectory::open(access.disk, data));
+  const Position position = LOCKSTEP_TRY(directory.resolve(at));
+  const auto executable = LOCKSTEP_TRY(other_executable_at(releases, directory, position));
+  if (!executable) return open_state(access, data, at);
+  const Position batch_end = LOCKSTEP_TRY(directory.after_batch(std::max<std::uint64_t>(position.batch, 1)));
+  if (!position.ends_batch || position.batch == 0)
+    return fail(
+        ErrorCode::usage,
+        fmt::format("in a comparison across releases, the first position must end a batch; use {} instead of {}",
+                    batch_end.seq, at));
+  const std::string release = std::to_string(directory.release_at(position.batch).genesis.release);
+  const std::string states = LOCKSTEP_TRY(make_temporary_directory("lockstep-releases"));
+  const auto status = executable->run(
+      {"replay", "boundary", "last", "--to", at, "--data", data, "--part", release, "--part-states", states});
+  auto state = open_state(access, states + "/" + snapshot_name(position.batch), "");
+  std::error_code ignored;
+  std::filesystem::remove_all(states, ignored);
+  if (!status) return std::unexpected(status.error());
+  if (*status == 0) return state;
+  return fail(ErrorCode::incomplete, fmt::format("{} could not reproduce the state at {}", executable->path(), at));
+}
+
 void add_replay_boundary(cli::Command replay, const Application& application) {
   struct Options : ReleaseOptions {
     std::string which;
+    std::string to;
     std::string data;
   };
   auto own = std::make_shared<Options>();
   cli::Command command =
       replay.add("boundary", "Internal: save the first or last state of a release", [own, &application] {
         if (own->states.empty()) return report({ErrorCode::usage, "--part-states is required"});
-        const auto saved = (own->which == "first" ? save_first_state : save_last_state)(application, *own, own->data);
+        const auto save_boundary = own->which == "first" ? save_first_state : save_last_state;
+        const auto saved = own->to.empty() ? save_boundary(application, *own, own->data)
+                                           : save_state_at(application, *own, own->data, own->to);
         return saved ? ExitCode::equal : report(saved.error());
       });
   command.choice("STATE", &own->which, "The state to save", {"first", "last"}).required();
   command.text("--data", &own->data, "Data directory").required();
+  command.text("--to", &own->to, "Save the state at this position instead");
   own->add_to(command);
 }
 

@@ -8,6 +8,7 @@
 #include <optional>
 
 #include "replay/history/data_directory.hpp"
+#include "replay/state/state_source.hpp"
 #include "tools/cli/parser.hpp"
 
 namespace lockstep {
@@ -18,6 +19,8 @@ struct ReleaseOptions {
   std::string states = {};    ///< In a child process: the temporary directory.
 
   void add_to(cli::Command command);
+  /// Returns the option as a suggested command must repeat it, with a leading space, or "".
+  [[nodiscard]] std::string argument() const;
   /// Opens the data directory. A child process sees only its own release.
   [[nodiscard]] Result<DataDirectory> open(Disk& disk, const std::string& data) const;
 };
@@ -39,6 +42,14 @@ struct ReleaseReplay {
 /// the command itself, because the journal has one release or this is a child process.
 [[nodiscard]] std::optional<ExitCode> replay_releases(const Application& application, const ReleaseOptions& options,
                                                       const ReleaseReplay& replay);
+
+/// Replaces this process if another executable in `releases` must replay `data` to the position `at`.
+[[nodiscard]] Result<void> exec_release_at(const std::string& releases, const std::string& data, const std::string& at);
+
+/// Like open_state(), but another executable in `releases` may compute the state. `at` must then end a batch.
+[[nodiscard]] Result<std::unique_ptr<StateSource>> open_release_state(const StateAccess& access,
+                                                                      const std::string& releases,
+                                                                      const std::string& data, const std::string& at);
 
 /// Adds the internal command with which a child process saves the first or last state of its release.
 void add_replay_boundary(cli::Command replay, const Application& application);

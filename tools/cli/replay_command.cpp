@@ -59,7 +59,8 @@ void print_text(const ReplayCommandOptions& options, const DataDirectory& direct
   if (directory.tail()) fmt::print("note: {}\n", describe(*directory.tail()));
   if (!options.verify) {
     if (!options.to.empty())
-      fmt::print("next: {}\n", next_command("state show --at " + shell_word(options.to), options.data));
+      fmt::print("next: {}\n",
+                 next_command("state show --at " + shell_word(options.to) + options.releases.argument(), options.data));
     return;
   }
   const Verification& verification = run.verification;

@@ -17,6 +17,7 @@
 #include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
+#include "tools/cli/release_replay.hpp"
 
 namespace lockstep {
 namespace {
@@ -27,6 +28,7 @@ struct StateOptions {
   std::string right;
   std::string path;
   std::string at;
+  ReleaseOptions installed;
   Paging paging;
   bool json = false;
 };
@@ -71,13 +73,15 @@ void print_state_page(const StateOptions& options, const StatePage& page) {
   if (const std::uint64_t end = page.offset + page.entries.size(); end < page.total) {
     const std::string next = fmt::format("state show{}{} --offset {} --limit {}", path,
                                          same_state(options, page.origin), end, options.paging.limit);
-    fmt::print("{} more: {}\n", with_separators(page.total - end), next_command(next, options.data));
+    fmt::print("{} more: {}\n", with_separators(page.total - end),
+               next_command(next + options.installed.argument(), options.data));
   } else if (page.value && page.total == 0 && page.origin.is_replayed) {
-    fmt::print("next: {}\n", next_command("replay blame" + path, options.data));
+    fmt::print("next: {}\n", next_command("replay blame" + path + options.installed.argument(), options.data));
   }
 }
 
 Result<ExitCode> state_show(const StateAccess& access, const StateOptions& options, Progress& progress) {
+  LOCKSTEP_TRY(exec_release_at(options.installed.releases, options.data, options.at));
   const auto source = LOCKSTEP_TRY(open_state(access, options.data, options.at));
   const StatePage page = LOCKSTEP_TRY(show_state(*source, options.path, options.paging));
   progress.finish();
@@ -124,12 +128,14 @@ Result<StatePair> open_compared_states(const StateAccess& access, const StateOpt
           fmt::format(
               "{} and {} are the same file or directory; name two different ones, or two positions with --data DIR",
               options.left, options.right));
+    LOCKSTEP_TRY(exec_release_at(options.installed.releases, options.left, options.at));
     return open_replicas(access, options.left, options.right, options.at);
   }
   if (!options.at.empty())
     return fail(ErrorCode::usage, "--at cannot be used with --data, because A and B are then the positions");
+  LOCKSTEP_TRY(exec_release_at(options.installed.releases, options.data, options.right));
   StatePair pair;
-  pair.left = LOCKSTEP_TRY(open_state(access, options.data, options.left));
+  pair.left = LOCKSTEP_TRY(open_release_state(access, options.installed.releases, options.data, options.left));
   pair.right = LOCKSTEP_TRY(open_state(access, options.data, options.right));
   return pair;
 }
@@ -179,6 +185,8 @@ void add_state(cli::Command parent, const Application* application) {
   for (cli::Command command : {show, diff}) {
     command.text("PATH", &options->path,
                  "Actor type, actor or value, such as 'bank.Branch/3.accounts[19]' (default: all actors)");
+    command.text("--releases", &options->installed.releases,
+                 "Directory with an executable NAME-N for each release N in the journal");
     command.integer("--offset", &options->paging.offset, "Number of entries to skip");
     command.integer("--limit", &options->paging.limit, "Maximum number of entries", 1).show_default();
     command.json_flag(&options->json);

@@ -8,6 +8,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "replay/stored_manifest.hpp"
 #include "runtime/upgrade/state_migration.hpp"
+#include "server/upgrade/release_process.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -17,6 +18,17 @@ struct CheckedUpgrade {
   UpgradePlan plan;
   bool has_tried_migration = false;
 };
+
+/// If actor code runs, two processes migrate the snapshot and must agree.
+Result<void> try_migration(SnapshotReader& snapshot, const Application& application, const UpgradePlan& plan) {
+  const Genesis old = LOCKSTEP_TRY(decode_genesis(snapshot.genesis()));
+  const Genesis genesis =
+      LOCKSTEP_TRY(next_release(old, old, application.digest(), application.release(), snapshot.header().index));
+  std::optional<Digest> trial_root;
+  if (!plan.migrated_actors.empty()) trial_root = LOCKSTEP_TRY(ReleaseProcess::run_trial(snapshot.path(), genesis));
+  const Digest root = LOCKSTEP_TRY(migrate_snapshot(snapshot, application, genesis, nullptr)).root;
+  return require_same_migration(trial_root.value_or(root), root);
+}
 
 Result<CheckedUpgrade> check_upgrade_from(const Application* application, const std::string& path) {
   if (application == nullptr)
@@ -29,9 +41,7 @@ Result<CheckedUpgrade> check_upgrade_from(const Application* application, const 
   checked.has_tried_migration = snapshot && checked.plan.is_compatible();
   if (!checked.has_tried_migration) return checked;
 
-  Genesis genesis = LOCKSTEP_TRY(decode_genesis(snapshot->genesis()));
-  genesis.application = application->digest();
-  const auto migrated = migrate_snapshot(*snapshot, *application, genesis, nullptr);
+  const auto migrated = try_migration(*snapshot, *application, checked.plan);
   if (migrated) return checked;
   if (migrated.error().code != ErrorCode::incompatible) return std::unexpected(migrated.error());
   checked.plan.problems.push_back(migrated.error().message);

@@ -9,8 +9,10 @@
 
 #include "journal/disk/posix_disk.hpp"
 #include "replay/stored_manifest.hpp"
+#include "runtime/executor/crash_handler.hpp"
 #include "server/host/environment.hpp"
 #include "server/offline_upgrade.hpp"
+#include "server/upgrade/release_process.hpp"
 #include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
@@ -29,10 +31,22 @@ struct UpgradeCommand {
   bool json = false;
   OnlineUpgradeOptions online = {};
 
-  Result<OfflineUpgrade> upgrade_directory() {
+  Result<NodeConfig> read_config() const {
     NodeConfig config;
     if (!config_file.empty()) LOCKSTEP_TRY(load_config(config_file, config));
     LOCKSTEP_TRY(apply_environment(config));
+    return config;
+  }
+
+  [[nodiscard]] ExitCode run_as_trial() const {
+    const auto config = read_config();
+    if (!config) return report(config.error());
+    const auto done = run_trial_process(*application, *config);
+    return done ? ExitCode::equal : report(done.error());
+  }
+
+  Result<OfflineUpgrade> upgrade_directory() {
+    NodeConfig config = LOCKSTEP_TRY(read_config());
     if (data.empty()) data = config.data;
     config.data = data;
     if (data.empty()) return fail(ErrorCode::usage, "nothing to upgrade; specify --data DIR, or see `upgrade --help`");
@@ -45,7 +59,7 @@ struct UpgradeCommand {
       progress->update(bytes);
     };
     PosixDisk disk;
-    return upgrade_offline(disk, config, *application, {dry_run, show});
+    return upgrade_offline(disk, config, *application, {dry_run, show, ReleaseProcess::run_trial});
   }
 
   void print_text(const OfflineUpgrade& upgrade) const {
@@ -87,6 +101,8 @@ struct UpgradeCommand {
       return report({ErrorCode::usage, "RELEASE, --admin and --without cannot be combined with --data or --check"});
     }
     if (check && !data.empty()) return report({ErrorCode::usage, "--check upgrades nothing, so omit --data"});
+    if (application != nullptr && is_migration_process()) return run_as_trial();
+    install_crash_handler();
     if (check) return check_upgrade(application, *check, json);
     const auto upgrade = upgrade_directory();
     if (json) {

@@ -10,6 +10,7 @@
 
 #include "base/decimal.hpp"
 #include "base/json_text.hpp"
+#include "server/upgrade/upgrade_coordinator.hpp"
 #include "tools/cli/admin_options.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/stop_signals.hpp"
@@ -175,9 +176,12 @@ void OnlineUpgrade::show_progress(const WatchedNode& leader) {
   result_["plan"] = plan;
   result_["expected_pause_ms"] = pause_ms;
   say(fmt::format("{}expected pause: {} ms{}", plan, pause_ms,
-                  pause_ms > options_.max_pause_s * 1000 ? ", which exceeds --max-pause" : ""));
+                  pause_ms > options_.max_pause_s * 1000
+                      ? fmt::format(", which needs --max-pause {}", suggested_max_pause_s(pause_ms))
+                      : ""));
   if (pause_ms > 5000) say("warning: clients need a request timeout above the pause; the default is 10 s");
-  if (!is_dry_run_ && pause_ms <= options_.max_pause_s * 1000) say("pausing writes and migrating the state");
+  if (!is_dry_run_ && leader.get<std::string>("/upgrade/phase") != "abandoned")
+    say("pausing writes and migrating the state");
 }
 
 /// Waits until each node can restart without the old executable.

@@ -68,8 +68,22 @@ std::string take_string(std::string_view& text) {
   return bytes;
 }
 
+std::string integer_text(const StateType& type, WideInt value) {
+  if (type.kind == "bool" && value <= 1) return value == 1 ? "true" : "false";
+  const bool negative = value < 0 && type.kind != "uint";
+  const auto bits = static_cast<WideBits>(value);
+  const std::size_t decimals = type.kind == "fixed" ? type.parameter : 0;
+  std::string digits = fmt::format("{:0{}}", negative ? -bits : bits, decimals + 1);
+  if (decimals != 0) digits.insert(digits.size() - decimals, 1, '.');
+  return negative ? '-' + digits : digits;
+}
+
 std::string take_integer(const StateDescriptor& descriptor, const StateType& type, std::string_view& text) {
   const std::string_view word = take_before(text, " ,}]");
+  if (const auto named = type.enumerators.find(word); named != type.enumerators.end()) {
+    const WideInt value = named->second;
+    return std::string(reinterpret_cast<const char*>(&value), type.bytes);
+  }
   std::string padded(word);
   if (type.kind == "fixed" && type.parameter != 0 && !word.empty()) {
     if (!word.contains('.')) padded += '.';
@@ -82,7 +96,7 @@ std::string take_integer(const StateDescriptor& descriptor, const StateType& typ
   if (word.starts_with('-')) bits = -bits;
   std::string bytes(reinterpret_cast<const char*>(&bits), type.bytes);
   // Formatting the result detects both invalid characters and overflow.
-  if (scalar_text(type, bytes) != padded)
+  if (integer_text(type, load_integer(type, bytes)) != padded)
     throw StateError(fmt::format("'{}' is not a valid {}", word, descriptor.name_of(type)));
   return bytes;
 }
@@ -123,18 +137,16 @@ std::string scalar_text(const StateType& type, std::string_view bytes) {
   if (type.kind == "float") return fmt::format("{}", load_real(bytes));
   if (!is_integer(type)) return quoted_text(bytes);
   const WideInt value = load_integer(type, bytes);
-  if (type.kind == "bool" && value <= 1) return value == 1 ? "true" : "false";
-  const bool negative = value < 0 && type.kind != "uint";
-  const auto bits = static_cast<WideBits>(value);
-  const std::size_t decimals = type.kind == "fixed" ? type.parameter : 0;
-  std::string digits = fmt::format("{:0{}}", negative ? -bits : bits, decimals + 1);
-  if (decimals != 0) digits.insert(digits.size() - decimals, 1, '.');
-  return negative ? '-' + digits : digits;
+  for (const auto& [name, number] : type.enumerators) {
+    if (number == static_cast<std::int64_t>(value)) return name;
+  }
+  return integer_text(type, value);
 }
 
 std::string scalar_json(const StateType& type, std::string_view bytes) {
   if (type.kind == "float" && !std::isfinite(load_real(bytes))) return quoted_text(scalar_text(type, bytes));
-  if (type.kind == "float" || is_integer(type)) return scalar_text(type, bytes);
+  if (type.kind == "float") return scalar_text(type, bytes);
+  if (is_integer(type)) return integer_text(type, load_integer(type, bytes));
   if (auto text = json_string(bytes)) return *std::move(text);
   std::string text = R"({"hex": ")";
   for (const char c : bytes) text += fmt::format("{:02x}", static_cast<std::uint8_t>(c));

@@ -4,6 +4,9 @@
 #include <lockstep/resp.hpp>
 #include <lockstep/run.hpp>
 
+#include <unistd.h>
+
+#include <csignal>
 #include <cstdlib>
 #include <fstream>
 #include <string>
@@ -49,11 +52,24 @@ void inject_fault() {
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
 }
 
+/// Makes the hook of release 3 misbehave as the first word of the file $LEDGER_HOOK says.
+std::int64_t misbehave() {
+  std::string fault;
+  std::ifstream(std::getenv("LEDGER_HOOK")) >> fault;
+  if (fault == "exit") std::exit(0);
+  if (fault == "_exit") ::_exit(0);
+  if (fault == "crash") std::raise(SIGSEGV);
+  if (fault == "slow") std::this_thread::sleep_for(std::chrono::milliseconds(2100));
+  while (fault == "hang") std::this_thread::sleep_for(std::chrono::milliseconds(10));
+  return fault == "pid" ? ::getpid() : 0;
+}
+
 }  // namespace
 
 int main(int argc, char** argv) {
   lockstep::Program program{.load = load};
   inject_fault();
+  if (std::getenv("LEDGER_HOOK") != nullptr) ledger::hook_fault = misbehave;
   program.resp = &redis_commands;
   program.release = LEDGER_RELEASE;
   return lockstep::run<Branch>(argc, argv, program);

@@ -23,6 +23,9 @@ inline constexpr std::uint64_t branches = 16;
 /// Release 1 throws on a deposit of this amount, or crashes if LEDGER_CRASHES is set.
 inline constexpr std::int64_t fatal_amount = -666;
 
+/// If set, the hook of release 3 adds this function's result to each balance.
+inline std::int64_t (*hook_fault)() = nullptr;
+
 struct Cents {
   std::int64_t cents = 0;
 
@@ -36,7 +39,10 @@ struct Micros {
 
   std::int64_t micros = 0;
 
-  void migrate(lockstep::From<2>, lockstep::StateView old) { micros = old["cents"].as<std::int64_t>() * per_cent; }
+  void migrate(lockstep::From<2>, lockstep::StateView old) {
+    micros = old["cents"].as<std::int64_t>() * per_cent;
+    if (hook_fault != nullptr) micros += hook_fault();
+  }
   [[nodiscard]] std::int64_t amount() const { return micros / per_cent; }
   void add(std::int64_t more) { micros += more * per_cent; }
 };

@@ -108,6 +108,7 @@ runtime_sources = files(
   'perimeter/resp_parser.cpp',
   'perimeter/resp_transaction.cpp',
   'sequencer/session_directory.cpp',
+  'sequencer/standalone_clock.cpp',
   'storage/checkpoint_agent.cpp',
   'storage/journal_agent.cpp',
   'storage/old_snapshots.cpp',

@@ -11,6 +11,7 @@
 #include "runtime/io/network_split.hpp"
 #include "runtime/sequencer/standalone_clock.hpp"
 #include "runtime/storage/journal_agent.hpp"
+#include "server/boot_record.hpp"
 
 namespace lockstep {
 namespace {
@@ -73,14 +74,17 @@ class LocalLog final : public CommitLog {
   /// If `journal` is null, the log is read-only and agents() is empty.
   LocalLog(const NodeEnvironment& env, StateMachine& state, std::unique_ptr<JournalWriter> journal)
       : CommitLog(env),
-        clock_agent_(clock(), state.replay_end().time_ns),
+        boot_record_(env.disk(), env.config.data, env.clock),
+        clock_agent_(clock(), state.replay_end().time_ns, boot_record_.expected_time_ns()),
         pool_(state.execution().pool()),
         sequencer_(make_sequencer(env, state, pool_, state.replay_end(), state.execution().snapshots())),
         writer_(std::move(journal)) {
+    boot_record_.save(clock().real_ns());
     if (writer_ == nullptr) return;
     agent_.emplace(*writer_, pool_, env.config.durability, state.execution().snapshots());
     if (state.replay_end().index == 0) sequencer_->append_genesis(encode(state.genesis()), clock().real_ns());
   }
+  ~LocalLog() override { boot_record_.save(clock().real_ns()); }
 
   Sequencer& sequencer() override { return *sequencer_; }
   std::vector<Agent*> agents() override {
@@ -100,6 +104,7 @@ class LocalLog final : public CommitLog {
   }
 
  private:
+  BootRecord boot_record_;
   StandaloneClock clock_agent_;
   BatchPool& pool_;
   std::unique_ptr<Sequencer> sequencer_;

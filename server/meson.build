@@ -12,6 +12,7 @@ server_sources = files(
   'admin/skip_endpoint.cpp',
   'admin/upgrade_endpoint.cpp',
   'admin/workload_samples.cpp',
+  'boot_record.cpp',
   'build_check.cpp',
   'bundle_saver.cpp',
   'cluster_services.cpp',

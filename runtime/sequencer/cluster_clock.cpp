@@ -79,9 +79,11 @@ void ClusterClock::update_alarm() {
   if (had_alarm) return log(LogLevel::info, "clock", "this node's clock agrees with cluster time again");
   alarms_total_.fetch_add(1, std::memory_order_relaxed);
   log(LogLevel::error, "clock",
-      "this node's clock is {} s {} cluster time and is not used for timestamps; check its time service{}",
+      "this node's clock is {} s {} cluster time and is not used for timestamps; if the clock is wrong, check its time "
+      "service; if it is right, {}",
       std::abs(ahead_ns) / 1'000'000'000, ahead_ns > 0 ? "ahead of" : "behind",
-      ahead_ns > 0 ? ", or run `lockstep clock accept` if the clock is right" : "");
+      ahead_ns > 0 ? "correct the other members' clocks, or run `lockstep clock accept` on a standalone node"
+                   : "a wrong clock has moved cluster time, which cannot move backward");
 }
 
 ClockStatus ClusterClock::status() const {

@@ -13,6 +13,9 @@ constexpr std::int64_t year_s = 31'536'000;
 
 struct Standalone {
   explicit Standalone(std::int64_t downtime_s = 0) : agent(clock, truth.real_ns() - downtime_s * second_ns) {}
+  /// Restarts within one boot, after the wall clock has jumped by `jump_s`.
+  Standalone(std::int64_t journal_ns, std::int64_t jump_s)
+      : agent((host.step(jump_s * second_ns), clock), journal_ns, truth.real_ns()) {}
   /// Steps the wall clock, runs for `seconds`, and returns cluster time minus the true time, in seconds.
   std::int64_t after(std::int64_t step_s, int seconds) {
     host.step(step_s * second_ns);
@@ -67,6 +70,17 @@ TEST_CASE("time passes during a suspend or a downtime, and keeps running if the 
   CHECK(laptop.clock.status().alarms_total == 0);
   CHECK(Standalone(year_s).after(0, 0) == 0);
   CHECK(Standalone(-year_s).after(0, 100) == year_s);
+}
+
+TEST_CASE("a jump while the node was down is followed only if it lasts") {
+  const auto error_s = [](int wrong_s) {
+    Standalone node(0, year_s);
+    node.after(0, wrong_s);
+    node.after(-year_s, 1);
+    return node.after(2 * year_s, 100);  // A later jump is subject to the ordinary limit.
+  };
+  CHECK(error_s(9) == 0);
+  CHECK(error_s(11) == year_s);
 }
 
 }  // namespace lockstep::cluster_clock_test

@@ -1,8 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// StandaloneClock steers the cluster time of a node without peers towards its wall clock. It trusts a wall clock that
-/// is ahead at startup, because a long downtime looks the same. Runs on the sequencer's thread.
+/// StandaloneClock steers the cluster time of a node without peers towards its wall clock. At startup it follows a wall
+/// clock that is ahead by any amount, because a long downtime must not need an operator. If the clock is known to have
+/// jumped, it first waits for a correction. Runs on the sequencer's thread.
+
+#include <cstdint>
+#include <optional>
 
 #include "runtime/core/agent.hpp"
 #include "runtime/sequencer/cluster_clock.hpp"
@@ -11,24 +15,19 @@ namespace lockstep {
 
 class StandaloneClock final : public Agent {
  public:
-  /// `journal_time_ns` is the journal's last timestamp.
-  StandaloneClock(ClusterClock& clock, std::int64_t journal_time_ns) : clock_(clock) {
-    clock_.set(clock_.wall_offset());
-    clock_.raise_to(journal_time_ns);
-  }
+  /// `journal_time_ns` is the journal's last timestamp. `expected_ns` is the previous run's cluster time plus the
+  /// downtime, if that is known.
+  StandaloneClock(ClusterClock& clock, std::int64_t journal_time_ns, std::optional<std::int64_t> expected_ns = {});
 
   [[nodiscard]] std::string_view name() const override { return "clock"; }
-  int do_work(const Now& now) override {
-    if (now.steady_ns < next_check_ns_) return 0;
-    next_check_ns_ = now.steady_ns + ClusterClock::check_interval_ns;
-    clock_.steer_to_wall();
-    clock_.update_alarm();
-    return 0;
-  }
+  int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return next_check_ns_; }
 
  private:
+  static constexpr JumpPolicy startup_policy{.delay_ns = 10'000'000'000};
+
   ClusterClock& clock_;
+  bool doubts_wall_ = false;  ///< The wall clock has been ahead of cluster time since startup.
   std::int64_t next_check_ns_ = 0;
 };
 

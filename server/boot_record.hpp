@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The file `bootclock` relates a standalone node's cluster time to the host's boot clock. Until the host reboots, the
+/// next start can therefore tell a downtime from a jump of the wall clock. The file is memory-mapped and never synced.
+/// Deleting the file loses no data. May block on the disk. Not thread-safe.
+
+#include <array>
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+
+#include "base/clock.hpp"
+#include "journal/disk/disk.hpp"
+#include "journal/format/format.hpp"
+
+namespace lockstep {
+
+class BootRecord {
+ public:
+  /// The record stays empty if `host` is simulated, or if the file or the boot ID is unavailable.
+  BootRecord(Disk& disk, const std::string& directory, Clock& host);
+
+  /// Returns the saved cluster time plus the time that has passed since, or nullopt if the host has rebooted.
+  [[nodiscard]] std::optional<std::int64_t> expected_time_ns() const;
+  void save(std::int64_t cluster_time_ns);
+
+ private:
+  struct Header {
+    std::uint64_t file_magic = magic("LKSTBOOT");
+    std::uint32_t version = 1;
+    std::array<char, 36> boot_id = {};
+
+    bool operator==(const Header&) const = default;
+  };
+  struct File {
+    Header header;
+    std::int64_t boot_ns;
+    std::int64_t cluster_time_ns;
+  };
+  static_assert(sizeof(File) == 64 && sizeof(Header) == 48);
+
+  Clock& host_;
+  Header header_;
+  std::shared_ptr<std::byte[]> memory_;
+};
+
+}  // namespace lockstep

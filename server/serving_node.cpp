@@ -15,6 +15,7 @@
 #include "runtime/executor/trap_log.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_api.hpp"
+#include "server/admin/prometheus_text.hpp"
 #include "server/bundle_saver.hpp"
 #include "server/commit_log.hpp"
 #include "server/file_saver.hpp"
@@ -128,6 +129,7 @@ class ServingNode final : public Node {
   mutable HealthMonitor health_{env_, *state_, *log_, runners_};
   std::optional<FileSaver> files_;  // Set while the threads run.
   std::optional<BundleSaver> bundles_;
+  std::atomic<std::int64_t> admin_expiry_s_ = 0;  // Relaxed: read for the metrics, and publishes no other data.
   std::unique_ptr<AdminServer> admin_;
 };
 
@@ -154,17 +156,31 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
   make_runners();
   if (config_.admin.empty()) return {};
   admin_ = LOCKSTEP_TRY(AdminServer::start(config_, admin_handlers()));
+  admin_expiry_s_.store(admin_->certificate_expiry_s(), std::memory_order_relaxed);
   return {};
 }
 
 AdminHandlers ServingNode::admin_handlers() const {
-  return AdminApi(env_, mode_, *state_, *log_, health_, *upgrades_, perimeters_, native_, resp_).handlers();
+  AdminHandlers all =
+      AdminApi(env_, mode_, *state_, *log_, health_, *upgrades_, perimeters_, native_, resp_).handlers();
+  all.metrics = [this, others = all.metrics] {
+    const std::int64_t expiry_s = admin_expiry_s_.load(std::memory_order_relaxed);
+    if (expiry_s == 0) return others();
+    const Sample expiry{Sample::Kind::gauge,
+                        "lockstep_admin_certificate_expiry_timestamp_seconds",
+                        "Expiry of the admin port's certificate, as Unix time.",
+                        static_cast<double>(expiry_s),
+                        {}};
+    return others() + prometheus_text(std::vector{expiry});
+  };
+  return all;
 }
 
 std::vector<Result<void>> ServingNode::reload() {
   if (ActorLog* const actor_log = state_->actor_log()) actor_log->reopen();
   std::vector<Result<void>> results;
   if (admin_) results = {admin_->load_token(config_), admin_->load_certificate(config_)};
+  if (admin_) admin_expiry_s_.store(admin_->certificate_expiry_s(), std::memory_order_relaxed);
   if (member_ != nullptr) results.push_back(member_->reload_certificate());
   return results;
 }

@@ -66,7 +66,8 @@ std::optional<HttpResponse> AdminAccess::refuse(const HttpRequest& request) {
   const std::lock_guard lock(mutex_);
   if (presents_token(request.authorization, operator_token_)) return std::nullopt;
   const std::string advice = "send the header 'Authorization: Bearer TOKEN' with the admin token";
-  if (!request.is_local) return HttpResponse{401, advice + "\n"};
+  // A TLS client with a local address may be a remote client behind a proxy.
+  if (request.is_encrypted) return HttpResponse{401, advice + "\n"};
   if (local_token_.empty()) write_local_token();
   if (presents_token(request.authorization, local_token_)) return std::nullopt;
   return HttpResponse{401, fmt::format("{}, which is in this file:\n{}\n", advice, local_token_path_)};

@@ -59,6 +59,10 @@ Result<void> add_token(AdminCall& call, const std::string& local_file) {
     call.token = LOCKSTEP_TRY(read_admin_token(file));
     return {};
   }
+  if (call.at.uses_tls)
+    return fail(ErrorCode::usage,
+                fmt::format("{}: the request needs the admin token; pass --token-file or set LOCKSTEP_ADMIN_TOKEN_FILE",
+                            call.at.text()));
   const auto local = read_local_token(local_file, call.at.endpoint);
   if (!local)
     return fail(ErrorCode::usage,
@@ -75,8 +79,9 @@ Error error_of_reply(const AdminCall& call, const httplib::Result& reply) {
   if (reply.error() == Failure::Connection || reply.error() == Failure::ConnectionTimeout)
     return {ErrorCode::incomplete, "cannot connect; check that the node is running and that this is its admin address"};
   if (reply.error() == Failure::SSLServerVerification || reply.error() == Failure::SSLLoadingCerts)
-    return {ErrorCode::usage,
-            "cannot verify the certificate; check --ca-file, and that the certificate names this host"};
+    return {
+        ErrorCode::usage,
+        "cannot verify the certificate; check --ca-file, and that the certificate names this host and has not expired"};
   if (!reply)
     return {ErrorCode::incomplete, fmt::format("no reply to {} within {} ms ({}); check that this is an admin address",
                                                call.path, call.timeout_ms, httplib::to_string(reply.error()))};

@@ -106,11 +106,18 @@ Result<void> AdminServer::load_token(const NodeConfig& config) {
 Result<void> AdminServer::load_certificate(const NodeConfig& config) {
   if (config.admin_certificate.empty()) return {};
   // libmicrohttpd accepts an expired certificate, and does not say why it rejects an invalid one.
-  LOCKSTEP_TRY(io::TlsCredentials::load({config.admin_certificate, config.admin_certificate_key, ""}));
+  // Wrong dates do not prevent a start, because clients and peers do not need the admin port.
+  const io::TlsFiles files{.certificate = config.admin_certificate,
+                           .key = config.admin_certificate_key,
+                           .authority = "",
+                           .allows_wrong_dates = certificate_expiry_s_ == 0};
+  const auto checked = LOCKSTEP_TRY(io::TlsCredentials::load(files));
   const std::string key = LOCKSTEP_TRY(io::read_private_file("the private key", config.admin_certificate_key));
   std::ostringstream chain;
   chain << std::ifstream(config.admin_certificate).rdbuf();
-  return http_->set_certificate(chain.str(), key);
+  LOCKSTEP_TRY(http_->set_certificate(chain.str(), key));
+  certificate_expiry_s_ = checked.expiry_s();
+  return {};
 }
 
 HttpResponse AdminServer::answer(const AdminHandlers& handlers, const HttpRequest& request) {

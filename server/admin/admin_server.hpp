@@ -51,6 +51,8 @@ class AdminServer {
   /// These functions read the files in [admin]. After an error, the previous token or certificate stays in use.
   [[nodiscard]] Result<void> load_token(const NodeConfig& config);
   [[nodiscard]] Result<void> load_certificate(const NodeConfig& config);
+  /// Returns the expiry of the certificate in use, in Unix seconds, or 0 without a certificate.
+  [[nodiscard]] std::int64_t certificate_expiry_s() const { return certificate_expiry_s_; }
 
  private:
   AdminServer(const std::string& directory, int listener) : access_(directory, listener) {}
@@ -59,6 +61,7 @@ class AdminServer {
   AdminAccess access_;
   std::unique_ptr<HttpServer> http_;
   io::Endpoint endpoint_;
+  std::int64_t certificate_expiry_s_ = 0;
 };
 
 }  // namespace lockstep

@@ -107,6 +107,11 @@ def remote_requests(wildcard="0.0.0.0:0"):
         run(*take, "--ca-file", first, "--token-file", token)
         fails(2, ["cannot verify the certificate"], *take, "--token-file", token)
         fails(2, ["cannot verify the certificate"], *take[:-1], f"https://localhost:{port}", "--ca-file", first)
+        fails(2, ["pass --token-file"], *take, "--ca-file", first)
+        client = http.client.HTTPSConnection("127.0.0.1", port, context=ssl.create_default_context(cafile=first))
+        client.request("GET", "/status")
+        assert work not in client.getresponse().read().decode()
+        client.close()
         if is_isolated:
             check_other_host(node, first, "a" * 32)
 
@@ -123,6 +128,16 @@ def remote_requests(wildcard="0.0.0.0:0"):
         os.unlink(work + "/data/admin.token")
         run("env", "LOCKSTEP_ADMIN_CA_FILE=" + second, "LOCKSTEP_ADMIN_TOKEN_FILE=" + token, *take)
         node.stop()
+
+    run("openssl", "x509", "-in", second, "-key", work + "/node.key", "-days", "0", "-out", work + "/node.pem")
+    with serve(program, work + "/data", settings=settings) as node:
+        node.wait("the dates are logged", lambda: "expired or not yet valid: it is valid from 2" in node.log_text())
+        metric = "lockstep_admin_certificate_expiry_timestamp_seconds"
+        expiry = node.metrics()[metric]
+        reload(node, "stay in use: the certificate")
+        issue_certificate("third")
+        reload(node)
+        assert node.metrics()[metric] > expiry
 
 
 def remote_requests_on_both_families():

@@ -88,18 +88,33 @@ Result<std::int64_t> verify_chain(SSL_CTX& context, const TlsFiles& files) {
   return expiry_s;
 }
 
+/// Formats `time`, or the current time if it is null.
+std::string date_text(const ASN1_TIME* time) {
+  std::tm at{};
+  ASN1_TIME_to_tm(time, &at);
+  char text[32];
+  return {text, std::strftime(text, sizeof text, "%FT%TZ", &at)};
+}
+
 /// Checks only the validity period of this node's certificate. Returns its expiry time.
 Result<std::int64_t> verify_dates(SSL_CTX& context, const TlsFiles& files) {
   const X509* const own = SSL_CTX_get0_certificate(&context);
-  if (X509_cmp_current_time(X509_get0_notBefore(own)) > 0 || X509_cmp_current_time(X509_get0_notAfter(own)) < 0)
-    return reject("the certificate", files.certificate, "expired or not yet valid; use a currently valid certificate");
+  if (X509_cmp_current_time(X509_get0_notBefore(own)) > 0 || X509_cmp_current_time(X509_get0_notAfter(own)) < 0) {
+    const auto rejection = reject(
+        "the certificate", files.certificate,
+        fmt::format("expired or not yet valid: it is valid from {} to {}, and the time is {}; check the clock, or "
+                    "renew the certificate and send SIGHUP",
+                    date_text(X509_get0_notBefore(own)), date_text(X509_get0_notAfter(own)), date_text(nullptr)));
+    if (!files.allows_wrong_dates) return rejection;
+    log(LogLevel::error, "tls", "{}", rejection.error().message);
+  }
   return expiry_of(own);
 }
 
 void warn_of_expiry(const TlsFiles& files, std::int64_t expiry_s) {
   constexpr std::int64_t warning_days = 30;
   const std::int64_t days = (expiry_s - std::time(nullptr)) / 86'400;
-  if (days < warning_days)
+  if (expiry_s >= std::time(nullptr) && days < warning_days)
     log(LogLevel::warning, "tls", "{}: the certificate or its issuer expires in {} days; renew it and send SIGHUP",
         files.certificate, days);
 }

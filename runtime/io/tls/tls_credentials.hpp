@@ -21,6 +21,8 @@ struct TlsFiles {
   std::string key;          ///< Private key. Must be accessible only to the file's owner.
   /// CA certificates. Include the old and the new CA during rotation. If empty, no peer is trusted.
   std::string authority;
+  /// Only logs an error if the certificate is expired or not yet valid. Requires an empty `authority`.
+  bool allows_wrong_dates = false;
 };
 
 class TlsCredentials {

@@ -54,6 +54,10 @@ ClientError Response::to_error() const {
   }
   if (error.code == WireError::not_leader && error.detail != 0)
     result.message += fmt::format("; the leader is node {}; pass that node's address to the client", error.detail);
+  if (error.code == WireError::not_leader && error.detail == 0)
+    result.message +=
+        " and knows of no leader; check with `lockstep cluster status` that a majority of the voters is running and "
+        "connected";
   return result;
 }
 

@@ -178,6 +178,12 @@ TEST_CASE_FIXTURE(Fixture, "the reconnect backoff grows with the length of the o
   CHECK_FALSE(session.next_attempt(now, now + 250ms).has_value());
 }
 
+TEST_CASE("a rejection by a node that knows no leader says what to check") {
+  Response response{};
+  response.error.code = WireError::not_leader;
+  CHECK(response.to_error().message.contains("majority of the voters"));
+}
+
 TEST_CASE_FIXTURE(Fixture, "a query tries the next node on not_leader and backs off after trying all nodes") {
   send("q", FrameKind::query);
   for (std::size_t node = 0; node < 3; ++node) {

@@ -59,3 +59,7 @@ groups:
       - alert: LockstepCallsStuck
         expr: lockstep_calls_stuck > 0
         for: 5m
+      - alert: LockstepCertificateExpiring
+        expr: >
+          lockstep_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          or lockstep_admin_certificate_expiry_timestamp_seconds - time() < 14 * 86400

@@ -41,6 +41,7 @@ class LeaderGate final : public LeadershipHandler {
   void update();
   /// Samples the peers' clocks and updates cluster time. A node with a skewed clock gives up leadership.
   void watch_clock(const Now& now);
+  [[nodiscard]] bool is_clock_off() const { return is_clock_off_; }
   int poll_read_index(const Now& now);
   [[nodiscard]] std::int64_t deadline_ns() const { return read_index_.deadline_ns(); }
 

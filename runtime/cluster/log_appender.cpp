@@ -27,10 +27,13 @@ constexpr std::size_t queued_actions_limit = 1024;
 
 }  // namespace
 
-LogAppender::LogAppender(const Parts& parts, const JournalPosition& committed)
+LogAppender::LogAppender(const Parts& parts, const JournalPosition& committed, consensus::Index executed)
     : parts_(parts), committed_before_(committed.index), submitted_(parts.sequencer.end().index) {
   LOCKSTEP_ASSERT(parts_.pool.committed().read() == committed.index,
                   "the batch pool must start at the journal's commit index");
+  // A journal that lost its tail may have lost a truncation, and then holds other batches than those executed.
+  const bool is_intact = parts_.writer.hard_state().recovery_state == RecoveryState::normal;
+  protected_index_ = is_intact ? std::clamp(executed, committed.index, submitted_) : committed.index;
   uncommitted_.push_back(committed);
   for (std::uint64_t index = committed.index + 1; index <= submitted_; ++index)
     uncommitted_.push_back(position_after(parts_.pool.header(index)));
@@ -189,6 +192,15 @@ bool LogAppender::truncate_conflicts(AppendAction& action) {
   JournalWriter& writer = parts_.writer;
   action.conflicts_truncated = action.conflicts_truncated || first > writer.appended_index();
   if (action.conflicts_truncated) return true;
+  if (first <= protected_index_) {
+    parts_.state.fail_with(
+        {ErrorCode::diverged,
+         fmt::format("{}: the cluster has lost committed batches {} to {}: this member executed them, but the leader's "
+                     "log has other batches; another member's directory was probably erased or restored; keep this "
+                     "directory, which may hold the only copy, and see \"Lost data directory\" in the operations guide",
+                     parts_.directory, first, protected_index_)});
+    return false;
+  }
   if (writer.durable_index() != writer.appended_index() || !placed_.empty()) return false;
   const JournalPosition target = position_following(first - 1);
   log(LogLevel::info, "cluster", "truncating uncommitted batches {} to {}, which conflict with the leader's log", first,
@@ -199,7 +211,7 @@ bool LogAppender::truncate_conflicts(AppendAction& action) {
   }
   parts_.repair.note_truncation();
   parts_.sequencer.rewind_to(target);
-  submitted_ = target.index;
+  submitted_ = truncated_to_ = target.index;
   while (uncommitted_.back().index > target.index) uncommitted_.pop_back();
   action.conflicts_truncated = true;
   return true;
@@ -265,7 +277,8 @@ bool LogAppender::run(consensus::Message& message) {
 
 /// Returns the last index up to which the stored batches match the Raft log, excluding any that await truncation.
 consensus::Index LogAppender::agreed_end() const {
-  consensus::Index end = parts_.sequencer.end().index;
+  // Until a truncation is durable, a crash brings back the old batches. Their replacements must not have executed.
+  consensus::Index end = parts_.writer.truncating() ? truncated_to_ : parts_.sequencer.end().index;
   for (const Action& each : actions_)
     if (const auto* const action = std::get_if<AppendAction>(&each); action != nullptr && !action->conflicts_truncated)
       end = std::min(end, action->append.first_index - 1);

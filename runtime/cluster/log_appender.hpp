@@ -52,7 +52,8 @@ class LogAppender {
   };
 
   /// All batches after `committed`, up to the sequencer's last batch, must already be loaded into the batch pool.
-  LogAppender(const Parts& parts, const JournalPosition& committed);
+  /// `executed` is the last batch that an earlier process executed. The journal may not record it as committed.
+  LogAppender(const Parts& parts, const JournalPosition& committed, consensus::Index executed);
 
   /// Writes the first batch of a new cluster. Returns true once all of `stored` is durable.
   [[nodiscard]] bool persist_initial_log(const consensus::StoredState& stored);
@@ -124,6 +125,8 @@ class LogAppender {
   std::size_t kept_bytes_ = 0;  ///< Batch bytes buffered in actions_.
   std::deque<Placed> placed_;
   const consensus::Index committed_before_;  ///< The journal's commit index at startup.
+  consensus::Index protected_index_ = 0;     ///< Batches up to here were committed before startup.
+  consensus::Index truncated_to_ = 0;        ///< Last batch that the latest truncation kept.
   consensus::Index submitted_ = 0;           ///< Index of the last batch added to the Raft log.
   /// The journal position after each batch, starting at the last committed one.
   std::deque<JournalPosition> uncommitted_;

@@ -45,7 +45,7 @@ Replicator::Replicator(Parts parts, consensus::StoredState stored, const Journal
       catch_up_({parts_.pool, parts_.sequencer, parts_.disk, parts_.directory, repair_}),
       appender_({parts_.engine, parts_.writer, parts_.pool, parts_.sequencer, parts_.peers, parts_.directory, state_,
                  roster_, snapshots_, repair_, catch_up_},
-                committed),
+                committed, parts_.crashes.executed_batch),
       skips_({parts_.engine, parts_.pool, parts_.sequencer, parts_.peers, parts_.disk, parts_.directory,
               parts_.leadership, state_, parts_.agreement.self()},
              parts_.skips, parts_.crashes),
@@ -84,6 +84,7 @@ int Replicator::work_on_log(const Now& now) {
     return done;
   }
   done += skips_.poll();
+  if (losses_.take_batch_request() && !lacks_space()) parts_.sequencer.seal_padding();
   done += submit_sealed();
   return done + report_durable();
 }
@@ -102,7 +103,8 @@ int Replicator::advance(const Now& now) {
   repair_.reopen_if_corrupt();
   gate_.watch_clock(now);
   step_down();
-  if (const consensus::NodeId successor = progress_.poll()) (void)transfer_leadership_to(successor);  // Retried later.
+  if (const consensus::NodeId successor = progress_.poll(gate_.is_clock_off()))
+    (void)transfer_leadership_to(successor);  // Retried later.
   divergence_.reopen_if_fenced();
   if (!losses_.lacks_batches()) repair_.poll_recovery();
   gate_.update();
@@ -306,6 +308,12 @@ Result<void> Replicator::start_catch_up(consensus::NodeId learner) {
 }
 
 Result<void> Replicator::transfer_leadership_to(consensus::NodeId node) {
+  if (parts_.peers.is_connected(node) && progress_.health().has_wrong_clock(node))
+    return fail(
+        ErrorCode::usage,
+        fmt::format(
+            "cannot transfer leadership: the clock of node {} differs from the majority; check its time service",
+            node));
   LOCKSTEP_TRY(transfer_.start(state_.now_ms(), node, update_));
   accept({});
   run_actions();

@@ -140,6 +140,14 @@ bool Sequencer::seal_skip(const InvocationId& id) {
   return true;
 }
 
+void Sequencer::seal_padding() {
+  if (!sequencing_ || is_frozen_ || (base_ == nullptr && !open_batch())) return;
+  // A single barrier record would be read as a new leader's no-op entry.
+  if (record_count_ == 0)
+    for (int i = 0; i < 2; ++i) append_control(RecordKind::barrier, {}, time_ns_);
+  seal();
+}
+
 bool Sequencer::freeze() {
   pause_number_.fetch_or(1, std::memory_order_relaxed);
   if (paused_rings_ != inbound_.size()) return false;

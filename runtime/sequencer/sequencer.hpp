@@ -88,6 +88,8 @@ class Sequencer final : public Agent {
   /// Publishes a cluster control record, such as a no-op, as its own batch with the latest timestamp. Sequencing must
   /// be disabled, except in a new journal, where the record joins the first batch. Returns false if the pool is full.
   [[nodiscard]] bool seal_control(RecordKind kind, std::span<const std::byte> payload);
+  /// Publishes a batch even if no request is waiting. Does nothing unless requests can be sequenced now.
+  void seal_padding();
   /// Logs the decision to skip handler call `id`. Sequencing must be enabled. Returns false if the batch pool is full.
   [[nodiscard]] bool seal_skip(const InvocationId& id);
   /// Appends a batch replicated from the leader. Its header, payload and padding must already be in the batch pool.

@@ -132,13 +132,15 @@ constexpr std::string_view role_names[] = {"follower", "candidate", "leader"};
 constexpr std::string_view member_role_names[] = {"learner", "voter", "spare"};
 constexpr std::string_view catch_up_names[] = {"none", "running", "aborted", "finished"};
 
-nlohmann::json members_of(const cluster::MembershipView& view, consensus::NodeId self) {
+nlohmann::json members_of(const cluster::MembershipView& view, const cluster::MemberHealth& health,
+                          consensus::NodeId self) {
   nlohmann::json members = nlohmann::json::array();
   for (const auto& [known, progress, is_connected, differs_at] : view) {
     nlohmann::json entry{{"node", known.id},
                          {"address", known.address},
                          {"role", member_role_names[static_cast<std::size_t>(known.role)]}};
     if (known.id != self) entry["connected"] = is_connected;
+    if (is_connected && health.has_wrong_clock(known.id)) entry["clock_alarm"] = true;
     if (differs_at != 0) entry["diverged_at"] = differs_at;
     if (progress) {
       entry["durable_batch"] = progress->match_index;
@@ -171,7 +173,7 @@ nlohmann::json cluster_json(const NodeConfig& config, cluster::ClusterServices& 
                       {"installing", status.installing},
                       {"transferring_to", status.transferring_to},
                       {"disk_full", replicator.lacks_space()},
-                      {"members", members_of(replicator.members(), config.cluster_node)}};
+                      {"members", members_of(replicator.members(), replicator.health(), config.cluster_node)}};
   if (const auto fetching = replicator.fetching())
     page["fetching"] = {{"batch", fetching->index}, {"bytes", fetching->bytes}, {"total_bytes", fetching->total_bytes}};
   return page;

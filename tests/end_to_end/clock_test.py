@@ -2,6 +2,7 @@
 """Moves the wall clock of running nodes with libfaketime, and checks that a key with a 30-day lifetime survives.
 usage: clock_test.py KV LOCKSTEP [cluster]"""
 
+import os
 import sys
 import tempfile
 
@@ -39,6 +40,22 @@ def standalone_clock_jumps():
         assert not node.status()["clock"]["alarm"] and not key_survives(node)
 
 
+def standalone_starts_with_wrong_clock():
+    with tempfile.TemporaryDirectory() as work:
+        def start(offset):
+            return serve(kv, f"{work}/data", *with_resp, env=set_clock(work, offset))
+        with start("+0") as node:
+            write_key(node)
+        for _ in range(2):
+            with start("+365d") as node:
+                node.wait("the jump is reported", lambda: "since the previous run" in node.log_text())
+                assert key_survives(node)
+        os.unlink(f"{work}/data/bootclock")  # As after a reboot, the downtime is now unknown.
+        with start("+365d") as node:
+            node.wait("the gap is reported", lambda: "days old" in node.log_text())
+            assert not key_survives(node)
+
+
 def leader_clock_jumps():
     with (tempfile.TemporaryDirectory() as work,
           Cluster(kv, work, cluster_settings, tool=lockstep, resp=True, start=False) as cluster):
@@ -50,9 +67,15 @@ def leader_clock_jumps():
         cluster.wait_log("ahead of cluster time", 0)
         assert key_survives(cluster.nodes[cluster.leader(among=[1, 2])])
         assert "CLOCK" in capture(lockstep, "cluster", "status", "--admin", *cluster.admins()).stdout
+        status = (lockstep, "cluster", "status", "--admin")
+        cluster.wait("the leader alone shows the alarm and a quorum", lambda: (
+            done := capture(*status, cluster.admin(cluster.leader()))).returncode == 0 and "CLOCK" in done.stdout)
+        fails(5, [], *status, *cluster.admins(), "--strict")
+        fails(5, ["the clock of node 1"], lockstep, "cluster", "transfer", "1", "--admin", *cluster.admins())
         fails(2, ["leader"], lockstep, "clock", "accept", "--admin", cluster.admin(0))
         set_clock(work, "+0")
         cluster.wait_log("agrees with cluster time again", 0)
+        cluster.wait("all members are healthy", lambda: capture(*status, *cluster.admins(), "--strict").returncode == 0)
 
 
-run_cases(standalone_clock_jumps, *[leader_clock_jumps] * len(with_cluster))
+run_cases(standalone_clock_jumps, standalone_starts_with_wrong_clock, *[leader_clock_jumps] * len(with_cluster))

@@ -35,8 +35,10 @@ def status_reports_quorum(cluster):
     leader = cluster.leader()
     text = run(lockstep, "cluster", "status", "--admin", admins[leader], admins[leader - 1], "127.0.0.1:1")
     assert "cannot connect" in text and "2 of 3 voters reachable" in text, text
-    text = run(lockstep, "cluster", "status", "--admin", admins[0], status=5)
-    assert "no quorum" in text, text
+    assert "the leader reaches 3" in run(lockstep, "cluster", "status", "--admin", admins[leader])
+    assert "no reachable leader" in run(lockstep, "cluster", "status", "--admin", admins[leader - 1], status=5)
+    run(lockstep, "cluster", "status", "--strict", "--admin", *admins)
+    run(lockstep, "cluster", "status", "--strict", "--admin", admins[leader], admins[leader - 1], status=5)
 
 
 def followers_serve_only_stale_queries(cluster):
@@ -63,8 +65,9 @@ def metrics_agree_and_cover_alert_rules(cluster):
             assert ("lockstep_cluster_peer_lag_batches" + labels in metrics) == (i == leader and peer != i), metrics
         assert metrics["lockstep_cluster_accepts_requests"] == (i == leader), metrics
     rules = (Path(__file__).resolve().parents[2] / "docs/guides/alerts.yml").read_text()
-    # The two excluded metrics exist only with an actor log or during a repair.
+    # The excluded metrics exist only with an actor log, during a repair or with certificates.
     required = set(re.findall(r"lockstep_\w+", rules)) - {"lockstep_actor_log_failed", "lockstep_repairing"}
+    required = {name for name in required if "certificate" not in name}
     exported = set(re.findall(r"# TYPE (\w+)", cluster.nodes[leader].get("/metrics")))
     assert required and required <= exported, required - exported
 

@@ -6,6 +6,7 @@ import contextlib
 import ctypes
 import os
 import shutil
+import struct
 import sys
 import tempfile
 from pathlib import Path
@@ -89,6 +90,32 @@ def frozen_disk():
     cluster.wait_healthy()
 
 
+def saved_batch(member):
+    """Returns the last batch that all executors have completed, according to the member's crash markers."""
+    markers = Path(cluster.data(member), "breadcrumbs").read_bytes()[3712:]
+    return min(batch for batch, in struct.iter_unpack("<64xQ56x", markers) if batch) - 1
+
+
+def loss_known_to_one_member():
+    cluster.change("transfer", 1)
+    cluster.wait_healthy()
+    cluster.stop(1)
+    shutil.copytree(cluster.data(2), work + "/copy")
+    poison_add(cluster, 1)
+    lost = cluster.status(cluster.leader())
+    cluster.wait("node 1 executes the write", lambda: saved_batch(0) >= lost["last_batch"])
+    cluster.kill(0)
+    cluster.kill(2)
+    shutil.rmtree(cluster.data(2))
+    os.rename(work + "/copy", cluster.data(2))
+    cluster.start(1, 2)
+    poison_add(cluster, 1, times=5)
+    for _ in range(2):
+        cluster.launch(0)
+        node = cluster.wait_exit(0)
+        assert node.process.returncode == 1 and "the cluster has lost committed batches" in node.log_text(), node.log_text()
+
+
 @contextlib.contextmanager
 def own_file_system(directory):
     """Mounts a new file system at `directory`, if this user may."""
@@ -105,4 +132,4 @@ def own_file_system(directory):
 settings = cluster_settings | {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1, "threads.layout": "dedicated"}
 with (tempfile.TemporaryDirectory() as work, own_file_system(work + "/data1"),
       Cluster(poison, work, settings, tool=lockstep, resp=True) as cluster):
-    run_cases(stuck_threads, erased_voter, frozen_disk)
+    run_cases(stuck_threads, erased_voter, frozen_disk, loss_known_to_one_member)

@@ -127,4 +127,24 @@ TEST_CASE_FIXTURE(Fixture, "a voter that lost batches does not help to elect a m
   CHECK(serves(20 * election_ns));
 }
 
+TEST_CASE_FIXTURE(Fixture, "a copy from an idle cluster is detected once its member has run again") {
+  const auto idle = [&] { (void)members.wait([] { return false; }, 3 * election_ns); };
+  idle();
+  MemoryDisk copy = members.at(third).disk().copy();
+  kill(third);
+  members.start(third);
+  idle();
+  kill(second);
+  REQUIRE(serves(20 * election_ns));
+  kill(leader);
+  kill(third);
+  members.replace_disk(third, std::move(copy));
+  members.start(second);
+  members.start(third);
+  CHECK_FALSE(members.wait([&] { return members.leader().has_value(); }, 10 * election_ns));
+  CHECK(not_ready(third) == "it has lost acknowledged batches");
+  members.start(leader);
+  heal_and_check();
+}
+
 }  // namespace lockstep::member_health_test

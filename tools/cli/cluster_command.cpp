@@ -19,6 +19,7 @@ namespace {
 struct ClusterStatusOptions {
   std::vector<std::string> admins;
   int timeout_ms = 2000;
+  bool strict = false;
   bool json = false;
 };
 
@@ -65,6 +66,7 @@ void print_text(const ClusterReport& summary) {
     for (const std::string& note : row.notes) fmt::print("      {}\n", note);
   }
   fmt::print("{} of {} voters reachable; ", summary.reachable, summary.voters);
+  if (summary.connected > summary.reachable) fmt::print("the leader reaches {}; ", summary.connected);
   fmt::print("{}; ", summary.leader == 0 ? "no reachable leader" : fmt::format("leader is node {}", summary.leader));
   if (summary.roots.kind == HashVerdict::Kind::equal) {
     const bool has_fenced =
@@ -81,6 +83,7 @@ nlohmann::json json_of(const ClusterRow& row) {
   nlohmann::json out{{"node", row.node}, {"admin", row.admin}, {"address", row.address}, {"role", row.role}};
   if (row.error) {
     out["error"] = row.error->message;
+    out["notes"] = row.notes;
     return out;
   }
   out.update({{"build", row.build},
@@ -112,9 +115,9 @@ void print_json(const ClusterReport& summary) {
   print_json_line(out);
 }
 
-/// Succeeds if a quorum and a leader are reachable and no state has diverged.
 ExitCode cluster_status_command(const ClusterStatusOptions& options) {
-  const ClusterReport summary = query_cluster(options.admins, options.timeout_ms);
+  ClusterReport summary = query_cluster(options.admins, options.timeout_ms);
+  if (options.strict) require_healthy_members(summary);
   if (options.json) {
     print_json(summary);
   } else {
@@ -134,6 +137,7 @@ void add_cluster(cli::Command parent) {
       .comma_separated()
       .required();
   status.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each member", 1, 600'000);
+  status.flag("--strict", &options->strict, "Fail unless every member is reachable, ready and caught up");
   add_admin_options(status);
   status.json_flag(&options->json);
   add_cluster_changes(group);

@@ -20,6 +20,7 @@ using nlohmann::json;
 
 /// Role reported by a member that is repairing its journal. Such a member does not vote.
 constexpr std::string_view repairing_role = "repairing";
+constexpr std::string_view clock_note = "CLOCK: its clock disagrees with cluster time; check its time service";
 
 std::uint64_t number_in(const json& page, const char* key) {
   const auto found = page.find(key);
@@ -46,7 +47,9 @@ void read_members(const json& cluster, ClusterRow& row) {
                       .role = text_in(entry, "role"),
                       .durable_batch = {},
                       .catch_up = text_in(entry, "catch_up"),
-                      .diverged_at = number_in(entry, "diverged_at")};
+                      .diverged_at = number_in(entry, "diverged_at"),
+                      .is_connected = is_set(entry, "connected"),
+                      .has_clock_alarm = is_set(entry, "clock_alarm")};
     if (entry.contains("durable_batch")) known.durable_batch = number_in(entry, "durable_batch");
     row.members.push_back(std::move(known));
   }
@@ -76,9 +79,8 @@ void read_notes(const json& page, const json& cluster, ClusterRow& row) {
         "HALTED before {}, which crashes the program; the member stores the log and votes. Run: lockstep skip {} "
         "--admin {}. Or fix the program, stop the member and run: lockstep cluster unfence --data {}",
         text_in(*halted, "description"), text_in(*halted, "invocation"), row.admin, text_in(page, "data")));
-  if (const auto clock = page.find("clock"); clock != page.end() && is_set(*clock, "alarm"))
-    row.notes.emplace_back("CLOCK: its clock disagrees with cluster time; check its time service");
-  if (is_set(cluster, "disk_full")) row.notes.emplace_back("no space left for its journal");
+  if (row.has_clock_alarm) row.notes.emplace_back(clock_note);
+  if (row.is_disk_full) row.notes.emplace_back("no space left for its journal");
   if (is_set(cluster, "recovering"))
     row.notes.emplace_back("recovering: its log may be incomplete; cannot lead or vote normally until caught up");
   if (row.has_lost_data) row.notes.emplace_back("LOST acknowledged batches: its directory was erased or restored");
@@ -151,6 +153,28 @@ void add_missing_members(ClusterReport& summary, const ClusterRow& authority) {
   }
 }
 
+/// Adds what `authority` knows from its peer connections, which also covers members that were not queried.
+void add_peer_reports(ClusterReport& summary, const ClusterRow& authority) {
+  for (const KnownMember& known : authority.members) {
+    ClusterRow& row = *std::ranges::find(summary.rows, known.node, &ClusterRow::node);
+    if (row.error && known.is_connected) row.notes.push_back(fmt::format("connected to node {}", authority.node));
+    if (known.has_clock_alarm && !std::exchange(row.has_clock_alarm, true)) row.notes.emplace_back(clock_note);
+    if (summary.leader != 0 && known.role == "voter" && (known.is_connected || known.node == summary.leader))
+      ++summary.connected;
+  }
+}
+
+/// Returns why a member is not fully healthy, or an empty string.
+std::string member_problem(const ClusterRow& row) {
+  constexpr std::uint64_t max_lag = 64;  // Allows for the batches that are in flight under load.
+  if (row.error) return row.error->message;
+  if (!row.not_ready.empty()) return row.not_ready;
+  if (row.has_clock_alarm) return "its clock disagrees with cluster time";
+  if (row.is_disk_full) return "its disk is full";
+  if (row.role == repairing_role || !row.lag || *row.lag > max_lag) return "it has not caught up with the leader";
+  return {};
+}
+
 void assess_health(ClusterReport& summary) {
   const auto set_verdict = [&](ExitCode verdict, std::string reason) {
     summary.verdict = verdict;
@@ -175,7 +199,15 @@ void assess_health(ClusterReport& summary) {
           fmt::format("node {} has lost acknowledged batches and has not caught up; check its data directory",
                       row.node));
   if (summary.voters == 0) return set_verdict(ExitCode::incomplete, "no reachable node knows the membership");
-  if (2 * summary.reachable <= summary.voters)
+  const bool sees_quorum = 2 * std::max(summary.reachable, summary.connected) > summary.voters;
+  const auto follows_leader = [](const ClusterRow& row) { return row.leader != 0 && row.not_ready.empty(); };
+  if (const auto row = std::ranges::find_if(summary.rows, follows_leader);
+      !sees_quorum && summary.leader == 0 && row != summary.rows.end())
+    return set_verdict(
+        ExitCode::incomplete,
+        fmt::format("no reachable leader; node {} follows node {}, so check that --admin lists that node", row->node,
+                    row->leader));
+  if (!sees_quorum)
     return set_verdict(ExitCode::incomplete,
                        fmt::format("{} of {} voters reachable: no quorum", summary.reachable, summary.voters));
   if (summary.leader == 0) return set_verdict(ExitCode::incomplete, "no reachable leader");
@@ -216,6 +248,8 @@ Result<ClusterRow> read_cluster_row(const std::string& admin, const std::string&
   row.role = is_set(*cluster, "stale") ? "stuck" : text_in(*cluster, "role");
   row.not_ready = text_in(page, "not_ready");
   row.has_lost_data = is_set(*cluster, "lost_batches");
+  row.has_clock_alarm = page.contains("clock") && is_set(page["clock"], "alarm");
+  row.is_disk_full = is_set(*cluster, "disk_full");
   row.build = text_in(*cluster, "build");
   row.term = number_in(*cluster, "term");
   row.leader = number_in(*cluster, "leader");
@@ -254,12 +288,22 @@ ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vecto
     }
     for (const KnownMember& known : authority.members) summary.voters += known.role == "voter" ? 1U : 0U;
     add_missing_members(summary, authority);
+    add_peer_reports(summary, authority);
   }
   note_divergence(summary);
   std::ranges::sort(summary.rows, {},
                     [](const ClusterRow& row) { return std::pair(row.node == 0 ? UINT64_MAX : row.node, row.admin); });
   assess_health(summary);
   return summary;
+}
+
+void require_healthy_members(ClusterReport& summary) {
+  for (const ClusterRow& row : summary.rows) {
+    const std::string problem = member_problem(row);
+    if (summary.verdict != ExitCode::equal || problem.empty()) continue;
+    summary.verdict = ExitCode::incomplete;
+    summary.reason = row.node == 0 ? problem : fmt::format("node {}: {}", row.node, problem);
+  }
 }
 
 ClusterReport query_cluster(const std::vector<std::string>& admins, int timeout_ms) {

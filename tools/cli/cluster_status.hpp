@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Combines the members' status into a health report. A cluster is healthy if a quorum is reachable, it has a leader
+/// Combines the members' status into a health report. A cluster is healthy if it has a leader
 /// whose progress a quorum has recently confirmed, and no state has diverged. Missing information is reported as
 /// unknown. Thread-safe.
 
@@ -23,6 +23,8 @@ struct KnownMember {
   std::optional<std::uint64_t> durable_batch;  ///< The member's match index. Only the leader reports it.
   std::string catch_up;                        ///< Learner's catch-up state; empty if unknown.
   std::uint64_t diverged_at = 0;               ///< Batch at which the member's state differed from the majority, or 0.
+  bool is_connected = false;
+  bool has_clock_alarm = false;
 };
 
 /// The status of one member.
@@ -39,8 +41,10 @@ struct ClusterRow {
   std::uint64_t durable_batch = 0;
   std::uint64_t committed_batch = 0;
   std::uint64_t applied_batch = 0;
-  std::string not_ready;                   ///< Why the member cannot serve clients; empty if it can.
-  bool has_lost_data = false;              ///< True if batches that the member acknowledged are missing from its disk.
+  std::string not_ready;       ///< Why the member cannot serve clients; empty if it can.
+  bool has_lost_data = false;  ///< True if batches that the member acknowledged are missing from its disk.
+  bool has_clock_alarm = false;
+  bool is_disk_full = false;
   std::optional<std::uint64_t> fenced_at;  ///< Batch at which the member's state differed from the majority's.
   std::optional<std::uint64_t> lag;        ///< Number of the leader's batches not yet durable on this member.
   std::optional<Checkpoint> checkpoint;    ///< The member's latest state hash.
@@ -53,6 +57,7 @@ struct ClusterReport {
   std::uint64_t leader = 0;      ///< ID of the leader, or 0 if no leader is reachable.
   std::size_t voters = 0;
   std::size_t reachable = 0;  ///< Reachable voters.
+  std::size_t connected = 0;  ///< The leader and the voters that are connected to it.
   HashVerdict roots;          ///< Hash comparison of the reachable members.
   ExitCode verdict = ExitCode::incomplete;
   std::string reason;  ///< Why the cluster is unhealthy; empty if it is healthy.
@@ -63,6 +68,9 @@ struct ClusterReport {
 
 /// Builds the report from one row per admin address. `sources` holds the checkpoints of the reachable members.
 [[nodiscard]] ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vector<HashSource>& sources);
+
+/// Makes a healthy report unhealthy unless every member is reachable, ready, caught up and without an alarm.
+void require_healthy_members(ClusterReport& summary);
 
 /// Queries every admin address and builds the report.
 [[nodiscard]] ClusterReport query_cluster(const std::vector<std::string>& admins, int timeout_ms);

@@ -10,7 +10,14 @@ namespace lockstep::cluster {
 
 void LossDetector::merge(const AcknowledgedIndexes& reported) {
   std::ranges::transform(acknowledged_, reported, acknowledged_.begin(), std::ranges::max);
-  if (parts_.state.is_working()) update();
+  if (!parts_.state.is_working()) return;
+  update();
+  store();
+}
+
+void LossDetector::on_connected() {
+  wants_batch_ = true;
+  next_store_ms_ = connected_ms_ = parts_.state.now_ms();
 }
 
 void LossDetector::update() {
@@ -50,8 +57,9 @@ void LossDetector::check_own_log() {
 
 /// The indexes are normally written every 10 s. They are written at once for a disconnected peer, whose directory may
 /// be replaced, for a peer that has no stored index yet, and after this member has lost batches.
+/// Other writes are frequent after a peer has connected, and their interval then doubles up to 10 s.
 void LossDetector::store() {
-  constexpr std::uint64_t interval_ms = 10'000;
+  const auto interval_ms = std::min<std::uint64_t>(parts_.state.now_ms() - connected_ms_, 10'000);
   const AcknowledgedIndexes& stored = parts_.writer.hard_state().acknowledged;
   bool is_urgent = has_lost_batches_ && stored[parts_.self] <= parts_.engine.status().last_index && lacks_batches();
   for (consensus::NodeId node = 1; node < stored.size(); ++node) {

@@ -8,9 +8,13 @@
 /// The proof therefore survives leader changes and restarts. After a loss, the member neither votes nor campaigns until
 /// a leader has sent it the missing entries.
 ///
+/// A leader appends a batch whenever a peer connects. A copy of a stopped member is therefore out of date as soon as
+/// that member has run again, even in an idle cluster.
+///
 /// Runs on the replicator's thread.
 
 #include <cstdint>
+#include <utility>
 
 #include "consensus/engine.hpp"
 #include "journal/write/writer.hpp"
@@ -37,6 +41,9 @@ class LossDetector {
   void update();
   /// Passes the indexes to the journal writer. Call periodically.
   void store();
+  void on_connected();
+  /// Returns true once after a peer has connected. A leader must then append a batch.
+  [[nodiscard]] bool take_batch_request() { return std::exchange(wants_batch_, false); }
 
   [[nodiscard]] const AcknowledgedIndexes& acknowledged() const { return acknowledged_; }
   /// Returns true from the detection of a loss until the member has caught up with a leader.
@@ -52,6 +59,8 @@ class LossDetector {
   Parts parts_;
   AcknowledgedIndexes acknowledged_;
   bool has_lost_batches_ = false;
+  bool wants_batch_ = false;
+  std::uint64_t connected_ms_ = 0;  ///< When a peer last connected.
   std::uint64_t next_store_ms_ = 0;
 };
 

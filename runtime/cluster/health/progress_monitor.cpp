@@ -8,7 +8,7 @@
 
 namespace lockstep::cluster {
 
-consensus::NodeId ProgressMonitor::poll() {
+consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
   measure();
   const consensus::Status& status = parts_.engine.status();
   const bool is_due = parts_.state.now_ms() >= next_report_ms_;
@@ -19,7 +19,7 @@ consensus::NodeId ProgressMonitor::poll() {
   if (recent_report(status.leader) != nullptr && std::exchange(followed_term_, status.term) != status.term)
     log(LogLevel::info, "cluster", "following node {}, the leader in term {}", status.leader, status.term);
   parts_.losses.update();
-  if (update_verdict() || has_new_leader || is_due)
+  if (update_verdict(is_clock_off) || has_new_leader || is_due)
     for (const consensus::NodeId peer : parts_.peers.connected()) send_report(peer);
   if (!is_due) return 0;
   next_report_ms_ = parts_.state.now_ms() + options_.election_ms / 4 + 1;
@@ -45,11 +45,12 @@ void ProgressMonitor::watch_executors() {
 }
 
 /// Returns true if the flags of this member's report have changed.
-bool ProgressMonitor::update_verdict() {
+bool ProgressMonitor::update_verdict(bool is_clock_off) {
   const consensus::Status& status = parts_.engine.status();
   problem_ = find_problem();
   std::uint64_t flags = 0;
-  if (!status.recovering && !parts_.state.is_log_only()) flags |= ProgressBody::can_lead;
+  if (!status.recovering && !parts_.state.is_log_only() && !is_clock_off) flags |= ProgressBody::can_lead;
+  if (is_clock_off) flags |= ProgressBody::has_wrong_clock;
   if (!find_stall().empty()) flags |= ProgressBody::is_stalled;
   if (problem_.empty() && status.role == consensus::Role::leader) flags |= ProgressBody::is_confirmed_leader;
   if (parts_.losses.has_lost_batches()) flags |= ProgressBody::has_lost_batches;
@@ -149,6 +150,7 @@ void ProgressMonitor::on_progress(consensus::NodeId peer, const ProgressBody& re
         peer);
   known = {report, parts_.state.now_ms() + 2 * options_.election_ms};
   has_new_report_ = true;
+  wrong_clocks_[peer] = report.has(ProgressBody::has_wrong_clock);
   // A former member may know batches that `cluster force-reconfigure` discarded.
   if (report.term >= parts_.engine.status().term || consensus::find_member(parts_.engine.membership(), peer) != nullptr)
     parts_.losses.merge(report.acknowledged);

@@ -13,6 +13,7 @@
 ///
 /// Runs on the replicator's thread. If that thread is stuck, heartbeats stop and the peers elect another leader.
 
+#include <bitset>
 #include <cstdint>
 #include <functional>
 #include <map>
@@ -39,7 +40,11 @@ struct MemberHealth {
   std::string_view problem = "it is starting";  ///< Why the member is unhealthy, or empty. A string literal.
   bool has_lost_batches = false;
   std::optional<std::uint64_t> expires_ms = {};  ///< Monotonic time after which the published status is out of date.
+  std::bitset<64> wrong_clocks = {};  ///< By node ID, the peers that report a clock that differs from the majority.
 
+  [[nodiscard]] bool has_wrong_clock(consensus::NodeId peer) const {
+    return peer < wrong_clocks.size() && wrong_clocks[peer];
+  }
   [[nodiscard]] bool is_stale(std::int64_t steady_ns) const {
     return expires_ms && static_cast<std::uint64_t>(steady_ns / 1'000'000) > *expires_ms;
   }
@@ -60,9 +65,10 @@ class ProgressMonitor final : public ProgressHandler {
 
   /// Measures this member's progress and sends a report if one is due. Returns the member to which this leader should
   /// transfer leadership, or 0.
-  [[nodiscard]] consensus::NodeId poll();
+  [[nodiscard]] consensus::NodeId poll(bool is_clock_off);
   [[nodiscard]] MemberHealth health() const {
-    return {problem_, parts_.losses.has_lost_batches(), parts_.state.now_ms() + 2 * options_.election_ms};
+    return {problem_, parts_.losses.has_lost_batches(), parts_.state.now_ms() + 2 * options_.election_ms,
+            wrong_clocks_};
   }
   [[nodiscard]] std::int64_t deadline_ns() const { return static_cast<std::int64_t>(next_report_ms_) * 1'000'000; }
 
@@ -72,12 +78,15 @@ class ProgressMonitor final : public ProgressHandler {
     std::uint64_t expires_ms = 0;
   };
 
-  void on_connected(consensus::NodeId peer) override { send_report(peer); }
+  void on_connected(consensus::NodeId peer) override {
+    parts_.losses.on_connected();
+    send_report(peer);
+  }
   void on_progress(consensus::NodeId peer, const ProgressBody& report) override;
 
   void measure();
   void watch_executors();
-  [[nodiscard]] bool update_verdict();
+  [[nodiscard]] bool update_verdict(bool is_clock_off);
   [[nodiscard]] std::string_view find_stall() const;
   [[nodiscard]] std::string_view find_problem() const;
   [[nodiscard]] const ProgressBody* recent_report(consensus::NodeId peer) const;
@@ -94,6 +103,7 @@ class ProgressMonitor final : public ProgressHandler {
   std::uint64_t local_work_ = 0;
   std::uint64_t local_work_until_ms_ = 0;
   std::map<consensus::NodeId, PeerReport> reports_;
+  std::bitset<64> wrong_clocks_;
   bool has_new_report_ = false;
   bool was_settled_ = false;
   consensus::Term followed_term_ = 0;  ///< Last term whose leader was logged.

@@ -145,6 +145,7 @@ struct ProgressBody {
   static constexpr std::uint64_t is_stalled = 2;
   static constexpr std::uint64_t is_confirmed_leader = 4;
   static constexpr std::uint64_t has_lost_batches = 8;
+  static constexpr std::uint64_t has_wrong_clock = 16;
 
   std::uint64_t term = 0;
   std::uint64_t leader = 0;

@@ -17,6 +17,8 @@ namespace {
 
 constexpr std::uint64_t crash_markers_magic = 0x4d555243'4b434f4c;  // ASCII "LOCKCRUM"
 constexpr std::uint32_t crash_markers_version = 2;
+/// A handler counts as hanging after this many saves, about one second. A briefly delayed handler may still reply.
+constexpr std::uint64_t saves_before_hang = 100;
 
 }  // namespace
 
@@ -51,7 +53,9 @@ class CrashMarkers::Store final : public CrashMarkerStore {
       CrashMarker& saved = saved_.slots()[i];
       const std::uint64_t steps = saved.steps.load(std::memory_order_relaxed);
       copy_marker(live_.slots()[i], saved);
-      const bool hangs = steps % 2 == 1 && steps == saved.steps.load(std::memory_order_relaxed);
+      const bool is_same_invocation = steps % 2 == 1 && steps == saved.steps.load(std::memory_order_relaxed);
+      saves_in_invocation_[i] = is_same_invocation ? saves_in_invocation_[i] + 1 : 0;
+      const bool hangs = saves_in_invocation_[i] >= saves_before_hang;
       is_stopped = is_stopped || saved.has_crashed != 0 || (hangs && saved.invocation.id.is_valid());
     }
     if (const std::uint32_t lags = is_stopped ? 0 : 1; saved_.file().lags != lags) saved_.file().lags = lags;
@@ -72,6 +76,7 @@ class CrashMarkers::Store final : public CrashMarkerStore {
   CrashMarkers live_;
   CrashMarkers saved_;
   bool executes_;
+  std::uint64_t saves_in_invocation_[executors_limit] = {};
   std::atomic_flag is_saving_;
 };
 

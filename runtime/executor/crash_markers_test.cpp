@@ -105,6 +105,8 @@ TEST_CASE("after a kill, committed batches count as executed unless an invocatio
   CHECK(executed_after_kill() == 9);
   SUBCASE("a hang") {
     live->save();
+    CHECK(executed_after_kill() == 9);  // The handler may only be delayed.
+    for (int i = 0; i < 100; ++i) live->save();
   }
   SUBCASE("a crash") {
     marker.step(), mark_crashed(marker, 7), live->save();

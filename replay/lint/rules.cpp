@@ -49,6 +49,7 @@ constexpr NameGroup import_groups[] = {
      "__cxa_* __cxxabiv1::* _Unwind_* __gxx_personality_v0 __dynamic_cast __*[dst][cif][234] __float* __fix* abort "
      "__assert_fail __stack_chk_fail __libc_single_threaded __?san_* __ubsan_* __sanitizer_* std::terminate "
      "std::__glibcxx_assert_fail std::nothrow std::__throw_* std::*exception* std::bad_* std::*_error?(::*) "
+     "std::piecewise_construct std::nullopt std::in_place* std::allocator_arg std::ignore "
      "std::invalid_argument* std::out_of_range* std::*_category* std::type_info::* std::_Sp_make_shared_tag::*"},
     // Containers and formatting in memory.
     {nullptr,

@@ -78,7 +78,9 @@ Error error_of_reply(const AdminCall& call, const httplib::Result& reply) {
   using Failure = httplib::Error;
   if (reply.error() == Failure::Connection || reply.error() == Failure::ConnectionTimeout)
     return {ErrorCode::incomplete, "cannot connect; check that the node is running and that this is its admin address"};
-  if (reply.error() == Failure::SSLServerVerification || reply.error() == Failure::SSLLoadingCerts)
+  // Only newer versions of httplib have an enumerator for a wrong host name, so this compares the text.
+  if (httplib::to_string(reply.error()).contains("hostname verification") ||
+      reply.error() == Failure::SSLServerVerification || reply.error() == Failure::SSLLoadingCerts)
     return {
         ErrorCode::usage,
         "cannot verify the certificate; check --ca-file, and that the certificate names this host and has not expired"};

@@ -69,6 +69,7 @@ def main():
     parser.add_argument("--section", default="", help="check only the sections whose title contains this text")
     parser.add_argument("--update", action="store_true", help="write the actual output to the guide where it differs")
     options = parser.parse_args()
+    os.environ.setdefault("HOME", "/nonexistent")  # gdb prints a warning if HOME is not set.
     os.environ["PATH"] = ":".join([str(program.resolve().parent) for program in options.programs] + [os.environ["PATH"]])
     results = []
     with tempfile.TemporaryDirectory() as work:

@@ -2,6 +2,7 @@
 #include "runtime/upgrade/memory_snapshot.hpp"
 
 #include <fcntl.h>
+#include <fmt/format.h>
 #include <sys/mman.h>
 
 #include <algorithm>
@@ -18,7 +19,7 @@ constexpr const char* memory_snapshot_name = "the state in memory";
 
 std::unexpected<Error> invalid_memory_snapshot() {
   return fail(ErrorCode::corrupt,
-              std::string(memory_snapshot_name) + " is incomplete or has the format of another version of lockstep");
+              fmt::format("{} is incomplete or has the format of another version of lockstep", memory_snapshot_name));
 }
 
 /// Moves `count` entries from the start of `bytes` to `entries`. Returns false if `bytes` is too short.

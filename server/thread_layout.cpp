@@ -9,7 +9,7 @@ namespace lockstep {
 namespace {
 
 /// Threads for disk I/O, snapshots, HTTP, name resolution and watchdogs.
-constexpr std::uint32_t background_threads = 18;
+constexpr std::uint32_t background_threads = 19;
 
 /// Returns one executor per remaining core, within half of the thread limit and a quarter of the memory.
 std::uint32_t automatic_executors(std::uint32_t perimeters, const HostLimits& host) {

@@ -9,8 +9,7 @@
 /// files, which the next startup removes. Pruning keeps every batch after the previous snapshot, and at least one
 /// durable batch to record where the journal starts.
 ///
-/// run() and store() are called by the writer's background task, never concurrently. All other calls belong to the
-/// writer's thread.
+/// run() is called by the writer's background task. All other calls belong to the writer's thread.
 
 #include <optional>
 #include <string>
@@ -68,8 +67,6 @@ class JournalMaintenance {
   [[nodiscard]] HardState next_state(std::uint64_t newest_segment_id, std::uint64_t durable_index,
                                      const Digest& durable_chain) const;
   [[nodiscard]] Result<void> store(const HardState& next) { return hard_state_.store(next); }
-  /// Makes `next` the current hard state. Call on the writer's thread after store(next) succeeds.
-  void stored(const HardState& next);
 
   void begin(const HardState& next);
   [[nodiscard]] Result<void> run(Disk& disk);
@@ -84,6 +81,8 @@ class JournalMaintenance {
     friend bool operator==(const Vote&, const Vote&) = default;
   };
 
+  /// Makes `next` the current hard state.
+  void stored(const HardState& next);
   [[nodiscard]] std::uint64_t oldest_segment_to_keep(const HardState& next) const;
 
   HardStateFile hard_state_;

@@ -74,6 +74,7 @@ JournalWriter::~JournalWriter() {
     if (reap(idle_since_ns_) == 0) std::this_thread::yield();
   if (segment_.file != FileId::none) disk_->close(segment_.file);
   for (const Segment& unused : preallocated_) disk_->close(unused.file);
+  if (preallocation_ != Preallocation::idle) disk_->close(preallocation_result_.file);
 }
 
 Result<void> JournalWriter::check_options() const {
@@ -254,7 +255,7 @@ int JournalWriter::poll(std::int64_t now_ns) {
   submit_held();
   done += sync_written(now_ns);
   done += mark_when_idle(now_ns);
-  done += start_maintenance();  // Runs first, so that a vote does not wait for another segment to be zeroed.
+  done += start_maintenance();
   done += preallocate_segment(now_ns);
   return done;
 }
@@ -343,7 +344,7 @@ int JournalWriter::mark_when_idle(std::int64_t now_ns) {
 
 std::size_t JournalWriter::wanted_segments() const {
   if (closing_) return held_ || truncate_target_ ? 1 : 0;
-  // A vote cannot be stored during a preallocation. After an upgrade, the election and the first replies go first.
+  // A preallocation slows other writes. After an upgrade, the election and the first replies go first.
   constexpr std::uint64_t first_writes_bytes = 128U << 10U;
   if (stage_ == Stage::open && segment_.header.segment_id == small_segment_id_ && offset_ < first_writes_bytes &&
       fits(block_total_bytes(options_.max_batch_bytes)))
@@ -351,13 +352,16 @@ std::size_t JournalWriter::wanted_segments() const {
   return options_.preallocated_segments;
 }
 
+bool JournalWriter::needs_segment() const {
+  return !failure_ && !maintenance_running_ && preallocation_ == Preallocation::idle &&
+         preallocated_.size() < wanted_segments();
+}
+
 int JournalWriter::preallocate_segment(std::int64_t now_ns) {
-  const std::size_t wanted = wanted_segments();
-  if (failure_ || background_running_ || preallocated_.size() >= wanted || now_ns < preallocate_after_ns_) return 0;
-  background_running_ = true;
+  if (!needs_segment() || now_ns < preallocate_after_ns_) return 0;
+  preallocation_ = Preallocation::creating;
   preallocation_error_.reset();
   preallocation_result_ = {FileId::none, next_segment_header()};
-  preallocation_state_ = next_hard_state(preallocation_result_.header.segment_id);
   ++outstanding_;
   disk_->submit_background(
       [this, reserved_bytes = reserved_bytes_](Disk& disk) -> Result<void> {
@@ -370,29 +374,21 @@ int JournalWriter::preallocate_segment(std::int64_t now_ns) {
           return std::unexpected(file.error());
         }
         preallocation_result_.file = *file;
-        auto stored = maintenance_.store(preallocation_state_);
-        // The hard state file is already allocated, so even ENOSPC is a fatal I/O error.
-        if (!stored) preallocation_error_ = Error{ErrorCode::io, stored.error().message};
-        return stored;
+        return {};
       },
       preallocation_token);
   return 1;
 }
 
 void JournalWriter::finish_preallocation(std::int64_t now_ns) {
-  background_running_ = false;
-  if (!preallocation_error_) {
-    out_of_space_.reset();
-    maintenance_.stored(preallocation_state_);
-    newest_header_ = preallocation_result_.header;
-    preallocated_.push_back(preallocation_result_);
-  } else if (preallocation_error_->code == ErrorCode::full) {
+  preallocation_ = preallocation_error_ ? Preallocation::idle : Preallocation::created;
+  if (!preallocation_error_) return;
+  if (preallocation_error_->code == ErrorCode::full) {
     const bool may_prune = !closing_ && hard_state().previous_snapshot_index <= verified_index_;
     if (!may_prune || !maintenance_.request_prune_oldest()) out_of_space_ = preallocation_error_;
     preallocate_after_ns_ = now_ns + options_.space_retry_ns;
-  } else {
-    if (preallocation_result_.file != FileId::none) disk_->close(preallocation_result_.file);
-    if (!failure_) failure_ = preallocation_error_;
+  } else if (!failure_) {
+    failure_ = preallocation_error_;
   }
 }
 
@@ -408,7 +404,7 @@ Result<void> JournalWriter::truncate_to(const JournalPosition& target) {
 /// Advances a pending truncation: drains in-flight writes, lowers the hard state's durable index, then writes the
 /// TRUNCATE block.
 int JournalWriter::truncate() {
-  if (!truncate_target_ || held_ || !all_durable() || background_running_) return 0;
+  if (!truncate_target_ || held_ || !all_durable() || maintenance_running_) return 0;
   const JournalPosition& target = *truncate_target_;
   if (durable_index_ > target.index) {
     durable_index_ = target.index;
@@ -437,25 +433,32 @@ int JournalWriter::truncate() {
 }
 
 int JournalWriter::start_maintenance() {
-  if (failure_ || background_running_ || (closing_ && !truncate_target_) || !maintenance_.due(durable_index_)) return 0;
-  background_running_ = true;
-  maintenance_.begin(next_hard_state(newest_header_.segment_id));
+  if (failure_ || maintenance_running_) return 0;
+  const bool adds_segment = preallocation_ == Preallocation::created;
+  if (!adds_segment && ((closing_ && !truncate_target_) || !maintenance_.due(durable_index_))) return 0;
+  maintenance_running_ = true;
+  if (adds_segment) preallocation_ = Preallocation::recording;
+  maintenance_.begin(next_hard_state(newest_header_.segment_id + (adds_segment ? 1 : 0)));
   ++outstanding_;
   disk_->submit_background([this](Disk& disk) { return maintenance_.run(disk); }, maintenance_token);
   return 1;
 }
 
 void JournalWriter::finish_maintenance() {
-  background_running_ = false;
+  maintenance_running_ = false;
   auto fatal = maintenance_.finish();
   if (fatal && !failure_) failure_ = std::move(fatal);
   preallocate_after_ns_ = INT64_MIN;  // Pruning may have freed space.
+  if (failure_ || preallocation_ != Preallocation::recording) return;
+  preallocation_ = Preallocation::idle;
+  out_of_space_.reset();
+  newest_header_ = preallocation_result_.header;
+  preallocated_.push_back(preallocation_result_);
 }
 
 std::int64_t JournalWriter::deadline_ns() const {
   std::int64_t deadline = needs_mark() ? idle_since_ns_ + options_.mark_after_ns : INT64_MAX;
-  if (!failure_ && !background_running_ && preallocated_.size() < wanted_segments())
-    deadline = std::min(deadline, preallocate_after_ns_);
+  if (needs_segment()) deadline = std::min(deadline, preallocate_after_ns_);
   return deadline;
 }
 

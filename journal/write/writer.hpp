@@ -104,8 +104,8 @@ class JournalWriter {
     reserved_bytes_ = reserved_bytes;
     verified_index_ = verified_index;
   }
-  /// Stores the term and vote in the background, after any running task. They are durable once hard_state() shows them.
-  /// A later call replaces a pending one.
+  /// Stores the term and vote in the background, even during a preallocation. They are durable once hard_state() shows
+  /// them. A later call replaces a pending one.
   void store_vote(std::uint64_t term, std::uint64_t voted_for) { maintenance_.request_vote(term, voted_for); }
   /// Includes `indexes` in the next hard state update. If `is_urgent`, starts an update unless one is in progress.
   void store_acknowledged(const AcknowledgedIndexes& indexes, bool is_urgent) {
@@ -143,6 +143,12 @@ class JournalWriter {
     seal_pending,  ///< The segment is full. Its closing SEAL block is not yet submitted.
     between,       ///< No open segment. The next one opens once all blocks are durable.
   };
+  enum class Preallocation {
+    idle,
+    creating,   ///< A background task fills the file with zeros. Votes can be stored meanwhile.
+    created,    ///< The file is durable, but the hard state does not list it yet.
+    recording,  ///< The running maintenance task adds the segment to the hard state.
+  };
 
   JournalWriter(Disk& disk, Recovered&& recovered, const JournalOptions& options, std::span<const std::byte> schema);
 
@@ -171,6 +177,7 @@ class JournalWriter {
   int sync_written(std::int64_t now_ns);
   int roll();
   [[nodiscard]] std::size_t wanted_segments() const;
+  [[nodiscard]] bool needs_segment() const;
   int preallocate_segment(std::int64_t now_ns);
   int start_maintenance();
   int truncate();
@@ -225,9 +232,9 @@ class JournalWriter {
   std::vector<Segment> preallocated_;
   SegmentHeader newest_header_;         ///< Header of the newest segment.
   std::uint64_t small_segment_id_ = 0;  ///< The segment that is kept small because clients wait for its preallocation.
-  bool background_running_ = false;     ///< A preallocation or maintenance task is running (at most one).
+  bool maintenance_running_ = false;    ///< A maintenance task is running (at most one).
   Segment preallocation_result_;        ///< The new segment. Read only after the preallocation task completes.
-  HardState preallocation_state_;       ///< The hard state that the preallocation task writes.
+  Preallocation preallocation_ = Preallocation::idle;
   std::optional<Error> preallocation_error_;  ///< Error from the preallocation task, if any.
   std::int64_t preallocate_after_ns_ = INT64_MIN;
   std::uint64_t reserved_bytes_ = 0;

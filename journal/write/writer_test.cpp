@@ -49,6 +49,21 @@ struct Run {
   std::unique_ptr<JournalRun> run;
 };
 
+TEST_CASE("a vote does not wait for a segment preallocation") {
+  Run fixture;
+  JournalWriter& writer = fixture.run->writer();
+  fixture.disk.complete_only(0);
+  fixture.run->poll();
+  REQUIRE(fixture.disk.in_flight() == 1);
+  writer.store_vote(7, 2);
+  fixture.run->poll();
+  CHECK(fixture.disk.in_flight() == 2);
+  fixture.disk.complete_only(UINT64_MAX);
+  REQUIRE(fixture.run->wait_for_capacity());
+  CHECK(writer.hard_state().term == 7);
+  CHECK(writer.hard_state().newest_segment_id == 1);
+}
+
 TEST_CASE("T53: a batch can fill a segment exactly, and one more sector starts a new segment") {
   Run exact(large_batches);
   REQUIRE(exact.run->write_batch({length_for(filling_payload)}));

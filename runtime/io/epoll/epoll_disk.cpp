@@ -7,7 +7,7 @@
 namespace lockstep::io {
 
 EpollDisk::EpollDisk(const std::function<void()>& notify)
-    : writers_("lockstep-write", 2, notify), background_("lockstep-disk", 1, notify) {}
+    : writers_("lockstep-write", 2, notify), background_("lockstep-disk", 2, notify) {}
 
 void EpollDisk::submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) {
   const std::uint32_t slot = operations_.begin(file, pieces, token);

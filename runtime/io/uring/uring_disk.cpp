@@ -8,7 +8,7 @@
 namespace lockstep::io {
 
 UringDisk::UringDisk(IoUring& ring, const std::function<void()>& notify)
-    : ring_(ring), background_("lockstep-disk", 1, notify) {}
+    : ring_(ring), background_("lockstep-disk", 2, notify) {}
 
 void UringDisk::submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) {
   const std::uint32_t slot = operations_.begin(file, pieces, token);

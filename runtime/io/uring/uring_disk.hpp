@@ -2,7 +2,7 @@
 #pragma once
 
 /// io_uring implementation of Disk. It submits separate syncs, which run on a kernel thread, because a busy-polling
-/// caller would delay RWF_DSYNC writes. Background jobs run on one worker thread. Buffers are not registered with
+/// caller would delay RWF_DSYNC writes. Background jobs run on two worker threads. Buffers are not registered with
 /// io_uring, because that uses locked memory for no measurable gain. Not thread-safe.
 
 #include <vector>
@@ -16,7 +16,7 @@ namespace lockstep::io {
 
 class UringDisk final : public PosixFiles {
  public:
-  /// The worker thread calls `notify` after each background job to wake the reactor.
+  /// A worker thread calls `notify` after each background job to wake the reactor.
   UringDisk(IoUring& ring, const std::function<void()>& notify);
 
   void close(FileId file) override { operations_.close(file); }

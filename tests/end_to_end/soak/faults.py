@@ -46,7 +46,7 @@ def frozen_disk(soak):
         run("fsfreeze", "--freeze", cluster.data(leader))
         cluster.leader(among=others(leader))
         cluster.wait("`cluster status` reports the fault",
-                     lambda: capture(cluster.tool, "cluster", "status", "--admin", *cluster.admins()).returncode != 0)
+                     lambda: capture(cluster.tool, "cluster", "status", "--strict", "--admin", *cluster.admins()).returncode != 0)
         soak.hold()
     finally:
         capture("fsfreeze", "--unfreeze", cluster.data(leader))

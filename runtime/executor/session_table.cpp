@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/eviction.hpp"
+#include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
 namespace {
@@ -280,7 +281,10 @@ Session* SessionTable::session_of(std::uint64_t number) {
 }
 
 void SessionTable::add_slot(const Slot& slot) {
-  if (2 * (size() + 1) > slots_.size()) grow_slots();
+  // Every shard holds the same sessions. The load limit varies by table, so that they do not all grow in one batch.
+  // The size of the index affects no result.
+  const std::size_t load_in_256ths = 128 + xxh3_64(object_bytes(reinterpret_cast<std::uintptr_t>(this))) % 64;
+  if (256 * (size() + 1) > load_in_256ths * slots_.size()) grow_slots();
   std::size_t at = home_of(slot.number);
   while (slots_[at].number != 0) at = (at + 1) & (slots_.size() - 1);
   slots_[at] = slot;

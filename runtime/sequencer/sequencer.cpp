@@ -278,7 +278,7 @@ int Sequencer::do_work(const Now& now) {
   if (record_count_ != 0) {
     if (index_ - pool_.committed().read() < options_.seal_depth) {
       seal();
-      ++done;
+      done += 1 + expire_sessions(now);  // Requests may have left no room for expiries in the sealed batch.
     }
     return done;
   }
@@ -334,9 +334,13 @@ std::int64_t Sequencer::earliest_due_ns() const {
   return earliest;
 }
 
+/// Closes few sessions per batch. Each one costs work in every shard, and all abandoned sessions expire at the same
+/// time after a leader change.
 int Sequencer::expire_sessions(const Now& now) {
+  constexpr std::uint32_t max_batch_records = 128;
   int closed = 0;
   while (const auto idle = sessions_.find_expired(now.real_ns)) {
+    if (record_count_ >= max_batch_records) return closed;
     if (!close_session(*idle, now.real_ns)) return closed;  // Retry when the batch pool has a free buffer.
     ++closed;
   }

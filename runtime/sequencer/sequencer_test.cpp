@@ -287,6 +287,18 @@ TEST_CASE("an idle session is expired again if log truncation removes the record
   CHECK(closes_at(1001));
 }
 
+TEST_CASE("sessions that expire together are closed over several batches") {
+  BatchPool pool({.slabs = 4, .max_batch_bytes = 1 << 20, .executors = 1, .last_index = 0});
+  Sequencer sequencer(pool, {}, {.session_expiry_ns = 60});
+  for (std::uint64_t session = 1; session <= 300; ++session) sequencer.add_session(session, 1);
+  for (const std::int64_t now_ns : {10, 100, 101, 102}) {
+    sequencer.do_work({.real_ns = now_ns, .steady_ns = now_ns});
+    pool.committed().publish(pool.sealed());
+  }
+  CHECK(pool.sealed() == 3);
+  CHECK(sequencer.last_seq() == 300);
+}
+
 TEST_CASE("a leader's no-op record gets its own batch and reuses the previous timestamp") {
   Fixture fixture({.index = 4, .seq = 9, .time_ns = 700, .chain = {}});
   fixture.sequencer.set_sequencing(false);

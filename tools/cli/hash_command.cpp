@@ -130,7 +130,7 @@ ActorComparison compare_actors(const std::string& one, const std::string& other,
   return {{one, other}, std::unexpected(left ? right.error() : left.error())};
 }
 
-/// Compares the first source with one source for each other state.
+/// Groups the sources by their state hash, and compares the first source with one source from every other group.
 std::vector<ActorComparison> compare_actors(const std::vector<HashSource>& sources, const HashVerdict& verdict,
                                             int timeout_ms) {
   const BatchRange range{verdict.last_equal_batch, verdict.first_different_batch};

@@ -162,11 +162,11 @@ std::string frames_of(std::span<const std::byte> input) {
 }
 
 struct OneBatch final : BatchSource {
-  explicit OneBatch(std::span<const std::byte> content) : payload(content) {
+  explicit OneBatch(std::span<const std::byte> content) : payload(content.begin(), content.end()) {
     header = seal_batch({}, {.payload = payload, .record_count = 1, .first_time_ns = 1, .last_time_ns = 1});
   }
   Result<BatchView> batch(consensus::Index, const consensus::Entry&) override { return BatchView{&header, payload}; }
-  std::span<const std::byte> payload;
+  std::vector<std::byte> payload;  ///< A copy, because records must be aligned and the fuzzer input may not be.
   BatchHeader header;
 };
 

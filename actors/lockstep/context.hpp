@@ -129,7 +129,7 @@ class Context {
   ///     void answered(const M&, const Answer&, Context&);  // The callee's handler committed.
   ///     void failed(const M&, TrapKind, Context&);         // The callee changed nothing.
   ///
-  /// Both handlers can reply to the client. A handler that fails is retried after 10 ms, doubling up to one minute.
+  /// Both can call reply(). If answered() or failed() throws, it is retried after 10 ms, doubling up to one minute.
   /// This actor handles other messages while it waits. call() aborts the running handler unless M is listed in Calls
   /// and this actor's memory has room for the request and the answer.
   template <Message M, class To, class... Args>

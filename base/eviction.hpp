@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Chooses which clients lose a resource that has run out. Clients are not authenticated and may share an IP address,
-/// so the choice is based on their behaviour. Both functions are pure, and ignore the order of their input. They choose
-/// several victims at once, which amortises the cost of listing all holders.
+/// Chooses which clients lose a resource that has run out. Clients may share a principal or an IP address,
+/// so the choice is also based on their behaviour. Both functions are pure, and ignore the order of their input. They
+/// choose several victims at once, which amortises the cost of listing all holders.
 
 #include <cstdint>
 #include <vector>
@@ -13,7 +13,7 @@ namespace lockstep {
 /// The holder of one slot in a table, such as a connection or a session.
 struct SlotHolder {
   std::uint64_t id = 0;      ///< Unique, and higher for a newer holder.
-  std::uint64_t source = 0;  ///< A hash of the client's IP address, or 0 if unknown.
+  std::uint64_t source = 0;  ///< The client's principal, a hash of its IP address, or 0 if unknown.
   std::uint64_t uses = 0;    ///< How often the client has used the slot.
   std::int64_t last_use_ns = 0;
 };

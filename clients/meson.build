@@ -4,8 +4,10 @@ clients_sources = files(
   'cpp/connection.cpp',
   'cpp/session.cpp',
   'cpp/socket.cpp',
+  'cpp/tls.cpp',
+  'cpp/transport.cpp',
 )
-clients_deps = [actors_dep, declare_dependency(include_directories: 'cpp/include')]
+clients_deps = [actors_dep, openssl_dep, declare_dependency(include_directories: 'cpp/include')]
 clients_lib = static_library('lockstep_clients', clients_sources, dependencies: [clients_deps, pch_dep])
 clients_dep = declare_dependency(link_with: clients_lib, dependencies: clients_deps)
 

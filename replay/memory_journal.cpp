@@ -27,13 +27,17 @@ MemoryJournal::MemoryJournal(const Genesis& genesis, std::uint64_t schema_id, co
     : genesis_(genesis), schema_id_(schema_id), end_(start), seq_(start.seq), time_ns_(start.time_ns) {}
 
 void MemoryJournal::add(const Message& message, std::span<const std::byte> payload, std::int64_t time_ns) {
-  append({.actor_type = message.target.type,
+  std::vector<std::byte> body(message.prefix.stored_bytes() + payload.size());
+  const auto prefix = std::as_bytes(std::span(&message.prefix, 1)).first(message.prefix.stored_bytes());
+  std::ranges::copy(payload, std::ranges::copy(prefix, body.begin()).out);
+  append({.flags = prefix.empty() ? std::uint8_t{0} : record_flag_prefix,
+          .actor_type = message.target.type,
           .message_type = message.message_type,
           .key = message.target.key,
           .session = message.session,
           .request = message.request,
           .ack_distance = message.ack_distance},
-         payload, time_ns);
+         body, time_ns);
 }
 
 std::uint64_t MemoryJournal::add_session_open(std::uint64_t secret, std::uint64_t route, std::int64_t time_ns,

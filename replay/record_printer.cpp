@@ -199,16 +199,18 @@ bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {
   const bool has_actor = header.kind == RecordKind::message;
   const auto decoded = body_of(record);
   const std::string body = decoded ? *decoded : json_text(decoded.error().message);
+  const Principal principal = record.prefix().principal;
   if (json_) {
     fmt::print(
         "{{\"schema\":\"lockstep.msg/1\",\"seq\":{},\"batch\":{},\"time_ns\":{},\"actor_type\":{},\"key\":{},"
-        "\"session\":{},\"request\":{},\"type\":{},\"body\":{}}}\n",
+        "\"session\":{},\"request\":{},\"principal\":{},\"type\":{},\"body\":{}}}\n",
         header.seq, batch, header.timestamp_ns,
         has_actor ? json_text(actor_type_name(manifest_, header.actor_type)) : "null", header.key, header.session,
-        header.request, json_text(type_of(header)), body);
+        header.request, principal, json_text(type_of(header)), body);
   } else {
-    fmt::print("{:>10}  {}  {:<16}  {:<16}  {}\n", header.seq, time_text(header.timestamp_ns),
-               has_actor ? actor_name(manifest_, {header.actor_type, 0, header.key}) : "-", type_of(header), body);
+    fmt::print("{:>10}  {}  {:<16}  {:<16}  {}{}\n", header.seq, time_text(header.timestamp_ns),
+               has_actor ? actor_name(manifest_, {header.actor_type, 0, header.key}) : "-", type_of(header), body,
+               principal == anonymous ? "" : fmt::format("  principal {}", principal));
   }
   return decoded.has_value();
 }

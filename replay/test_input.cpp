@@ -96,10 +96,12 @@ std::unique_ptr<InlineReplayer> TestInput::start(InlineReplayer::Options options
   return replayer;
 }
 
-void TestInput::add_query(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
-  queries_.push_back({journal_->size(),
-                      {.target = to, .message_type = message_type, .stamp_ns = journal_->end().time_ns},
-                      {payload.begin(), payload.end()}});
+void TestInput::add_query(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload,
+                          Principal principal) {
+  queries_.push_back(
+      {journal_->size(),
+       {.target = to, .message_type = message_type, .stamp_ns = journal_->end().time_ns, .principal = principal},
+       {payload.begin(), payload.end()}});
 }
 
 void TestInput::require_only_recorded() const {

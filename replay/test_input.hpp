@@ -31,7 +31,8 @@ class TestInput {
   /// Returns executors in the state before the first batch of journal().
   [[nodiscard]] std::unique_ptr<InlineReplayer> start(InlineReplayer::Options options);
   /// Records a query that ran after the last batch.
-  void add_query(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload);
+  void add_query(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload,
+                 Principal principal);
 
   /// Writes the state of `live` as a snapshot in `directory`, and returns the path of the file.
   [[nodiscard]] std::string save_snapshot(InlineReplayer& live, const std::string& directory);

@@ -224,6 +224,7 @@ struct TestKitCore::Core {
   std::uint64_t requests = 0;
   std::set<std::pair<std::uint64_t, std::uint64_t>> unanswered;  // The route and number of each request.
   bool together = false;
+  Principal principal = anonymous;
   int exceptions = std::uncaught_exceptions();
 };
 
@@ -235,11 +236,18 @@ TestKitCore::~TestKitCore() {
   if (std::uncaught_exceptions() == core_->exceptions) core_->finish();
 }
 
+void TestKitCore::act_as(Principal principal) {
+  core_->principal = principal;
+}
+
 void TestKitCore::send_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
   if (!core_->verified(to, message_type, payload)) return;
-  core_->journal.add(
-      {.target = to, .message_type = message_type, .session = client_session, .request = core_->open_request()},
-      payload, core_->clock.real_ns());
+  core_->journal.add({.target = to,
+                      .message_type = message_type,
+                      .session = client_session,
+                      .request = core_->open_request(),
+                      .prefix = {core_->principal}},
+                     payload, core_->clock.real_ns());
   if (!core_->together) core_->run_requests();
 }
 
@@ -250,7 +258,8 @@ void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std
                          .key = to.key,
                          .actor_type = to.type,
                          .message_type = message_type,
-                         .length = static_cast<std::uint32_t>(payload.size())};
+                         .length = static_cast<std::uint32_t>(payload.size()),
+                         .principal = core_->principal};
   const std::span<std::byte> slot = core_->queries.claim(sizeof query + payload.size());
   LOCKSTEP_ASSERT(!slot.empty(), "query must fit in the empty query ring");
   std::memcpy(slot.data(), &query, sizeof query);
@@ -258,7 +267,7 @@ void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std
   core_->queries.publish();
   core_->with_call_traps([this] { core_->live->serve_queries(); });
   core_->collect();
-  core_->input.add_query(to, message_type, payload);
+  core_->input.add_query(to, message_type, payload, core_->principal);
   core_->check_handlers();
 }
 

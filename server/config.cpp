@@ -21,6 +21,7 @@
 #include "journal/format/record.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/io/endpoint.hpp"
+#include "server/client_ports.hpp"
 #include "server/thread_layout.hpp"
 
 namespace lockstep {
@@ -217,6 +218,16 @@ std::vector<Key> make_config_keys() {
       integer(
           "cluster", "evidence_bytes", [](auto& c) -> auto& { return c.evidence_bytes; }, 0, 1LL << 32,
           "Memory that records recent invocations for `replay bisect`. 0 disables divergence bundles."),
+      text("clients", "credentials", &NodeConfig::client_credentials,
+           "File that maps tokens and client certificates to principals. Empty makes all clients anonymous."),
+      text("clients", "certificate", &NodeConfig::tls_certificate,
+           "PEM certificate file of the client ports. Empty disables TLS."),
+      text("clients", "certificate_key", &NodeConfig::tls_certificate_key,
+           "PEM file with the certificate's private key."),
+      flag("clients", "allow_anonymous", &NodeConfig::allow_anonymous,
+           "Admit clients without a credential, even beyond loopback or with a credentials file."),
+      flag("clients", "allow_plaintext_tokens", &NodeConfig::allow_plaintext_tokens,
+           "Accept tokens beyond loopback without TLS, for example behind a proxy that provides TLS."),
       text("admin", "token_file", &NodeConfig::admin_token_file,
            "File with the token for remote access to the admin server."),
       text("admin", "certificate", &NodeConfig::admin_certificate,
@@ -387,6 +398,7 @@ Result<void> validate(const NodeConfig& config) {
   if (!config.resp.empty()) LOCKSTEP_TRY(parse_endpoint(config.resp));
   if (!config.advertise_resp.empty()) LOCKSTEP_TRY(parse_endpoint(config.advertise_resp));
   LOCKSTEP_TRY(validate_admin(config));
+  LOCKSTEP_TRY(validate_client_ports(config));
   if (!std::has_single_bit(config.batch_slabs))
     return reject(fmt::format("[batches] slabs is {}; it must be a power of two", config.batch_slabs));
   if (config.max_batch_bytes % 4096 != 0)
@@ -433,7 +445,7 @@ Limits limits_for_upgrade(const NodeConfig& config, const Genesis& current) {
 }
 
 void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema_bytes) {
-  static_assert(record_bytes(message_bytes_limit) <= batch_bytes_limit);
+  static_assert(record_bytes(sizeof(RecordPrefix) + message_bytes_limit) <= batch_bytes_limit);
   if (config.max_frame_bytes == 0) config.max_frame_bytes = genesis.message_bytes;
   if (config.output_limit_bytes == 0) config.output_limit_bytes = std::max(8U << 20U, 32 * genesis.message_bytes);
   config.output_limit_bytes = std::max({config.output_limit_bytes, 64U << 10U, 4 * genesis.message_bytes});
@@ -447,7 +459,8 @@ void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema
   if (config.snapshot_quota_bytes == 0)
     config.snapshot_quota_bytes = std::max<std::uint64_t>(64U << 20U, eight_messages_each);
   config.snapshot_quota_bytes = std::max<std::uint64_t>(config.snapshot_quota_bytes, 1U << 20U);
-  const std::size_t largest = round_up_to_block(std::max(record_bytes(config.max_frame_bytes), schema_bytes));
+  const std::size_t largest =
+      round_up_to_block(std::max(record_bytes(sizeof(RecordPrefix) + config.max_frame_bytes), schema_bytes));
   config.max_batch_bytes = std::max(config.max_batch_bytes, static_cast<std::uint32_t>(largest));
   config.segment_bytes = std::max(config.segment_bytes, std::uint64_t{3} * block_total_bytes(config.max_batch_bytes));
 }

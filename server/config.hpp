@@ -25,6 +25,7 @@ namespace lockstep {
 
 [[nodiscard]] std::string_view durability_name(Durability durability);
 
+class ClientAccess;
 class NextRelease;
 
 struct NodeConfig {
@@ -83,6 +84,14 @@ struct NodeConfig {
   std::function<decltype(consensus::make_raft_engine)> make_engine = consensus::make_raft_engine;
   /// Creates the object that runs the migrations of one online upgrade. Not configurable from a file; `serve` sets it.
   std::function<std::shared_ptr<NextRelease>()> next_release;
+
+  std::string client_credentials;  ///< Path of the credentials file; empty makes all clients anonymous.
+  std::string tls_certificate;     ///< Path of the client ports' TLS certificate; empty disables TLS.
+  std::string tls_certificate_key;
+  bool allow_anonymous = false;
+  bool allow_plaintext_tokens = false;
+  /// The loaded form of the settings above. `serve` sets it, so that a node that reopens keeps the last valid files.
+  std::shared_ptr<ClientAccess> client_access;
 
   std::string admin_token_file;       ///< Path of the token for remote access to the admin server.
   std::string admin_certificate;      ///< Path of the admin server's TLS certificate; empty disables TLS.

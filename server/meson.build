@@ -15,6 +15,7 @@ server_sources = files(
   'boot_record.cpp',
   'build_check.cpp',
   'bundle_saver.cpp',
+  'client_ports.cpp',
   'cluster_services.cpp',
   'commit_log.cpp',
   'config.cpp',

@@ -17,6 +17,7 @@
 #include "server/admin/admin_api.hpp"
 #include "server/admin/prometheus_text.hpp"
 #include "server/bundle_saver.hpp"
+#include "server/client_ports.hpp"
 #include "server/commit_log.hpp"
 #include "server/file_saver.hpp"
 #include "server/health_monitor.hpp"
@@ -117,6 +118,7 @@ class ServingNode final : public Node {
   Result<void> journal_closed_;  // Result of closing the journal. Set on runners_[0]'s thread; read after joining it.
 
   // Declaration order matters: each field uses those above it. All threads stop before any field is destroyed.
+  std::shared_ptr<ClientAccess> access_;
   std::optional<IdleHashes> idle_hashes_;
   TrapLog trap_log_{env_.layout.executors()};
   std::unique_ptr<StateMachine> state_;
@@ -134,6 +136,7 @@ class ServingNode final : public Node {
 };
 
 Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
+  access_ = LOCKSTEP_TRY(open_client_access(config_));
   upgrades_ = std::make_unique<UpgradeAgent>(env_, *state_, *log_, handover.frozen_at_ns);
   // Redis clients do not follow the leader, so the member that led the upgrade gets time to win the next election.
   const std::int64_t elected_by_ns = env_.clock.steady_ns() + std::int64_t{config_.election_ms} * 10 * 1'000'000;
@@ -165,13 +168,14 @@ AdminHandlers ServingNode::admin_handlers() const {
       AdminApi(env_, mode_, *state_, *log_, health_, *upgrades_, perimeters_, native_, resp_).handlers();
   all.metrics = [this, others = all.metrics] {
     const std::int64_t expiry_s = admin_expiry_s_.load(std::memory_order_relaxed);
-    if (expiry_s == 0) return others();
     const Sample expiry{Sample::Kind::gauge,
                         "lockstep_admin_certificate_expiry_timestamp_seconds",
                         "Expiry of the admin port's certificate, as Unix time.",
                         static_cast<double>(expiry_s),
                         {}};
-    return others() + prometheus_text(std::vector{expiry});
+    std::vector<Sample> samples = client_access_samples(*access_);
+    if (expiry_s != 0) samples.push_back(expiry);
+    return others() + prometheus_text(samples);
   };
   return all;
 }
@@ -182,6 +186,8 @@ std::vector<Result<void>> ServingNode::reload() {
   if (admin_) results = {admin_->load_token(config_), admin_->load_certificate(config_)};
   if (admin_) admin_expiry_s_.store(admin_->certificate_expiry_s(), std::memory_order_relaxed);
   if (member_ != nullptr) results.push_back(member_->reload_certificate());
+  results.push_back(access_->reload_certificate());
+  results.push_back(access_->reload_credentials());
   return results;
 }
 
@@ -203,6 +209,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   routes.halted = mode_ == NodeMode::halted;
   if (member_ != nullptr) routes.leadership = &member_->leadership();
   Perimeter::Options options;
+  options.access = access_.get();
   options.max_connections = config_.max_connections;
   options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
   options.max_output_bytes = config_.output_limit_bytes;

@@ -7,6 +7,7 @@ tools_sources = files(
   'cli/cluster_command.cpp',
   'cli/cluster_status.cpp',
   'cli/cluster_unfence_command.cpp',
+  'cli/credentials_command.cpp',
   'cli/doctor_command.cpp',
   'cli/force_reconfigure_command.cpp',
   'cli/hash_command.cpp',
@@ -39,6 +40,7 @@ tools_sources = files(
   'cli/journal_dump_command.cpp',
   'cli/program.cpp',
   'cli/progress.cpp',
+  'cli/security_flags.cpp',
   'cli/state_command.cpp',
 )
 

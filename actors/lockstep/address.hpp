@@ -17,6 +17,11 @@ namespace lockstep {
   return hash;
 }
 
+/// Identifies an authenticated client. The node's credentials file assigns the numbers.
+using Principal = std::uint64_t;
+/// The principal of a client that presented no token or certificate, and of a timer.
+inline constexpr Principal anonymous = 0;
+
 struct Address {
   std::uint32_t type = 0;  ///< name_id() of the actor type, or 0 for no actor (a client).
   std::uint32_t zero = 0;

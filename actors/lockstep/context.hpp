@@ -79,6 +79,9 @@ class Context {
   /// Returns the message's sender. For a client request, the address's `type` is 0. For a timer, it equals self().
   /// In answered() and failed(), it is the callee.
   [[nodiscard]] Address sender() const { return invocation_.sender; }
+  /// Returns the client whose request led to this call, directly or through sends and calls. Returns `anonymous` if
+  /// that client presented no credential, or if a timer led to this call.
+  [[nodiscard]] Principal principal() const { return invocation_.effect.principal; }
 
   /// Returns 64 deterministic random bits. They depend only on the cluster seed, the actor's address, the batch that
   /// created it, its invocation count and the number of earlier draws in this call. Other actors cannot affect them.

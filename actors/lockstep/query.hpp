@@ -18,6 +18,8 @@ class Query {
   /// Returns the latest journal timestamp that has been applied.
   [[nodiscard]] Time now() const { return now_; }
   [[nodiscard]] Address self() const { return self_; }
+  /// Returns the client that is reading, or `anonymous` if it presented no credential.
+  [[nodiscard]] Principal principal() const { return effect_.principal; }
 
   template <Message M, class... Args>
   void reply(const Args&... fields) {

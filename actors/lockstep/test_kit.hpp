@@ -71,6 +71,9 @@ class TestKitCore {
   TestKitCore(const TestKitCore&) = delete;
   TestKitCore& operator=(const TestKitCore&) = delete;
 
+  /// Sets the principal of the following requests and queries. The initial principal is `anonymous`.
+  void act_as(Principal principal);
+
   /// Sends a client request and runs it to completion, including any resulting actor messages.
   template <Message M, class A, class... Args>
   void send(Ref<A> to, const Args&... fields) {

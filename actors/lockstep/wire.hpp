@@ -73,7 +73,7 @@ static_assert(offsetof(FrameHeader, key) == 24);
 inline constexpr std::uint8_t flag_stale = 1U << 0;
 
 inline constexpr std::uint64_t protocol_magic = 0x50455453'4b434f4c;  ///< The bytes "LOCKSTEP".
-inline constexpr std::uint16_t protocol_version = 1;
+inline constexpr std::uint16_t protocol_version = 2;
 
 /// Optional features. A feature is used only if both sides advertise it.
 enum Capability : std::uint32_t {
@@ -84,6 +84,9 @@ enum Capability : std::uint32_t {
 
 /// The client's first frame. To resume a session, pass the id and secret from its HelloOk. To open a new session, set
 /// capability_sessions and leave resume_session 0.
+///
+/// A client authenticates with a token in each hello, or else with its TLS certificate. All hellos of a connection must
+/// use the same credential. Only the principal that opened a session can resume it.
 struct Hello {
   std::uint64_t magic = wire::protocol_magic;
   std::uint16_t version_min = wire::protocol_version;
@@ -91,9 +94,11 @@ struct Hello {
   std::uint32_t capabilities = 0;
   std::uint64_t resume_session = 0;
   std::uint64_t resume_secret = 0;
-  std::uint64_t schema_id = 0;  ///< XXH3-64 of the client's binary FlatBuffers schema, or 0 if unknown.
+  std::uint64_t schema_id = 0;    ///< XXH3-64 of the client's binary FlatBuffers schema, or 0 if unknown.
+  std::uint32_t token_bytes = 0;  ///< Length of the token, which forms the end of the frame.
+  std::uint32_t zero = 0;
 };
-static_assert(sizeof(Hello) == 40);
+static_assert(sizeof(Hello) == 48 && offsetof(Hello, token_bytes) == 40);
 static_assert(offsetof(Hello, version_min) == 8 && offsetof(Hello, capabilities) == 12);
 static_assert(offsetof(Hello, resume_session) == 16 && offsetof(Hello, schema_id) == 32);
 
@@ -109,8 +114,9 @@ struct HelloOk {
   std::uint32_t max_in_flight = 0;      ///< The node stops reading the connection at this many unanswered requests.
   std::uint32_t reply_window = 0;       ///< Limit on unacknowledged replies: ack_distance must be below it.
   std::uint32_t session_expiry_ms = 0;  ///< Idle time after which the session expires.
+  std::uint64_t principal = 0;          ///< The principal of the credential, or 0 for an anonymous client.
 };
-static_assert(sizeof(HelloOk) == 56);
+static_assert(sizeof(HelloOk) == 64 && offsetof(HelloOk, principal) == 56);
 static_assert(offsetof(HelloOk, version) == 8 && offsetof(HelloOk, capabilities) == 12);
 static_assert(offsetof(HelloOk, session) == 16 && offsetof(HelloOk, schema_id) == 32);
 static_assert(offsetof(HelloOk, max_payload_bytes) == 40 && offsetof(HelloOk, max_in_flight) == 44);
@@ -133,10 +139,11 @@ enum class WireError : std::uint32_t {
   reply_lost = 14,          ///< The request already ran, but its reply did not fit in the reply cache.
   session_moved = 15,       ///< Another connection resumed the session. Closes this connection.
   not_leader = 16,          ///< Not the leader. `detail` is the leader's id (0 if unknown). Closes the connection.
-  incomplete = 17,   ///< The request's handler took effect, but a later handler failed. `detail` is the TrapKind.
-  invalid_key = 18,  ///< The key is outside the actor type's Keys.
+  incomplete = 17,       ///< The request's handler took effect, but a later handler failed. `detail` is the TrapKind.
+  invalid_key = 18,      ///< The key is outside the actor type's Keys.
+  unauthenticated = 19,  ///< The token or certificate is missing, unknown or revoked. Closes the connection.
 };
-inline constexpr std::size_t wire_error_count = 19;
+inline constexpr std::size_t wire_error_count = 20;
 
 /// Returns true if the error's `detail` is a TrapKind.
 [[nodiscard]] constexpr bool reports_trap(WireError error) {

@@ -34,13 +34,16 @@ ClientResult<Reply> result_of(const client::Response& response) {
 
 Client::Connection::Connection(const ClientOptions& options)
     : request_timeout_(options.request_timeout),
-      session_({1 + options.others.size(), options.connect_timeout, options.silence_timeout}, options.min_release) {
+      session_({1 + options.others.size(), options.connect_timeout, options.silence_timeout}, options.min_release),
+      tls_(client::TlsContext::create(options.security)) {
+  session_.set_token(options.security.token);
   nodes_.push_back({options.host, options.port});
   nodes_.insert(nodes_.end(), options.others.begin(), options.others.end());
   for (const NodeAddress& address : nodes_) resolvers_.emplace_back(address.host).refresh();
 }
 
 ClientResult<void> Client::Connection::open() {
+  if (!tls_) return std::unexpected(make_error(ClientError::Kind::misuse, tls_.error()));
   ClientResult<void> result = connect(Instant::max());
   if (result)
     builder_.emplace(std::min(node().max_payload_bytes, largest_message_bytes));
@@ -123,6 +126,7 @@ std::expected<void, std::string> Client::Connection::dial(const client::ConnectA
     return std::unexpected(socket.error());
   }
   socket_.emplace(std::move(*socket));
+  socket_->start_tls(*tls_, host);
   session_.on_connected();
   while (session_.state() == SessionState::handshaking)
     if (!transfer(attempt.handshake_by)) session_.on_disconnected("timed out");

@@ -45,6 +45,7 @@ class Client::Connection {
   std::vector<HostResolver> resolvers_;  ///< One for each of `nodes_`.
   std::chrono::milliseconds request_timeout_;
   client::Session session_;
+  std::expected<client::TlsContext, std::string> tls_;
   std::optional<client::ClientSocket> socket_;  ///< Set while the session is connected.
   std::optional<MessageBuilder> builder_;
   std::unordered_map<std::uint64_t, ClientResult<Reply>> arrived_;

@@ -144,7 +144,9 @@ void Session::send_hello(State next) {
                     .resume_session = id_,
                     .resume_secret = id_ == 0 ? 0 : node_.session_secret};
   if (needs_session_) hello.capabilities |= wire::capability_sessions;
-  append_frame(output_, {.kind = FrameKind::hello}, std::as_bytes(std::span(&hello, 1)));
+  hello.token_bytes = static_cast<std::uint32_t>(token_.size());
+  const std::string payload = std::string(reinterpret_cast<const char*>(&hello), sizeof hello) + token_;
+  append_frame(output_, {.kind = FrameKind::hello}, std::as_bytes(std::span(payload)));
   session_requested_ = needs_session_;
   state_ = next;
 }
@@ -193,6 +195,10 @@ void Session::on_connection_error(ClientError cause) {
     case WireError::overload:
     case WireError::stopping:
       break;
+    case WireError::unauthenticated:
+      // Pending requests may have executed before the credential was revoked.
+      if (pending_.window_used() != 0) cause.kind = ClientError::Kind::unknown;
+      [[fallthrough]];
     default:
       return end_connection(State::failed, std::move(cause));
   }

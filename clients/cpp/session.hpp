@@ -61,6 +61,9 @@ class Session {
   explicit Session(const SearchOptions& options = {}, std::uint16_t min_release = 0)
       : search_(options), min_release_(min_release) {}
 
+  /// Sets the token that each handshake presents.
+  void set_token(const std::string& token) { token_ = token; }
+
   // Sending requests and receiving responses.
 
   /// Asks the node for a session if there is none, and restarts the idle timer. Queries need no session.
@@ -123,6 +126,7 @@ class Session {
   State state_ = State::disconnected;
   LeaderSearch search_;
   std::uint16_t min_release_;
+  std::string token_;
   PendingRequests pending_;
   std::vector<std::uint64_t> expired_;  ///< Expired requests that next_response() has yet to report.
   wire::HelloOk node_;

@@ -42,10 +42,6 @@ int finish_connect(int descriptor, const addrinfo& address, Deadline deadline) {
   return ::getsockopt(descriptor, SOL_SOCKET, SO_ERROR, &error, &size) == 0 ? error : errno;
 }
 
-bool would_block(int error) {
-  return error == EAGAIN || error == EWOULDBLOCK || error == EINTR;
-}
-
 }  // namespace
 
 std::expected<ClientSocket, std::string> ClientSocket::connect(const std::string& host, std::uint16_t port,
@@ -84,23 +80,8 @@ std::expected<ClientSocket, std::string> ClientSocket::connect(HostResolver& hos
   return std::unexpected(fmt::format("cannot connect to {}:{}: {}", host.host(), port, errno_text(error)));
 }
 
-std::expected<std::size_t, std::string> ClientSocket::write(std::span<const std::byte> bytes) {
-  const ssize_t written = ::send(descriptor(), bytes.data(), bytes.size(), MSG_NOSIGNAL);
-  if (written >= 0) return static_cast<std::size_t>(written);
-  if (would_block(errno)) return std::size_t{0};
-  return std::unexpected("cannot send to the node: " + errno_text(errno));
-}
-
-std::expected<std::size_t, std::string> ClientSocket::read(std::span<std::byte> into) {
-  const ssize_t got = ::recv(descriptor(), into.data(), into.size(), 0);
-  if (got > 0) return static_cast<std::size_t>(got);
-  if (got == 0) return std::unexpected(std::string("the node closed the connection"));
-  if (would_block(errno)) return std::size_t{0};
-  return std::unexpected("cannot receive from the node: " + errno_text(errno));
-}
-
 bool ClientSocket::wait(bool for_write, Deadline deadline) {
-  return wait_events(descriptor(), static_cast<short>(POLLIN | (for_write ? POLLOUT : 0)), deadline) != 0;
+  return wait_events(descriptor(), static_cast<short>(POLLIN | (wants_write(for_write) ? POLLOUT : 0)), deadline) != 0;
 }
 
 }  // namespace lockstep::client

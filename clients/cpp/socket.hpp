@@ -7,11 +7,13 @@
 #include <cstddef>
 #include <cstdint>
 #include <expected>
+#include <memory>
 #include <span>
 #include <string>
 
 #include "base/descriptor.hpp"
 #include "base/host_resolver.hpp"
+#include "clients/cpp/transport.hpp"
 
 namespace lockstep::client {
 
@@ -25,10 +27,21 @@ class ClientSocket {
   [[nodiscard]] static std::expected<ClientSocket, std::string> connect(const std::string& host, std::uint16_t port,
                                                                         Deadline deadline);
 
+  /// Applies the security settings for a connection to `host`. Call before the first write(). Performs no I/O.
+  void start_tls(const TlsContext& context, const std::string& host) { transport_->start_tls(context, host); }
+
   /// write() and read() return the number of bytes transferred, or 0 if the call would block. After an error, including
   /// EOF, the socket is unusable.
-  [[nodiscard]] std::expected<std::size_t, std::string> write(std::span<const std::byte> bytes);
-  [[nodiscard]] std::expected<std::size_t, std::string> read(std::span<std::byte> into);
+  [[nodiscard]] std::expected<std::size_t, std::string> write(std::span<const std::byte> bytes) {
+    return transport_->write(bytes);
+  }
+  [[nodiscard]] std::expected<std::size_t, std::string> read(std::span<std::byte> into) {
+    return transport_->read(into);
+  }
+  /// Returns true if the caller must wait for the socket to be writable. A TLS handshake overrides `has_output`.
+  [[nodiscard]] bool wants_write(bool has_output) const { return transport_->wants_write(has_output); }
+  /// Returns true if read() may return data although the socket is not readable.
+  [[nodiscard]] bool has_buffered_input() const { return transport_->has_buffered_input(); }
 
   /// Waits until the socket is readable, or writable if `for_write` is set. Returns false on timeout.
   [[nodiscard]] bool wait(bool for_write, Deadline deadline);
@@ -36,8 +49,10 @@ class ClientSocket {
   [[nodiscard]] int descriptor() const { return descriptor_.get(); }
 
  private:
-  explicit ClientSocket(int descriptor) : descriptor_(descriptor) {}
+  explicit ClientSocket(int descriptor)
+      : descriptor_(descriptor), transport_(std::make_unique<Transport>(descriptor)) {}
   Descriptor descriptor_;
+  std::unique_ptr<Transport> transport_;
 };
 
 }  // namespace lockstep::client

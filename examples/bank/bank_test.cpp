@@ -72,6 +72,32 @@ TEST_CASE("a transfer moves money only if the amount is valid and fits the desti
   expect_total(kit, 2, largest_balance);
 }
 
+TEST_CASE("only the client that opened an account can use it") {
+  lockstep::TestKit<Branch> kit;
+  kit.act_as(7);
+  kit.send<Deposit>(ref<Branch>(1), 1U, 1000);
+  kit.expect<Balance>();
+  kit.send<Transfer>(ref<Branch>(1), 1U, 2U, 400);
+  kit.expect<Transferred>();
+  for (const lockstep::Principal other : {lockstep::anonymous, lockstep::Principal{8}}) {
+    kit.act_as(other);
+    for (const std::uint64_t account : {1U, 2U}) {
+      kit.send<Deposit>(ref<Branch>(account), account, 1);
+      kit.send<Withdraw>(ref<Branch>(account), account, 1);
+      kit.send<Transfer>(ref<Branch>(account), account, 3U, 1);
+      kit.query<GetBalance>(ref<Branch>(account), account);
+      for (int i = 0; i < 4; ++i) expect_rejected(kit, Reason::NotOwner);
+    }
+  }
+  kit.send<Deposit>(ref<Branch>(3), 3U, 5);
+  kit.expect<Balance>();
+  kit.send<Transfer>(ref<Branch>(3), 3U, 2U, 5);
+  kit.expect<Transferred>();
+  kit.act_as(7);
+  kit.query<GetBalance>(ref<Branch>(2), 2U);
+  kit.expect<Balance>([](const Balance& m) { CHECK(m.amount() == 405); });
+}
+
 TEST_CASE("a transfer to a full branch is refunded") {
   using Small = SeededBranch<8192>;
   lockstep::TestKit<Small> kit;

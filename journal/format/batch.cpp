@@ -66,8 +66,9 @@ std::optional<const char*> batch_defect(const BatchView& batch) {
     if (record->header->seq != header.first_seq + count) return "sequence numbers have a gap";
     if (record->header->timestamp_ns < time_ns || record->header->timestamp_ns > header.last_time_ns)
       return "record timestamp decreases or is outside the batch's time range";
-    if (record->header->check != record_check(*record->header, record->payload)) return "record checksum mismatch";
-    if (record->header->flags != 0) return "record has a flag that requires a newer version of lockstep";
+    if (record->header->check != record_check(*record->header, record->body())) return "record checksum mismatch";
+    if ((record->header->flags & ~record_flag_prefix) != 0)
+      return "record has a flag that requires a newer version of lockstep";
     time_ns = record->header->timestamp_ns;
     ++count;
   }

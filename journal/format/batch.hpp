@@ -81,7 +81,13 @@ struct BatchView {
 
 struct RecordView {
   const RecordHeader* header = nullptr;
-  std::span<const std::byte> payload;
+  std::span<const std::byte> payload;  ///< Excludes the prefix.
+
+  [[nodiscard]] RecordPrefix prefix() const { return record_prefix(*header); }
+  /// Returns the prefix and the payload, which the record's checksum covers.
+  [[nodiscard]] std::span<const std::byte> body() const {
+    return {reinterpret_cast<const std::byte*>(header + 1), header->length};
+  }
 };
 
 /// Iterates over the records of an untrusted payload. Stops and sets corrupt() if a record overruns the payload.
@@ -95,7 +101,12 @@ class RecordCursor {
       corrupt_ = true;
       return std::nullopt;
     }
-    const RecordView record{header, rest_.subspan(sizeof(RecordHeader), header->length)};
+    RecordView record{header, rest_.subspan(sizeof(RecordHeader), header->length)};
+    if ((header->flags & record_flag_prefix) != 0) {
+      corrupt_ = header->length < sizeof(RecordPrefix);
+      if (corrupt_) return std::nullopt;
+      record.payload = record.payload.subspan(sizeof(RecordPrefix));
+    }
     rest_ = rest_.subspan(record_bytes(header->length));
     return record;
   }

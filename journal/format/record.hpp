@@ -38,14 +38,23 @@ enum class RecordKind : std::uint8_t {
   abandon = 10,       ///< The upgrade is cancelled.
 };
 
-/// Reserved for client authentication: the payload follows a 16-byte prefix that holds the client's 64-bit principal.
-/// This version never sets the flag, and rejects a record that has it.
-inline constexpr std::uint8_t record_flag_principal = 1U << 0U;
+/// Set if the payload starts with a RecordPrefix. The record's `length` and `check` then include the prefix.
+inline constexpr std::uint8_t record_flag_prefix = 1U << 0U;
+
+/// Describes the client that sent a record. A prefix of zeros is omitted.
+struct RecordPrefix {
+  std::uint64_t principal = 0;  ///< The authenticated client, or 0 if the client is anonymous.
+  std::uint64_t route = 0;      ///< The connection that receives the reply, or 0 if the session determines it.
+
+  /// Returns the number of bytes that this prefix adds to a record.
+  [[nodiscard]] std::size_t stored_bytes() const { return (principal | route) != 0 ? sizeof(RecordPrefix) : 0; }
+};
+static_assert(sizeof(RecordPrefix) == record_alignment && offsetof(RecordPrefix, route) == 8);
 
 struct RecordHeader {
   std::uint32_t length = 0;  ///< Payload size; may be 0.
   RecordKind kind = RecordKind::message;
-  std::uint8_t flags = 0;  ///< Must be 0; see record_flag_principal.
+  std::uint8_t flags = 0;  ///< 0 or record_flag_prefix.
   std::uint16_t zero = 0;
   std::uint32_t actor_type = 0;    ///< Hash of the actor type's name.
   std::uint32_t message_type = 0;  ///< Hash of the message's fully qualified name.
@@ -67,6 +76,12 @@ static_assert(offsetof(RecordHeader, seq) == 48 && offsetof(RecordHeader, timest
 /// Returns the size of a record, including header and padding.
 [[nodiscard]] constexpr std::size_t record_bytes(std::size_t payload_bytes) {
   return sizeof(RecordHeader) + ((payload_bytes + record_alignment - 1) & ~(record_alignment - 1));
+}
+
+/// Returns a record's prefix, or zeros if it has none. The record's payload must follow `header` in memory.
+[[nodiscard]] inline RecordPrefix record_prefix(const RecordHeader& header) {
+  if ((header.flags & record_flag_prefix) == 0) return {};
+  return *reinterpret_cast<const RecordPrefix*>(&header + 1);
 }
 
 /// Returns the low 32 bits of XXH3-64(payload, seed = XXH3-64(header bytes [0, 44))).

@@ -42,8 +42,8 @@ std::optional<RequestId> request_of(const Delivery& delivery) {
 
 InvocationRecord begin_record(const ObservedDelivery& observed) {
   const Delivery& delivery = observed.delivery;
-  return {observed.id,     observed.kind,         observed.round,      delivery.stamp_ns,
-          delivery.target, delivery.message_type, request_of(delivery)};
+  return {observed.id,     observed.kind,         observed.round,       delivery.stamp_ns,
+          delivery.target, delivery.message_type, request_of(delivery), delivery.principal};
 }
 
 void decode_delivery(const Replayer& replayer, const Delivery& delivery, std::span<const std::byte> effects,

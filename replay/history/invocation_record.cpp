@@ -34,8 +34,9 @@ std::string EffectRecord::text() const {
 }
 
 std::string InvocationRecord::cause_text() const {
-  if (!request) return "timer at " + time_text(time_ns);
-  const std::string text = fmt::format("seq {} at {}", request->seq, time_text(time_ns));
+  const std::string client = principal == anonymous ? "" : fmt::format(", principal {}", principal);
+  if (!request) return "timer at " + time_text(time_ns) + client;
+  const std::string text = fmt::format("seq {} at {}{}", request->seq, time_text(time_ns), client);
   return is_durable(request->session)
              ? fmt::format("{}, session {}, request {}", text, request->session, request->number)
              : text;
@@ -92,6 +93,7 @@ void to_json(nlohmann::json& out, const InvocationRecord& record) {
   if (record.parent) out["parent"] = record.parent->text();
   if (const auto& request = record.request)
     out["request"] = {{"seq", request->seq}, {"session", request->session}, {"number", request->number}};
+  if (principal != anonymous) out["principal"] = principal;
   if (!record.sender.empty()) out["sender"] = record.sender;
   if (record.call_failure != TrapKind::none) out["call_failure"] = trap_name(record.call_failure);
   if (!record.timers_set.empty()) out["timers_set"] = record.timers_set;

@@ -77,6 +77,7 @@ struct InvocationRecord {
   Address address = {};
   std::uint32_t message_type = 0;
   std::optional<RequestId> request = {};  ///< Empty if a timer caused the invocation.
+  Principal principal = anonymous;
   TrapKind trap = TrapKind::none;
   bool created = false;
   bool stopped = false;

@@ -58,8 +58,10 @@ struct QueryFrame {
   std::uint32_t length = 0;
   std::uint32_t zero = 0;
   std::uint64_t round = 0;  ///< ReadIndex round that must complete before execution, or 0.
+  std::uint64_t principal = 0;
+  std::uint64_t padding = 0;
 };
-static_assert(sizeof(QueryFrame) == 48 && offsetof(QueryFrame, length) == 32 && offsetof(QueryFrame, round) == 40);
+static_assert(sizeof(QueryFrame) == 64 && offsetof(QueryFrame, length) == 32 && offsetof(QueryFrame, round) == 40);
 
 inline constexpr std::uint64_t ephemeral_bit = std::uint64_t{1} << 63;
 

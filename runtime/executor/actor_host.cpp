@@ -315,6 +315,7 @@ EffectHeader ActorHost::header_of(const Delivery& delivery) const {
   header.cause_time_ns = delivery.stamp_ns;
   header.session = delivery.session;
   header.request = delivery.request;
+  header.principal = delivery.principal;
   header.set_sender(delivery.target);
   return header;
 }

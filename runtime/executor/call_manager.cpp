@@ -55,7 +55,7 @@ void CallManager::require_none_open(const ActorCalls& calls) {
 
 std::optional<std::int64_t> CallManager::postpone(ActorCalls calls, const Delivery& outcome, TrapKind trap) {
   const TimerId id{outcome.call};
-  const std::uint16_t attempts = calls.store_outcome(id, outcome.payload, outcome.failure);
+  const std::uint16_t attempts = calls.store_outcome(id, outcome.payload, outcome.failure, outcome.principal);
   if (attempts == 1) stuck_.add();
   std::optional<std::int64_t> deadline_ns;
   if (trap != TrapKind::skipped) deadline_ns = outcome.stamp_ns + outcome_retry_delay_ns(attempts);
@@ -71,7 +71,8 @@ Delivery CallManager::retry_of(const Address& caller, TimerId id, const CallReco
           .sender = record.callee,
           .role = MessageRole::retry,
           .failure = record.failure,
-          .call = static_cast<std::uint64_t>(id)};
+          .call = static_cast<std::uint64_t>(id),
+          .principal = record.principal};
 }
 
 void CallManager::restore(const ActorCalls& calls) {

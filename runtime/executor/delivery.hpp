@@ -25,6 +25,7 @@ struct Delivery {
   bool is_timer = false;
   TrapKind failure = TrapKind::none;  ///< Why the called actor failed, if this message reports a failed call.
   std::uint64_t call = 0;             ///< Id of the call within the calling actor, or of the timer that fired.
+  Principal principal = anonymous;
 
   /// Returns true for the outcome of a call. `message_type` is then that of the request, and `payload` is the answer.
   [[nodiscard]] bool is_outcome() const { return role == MessageRole::outcome || role == MessageRole::retry; }

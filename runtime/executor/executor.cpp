@@ -187,7 +187,8 @@ void Executor::run_request(const RecordHeader& header, std::span<const std::byte
                           .stamp_ns = header.timestamp_ns,
                           .session = header.session,
                           .request = header.request,
-                          .origin = home.shard};
+                          .origin = home.shard,
+                          .principal = record_prefix(header).principal};
   router_.post({session_manager_.settle(delivery, deliver(delivery, home)), home.shard});
 }
 
@@ -328,7 +329,8 @@ int Executor::serve_queries() {
                                         .cause_seq = executed_seq_,
                                         .stamp_ns = executed_ns_,
                                         .session = query.route,
-                                        .request = query.request},
+                                        .request = query.request,
+                                        .principal = query.principal},
                                        home_of(target, options_.genesis.shards));
       if (effects.empty()) {
         router_.post({empty_reply(query.route, query.request)});
@@ -373,7 +375,8 @@ void Executor::deliver_frame(std::span<const std::byte> frame, std::int64_t stam
                           .origin = effect.origin,
                           .role = static_cast<MessageRole>(effect.detail),
                           .failure = effect.trap,
-                          .call = effect.call};
+                          .call = effect.call,
+                          .principal = effect.principal};
   const Home home = home_of(effect.target(), options_.genesis.shards);
   router_.post({deliver(delivery, home), home.shard});
 }

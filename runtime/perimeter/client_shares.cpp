@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/perimeter/client_shares.hpp"
 
+#include <map>
+
 #include "base/eviction.hpp"
 
 namespace lockstep {
@@ -22,11 +24,16 @@ void ClientShares::remove(Connection& connection, std::int64_t now_ns) {
 }
 
 std::vector<Connection*> ClientShares::slot_victims() {
-  std::vector<SlotHolder> holders;
-  for (const Connection& connection : connections_.all())
-    if (const ConnectionUsage& usage = connection.usage; usage.serial != 0)
-      holders.push_back({usage.serial, usage.source, usage.uses, usage.last_use_ns});
-  holders = choose_slot_victims(std::move(holders));
+  std::vector<SlotHolder> holders, unauthenticated;
+  for (const Connection& connection : connections_.all()) {
+    const ConnectionUsage& usage = connection.usage;
+    if (usage.serial == 0) continue;
+    const std::uint64_t source = connection.principal != anonymous ? connection.principal : usage.source;
+    holders.push_back({usage.serial, source, usage.uses, usage.last_use_ns});
+    if (!connection.authenticated) unauthenticated.push_back(holders.back());
+  }
+  // A few unauthenticated connections are spared, so that new clients have time to authenticate.
+  holders = choose_slot_victims(unauthenticated.size() > holders.size() / 16 ? unauthenticated : holders);
   std::ranges::sort(holders, {}, &SlotHolder::id);
   std::vector<Connection*> victims;
   for (Connection& connection : connections_.all())
@@ -37,14 +44,24 @@ std::vector<Connection*> ClientShares::slot_victims() {
 
 std::vector<Connection*> ClientShares::memory_victims(const std::function<std::int64_t(Connection&)>& stalled_ns) {
   std::vector<MemoryHolder> holders;
+  std::map<Principal, std::size_t> totals;
   for (Connection& connection : connections_.all()) {
     if (connection.usage.serial == 0) continue;
     if (connection.resp != nullptr) connection.resp->shrink();
     measure(connection);
     holders.push_back({connection.session, connection.usage.memory_bytes, stalled_ns(connection)});
+    totals[connection.principal] += connection.usage.memory_bytes;
   }
+  // A principal that uses no more than an equal share keeps its connections, however many the other clients have.
+  std::size_t limit_bytes = limits_.memory_bytes;
+  std::erase_if(holders, [&](const MemoryHolder& holder) {
+    const Principal principal = connections_.find_session(holder.id)->principal;
+    const bool is_spared = principal != anonymous && totals[principal] <= limits_.memory_bytes / totals.size();
+    if (is_spared) limit_bytes -= holder.bytes;
+    return is_spared;
+  });
   std::vector<Connection*> victims;
-  for (const MemoryHolder& victim : choose_memory_victims(std::move(holders), limits_.memory_bytes))
+  for (const MemoryHolder& victim : choose_memory_victims(std::move(holders), limit_bytes))
     victims.push_back(connections_.find_session(victim.id));
   return victims;
 }

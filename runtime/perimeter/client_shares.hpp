@@ -14,6 +14,7 @@
 #include <utility>
 #include <vector>
 
+#include "runtime/io/tls/tls_network.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/resp_session.hpp"
 
@@ -42,6 +43,8 @@ class ClientShares {
   void measure(Connection& connection) {
     std::size_t bytes = connection.input.capacity() + connection.output.capacity() + connection.outgoing.capacity();
     if (connection.resp != nullptr) bytes += connection.resp->memory_bytes();
+    if (connection.tls != TlsState::off)
+      bytes += io::TlsNetwork::memory_bytes(connection.tls == TlsState::handshaking, connection.unsent_bytes());
     memory_bytes_ += bytes - std::exchange(connection.usage.memory_bytes, bytes);
   }
   [[nodiscard]] std::size_t memory_bytes() const { return memory_bytes_; }

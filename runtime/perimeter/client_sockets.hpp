@@ -3,6 +3,7 @@
 
 /// The sockets that a perimeter passes to the next release in an upgrade. A Redis client cannot safely retry a command,
 /// and a new client does not retry at all, so their connections stay open. Other native clients resume their sessions.
+/// A TLS connection is closed after its last reply, because OpenSSL cannot export its state.
 
 #include <cstdint>
 #include <string>
@@ -20,6 +21,7 @@ struct KeptConnection {
   std::uint32_t database = 0;
   std::string name = {};
   std::string transaction = {};  ///< The commands of the open MULTI transaction.
+  std::string credential = {};   ///< See Connection::credential.
 };
 
 struct ClientSockets {

@@ -34,12 +34,14 @@ std::string_view rejection_text(wire::WireError error) {
     case wire::WireError::malformed:
       return "malformed frame";
     case wire::WireError::version:
-      return "unsupported protocol version; this node supports version 1";
+      return "unsupported protocol version; this node supports version 2";
     case wire::WireError::unknown_type:
       return "the actor type does not accept this message from clients; check its Accepts list, whether the message "
              "is a request or a query, and whether the client was built for another release";
     case wire::WireError::invalid_key:
       return "the actor key is outside the range that the actor type declares in Keys";
+    case wire::WireError::unauthenticated:
+      return "authentication failed; present a token or client certificate that is in the node's credentials file";
     case wire::WireError::too_large:
       return "the message is larger than the node accepts";
     case wire::WireError::verification_failed:

@@ -16,6 +16,7 @@
 #include <string_view>
 #include <vector>
 
+#include "lockstep/address.hpp"
 #include "runtime/io/network.hpp"
 #include "runtime/perimeter/request_timer.hpp"
 
@@ -34,6 +35,8 @@ enum class Hold : std::uint8_t {
   handover,  ///< The input is kept for the next release.
   ended,     ///< The connection is closing; input is ignored.
 };
+
+enum class TlsState : std::uint8_t { off, handshaking, established };
 
 /// A connection's entry in a DeadlineList.
 struct DeadlineLink {
@@ -80,6 +83,14 @@ struct Connection {
   std::string output;                 ///< Bytes for the next send.
   std::unique_ptr<RespSession> resp;  ///< Redis protocol state, created on the first input.
   RequestTimer timer;
+
+  // Maintained by Authenticator.
+  Principal principal = anonymous;
+  bool authenticated = false;  ///< The client may send requests, possibly as `anonymous`.
+  TlsState tls = TlsState::off;
+  std::string credential;   ///< The Credential::id from which `principal` derives, or empty.
+  std::string certificate;  ///< The Credential::id of the client's certificate, or empty.
+  std::string token;        ///< The last accepted token, so that a repeated token needs no hashing.
 
   Connection();
   ~Connection();

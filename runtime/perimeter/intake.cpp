@@ -14,6 +14,19 @@ void copy(std::byte* to, std::span<const std::byte> from) {
   if (!from.empty()) std::memcpy(to, from.data(), from.size());
 }
 
+void set_length(RecordHeader& header, const RecordPrefix& prefix, std::size_t payload_bytes) {
+  header.length = static_cast<std::uint32_t>(prefix.stored_bytes() + payload_bytes);
+  if (prefix.stored_bytes() != 0) header.flags = record_flag_prefix;
+}
+
+/// Writes the bytes that follow a record's header. Returns the aligned copy of `payload`.
+std::span<const std::byte> write_body(std::byte* to, const RecordPrefix& prefix, std::span<const std::byte> payload) {
+  const std::size_t offset = prefix.stored_bytes();
+  if (offset != 0) std::memcpy(to, &prefix, sizeof prefix);
+  copy(to + offset, payload);
+  return {to + offset, payload.size()};
+}
+
 }  // namespace
 
 Intake::Intake(const Application& application, Routes routes, std::size_t max_payload_bytes)
@@ -24,10 +37,12 @@ Intake::Intake(const Application& application, Routes routes, std::size_t max_pa
   LOCKSTEP_ASSERT((routes_.sequencer == nullptr) != (routes_.records == nullptr),
                   "exactly one of Routes::sequencer and Routes::records must be set");
   if (routes_.sequencer != nullptr)
-    LOCKSTEP_ASSERT(max_payload_bytes <= routes_.sequencer->max_payload_bytes(), "max_payload_bytes must fit a batch");
+    LOCKSTEP_ASSERT(sizeof(RecordPrefix) + max_payload_bytes <= routes_.sequencer->max_payload_bytes(),
+                    "max_payload_bytes must fit a batch");
   else
-    LOCKSTEP_ASSERT(sizeof(RecordHeader) + max_payload_bytes <= routes_.records->max_frame_bytes(),
-                    "max_payload_bytes must fit the sequencer ring");
+    LOCKSTEP_ASSERT(
+        sizeof(RecordHeader) + sizeof(RecordPrefix) + max_payload_bytes <= routes_.records->max_frame_bytes(),
+        "max_payload_bytes must fit the sequencer ring");
   for (const ByteRing* ring : routes_.queries)
     LOCKSTEP_ASSERT(sizeof(QueryFrame) + max_payload_bytes <= ring->max_frame_bytes(),
                     "max_payload_bytes must fit a query ring");
@@ -44,8 +59,9 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   if (!may_sequence()) return Admission::not_leader;
   if (is_disk_full_) return Admission::disk_full;
   if (message.payload.size() > max_payload_bytes_) return Admission::too_large;
+  const RecordPrefix prefix{message.principal, message.route};
   RecordHeader header;
-  header.length = static_cast<std::uint32_t>(message.payload.size());
+  set_length(header, prefix, message.payload.size());
   header.actor_type = message.actor_type;
   header.message_type = message.message_type;
   header.key = message.key;
@@ -53,32 +69,29 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   header.request = message.request;
   header.ack_distance = message.ack_distance;
   header.timestamp_ns = arrival_ns;
-  if (routes_.records != nullptr) return submit_to_ring(header, message.payload, *handler);
+  if (routes_.records != nullptr) return submit_to_ring(header, prefix, message.payload, *handler);
 
-  std::byte* const at = routes_.sequencer->claim(message.payload.size());
+  std::byte* const at = routes_.sequencer->claim(header.length);
   if (at == nullptr) return Admission::no_capacity;
-  copy(at, message.payload);
-  const std::span<const std::byte> payload{at, message.payload.size()};
-  if (!application_.verify(*handler, payload)) return Admission::verification_failed;
-  header.check = record_check(header, payload);
+  if (!application_.verify(*handler, write_body(at, prefix, message.payload))) return Admission::verification_failed;
+  header.check = record_check(header, {at, header.length});
   routes_.sequencer->commit(header, arrival_ns);
   return Admission::accepted;
 }
 
-Admission Intake::submit_to_ring(const RecordHeader& header, std::span<const std::byte> payload,
-                                 const Handler& handler) {
+Admission Intake::submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix,
+                                 std::span<const std::byte> payload, const Handler& handler) {
   if (is_paused()) return Admission::no_capacity;
-  const std::span<std::byte> frame = routes_.records->claim(sizeof(RecordHeader) + payload.size());
+  const std::span<std::byte> frame = routes_.records->claim(sizeof(RecordHeader) + header.length);
   if (frame.empty()) {
     routes_.records->publish();
     return Admission::no_capacity;
   }
-  copy(frame.data() + sizeof(RecordHeader), payload);
-  const std::span<const std::byte> aligned = frame.subspan(sizeof(RecordHeader));
-  const bool valid = application_.verify(handler, aligned);
+  const std::span<std::byte> body = frame.subspan(sizeof(RecordHeader));
+  const bool valid = application_.verify(handler, write_body(body.data(), prefix, payload));
   RecordHeader stamped = header;
   if (valid)
-    stamped.check = record_check(stamped, aligned);
+    stamped.check = record_check(stamped, body);
   else
     stamped.kind = void_record;
   std::memcpy(frame.data(), &stamped, sizeof stamped);
@@ -86,33 +99,36 @@ Admission Intake::submit_to_ring(const RecordHeader& header, std::span<const std
 }
 
 Admission Intake::submit_session(RecordKind kind, std::uint64_t session, std::uint64_t route,
-                                 std::span<const std::byte> payload, std::int64_t arrival_ns) {
+                                 std::span<const std::byte> payload, std::int64_t arrival_ns, Principal principal) {
   if (routes_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
   if (is_disk_full_) return Admission::disk_full;
+  const RecordPrefix prefix{principal};
   RecordHeader header;
   header.kind = kind;
-  header.length = static_cast<std::uint32_t>(payload.size());
+  set_length(header, prefix, payload.size());
+  std::vector<std::byte> body(header.length);
+  write_body(body.data(), prefix, payload);
   header.session = session;
   header.request = route;
   header.timestamp_ns = arrival_ns;
-  header.check = record_check(header, payload);
+  header.check = record_check(header, body);
   if (routes_.sequencer != nullptr) {
     if (!routes_.sequencer->make_room_for(header)) return Admission::no_capacity;
-    std::byte* const at = routes_.sequencer->claim(payload.size());
+    std::byte* const at = routes_.sequencer->claim(body.size());
     if (at == nullptr) return Admission::no_capacity;
-    copy(at, payload);
+    copy(at, body);
     routes_.sequencer->commit(header, arrival_ns);
     return Admission::accepted;
   }
   if (is_paused()) return Admission::no_capacity;
-  const std::span<std::byte> frame = routes_.records->claim(sizeof header + payload.size());
+  const std::span<std::byte> frame = routes_.records->claim(sizeof header + body.size());
   if (frame.empty()) {
     routes_.records->publish();
     return Admission::no_capacity;
   }
   std::memcpy(frame.data(), &header, sizeof header);
-  copy(frame.data() + sizeof header, payload);
+  copy(frame.data() + sizeof header, body);
   return Admission::accepted;
 }
 
@@ -135,6 +151,7 @@ Admission Intake::query(const InboundMessage& message, bool stale) {
   }
   QueryFrame header;
   header.route = message.session;
+  header.principal = message.principal;
   header.request = message.request;
   header.key = message.key;
   header.actor_type = message.actor_type;

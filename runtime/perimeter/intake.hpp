@@ -33,6 +33,8 @@ struct InboundMessage {
   std::uint64_t request = 0;
   std::uint32_t ack_distance = 0;
   std::span<const std::byte> payload;
+  Principal principal = anonymous;
+  std::uint64_t route = 0;  ///< See RecordPrefix::route.
 };
 
 enum class Admission {
@@ -80,7 +82,8 @@ class Intake {
   void drop_queries();
   /// Submits a session_open or session_close record. Returns accepted, no_capacity, halted, disk_full or not_leader.
   [[nodiscard]] Admission submit_session(RecordKind kind, std::uint64_t session, std::uint64_t route,
-                                         std::span<const std::byte> payload, std::int64_t arrival_ns);
+                                         std::span<const std::byte> payload, std::int64_t arrival_ns,
+                                         Principal principal = anonymous);
 
   /// Pauses or resumes as the sequencer asks. Call once per poll.
   void follow_pause();
@@ -109,8 +112,8 @@ class Intake {
     std::byte bytes[16];
   };
 
-  [[nodiscard]] Admission submit_to_ring(const RecordHeader& header, std::span<const std::byte> payload,
-                                         const Handler& handler);
+  [[nodiscard]] Admission submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix,
+                                         std::span<const std::byte> payload, const Handler& handler);
   [[nodiscard]] ByteRing& ring_to(std::uint32_t actor_type, std::uint64_t key) const {
     return *routes_.queries[routes_.executor_of(routes_.context, {actor_type, 0, key})];
   }

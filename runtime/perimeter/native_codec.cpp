@@ -91,11 +91,15 @@ Consumed::Then NativeCodec::take(Connection& connection, const FrameHeader& head
 Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const std::byte> payload,
                                        std::int64_t arrival_ns) {
   wire::Hello hello;
-  if (payload.size() < sizeof hello) return end(connection, 0, WireError::malformed);
-  std::memcpy(&hello, payload.data(), sizeof hello);
+  if (payload.size() < offsetof(wire::Hello, capabilities)) return end(connection, 0, WireError::malformed);
+  std::memcpy(&hello, payload.data(), std::min(payload.size(), sizeof hello));
   if (hello.magic != wire::protocol_magic) return end(connection, 0, WireError::malformed);
   if (hello.version_min > wire::protocol_version || hello.version_max < wire::protocol_version)
     return end(connection, 0, WireError::version, wire::protocol_version);
+  if (payload.size() < sizeof hello + hello.token_bytes) return end(connection, 0, WireError::malformed);
+  const auto token = payload.last(hello.token_bytes);
+  if (!authenticator_.authenticate(connection, {reinterpret_cast<const char*>(token.data()), token.size()}))
+    return end(connection, 0, WireError::unauthenticated);
   connection.capabilities = hello.capabilities & wire::capability_queries;
   if (!intake_.takes_queries()) connection.capabilities = 0;
   if (hello.resume_session == 0 && (hello.capabilities & wire::capability_sessions) == 0) {
@@ -105,10 +109,10 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   }
   connection.secret = hello.resume_session == 0 ? draw_secret_() : hello.resume_secret;
   flatbuffers::FlatBufferBuilder fbb;
-  fbb.Finish(control::CreateSessionOpen(fbb, connection.secret));
-  const Admission admission =
-      intake_.submit_session(RecordKind::session_open, hello.resume_session, connection.session,
-                             std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), arrival_ns);
+  fbb.Finish(control::CreateSessionOpen(fbb, session_verifier(connection.principal, connection.secret)));
+  const Admission admission = intake_.submit_session(RecordKind::session_open, hello.resume_session, connection.session,
+                                                     std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())),
+                                                     arrival_ns, connection.principal);
   if (admission == Admission::no_capacity) return Then::wait_capacity;
   if (admission == Admission::not_leader) {
     redirect(connection);
@@ -136,6 +140,7 @@ void NativeCodec::send_handshake(Connection& connection) {
   ok.session = connection.durable;
   ok.session_secret = connection.secret;
   ok.release = static_cast<std::uint16_t>(std::min<std::uint32_t>(intake_.release(), UINT16_MAX));
+  ok.principal = connection.principal;
   ok.schema_id = schema_id_;
   ok.max_payload_bytes = static_cast<std::uint32_t>(intake_.max_payload_bytes());
   ok.max_in_flight = limits_.native_in_flight();
@@ -183,7 +188,8 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
                                .session = is_query ? connection.session : connection.durable,
                                .request = header.request,
                                .ack_distance = header.ack_distance,
-                               .payload = payload};
+                               .payload = payload,
+                               .principal = connection.principal};
   if (is_query && !intake_.takes_queries()) {
     if (!intake_.may_sequence()) {  // This member serves no queries and is not the leader, so redirect the client.
       redirect(connection);
@@ -272,6 +278,10 @@ void NativeCodec::goodbye(Connection& connection) {
 
 void NativeCodec::report_full_disk(Connection& connection) {
   write_error(connection, 0, WireError::overload, 0, disk_full_text);
+}
+
+void NativeCodec::report_revocation(Connection& connection) {
+  write_error(connection, 0, WireError::unauthenticated, 0, "the token or client certificate has been revoked");
 }
 
 void NativeCodec::redirect(Connection& connection) {

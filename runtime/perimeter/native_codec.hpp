@@ -11,6 +11,7 @@
 
 #include "lockstep/wire.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/perimeter/authenticator.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/intake.hpp"
@@ -23,9 +24,10 @@ class NativeCodec {
   /// Generates session secrets, which must be unpredictable.
   using DrawSecret = std::uint64_t (*)();
 
-  NativeCodec(Intake& intake, Outbox& outbox, PerimeterMetrics& metrics, const CodecLimits& limits,
-              std::uint64_t schema_id, DrawSecret draw_secret)
-      : intake_(intake),
+  NativeCodec(Authenticator& authenticator, Intake& intake, Outbox& outbox, PerimeterMetrics& metrics,
+              const CodecLimits& limits, std::uint64_t schema_id, DrawSecret draw_secret)
+      : authenticator_(authenticator),
+        intake_(intake),
         outbox_(outbox),
         metrics_(metrics),
         limits_(limits),
@@ -38,6 +40,8 @@ class NativeCodec {
   [[nodiscard]] bool send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload);
   /// Notifies the client that the node is closing the connection.
   void goodbye(Connection& connection);
+  /// Tells the client that its credential is no longer valid. The caller closes the connection.
+  void report_revocation(Connection& connection);
   /// Sends a not_leader error with the leader's id. The caller closes the connection.
   void redirect(Connection& connection);
   /// Tells the client to reconnect and retry later. The caller must close the connection.
@@ -60,6 +64,7 @@ class NativeCodec {
   void write_error(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail,
                    std::string_view text = {});
 
+  Authenticator& authenticator_;
   Intake& intake_;
   Outbox& outbox_;
   PerimeterMetrics& metrics_;

@@ -43,23 +43,26 @@ TEST_CASE("the hello, hello_ok and error wire formats are stable") {
   wire::Hello hello;
   hello.capabilities = wire::capability_queries;
   hello.resume_session = 0x0102030405060708;
+  hello.token_bytes = 32;
   CHECK(hex_of(hello) ==
         "4c4f434b53544550"
-        "0100"
-        "0100"
+        "0200"
+        "0200"
         "01000000"
         "0807060504030201"
         "0000000000000000"
-        "0000000000000000");
+        "0000000000000000"
+        "2000000000000000");
   wire::HelloOk ok;
   ok.session = 0x10203;
   ok.max_payload_bytes = 65536;
   ok.max_in_flight = 4096;
   ok.reply_window = 1024;
   ok.session_expiry_ms = 60'000;
+  ok.principal = 7;
   CHECK(hex_of(ok) ==
         "4c4f434b53544550"
-        "0100"
+        "0200"
         "0000"
         "00000000"
         "0302010000000000"
@@ -68,7 +71,8 @@ TEST_CASE("the hello, hello_ok and error wire formats are stable") {
         "00000100"
         "00100000"
         "00040000"
-        "60ea0000");
+        "60ea0000"
+        "0700000000000000");
   CHECK(hex_of(wire::ErrorBody{wire::WireError::trapped, 7}) == "0800000007000000");
 }
 

@@ -7,6 +7,7 @@
 #include <cstring>
 #include <utility>
 
+#include "base/log.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
@@ -31,20 +32,21 @@ std::uint64_t random_secret() {
 
 Perimeter::Perimeter(io::Network& network, const Application& application, Intake::Routes routes,
                      const Options& options)
-    : network_(network),
+    : authenticator_(network, options.access),
+      network_(authenticator_.network()),
       options_(options),
       connections_(options.max_connections + closing_slots, options.incarnation, options.index),
       shares_(connections_, options.shares),
       intake_(application, std::move(routes), options.max_payload_bytes),
-      outbox_(network, options.max_output_bytes, options.frame_timeout_ns),
-      native_(intake_, outbox_, metrics_, options.codec, options.schema_id,
+      outbox_(network_, options.max_output_bytes, options.frame_timeout_ns),
+      native_(authenticator_, intake_, outbox_, metrics_, options.codec, options.schema_id,
               options.draw_secret != nullptr ? options.draw_secret : random_secret),
       frames_(options.frame_timeout_ns),
       was_leader_(intake_.may_sequence()) {
   const auto address_of = [this](io::ConnectionId id) {
     return options_.advertised_resp.value_or(network_.endpoints(id).local);
   };
-  if (options.resp) resp_.emplace(address_of, intake_, outbox_, metrics_, options.codec, *options.resp);
+  if (options.resp) resp_.emplace(address_of, authenticator_, intake_, outbox_, metrics_, options.codec, *options.resp);
 }
 
 Result<io::Endpoint> Perimeter::listen(const io::Endpoint& at, CodecKind codec) {
@@ -76,6 +78,7 @@ int Perimeter::do_work(const Now& now) {
   follow_leadership();
   intake_.follow_pause();
   if (intake_.follow_disk()) report_full_disk();
+  if (authenticator_.follow_credentials()) close_revoked();
   if (!inherited_.empty()) adopt_inherited();
   done += intake_.release_queries();
   done += retry_held();
@@ -170,14 +173,21 @@ int Perimeter::take_events() {
         limit_memory(*connection);
         break;
       case io::NetworkEventKind::closed:
+        if (!event.data.empty())
+          log(LogLevel::debug, "tls", "closed a client connection: {}",
+              std::string_view(reinterpret_cast<const char*>(event.data.data()), event.data.size()));
         on_closed(*connection);
         break;
-      case io::NetworkEventKind::accepted:
       case io::NetworkEventKind::connected:
+        authenticator_.finish_handshake(*connection);
+        update_frame_deadline(*connection, false);
+        limit_memory(*connection);
+        break;
+      case io::NetworkEventKind::accepted:
         break;
     }
   }
-  return static_cast<int>(events.size());
+  return static_cast<int>(events.size()) + (authenticator_.has_queued_handshakes() ? 1 : 0);
 }
 
 /// Adds a new connection, or closes it and returns null.
@@ -196,9 +206,11 @@ Connection* Perimeter::admit(io::ConnectionId id, CodecKind codec) {
   }
   shares_.add(*connection, network_.endpoints(id).remote.host, now_.steady_ns);
   connection->codec = codec;
+  authenticator_.admit(*connection);
   metrics_.connections_total.add();
   update_frame_deadline(*connection, true);
-  return connection;
+  limit_memory(*connection);
+  return connection->closing ? nullptr : connection;
 }
 
 void Perimeter::on_received(Connection& connection, std::span<const std::byte> bytes) {
@@ -263,12 +275,12 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
 /// Starts or stops the timeout for receiving a complete frame. `restart` indicates a new frame. A paused connection has
 /// no timeout, because the rest of its frame may be unread in the socket buffer.
 void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
-  const bool unfinished = !connection.input.empty() ||
+  const bool unfinished = !connection.input.empty() || !connection.authenticated ||
                           (connection.codec == CodecKind::native && !connection.handshake_done) ||
                           (connection.resp != nullptr && connection.resp->has_large_transaction());
   if (connection.hold != Hold::none || !unfinished)
     frames_.stop(connection);
-  else if (restart || connection.frame_deadline.at_ns == 0)
+  else if ((restart && connection.authenticated) || connection.frame_deadline.at_ns == 0)
     frames_.start(connection, now_.steady_ns);
 }
 
@@ -367,6 +379,7 @@ void Perimeter::close_ended() {
   std::erase_if(ended_, [](const Connection* connection) { return connection->closing; });
   deadline_ns_ = stop_ != Stop::closing ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
   deadline_ns_ = std::min({deadline_ns_, leader_by_ns_, frames_.next_ns(), outbox_.deadlines().next_ns()});
+  deadline_ns_ = std::min(deadline_ns_, authenticator_.deadline_ns(now_.steady_ns));
   for (const Connection* const connection : ended_)
     deadline_ns_ = std::min(deadline_ns_, connection->close_deadline_ns);
 }
@@ -403,6 +416,14 @@ void Perimeter::follow_leadership() {
   }
 }
 
+[[gnu::cold]] void Perimeter::close_revoked() {
+  for (Connection& connection : connections_.all()) {
+    if (connection.closing || connection.close_when_flushed || !authenticator_.is_revoked(connection)) continue;
+    if (connection.codec == CodecKind::native) native_.report_revocation(connection);
+    end(connection);
+  }
+}
+
 /// Returns true once the listeners, and the connections that ClientSockets describes, are in kept_.
 bool Perimeter::release_sockets() {
   while (kept_.listeners.size() != listeners_.size()) {
@@ -429,8 +450,8 @@ void Perimeter::release(Connection& connection) {
   if (!socket) return;
   const auto version = connection.codec == CodecKind::resp ? static_cast<std::uint32_t>(session.protocol) : 0;
   if (socket->is_open())
-    kept_.connections.push_back(
-        {std::move(*socket), connection.input, version, session.database, session.name, session.transcript});
+    kept_.connections.push_back({std::move(*socket), connection.input, version, session.database, session.name,
+                                 session.transcript, connection.credential});
   close(connection);
 }
 
@@ -441,6 +462,8 @@ void Perimeter::adopt_inherited() {
     Connection* const connection =
         id == io::ConnectionId::none ? nullptr : admit(id, is_resp ? CodecKind::resp : CodecKind::native);
     if (connection == nullptr) continue;
+    if (!kept.credential.empty() && !authenticator_.identify(*connection, kept.credential)) end(*connection);
+    update_frame_deadline(*connection, false);
     if (is_resp) resp_->restore(*connection, kept, now_);
     if (!kept.input.empty()) on_received(*connection, bytes_of(kept.input));
   }

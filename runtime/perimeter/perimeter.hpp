@@ -28,6 +28,7 @@
 #include "base/error.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/io/network.hpp"
+#include "runtime/perimeter/authenticator.hpp"
 #include "runtime/perimeter/client_shares.hpp"
 #include "runtime/perimeter/client_sockets.hpp"
 #include "runtime/perimeter/codec.hpp"
@@ -51,8 +52,9 @@ class Perimeter final : public Agent {
     std::int64_t frame_timeout_ns = 30'000'000'000;  ///< Time allowed to complete a frame, handshake or send.
     CodecLimits codec;
     ClientShares::Limits shares;
-    std::uint64_t incarnation = 1;  ///< The node's start count; keeps session ids unique across restarts.
-    std::uint8_t index = 0;         ///< Index of this client I/O thread, embedded in session ids.
+    const ClientAccess* access = nullptr;  ///< TLS and credentials. If null, clients are anonymous and use plaintext.
+    std::uint64_t incarnation = 1;         ///< The node's start count; keeps session ids unique across restarts.
+    std::uint8_t index = 0;                ///< Index of this client I/O thread, embedded in session ids.
     std::uint64_t schema_id = 0;
     NativeCodec::DrawSecret draw_secret = nullptr;  ///< Generates session secrets. If null, getrandom(2) is used.
     std::optional<resp::Application> resp;          ///< RESP command mapping; required for a RESP listener.
@@ -113,7 +115,9 @@ class Perimeter final : public Agent {
   [[nodiscard]] bool has_queue() const { return !held_.empty() && !intake_.is_paused(); }
   void follow_leadership();
   void report_full_disk();
+  void close_revoked();
 
+  Authenticator authenticator_;
   io::Network& network_;
   Options options_;
   PerimeterMetrics metrics_;

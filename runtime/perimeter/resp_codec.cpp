@@ -49,9 +49,10 @@ std::string_view exceeded_limit(TrapKind kind) {
 
 }  // namespace
 
-RespCodec::RespCodec(AddressOf address_of, Intake& intake, Outbox& outbox, PerimeterMetrics& metrics,
-                     const CodecLimits& limits, const resp::Application& application)
+RespCodec::RespCodec(AddressOf address_of, Authenticator& authenticator, Intake& intake, Outbox& outbox,
+                     PerimeterMetrics& metrics, const CodecLimits& limits, const resp::Application& application)
     : address_of_(std::move(address_of)),
+      authenticator_(authenticator),
       intake_(intake),
       outbox_(outbox),
       metrics_(metrics),
@@ -136,7 +137,9 @@ Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
   reply_.clear();
   resp::Command command(uppercase_name(arguments[0]), arguments, session.database, builder_, reply_, session.protocol);
   if (session.transaction != nullptr && name_ != "QUIT") return run_in_transaction(connection, command, now);
-  if (call_application([&] { application_.translate(command); })) {
+  if (!connection.authenticated || (authenticator_.has_credentials() && (name_ == "AUTH" || name_ == "HELLO"))) {
+    (void)run_built_in(connection, command, now);  // The application must never see a token.
+  } else if (call_application([&] { application_.translate(command); })) {
     if (command.is_forwarded()) return ask(connection, command, now);
     if (!command.has_reply()) (void)run_built_in(connection, command, now);
   }
@@ -153,13 +156,22 @@ bool RespCodec::run_built_in(Connection& connection, resp::Command& command, con
                             .session = connection.session,
                             .is_leader = intake_.may_sequence() && !intake_.is_halted(),
                             .has_transactions = application_.combine != nullptr,
-                            .address = [&] { return address_of_(connection.id); }};
+                            .address = [&] { return address_of_(connection.id); },
+                            .has_credentials = authenticator_.has_credentials(),
+                            .is_authenticated = connection.authenticated,
+                            .authenticate = [&](std::string_view token) { return authenticate(connection, token); }};
   reply_to_server_command(command, *connection.resp, info, reply_);
   if (!reply_.empty()) return true;
   constexpr std::size_t longest_echo = 128;
   std::string name(parser_.arguments()[0].substr(0, longest_echo));
   std::ranges::replace_if(name, [](char c) { return c < ' ' || c > '~'; }, '?');
   command.reply().error(fmt::format("ERR unknown command '{}'", name));
+  return false;
+}
+
+bool RespCodec::authenticate(Connection& connection, std::string_view token) {
+  if (!token.empty() && authenticator_.authenticate(connection, token)) return true;
+  metrics_.errors_total[static_cast<std::size_t>(wire::WireError::unauthenticated)].add();
   return false;
 }
 
@@ -188,7 +200,7 @@ bool RespCodec::enqueue(Connection& connection, resp::Command& command, const No
     return false;
   };
   // These commands change the connection at once, which DISCARD could not undo.
-  if (name_ == "SELECT" || name_ == "HELLO" || name_ == "CLIENT")
+  if (name_ == "SELECT" || name_ == "HELLO" || name_ == "CLIENT" || name_ == "AUTH")
     return reject("-ERR Command not allowed inside a transaction\r\n");
   if (!call_application([&] { application_.translate(command); })) return false;
   if (command.is_forwarded()) {
@@ -226,7 +238,7 @@ Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& comma
   const InboundMessage message{
       command.to().type,  command.message_type(),        command.to().key,
       connection.session, session.first + session.count, static_cast<std::uint32_t>(session.count),
-      command.payload()};
+      command.payload(),  connection.principal};
   const Admission admission = intake_.submit(message, now.real_ns);
   if (admission == Admission::no_capacity) return Then::wait_capacity;
   if (admission == Admission::accepted) {

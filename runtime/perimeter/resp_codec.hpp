@@ -16,6 +16,7 @@
 
 #include "lockstep/resp.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/perimeter/authenticator.hpp"
 #include "runtime/perimeter/client_sockets.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
@@ -31,8 +32,8 @@ class RespCodec {
   /// Returns the address at which the client of a connection can reach this node.
   using AddressOf = std::function<io::Endpoint(io::ConnectionId)>;
 
-  RespCodec(AddressOf address_of, Intake& intake, Outbox& outbox, PerimeterMetrics& metrics, const CodecLimits& limits,
-            const resp::Application& application);
+  RespCodec(AddressOf address_of, Authenticator& authenticator, Intake& intake, Outbox& outbox,
+            PerimeterMetrics& metrics, const CodecLimits& limits, const resp::Application& application);
 
   /// Call at the start of each poll iteration.
   void begin_poll() { local_commands_ = 0; }
@@ -52,6 +53,7 @@ class RespCodec {
   template <class Call>
   [[nodiscard]] bool call_application(const Call& call);
   [[nodiscard]] bool run_built_in(Connection& connection, resp::Command& command, const Now& now);
+  [[nodiscard]] bool authenticate(Connection& connection, std::string_view token);
   [[nodiscard]] Then run_in_transaction(Connection& connection, resp::Command& command, const Now& now);
   [[nodiscard]] bool enqueue(Connection& connection, resp::Command& command, const Now& now);
   [[nodiscard]] Then exec(Connection& connection, resp::Command& command, const Now& now);
@@ -64,6 +66,7 @@ class RespCodec {
   [[nodiscard]] std::string full_disk_reply(std::string_view outcome);
 
   AddressOf address_of_;
+  Authenticator& authenticator_;
   Intake& intake_;
   Outbox& outbox_;
   PerimeterMetrics& metrics_;

@@ -22,6 +22,8 @@ constexpr std::string_view sentinel_service = "mymaster";
 /// Redis version reported to clients, which use it to detect features. Not all of its commands are supported.
 constexpr std::string_view reported_version = "7.0.0";
 
+constexpr std::string_view authentication_required = "NOAUTH Authentication required.";
+
 /// Returns the session id without its top bit, because Redis client ids are positive.
 std::int64_t client_id(const RespServerInfo& info) {
   return static_cast<std::int64_t>(info.session & ~ephemeral_bit);
@@ -128,8 +130,25 @@ void reply_to_info(Command& command, const RespServerInfo& info) {
   command.reply().bulk(text);
 }
 
+/// Replies with an error and returns false if the password is not a valid token. The token alone selects the principal.
+bool log_in(Command& command, const RespServerInfo& info, std::string_view user, std::string_view password) {
+  // Like a Redis server without a password, a node without credentials accepts any password for the default user.
+  if (info.has_credentials ? info.authenticate(password) : user == "default") return true;
+  command.reply().error("WRONGPASS invalid username-password pair or user is disabled.");
+  return false;
+}
+
+void reply_to_auth(Command& command, const RespServerInfo& info) {
+  if (!command.has_arguments(1, 2)) return;
+  if (!info.has_credentials && command.arguments().size() == 1)
+    return command.reply().error(
+        "ERR AUTH <password> called without any password configured for the default user. Are you sure your "
+        "configuration is correct?");
+  if (log_in(command, info, command.argument(0), command.arguments().back())) command.reply().simple("OK");
+}
+
 /// Applies `HELLO version [AUTH user password] [SETNAME name]`. Replies with an error and returns false on failure.
-bool negotiate_protocol(Command& command, RespSession& session) {
+bool negotiate_protocol(Command& command, RespSession& session, const RespServerInfo& info) {
   const auto reject = [&](std::string_view error) {
     command.reply().error(error);
     return false;
@@ -137,15 +156,17 @@ bool negotiate_protocol(Command& command, RespSession& session) {
   const auto version = resp::parse_integer(command.argument(0));
   if (!version) return reject("ERR Protocol version is not an integer or out of range");
   if (*version != 2 && *version != 3) return reject("NOPROTO unsupported protocol version");
+  bool is_authenticated = info.is_authenticated;
   for (auto rest = command.arguments().subspan(1); !rest.empty();) {
     const bool is_auth = rest.size() >= 3 && is_keyword(rest[0], "AUTH");
     if (!is_auth && (rest.size() < 2 || !is_keyword(rest[0], "SETNAME")))
       return reject("ERR Syntax error in HELLO option");
-    // Like a Redis server without a password, accept any password for the default user.
-    if (is_auth && rest[1] != "default") return reject("WRONGPASS invalid username-password pair or user is disabled.");
+    if (is_auth && !log_in(command, info, rest[1], rest[2])) return false;
+    is_authenticated |= is_auth;
     if (!is_auth && !set_client_name(command, session, rest[1])) return false;
     rest = rest.subspan(is_auth ? 3 : 2);
   }
+  if (!is_authenticated) return reject(authentication_required);
   session.protocol = static_cast<resp::Protocol>(*version);
   return true;
 }
@@ -155,7 +176,7 @@ void write_bulks(resp::Writer& out, std::initializer_list<std::string_view> word
 }
 
 void reply_to_hello(Command& command, RespSession& session, const RespServerInfo& info, std::string& output) {
-  if (!command.arguments().empty() && !negotiate_protocol(command, session)) return;
+  if (!command.arguments().empty() && !negotiate_protocol(command, session, info)) return;
   resp::Writer out(output, session.protocol);
   out.map(7);
   write_bulks(out, {"server", "lockstep", "version", reported_version, "proto"});
@@ -220,6 +241,9 @@ void reply_to_transaction_command(Command& command, RespSession& session, const 
 
 void reply_to_server_command(Command& command, RespSession& session, const RespServerInfo& info, std::string& output) {
   const std::string_view name = command.name();
+  if (name == "AUTH") return reply_to_auth(command, info);
+  if (!info.is_authenticated && name != "QUIT" && (name != "HELLO" || command.arguments().empty()))
+    return command.reply().error(authentication_required);
   if (name == "PING") return reply_to_ping(command);
   if (name == "MULTI" || name == "EXEC" || name == "DISCARD")
     return reply_to_transaction_command(command, session, info);

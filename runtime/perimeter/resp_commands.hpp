@@ -13,7 +13,7 @@
 
 namespace lockstep {
 
-/// Values reported by INFO, HELLO and SENTINEL.
+/// What the built-in commands need to know about the node and the connection.
 struct RespServerInfo {
   std::uint64_t connections = 0;
   std::uint64_t commands = 0;
@@ -23,6 +23,9 @@ struct RespServerInfo {
   bool is_leader = true;
   bool has_transactions = false;
   std::function<io::Endpoint()> address;  ///< Returns the address at which the client reached this node.
+  bool has_credentials = false;
+  bool is_authenticated = true;  ///< If false, only AUTH, HELLO with AUTH, and QUIT are allowed.
+  std::function<bool(std::string_view token)> authenticate;
 };
 
 /// Replies to `command` if it is built in. `output` is the buffer that command.reply() writes to.

@@ -68,10 +68,12 @@ void Sequencer::note_session(const RecordHeader& record) {
   switch (record.kind) {
     case RecordKind::message:
       if (is_durable(record.session)) sessions_.touch(record.session, record.timestamp_ns);
+      if (record.flags != 0) sessions_.set_principal(record.session, record_prefix(record).principal);
       break;
     case RecordKind::session_open:
       if (record.session != 0 && !sessions_.contains(record.session)) break;  // The resume will fail.
       sessions_.touch(record.session != 0 ? record.session : record.seq, record.timestamp_ns);
+      if (record.session == 0) sessions_.set_principal(record.seq, record_prefix(record).principal);
       break;
     case RecordKind::session_close:
       note_close(record.session);

@@ -86,7 +86,7 @@ std::optional<SessionDirectory::Expired> SessionDirectory::find_expired(std::int
 std::vector<SessionDirectory::Expired> SessionDirectory::choose_victims() const {
   std::vector<SlotHolder> holders;
   for (const Slot& slot : slots_)
-    if (slot.session != 0) holders.push_back({slot.session, 0, slot.uses - 1, slot.last_activity_ns});
+    if (slot.session != 0) holders.push_back({slot.session, slot.principal, slot.uses - 1, slot.last_activity_ns});
   std::vector<Expired> victims;
   for (const SlotHolder& holder : choose_slot_victims(std::move(holders)))
     victims.push_back({holder.id, holder.last_use_ns});

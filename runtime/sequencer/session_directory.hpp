@@ -27,6 +27,10 @@ class SessionDirectory {
     }
     if (expiry_ns_ != 0) touch_slowly(session, stamp_ns);
   }
+  /// Records which client uses a session, for choose_victims(). Call directly after touch().
+  void set_principal(std::uint64_t session, std::uint64_t principal) {
+    if (session == last_session_) slots_[last_slot_].principal = principal;
+  }
   [[nodiscard]] bool contains(std::uint64_t session) const { return slots_[find(session)].session != 0; }
   /// Removes the session. Returns its last activity time, or nullopt if it is unknown.
   std::optional<std::int64_t> remove(std::uint64_t session);
@@ -51,6 +55,7 @@ class SessionDirectory {
     std::uint64_t session = 0;  ///< Session id, or 0 if the slot is free.
     std::int64_t last_activity_ns = 0;
     std::uint64_t uses = 0;  ///< Number of records, including the one that opened the session.
+    std::uint64_t principal = 0;
   };
   /// Each session has one heap entry. Its deadline is recomputed when the entry reaches the top.
   struct Due {

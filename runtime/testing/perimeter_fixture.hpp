@@ -220,7 +220,8 @@ struct NodeFixture {
   }
   static Perimeter::Options limited(const Options& options) {
     Perimeter::Options made = options.perimeter;
-    made.max_payload_bytes = std::min<std::size_t>(made.max_payload_bytes, options.pool.max_batch_bytes - 64);
+    made.max_payload_bytes = std::min<std::size_t>(made.max_payload_bytes,
+                                                   options.pool.max_batch_bytes - record_bytes(sizeof(RecordPrefix)));
     return made;
   }
 };

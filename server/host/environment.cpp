@@ -43,6 +43,7 @@ void warn_of_unknown_variables() {
   keys.emplace_back("admin.ca_file");  // Admin clients read this variable.
   for (char** entry = environ; *entry != nullptr; ++entry) {
     const std::string_view assignment = *entry, name = assignment.substr(0, assignment.find('='));
+    if (name == "LOCKSTEP_TOKEN_FILE") continue;  // Clients read this variable.
     if (!name.starts_with("LOCKSTEP_") || is_service_link(name) || std::ranges::count(keys, name, variable_of) != 0)
       continue;
     if (std::ranges::any_of(keys, [&](const std::string& key) { return resembles_key(name, key); }))

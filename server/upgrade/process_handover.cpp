@@ -35,7 +35,8 @@ nlohmann::json publish_sockets(const ClientSockets& sockets) {
                                    {"resp_version", each.resp_version},
                                    {"database", each.database},
                                    {"name", each.name},
-                                   {"transaction", each.transaction}});
+                                   {"transaction", each.transaction},
+                                   {"credential", each.credential}});
   return page;
 }
 
@@ -45,7 +46,7 @@ ClientSockets receive_sockets(const nlohmann::json& page) {
   for (const auto& each : page.at("connections"))
     sockets.connections.push_back({inherit_descriptor(each.value("socket", -1)), each.value("input", ""),
                                    each.value("resp_version", 0U), each.value("database", 0U), each.value("name", ""),
-                                   each.value("transaction", "")});
+                                   each.value("transaction", ""), each.value("credential", "")});
   return sockets;
 }
 

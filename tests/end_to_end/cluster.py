@@ -108,6 +108,8 @@ class Cluster:
                     "cluster.members": " ".join(f"{node}={address}" for node, address in members.items()),
                     "cluster.bootstrap" if self.ids[i] in self.initial_members else "cluster.join": True}
         arguments = ["--config", write_config(self.config(i), identity, self._settings, self.overrides[i])]
+        if not self.address(i).startswith("127."):
+            arguments += ["--allow-anonymous"]
         if self._resp:
             arguments += ["--resp", self.network.address(i, resp_port)]
         self.nodes[i] = Node(self.program, self.data(i), *arguments, listen=self.address(i), env=self.env.get(i),

@@ -436,7 +436,7 @@ def failed_commands_leave_no_files():
         port = node.addresses["listen"]
         for at in (["--listen", port, "--admin", "127.0.0.1:0"], ["--listen", "127.0.0.1:0", "--admin", port]):
             fails(7, ["listen"], bank, "serve", "--data", created, *at)
-        fails(2, ["assigned to this host"], bank, "serve", "--data", created, "--listen", "192.0.2.1:1")
+        fails(2, ["assigned to this host"], bank, "serve", "--data", created, "--listen", "192.0.2.1:1", "--allow-anonymous")
         node.stop()
     fails(7, ["No such file"], lockstep, "snapshot", "restore", snapshot, "--data", created, "--journal", work + "/never")
     fails(2, ["Redis"], bank, "serve", "--data", created, *any_ports, *with_resp)

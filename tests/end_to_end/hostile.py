@@ -21,9 +21,9 @@ def name_id(name):
     return value
 
 
-def hello(session=0, secret=0):
+def hello(session=0, secret=0, token=b""):
     """Returns the native frame that opens or resumes a session (lockstep/wire.hpp)."""
-    return struct.pack("<IB27x8sHHIQQ8x", 40, 1, b"LOCKSTEP", 1, 1, 3, session, secret)
+    return struct.pack("<IB27x8sHHIQQ8xI4x", 48 + len(token), 1, b"LOCKSTEP", 2, 2, 3, session, secret, len(token)) + token
 
 
 def get_request(number, key):

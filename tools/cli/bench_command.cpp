@@ -10,6 +10,7 @@
 #include "server/admin/admin_client.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
+#include "tools/cli/security_flags.hpp"
 #include "tools/load/load.hpp"
 #include "tools/load/load_report.hpp"
 
@@ -22,6 +23,7 @@ struct BenchOptions {
   LoadOptions load;       ///< Host and port are taken from `connect`.
   std::string hgrm_file;  ///< Optional HdrHistogram output file.
   bool json = false;
+  SecurityFlags security;
 };
 
 /// Adapts Program::load to the load generator.
@@ -53,7 +55,10 @@ Result<void> write_hgrm(const std::string& path, const LoadResult& result) {
 ExitCode bench_command(const BenchOptions& options) {
   const auto at = parse_endpoint(options.connect);
   if (!at) return report(at.error());
+  const auto security = options.security.resolve();
+  if (!security) return report(security.error());
   LoadOptions load = options.load;
+  load.security = *security;
   load.host = at->host;
   load.port = at->port;
   const auto factory = [&](std::uint32_t) { return std::make_unique<ProgramWorkload>(options.program.load); };
@@ -84,6 +89,7 @@ void add_bench(cli::Command parent, const Program& program) {
   command.integer("--threads", &options->load.threads, "Number of sending threads", 1, 64);
   command.integer("--warmup", &options->load.warmup, "Number of initial requests to exclude from the results");
   command.text("--hgrm", &options->hgrm_file, "Write the latency distribution to this file");
+  options->security.add_to(command);
   command.json_flag(&options->json);
 }
 

@@ -13,6 +13,7 @@
 #include "tools/cli/bench_command.hpp"
 #include "tools/cli/clock_command.hpp"
 #include "tools/cli/cluster_command.hpp"
+#include "tools/cli/credentials_command.hpp"
 #include "tools/cli/doctor_command.hpp"
 #include "tools/cli/hash_command.hpp"
 #include "tools/cli/journal_command.hpp"
@@ -65,6 +66,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
   add_manifest(root, application);
   add_cluster(root);
   add_clock(root);
+  add_credentials(root);
   add_snapshot(root);
   add_skip(root);
   add_doctor(root);

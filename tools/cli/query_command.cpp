@@ -17,6 +17,7 @@
 #include "replay/message_decoder.hpp"
 #include "runtime/io/endpoint.hpp"
 #include "tools/cli/output.hpp"
+#include "tools/cli/security_flags.hpp"
 
 namespace lockstep {
 namespace {
@@ -29,10 +30,12 @@ struct QueryOptions {
   int timeout_ms = 10'000;
   bool stale = false;  ///< Allow a stale read from any member.
   bool json = false;
+  SecurityFlags security;
 };
 
 Result<ClientOptions> client_options(const QueryOptions& options) {
   ClientOptions made;
+  made.security = LOCKSTEP_TRY(options.security.resolve());
   made.request_timeout = std::chrono::milliseconds(options.timeout_ms);
   made.connect_timeout = std::min(made.connect_timeout, made.request_timeout);
   std::stringstream list(options.connect);
@@ -87,7 +90,7 @@ Error error_of(const ClientError& error, const QueryOptions& options) {
   if (error.trap == TrapKind::no_actor)
     return {ErrorCode::incomplete,
             fmt::format("{} does not exist: no message has created it, or it has stopped", options.actor)};
-  if (error.code == wire::WireError::invalid_key)
+  if (error.code == wire::WireError::invalid_key || error.code == wire::WireError::unauthenticated)
     return {ErrorCode::usage, fmt::format("{}: {}", options.actor, error.message)};
   if (error.trap != TrapKind::none)
     return {ErrorCode::incomplete, fmt::format("{}: the query failed (trap {}: {}); see the node's log", options.actor,
@@ -152,6 +155,7 @@ void add_query(cli::Command parent, const Application& application) {
       .required();
   command.flag("--stale", &options->stale, "Allow a stale read from the first reachable member");
   command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for the reply", 1, 600'000);
+  options->security.add_to(command);
   command.json_flag(&options->json);
 }
 

@@ -27,6 +27,7 @@
 #include "replay/stored_manifest.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/executor/crash_handler.hpp"
+#include "server/client_ports.hpp"
 #include "server/config.hpp"
 #include "server/host/environment.hpp"
 #include "server/host/resources.hpp"
@@ -247,6 +248,7 @@ Result<void> prepare_to_serve(NodeConfig& config) {
   LOCKSTEP_TRY(start_log(config.log_level, config.log_format, config.log_file));
   warn_of_unknown_variables();
   LOCKSTEP_TRY(validate(config));
+  config.client_access = LOCKSTEP_TRY(open_client_access(config));
   if (!config.releases.empty())
     config.next_release = [directory = config.releases] { return std::make_shared<ReleaseProcess>(directory); };
   return fit_to_host(config, host_limits());
@@ -262,6 +264,7 @@ ExitCode report_fatal(const NodeConfig& config, const Error& error) {
 /// Runs in the child process that a node starts during an upgrade. Rejects the settings that `serve` would reject.
 Result<void> migrate_for_node(const Application& application, ServeOptions& options) {
   LOCKSTEP_TRY(validate(options.config));
+  LOCKSTEP_TRY(open_client_access(options.config));
   LOCKSTEP_TRY(fit_to_host(options.config, host_limits()));
   if (!options.config.resp.empty() && options.program.resp == nullptr)
     return fail(ErrorCode::usage, "the node serves the Redis protocol, but this release does not support it");
@@ -306,6 +309,8 @@ ExitCode serve_command(const Application& application, ServeOptions& options) {
 struct ServeFlags {
   std::string config_file;
   bool dump_config = false;
+  bool allow_anonymous = false;
+  bool allow_plaintext_tokens = false;
   ServeOptions options;
   struct Override {
     std::string flag;
@@ -333,6 +338,8 @@ ExitCode configure_and_serve(const Application& application, ServeFlags& flags) 
   if (const auto applied = apply_environment(config); !applied) return report(applied.error());
   for (const auto& [key, given] : flags.overrides)
     if (const auto set = set_config(key, given.value, given.flag, config); !set) return report(set.error());
+  config.allow_anonymous |= flags.allow_anonymous;
+  config.allow_plaintext_tokens |= flags.allow_plaintext_tokens;
   return flags.dump_config ? print_config(config) : serve_command(application, flags.options);
 }
 
@@ -360,6 +367,12 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   setting("--resp", "node.resp", "HOST:PORT for the Redis protocol");
   setting("--admin", "node.admin", "HOST:PORT for the admin HTTP server (default 127.0.0.1:0)");
   setting("--monitoring", "node.monitoring", "HOST:PORT that serves only /metrics, /livez and /readyz");
+  setting("--credentials", "clients.credentials", "Require a token or client certificate that this file lists");
+  setting("--tls-cert", "clients.certificate", "PEM certificate that enables TLS on all client ports");
+  setting("--tls-key", "clients.certificate_key", "PEM private key of that certificate");
+  command.flag("--allow-anonymous", &flags->allow_anonymous,
+               "Admit clients without a credential, even beyond loopback or with --credentials");
+  command.flag("--allow-plaintext-tokens", &flags->allow_plaintext_tokens, "Accept tokens beyond loopback without TLS");
   setting("--log-level", "log.level", "Lowest level to log: debug, info (default), warning or error");
   setting("--log-format", "log.format", "Log format: text (default) or json");
   setting("--log-file", "log.file", "Log file, which SIGHUP reopens (default: stderr)");

@@ -18,6 +18,7 @@
 #include "base/error.hpp"
 #include "base/histogram.hpp"
 #include "lockstep/address.hpp"
+#include "lockstep/client_security.hpp"
 #include "lockstep/wire.hpp"
 #include "tools/load/load_adapter.hpp"
 
@@ -51,6 +52,7 @@ struct LoadOptions {
   std::uint64_t warmup = 0;                        ///< Initial requests excluded from measurement.
   std::int64_t reply_timeout_ns = 30'000'000'000;  ///< The run ends after this long without a reply.
   std::int64_t duration_ns = INT64_MAX;            ///< Sending stops after this long.
+  ClientSecurity security = {};
 };
 
 struct LoadResult {

@@ -27,6 +27,7 @@ Error handshake_error(const client::Session& session) {
       return {ErrorCode::incompatible, "server is not a lockstep node"};
     return {ErrorCode::io, error.message};
   }
+  if (error.code == wire::WireError::unauthenticated) return {ErrorCode::usage, error.message};
   const bool mismatch = error.code == wire::WireError::version || error.code == wire::WireError::malformed;
   return {mismatch ? ErrorCode::incompatible : ErrorCode::busy, "connection rejected: " + error.message};
 }
@@ -34,10 +35,14 @@ Error handshake_error(const client::Session& session) {
 }  // namespace
 
 Result<LoadConnection> LoadConnection::open(const LoadOptions& options) {
+  const auto tls = client::TlsContext::create(options.security);
+  if (!tls) return fail(ErrorCode::usage, tls.error());
   const client::Deadline deadline = std::chrono::steady_clock::now() + connect_timeout;
   auto socket = client::ClientSocket::connect(options.host, options.port, deadline);
   if (!socket) return fail(ErrorCode::io, std::move(socket.error()));
+  socket->start_tls(*tls, options.host);
   LoadConnection connection(std::move(*socket));
+  connection.session_.set_token(options.security.token);
   if (auto done = connection.handshake(deadline, options.depth); !done)
     return fail(done.error().code,
                 fmt::format("handshake with {}:{} failed: {}", options.host, options.port, done.error().message));
@@ -48,7 +53,8 @@ Result<void> LoadConnection::handshake(client::Deadline deadline, std::uint32_t 
   session_.prepare_request(no_time);
   session_.on_connected();
   while (session_.state() == client::Session::State::handshaking) {
-    if (!socket_.wait(!flush(), deadline))
+    const bool has_output = !flush();
+    if (!is_closed() && !socket_.wait(has_output, deadline))
       return fail(ErrorCode::io, fmt::format("no reply within {} s; check that the server is a lockstep node and that "
                                              "its disk is not full (see its log or /status)",
                                              connect_timeout.count()));
@@ -82,7 +88,8 @@ bool LoadConnection::flush() {
 }
 
 void LoadConnection::receive() {
-  client::read_some(session_, socket_, no_time);
+  while (client::read_some(session_, socket_, no_time) && socket_.has_buffered_input()) {
+  }
 }
 
 std::optional<LoadConnection::Reply> LoadConnection::next_reply() {

@@ -22,11 +22,13 @@ const CallRecord* ActorCalls::find(TimerId id) const {
   return reinterpret_cast<const CallRecord*>(slot->payload.data());
 }
 
-std::uint16_t ActorCalls::store_outcome(TimerId id, std::span<const std::byte> answer, TrapKind failure) {
+std::uint16_t ActorCalls::store_outcome(TimerId id, std::span<const std::byte> answer, TrapKind failure,
+                                        Principal principal) {
   const CallRecord* const stored = find(id);
   CallRecord record = *stored;
   record.answer_bytes = static_cast<std::uint32_t>(answer.size());
   record.failure = failure;
+  record.principal = principal;
   if (record.attempts != UINT16_MAX) ++record.attempts;
   write(stored, object_bytes(record));
   write(stored->answer().data(), answer);

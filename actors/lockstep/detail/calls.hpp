@@ -7,7 +7,7 @@
 /// A call occupies a timer slot, whose id is the id of the call. The slot has a deadline only while an outcome awaits a
 /// retry. Its payload includes room for the answer, so storing an outcome cannot fail:
 ///
-///     CallRecord (32 bytes) | request, zero-padded to a multiple of 16 bytes | room for the answer
+///     CallRecord (48 bytes) | request, zero-padded to a multiple of 16 bytes | room for the answer
 ///
 /// The thread rules of ActorTimers apply.
 
@@ -31,6 +31,8 @@ struct CallRecord {
   std::uint32_t answer_bytes = 0;     ///< Size of the stored answer.
   TrapKind failure = TrapKind::none;  ///< Why the callee's handler failed, or `none` if it answered.
   std::uint16_t attempts = 0;         ///< Number of times that the caller's answered() or failed() handler has failed.
+  Principal principal = anonymous;    ///< The value of Context::principal() when the stored outcome is retried.
+  std::uint64_t zero = 0;
 
   [[nodiscard]] std::span<const std::byte> request() const {
     return {reinterpret_cast<const std::byte*>(this + 1), request_bytes};
@@ -38,7 +40,7 @@ struct CallRecord {
   [[nodiscard]] std::span<const std::byte> answer() const { return {request().data() + answer_offset(), answer_bytes}; }
   [[nodiscard]] std::uint32_t answer_offset() const { return (request_bytes + 15) & ~15U; }
 };
-static_assert(sizeof(CallRecord) == 32 && std::has_unique_object_representations_v<CallRecord>);
+static_assert(sizeof(CallRecord) == 48 && std::has_unique_object_representations_v<CallRecord>);
 static_assert(offsetof(CallRecord, request_type) == 16 && offsetof(CallRecord, failure) == 28);
 
 class ActorCalls {
@@ -54,7 +56,7 @@ class ActorCalls {
   /// Returns null if `id` is not an open call.
   [[nodiscard]] const CallRecord* find(TimerId id) const;
   /// Saves the result of a call for a retry, after the caller failed to handle it. Returns the failures so far.
-  std::uint16_t store_outcome(TimerId id, std::span<const std::byte> answer, TrapKind failure);
+  std::uint16_t store_outcome(TimerId id, std::span<const std::byte> answer, TrapKind failure, Principal principal);
   void retry_at(TimerId id, std::int64_t deadline_ns) { timers_.reschedule(id, deadline_ns); }
   void close(TimerId id) { timers_.cancel(id); }
 

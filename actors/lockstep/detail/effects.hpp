@@ -69,7 +69,7 @@ struct EffectHeader {
   std::uint64_t sender_key = 0;
   std::uint64_t target_key = 0;
   std::uint64_t counter = 0;    ///< Number of messages and replies that the sender produced before this one.
-  std::uint64_t principal = 0;  ///< Reserved for the authenticated client of the originating request; always 0.
+  std::uint64_t principal = 0;  ///< The authenticated client of the originating request, or 0.
   std::uint64_t call = 0;       ///< Id of the call within the calling actor, or 0 if the effect is not part of a call.
 
   [[nodiscard]] Address sender() const { return {sender_type, 0, sender_key}; }

@@ -12,7 +12,7 @@
 #include <mutex>
 
 #include "base/log.hpp"
-#include "base/system_error.hpp"
+#include "base/openssl_support.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/io/private_file.hpp"
 
@@ -26,15 +26,6 @@ struct Release {
 };
 using PrivateKey = std::unique_ptr<EVP_PKEY, Release<EVP_PKEY, EVP_PKEY_free>>;
 using StoreContext = std::unique_ptr<X509_STORE_CTX, Release<X509_STORE_CTX, X509_STORE_CTX_free>>;
-
-/// Returns the OpenSSL error message and clears the error queue.
-std::string openssl_error() {
-  const unsigned long error = ERR_peek_error();  // The first error is the root cause.
-  ERR_clear_error();
-  if (ERR_SYSTEM_ERROR(error)) return errno_text(ERR_GET_REASON(error));
-  const char* const reason = ERR_reason_error_string(error);
-  return reason != nullptr ? reason : fmt::format("OpenSSL error {:#x}", error);
-}
 
 std::unexpected<Error> reject(std::string_view what, const std::string& path, std::string_view why) {
   return fail(ErrorCode::usage, fmt::format("{} {}: {}", what, path, why));
@@ -119,6 +110,42 @@ void warn_of_expiry(const TlsFiles& files, std::int64_t expiry_s) {
         files.certificate, days);
 }
 
+int finish_check(X509_STORE_CTX* check, int verdict) {
+  X509_STORE_CTX_set_error(check, verdict);
+  return verdict == X509_V_OK ? 1 : 0;
+}
+
+int check_member_certificate(X509_STORE_CTX* check, void*) {
+  if (X509_verify_cert(check) != 1) return 0;
+  for (const int purpose : {X509_PURPOSE_SSL_CLIENT, X509_PURPOSE_SSL_SERVER})
+    if (X509_check_purpose(X509_STORE_CTX_get0_cert(check), purpose, 0) != 1)
+      return finish_check(check, X509_V_ERR_INVALID_PURPOSE);
+  return 1;
+}
+
+/// Accepts any issuer, because the credentials file identifies a client certificate by its fingerprint.
+int check_client_certificate(X509_STORE_CTX* check, void*) {
+  const X509* const presented = X509_STORE_CTX_get0_cert(check);
+  if (X509_cmp_current_time(X509_get0_notBefore(presented)) >= 0)
+    return finish_check(check, X509_V_ERR_CERT_NOT_YET_VALID);
+  if (X509_cmp_current_time(X509_get0_notAfter(presented)) <= 0)
+    return finish_check(check, X509_V_ERR_CERT_HAS_EXPIRED);
+  const bool is_member = check_member_certificate(check, nullptr) == 1;
+  ERR_clear_error();
+  return finish_check(check, is_member ? X509_V_ERR_INVALID_PURPOSE : X509_V_OK);
+}
+
+void configure_for_members(SSL_CTX* context) {
+  SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
+  SSL_CTX_set_cert_verify_callback(context, check_member_certificate, nullptr);
+}
+
+void configure_for_clients(SSL_CTX* context) {
+  SSL_CTX_set_cert_verify_callback(context, check_client_certificate, nullptr);
+  SSL_CTX_set_max_cert_list(context, 16 << 10);
+  SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
+}
+
 }  // namespace
 
 struct TlsCredentials::Shared {
@@ -143,7 +170,7 @@ Result<void> TlsCredentials::reload() {
   SSL_CTX* const context = loaded.get();
   LOCKSTEP_ASSERT(context != nullptr && SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) == 1,
                   "OpenSSL must support TLS 1.3");
-  SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
+  files.serves_clients ? configure_for_clients(context) : configure_for_members(context);
   SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
   SSL_CTX_set_num_tickets(context, 0);
   // Let SSL_write() accept part of the data, and let a retry pass the data at a different address.
@@ -156,8 +183,8 @@ Result<void> TlsCredentials::reload() {
   if (SSL_CTX_use_certificate_chain_file(context, files.certificate.c_str()) != 1)
     return reject("the certificate", files.certificate, openssl_error());
   LOCKSTEP_TRY(load_key(*context, files));
-  const std::int64_t expires_s =
-      LOCKSTEP_TRY(files.authority.empty() ? verify_dates(*context, files) : verify_chain(*context, files));
+  const std::int64_t expires_s = LOCKSTEP_TRY(
+      files.serves_clients || files.authority.empty() ? verify_dates(*context, files) : verify_chain(*context, files));
   warn_of_expiry(files, expires_s);
   const std::lock_guard lock(shared_->mutex);
   shared_->context = loaded;
@@ -168,6 +195,10 @@ Result<void> TlsCredentials::reload() {
 std::int64_t TlsCredentials::expiry_s() const {
   const std::lock_guard lock(shared_->mutex);
   return shared_->expiry_s;
+}
+
+bool TlsCredentials::serves_clients() const {
+  return shared_->files.serves_clients;
 }
 
 std::shared_ptr<SSL_CTX> TlsCredentials::context() const {

@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// This node's certificate, private key and trusted CAs. Connections use mutual TLS 1.3 without session tickets. Host
-/// names are not checked: any certificate signed by the CA is accepted, and the caller must identify the peer.
+/// This node's certificate, private key and trusted CAs. Connections use TLS 1.3 without session tickets.
+///
+/// A member certificate is signed by a trusted CA and allows both client and server authentication. The peer port
+/// accepts only such certificates, and the client ports accept only other certificates. Names are not checked, so the
+/// caller must identify the other side.
 ///
 /// Copies share their state, so reload() affects the new connections of all copies. Thread-safe.
 
@@ -23,6 +26,8 @@ struct TlsFiles {
   std::string authority;
   /// Only logs an error if the certificate is expired or not yet valid. Requires an empty `authority`.
   bool allows_wrong_dates = false;
+  /// Set for the client ports. `authority` then only identifies member certificates, and need not sign `certificate`.
+  bool serves_clients = false;
 };
 
 class TlsCredentials {
@@ -35,6 +40,7 @@ class TlsCredentials {
 
   /// Returns the earliest expiry in this node's certificate chain, in Unix seconds.
   [[nodiscard]] std::int64_t expiry_s() const;
+  [[nodiscard]] bool serves_clients() const;
   [[nodiscard]] std::shared_ptr<ssl_ctx_st> context() const;
 
  private:

@@ -9,14 +9,17 @@
 #include <cerrno>
 #include <utility>
 
+#include "base/openssl_support.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep::io {
 
 namespace {
 
-/// Sends are encrypted in chunks of this size to bound buffering.
-constexpr std::size_t part_bytes = 256U << 10U;
+/// Handshake input above this size is processed at once, because a client may send requests directly after it.
+constexpr std::size_t max_queued_bytes = 32U << 10U;
+/// An idle client connection frees a send buffer above this size.
+constexpr std::size_t idle_buffer_bytes = 4096;
 constexpr std::size_t record_bytes = SSL3_RT_MAX_PLAIN_LENGTH;
 /// TLS records sent between key updates. They hold at most 1 GiB, well below the AES-GCM limit (RFC 8446, 5.5).
 constexpr std::uint32_t records_per_key = 1U << 16U;
@@ -47,7 +50,21 @@ struct TlsNetwork::Session {
   struct Free {
     void operator()(SSL* connection) const { SSL_free(connection); }
   };
+  std::size_t read_raw(std::span<std::byte> into) {
+    const std::size_t bytes = std::min(into.size(), input.size());
+    std::copy_n(input.data(), bytes, into.data());
+    input = input.subspan(bytes);
+    return bytes;
+  }
+  std::size_t write_raw(std::span<const std::byte> bytes) {
+    output.insert(output.end(), bytes.begin(), bytes.end());
+    return bytes.size();
+  }
+
   std::unique_ptr<SSL, Free> ssl;
+  std::span<const std::byte> input;  ///< Ciphertext that OpenSSL has yet to read. Set only during decrypt().
+  std::vector<std::byte> queued;     ///< Ciphertext that waits for its turn in the handshake queue.
+  bool in_client_handshake = false;
   bool received_any = false;    ///< At least one byte has arrived.
   bool hello_sent = false;      ///< This side opened the connection and has sent its ClientHello.
   bool closed_locally = false;  ///< The caller has called close().
@@ -56,6 +73,7 @@ struct TlsNetwork::Session {
   std::span<const std::byte> unsent;  ///< Plaintext waiting to be encrypted.
   bool sent_event_pending = false;    ///< The caller is waiting for `sent`.
   std::uint32_t records = 0;          ///< Number of TLS records sent.
+  std::vector<std::byte> output;      ///< Ciphertext for the next send.
   std::vector<std::byte> ciphertext;  ///< Send buffer for the underlying network.
   bool sending = false;               ///< A send is in flight on the underlying network.
 };
@@ -68,10 +86,11 @@ TlsNetwork::~TlsNetwork() = default;
 void TlsNetwork::begin(ConnectionId id, bool dials) {
   auto session = std::make_unique<Session>();
   session->ssl.reset(SSL_new(credentials_.context().get()));
-  BIO* const in = BIO_new(BIO_s_mem());
-  BIO* const out = BIO_new(BIO_s_mem());
-  LOCKSTEP_ASSERT(session->ssl != nullptr && in != nullptr && out != nullptr, "OpenSSL is out of memory");
-  SSL_set_bio(session->ssl.get(), in, out);  // Takes ownership of both BIOs.
+  LOCKSTEP_ASSERT(session->ssl != nullptr, "OpenSSL is out of memory");
+  BIO* const bio = make_transport_bio(*session);
+  SSL_set_bio(session->ssl.get(), bio, bio);  // Takes ownership.
+  if (requests_certificates_) SSL_set_verify(session->ssl.get(), SSL_VERIFY_PEER, nullptr);
+  session->in_client_handshake = serves_clients_;
   if (dials)
     SSL_set_connect_state(session->ssl.get());
   else
@@ -95,12 +114,14 @@ std::span<const NetworkEvent> TlsNetwork::poll() {
   ended_.clear();
   const std::span<const NetworkEvent> arrived = network_.poll();
   // Reserve space for one extra TLS record per event, because new data may complete a partially received record.
-  std::size_t max_bytes = 0;
+  const std::size_t extra_bytes = record_bytes + (handshakes_.empty() ? 0 : max_queued_bytes);
+  std::size_t max_bytes = record_bytes + max_queued_bytes;  // For step_handshake().
   for (const NetworkEvent& event : arrived)
-    if (event.kind == NetworkEventKind::received) max_bytes += event.data.size() + record_bytes;
+    if (event.kind == NetworkEventKind::received) max_bytes += event.data.size() + extra_bytes;
   if (received_.size() < max_bytes) received_.resize(max_bytes);
   received_bytes_ = 0;
   for (const NetworkEvent& event : arrived) take(event);
+  step_handshake();
   return events_;
 }
 
@@ -114,21 +135,47 @@ void TlsNetwork::take(const NetworkEvent& event) {
   Session* const session = find(event.connection);
   if (session == nullptr) return;  // The connection was closed after this event was queued.
   if (event.kind == NetworkEventKind::sent) return finish_send(event.connection, *session);
-  if (event.kind == NetworkEventKind::received) return decrypt(event.connection, *session, event.data);
+  if (event.kind == NetworkEventKind::received) return receive(event.connection, *session, event.data);
   events_.push_back(event);
   session->hello_sent = true;
   SSL_do_handshake(session->ssl.get());
   push(event.connection, *session);
 }
 
+void TlsNetwork::receive(ConnectionId id, Session& session, std::span<const std::byte> bytes) {
+  if (!session.in_client_handshake) return decrypt(id, session, bytes);
+  if (session.queued.empty()) handshakes_.push(network_.endpoints(id).remote.host, id);
+  session.queued.insert(session.queued.end(), bytes.begin(), bytes.end());
+  if (session.queued.size() > max_queued_bytes) decrypt(id, session, std::exchange(session.queued, {}));
+}
+
+void TlsNetwork::step_handshake() {
+  while (!handshakes_.empty()) {
+    const ConnectionId id = handshakes_.pop();
+    if (Session* const session = find(id); session != nullptr && !session->queued.empty())
+      return decrypt(id, *session, std::exchange(session->queued, {}));
+  }
+}
+
+std::string TlsNetwork::peer_certificate(ConnectionId id) {
+  const Session* const session = find(id);
+  const X509* const certificate = session != nullptr ? SSL_get0_peer_certificate(session->ssl.get()) : nullptr;
+  if (certificate == nullptr) return {};
+  std::string der(static_cast<std::size_t>(i2d_X509(certificate, nullptr)), '\0');
+  auto* into = reinterpret_cast<unsigned char*>(der.data());
+  i2d_X509(certificate, &into);
+  return der;
+}
+
 void TlsNetwork::decrypt(ConnectionId id, Session& session, std::span<const std::byte> bytes) {
   if (!session.fault.empty()) return;
   SSL* const ssl = session.ssl.get();
   if (!std::exchange(session.received_any, true) && !begins_tls(bytes.front())) {
-    BIO_write(SSL_get_wbio(ssl), not_tls_alert, sizeof not_tls_alert);
+    session.write_raw(std::as_bytes(std::span(not_tls_alert)));
+    if (serves_clients_) return fail(id, session, "the client does not use TLS");
     return fail(id, session, fmt::format("peer does not use TLS; {}", tls_mismatch_hint));
   }
-  BIO_write(SSL_get_rbio(ssl), bytes.data(), static_cast<int>(bytes.size()));
+  session.input = bytes;
   ERR_clear_error();
   std::byte* const into = received_.data() + received_bytes_;
   const std::size_t capacity = bytes.size() + record_bytes;
@@ -137,8 +184,14 @@ void TlsNetwork::decrypt(ConnectionId id, Session& session, std::span<const std:
   while ((result = SSL_read(ssl, into + got, static_cast<int>(capacity - got))) > 0)
     got += static_cast<std::size_t>(result);
   const int state = SSL_get_error(ssl, result);
+  session.input = {};
+  if (session.in_client_handshake && (got != 0 || SSL_is_init_finished(ssl) != 0)) {
+    session.in_client_handshake = false;
+    events_.push_back({.kind = NetworkEventKind::connected, .connection = id});
+  }
   if (got != 0) events_.push_back({.kind = NetworkEventKind::received, .connection = id, .data = {into, got}});
   received_bytes_ += got;
+  if (session.output.size() > part_bytes) return close(id);  // The other side provokes responses without reading them.
   if (state == SSL_ERROR_WANT_READ) return push(id, session);
   if (state == SSL_ERROR_ZERO_RETURN) return network_.close(id);
   fail(id, session, reason(ssl));
@@ -155,16 +208,21 @@ void TlsNetwork::send(ConnectionId id, std::span<const std::byte> bytes) {
 }
 
 void TlsNetwork::close(ConnectionId id) {
-  if (Session* const session = find(id); session != nullptr) session->closed_locally = true;
+  if (Session* const session = find(id); session != nullptr) {
+    session->closed_locally = true;
+    const bool is_idle = !session->sent_event_pending && session->fault.empty() && !session->in_client_handshake;
+    if (serves_clients_ && is_idle && SSL_shutdown(session->ssl.get()) >= 0) push(id, *session);
+  }
   network_.close(id);
 }
 
 void TlsNetwork::push(ConnectionId id, Session& session) {
   if (session.sending) return;
   SSL* const ssl = session.ssl.get();
-  BIO* const out = SSL_get_wbio(ssl);
+  if (!session.unsent.empty())
+    session.output.reserve(std::min(session.unsent.size(), part_bytes) + 512);  // With headers.
   while (session.fault.empty() && !session.unsent.empty() && SSL_is_init_finished(ssl) != 0 &&
-         BIO_ctrl_pending(out) < part_bytes) {
+         session.output.size() < part_bytes) {
     ERR_clear_error();
     const int put =
         SSL_write(ssl, session.unsent.data(), static_cast<int>(std::min(session.unsent.size(), record_bytes)));
@@ -175,16 +233,16 @@ void TlsNetwork::push(ConnectionId id, Session& session) {
       SSL_do_handshake(ssl);  // Emits the KeyUpdate message.
     }
   }
-  const std::size_t bytes = BIO_ctrl_pending(out);
-  if (bytes == 0) return;
-  if (session.ciphertext.size() < bytes) session.ciphertext.resize(bytes);
-  BIO_read(out, session.ciphertext.data(), static_cast<int>(bytes));
+  if (session.output.empty()) return;
+  session.ciphertext.swap(session.output);
   session.sending = true;
-  network_.send(id, std::span(session.ciphertext).first(bytes));
+  network_.send(id, session.ciphertext);
 }
 
 void TlsNetwork::finish_send(ConnectionId id, Session& session) {
   session.sending = false;
+  session.ciphertext.clear();
+  if (serves_clients_ && session.ciphertext.capacity() > idle_buffer_bytes) session.ciphertext.shrink_to_fit();
   push(id, session);
   if (session.sending) return;
   if (!session.fault.empty()) return network_.close(id);

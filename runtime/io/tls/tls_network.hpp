@@ -6,12 +6,16 @@
 ///
 /// * There is no handshake timeout. The caller must close silent connections.
 /// * A TLS failure is reported as `closed`, with a message in `data`.
-/// * No close_notify is sent. The caller's protocol must detect truncation.
+/// * close_notify is not always sent. The caller's protocol must detect truncation.
 /// * Sends are encrypted one chunk at a time to bound memory use.
 /// * Pausing a connection during the handshake also blocks its sends.
 ///
+/// With credentials that serve clients, each poll() runs one queued handshake step, so that a flood of handshakes
+/// cannot stall the thread. An accepted connection then reports `connected` when its handshake is complete.
+///
 /// Use only on the thread that owns the underlying network.
 
+#include <algorithm>
 #include <cstddef>
 #include <memory>
 #include <string>
@@ -19,6 +23,7 @@
 #include <vector>
 
 #include "runtime/io/network.hpp"
+#include "runtime/io/tls/handshake_queue.hpp"
 #include "runtime/io/tls/tls_credentials.hpp"
 
 namespace lockstep::io {
@@ -40,14 +45,30 @@ class TlsNetwork final : public Network {
   void resume(ConnectionId id) override { network_.resume(id); }
   Endpoints endpoints(ConnectionId id) override { return network_.endpoints(id); }
   void close(ConnectionId id) override;
+  std::optional<Descriptor> release_listener(std::uint32_t index) override { return network_.release_listener(index); }
+
+  /// Sets whether new clients are asked for a certificate, which is optional. A browser may then prompt its user.
+  void request_certificates(bool request) { requests_certificates_ = request; }
+  /// Returns the other side's certificate in DER format, or "" if it presented none.
+  [[nodiscard]] std::string peer_certificate(ConnectionId id);
+  /// Returns true if the caller must poll again without waiting for I/O.
+  [[nodiscard]] bool has_queued_handshakes() const { return !handshakes_.empty(); }
+  /// Estimates the memory that TLS uses for one client connection while it sends `sending_bytes`.
+  [[nodiscard]] static std::size_t memory_bytes(bool in_handshake, std::size_t sending_bytes) {
+    return in_handshake ? 128U << 10U : (40U << 10U) + std::min(sending_bytes, part_bytes);
+  }
 
  private:
   struct Session;
+  /// Sends are encrypted in chunks of this size to bound buffering.
+  static constexpr std::size_t part_bytes = 256U << 10U;
 
   void begin(ConnectionId id, bool dials);
   /// Returns null if the connection is unknown or close() was called.
   [[nodiscard]] Session* find(ConnectionId id);
   void take(const NetworkEvent& event);
+  void receive(ConnectionId id, Session& session, std::span<const std::byte> bytes);
+  void step_handshake();
   /// Decrypts `bytes`, queues a `received` event and sends any handshake response.
   void decrypt(ConnectionId id, Session& session, std::span<const std::byte> bytes);
   /// Encrypts and sends the next chunk, unless a send is in flight.
@@ -58,6 +79,9 @@ class TlsNetwork final : public Network {
 
   Network& network_;
   TlsCredentials credentials_;
+  bool serves_clients_ = credentials_.serves_clients();
+  bool requests_certificates_ = false;
+  HandshakeQueue handshakes_;
   std::unordered_map<ConnectionId, std::unique_ptr<Session>> sessions_;
   std::vector<std::unique_ptr<Session>> ended_;  ///< Closed sessions, kept until the next poll() for their error text.
   std::vector<NetworkEvent> events_;

@@ -31,6 +31,7 @@
 #include <vector>
 
 #include "lockstep/address.hpp"
+#include "lockstep/client_security.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/query.hpp"
@@ -57,6 +58,7 @@ struct ClientOptions {
   std::chrono::milliseconds silence_timeout{2'000};
   /// The client refuses nodes that run an earlier release, because they would ignore newer message fields.
   std::uint16_t min_release = 0;
+  ClientSecurity security = {};
 };
 
 struct ClientError {

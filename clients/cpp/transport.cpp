@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "clients/cpp/transport.hpp"
+
+#include <fmt/format.h>
+#include <openssl/ssl.h>
+#include <sys/socket.h>
+
+#include <cerrno>
+#include <system_error>
+#include <utility>
+
+#include "base/openssl_support.hpp"
+
+namespace lockstep::client {
+namespace {
+
+constexpr const char* closed_by_node = "the node closed the connection";
+/// TLS records sent between key updates, which is well below the AES-GCM limit (RFC 8446, 5.5).
+constexpr std::uint32_t records_per_key = 1U << 16U;
+
+bool is_transient(int error) {
+  return error == EAGAIN || error == EINTR;
+}
+
+}  // namespace
+
+Transport::~Transport() {
+  SSL_free(ssl_);
+}
+
+void Transport::start_tls(const TlsContext& context, const std::string& host) {
+  if (context.exposes_token(host))
+    error_ = fmt::format("refusing to send the token to {} without TLS; enable TLS, or allow a plaintext token", host);
+  if (context.openssl == nullptr) return;
+  ssl_ = SSL_new(context.openssl.get());
+  LOCKSTEP_ASSERT(ssl_ != nullptr, "OpenSSL is out of memory");
+  BIO* const bio = make_transport_bio(*this);
+  SSL_set_bio(ssl_, bio, bio);  // Takes ownership.
+  SSL_set_connect_state(ssl_);
+  std::string name = context.server_name.empty() ? host : context.server_name;
+  if (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(ssl_), name.c_str()) == 1) return;
+  if (name.empty() || SSL_set1_host(ssl_, name.c_str()) != 1 ||
+      SSL_ctrl(ssl_, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name.data()) != 1)
+    error_ = fmt::format("'{}' is not a valid TLS server name", name);
+}
+
+Transport::Transferred Transport::write(std::span<const std::byte> bytes) {
+  if (!error_.empty()) return std::unexpected(error_);
+  if (ssl_ == nullptr) return finish(write_raw(bytes));
+  if (bytes.empty()) return std::size_t{0};
+  ERR_clear_error();
+  std::size_t written = 0;
+  if (SSL_write_ex(ssl_, bytes.data(), bytes.size(), &written) != 1) return finish(0);
+  if (++records_ % records_per_key == 0) SSL_key_update(ssl_, SSL_KEY_UPDATE_NOT_REQUESTED);
+  return written;
+}
+
+Transport::Transferred Transport::read(std::span<std::byte> into) {
+  std::size_t got = 0;
+  if (ssl_ != nullptr) {
+    ERR_clear_error();
+    return SSL_read_ex(ssl_, into.data(), into.size(), &got) == 1 ? got : finish(0);
+  }
+  got = read_raw(into);
+  const bool is_first = got != 0 && !std::exchange(has_received_, true);
+  if (is_first && got > 1 && into[0] == std::byte{SSL3_RT_ALERT} && into[1] == std::byte{SSL3_VERSION_MAJOR})
+    return std::unexpected("the node requires TLS; enable TLS in the client (--tls or --tls-ca)");
+  return finish(got);
+}
+
+/// Distinguishes a failure from a call that would block.
+Transport::Transferred Transport::finish(std::size_t bytes) {
+  if (bytes != 0) return bytes;
+  if (error_.empty() && ssl_ != nullptr) error_ = tls_error();
+  if (error_.empty()) return bytes;
+  return std::unexpected(error_);
+}
+
+/// Describes why the last OpenSSL call failed. Returns "" if it would block.
+std::string Transport::tls_error() const {
+  const int state = SSL_get_error(ssl_, 0);
+  if (state == SSL_ERROR_WANT_READ || state == SSL_ERROR_WANT_WRITE) return {};
+  if (state == SSL_ERROR_ZERO_RETURN) return closed_by_node;
+  const bool is_alert = ERR_GET_REASON(ERR_peek_error()) >= SSL_AD_REASON_OFFSET;
+  const std::string reason = openssl_error();
+  if (const long verdict = SSL_get_verify_result(ssl_); verdict != X509_V_OK)
+    return fmt::format("cannot verify the node's certificate: {}; check the trusted CAs and the host name",
+                       X509_verify_cert_error_string(verdict));
+  if (is_alert) return fmt::format("the node rejected the TLS connection: {}; check the client certificate", reason);
+  return fmt::format("TLS failed: {}; check that the node uses TLS", reason);
+}
+
+bool Transport::wants_write(bool has_output) const {
+  if (ssl_ == nullptr || SSL_is_init_finished(ssl_) != 0) return has_output;
+  return !SSL_want_read(ssl_);
+}
+
+bool Transport::has_buffered_input() const {
+  return ssl_ != nullptr && SSL_has_pending(ssl_) != 0;
+}
+
+std::size_t Transport::read_raw(std::span<std::byte> into) {
+  const ssize_t got = ::recv(socket_, into.data(), into.size(), 0);
+  if (got > 0) return static_cast<std::size_t>(got);
+  if (got == 0)
+    error_ = closed_by_node;
+  else if (!is_transient(errno))
+    error_ = "cannot receive from the node: " + std::generic_category().message(errno);
+  return 0;
+}
+
+std::size_t Transport::write_raw(std::span<const std::byte> bytes) {
+  const ssize_t written = ::send(socket_, bytes.data(), bytes.size(), MSG_NOSIGNAL);
+  if (written >= 0) return static_cast<std::size_t>(written);
+  if (!is_transient(errno)) error_ = "cannot send to the node: " + std::generic_category().message(errno);
+  return 0;
+}
+
+}  // namespace lockstep::client

@@ -1,0 +1,100 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/perimeter/authenticator.hpp"
+
+#include <doctest/doctest.h>
+
+#include <filesystem>
+#include <fstream>
+
+#include "journal/testing/scratch_directory.hpp"
+#include "runtime/perimeter/credentials_file.hpp"
+#include "runtime/testing/perimeter_fixture.hpp"
+
+namespace lockstep::authenticator_test {
+
+using namespace lockstep::testing;
+
+std::string hello_with(const std::string& token, std::uint32_t capabilities = wire::capability_sessions) {
+  const wire::Hello hello{.capabilities = capabilities, .token_bytes = static_cast<std::uint32_t>(token.size())};
+  return frame({.kind = wire::FrameKind::hello}, hello_frame(hello).substr(sizeof(wire::FrameHeader)) + token);
+}
+
+/// A node with 32 connection slots that knows the tokens "seven" and "eight".
+struct Guarded {
+  std::shared_ptr<ClientAccess> open_access() const {
+    const std::string path = scratch.path() + "/credentials";
+    std::ofstream(path) << "7 " << token_id("seven") << "\n8 " << token_id("eight");
+    std::filesystem::permissions(path, std::filesystem::perms::owner_read);
+    return ClientAccess::open({.credentials = path}).value();
+  }
+  PerimeterFixture::Options options() const {
+    PerimeterFixture::Options made;
+    made.perimeter.access = access.get();
+    made.perimeter.max_connections = 32;
+    made.perimeter.shares.memory_bytes = 200'000;
+    return made;
+  }
+  std::vector<ReadFrame> ask(io::ConnectionId client, const std::string& bytes) {
+    node.send_and_poll(client, bytes, 2);
+    node.execute();
+    node.poll_times(2);
+    return node.read(client);
+  }
+  io::ConnectionId log_in(const std::string& token) {
+    const auto client = node.network.connect();
+    REQUIRE(ask(client, hello_with(token)).at(0).header.kind == wire::FrameKind::hello_ok);
+    return client;
+  }
+
+  ScratchDirectory scratch;
+  std::shared_ptr<ClientAccess> access = open_access();
+  PerimeterFixture node{options()};
+};
+
+TEST_CASE("a credentials file is parsed strictly, and errors do not quote it") {
+  const std::string id = "token:9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08";
+  CHECK(token_id("test") == id);
+  CHECK(parse_credentials("# comment\n\n7 " + id + " web shop\r\n", "f").value().at(0).label == "web shop");
+  const std::string other = token_id("other");
+  for (const std::string& line : std::vector<std::string>{"0 " + other, "-1 " + other, "8 " + other + "0",
+                                                          "8 x" + other, "8 " + id, "8", "SECRET", "8 token:SECRET"}) {
+    const auto parsed = parse_credentials("7 " + id + "\n" + line, "f");
+    REQUIRE_FALSE(parsed.has_value());
+    CHECK(parsed.error().message.starts_with("f:2: "));
+    CHECK_FALSE(parsed.error().message.contains("SECRET"));
+  }
+}
+
+TEST_CASE_FIXTURE(Guarded, "the record format of a principal is stable") {
+  CHECK(ask(log_in("seven"), deposit_frame(1)).at(0).payload == payload_of<Deposit>(1U, 5));
+  const RecordView record = RecordCursor(node.pool.view(node.executed).payload).next().value();
+  CHECK(record.header->flags == 1);
+  CHECK(std::string(reinterpret_cast<const char*>(record.body().data()), record.body().size()) ==
+        '\7' + std::string(15, '\0') + payload_of<Deposit>(1U, 5));
+}
+
+TEST_CASE_FIXTURE(Guarded, "a second hello cannot change the credential, and a token must fit its frame") {
+  const auto replies = ask(node.network.connect(), hello_with("seven", 0) + hello_with("eight", 0));
+  CHECK(replies.at(1).error().code == wire::WireError::unauthenticated);
+  CHECK(ask(node.network.connect(), hello_frame({.token_bytes = UINT32_MAX})).at(0).error().code ==
+        wire::WireError::malformed);
+}
+
+TEST_CASE_FIXTURE(Guarded, "a flood of connections does not evict another principal at the same address") {
+  for (int i = 0; i != 30; ++i) log_in("eight");
+  const auto modest = log_in("seven");
+  for (int i = 0; i != 50; ++i) log_in("eight");
+  for (int i = 0; i != 50; ++i) ask(node.network.connect(), "x");
+  CHECK(ask(modest, deposit_frame(1)).size() == 1);
+}
+
+TEST_CASE_FIXTURE(Guarded, "a principal cannot take another's memory by using many connections") {
+  const auto large = message_frame<Deposit>(wire::FrameKind::request, 1, 1, std::string(40'000, 'x'));
+  const auto modest = log_in("seven");
+  ask(modest, large.substr(0, 30'000));
+  for (int i = 0; i != 30; ++i) ask(log_in("eight"), large.substr(0, 10'000));
+  CHECK(node.perimeter.metrics().cut_off_total.value() != 0);
+  CHECK(ask(modest, large.substr(30'000)).size() == 1);
+}
+
+}  // namespace lockstep::authenticator_test

@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/perimeter/credentials_file.hpp"
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <openssl/sha.h>
+#include <sys/stat.h>
+
+#include <cerrno>
+#include <sstream>
+#include <unordered_set>
+
+#include "base/decimal.hpp"
+#include "base/descriptor.hpp"
+#include "base/system_error.hpp"
+#include "lockstep/detail/assert.hpp"
+
+namespace lockstep {
+namespace {
+
+bool is_credential_id(std::string_view id) {
+  const std::string_view hash = id.substr(id.find(':') + 1);
+  return (id.starts_with("token:") || id.starts_with("certificate:")) && hash.size() == 64 &&
+         hash.find_first_not_of("0123456789abcdef") == std::string_view::npos;
+}
+
+}  // namespace
+
+std::array<unsigned char, 32> sha256(std::string_view bytes) {
+  std::array<unsigned char, 32> hash{};
+  const auto* const done = SHA256(reinterpret_cast<const unsigned char*>(bytes.data()), bytes.size(), hash.data());
+  LOCKSTEP_ASSERT(done != nullptr, "OpenSSL must support SHA-256");
+  return hash;
+}
+
+std::string token_id(std::string_view token) {
+  return fmt::format("token:{:02x}", fmt::join(sha256(token), ""));
+}
+
+std::string certificate_id(std::string_view der) {
+  return fmt::format("certificate:{:02x}", fmt::join(sha256(der), ""));
+}
+
+Result<std::string> read_credentials_file(const std::string& path) {
+  const auto refuse = [&](std::string_view why) {
+    return fail(ErrorCode::usage, fmt::format("cannot use the credentials file {}: {}", path, why));
+  };
+  const Descriptor file(::open(path.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC));
+  struct stat about{};
+  if (!file.is_open() || ::fstat(file.get(), &about) != 0)
+    return refuse(errno == ENOENT ? "it does not exist; create it with `credentials add`" : errno_text(errno));
+  if (!S_ISREG(about.st_mode) || about.st_size > 64 << 20) return refuse("it must be a regular file of at most 64 MiB");
+  if ((about.st_mode & S_IWOTH) != 0) return refuse("all users can write to it; run `chmod o-w` on it");
+  std::string text(static_cast<std::size_t>(about.st_size), '\0');
+  const ssize_t got = ::read(file.get(), text.data(), text.size());
+  if (got != about.st_size) return refuse(got < 0 ? errno_text(errno) : "it changed during the read");
+  return text;
+}
+
+Result<std::vector<Credential>> parse_credentials(const std::string& text, const std::string& path) {
+  std::vector<Credential> all;
+  std::unordered_set<std::string> ids;
+  std::istringstream lines(text);
+  std::size_t number = 1;
+  const auto refuse = [&](std::string_view why) {
+    return fail(ErrorCode::usage, fmt::format("{}:{}: {}", path, number, why));
+  };
+  for (std::string line; std::getline(lines, line); ++number) {
+    std::istringstream words(line);
+    std::string first, id, label;
+    std::getline(words >> first >> id >> std::ws, label, '\r');
+    if (first.empty() || first.starts_with('#')) continue;
+    const Principal principal = parse_decimal<Principal>(first).value_or(anonymous);
+    if (principal == anonymous)
+      return refuse("the line must start with a principal, which is a positive 64-bit integer");
+    if (!is_credential_id(id))
+      return refuse("the second word must be token:HASH or certificate:HASH, with a SHA-256 hash in lower-case hex");
+    if (!ids.insert(id).second) return refuse("an earlier line has the same credential; remove one of the two lines");
+    all.push_back({principal, id, label, number});
+  }
+  return all;
+}
+
+}  // namespace lockstep

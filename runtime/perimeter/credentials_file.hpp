@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The credentials file maps tokens and client certificates to principals. It contains SHA-256 hashes and no secrets:
+///
+///     # PRINCIPAL KIND:HASH LABEL
+///     7 token:9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08 web shop
+///
+/// KIND is `token` or `certificate`, and the label is optional. All functions are thread-safe.
+
+#include <array>
+#include <cstddef>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/error.hpp"
+#include "lockstep/address.hpp"
+
+namespace lockstep {
+
+struct Credential {
+  Principal principal = anonymous;
+  std::string id;  ///< KIND:HASH.
+  std::string label;
+  std::size_t line = 0;  ///< Line number in the file, from 1.
+
+  [[nodiscard]] bool is_certificate() const { return id.starts_with("certificate:"); }
+};
+
+[[nodiscard]] std::array<unsigned char, 32> sha256(std::string_view bytes);
+/// These functions return the Credential::id of a token, or of a certificate in DER format.
+[[nodiscard]] std::string token_id(std::string_view token);
+[[nodiscard]] std::string certificate_id(std::string_view der);
+
+/// Returns the file's text. Fails unless it is a regular file of at most 64 MiB that is not world-writable.
+[[nodiscard]] Result<std::string> read_credentials_file(const std::string& path);
+/// Parses the text of the file `path`. An error never quotes the text, because a user may have pasted a token into it.
+[[nodiscard]] Result<std::vector<Credential>> parse_credentials(const std::string& text, const std::string& path);
+
+}  // namespace lockstep

@@ -1,0 +1,190 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/credentials_command.hpp"
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <openssl/pem.h>
+#include <sys/file.h>
+#include <sys/random.h>
+#include <sys/stat.h>
+
+#include <algorithm>
+#include <filesystem>
+#include <memory>
+#include <nlohmann/json.hpp>
+#include <sstream>
+
+#include "base/descriptor.hpp"
+#include "base/openssl_support.hpp"
+#include "runtime/perimeter/credentials_file.hpp"
+#include "tools/cli/output.hpp"
+
+namespace lockstep {
+namespace {
+
+struct CredentialsOptions {
+  std::string file;
+  Principal principal = anonymous;
+  std::string certificate;
+  std::string label;
+  std::string id;
+  bool json = false;
+};
+
+/// Replaces the file atomically, and keeps its owner and permissions so that the node can still read it.
+Result<void> replace_credentials(const std::string& path, const std::string& text) {
+  const std::string temporary = path + ".tmp";
+  ::unlink(temporary.c_str());
+  const Descriptor file(::open(temporary.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0644));
+  if (!file.is_open()) return system_failure("create", temporary, errno);
+  struct stat old{};
+  if (::stat(path.c_str(), &old) == 0 &&
+      (::fchown(file.get(), old.st_uid, old.st_gid) != 0 || ::fchmod(file.get(), old.st_mode) != 0))
+    return system_failure("set the owner of", temporary, errno);
+  errno = ENOSPC;  // A short write sets no error.
+  if (::write(file.get(), text.data(), text.size()) != std::ssize(text) || ::fsync(file.get()) != 0 ||
+      ::rename(temporary.c_str(), path.c_str()) != 0)
+    return system_failure("write", path, errno);
+  return {};
+}
+
+/// Locks the file against concurrent edits. Retries if another edit replaced the file during the wait.
+Result<Descriptor> lock_credentials(const std::string& path, int open_flags) {
+  for (;;) {
+    Descriptor file(::open(path.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC | open_flags, 0644));
+    struct stat locked{}, current{};
+    if (!file.is_open() || ::flock(file.get(), LOCK_EX) != 0 || ::fstat(file.get(), &locked) != 0 ||
+        ::stat(path.c_str(), &current) != 0)
+      return system_failure("open", path, errno);
+    if (locked.st_ino == current.st_ino) return file;
+  }
+}
+
+/// Calls edit(text, credentials), which returns the file's new text.
+template <class Edit>
+Result<void> edit_credentials(const std::string& name, int open_flags, Edit edit) {
+  if (std::filesystem::is_directory(name)) return fail(ErrorCode::usage, name + " is a directory; pass a file name");
+  const Descriptor lock = LOCKSTEP_TRY(lock_credentials(name, open_flags));
+  const auto path = std::filesystem::canonical(name);
+  std::string text = LOCKSTEP_TRY(read_credentials_file(name));
+  if (text.empty()) text = "# PRINCIPAL KIND:SHA256 LABEL";
+  if (!text.ends_with('\n')) text += '\n';
+  const auto credentials = LOCKSTEP_TRY(parse_credentials(text, name));
+  text = LOCKSTEP_TRY(edit(text, credentials));
+  LOCKSTEP_TRY(replace_credentials(path, text));
+  const Descriptor directory(::open(path.parent_path().c_str(), O_RDONLY | O_CLOEXEC));
+  if (::fsync(directory.get()) != 0) return system_failure("sync the directory of", name, errno);
+  return {};
+}
+
+Result<std::string> read_certificate_id(const std::string& path) {
+  const std::unique_ptr<BIO, decltype(&BIO_free)> file(BIO_new_file(path.c_str(), "r"), BIO_free);
+  unsigned char* der = nullptr;
+  long size = 0;
+  if (file == nullptr || PEM_bytes_read_bio(&der, &size, nullptr, PEM_STRING_X509, file.get(), nullptr, nullptr) != 1)
+    return fail(ErrorCode::usage, fmt::format("cannot read a PEM certificate from {}: {}", path, openssl_error()));
+  std::string id = certificate_id({reinterpret_cast<const char*>(der), static_cast<std::size_t>(size)});
+  OPENSSL_free(der);
+  return id;
+}
+
+Result<std::string> generate_token() {
+  std::array<unsigned char, 32> secret{};
+  if (::getrandom(secret.data(), secret.size(), 0) < 0) return system_failure("generate", "a token", errno);
+  return fmt::format("lockstep_{:02x}", fmt::join(secret, ""));
+}
+
+std::string short_id(const Credential& credential) {
+  return credential.id.substr(0, credential.id.find(':') + 13);
+}
+
+nlohmann::json credential_json(const Credential& credential) {
+  return {{"schema", "lockstep.credential/1"},
+          {"id", credential.id},
+          {"principal", credential.principal},
+          {"label", credential.label}};
+}
+
+void print_credentials(const std::vector<Credential>& credentials, const char* heading, bool json) {
+  if (!json) fmt::print("{:<24}  {:>9}  LABEL\n", heading, "PRINCIPAL");
+  for (const Credential& each : credentials)
+    json ? print_json_line(credential_json(each))
+         : fmt::print("{:<24}  {:>9}  {}\n", short_id(each), each.principal, each.label);
+}
+
+Result<void> add_credential(const CredentialsOptions& options) {
+  if (std::ranges::any_of(options.label, [](unsigned char c) { return c < ' '; }))
+    return fail(ErrorCode::usage, "--label must not contain control characters");
+  const std::string token = LOCKSTEP_TRY(options.certificate.empty() ? generate_token() : std::string());
+  const std::string id = LOCKSTEP_TRY(token.empty() ? read_certificate_id(options.certificate) : token_id(token));
+  const Credential added{options.principal, id, options.label};
+  const auto append = [&](const std::string& text, const std::vector<Credential>& all) -> Result<std::string> {
+    if (std::ranges::count(all, id, &Credential::id) != 0)
+      return fail(ErrorCode::usage, fmt::format("{} already lists {}; revoke it first", options.file, short_id(added)));
+    return fmt::format("{}{} {}{}{}\n", text, added.principal, id, added.label.empty() ? "" : " ", added.label);
+  };
+  LOCKSTEP_TRY(edit_credentials(options.file, O_CREAT, append));
+  if (options.json) {
+    nlohmann::json page = credential_json(added);
+    if (!token.empty()) page["token"] = token;
+    print_json_line(page);
+  } else {
+    fmt::print(stderr, "added {} for principal {}\n", short_id(added), added.principal);
+    if (!token.empty()) fmt::print("{}\n", token);
+  }
+  return {};
+}
+
+Result<void> list_credentials(const CredentialsOptions& options) {
+  const std::string text = LOCKSTEP_TRY(read_credentials_file(options.file));
+  print_credentials(LOCKSTEP_TRY(parse_credentials(text, options.file)), "ID", options.json);
+  return {};
+}
+
+Result<void> revoke_credentials(const CredentialsOptions& options) {
+  if (options.id.empty() == (options.principal == anonymous))
+    return fail(ErrorCode::usage, "pass either an ID that `credentials list` prints, or --principal");
+  std::vector<Credential> revoked;
+  const auto remove = [&](const std::string& text, const std::vector<Credential>& all) -> Result<std::string> {
+    for (const Credential& each : all)
+      if (each.principal == options.principal || each.id == options.id || short_id(each) == options.id)
+        revoked.push_back(each);
+    if (revoked.empty())
+      return fail(ErrorCode::usage, fmt::format("{} has no such credential; see `credentials list`", options.file));
+    std::istringstream lines(text);
+    std::string kept, line;
+    for (std::size_t number = 1; std::getline(lines, line); ++number)
+      if (!std::ranges::binary_search(revoked, number, {}, &Credential::line)) kept += line + '\n';
+    return kept;
+  };
+  LOCKSTEP_TRY(edit_credentials(options.file, 0, remove));
+  print_credentials(revoked, "REVOKED", options.json);
+  return {};
+}
+
+}  // namespace
+
+void add_credentials(cli::Command parent) {
+  auto options = std::make_shared<CredentialsOptions>();
+  cli::Command group = parent.add("credentials", "Manage the tokens and certificates with which clients authenticate");
+  const auto verb = [&](const char* name, const char* help, Result<void> (*action)(const CredentialsOptions&)) {
+    cli::Command command = group.add(name, help, [options, action] {
+      const auto done = action(*options);
+      return done ? ExitCode::equal : report(done.error());
+    });
+    command.text("FILE", &options->file, "The credentials file; running nodes reload it when it changes").required();
+    command.json_flag(&options->json);
+    return command;
+  };
+  cli::Command add = verb("add", "Generate a token and print it once, or add a client certificate", add_credential);
+  add.integer("--principal", &options->principal, "The number that handlers get from cx.principal()", 1).required();
+  add.text("--certificate", &options->certificate, "Add this PEM certificate instead of a token");
+  add.text("--label", &options->label, "A note that `credentials list` shows");
+  verb("list", "List the credentials", list_credentials);
+  cli::Command revoke = verb("revoke", "Remove credentials, which closes their connections", revoke_credentials);
+  revoke.text("ID", &options->id, "The ID that `credentials list` prints");
+  revoke.integer("--principal", &options->principal, "Revoke all credentials of this principal", 1);
+}
+
+}  // namespace lockstep

@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The TLS and authentication options of all commands that connect to a client port. No option takes the token itself,
+/// because other users can read a command line.
+
+#include <string>
+
+#include "base/error.hpp"
+#include "lockstep/client_security.hpp"
+#include "tools/cli/parser.hpp"
+
+namespace lockstep {
+
+class SecurityFlags {
+ public:
+  /// This object must outlive the parser.
+  void add_to(cli::Command command);
+  /// Combines the options with the environment, and checks the files that they name.
+  [[nodiscard]] Result<ClientSecurity> resolve() const;
+
+ private:
+  ClientSecurity given_;
+  std::string token_file_;
+};
+
+}  // namespace lockstep

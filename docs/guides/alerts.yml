@@ -63,3 +63,6 @@ groups:
         expr: >
           lockstep_certificate_expiry_timestamp_seconds - time() < 14 * 86400
           or lockstep_admin_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          or lockstep_client_port_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+      - alert: LockstepCredentialsStale
+        expr: lockstep_credentials_stale == 1

@@ -93,7 +93,7 @@ void to_json(nlohmann::json& out, const InvocationRecord& record) {
   if (record.parent) out["parent"] = record.parent->text();
   if (const auto& request = record.request)
     out["request"] = {{"seq", request->seq}, {"session", request->session}, {"number", request->number}};
-  if (principal != anonymous) out["principal"] = principal;
+  if (record.principal != anonymous) out["principal"] = record.principal;
   if (!record.sender.empty()) out["sender"] = record.sender;
   if (record.call_failure != TrapKind::none) out["call_failure"] = trap_name(record.call_failure);
   if (!record.timers_set.empty()) out["timers_set"] = record.timers_set;

@@ -11,6 +11,7 @@ alias_target('upgrade_demo', ledgers, ledger_client)
 end_to_end = {
   'actor_log': [poison],
   'admin_access': [poison],
+  'authentication': [bank, kv, get_option('cluster') ? 'cluster' : []],
   'changed_program': [poison, get_option('cluster') ? 'cluster' : []],
   'checked_replay': [poison],
   'command_line': [bank, kv, lockstep],

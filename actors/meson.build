@@ -8,6 +8,7 @@ actors_sources = files(
   'lockstep/detail/conversion_plan.cpp',
   'lockstep/detail/elements.cpp',
   'lockstep/detail/enumerators.cpp',
+  'lockstep/detail/event_log.cpp',
   'lockstep/detail/flat_writer.cpp',
   'lockstep/detail/hash_buckets.cpp',
   'lockstep/detail/log_sink.cpp',

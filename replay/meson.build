@@ -114,6 +114,7 @@ replay_tests = files(
   'stored_manifest_test.cpp',
   'state/state_diff_test.cpp',
   'test_input_test.cpp',
+  'stream_test.cpp',
   'test_kit_test.cpp',
   'variation/comparison_test.cpp',
   'upgrade_records_test.cpp',

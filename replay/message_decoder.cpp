@@ -39,4 +39,13 @@ Result<const fbs::Object*> MessageDecoder::find(std::uint32_t message_type) cons
   return fail(ErrorCode::incompatible, fmt::format("no message of type {:08x} in the schema", message_type));
 }
 
+Result<std::shared_ptr<const MessageDecoder>> attach_decoder(Manifest& manifest) {
+  auto decoder = std::make_shared<const MessageDecoder>(LOCKSTEP_TRY(MessageDecoder::from_schema(manifest.encode())));
+  manifest.decode_events_with([decoder](std::uint32_t type, std::span<const std::byte> message) {
+    const Result<std::string> json = decoder->json(type, message);
+    return json ? std::optional(DecodedEvent{decoder->name(type), *json}) : std::nullopt;
+  });
+  return decoder;
+}
+
 }  // namespace lockstep

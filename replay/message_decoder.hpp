@@ -6,12 +6,14 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <memory>
 #include <span>
 #include <string>
 #include <vector>
 
 #include "base/error.hpp"
 #include "lockstep/detail/message_types.hpp"
+#include "lockstep/manifest.hpp"
 
 namespace lockstep {
 
@@ -38,5 +40,8 @@ class MessageDecoder {
 
   fbs::MessageTypes types_;
 };
+
+/// Creates the decoder of a manifest's messages, and makes the manifest's descriptors use it for the events of streams.
+[[nodiscard]] Result<std::shared_ptr<const MessageDecoder>> attach_decoder(Manifest& manifest);
 
 }  // namespace lockstep

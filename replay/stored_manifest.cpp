@@ -95,6 +95,8 @@ Result<void> require_schemas(const Application& application) {
     std::vector<const char*> messages;
     for (const Handler& handler : actor.handlers) messages.push_back(handler.message_name);
     for (const CallType& call : actor.calls) messages.insert(messages.end(), {call.request_name, call.answer_name});
+    for (const StreamType& stream : actor.streams)
+      for (const EventType& event : stream.events) messages.push_back(event.name);
     for (const char* message : messages) {
       if (known.contains(fmt::format("type {}", message))) continue;
       return fail(ErrorCode::usage,

@@ -17,6 +17,7 @@
 #include "replay/test_input.hpp"
 #include "replay/write_checker.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/executor/stream_reader.hpp"
 
 namespace lockstep {
 namespace {
@@ -68,6 +69,7 @@ std::string describe(const ReplyFrame& frame) {
     case Outcome::rejected:
       return "a rejection by the client's session";
     case Outcome::session:
+    case Outcome::stream_page:
       break;
   }
   return "an unexpected outcome";
@@ -269,6 +271,31 @@ void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std
   core_->collect();
   core_->input.add_query(to, message_type, payload, core_->principal);
   core_->check_handlers();
+}
+
+std::vector<TestStreamItem> TestKitCore::events_of(const Address& actor, std::string_view stream,
+                                                   StreamPosition after) {
+  const auto refuse = [&](std::string_view reason) {
+    throw TestFailure(fmt::format("lockstep test kit: cannot read the stream '{}': {}", stream, reason));
+  };
+  const ActorType* const type = core_->application.actor(actor.type);
+  if (type == nullptr || type->find_stream(name_id(stream)) == nullptr) refuse("the actor has no stream of that name");
+  const JournalPosition end = core_->journal.end();
+  const StreamRead read{
+      .position = after, .principal = core_->principal, .stream = name_id(stream), .max_bytes = UINT32_MAX};
+  StreamReader reader(core_->live->host(0));
+  StreamReader::Page page;
+  core_->with_call_traps([&] { page = reader.read(actor, read, {end.index, end.seq, end.time_ns}, client_session); });
+  core_->check_handlers();
+  if (page.header.error == wire::WireError::forbidden) refuse("may_read() returned false");
+  if (page.trap != TrapKind::none) refuse("may_read() failed" + core_->traps.note({}));
+  std::vector<TestStreamItem> items;
+  if (page.header.kind != StreamItemKind::heartbeat) items.push_back({page.header.kind, page.header.start});
+  for_each_page_event(page.events, [&](const PageEvent& event) {
+    const std::span<const std::byte> message = event.message();
+    items.push_back({StreamItemKind::event, event.position, event.message_type, {message.begin(), message.end()}});
+  });
+  return items;
 }
 
 void TestKitCore::open_batch() {

@@ -25,6 +25,7 @@
 #include "lockstep/receives.hpp"
 #include "lockstep/ring.hpp"
 #include "lockstep/state_view.hpp"
+#include "lockstep/stream.hpp"
 #include "lockstep/string.hpp"
 #include "lockstep/trap.hpp"
 #include "lockstep/vector.hpp"

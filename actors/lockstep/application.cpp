@@ -61,6 +61,7 @@ const char* Application::message_name(std::uint32_t message_type) const {
     for (const Handler& handler : actor.handlers) {
       if (handler.message_type == message_type) return handler.message_name;
     }
+    if (actor.find_stream(message_type) != nullptr) return "may_read()";  // It runs as a query with the stream's id.
   }
   return "an unknown message type";
 }

@@ -22,6 +22,7 @@
 #include "lockstep/detail/log_sink.hpp"
 #include "lockstep/detail/timers.hpp"
 #include "lockstep/receives.hpp"
+#include "lockstep/stream.hpp"
 
 namespace lockstep {
 
@@ -153,6 +154,19 @@ class Context {
     }
   }
 
+  /// Appends an E to one of this actor's streams, and returns the position after it. Subscribers get the event only if
+  /// the handler succeeds. Traps with TrapKind::stream_full if a HeldStream is full or the event exceeds the capacity.
+  template <Message E, bool is_held, std::uint32_t capacity_bytes, class... Events, class... Args>
+  StreamPosition publish(BasicStream<is_held, capacity_bytes, Events...>& stream, const Args&... fields) {
+    static_assert(detail::is_one_of<E, Events...>,
+                  "lockstep: the stream does not list this event type; add it to the stream's template arguments");
+    const std::span<const std::byte> message = stage_.encode<E>(fields...);
+    stream.log_.append({static_cast<std::uint32_t>(message.size()), message_id<E>, header_.last_now_ns}, message.data(),
+                       stream.retention);
+    stage_.note_event();
+    return {header_.born, stream.log_.stored().last, header_.last_now_ns};
+  }
+
   /// Retries this actor's answered() and failed() handlers that an operator skipped because they crashed the node. They
   /// are never retried automatically, so call this function once the bug is fixed.
   void retry_skipped_calls();
@@ -181,10 +195,11 @@ class Context {
   /// own handler.
   bool cancel(TimerId id);
 
-  /// Deletes this actor, with its state and timers, if the handler succeeds. The handler continues to run, and its
+  /// Deletes this actor, with its state, streams and timers, if the handler succeeds. The handler continues, and its
   /// replies and sends are delivered. Further messages to this address in the same batch trap with `no_actor`. A
   /// message in a later batch can create a new actor at the address. The journal keeps the actor's past requests.
-  /// The handler traps with `open_calls` if a call of this actor is open when it returns.
+  /// The handler traps with `open_calls` if a call of this actor is open when it returns, and with `held_events` if a
+  /// HeldStream is not empty.
   void stop() { header_.stopped = 1; }
 
   /// Writes a line, prefixed with the sequence number and actor, to the file set by `[log] actor_file` or replay's

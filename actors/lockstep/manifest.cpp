@@ -45,6 +45,10 @@ Manifest::Properties actor_properties(const ActorType& actor, std::span<const Ac
   for (const CallType& call : actor.calls)
     all[fmt::format("call {}", call.request_name)] =
         fmt::format("answer {} of at most {} bytes", call.answer_name, call.answer_bytes);
+  for (const StreamType& stream : actor.streams) {
+    all[fmt::format("stream {}", stream.name)] = stream.is_public ? "public" : "private";
+    for (const EventType& event : stream.events) all[fmt::format("event {} of {}", event.name, stream.name)] = "listed";
+  }
   return all;
 }
 

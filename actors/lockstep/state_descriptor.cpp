@@ -11,6 +11,7 @@
 #include <set>
 
 #include "lockstep/detail/digest.hpp"
+#include "lockstep/detail/event_log.hpp"
 
 namespace lockstep {
 namespace {
@@ -84,13 +85,14 @@ bool is_valid_type(const StateType& type, const std::vector<StateType>& types) {
   if (kind == "bool") return parts == 0 && type.bytes == 1;
   if (kind == "int" || kind == "uint" || kind == "float")
     return parts == 0 && std::has_single_bit(type.bytes) && type.bytes <= 16;
-  if (family == "string") return parts == 0;
+  if (family == "string" || family == "event") return parts == 0;
   if (family == "map" || family == "hash_map") return parts == 2;
   if (parts != 1) return false;
   const StateType& element = types[type.parts[0].type];
   if (kind == "array") return type.parameter == 0 || type.parameter == type.bytes / element.bytes;
   if (kind == "fixed") return element.kind == "int" && element.bytes == type.bytes && type.parameter <= 18;
   if (kind == "duration" || kind == "time_point") return element.bytes == type.bytes;
+  if (family == "stream" || family == "held_stream") return family_of(element) == "event";
   if (family == "optional") return element.bytes < type.bytes;
   return family == "vector" || family == "ring" || family == "pool";
 }
@@ -111,6 +113,7 @@ std::string type_name(const std::vector<StateType>& types, const StateType& type
     return fmt::format("{}{}", type.kind, type.bytes * 8);
   if (type.kind == "fixed") return fmt::format("fixed<{}>", type.parameter);
   std::string name(family_of(type));
+  if (name.ends_with("stream")) return fmt::format("{}<{}>", name, type.parameter);
   if (type.kind == "struct" || type.parts.empty() || levels == 0) return name;
   for (const StatePart& part : type.parts)
     name += (&part == type.parts.data() ? "<" : ", ") + type_name(types, types[part.type], levels - 1);
@@ -260,6 +263,16 @@ std::uint64_t StateDescriptor::digest() const {
 
 std::string StateDescriptor::name_of(const StateType& entry) const {
   return type_name(types_, entry, 4);
+}
+
+DecodedEvent StateDescriptor::decode_event(std::string_view stored) const {
+  detail::StoredEvent event;
+  std::memcpy(&event, stored.data(), sizeof event);
+  const auto message = std::as_bytes(std::span(stored.substr(sizeof event)));
+  if (auto decoded = event_decoder_ ? event_decoder_(event.message_type, message) : std::nullopt) return *decoded;
+  std::string hex;
+  for (const std::byte byte : message) hex += fmt::format("{:02x}", std::to_integer<unsigned>(byte));
+  return {fmt::format("{:08x}", event.message_type), fmt::format(R"({{"hex": "{}"}})", hex)};
 }
 
 std::vector<StateChange> compare(const StateDescriptor& before, const StateDescriptor& after) {

@@ -9,6 +9,9 @@
 
 #include <cstdint>
 #include <expected>
+#include <functional>
+#include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -39,6 +42,13 @@ struct StateType {
   friend bool operator==(const StateType&, const StateType&) = default;
 };
 
+struct DecodedEvent {
+  std::string type;  ///< Such as `bank.Posted`.
+  std::string json;  ///< The fields.
+};
+/// Decodes the message of an event. Returns nullopt if its type is unknown or its bytes are invalid.
+using EventDecoder = std::function<std::optional<DecodedEvent>(std::uint32_t message_type, std::span<const std::byte>)>;
+
 class StateDescriptor {
  public:
   /// Merges the equivalent entries of `types`, a valid table that starts with the root type.
@@ -57,12 +67,18 @@ class StateDescriptor {
   /// Returns a name for messages, such as `vector<int64>`.
   [[nodiscard]] std::string name_of(const StateType& entry) const;
 
-  friend bool operator==(const StateDescriptor&, const StateDescriptor&) = default;
+  /// Makes StateView print the events of streams with their fields, instead of in hexadecimal. Not thread-safe.
+  void decode_events_with(EventDecoder decoder) { event_decoder_ = std::move(decoder); }
+  /// Decodes a detail::StoredEvent and the message that follows it.
+  [[nodiscard]] DecodedEvent decode_event(std::string_view stored) const;
+
+  friend bool operator==(const StateDescriptor& a, const StateDescriptor& b) { return a.types_ == b.types_; }
 
  private:
   StateDescriptor() = default;
 
   std::vector<StateType> types_;
+  EventDecoder event_decoder_;
 };
 
 struct StateChange {

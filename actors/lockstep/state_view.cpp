@@ -54,26 +54,34 @@ std::optional<StateEntry> take_step(const StateView& view, std::string_view& pat
 
 std::string text_of(const StateView& view, std::uint64_t limit, StateWalk& walk) {
   const StateReader reader(view, walk);
+  if (reader.kind() == StateKind::event) {
+    const DecodedEvent event = view.descriptor().decode_event(reader.bytes());
+    return event.type + ' ' + event.json;
+  }
   if (reader.is_scalar()) return detail::scalar_text(reader.type(), reader.bytes());
   if (reader.kind() == StateKind::optional)
     return reader.size() == 0 ? "none" : text_of(reader.at(0)->value, limit, walk);
   const bool is_struct = reader.kind() == StateKind::structure;
-  const bool is_pool = reader.kind() == StateKind::pool;
+  const bool is_numbered = reader.kind() == StateKind::pool || reader.kind() == StateKind::stream;
   std::string text;
   for (const StateEntry& entry : reader.entries(0, is_struct ? StateView::all : limit)) {
     if (!text.empty()) text += ", ";
     if (is_struct) text += fmt::format("{}: ", entry.name);
-    if (is_pool) text += fmt::format("{}: ", *entry.index);
+    if (is_numbered) text += fmt::format("{}: ", *entry.index);
     if (entry.key) text += text_of(*entry.key, StateView::all, walk) + ": ";
     text += text_of(entry.value, limit, walk);
   }
   if (!is_struct && reader.size() > limit)
     text += fmt::format("{}{} more", limit == 0 ? "" : ", ", reader.size() - limit);
-  return is_struct || is_pool || reader.is_map() ? fmt::format("{{{}}}", text) : fmt::format("[{}]", text);
+  return is_struct || is_numbered || reader.is_map() ? fmt::format("{{{}}}", text) : fmt::format("[{}]", text);
 }
 
 std::string json_of(const StateView& view, StateWalk& walk) {
   const StateReader reader(view, walk);
+  if (reader.kind() == StateKind::event) {
+    const DecodedEvent event = view.descriptor().decode_event(reader.bytes());
+    return fmt::format(R"({{"type": "{}", "fields": {}}})", event.type, event.json);
+  }
   if (reader.is_scalar()) return detail::scalar_json(reader.type(), reader.bytes());
   if (reader.kind() == StateKind::optional) return reader.size() == 0 ? "null" : json_of(reader.at(0)->value, walk);
   std::string text;
@@ -84,6 +92,8 @@ std::string json_of(const StateView& view, StateWalk& walk) {
       text += fmt::format(R"({{"key": {}, "value": {}}})", json_of(*entry.key, walk), value);
     } else if (reader.kind() == StateKind::pool) {
       text += fmt::format(R"({{"index": {}, "generation": {}, "value": {}}})", *entry.index, entry.generation, value);
+    } else if (reader.kind() == StateKind::stream) {
+      text += fmt::format(R"({{"number": {}, "value": {}}})", *entry.index, value);
     } else {
       text += entry.name.empty() ? value : fmt::format(R"("{}": {})", entry.name, value);
     }

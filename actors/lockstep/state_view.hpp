@@ -107,6 +107,7 @@ class StateView {
   [[nodiscard]] std::string text(std::uint64_t limit = all) const;
   /// Returns the whole value as JSON. A map is an array of {"key", "value"}, and a Pool an array of {"index",
   /// "generation", "value"}. A String that is not UTF-8 is {"hex"}. Infinity and NaN are strings.
+  /// A stream is an array of {"number", "value"}, and an event is {"type", "fields"}.
   [[nodiscard]] std::string json() const;
 
   /// Returns the innermost part of this value that owns byte `image_offset`, or nullopt. Visits every element.
@@ -132,7 +133,7 @@ struct StateEntry {
   StateView value;
   std::string_view name = {};               ///< Set for a field.
   std::optional<StateView> key = {};        ///< Set in a Map or HashMap.
-  std::optional<std::uint64_t> index = {};  ///< Set in an array, Vector, Ring or Pool.
+  std::optional<std::uint64_t> index = {};  ///< Set in an array, Vector, Ring or Pool. In a stream, the event number.
   std::uint32_t generation = 0;             ///< Set in a Pool. With `index`, it forms the object's Handle.
 
   /// Returns the path of the entry, given the path of its struct or container.

@@ -63,6 +63,24 @@ struct TestKitOptions {
   std::string snapshot = {};
 };
 
+/// An event, gap or reset that a subscriber would receive.
+struct TestStreamItem {
+  StreamItemKind kind = StreamItemKind::event;
+  StreamPosition position = {};  ///< The position after this item.
+  std::uint32_t message_type = 0;
+  std::vector<std::byte> message = {};
+
+  template <Message E>
+  [[nodiscard]] bool is() const {
+    return message_type == message_id<E>;
+  }
+  /// Returns the event, or null if this item is not an E.
+  template <Message E>
+  [[nodiscard]] const E* as() const {
+    return is<E>() ? &decode<E>(message.data()) : nullptr;
+  }
+};
+
 /// The non-template base of TestKit.
 class TestKitCore {
  public:
@@ -116,6 +134,13 @@ class TestKitCore {
   /// Expects that no replies are pending.
   bool expect_none();
 
+  /// Returns what a subscriber would receive from the position `after`, without heartbeats. Also reads private streams.
+  /// Throws TestFailure if the actor type has no such stream, or if may_read() denies the stream or traps.
+  template <class A>
+  [[nodiscard]] std::vector<TestStreamItem> events(Ref<A> actor, std::string_view stream, StreamPosition after = {}) {
+    return events_of(actor.address(), stream, after);
+  }
+
   /// Returns all traps so far, oldest first. This includes traps in timers and actor messages, which no client may see.
   [[nodiscard]] const std::vector<TrapReport>& traps() const;
   /// Expects that traps() is empty.
@@ -158,6 +183,8 @@ class TestKitCore {
 
   void send_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload);
   void query_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload);
+  [[nodiscard]] std::vector<TestStreamItem> events_of(const Address& actor, std::string_view stream,
+                                                      StreamPosition after);
   void open_batch();
   void close_batch();
   [[nodiscard]] const std::byte* take_reply(std::uint32_t message_type, const char* name);

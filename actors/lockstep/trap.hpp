@@ -31,6 +31,8 @@ enum class TrapKind : std::uint16_t {
   query_timeout = 18,    ///< The query handler exceeded its time limit.
   query_suspended = 19,  ///< The node refused the query, because its handler has crashed or timed out too often.
   message_flood = 20,    ///< The messages that one request or timer caused exceeded cascade_bytes.
+  stream_full = 21,      ///< A HeldStream is full, or one event is larger than its stream.
+  held_events = 22,      ///< The actor called stop() while a HeldStream was not empty.
 };
 
 struct TrapKindInfo {
@@ -59,6 +61,8 @@ inline constexpr TrapKindInfo trap_kinds[] = {
     {TrapKind::query_timeout, "query_timeout", "query handler exceeded its time limit"},
     {TrapKind::query_suspended, "query_suspended", "query handler is suspended after repeated failures"},
     {TrapKind::message_flood, "message_flood", "one request or timer caused too many messages"},
+    {TrapKind::stream_full, "stream_full", "the event does not fit in the stream"},
+    {TrapKind::held_events, "held_events", "actor has unreleased events"},
 };
 
 /// Returns the name and explanation of `kind`, which may be any value received from a node.

@@ -94,6 +94,7 @@ class UpgradePlanner {
     for (const StateChange& problem : conversions.problems()) refuse("actor {}: {}", name, problem.text());
     for (const StateChange& action : conversions.actions()) add_action(name, action);
     check_accepted_messages(*actor);
+    check_events(*actor);
     const bool has_larger_answers = check_calls(*actor);
     if (has_larger_answers || !conversions.actions().empty() ||
         state != application_.manifest().states().at(actor->name))
@@ -129,6 +130,21 @@ class UpgradePlanner {
           "actor {0}: old clients can no longer send the {1} {2}; keep its handler, or add `using Retires = "
           "lockstep::Retires<\"{2}\">;` to the actor",
           actor.name, use.contains("query") ? "query" : "request", message);
+    }
+  }
+
+  void check_events(const ActorType& actor) {
+    const detail::TypeCode& code = actor.table().code(0);
+    for (const auto& [key, value] : properties_under(before_, fmt::format("actor {}: event ", actor.name))) {
+      const std::string event = key.substr(0, key.find(' '));
+      const std::string old_name = key.substr(key.rfind(' ') + 1);
+      const StreamType* const stream = actor.find_stream(name_id(detail::name_after_renames(&code, old_name)));
+      if (stream == nullptr || stream->find_event(name_id(event)) != nullptr) continue;
+      if (std::ranges::count(code.retires, event) != 0) continue;
+      refuse(
+          "actor {0}: subscribers of {1} would miss the stored events of type {2}; keep the type in the stream's list, "
+          "or add `using Retires = lockstep::Retires<\"{2}\">;` to the actor",
+          actor.name, stream->name, event);
     }
   }
 

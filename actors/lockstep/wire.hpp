@@ -30,12 +30,22 @@
 /// After a client's goodbye, the node sends the outstanding replies and ends the session. A node's goodbye closes only
 /// the connection.
 ///
+/// Any executing member serves subscriptions, which need no session. `request` is the subscription's id: a number that
+/// the client uses for nothing else on this connection. An error with that id ends the subscription.
+///
+///     subscribe    client  Subscribe                 name_id() of the stream as message type, and the actor
+///     credit       client  Credit                    0
+///     unsubscribe  client  none                      0
+///     stream_item  node    StreamItem, then a message if it is an event   message type of an event, or 0
+///
 /// Later versions may append fields to Hello, HelloOk and ErrorBody; readers ignore unknown fields. Frames need no
 /// padding, because receivers copy payloads to 16-byte aligned memory.
 
 #include <bit>
 #include <cstddef>
 #include <cstdint>
+
+#include "lockstep/stream_position.hpp"
 
 namespace lockstep::wire {
 
@@ -49,6 +59,10 @@ enum class FrameKind : std::uint8_t {
   reply = 5,
   error = 6,
   goodbye = 7,
+  subscribe = 8,
+  credit = 9,
+  unsubscribe = 10,
+  stream_item = 11,
 };
 
 struct FrameHeader {
@@ -122,6 +136,27 @@ static_assert(offsetof(HelloOk, session) == 16 && offsetof(HelloOk, schema_id) =
 static_assert(offsetof(HelloOk, max_payload_bytes) == 40 && offsetof(HelloOk, max_in_flight) == 44);
 static_assert(offsetof(HelloOk, reply_window) == 48 && offsetof(HelloOk, session_expiry_ms) == 52);
 
+struct Subscribe {
+  StreamPosition position = {};  ///< Used only with StreamStart::position.
+  StreamStart start = StreamStart::position;
+  /// The node sends items while the credit is positive. Each event subtracts the `length` of its frame.
+  std::uint32_t credit_bytes = 0;
+};
+static_assert(sizeof(Subscribe) == 32 && offsetof(Subscribe, start) == 24 && offsetof(Subscribe, credit_bytes) == 28);
+
+/// Adds to the credit of a subscription. The node ignores a credit or unsubscribe frame with an unknown id.
+struct Credit {
+  std::uint32_t bytes = 0;
+};
+static_assert(sizeof(Credit) == 4);
+
+struct StreamItem {
+  StreamPosition position = {};  ///< The position after this item.
+  StreamItemKind kind = StreamItemKind::event;
+  std::uint32_t zero = 0;
+};
+static_assert(sizeof(StreamItem) == 32 && offsetof(StreamItem, kind) == 24);
+
 enum class WireError : std::uint32_t {
   malformed = 1,            ///< Invalid frame. Closes the connection.
   version = 2,              ///< No common protocol version. Closes the connection.
@@ -142,8 +177,10 @@ enum class WireError : std::uint32_t {
   incomplete = 17,       ///< The request's handler took effect, but a later handler failed. `detail` is the TrapKind.
   invalid_key = 18,      ///< The key is outside the actor type's Keys.
   unauthenticated = 19,  ///< The token or certificate is missing, unknown or revoked. Closes the connection.
+  unknown_stream = 20,   ///< The actor type is unknown or does not list this stream in PublicStreams.
+  forbidden = 21,        ///< The actor's may_read() denies this client the stream.
 };
-inline constexpr std::size_t wire_error_count = 20;
+inline constexpr std::size_t wire_error_count = 22;
 
 /// Returns true if the error's `detail` is a TrapKind.
 [[nodiscard]] constexpr bool reports_trap(WireError error) {

@@ -70,6 +70,10 @@ TEST_CASE("a transfer moves money only if the amount is valid and fits the desti
   kit.expect<Transferred>();
   expect_total(kit, 1, 600);
   expect_total(kit, 2, largest_balance);
+  std::vector<std::int64_t> amounts;
+  for (const auto& item : kit.events(ref<Branch>(1), "postings")) amounts.push_back(item.as<Posted>()->amount());
+  CHECK(amounts == std::vector<std::int64_t>{1000, -401, 401, -400});
+  CHECK(kit.events(ref<Branch>(2), "postings").back().as<Posted>()->balance() == largest_balance);
 }
 
 TEST_CASE("only the client that opened an account can use it") {
@@ -98,16 +102,30 @@ TEST_CASE("only the client that opened an account can use it") {
   kit.expect<Balance>([](const Balance& m) { CHECK(m.amount() == 405); });
 }
 
+TEST_CASE("a subscriber sees only the postings of its own accounts") {
+  lockstep::TestKit<Branch> kit;
+  for (const std::uint64_t client : {1U, 2U}) {
+    kit.act_as(client);
+    kit.send<Deposit>(ref<Branch>(0), client * branches, 5);
+    const auto items = kit.events(ref<Branch>(0), "postings");
+    REQUIRE(items.size() == 1);
+    CHECK(items[0].as<Posted>()->account() == client * branches);
+  }
+  kit.act_as(lockstep::anonymous);
+  CHECK(kit.events(ref<Branch>(0), "postings").empty());
+}
+
 TEST_CASE("a transfer to a full branch is refunded") {
-  using Small = SeededBranch<8192>;
+  using Small = SeededBranch<512 << 10>;
   lockstep::TestKit<Small> kit;
   kit.send<Total>(ref<Small>(1), 1U, 1000, 0U);
-  while (kit.traps().empty()) {
-    kit.expect_no_reply();
-    kit.send<Total>(ref<Small>(2), 1U, 0, 0U);
+  kit.expect_no_reply();
+  for (std::uint32_t accounts = 1U << 15U; accounts != 0; accounts /= 2) {
+    const std::size_t traps = kit.traps().size();
+    kit.send<Total>(ref<Small>(2), accounts, 0, 0U);
+    kit.traps().size() == traps ? kit.expect_no_reply() : kit.expect_trap(TrapKind::arena_exhausted);
   }
-  kit.expect_trap(TrapKind::arena_exhausted);
-  kit.send<Transfer>(ref<Small>(1), 1U, 2 + 10'000 * branches, 400);
+  kit.send<Transfer>(ref<Small>(1), 1U, 2 + 100'000 * branches, 400);
   expect_rejected(kit, Reason::CreditFailed);
   expect_total(kit, 1, 1000);
   expect_total(kit, 2, 0);

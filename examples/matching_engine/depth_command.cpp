@@ -38,8 +38,10 @@ std::string json_of(const Levels& levels) {
 
 std::string json_of(const Depth& depth) {
   return fmt::format(
-      R"({{"schema": "matching.depth/1", "bids": {}, "asks": {}, "orders": {}, "reports": {}, "halted": {}}})",
-      json_of(*depth.bids()), json_of(*depth.asks()), depth.orders(), depth.reports(), depth.halted());
+      R"({{"schema": "matching.depth/1", "bids": {}, "asks": {}, "orders": {}, "reports": {}, "halted": {}, )"
+      R"("position": "{}"}})",
+      json_of(*depth.bids()), json_of(*depth.asks()), depth.orders(), depth.reports(), depth.halted(),
+      flatbuffers::GetString(depth.position()));
 }
 
 int print_depth(const BookOptions& at, std::uint32_t levels, bool json) {

@@ -5,6 +5,7 @@
 #include <lockstep/test_kit.hpp>
 
 #include <cstring>
+#include <map>
 
 #include "model_book.hpp"
 #include "order_flow.hpp"
@@ -105,6 +106,42 @@ TEST_CASE("books for several symbols match the model and replay identically") {
       });
     }
   }
+}
+
+TEST_CASE("a depth and the events after its position give the later depth") {
+  Kit kit;
+  using Levels = std::map<std::pair<Side, std::int64_t>, std::pair<std::uint64_t, std::uint64_t>>;
+  lockstep::StreamPosition position;
+  const auto depth = [&] {
+    Levels found;
+    kit.query<GetDepth>(book, max_depth_levels);
+    kit.expect<Depth>([&](const Depth& m) {
+      for (const Side side : {Side::Buy, Side::Sell})
+        for (const DepthLevel* level : *(side == Side::Buy ? m.bids() : m.asks()))
+          found[{side, level->price()}] = {level->quantity(), level->orders()};
+      position = lockstep::StreamPosition::parse(m.position()->string_view()).value();
+    });
+    return found;
+  };
+  Levels levels;
+  std::uint64_t reported = 0;
+  std::uint64_t published = 0;
+  for (std::uint64_t i = 0; i < 400; ++i) {
+    send(kit, OrderFlow(1).at(i));
+    kit.expect<Reports>([&](const Reports& m) {
+      for (const ExecutionReport* report : *m.reports())
+        reported += report->event() == Event::Traded ? report->quantity() : 0;
+    });
+    for (const auto& item : kit.events(book, "feed", position)) {
+      if (const auto* trade = item.as<Trade>()) published += trade->quantity();
+      if (const auto* level = item.as<LevelUpdate>())
+        levels[{level->side(), level->price()}] = {level->quantity(), level->orders()};
+    }
+    std::erase_if(levels, [](const auto& level) { return level.second.first == 0; });
+    REQUIRE(levels == depth());
+  }
+  CHECK(published == reported);
+  CHECK(published != 0);
 }
 
 TEST_CASE("a book holds max_orders orders at distinct prices and rejects the next") {

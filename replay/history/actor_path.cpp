@@ -28,7 +28,7 @@ PathStep take_path_step(const StateDescriptor& descriptor, const StateType& type
   const Kind kind = detail::StateReader::kind_of(detail::stored_type(descriptor, type));
   if (kind == Kind::optional) return {};
   if (kind == Kind::structure) return take_field_step(type, path);
-  if (kind == Kind::number || kind == Kind::string || !path.starts_with('['))
+  if (kind == Kind::number || kind == Kind::string || kind == Kind::event || !path.starts_with('['))
     throw StateError(fmt::format("'{}' cannot follow a value of type {}", path, descriptor.name_of(type)));
   const bool is_map = kind == Kind::map || kind == Kind::hash_map;
   const StateType index{"uint", 8, 8};

@@ -12,6 +12,12 @@ FieldValue field_value(const StateView& view) {
   return {view.text(shown_elements), view.json()};
 }
 
+/// Returns the size of a value without its blocks. An event includes its message.
+std::uint64_t inline_bytes(const StateView& value) {
+  detail::StateWalk walk;
+  return value.type().kind.starts_with("event") ? detail::StateReader(value, walk).bytes().size() : value.type().bytes;
+}
+
 }  // namespace
 
 bool ChangeTracker::may_have_changed(const WrittenImage& image) const {
@@ -55,7 +61,7 @@ std::string ChangeTracker::apply(const std::optional<StateView>& value, const Wr
     copy(image, block.offset, block.bytes);
   }
   for (const std::uint64_t unit : touched.units) copy(image, unit * unit_bytes, unit_bytes);
-  if (value) copy(image, value->offset(), value->type().bytes);
+  if (value) copy(image, value->offset(), inline_bytes(*value));
   value_ = value;
   return {};
 }

@@ -18,20 +18,13 @@
 #include "replay/stored_manifest.hpp"
 
 namespace lockstep {
-namespace {
-
-Result<std::shared_ptr<const MessageDecoder>> shared_decoder(const Manifest& manifest) {
-  return std::make_shared<const MessageDecoder>(LOCKSTEP_TRY(MessageDecoder::from_schema(manifest.encode())));
-}
-
-}  // namespace
 
 Result<DataDirectory> DataDirectory::open(Disk& disk, const std::string& path) {
   LOCKSTEP_TRY(require_journal(disk, path));
   auto all = LOCKSTEP_TRY(read_releases(disk, path));
   Manifest stored = LOCKSTEP_TRY(read_manifest(disk, path, all.back().genesis));
   DataDirectory directory(disk, path, std::move(stored));
-  directory.decoder_ = LOCKSTEP_TRY(shared_decoder(directory.manifest_));
+  directory.decoder_ = LOCKSTEP_TRY(attach_decoder(directory.manifest_));
   // Find the end last, so that the hashes and snapshots of a running node are not ahead of it.
   LOCKSTEP_TRY(directory.find_last_hashes());
   LOCKSTEP_TRY(directory.find_first());
@@ -72,7 +65,7 @@ Result<DataDirectory> DataDirectory::only(const Release& one, const std::string&
   view.release_ = one;
   view.start_file_ = start_file;
   view.manifest_ = LOCKSTEP_TRY(read_manifest(*disk_, path_, one.genesis));
-  view.decoder_ = LOCKSTEP_TRY(shared_decoder(view.manifest_));
+  view.decoder_ = LOCKSTEP_TRY(attach_decoder(view.manifest_));
   std::erase_if(view.snapshots_,
                 [&](const Position& at) { return at.batch < one.first_batch() || at.batch > one.last_batch(); });
   if (one.first_batch() > first_.batch) {

@@ -39,8 +39,8 @@ struct FieldChange {
 };
 
 struct EffectRecord {
-  std::string kind;    ///< "reply", "send", "call", "answer", or "failure" for the report of a trap.
-  std::string target;  ///< An actor, or empty for the client.
+  std::string kind;    ///< "reply", "send", "call", "answer", "publish", or "failure" for the report of a trap.
+  std::string target;  ///< An actor, an event such as `feed[17]`, or empty for the client.
   DecodedMessage message;
 
   [[nodiscard]] std::string text() const;

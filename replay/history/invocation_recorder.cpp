@@ -63,6 +63,9 @@ void InvocationRecorder::before(const Actor& actor, const Handler&, const Delive
   actor_ = &actor;
   writes_.clear();
   record_.created = actor.arena->image().size() == sizeof(ArenaHeader);
+  last_events_.clear();
+  for (const StreamType& stream : actor.type->streams)
+    last_events_.push_back(record_.created ? 0 : stream.log_in(actor.root()).stored().last);
   if (detail_ != RecordDetail::full || record_.created || tracked_.contains(actor.address)) return;
   tracked_[actor.address].tracker.follow(current_state(), {actor.arena->image()});
 }
@@ -93,6 +96,7 @@ void InvocationRecorder::settled() {
     record_.timers_cancelled.clear();
   }
   track_changes();
+  if (record_.trap == TrapKind::none && detail_ == RecordDetail::full) track_events();
   actor_ = nullptr;
 }
 
@@ -107,6 +111,23 @@ void InvocationRecorder::track_changes() {
   // Drop the copy once keeping it current has cost about as much as making a new one.
   if (record_.stopped || (tracked.unrecorded + 1) * small_image_bytes >= image.bytes.size())
     tracked_.erase(record_.address);
+}
+
+/// Lists the published events as effects instead of as field changes.
+void InvocationRecorder::track_events() {
+  const CurrentArena current(*actor_->arena);
+  auto last = last_events_.begin();
+  for (const StreamType& stream : actor_->type->streams) {
+    std::erase_if(record_.changes, [&](const FieldChange& change) {
+      const std::string field = change.path.substr(0, change.path.find('['));
+      return change.after && field.ends_with(stream.name) && current_state()[field].type().kind.contains("stream");
+    });
+    stream.log_in(actor_->root()).for_each(*last++, [&](std::uint64_t number, const detail::StoredEvent& event) {
+      record_.effects.push_back({"publish", fmt::format("{}[{}]", stream.name, number),
+                                 decode_message(replayer_.directory(), event.message_type, event.message())});
+      return true;
+    });
+  }
 }
 
 void InvocationRecorder::track_timers() {

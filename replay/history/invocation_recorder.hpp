@@ -56,6 +56,7 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   [[nodiscard]] TimerRecord describe_timer(const TimerSlot& slot) const;
   void track_changes();
   void track_timers();
+  void track_events();
 
   Replayer& replayer_;
   Select select_;
@@ -68,6 +69,7 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   RecordDetail detail_ = RecordDetail::none;
   ActorHost* host_ = nullptr;
   const Actor* actor_ = nullptr;
+  std::vector<std::uint64_t> last_events_;  // The last event number of each stream, before the invocation.
   std::vector<WrittenRange> writes_;
 };
 

@@ -52,6 +52,8 @@ void TouchedDiff::compare_values(const StateView& left, const StateView& right) 
     if (before.bytes() != after.bytes()) report_difference(left, right);
   } else if (before.is_map()) {
     compare_maps(left, right);
+  } else if (before.kind() == Reader::Kind::stream) {
+    compare_streams(before, after);
   } else if (before.kind() == Reader::Kind::structure || before.kind() == Reader::Kind::optional) {
     for (std::uint64_t i = 0; i < std::max(before.size(), after.size()); ++i)
       compare_entries(before.at(i), after.at(i));
@@ -101,6 +103,17 @@ void TouchedDiff::compare_slots(const Reader& left, const Reader& right) {
   sort_unique(indexes);
   for (const std::int64_t index : indexes)
     compare_entries(left.at(static_cast<std::uint64_t>(index)), right.at(static_cast<std::uint64_t>(index - shift)));
+}
+
+/// Reports published and released events, but not those that a full Stream dropped.
+void TouchedDiff::compare_streams(const Reader& left, const Reader& right) {
+  const detail::StoredStream before = left.stream();
+  const detail::StoredStream after = right.stream();
+  if (left.type().kind.starts_with("held"))
+    for (std::uint64_t number = before.dropped; number < std::min(after.dropped, before.last);)
+      compare_entries(left.at(++number), std::nullopt);
+  for (std::uint64_t number = std::max(before.last, after.dropped); number < after.last;)
+    compare_entries(std::nullopt, right.at(++number));
 }
 
 void TouchedDiff::compare_maps(const StateView& left, const StateView& right) {

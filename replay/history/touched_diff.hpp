@@ -38,6 +38,7 @@ class TouchedDiff {
   void compare_values(const StateView& left, const StateView& right);
   void compare_entries(const std::optional<StateEntry>& left, const std::optional<StateEntry>& right);
   void compare_slots(const Reader& left, const Reader& right);
+  void compare_streams(const Reader& left, const Reader& right);
   void compare_maps(const StateView& left, const StateView& right);
   void merge(std::vector<StateEntry> lefts, std::vector<StateEntry> rights);
   void report_difference(const std::optional<StateView>& left, const std::optional<StateView>& right) const;

@@ -14,7 +14,8 @@ namespace {
 
 class SnapshotState final : public StateSource {
  public:
-  SnapshotState(Disk& disk, OwnedFile file, SnapshotReader reader, Manifest stored, MessageDecoder messages)
+  SnapshotState(Disk& disk, OwnedFile file, SnapshotReader reader, Manifest stored,
+                std::shared_ptr<const MessageDecoder> messages)
       : disk_(disk),
         file_(std::move(file)),
         reader_(std::move(reader)),
@@ -26,7 +27,7 @@ class SnapshotState final : public StateSource {
   }
 
   const Manifest& manifest() const override { return manifest_; }
-  const MessageDecoder& decoder() const override { return decoder_; }
+  const MessageDecoder& decoder() const override { return *decoder_; }
   Position position() const override { return Position::after(position_of(reader_.header())); }
   Checkpoint hashes() const override { return checkpoint_of(reader_.header()); }
 
@@ -64,7 +65,7 @@ class SnapshotState final : public StateSource {
   OwnedFile file_;
   SnapshotReader reader_;
   Manifest manifest_;
-  MessageDecoder decoder_;
+  std::shared_ptr<const MessageDecoder> decoder_;
   std::vector<const SnapshotArena*> arenas_;  // Sorted by owner.
   std::vector<std::byte> image_;
 };
@@ -76,7 +77,7 @@ Result<std::unique_ptr<StateSource>> open_snapshot_state(Disk& disk, const std::
   auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
   auto manifest = Manifest::decode(reader.manifest());
   if (!manifest) return fail(ErrorCode::incompatible, fmt::format("{}: {}", path, manifest.error()));
-  auto decoder = LOCKSTEP_TRY(MessageDecoder::from_schema(reader.manifest()));
+  auto decoder = LOCKSTEP_TRY(attach_decoder(*manifest));
   return std::make_unique<SnapshotState>(disk, std::move(file), std::move(reader), std::move(*manifest),
                                          std::move(decoder));
 }

@@ -107,7 +107,8 @@ class TreeBuilder {
 
   void add(InvocationRecord&& record) {
     CausalTree& tree = *parent_.tree;
-    for (const EffectRecord& effect : record.effects) tree.pending += effect.target.empty() ? 0U : 1U;
+    for (const EffectRecord& effect : record.effects)
+      tree.pending += effect.target.empty() || effect.kind == "publish" ? 0U : 1U;
     const bool is_outcome = record.kind == InvocationKind::answered || record.kind == InvocationKind::failed;
     if (is_outcome && record.trap != TrapKind::none) ++tree.pending;  // The outcome will be retried.
     places_[record.id] = {&tree, tree.invocations.size()};

@@ -57,6 +57,9 @@ std::optional<StateEntry> ValueLocator::take_step(const StateView& view, const P
   }
   if (reader.is_map()) {
     watch_entry(view.type(), step.key, entry);
+  } else if (reader.kind() == Kind::stream) {
+    require_unchanged(view.offset() + offsetof(detail::StoredStream, dropped));
+    require_unchanged(view.offset() + offsetof(detail::StoredStream, last));
   } else {
     const std::uint64_t length_at = view.offset() + length_field(reader.kind());
     const bool has_slot = step.index < word_at(image, length_at);

@@ -20,6 +20,13 @@ ActorCalls calls_of(const Actor& actor) {
   return {*actor.arena, actor.header()};
 }
 
+[[gnu::noinline]] void require_stoppable(const Actor& actor) {
+  CallManager::require_none_open(calls_of(actor));
+  for (const StreamType& stream : actor.type->streams)
+    if (stream.is_held && stream.log_in(actor.root()).size() != 0)
+      detail::trap(TrapKind::held_events, "stop() requires that each HeldStream is empty");
+}
+
 }  // namespace
 
 ActorHost::ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index,
@@ -88,7 +95,9 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
   metrics_.of(*actor->type).messages_total.add();
   metrics_.update(*actor, use_before);
   if (delivery.role == MessageRole::retry) calls_.retry_committed();
+  if (stage_.has_events()) publishers_.note_change(hash);
   if (actor->header().stopped != 0) {
+    publishers_.note_change(hash);
     metrics_.remove(*actor);
     stopped_.push_back(delivery.target);
     shard.deselect();
@@ -178,7 +187,7 @@ void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind tra
       calls_.run(handler, delivery, calls_of(actor), actor.root(), cx);
     }
     actor.arena->check_outgrown();
-    if (header.stopped != 0) CallManager::require_none_open(calls_of(actor));
+    if (header.stopped != 0) require_stoppable(actor);
     // Once a request has caused too many messages, each handler may send only one more, plus its answer to a call.
     if (delivery.is_runaway && stage_.count_sends() > (delivery.role == MessageRole::call ? 2U : 1U))
       detail::trap(TrapKind::message_flood, "cascade_bytes", genesis_.cascade_bytes);
@@ -205,6 +214,13 @@ std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& h
     stage_.replace_by_trap(header_of(query), trap);
   }
   return stage_.staged();
+}
+
+TrapKind ActorHost::inspect(const Actor& actor, const Handler& handler, const Delivery& query) {
+  stage_.begin();
+  const TrapKind trap = run_query(actor, handler, query);
+  if (trap != TrapKind::none) traps_.report({query.target, query.message_type, query.cause_seq}, trap, nullptr);
+  return trap;
 }
 
 TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const Delivery& query) {

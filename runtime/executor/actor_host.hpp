@@ -25,6 +25,7 @@
 #include "runtime/executor/delivery.hpp"
 #include "runtime/executor/invocation_monitor.hpp"
 #include "runtime/executor/invocation_observer.hpp"
+#include "runtime/executor/publisher_watch.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/executor/timer_index.hpp"
 #include "runtime/executor/trap_reporter.hpp"
@@ -50,6 +51,10 @@ class ActorHost {
 
   /// Runs a read-only query on the current state. Returns its replies, or one trap effect if the handler failed.
   [[nodiscard]] std::span<const std::byte> reply(const Delivery& query, const Home& home);
+
+  /// Runs a query handler that is not in the application's table, and reports its trap. Discards its replies.
+  [[nodiscard]] TrapKind inspect(const Actor& actor, const Handler& handler, const Delivery& query);
+  [[nodiscard]] PublisherWatch& publishers() { return publishers_; }
 
   /// Starts collecting output that no handler produced, such as session events. end_own_effects() adds that output to
   /// the shard's effects hash and returns it.
@@ -136,6 +141,7 @@ class ActorHost {
   TrapReporter traps_{application_};
   CallManager calls_{application_};
   ActorMetrics metrics_{application_.actors()};
+  PublisherWatch publishers_;
 };
 
 }  // namespace lockstep

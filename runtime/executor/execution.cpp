@@ -65,7 +65,8 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
   if (options.executors > 1 && application.has_sends())
     message_rings_.emplace(options.executors, message_ring_bytes, genesis.message_bytes);
   for (std::uint32_t i = 0; i < options.executors * options.perimeters; ++i) {
-    replies_.push_back(std::make_unique<ByteRing>(reply_ring_bytes, effect_bytes(genesis.message_bytes)));
+    replies_.push_back(
+        std::make_unique<ByteRing>(reply_ring_bytes, effect_bytes(genesis.message_bytes) + sizeof(StreamPage)));
     queries_.push_back(std::make_unique<ByteRing>(query_ring_bytes, options.max_batch_bytes));
   }
   for (std::uint32_t i = 0; i < options.executors; ++i) {

@@ -322,6 +322,12 @@ int Executor::serve_queries() {
       const std::span<const std::byte> frame = ring->peek();
       if (frame.empty()) break;
       const auto& query = frame_at<QueryFrame>(frame);
+      if (query.message_type == stream_read_type) [[unlikely]] {
+        streams_.add(frame);
+        ring->release();
+        ++replied;
+        continue;
+      }
       const Address target{query.actor_type, 0, query.key};
       const auto effects = host_.reply({.target = target,
                                         .message_type = query.message_type,
@@ -344,6 +350,13 @@ int Executor::serve_queries() {
   }
   router_.publish();
   return replied;
+}
+
+int Executor::serve_streams(std::int64_t now_ns) {
+  if (!streams_.has_reads()) return 0;
+  streams_.expire(now_ns);
+  if (phase_ != Phase::idle || queries_.load() != Queries::served) return 0;
+  return streams_.serve({batch_.index, executed_seq_, executed_ns_});
 }
 
 int Executor::capture() {

@@ -34,6 +34,7 @@
 #include "runtime/executor/invocation_monitor.hpp"
 #include "runtime/executor/session_manager.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
+#include "runtime/executor/stream_server.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
@@ -84,6 +85,9 @@ class Executor {
 
   /// Runs pending queries and returns their count. Does nothing during a batch.
   int serve_queries();
+  /// Answers some of the stream reads that serve_queries() has queued, and returns their count. `now_ns` is monotonic.
+  int serve_streams(std::int64_t now_ns);
+  [[nodiscard]] const StreamServer& streams() const { return streams_; }
   /// Leaves queries in their rings while `hold` is true. Thread-safe.
   void hold_queries(bool hold) { queries_.store(hold ? Queries::stopping : Queries::served); }
   /// Returns true once the executor has seen hold_queries(true), so that no query is running. Thread-safe.
@@ -167,6 +171,7 @@ class Executor {
   SessionManager session_manager_;
   Backlog backlog_;
   EffectRouter router_;
+  StreamServer streams_{host_, options_.replies};
 
   // State of the current batch.
   Phase phase_ = Phase::idle;

@@ -11,6 +11,7 @@ namespace lockstep {
 int ExecutorAgent::do_work(const Now& now) {
   if (EvidenceRecorder* const recorder = executor_.host().recorder()) recorder->poll();
   int done = executor_.serve_queries();
+  done += executor_.serve_streams(now.steady_ns);
   const std::uint64_t committed = pool_.committed().read();
   done += executor_.capture();  // After reading `committed`, so that a forced snapshot starts before any later batch.
   for (int batches = 0; batches < batches_per_poll && executed_ < committed; ++batches) {
@@ -25,7 +26,7 @@ int ExecutorAgent::do_work(const Now& now) {
       return done + (executor_.progress() != before ? 1 : 0);
     }
     pool_.executed(index_).publish(++executed_);
-    ++done;
+    done += 1 + executor_.serve_streams(now.steady_ns);
   }
   if (done == 0 && now.steady_ns >= next_hash_ns_ && wants_idle_hash()) record_idle_hashes(now.steady_ns);
   return done;

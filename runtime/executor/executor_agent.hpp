@@ -4,6 +4,7 @@
 /// Feeds committed batches to an executor and serves queries between them. Advances the `executed` cursor after each
 /// batch so that its buffer can be reused. Single-threaded.
 
+#include <algorithm>
 #include <cstdint>
 
 #include "runtime/core/agent.hpp"
@@ -20,7 +21,9 @@ class ExecutorAgent final : public Agent {
 
   [[nodiscard]] std::string_view name() const override { return "executor"; }
   int do_work(const Now& now) override;
-  [[nodiscard]] std::int64_t deadline_ns() const override { return wants_idle_hash() ? next_hash_ns_ : INT64_MAX; }
+  [[nodiscard]] std::int64_t deadline_ns() const override {
+    return std::min(wants_idle_hash() ? next_hash_ns_ : INT64_MAX, executor_.streams().deadline_ns());
+  }
   /// Makes the agent record its shards' hashes in `hashes` when it is idle. Call before its thread starts.
   void hash_when_idle(IdleHashes& hashes) { idle_hashes_ = &hashes; }
   /// Returns the number of batches that had to wait for a snapshot. Thread-safe.

@@ -42,6 +42,10 @@ std::string_view rejection_text(wire::WireError error) {
       return "the actor key is outside the range that the actor type declares in Keys";
     case wire::WireError::unauthenticated:
       return "authentication failed; present a token or client certificate that is in the node's credentials file";
+    case wire::WireError::unknown_stream:
+      return "the actor type has no public stream of this name; check its PublicStreams list";
+    case wire::WireError::forbidden:
+      return "the actor's may_read() does not allow this client to read the stream";
     case wire::WireError::too_large:
       return "the message is larger than the node accepts";
     case wire::WireError::verification_failed:

@@ -54,6 +54,9 @@ struct PerimeterMetrics {
   Counter queries_total;
   Counter session_records_total;  ///< Session open, resume and close records submitted.
   Counter replies_total;
+  Counter subscriptions;
+  Counter stream_events_total;
+  Counter stream_gaps_total;
   Counter outstanding_total;                     ///< Requests still in flight at the shutdown deadline.
   Counter orphans_total;                         ///< Replies dropped because the connection had closed.
   Counter holds_total;                           ///< Times a connection was paused by backpressure.

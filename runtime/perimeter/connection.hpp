@@ -64,6 +64,7 @@ struct Connection {
   std::uint32_t capabilities = 0;                ///< Feature flags agreed in the native protocol's handshake.
   std::uint32_t in_flight = 0;                   ///< Requests, queries and session records awaiting a reply.
   std::uint32_t allowance = 0;                   ///< The current limit on `in_flight`.
+  std::uint32_t subscriptions = 0;               ///< Stream subscriptions, which `in_flight` does not count.
   CodecKind codec = CodecKind::native;
   Hold hold = Hold::none;
   bool handshake_done = false;   ///< The client has sent the native protocol's hello frame.

@@ -163,6 +163,20 @@ Admission Intake::query(const InboundMessage& message, bool stale) {
   return Admission::accepted;
 }
 
+bool Intake::read_stream(std::uint64_t route, std::uint64_t id, const Address& actor, const StreamRead& read) {
+  const std::span<std::byte> frame = ring_to(actor.type, actor.key).claim(sizeof(QueryFrame) + sizeof read);
+  if (frame.empty()) return false;
+  const QueryFrame header{.route = route,
+                          .request = id,
+                          .key = actor.key,
+                          .actor_type = actor.type,
+                          .message_type = stream_read_type,
+                          .length = sizeof read};
+  std::memcpy(frame.data(), &header, sizeof header);
+  std::memcpy(frame.data() + sizeof header, &read, sizeof read);
+  return true;
+}
+
 int Intake::release_queries() {
   if (waiting_ == nullptr) return 0;
   int released = 0;

@@ -19,6 +19,7 @@
 #include "lockstep/address.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/core/leadership.hpp"
+#include "runtime/core/stream_frames.hpp"
 #include "runtime/ring/byte_ring.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
@@ -76,6 +77,8 @@ class Intake {
   [[nodiscard]] Admission submit(const InboundMessage& message, std::int64_t arrival_ns);
   /// Submits a query. If `stale` is set, any member may serve it from its local state.
   [[nodiscard]] Admission query(const InboundMessage& message, bool stale = false);
+  /// Sends a read to the actor's executor. Returns false if its ring is full.
+  [[nodiscard]] bool read_stream(std::uint64_t route, std::uint64_t id, const Address& actor, const StreamRead& read);
   /// Forwards queries whose ReadIndex round has completed and returns their count. Call once per poll.
   int release_queries();
   /// Drops all waiting queries. Their clients retry on another member.

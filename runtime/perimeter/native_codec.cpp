@@ -64,6 +64,11 @@ bool NativeCodec::is_valid(const Connection& connection, const FrameHeader& head
              header.ack_distance == 0;
     case FrameKind::goodbye:
       return connection.handshake_done && header.flags == 0 && header.ack_distance == 0 && header.request == 0;
+    case FrameKind::subscribe:
+    case FrameKind::credit:
+    case FrameKind::unsubscribe:
+      return connection.handshake_done && header.flags == 0 && header.ack_distance == 0 && header.request != 0;
+    case FrameKind::stream_item:
     case FrameKind::hello_ok:
     case FrameKind::reply:
     case FrameKind::error:
@@ -83,6 +88,8 @@ Consumed::Then NativeCodec::take(Connection& connection, const FrameHeader& head
   if (header.kind == FrameKind::hello) return take_hello(connection, payload, arrival_ns);
   if (connection.opening) return Then::wait_replies;
   if (header.kind == FrameKind::goodbye) return take_goodbye(connection, arrival_ns);
+  if (header.kind >= FrameKind::subscribe && header.kind <= FrameKind::unsubscribe) [[unlikely]]
+    return take_stream_frame(connection, header, payload);
   if (connection.in_flight >= connection.allowance) return Then::wait_replies;
   return take_message(connection, header, payload, arrival_ns);
 }
@@ -218,6 +225,50 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
   return Then::more;
 }
 
+Consumed::Then NativeCodec::take_stream_frame(Connection& connection, const FrameHeader& header,
+                                              std::span<const std::byte> payload) {
+  if (header.kind == FrameKind::unsubscribe) {
+    subscriptions_.close(connection, header.request);
+    return Then::more;
+  }
+  if (wire::Credit credit; header.kind == FrameKind::credit) {
+    if (payload.size() < sizeof credit) return end(connection, 0, WireError::malformed);
+    std::memcpy(&credit, payload.data(), sizeof credit);
+    subscriptions_.add_credit(connection, header.request, credit.bytes);
+    return Then::more;
+  }
+  wire::Subscribe subscribe;
+  if (payload.size() < sizeof subscribe) return end(connection, 0, WireError::malformed);
+  std::memcpy(&subscribe, payload.data(), sizeof subscribe);
+  if (subscribe.start > StreamStart::end) return end(connection, 0, WireError::malformed);
+  const Subscriptions::Request request{.id = header.request,
+                                       .actor = {header.actor_type, 0, header.key},
+                                       .stream = header.message_type,
+                                       .start = subscribe.start,
+                                       .position = subscribe.position,
+                                       .principal = connection.principal,
+                                       .credit_bytes = subscribe.credit_bytes};
+  const auto refusal = subscriptions_.open(connection, request, *this);
+  return refusal && write_end(connection, header.request, *refusal) ? Then::close : Then::more;
+}
+
+void NativeCodec::write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,
+                             std::uint32_t message_type, std::span<const std::byte> message) {
+  std::string& output = outbox_.open(connection);
+  append(output, FrameHeader{.length = static_cast<std::uint32_t>(sizeof item + message.size()),
+                             .kind = FrameKind::stream_item,
+                             .request = id,
+                             .message_type = message_type});
+  append(output, item);
+  append(output, message);
+}
+
+bool NativeCodec::write_end(Connection& connection, std::uint64_t id, const wire::ErrorBody& error) {
+  write_error(connection, id, error.code, error.detail);
+  return error.code == WireError::not_leader || error.code == WireError::malformed ||
+         error.code == WireError::too_large;
+}
+
 bool NativeCodec::send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload) {
   switch (reply.outcome) {
     case Outcome::session:
@@ -233,6 +284,7 @@ bool NativeCodec::send_reply(Connection& connection, const ReplyFrame& reply, st
       return false;
     case Outcome::reply:
     case Outcome::no_reply:
+    case Outcome::stream_page:
       break;
   }
   FrameHeader header;

@@ -16,19 +16,21 @@
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/intake.hpp"
 #include "runtime/perimeter/outbox.hpp"
+#include "runtime/perimeter/subscriptions.hpp"
 
 namespace lockstep {
 
-class NativeCodec {
+class NativeCodec final : private StreamSink {
  public:
   /// Generates session secrets, which must be unpredictable.
   using DrawSecret = std::uint64_t (*)();
 
-  NativeCodec(Authenticator& authenticator, Intake& intake, Outbox& outbox, PerimeterMetrics& metrics,
-              const CodecLimits& limits, std::uint64_t schema_id, DrawSecret draw_secret)
+  NativeCodec(Authenticator& authenticator, Intake& intake, Outbox& outbox, Subscriptions& subscriptions,
+              PerimeterMetrics& metrics, const CodecLimits& limits, std::uint64_t schema_id, DrawSecret draw_secret)
       : authenticator_(authenticator),
         intake_(intake),
         outbox_(outbox),
+        subscriptions_(subscriptions),
         metrics_(metrics),
         limits_(limits),
         schema_id_(schema_id),
@@ -58,6 +60,11 @@ class NativeCodec {
   void send_handshake(Connection& connection);
   [[nodiscard]] Then take_message(Connection& connection, const wire::FrameHeader& header,
                                   std::span<const std::byte> payload, std::int64_t arrival_ns);
+  [[nodiscard]] Then take_stream_frame(Connection& connection, const wire::FrameHeader& header,
+                                       std::span<const std::byte> payload);
+  void write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item, std::uint32_t message_type,
+                  std::span<const std::byte> message) override;
+  bool write_end(Connection& connection, std::uint64_t id, const wire::ErrorBody& error) override;
   [[nodiscard]] bool is_valid(const Connection& connection, const wire::FrameHeader& header) const;
   [[nodiscard]] std::uint32_t max_length(wire::FrameKind kind) const;
   Then end(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail = 0);
@@ -67,6 +74,7 @@ class NativeCodec {
   Authenticator& authenticator_;
   Intake& intake_;
   Outbox& outbox_;
+  Subscriptions& subscriptions_;
   PerimeterMetrics& metrics_;
   CodecLimits limits_;
   std::uint64_t schema_id_;

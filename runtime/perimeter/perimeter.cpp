@@ -39,7 +39,8 @@ Perimeter::Perimeter(io::Network& network, const Application& application, Intak
       shares_(connections_, options.shares),
       intake_(application, std::move(routes), options.max_payload_bytes),
       outbox_(network_, options.max_output_bytes, options.frame_timeout_ns),
-      native_(authenticator_, intake_, outbox_, metrics_, options.codec, options.schema_id,
+      subscriptions_(application, intake_, metrics_),
+      native_(authenticator_, intake_, outbox_, subscriptions_, metrics_, options.codec, options.schema_id,
               options.draw_secret != nullptr ? options.draw_secret : random_secret),
       frames_(options.frame_timeout_ns),
       was_leader_(intake_.may_sequence()) {
@@ -74,6 +75,7 @@ void Perimeter::inherit(std::vector<KeptConnection> connections, std::int64_t le
 int Perimeter::do_work(const Now& now) {
   now_ = now;
   if (resp_) resp_->begin_poll();
+  subscriptions_.begin_poll(now.steady_ns);
   int done = drain_replies();
   follow_leadership();
   intake_.follow_pause();
@@ -83,6 +85,7 @@ int Perimeter::do_work(const Now& now) {
   done += intake_.release_queries();
   done += retry_held();
   done += take_events();
+  done += subscriptions_.send_reads();
   intake_.flush();
   close_timed_out();
   step_stop();
@@ -115,6 +118,11 @@ void Perimeter::deliver(std::span<const std::byte> frame) {
   ReplyFrame reply;
   std::memcpy(&reply, frame.data(), sizeof reply);
   Connection* const connection = connections_.find_session(reply.route);
+  if (reply.outcome == Outcome::stream_page) [[unlikely]] {
+    if (subscriptions_.deliver(reply, frame.subspan(sizeof reply))) end(*connection);
+    if (connection != nullptr) limit_memory(*connection);
+    return;
+  }
   if (connection == nullptr || connection->closing) {
     metrics_.orphans_total.add();
     shares_.note_orphan(now_.steady_ns);
@@ -170,6 +178,7 @@ int Perimeter::take_events() {
         break;
       case io::NetworkEventKind::sent:
         outbox_.sent(*connection);
+        if (connection->subscriptions != 0) subscriptions_.resume(*connection);
         limit_memory(*connection);
         break;
       case io::NetworkEventKind::closed:
@@ -341,6 +350,7 @@ void Perimeter::retire(Connection& connection) {
   connection.resp.reset();
   frames_.stop(connection);
   outbox_.discard(connection);
+  subscriptions_.close_all(connection);
   shares_.remove(connection, now_.steady_ns);
   in_flight_ -= std::exchange(connection.in_flight, 0U);
 }

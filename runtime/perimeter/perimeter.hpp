@@ -38,6 +38,7 @@
 #include "runtime/perimeter/native_codec.hpp"
 #include "runtime/perimeter/outbox.hpp"
 #include "runtime/perimeter/resp_codec.hpp"
+#include "runtime/perimeter/subscriptions.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
@@ -125,6 +126,7 @@ class Perimeter final : public Agent {
   ClientShares shares_;
   Intake intake_;
   Outbox outbox_;
+  Subscriptions subscriptions_;
   NativeCodec native_;
   std::optional<RespCodec> resp_;
   std::vector<CodecKind> listeners_;

@@ -320,6 +320,7 @@ void RespCodec::render(const RespSession::Pending& slot, const ReplyFrame& reply
     case Outcome::no_reply:
     case Outcome::rejected:  // Never occurs for RESP clients, whose requests are not deduplicated.
     case Outcome::session:
+    case Outcome::stream_page:
       out.simple("OK");
       break;
   }

@@ -89,6 +89,14 @@ class ByteRing {
   /// Returns the bytes in use, including headers and padding. May still count space that the consumer recently freed.
   [[nodiscard]] std::size_t used_bytes() const { return capacity_bytes() - producer_.available(); }
 
+  /// Returns the position after the last claimed frame.
+  [[nodiscard]] std::uint64_t claimed_position() const { return producer_.next; }
+  /// Returns true once the consumer has freed all frames before `position`.
+  [[nodiscard]] bool is_consumed(std::uint64_t position) {
+    producer_.load(head_, capacity_bytes());
+    return producer_.limit - capacity_bytes() >= position;
+  }
+
   // Methods for the consumer thread.
 
   /// Returns the oldest frame without removing it. If the ring is empty, calls flush() and returns an empty span.

@@ -41,6 +41,9 @@ void add_perimeter_samples(AdminApi::Perimeters perimeters, std::vector<Sample>&
   add(Kind::gauge, "lockstep_client_memory_bytes", "Size of the buffers of all clients.", &M::memory_bytes);
   add(Kind::counter, "lockstep_received_bytes_total", "Bytes received from clients.", &M::received_bytes_total);
   add(Kind::counter, "lockstep_sent_bytes_total", "Bytes sent to clients.", &M::sent_bytes_total);
+  add(Kind::gauge, "lockstep_subscriptions", "Open stream subscriptions.", &M::subscriptions);
+  add(Kind::counter, "lockstep_stream_events_sent_total", "Events sent to subscribers.", &M::stream_events_total);
+  add(Kind::counter, "lockstep_stream_gaps_total", "Times that a subscriber missed events.", &M::stream_gaps_total);
   add(Kind::counter, "lockstep_requests_total", "Requests sequenced.", &M::requests_total);
   add(Kind::counter, "lockstep_queries_total", "Queries accepted.", &M::queries_total);
   add(Kind::counter, "lockstep_session_records_total", "Session open, resume and close records sequenced.",

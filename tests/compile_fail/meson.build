@@ -35,6 +35,8 @@ compile_fail_cases = [
   ['not_accepted', 'does not list this message in Accepts, so clients cannot send it', with_messages],
   ['creates_unlisted', 'Creates must list one or more messages from Accepts or Receives', with_messages],
   ['call_without_failed', 'a Call needs a handler for each outcome; .* `void failed', with_messages],
+  ['may_read_not_const', 'may_read.. would never be called; declare it as public', with_messages],
+  ['unknown_public_stream', 'PublicStreams lists .* not a stream field', with_messages],
   ['no_name', 'actor type has no name; add `static constexpr auto name', with_messages],
 ]
 

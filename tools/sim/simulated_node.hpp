@@ -28,7 +28,7 @@ class SimulatedNode {
   /// Returns the startup error, or an empty string on success.
   [[nodiscard]] const std::string& rejection() const { return rejection_; }
   [[nodiscard]] const NodeConfig& config() const { return config_; }
-  [[nodiscard]] Node& node() { return *node_; }
+  [[nodiscard]] lockstep::Node& node() { return *node_; }
   [[nodiscard]] FakeNetwork& network() { return network_; }
   [[nodiscard]] MemoryDisk& disk() { return disk_; }
 
@@ -36,7 +36,7 @@ class SimulatedNode {
   NodeConfig config_;
   FakeNetwork network_;
   MemoryDisk disk_;
-  std::unique_ptr<Node> node_;
+  std::unique_ptr<lockstep::Node> node_;
   std::string rejection_;
 };
 

@@ -16,6 +16,7 @@
 #include "lockstep/context.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/persistent.hpp"
+#include "lockstep/detail/stream_type.hpp"
 #include "lockstep/query.hpp"
 #include "lockstep/receives.hpp"
 #include "lockstep/state_descriptor.hpp"
@@ -65,12 +66,18 @@ struct ActorType {
   std::span<const Handler> handlers;
   std::span<const std::uint32_t> sends;  ///< Ids of the message types that this actor type may send.
   std::span<const CallType> calls;
+  std::span<const StreamType> streams;
 
   [[nodiscard]] StateDescriptor describe() const { return StateDescriptor(table().types()); }
   /// Returns null if the message is not listed in Calls.
   [[nodiscard]] const CallType* find_call(std::uint32_t request_type) const {
     const auto found = std::ranges::find(calls, request_type, &CallType::request_type);
     return found == calls.end() ? nullptr : &*found;
+  }
+  /// Returns the stream whose name has this name_id(), or null.
+  [[nodiscard]] const StreamType* find_stream(std::uint32_t stream_id) const {
+    const auto found = std::ranges::find(streams, stream_id, &StreamType::id);
+    return found == streams.end() ? nullptr : &*found;
   }
 };
 
@@ -242,7 +249,10 @@ consteval ActorType make_actor_type() {
     result.root_bytes = static_cast<std::uint32_t>(sizeof(A));
     result.name = A::name;
     result.arena_bytes = arena_bytes_of<A>();
-    if constexpr (check_state<A>()) result.table = state_table<A>;
+    if constexpr (check_state<A>()) {
+      result.table = state_table<A>;
+      result.streams = StreamTable<A, arena_bytes_of<A>()>::value;
+    }
     result.construct = construct<A>;
     if constexpr (Starts<A>) result.start = start<A>;
     result.handlers = HandlerTable<A, AcceptsOf<A>, ReceivesOf<A>>::value;

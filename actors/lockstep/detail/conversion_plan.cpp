@@ -15,13 +15,6 @@ bool is_retired(const TypeCode* owner, std::string_view name) {
   return owner != nullptr && std::ranges::count(owner->retires, name) != 0;
 }
 
-std::string_view name_after_renames(const TypeCode* owner, std::string_view name) {
-  for (std::size_t i = 0; owner != nullptr && i < owner->renames.size(); i += 2) {
-    if (owner->renames[i] == name) return owner->renames[i + 1];
-  }
-  return name;
-}
-
 std::string hook_advice(std::uint32_t from) {
   return fmt::format("use From<{}> and `.release = {}` to run the hook in this upgrade", from, from + 1);
 }
@@ -30,8 +23,9 @@ std::string hook_advice(std::uint32_t from) {
 std::optional<ConversionStep> container_step(std::string_view kind) {
   using enum Conversion::Step;
   static constexpr std::pair<std::string_view, ConversionStep> steps[] = {
-      {"string/1", string}, {"array", array}, {"optional/1", optional}, {"vector/1", vector},
-      {"ring/2", ring},     {"pool/1", pool}, {"map/2", map},           {"hash_map/2", map}};
+      {"string/1", string}, {"array", array},         {"optional/1", optional}, {"vector/1", vector},
+      {"ring/2", ring},     {"pool/1", pool},         {"map/2", map},           {"hash_map/2", map},
+      {"stream/1", stream}, {"held_stream/1", stream}};
   for (const auto& [name, step] : steps) {
     if (name == kind) return step;
   }
@@ -96,6 +90,13 @@ bool is_plain_copy(const Conversion& whole) {
 
 }  // namespace
 
+std::string_view name_after_renames(const TypeCode* owner, std::string_view name) {
+  for (std::size_t i = 0; owner != nullptr && i < owner->renames.size(); i += 2) {
+    if (owner->renames[i] == name) return owner->renames[i + 1];
+  }
+  return name;
+}
+
 const Conversion& ConversionPlan::plan(const StateType& was, TargetType is, const std::string& path,
                                        const TypeCode* owner) {
   const bool is_struct = is->kind == "struct";
@@ -156,6 +157,7 @@ bool ConversionPlan::plan_container(Conversion& container, const std::string& pa
   const TargetType is = container.is;
   const auto old_step = container_step(was.kind);
   const auto step = container.step = *container_step(is->kind);
+  if (step == stream) return old_step == stream;
   if (step == optional && old_step != optional) {
     container.parts.push_back({&plan(was, is.part(0), path, owner)});
     return true;

@@ -22,8 +22,11 @@ struct TargetType {
   [[nodiscard]] TargetType part(std::size_t i) const { return {table, (*this)->parts[i].type}; }
 };
 
+/// Applies the Renames of the struct `owner`, which may be null.
+[[nodiscard]] std::string_view name_after_renames(const TypeCode* owner, std::string_view name);
+
 struct Conversion {
-  enum class Step { copy, integer, real, string, structure, array, optional, vector, ring, pool, map };
+  enum class Step { copy, integer, real, string, structure, array, optional, vector, ring, pool, map, stream };
   /// Converts a field, or the keys or elements of a container.
   struct Part {
     const Conversion* conversion = nullptr;

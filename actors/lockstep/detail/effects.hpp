@@ -124,6 +124,7 @@ class EffectStage {
   void begin() {
     used_bytes_ = 0;
     effects_ = 0;
+    has_events_ = false;
     timer_count_ = 0;
   }
 
@@ -160,6 +161,10 @@ class EffectStage {
     count_one();
     timers_[timer_count_++] = timer;
   }
+
+  /// Records that the handler published to a stream. The event itself is part of the actor's state.
+  void note_event() { has_events_ = true; }
+  [[nodiscard]] bool has_events() const { return has_events_; }
 
   /// Buffers a message that the executor itself generates. Handler limits do not apply, but it must fit in the buffer.
   void add_bytes(const EffectHeader& header, std::span<const std::byte> payload) {
@@ -231,6 +236,7 @@ class EffectStage {
   std::uint32_t used_bytes_ = 0;
   std::uint32_t effects_ = 0;
   std::uint32_t timer_count_ = 0;
+  bool has_events_ = false;
 };
 
 }  // namespace lockstep

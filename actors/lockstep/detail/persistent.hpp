@@ -83,6 +83,9 @@ enum class StateFault {
 
 namespace detail {
 
+template <class T>
+concept IsStream = Container<T> && requires { T::retention; };
+
 template <class T, class... Seen>
 inline constexpr bool is_one_of = (std::is_same_v<T, Seen> || ...);
 
@@ -300,6 +303,8 @@ consteval bool check_parts(TypeList<Parts...>, std::index_sequence<Index...>) {
 
 template <class Owner, std::size_t Index, class T, bool Floats, class... Seen>
 consteval bool check_part() {
+  static_assert(!IsStream<T> || !(Container<Seen> || ...),
+                "lockstep: a stream is inside a container; make it a field of the actor, or use one actor per stream");
   constexpr StateFault own = own_fault<T>();
   if constexpr (is_one_of<T, Seen...> || (own == StateFault::floating_point && Floats)) {
     return true;

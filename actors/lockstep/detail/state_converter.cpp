@@ -162,6 +162,7 @@ void StateConverter::convert_container(const Conversion& how, std::uint64_t at, 
   if (how.step == Conversion::Step::string) return reinterpret_cast<String*>(to)->assign(old.bytes());
   if (how.step == Conversion::Step::pool) return convert_pool(how, old, to);
   if (how.step == Conversion::Step::map) return convert_map(how, old, to);
+  if (how.step == Conversion::Step::stream) return convert_stream(how, old, to);
   convert_sequence(how, old, to);
 }
 
@@ -236,6 +237,20 @@ void StateConverter::convert_pool(const Conversion& how, const StateReader& old,
     }
   }
   std::memcpy(to, &pool, sizeof pool);
+}
+
+/// Keeps the numbers and times of the events, so that positions stay valid.
+void StateConverter::convert_stream(const Conversion& how, const StateReader& old, std::byte* to) {
+  const StreamRetention retention{static_cast<std::uint32_t>(how.is->parameter), how.is->kind.starts_with("held")};
+  auto& log = *::new (to) EventLog(old.stream().dropped, old.stream().dropped_time_ns);
+  old.for_each([&](const StateEntry& entry) {
+    const StateReader stored(entry.value, walk_);
+    const auto event = stored_header<StoredEvent>(stored);
+    log.append(event, reinterpret_cast<const std::byte*>(stored.bytes().data()) + sizeof event, retention);
+    return true;
+  });
+  if (how.was->kind.starts_with("held") && log.size() != old.size())
+    throw StateError("unreleased events would be dropped; raise the stream's capacity, or release them first");
 }
 
 void StateConverter::convert_map(const Conversion& how, const StateReader& old, std::byte* to) {

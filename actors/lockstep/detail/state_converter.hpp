@@ -40,6 +40,7 @@ class StateConverter {
   void convert_sequence(const Conversion& how, const StateReader& old, std::byte* to);
   void convert_pool(const Conversion& how, const StateReader& old, std::byte* to);
   void convert_map(const Conversion& how, const StateReader& old, std::byte* to);
+  void convert_stream(const Conversion& how, const StateReader& old, std::byte* to);
   void convert_element(const Conversion& how, std::uint64_t at, std::byte* to, std::uint64_t index);
 
   [[nodiscard]] StateView view(const Conversion& how, std::uint64_t at) const;

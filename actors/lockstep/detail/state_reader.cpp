@@ -36,11 +36,15 @@ std::string_view key_bytes(const StateView& key) {
 
 StateReader::Kind StateReader::kind_of(const StateType& type) {
   static constexpr std::pair<std::string_view, Kind> kinds[] = {
-      {"int", Kind::number},      {"uint", Kind::number},        {"struct", Kind::structure},
-      {"bool", Kind::number},     {"fixed", Kind::number},       {"float", Kind::number},
-      {"string/1", Kind::string}, {"array", Kind::array},        {"optional/1", Kind::optional},
-      {"vector/1", Kind::vector}, {"ring/2", Kind::ring},        {"pool/1", Kind::pool},
-      {"map/2", Kind::map},       {"hash_map/2", Kind::hash_map}};
+      {"int", Kind::number},          {"uint", Kind::number},
+      {"struct", Kind::structure},    {"bool", Kind::number},
+      {"fixed", Kind::number},        {"float", Kind::number},
+      {"string/1", Kind::string},     {"array", Kind::array},
+      {"optional/1", Kind::optional}, {"vector/1", Kind::vector},
+      {"ring/2", Kind::ring},         {"pool/1", Kind::pool},
+      {"map/2", Kind::map},           {"hash_map/2", Kind::hash_map},
+      {"stream/1", Kind::stream},     {"held_stream/1", Kind::stream},
+      {"event/1", Kind::event}};
   for (const auto& [name, kind] : kinds) {
     if (name == type.kind) return kind;
   }
@@ -127,6 +131,12 @@ void StateReader::visit_storage() const {
     visit_block(view_.offset_, capacity * part(0).bytes);
   } else if (kind_ == Kind::pool || kind_ == Kind::hash_map) {
     visit_segments();
+  } else if (kind_ == Kind::stream) {
+    const StoredStream log = stream();
+    require(size() == 0 || log.buffer_bytes < log.block_bytes, "the index is missing");
+    require(log.dropped <= log.last && size() <= log.buffer_bytes / StoredEvent::bytes_for(1),
+            "the size exceeds the capacity");
+    visit_block(view_.offset_, log.block_bytes);
   }
 }
 
@@ -145,6 +155,10 @@ std::uint64_t StateReader::storage() const {
 
 std::uint32_t StateReader::front() const {
   return kind_ == Kind::ring ? header<StoredRing>().head : 0;
+}
+
+StoredStream StateReader::stream() const {
+  return header<StoredStream>();
 }
 
 std::uint64_t StateReader::slots() const {
@@ -179,6 +193,7 @@ StateView StateReader::child(std::size_t index, std::uint64_t offset) const {
 }
 
 std::string_view StateReader::bytes() const {
+  if (kind_ == Kind::event) return read(view_.offset_, sizeof(StoredEvent) + header<StoredEvent>().length);
   if (kind_ != Kind::string) return read(view_.offset_, type_.bytes);
   const auto text = header<StoredString>();
   return read(text.size <= StoredString::inline_bytes ? view_.offset_ + sizeof text.size : follow(text.data),
@@ -188,8 +203,11 @@ std::string_view StateReader::bytes() const {
 std::uint64_t StateReader::size() const {
   switch (kind_) {
     case Kind::number:
+    case Kind::event:
     case Kind::string:
       break;
+    case Kind::stream:
+      return stream().last - stream().dropped;
     case Kind::structure:
       return type_.parts.size();
     case Kind::array:
@@ -212,6 +230,7 @@ std::uint64_t StateReader::size() const {
 
 std::optional<StateEntry> StateReader::at(std::uint64_t index) const {
   if (kind_ == Kind::pool) return pool_slot(index);
+  if (kind_ == Kind::stream) return event(index);
   if (index >= size()) return std::nullopt;
   if (kind_ == Kind::structure)
     return StateEntry{child(index, view_.offset_ + type_.parts[index].offset), type_.parts[index].name};
@@ -236,6 +255,17 @@ std::optional<StateEntry> StateReader::pool_slot(std::uint64_t index) const {
   return StateEntry{.value = child(0, slot + align_up(slot_prefix_bytes, part(0).alignment)),
                     .index = index,
                     .generation = generation};
+}
+
+std::optional<StateEntry> StateReader::event(std::uint64_t number) const {
+  const StoredStream log = stream();
+  if (!log.holds(number)) return std::nullopt;
+  const std::uint64_t block = follow(log.data);
+  const auto word_at = [&](std::uint64_t word) { return load<std::uint32_t>(block + word); };
+  const std::uint32_t offset = log.offset_of(number, word_at);
+  const std::uint32_t length = word_at(offset);
+  require(length != 0 && offset + StoredEvent::bytes_for(length) <= log.buffer_bytes, "an event is out of bounds");
+  return StateEntry{.value = child(0, block + offset), .index = number};
 }
 
 /// Returns the map entry in a block that holds `prefix_bytes`, a key and a value.
@@ -287,8 +317,9 @@ bool StateReader::visit_bucket(std::uint64_t bucket, const Visit& visit) const {
 
 void StateReader::for_each(const Visit& visit, std::uint64_t first) const {
   if (kind_ != Kind::pool && !is_map()) {
+    const std::uint64_t base = kind_ == Kind::stream ? stream().dropped + 1 : 0;
     for (std::uint64_t index = first; index < size(); ++index) {
-      if (!visit(*at(index))) return;
+      if (!visit(*at(base + index))) return;
     }
     return;
   }

@@ -7,6 +7,7 @@
 #include <functional>
 
 #include "lockstep/detail/arena.hpp"
+#include "lockstep/detail/event_log.hpp"
 #include "lockstep/detail/touched_units.hpp"
 #include "lockstep/state_view.hpp"
 
@@ -32,7 +33,7 @@ struct StateWalk {
 
 class StateReader {
  public:
-  enum class Kind { number, string, structure, array, optional, vector, ring, pool, map, hash_map };
+  enum class Kind { number, string, structure, array, optional, vector, ring, pool, map, hash_map, stream, event };
   /// Returns false to end the iteration.
   using Visit = std::function<bool(const StateEntry&)>;
 
@@ -40,9 +41,11 @@ class StateReader {
 
   [[nodiscard]] Kind kind() const { return kind_; }
   [[nodiscard]] const StateType& type() const { return type_; }
-  [[nodiscard]] bool is_scalar() const { return kind_ == Kind::number || kind_ == Kind::string; }
+  [[nodiscard]] bool is_scalar() const {
+    return kind_ == Kind::number || kind_ == Kind::string || kind_ == Kind::event;
+  }
   [[nodiscard]] bool is_map() const { return kind_ == Kind::map || kind_ == Kind::hash_map; }
-  /// Returns the characters of a String, or the inline bytes of any other value.
+  /// Returns the characters of a String, an event with its message, or the inline bytes of any other value.
   [[nodiscard]] std::string_view bytes() const;
   [[nodiscard]] std::uint64_t size() const;
 
@@ -50,7 +53,7 @@ class StateReader {
   void for_each(const Visit& visit, std::uint64_t first = 0) const;
   /// Implements StateView::entries().
   [[nodiscard]] std::vector<StateEntry> entries(std::uint64_t first, std::uint64_t limit) const;
-  /// Returns a field, an element or a Pool slot by position. The value must not be a map.
+  /// Returns a field, an element or a Pool slot by position, or an event by number. The value must not be a map.
   [[nodiscard]] std::optional<StateEntry> at(std::uint64_t index) const;
   /// Returns the map entry whose key has the stored bytes `key`.
   [[nodiscard]] std::optional<StateEntry> find(std::string_view key) const;
@@ -59,6 +62,8 @@ class StateReader {
   [[nodiscard]] std::uint64_t storage() const;
   /// Returns a Ring's head counter, which increases with each pop_front(). Returns 0 for other types.
   [[nodiscard]] std::uint32_t front() const;
+  /// Returns the header of a stream.
+  [[nodiscard]] StoredStream stream() const;
   /// Returns the number of array slots or buckets, including the free ones of a Ring or Pool.
   [[nodiscard]] std::uint64_t slots() const;
   /// Returns the offset of a Pool slot or a HashMap bucket.
@@ -90,6 +95,7 @@ class StateReader {
   [[nodiscard]] std::uint64_t slot_bytes() const;
   void visit_segments() const;
   [[nodiscard]] std::optional<StateEntry> pool_slot(std::uint64_t index) const;
+  [[nodiscard]] std::optional<StateEntry> event(std::uint64_t number) const;
   void visit_storage() const;
 
   [[nodiscard]] StateEntry visit_pair(std::uint64_t link_at, std::uint64_t prefix_bytes) const;

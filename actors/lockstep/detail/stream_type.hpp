@@ -1,0 +1,175 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// StreamType is the type-erased description of one stream of an actor type. StreamTable builds the table at
+/// compile time, and validates PublicStreams and may_read().
+
+#include <algorithm>
+#include <array>
+#include <span>
+#include <string_view>
+
+#include "lockstep/query.hpp"
+#include "lockstep/stream.hpp"
+
+namespace lockstep {
+
+struct EventType {
+  std::uint32_t id = 0;
+  const char* name = nullptr;
+  /// Calls the actor's may_read() for one event. Null if every subscriber gets all events.
+  bool (*may_read)(const std::byte* root, const std::byte* message, const Query&) = nullptr;
+};
+
+struct StreamType {
+  std::uint32_t id = 0;  ///< The name_id() of `name`.
+  std::string_view name = {};
+  std::uint32_t offset = 0;  ///< Position in the actor struct, in bytes.
+  bool is_public = false;
+  bool is_held = false;
+  std::span<const EventType> events = {};
+  /// Calls the actor's may_read() for the whole stream. May be null.
+  bool (*may_read)(const std::byte* root, std::string_view stream, const Query&) = nullptr;
+
+  [[nodiscard]] const detail::EventLog& log_in(const std::byte* root) const {
+    return *reinterpret_cast<const detail::EventLog*>(root + offset);
+  }
+  /// Returns null if the stream does not list the type, as for a stored event whose type an upgrade retired.
+  [[nodiscard]] const EventType* find_event(std::uint32_t message_type) const {
+    for (const EventType& event : events) {
+      if (event.id == message_type) return &event;
+    }
+    return nullptr;
+  }
+};
+
+namespace detail {
+
+template <class A, class Subject>
+concept ChecksRead = requires(const A& actor, const Subject& subject, const Query& query) {
+  { actor.may_read(subject, query) } -> std::same_as<bool>;
+};
+/// A may_read() with a slightly wrong signature must not be ignored, because that would expose the stream.
+template <class A, class Subject>
+concept MisdeclaresRead = !ChecksRead<A, Subject> &&
+                          (requires(A& actor, Subject& subject, Query& query) { actor.may_read(subject, query); } ||
+                           requires(A& actor, Subject& subject, Context& cx) { actor.may_read(subject, cx); });
+
+struct MayReadName {
+  int may_read;
+};
+/// The name `may_read` is ambiguous in this struct if A declares that name in any form.
+template <class A>
+struct MayReadProbe : A, MayReadName {};
+template <class A>
+concept NamesMayRead = requires { &A::may_read; } || (!std::is_final_v<A> && !requires { &MayReadProbe<A>::may_read; });
+
+template <class A>
+bool may_read_stream(const std::byte* root, std::string_view stream, const Query& query) {
+  return std::launder(reinterpret_cast<const A*>(root))->may_read(stream, query);
+}
+
+template <class A, class E>
+bool may_read_event(const std::byte* root, const std::byte* message, const Query& query) {
+  return std::launder(reinterpret_cast<const A*>(root))->may_read(decode<E>(message), query);
+}
+
+template <class A, class E>
+consteval EventType event_type() {
+  EventType result{message_id<E>, E::GetFullyQualifiedName()};
+  if constexpr (ChecksRead<A, E>) result.may_read = may_read_event<A, E>;
+  return result;
+}
+
+template <class A, class S>
+struct EventTable;
+template <class A, bool is_held, std::uint32_t bytes, class... Events>
+struct EventTable<A, BasicStream<is_held, bytes, Events...>> {
+  static constexpr EventType value[] = {event_type<A, Events>()...};
+  static constexpr bool is_filtered = (ChecksRead<A, Events> || ...);
+  static constexpr bool is_misdeclared = (MisdeclaresRead<A, Events> || ...);
+  static_assert(!is_filtered || (ChecksRead<A, Events> && ...),
+                "lockstep: may_read() covers only some event types of a stream; add an overload for each of them");
+};
+
+template <class A>
+consteval auto public_stream_names() {
+  if constexpr (requires { typename A::PublicStreams; }) {
+    return A::PublicStreams::names;
+  } else {
+    return PublicStreams<>::names;
+  }
+}
+
+/// Finds the streams in actor type A and in its nested structs.
+template <class A>
+struct StreamSearch {
+  StreamType* found = nullptr;  ///< Receives the streams, unless it is null.
+  std::size_t count = 0;
+  std::uint64_t capacity_bytes = 0;
+  bool is_checked = ChecksRead<A, std::string_view>;
+  bool is_misdeclared = MisdeclaresRead<A, std::string_view>;
+
+  constexpr StreamSearch run() {
+    add_fields<A>(0, FieldTypes<A>{}, std::make_index_sequence<FieldTypes<A>::size>{});
+    return *this;
+  }
+
+  template <class Owner, class... Fields, std::size_t... Index>
+  constexpr void add_fields([[maybe_unused]] std::uint32_t offset, TypeList<Fields...>, std::index_sequence<Index...>) {
+    // State has no padding, so each field starts where the previous one ends.
+    ((add_field<Owner, Index, std::remove_cv_t<Fields>>(offset), offset += std::uint32_t{sizeof(Fields)}), ...);
+  }
+
+  template <class Owner, std::size_t Index, class Field>
+  constexpr void add_field([[maybe_unused]] std::uint32_t offset) {
+    if constexpr (IsStream<Field>) {
+      constexpr std::string_view name = field_name<Owner, Index>;
+      StreamType stream{.id = name_id(name),
+                        .name = name,
+                        .offset = offset,
+                        .is_public = std::ranges::count(public_stream_names<A>(), name) != 0,
+                        .is_held = Field::retention.is_held,
+                        .events = EventTable<A, Field>::value};
+      if constexpr (ChecksRead<A, std::string_view>) stream.may_read = may_read_stream<A>;
+      if (found != nullptr) found[count] = stream;
+      ++count;
+      capacity_bytes += Field::retention.capacity_bytes;
+      is_checked = is_checked || EventTable<A, Field>::is_filtered;
+      is_misdeclared = is_misdeclared || EventTable<A, Field>::is_misdeclared;
+    } else if constexpr (std::is_class_v<Field> && !Container<Field>) {
+      add_fields<Field>(offset, FieldTypes<Field>{}, std::make_index_sequence<FieldTypes<Field>::size>{});
+    }
+  }
+};
+
+consteval bool have_distinct_ids(std::span<const StreamType> streams) {
+  for (const StreamType& stream : streams) {
+    if (std::ranges::count(streams, stream.id, &StreamType::id) != 1) return false;
+  }
+  return true;
+}
+
+template <class A, std::uint64_t arena_bytes>
+struct StreamTable {
+  static constexpr StreamSearch<A> all = StreamSearch<A>{}.run();
+  static constexpr auto value = [] {
+    std::array<StreamType, all.count> streams{};
+    StreamSearch<A>{streams.data()}.run();
+    return streams;
+  }();
+  static_assert(have_distinct_ids(value),
+                "lockstep: two streams of an actor have the same name or name hash; rename one");
+  static_assert(std::ranges::count(value, true, &StreamType::is_public) == std::ssize(public_stream_names<A>()),
+                "lockstep: PublicStreams lists a name twice, or a name that is not a stream field of the actor");
+  static_assert(all.capacity_bytes <= arena_bytes / 2,
+                "lockstep: an actor's streams exceed half of its arena; raise `static constexpr std::uint64_t "
+                "arena_bytes`, which is 16 MiB by default");
+  static_assert(
+      all.count == 0 || ((all.is_checked || !NamesMayRead<A>) && !all.is_misdeclared),
+      "lockstep: may_read() would never be called; declare it as public `bool may_read(std::string_view "
+      "stream, const lockstep::Query&) const` or `bool may_read(const Event&, const lockstep::Query&) const`");
+};
+
+}  // namespace detail
+}  // namespace lockstep

@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The frames in which a perimeter reads a stream. It sends a QueryFrame with a StreamRead, and gets exactly one
+/// ReplyFrame with a StreamPage. Executors keep no state between reads, so a page can be discarded and read again.
+
+#include <cstdint>
+#include <span>
+
+#include "lockstep/wire.hpp"
+#include "runtime/core/frames.hpp"
+
+namespace lockstep {
+
+/// The QueryFrame::message_type of a stream read.
+inline constexpr std::uint32_t stream_read_type = 0;
+/// An executor answers a read within this time, even if there are no events.
+inline constexpr std::int64_t stream_wait_ns = 1'000'000'000;
+
+struct StreamRead {
+  StreamPosition position = {};
+  std::uint64_t principal = 0;
+  std::uint32_t stream = 0;
+  StreamStart start = StreamStart::position;
+  /// Limits the size of the events to examine, except the first. If 0, the read only resolves the position.
+  std::uint32_t max_bytes = 0;
+  bool is_first = true;  ///< The first read of a subscription does not wait for events.
+};
+
+/// Precedes each message in a page. Messages are padded to 16 bytes.
+struct PageEvent {
+  StreamPosition position = {};
+  std::uint32_t message_type = 0;
+  std::uint32_t length = 0;
+
+  [[nodiscard]] std::size_t bytes() const { return sizeof(PageEvent) + ((length + 15U) & ~15U); }
+  [[nodiscard]] std::span<const std::byte> message() const {
+    return {reinterpret_cast<const std::byte*>(this + 1), length};
+  }
+};
+
+struct alignas(16) StreamPage {
+  StreamPosition start = {};                        ///< The position before the page's events.
+  StreamItemKind kind = StreamItemKind::heartbeat;  ///< A gap or reset that leads to `start`, or else `heartbeat`.
+  wire::WireError error = {};                       ///< Nonzero if the read failed. The detail is in the ReplyFrame.
+  StreamPosition end = {};                          ///< Where the next read starts.
+};
+static_assert(sizeof(PageEvent) == 32 && sizeof(StreamPage) == 64, "messages must be 16-byte aligned");
+
+/// Calls visit(event) for each PageEvent in the bytes that follow a StreamPage.
+template <class Visit>
+void for_each_page_event(std::span<const std::byte> events, Visit&& visit) {
+  for (; !events.empty(); events = events.subspan(frame_at<PageEvent>(events).bytes()))
+    visit(frame_at<PageEvent>(events));
+}
+
+}  // namespace lockstep

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Answers the stream reads of one executor. A read that finds no event waits until its actor publishes or stops, or
+/// for at most stream_wait_ns.
+///
+/// Reads are served in arrival order between batches, within a budget per turn. A perimeter gets its next turn only
+/// after it has taken the pages of the last one, so pages cannot fill the ring that replies need. Executor thread only.
+
+#include <cstdint>
+#include <deque>
+#include <span>
+#include <unordered_map>
+#include <vector>
+
+#include "runtime/executor/stream_reader.hpp"
+#include "runtime/ring/byte_ring.hpp"
+
+namespace lockstep {
+
+class StreamServer {
+ public:
+  /// `replies` has one ring per perimeter.
+  StreamServer(ActorHost& host, std::span<ByteRing* const> replies);
+
+  /// Queues a QueryFrame that holds a StreamRead.
+  void add(std::span<const std::byte> frame);
+  [[nodiscard]] bool has_reads() const { return reads_ != 0; }
+  /// Ends the waits that are due. Unlike serve(), it may be called during a batch.
+  void expire(std::int64_t now_ns);
+  /// Runs one turn and returns the number of reads that it handled.
+  int serve(const ExecutedPoint& executed);
+  /// Returns the monotonic time at which to call expire().
+  [[nodiscard]] std::int64_t deadline_ns() const { return has_reads() ? next_expiry_ns_ : INT64_MAX; }
+
+ private:
+  /// A turn ends once it has examined this many bytes of events. Each read counts as at least `min_read_bytes`.
+  static constexpr std::size_t turn_bytes = 64U << 10U;
+  static constexpr std::size_t min_read_bytes = 2U << 10U;
+
+  struct Read {
+    std::uint64_t route = 0;
+    std::uint64_t id = 0;
+    Address actor = {};
+    StreamRead request = {};
+    std::int64_t expiry_ns = 0;  // The value of next_expiry_ns_ on arrival.
+  };
+  struct Queue {
+    ByteRing* ring = nullptr;
+    std::uint64_t turn_end = 0;  // Position in the ring after the last turn.
+    std::deque<Read> ready = {};
+  };
+
+  void make_ready(const Read& read) { queues_[perimeter_of(read.route)].ready.push_back(read); }
+  int serve_queue(Queue& queue, const ExecutedPoint& executed);
+  [[nodiscard]] bool must_wait(const Read& read, const StreamPage& page) const;
+  [[nodiscard]] static bool send(ByteRing& ring, const Read& read, const StreamReader::Page& page);
+
+  ActorHost& host_;
+  StreamReader reader_;
+  std::vector<Queue> queues_;
+  std::unordered_map<PublisherWatch::Bucket, std::vector<Read>> waiting_;
+  std::size_t reads_ = 0;
+  std::int64_t next_expiry_ns_ = 0;
+};
+
+}  // namespace lockstep

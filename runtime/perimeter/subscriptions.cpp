@@ -1,0 +1,165 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/perimeter/subscriptions.hpp"
+
+#include <algorithm>
+
+namespace lockstep {
+namespace {
+
+/// With this much unsent output, a connection's subscriptions wait for a send to complete.
+constexpr std::size_t subscriber_pause_bytes = 16U << 10U;
+/// With this much unsent output, arriving pages are discarded and later read again.
+constexpr std::size_t subscriber_discard_bytes = 1U << 20U;
+
+}  // namespace
+
+std::optional<wire::ErrorBody> Subscriptions::open(Connection& connection, const Request& request, StreamSink& sink) {
+  using enum wire::WireError;
+  const ActorType* const actor = application_.actor(request.actor.type);
+  const StreamType* const stream = actor != nullptr ? actor->find_stream(request.stream) : nullptr;
+  if (stream == nullptr || !stream->is_public) return wire::ErrorBody{unknown_stream};
+  if (actor->handlers.empty() || !actor->handlers[0].keys.contains(request.actor.key))
+    return wire::ErrorBody{invalid_key};
+  if (const auto error = unavailability()) return error;
+  if (connection.subscriptions >= (all_.size() < max_total ? max_per_connection : min_per_connection))
+    return wire::ErrorBody{overload};
+  const Subscription subscription{.connection = &connection,
+                                  .sink = &sink,
+                                  .actor = request.actor,
+                                  .read = {request.position, request.principal, request.stream, request.start},
+                                  .credit_bytes = request.credit_bytes};
+  const auto [entry, is_new] = all_.try_emplace({connection.session, request.id}, subscription);
+  if (!is_new) return wire::ErrorBody{malformed};
+  ++connection.subscriptions;
+  metrics_.subscriptions.set(all_.size());
+  start_read(entry);
+  return std::nullopt;
+}
+
+/// Returns the reason why subscribers should use another member, if there is one.
+std::optional<wire::ErrorBody> Subscriptions::unavailability() const {
+  if (intake_.is_halted()) return wire::ErrorBody{wire::WireError::halted};
+  if (!intake_.takes_queries() || now_ns_ - leaderless_since_ns_.value_or(now_ns_) >= leaderless_limit_ns)
+    return wire::ErrorBody{wire::WireError::not_leader, static_cast<std::uint32_t>(intake_.leader())};
+  return std::nullopt;
+}
+
+void Subscriptions::add_credit(const Connection& connection, std::uint64_t id, std::uint32_t bytes) {
+  const Entry entry = all_.find({connection.session, id});
+  if (entry == all_.end()) return;
+  entry->second.credit_bytes = std::min(entry->second.credit_bytes + bytes, unlimited_credit);
+  schedule(entry);
+}
+
+void Subscriptions::close(const Connection& connection, std::uint64_t id) {
+  if (const Entry entry = all_.find({connection.session, id}); entry != all_.end()) remove(entry);
+}
+
+void Subscriptions::close_all(const Connection& connection) {
+  for (Entry entry = all_.lower_bound({connection.session, 0});
+       entry != all_.end() && entry->first.first == connection.session;) {
+    entry->second.connection = nullptr;
+    remove(entry++);
+  }
+}
+
+/// A subscription counts towards the limits until its outstanding read returns, because an executor holds that read.
+void Subscriptions::remove(Entry entry) {
+  Subscription& subscription = entry->second;
+  subscription.sink = nullptr;
+  blocked_.erase(entry->first);
+  if (subscription.is_reading) return;
+  if (subscription.connection != nullptr) --subscription.connection->subscriptions;
+  all_.erase(entry);
+  metrics_.subscriptions.set(all_.size());
+}
+
+void Subscriptions::schedule(Entry entry) {
+  const Subscription& subscription = entry->second;
+  if (subscription.is_reading || subscription.credit_bytes <= 0) return;
+  if (subscription.connection->unsent_bytes() < subscriber_pause_bytes) return start_read(entry);
+  blocked_.insert(entry->first);
+}
+
+void Subscriptions::resume(const Connection& connection) {
+  for (auto key = blocked_.lower_bound({connection.session, 0});
+       key != blocked_.end() && key->first == connection.session;)
+    start_read(all_.find(*key++));
+}
+
+void Subscriptions::start_read(Entry entry) {
+  blocked_.erase(entry->first);
+  entry->second.is_reading = true;
+  ready_.push_back(entry);
+}
+
+void Subscriptions::begin_poll(std::int64_t now_ns) {
+  now_ns_ = now_ns;
+  const bool has_leader = intake_.may_sequence() || intake_.leader() != 0;
+  leaderless_since_ns_ = has_leader ? std::nullopt : std::optional(leaderless_since_ns_.value_or(now_ns));
+}
+
+int Subscriptions::send_reads() {
+  int sent = 0;
+  for (; !ready_.empty(); ready_.pop_front(), ++sent) {
+    auto& [key, subscription] = *ready_.front();
+    subscription.read.max_bytes = page_limit(subscription);
+    if (!intake_.read_stream(key.first, key.second, subscription.actor, subscription.read)) break;
+  }
+  return sent;
+}
+
+/// Divides 4 to 32 MiB among all subscriptions. Only a subscriber that has already read a lot gets the larger share.
+std::uint32_t Subscriptions::page_limit(const Subscription& subscription) const {
+  const std::uint64_t share = (4U << 20U) / all_.size();
+  const std::uint64_t earned = std::clamp(subscription.sent_bytes / 8, share, 8 * share);
+  const auto bytes = static_cast<std::int64_t>(std::clamp<std::uint64_t>(earned, 4U << 10U, 256U << 10U));
+  return static_cast<std::uint32_t>(std::min(bytes, subscription.credit_bytes));
+}
+
+bool Subscriptions::deliver(const ReplyFrame& reply, std::span<const std::byte> payload) {
+  const Entry entry = all_.find({reply.route, reply.request});
+  if (entry == all_.end()) return false;
+  Subscription& subscription = entry->second;
+  subscription.is_reading = false;
+  const auto& page = frame_at<StreamPage>(payload);
+  const bool is_closed = subscription.sink == nullptr || subscription.connection->hold == Hold::ended;
+  auto error = page.error != wire::WireError{} ? wire::ErrorBody{page.error, reply.detail} : unavailability();
+  // A second hello can replace the connection's credential, after which the first one is not checked for revocation.
+  if (!is_closed && subscription.connection->principal != subscription.read.principal)
+    error = {wire::WireError::forbidden};
+  if (is_closed || error) {
+    const bool must_close = !is_closed && subscription.sink->write_end(*subscription.connection, reply.request, *error);
+    remove(entry);
+    return must_close;
+  }
+  if (payload.size() == sizeof page || subscription.connection->unsent_bytes() < subscriber_discard_bytes)
+    write_page(entry, page, payload.subspan(sizeof page));
+  schedule(entry);
+  return false;
+}
+
+void Subscriptions::write_page(Entry entry, const StreamPage& page, std::span<const std::byte> events) {
+  Subscription& subscription = entry->second;
+  Connection& connection = *subscription.connection;
+  const std::uint64_t id = entry->first.second;
+  subscription.read.position = page.end;
+  subscription.read.start = StreamStart::position;
+  const bool has_notice = std::exchange(subscription.read.is_first, false) || page.kind != StreamItemKind::heartbeat;
+  if (!has_notice && events.empty() && now_ns_ < subscription.heartbeat_ns) return;
+  subscription.heartbeat_ns = now_ns_ + stream_wait_ns / 2;
+  subscription.sent_bytes += events.size();
+  // A subscriber sends little, but must not look idle when a connection is chosen for eviction.
+  ++connection.usage.uses;
+  connection.usage.last_use_ns = now_ns_;
+  if (page.kind == StreamItemKind::gap) metrics_.stream_gaps_total.add();
+  if (has_notice || events.empty())
+    subscription.sink->write_item(connection, id, {has_notice ? page.start : page.end, page.kind}, 0, {});
+  for_each_page_event(events, [&](const PageEvent& event) {
+    subscription.sink->write_item(connection, id, {event.position}, event.message_type, event.message());
+    subscription.credit_bytes -= static_cast<std::int64_t>(sizeof(wire::StreamItem) + event.length);
+    metrics_.stream_events_total.add();
+  });
+}
+
+}  // namespace lockstep

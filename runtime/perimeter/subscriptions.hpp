@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Keeps the stream subscriptions of one client I/O thread, for all protocols. A subscription is a position and a
+/// credit. It has at most one read outstanding at an executor, and starts the next read only when it has credit and its
+/// connection is sending its output. A stalled subscriber therefore causes no work.
+///
+/// Client I/O thread only.
+
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <optional>
+#include <set>
+#include <span>
+#include <utility>
+
+#include "lockstep/wire.hpp"
+#include "runtime/core/frames.hpp"
+#include "runtime/core/stream_frames.hpp"
+#include "runtime/perimeter/codec.hpp"
+#include "runtime/perimeter/connection.hpp"
+
+namespace lockstep {
+
+/// Encodes the output of subscriptions in one protocol. The functions must not call Subscriptions.
+class StreamSink {
+ public:
+  /// `message` is 16-byte aligned. It is empty unless the item is an event.
+  virtual void write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,
+                          std::uint32_t message_type, std::span<const std::byte> message) = 0;
+  /// Reports why the subscription has ended. Returns true if the connection must then close.
+  [[nodiscard]] virtual bool write_end(Connection& connection, std::uint64_t id, const wire::ErrorBody& error) = 0;
+
+ protected:
+  ~StreamSink() = default;
+};
+
+class Subscriptions {
+ public:
+  static constexpr std::uint32_t max_per_connection = 4096;
+  /// Beyond this total, a connection can still have `min_per_connection` subscriptions.
+  static constexpr std::size_t max_total = 65'536;
+  static constexpr std::uint32_t min_per_connection = 4;
+  /// Subscriptions end once the member has known no leader for this long.
+  static constexpr std::int64_t leaderless_limit_ns = 3'000'000'000;
+  /// The credit for a protocol that relies on TCP flow control alone.
+  static constexpr std::int64_t unlimited_credit = INT64_MAX / 2;
+
+  struct Request {
+    std::uint64_t id = 0;  ///< Must not be used twice on a connection.
+    Address actor = {};
+    std::uint32_t stream = 0;  ///< The name_id() of the stream's name.
+    StreamStart start = StreamStart::end;
+    StreamPosition position = {};
+    std::uint64_t principal = 0;
+    std::int64_t credit_bytes = unlimited_credit;
+  };
+
+  Subscriptions(const Application& application, Intake& intake, PerimeterMetrics& metrics)
+      : application_(application), intake_(intake), metrics_(metrics) {}
+
+  /// Call at the start of each poll, with the monotonic time.
+  void begin_poll(std::int64_t now_ns);
+
+  /// Starts a subscription, or returns the reason for refusing it. In a later poll, `sink` gets either write_end(), or
+  /// a first item that is not an event.
+  [[nodiscard]] std::optional<wire::ErrorBody> open(Connection& connection, const Request& request, StreamSink& sink);
+  void add_credit(const Connection& connection, std::uint64_t id, std::uint32_t bytes);
+  void close(const Connection& connection, std::uint64_t id);
+  void close_all(const Connection& connection);
+
+  /// Continues the connection's subscriptions after a send has completed.
+  void resume(const Connection& connection);
+  /// Passes the result of a read to its sink. Returns true if the connection must close.
+  [[nodiscard]] bool deliver(const ReplyFrame& reply, std::span<const std::byte> payload);
+  /// Sends the pending reads to the executors and returns their count. Call once per poll.
+  int send_reads();
+
+ private:
+  using Key = std::pair<std::uint64_t, std::uint64_t>;  // Connection::session and the subscription's id.
+  struct Subscription {
+    Connection* connection = nullptr;  // Null once the connection has closed.
+    StreamSink* sink = nullptr;        // Null once the subscription has closed.
+    Address actor = {};
+    StreamRead read = {};
+    std::int64_t credit_bytes = 0;
+    std::uint64_t sent_bytes = 0;
+    std::int64_t heartbeat_ns = 0;  // Monotonic time from which the next heartbeat is due.
+    bool is_reading = false;        // The subscription is in `ready_`, or an executor has its read.
+  };
+  using Entry = std::map<Key, Subscription>::iterator;
+
+  [[nodiscard]] std::optional<wire::ErrorBody> unavailability() const;
+  [[nodiscard]] std::uint32_t page_limit(const Subscription& subscription) const;
+  void schedule(Entry entry);
+  void start_read(Entry entry);
+  void write_page(Entry entry, const StreamPage& page, std::span<const std::byte> events);
+  void remove(Entry entry);
+
+  const Application& application_;
+  Intake& intake_;
+  PerimeterMetrics& metrics_;
+  std::map<Key, Subscription> all_;
+  std::deque<Entry> ready_;
+  std::set<Key> blocked_;  // Subscriptions that wait for a send to complete.
+  std::int64_t now_ns_ = 0;
+  std::optional<std::int64_t> leaderless_since_ns_;
+};
+
+}  // namespace lockstep

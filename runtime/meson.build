@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 runtime_sources = files(
+  'cluster/barrier_queue.cpp',
   'cluster/catch_up_reader.cpp',
   'cluster/divergence/divergence_monitor.cpp',
   'cluster/divergence/marker_files.cpp',

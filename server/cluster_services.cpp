@@ -184,7 +184,7 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
       Replicator::Parts{*engine_, parts.writer, parts.pool, parts.sequencer, parts.clock, *mesh_, parts.disk,
                         config.data, leadership_, CheckpointAgreement(self_, std::move(voters)), changer_,
                         parts.snapshots, parts.is_log_only, parts.skips, parts.crashes, parts.progress},
-      std::move(stored_.state), parts.committed);
+      std::move(stored_.state), parts.committed, barriers_);
   return {};
 }
 

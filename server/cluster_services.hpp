@@ -42,6 +42,7 @@ class ClusterServices {
   /// Reads the Raft log from the journal, starting after `snapshot` if given.
   [[nodiscard]] Result<void> read_log(Disk& disk, const Recovered& recovered, const SnapshotReader* snapshot);
   [[nodiscard]] const StoredLog& stored() const { return stored_; }
+  [[nodiscard]] BarrierQueue& barriers() { return barriers_; }
   [[nodiscard]] MembershipChanger& changer() { return changer_; }
   /// Returns true if this start bootstraps a new cluster. Each initial member then creates the first entry locally.
   [[nodiscard]] bool is_bootstrapping() const {
@@ -98,6 +99,7 @@ class ClusterServices {
   ClusterId cluster_id_;
   ClusterKey key_;
   StoredLog stored_;
+  BarrierQueue barriers_;
   Leadership leadership_;
   std::unique_ptr<consensus::Engine> engine_;
   std::optional<io::TlsCredentials> credentials_;  ///< Empty without TLS.

@@ -58,7 +58,7 @@ TEST_CASE("cluster settings are validated") {
   CHECK_FALSE(validate(config));
   config.durability = Durability::fsync;
   config.perimeters = 2;
-  CHECK_FALSE(validate(config));
+  CHECK(validate(config));
 }
 
 TEST_CASE("a member restores its log, vote and commit index from the journal") {

@@ -3,10 +3,8 @@
 
 #include <fmt/format.h>
 
-#include <cstring>
 #include <optional>
 
-#include "journal/format/block.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/io/network_split.hpp"
 #include "runtime/sequencer/standalone_clock.hpp"
@@ -18,7 +16,7 @@ namespace {
 
 /// A session takes memory in every shard, so the leader keeps only a few sessions for each possible connection.
 std::uint32_t session_limit(const NodeConfig& config, const Genesis& genesis) {
-  return std::min(genesis.max_sessions, std::max(16'384U, 4 * config.max_connections * config.perimeters));
+  return std::min(genesis.max_sessions, std::max(16'384U, 4 * config.max_connections));
 }
 
 std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachine& state, BatchPool& pool,
@@ -47,24 +45,21 @@ Result<std::unique_ptr<JournalWriter>> open_writer(const NodeEnvironment& env, R
   return JournalWriter::open(env.disk(), std::move(journal), options, env.application.schema());
 }
 
-/// Loads the log entries after the known commit index into the batch pool.
+/// Loads the log entries after the known commit index into the batch pool. Barriers that do not fit are queued.
 Result<void> load_uncommitted(const NodeEnvironment& env, std::uint64_t commit_index, BatchPool& pool,
-                              Sequencer& sequencer) {
+                              Sequencer& sequencer, cluster::BarrierQueue& barriers) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), env.config.data, commit_index + 1));
   for (;;) {
     const auto batch = LOCKSTEP_TRY(reader.next());
     if (!batch) return {};
     const std::uint64_t index = batch->header->index;
-    const std::span<const std::byte> payload = batch->payload;
-    if (!pool.can_open(index) || payload.size() > pool.max_batch_bytes())
+    if (!pool.can_open(index) && barriers.push(*batch)) continue;
+    if (!pool.can_open(index) || batch->payload.size() > pool.max_batch_bytes())
       return fail(
           ErrorCode::usage,
           fmt::format("{}: uncommitted batch {} does not fit in the batch pool; raise slabs or max_bytes in [batches]",
                       env.config.data, index));
-    if (!payload.empty()) std::memcpy(pool.payload(index), payload.data(), payload.size());
-    pad_for_journal({pool.payload(index), pool.max_batch_bytes()}, payload.size());
-    pool.header(index) = *batch->header;
-    sequencer.follow();
+    sequencer.follow(*batch);
     pool.written().publish(index);
   }
 }
@@ -167,7 +162,7 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
       return fail(ErrorCode::usage, "the first batch does not fit in the batch pool; raise max_bytes in [batches]");
   }
   sequencer_->set_sequencing(false);
-  if (!is_bootstrapping) LOCKSTEP_TRY(load_uncommitted(env, committed.index, *pool_, *sequencer_));
+  if (!is_bootstrapping) LOCKSTEP_TRY(load_uncommitted(env, committed.index, *pool_, *sequencer_, member_->barriers()));
 
   const cluster::ProgressOptions progress{.election_ms = config.election_ms,
                                           .messages = [&state] { return state.activity().messages; },

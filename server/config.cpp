@@ -137,10 +137,10 @@ std::vector<Key> make_config_keys() {
           "Time limit for a graceful shutdown."),
       integer(
           "threads", "executors", [](auto& c) -> auto& { return c.executors; }, 0, 64,
-          "Number of executors, which run actors. 0 uses all remaining cores."),
+          "Number of executors, which run actors. 0 chooses automatically."),
       integer(
-          "threads", "perimeters", [](auto& c) -> auto& { return c.perimeters; }, 1, 64,
-          "Number of client I/O threads. The first also runs the sequencer."),
+          "threads", "perimeters", [](auto& c) -> auto& { return c.perimeters; }, 0, 64,
+          "Number of client I/O threads. The first also runs the sequencer. 0 chooses automatically."),
       text("threads", "layout", &NodeConfig::threads,
            "Thread layout: auto, one (single-threaded) or dedicated (a thread per executor)."),
       integer(
@@ -314,7 +314,6 @@ Result<void> validate_cluster(const NodeConfig& config) {
     return reject("[cluster] TLS needs certificate, certificate_key and authority: set all three, or none");
   if (config.cluster_bootstrap && config.cluster_join)
     return reject("[cluster] bootstrap and join are mutually exclusive");
-  if (config.perimeters != 1) return reject("[threads] perimeters must be 1 on a cluster member");
   if (config.durability != Durability::fsync) return reject("[node] durability must be \"fsync\" on a cluster member");
   if (config.heartbeat_ms * 3 > config.election_ms)
     return reject("[cluster] election_ms must be at least three times heartbeat_ms");
@@ -409,9 +408,6 @@ Result<void> validate(const NodeConfig& config) {
     return reject(fmt::format("[journal] segment_bytes is {}; it must be a multiple of 4096", config.segment_bytes));
   if (config.threads != "auto" && config.threads != "one" && config.threads != "dedicated")
     return reject(fmt::format("[threads] layout must be auto, one or dedicated, not '{}'", config.threads));
-  if (config.threads == "one" && config.perimeters != 1)
-    return reject(
-        "[threads] layout \"one\" supports only one perimeter; set perimeters to 1 or use layout \"dedicated\"");
   LOCKSTEP_TRY(validate(Genesis(config.genesis, 0)));
   return validate_cluster(config);
 }

@@ -39,8 +39,8 @@ struct NodeConfig {
   Durability durability = Durability::fsync;
   io::Backend io = io::Backend::automatic;
 
-  std::uint32_t executors = 0;                ///< Number of threads that run actors; 0 uses all remaining cores.
-  std::uint32_t perimeters = 1;               ///< Number of client I/O threads.
+  std::uint32_t executors = 0;                ///< Number of threads that run actors; 0 is automatic.
+  std::uint32_t perimeters = 0;               ///< Number of client I/O threads; 0 is automatic.
   std::string threads = "auto";               ///< "one" thread in total, a "dedicated" one per executor, or "auto".
   std::int64_t spin_us = -1;                  ///< Time an idle thread polls before sleeping; -1 is automatic.
   bool pin = false;                           ///< Pin each thread to its own CPU, in order.

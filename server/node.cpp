@@ -13,11 +13,13 @@ namespace lockstep {
 Result<std::unique_ptr<Node>> Node::open(const Application& application, const resp::Application* resp,
                                          const NodeConfig& config, Clock& clock, const ReactorFactory& make_reactor,
                                          const StartProgress& progress, ReleaseHandover* handover) {
-  std::vector<std::unique_ptr<io::Reactor>> reactors(config.perimeters);
+  NodeConfig resolved = config;
+  resolved.perimeters = perimeter_count(config, host_limits());
+  std::vector<std::unique_ptr<io::Reactor>> reactors(resolved.perimeters);
   for (auto& reactor : reactors) reactor = LOCKSTEP_TRY(make_reactor());
   LOCKSTEP_TRY(validate(config));
-  auto env =
-      std::make_unique<NodeEnvironment>(application, resp, config, ThreadLayout(config), clock, std::move(reactors));
+  auto env = std::make_unique<NodeEnvironment>(application, resp, resolved, ThreadLayout(resolved), clock,
+                                               std::move(reactors));
   auto directory = std::make_unique<LockedDirectory>(env->disk(), config.data);
 
   ReleaseHandover unused;

@@ -61,6 +61,8 @@ class Node {
   virtual int poll_once() = 0;
   /// Like poll_once(), but simulates stuck executors.
   virtual int poll_without_executors() { return poll_once(); }
+  /// Polls client I/O thread `index`, which must not be 0. poll_once() polls only the first.
+  virtual void poll_perimeter(std::uint32_t /*index*/) {}
   /// Starts or continues the shutdown of a node that poll_once() drives. Returns true once stop() may be called.
   [[nodiscard]] virtual bool poll_shutdown() { return true; }
 

@@ -54,6 +54,7 @@ class ServingNode final : public Node {
     return runners_[0]->poll();
   }
   int poll_without_executors() override { return runners_[0]->poll_except("executor"); }
+  void poll_perimeter(std::uint32_t index) override { runners_[index]->poll(); }
   bool poll_shutdown() override { return started_ = poll_drain(); }
   void start() override {
     started_ = true;
@@ -113,6 +114,7 @@ class ServingNode final : public Node {
   io::Endpoint native_;
   io::Endpoint resp_;
   std::optional<io::Endpoint> advertised_resp_;
+  std::shared_ptr<std::atomic<std::uint32_t>> connection_count_ = std::make_shared<std::atomic<std::uint32_t>>(0);
   bool started_ = false;
   std::optional<std::int64_t> drain_deadline_ns_;  // Set once the shutdown has begun.
   Result<void> journal_closed_;  // Result of closing the journal. Set on runners_[0]'s thread; read after joining it.
@@ -213,6 +215,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.max_connections = config_.max_connections;
   options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
   options.max_output_bytes = config_.output_limit_bytes;
+  options.shares.node_count = connection_count_;
   options.shares.memory_bytes = config_.client_memory_bytes / config_.perimeters;
   options.shares.max_reply_bytes = state_->genesis().message_bytes;
   options.max_payload_bytes = config_.max_frame_bytes;
@@ -224,7 +227,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.advertised_resp = advertised_resp_;
   options.schema_id = env_.application.schema_id();
   if (env_.resp != nullptr) options.resp = *env_.resp;
-  io::Network* const shared = log_->shared_network();
+  io::Network* const shared = index == 0 ? log_->shared_network() : nullptr;
   io::Network& network = shared != nullptr ? *shared : env_.reactors[index]->network();
   perimeters_.push_back(std::make_unique<Perimeter>(network, env_.application, std::move(routes), options));
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
@@ -236,6 +239,7 @@ Result<void> ServingNode::listen(Perimeter& perimeter, const std::string& wanted
                                  const ClientSockets& inherited) {
   auto at = LOCKSTEP_TRY(parse_endpoint(wanted));
   at.shared = config_.perimeters > 1;
+  at.is_first = bound.port == 0;
   if (bound.port != 0) at.port = bound.port;
   const std::size_t index = codec == CodecKind::native ? 0 : 1;
   if (index < inherited.listeners.size()) at.inherited = inherited.listeners[index].get();

@@ -11,23 +11,33 @@ namespace {
 /// Threads for disk I/O, snapshots, HTTP, name resolution and watchdogs.
 constexpr std::uint32_t background_threads = 19;
 
-/// Returns one executor per remaining core, within half of the thread limit and a quarter of the memory.
+/// Returns one executor per remaining core, within half of the thread limit and a quarter of the memory. An eighth
+/// of the cores is left to the kernel. The count stops at 32, because each pair of executors needs two rings.
 std::uint32_t automatic_executors(std::uint32_t perimeters, const HostLimits& host) {
   const auto fits = [&](std::uint64_t count) {
     const std::uint64_t ring_bytes = count * (count + 4ULL * perimeters) * (2 << 20);  // See Execution::memory_bytes().
     return count + perimeters + background_threads <= host.threads / 2 && ring_bytes <= host.memory_bytes / 4;
   };
-  std::uint32_t executors = std::min(64U, host.cores - std::min(host.cores - 1, perimeters));
+  std::uint32_t executors = std::min(32U, host.cores - std::min(host.cores - 1, perimeters + host.cores / 8));
   while (executors > 1 && !fits(executors)) --executors;
   return executors;
 }
 
 }  // namespace
 
+std::uint32_t perimeter_count(const NodeConfig& config, const HostLimits& host) {
+  if (config.perimeters != 0) return config.perimeters;
+  if (config.threads == "one") return 1;
+  const auto affordable =
+      std::min<std::uint64_t>({host.cores / 4, host.memory_bytes >> 30, host.open_files / 1024, host.threads / 64});
+  return static_cast<std::uint32_t>(std::clamp<std::uint64_t>(affordable, 1, 8));
+}
+
 ThreadLayout::ThreadLayout(const NodeConfig& config, const HostLimits& host) {
-  executors_ = config.executors != 0 ? config.executors : automatic_executors(config.perimeters, host);
-  own_threads_ = config.threads == "auto" ? host.cores > 1 || config.perimeters > 1 : config.threads == "dedicated";
-  busy_threads_ = own_threads_ ? executors_ + config.perimeters : 1;
+  const std::uint32_t perimeters = perimeter_count(config, host);
+  executors_ = config.executors != 0 ? config.executors : automatic_executors(perimeters, host);
+  own_threads_ = config.threads == "auto" ? host.cores > 1 || perimeters > 1 : config.threads == "dedicated";
+  busy_threads_ = own_threads_ ? executors_ + perimeters : 1;
   spin_ns_ = config.spin_us >= 0 ? config.spin_us * 1000 : (busy_threads_ < host.cores ? 20'000 : 0);
   if (config.pin) pinned_cpus_ = host.cpus;
 }

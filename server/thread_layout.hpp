@@ -21,6 +21,9 @@ struct NodeAgents {
   Agent* snapshots = nullptr;  ///< Writes snapshots; null if they are disabled.
 };
 
+/// Returns the configured number of client I/O threads, or else one per four cores and at most eight.
+[[nodiscard]] std::uint32_t perimeter_count(const NodeConfig& config, const HostLimits& host);
+
 class ThreadLayout {
  public:
   /// Resolves the automatic settings for the limits of the host.

@@ -26,6 +26,7 @@ Result<BatchView> CatchUpReader::batch(consensus::Index index, const consensus::
     return fail(ErrorCode::incomplete,
                 fmt::format("{}: batch {} is not available to send to a peer", parts_.directory, index));
   };
+  if (const auto queued = parts_.barriers.find(index)) return matches(*queued) ? Result<BatchView>(*queued) : missing();
   const std::uint64_t end = parts_.sequencer.end().index;
   // Use the in-memory copy only if its buffer still holds this batch. A newer batch may have overwritten it.
   if (index <= end && index + parts_.pool.slabs() > end + 1 && parts_.pool.header(index).index == index) {

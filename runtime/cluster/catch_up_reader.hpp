@@ -14,6 +14,7 @@
 
 #include "journal/disk/disk.hpp"
 #include "journal/read/reader.hpp"
+#include "runtime/cluster/barrier_queue.hpp"
 #include "runtime/cluster/repair/repair_responder.hpp"
 #include "runtime/cluster/transport/peer_frames.hpp"
 #include "runtime/core/batch_pool.hpp"
@@ -26,6 +27,7 @@ class CatchUpReader final : private BatchSource {
   struct Parts {
     BatchPool& pool;
     const Sequencer& sequencer;
+    const BarrierQueue& barriers;
     Disk& disk;
     const std::string& directory;
     RepairResponder& repair;

@@ -2,6 +2,7 @@
 #include "runtime/cluster/leader_gate.hpp"
 
 #include <cstdlib>
+#include <utility>
 
 #include "base/log.hpp"
 
@@ -23,7 +24,14 @@ const char* LeaderGate::find_obstacle() const {
   return status.settled ? nullptr : "it has not yet applied a batch of its term";
 }
 
+void LeaderGate::update_candidacy() {
+  const bool may_lead =
+      !is_clock_off_ && !parts_.divergence.is_fenced() && !parts_.state.is_log_only() && !parts_.losses.may_be_erased();
+  if (std::exchange(may_lead_, may_lead) != may_lead) parts_.engine.may_lead(may_lead);
+}
+
 void LeaderGate::update() {
+  update_candidacy();
   const consensus::Status& status = parts_.engine.status();
   const char* const obstacle = find_obstacle();
   const bool may_sequence = obstacle == nullptr;
@@ -39,7 +47,11 @@ void LeaderGate::update() {
         obstacle);
   led_term_ = status.term;
   parts_.sequencer.set_sequencing(may_sequence);
-  leadership.sequencing.store(may_sequence, std::memory_order_relaxed);
+  ++changes_;
+  if (may_sequence)
+    leadership.sequencing.store(true, std::memory_order_relaxed);
+  else
+    parts_.sequencer.set_step_downs(leadership.step_down());
 }
 
 void LeaderGate::watch_clock(const Now& now) {
@@ -57,7 +69,6 @@ void LeaderGate::watch_clock(const Now& now) {
   const std::int64_t ahead_ns = clock_watch_.skew_ns();
   if (is_clock_off_ != (ahead_ns != 0)) {
     is_clock_off_ = ahead_ns != 0;
-    parts_.engine.may_lead(!is_clock_off_ && !parts_.divergence.is_fenced() && !parts_.state.is_log_only());
     if (is_clock_off_)
       log(LogLevel::error, "cluster",
           "this node's clock is {} s {} the majority; it cannot lead until the clock is corrected, check its time "

@@ -10,6 +10,7 @@
 
 #include "consensus/engine.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
+#include "runtime/cluster/health/loss_detector.hpp"
 #include "runtime/cluster/membership/leadership_transfer.hpp"
 #include "runtime/cluster/read_index.hpp"
 #include "runtime/cluster/run_state.hpp"
@@ -32,6 +33,7 @@ class LeaderGate final : public LeadershipHandler {
     const RunState& state;
     LeadershipTransfer& transfer;
     const DivergenceMonitor& divergence;
+    const LossDetector& losses;
   };
 
   LeaderGate(const Parts& parts, consensus::NodeId self, ClusterClock& clock)
@@ -39,6 +41,8 @@ class LeaderGate final : public LeadershipHandler {
 
   /// Publishes the leader's ID to other threads, and starts or stops accepting client writes.
   void update();
+  /// Returns how often this node has started or stopped accepting writes.
+  [[nodiscard]] std::uint64_t changes() const { return changes_; }
   /// Samples the peers' clocks and updates cluster time. A node with a skewed clock gives up leadership.
   void watch_clock(const Now& now);
   [[nodiscard]] bool is_clock_off() const { return is_clock_off_; }
@@ -50,13 +54,16 @@ class LeaderGate final : public LeadershipHandler {
   void on_term_question(consensus::NodeId peer, const TermBody& question) override;
   void on_term_reply(consensus::NodeId peer, const TermBody& reply) override;
   [[nodiscard]] const char* find_obstacle() const;
+  void update_candidacy();
 
   Parts parts_;
   ReadIndex read_index_;
   ClockWatch clock_watch_;
   std::int64_t clock_requested_ns_ = 0;
   consensus::Term led_term_ = 0;  ///< The term in which this node last started or stopped accepting writes.
-  bool is_clock_off_ = false;     ///< Clock skew prevents this node from leading.
+  std::uint64_t changes_ = 0;
+  bool may_lead_ = true;
+  bool is_clock_off_ = false;  ///< Clock skew prevents this node from leading.
 };
 
 }  // namespace lockstep::cluster

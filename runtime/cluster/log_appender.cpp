@@ -79,7 +79,7 @@ void LogAppender::fit(AppendRequest& request, std::vector<BatchView>& batches) c
   while (fitting < request.entries.size()) {
     const consensus::Index index = request.previous_index + 1 + fitting;
     const bool has_slab = index <= parts_.sequencer.end().index || parts_.pool.can_open(index);
-    if (!has_slab || kept_bytes_ > kept_bytes_limit) break;
+    if ((!has_slab && !is_barrier(batches[fitting])) || kept_bytes_ > kept_bytes_limit) break;
     ++fitting;
   }
   request.entries.resize(fitting);
@@ -125,7 +125,7 @@ void LogAppender::keep_batches() {
 }
 
 int LogAppender::run_actions() {
-  int done = 0;
+  int done = move_barriers_to_pool();
   while (!actions_.empty() && !parts_.state.has_ended()) {
     if (!std::visit([this](auto& action) { return run(action); }, actions_.front())) return done + send_ahead();
     if (const auto* const append = std::get_if<AppendAction>(&actions_.front()); append != nullptr)
@@ -136,14 +136,14 @@ int LogAppender::run_actions() {
   return done;
 }
 
-/// Returns true if this node created the batches of `action`, and the batch pool already holds them.
+/// Returns true if this node created the batches of `action`, and they are already in memory.
 bool LogAppender::extends_own_log(const AppendAction& action) const {
   const consensus::Append& append = action.append;
-  return action.batches.empty() && append.first_index + append.entries.size() - 1 <= parts_.sequencer.end().index;
+  return action.batches.empty() && append.first_index + append.entries.size() - 1 <= log_end().index;
 }
 
-/// Lets votes and replies overtake a blocked append, to avoid deadlock. For example, a deposed leader's no-op entry may
-/// wait for a batch buffer that is freed only after the new leader receives this node's reply.
+/// Lets votes and replies overtake a blocked append, to avoid deadlock. For example, an append may wait for a batch
+/// buffer that is freed only after the leader receives this node's reply.
 /// A leader's append requests also overtake its own writes, so that a slow disk does not stop its heartbeats.
 int LogAppender::send_ahead() {
   if (!std::holds_alternative<AppendAction>(actions_.front())) return 0;
@@ -180,7 +180,8 @@ bool LogAppender::run(AppendAction& action) {
     if (!place_entry(action, action.placed) || !parts_.writer.can_append()) return false;
     // Store the latest commit index with the batch. This bounds the uncommitted batches that a restart must load.
     parts_.writer.set_commit_index(committed_here());
-    parts_.writer.append(parts_.pool.view(index), action.append.entries[action.placed].term);
+    const auto queued = parts_.barriers.find(index);
+    parts_.writer.append(queued ? *queued : parts_.pool.view(index), action.append.entries[action.placed].term);
   }
   placed_.push_back({action.append.ticket, action.append.first_index + action.append.entries.size() - 1});
   return true;
@@ -210,34 +211,28 @@ bool LogAppender::truncate_conflicts(AppendAction& action) {
     return false;
   }
   parts_.repair.note_truncation();
-  parts_.sequencer.rewind_to(target);
-  submitted_ = truncated_to_ = target.index;
+  parts_.barriers.truncate_after(target.index);
+  if (!parts_.barriers.end()) parts_.sequencer.rewind_to(target);
+  submitted_ = truncated_to_ = std::min(target.index, submitted_);
   while (uncommitted_.back().index > target.index) uncommitted_.pop_back();
   action.conflicts_truncated = true;
   return true;
 }
 
-/// Puts the entry's batch into its buffer in the batch pool. Returns false if the caller must retry later.
+/// Puts the entry's batch into the batch pool or the barrier queue. Returns false if the caller must retry later.
 bool LogAppender::place_entry(const AppendAction& action, std::size_t entry) {
   const consensus::Index index = action.append.first_index + entry;
-  if (index <= parts_.sequencer.end().index) return true;
-  if (!action.batches.empty()) {
-    if (!place_peer_batch(action.batches[entry])) return false;
-  } else {
-    LOCKSTEP_ASSERT(action.append.entries[entry].kind == EntryKind::barrier,
-                    "a log entry that carries no batch must be a leader's no-op entry");
-    // Include the term, so that different leaders' no-op entries at the same index have different chain hashes.
-    const consensus::Term term = action.append.entries[entry].term;
-    if (!parts_.sequencer.seal_control(RecordKind::barrier, object_bytes(term))) return false;
-  }
-  adopt_last_batch();
-  return true;
+  if (index <= log_end().index) return true;
+  if (!action.batches.empty()) return place_batch(action.batches[entry]);
+  LOCKSTEP_ASSERT(action.append.entries[entry].kind == EntryKind::barrier,
+                  "a log entry that carries no batch must be a leader's no-op entry");
+  return place_batch(BarrierQueue::build(log_end(), action.append.entries[entry].term).view());
 }
 
-bool LogAppender::place_peer_batch(const BatchView& batch) {
+bool LogAppender::place_batch(const BatchView& batch) {
   BatchPool& pool = parts_.pool;
   const BatchHeader& header = *batch.header;
-  const JournalPosition& end = parts_.sequencer.end();
+  const JournalPosition end = log_end();
   if (header.prev_chain != end.chain || header.first_seq != end.seq + 1 || header.first_time_ns < end.time_ns ||
       (header.schema_id != parts_.writer.schema_id() && !is_quiet(batch)) ||
       batch.payload.size() > pool.max_batch_bytes()) {
@@ -248,13 +243,23 @@ bool LogAppender::place_peer_batch(const BatchView& batch) {
                      parts_.directory, header.index, header.prev_chain.short_hex(), end.chain.short_hex())});
     return false;
   }
-  if (!pool.can_open(header.index)) return false;
-  std::byte* const slab = pool.payload(header.index);
-  if (!batch.payload.empty()) std::memcpy(slab, batch.payload.data(), batch.payload.size());
-  pad_for_journal({slab, pool.max_batch_bytes()}, batch.payload.size());
-  pool.header(header.index) = header;
-  parts_.sequencer.follow();
+  if (parts_.barriers.end() || !pool.can_open(header.index)) return parts_.barriers.push(batch);
+  parts_.sequencer.follow(batch);
+  adopt_last_batch();
   return true;
+}
+
+/// Moves only durable barriers, because the journal writer reads the others from the queue.
+int LogAppender::move_barriers_to_pool() {
+  for (int moved = 0;; ++moved) {
+    const consensus::Index index = parts_.sequencer.end().index + 1;
+    const auto queued = parts_.barriers.find(index);
+    if (!queued || parts_.writer.truncating() || index > parts_.writer.durable_index() || !parts_.pool.can_open(index))
+      return moved;
+    parts_.sequencer.follow(*queued);
+    parts_.barriers.pop();
+    adopt_last_batch();
+  }
 }
 
 /// Starts a snapshot install. Always returns false, because the install stops the replicator and drops later actions.
@@ -293,7 +298,8 @@ void LogAppender::note_committed(consensus::Index index) {
   while (uncommitted_.front().index < index) uncommitted_.pop_front();
 }
 
-const JournalPosition& LogAppender::position_following(consensus::Index index) const {
+JournalPosition LogAppender::position_following(consensus::Index index) const {
+  if (const auto queued = parts_.barriers.find(index)) return position_after(*queued->header);
   LOCKSTEP_ASSERT(index >= uncommitted_.front().index && index <= uncommitted_.back().index,
                   "a committed batch must not be truncated");
   return uncommitted_[index - uncommitted_.front().index];

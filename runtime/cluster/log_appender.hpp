@@ -19,6 +19,7 @@
 
 #include "consensus/engine.hpp"
 #include "journal/write/writer.hpp"
+#include "runtime/cluster/barrier_queue.hpp"
 #include "runtime/cluster/catch_up_reader.hpp"
 #include "runtime/cluster/membership/peer_roster.hpp"
 #include "runtime/cluster/repair/repair_responder.hpp"
@@ -37,6 +38,7 @@ class LogAppender {
     JournalWriter& writer;
     BatchPool& pool;
     Sequencer& sequencer;
+    BarrierQueue& barriers;
     PeerMesh& peers;
     const std::string& directory;
     RunState& state;
@@ -116,9 +118,12 @@ class LogAppender {
   [[nodiscard]] bool run(consensus::Message& message);
   [[nodiscard]] bool truncate_conflicts(AppendAction& action);
   [[nodiscard]] bool place_entry(const AppendAction& action, std::size_t entry);
-  [[nodiscard]] bool place_peer_batch(const BatchView& batch);
+  [[nodiscard]] bool place_batch(const BatchView& batch);
+  int move_barriers_to_pool();
+  /// Returns the position after the last batch in the pool or the barrier queue.
+  [[nodiscard]] JournalPosition log_end() const { return parts_.barriers.end().value_or(parts_.sequencer.end()); }
   [[nodiscard]] consensus::Index agreed_end() const;
-  [[nodiscard]] const JournalPosition& position_following(consensus::Index index) const;
+  [[nodiscard]] JournalPosition position_following(consensus::Index index) const;
 
   Parts parts_;
   std::deque<Action> actions_;

@@ -21,14 +21,17 @@ consensus::Descriptor descriptor_of(const BatchHeader& batch) {
           .flags = 0};
 }
 
+bool is_barrier(const BatchView& batch) {
+  const auto only = batch.header->record_count == 1 ? RecordCursor(batch.payload).next() : std::nullopt;
+  return only && only->header->kind == RecordKind::barrier;
+}
+
 Result<consensus::Entry> entry_of(consensus::Term term, const BatchView& batch) {
   RecordCursor records(batch.payload);
   std::optional<RecordView> record = records.next();
   if (record && record->header->kind == RecordKind::genesis) record = records.next();
   if (!record) return consensus::batch_entry(term, descriptor_of(*batch.header));
-  // A `barrier` record alone in its batch is a new leader's no-op entry. Several in one batch are only padding.
-  if (record->header->kind == RecordKind::barrier && batch.header->record_count == 1)
-    return consensus::barrier_entry(term);
+  if (is_barrier(batch)) return consensus::barrier_entry(term);
   if (record->header->kind != RecordKind::membership) return consensus::batch_entry(term, descriptor_of(*batch.header));
   auto membership = LOCKSTEP_TRY(decode_membership(record->payload));
   return consensus::membership_entry(term, std::move(membership));

@@ -14,7 +14,7 @@ constexpr std::int64_t retry_interval_ns = 20'000'000;
 
 int ReadIndex::work(std::int64_t now_ns, const consensus::Status& status, const consensus::Membership& members,
                     consensus::Index executed, const Ask& ask) {
-  if (rounds_.wanted <= rounds_.passed) return 0;
+  if (rounds_.wanted() <= rounds_.passed()) return 0;
   const bool leads = status.role == consensus::Role::leader && status.settled;
   if (!leads || status.term != term_) {
     is_open_ = false;
@@ -27,19 +27,19 @@ int ReadIndex::work(std::int64_t now_ns, const consensus::Status& status, const 
     retry_at_ns_ = now_ns + retry_interval_ns;
     for (const consensus::Member& member : members)
       if (member.role == consensus::MemberRole::voter && member.id != self_ && !has_confirmed(member.id))
-        ask(member.id, {term_, rounds_.begun});
+        ask(member.id, {term_, rounds_.begun()});
     return 1;
   }
   retry_at_ns_ = INT64_MAX;
   if (executed < index_) return 0;
-  rounds_.passed = rounds_.begun;
+  rounds_.pass();
   is_open_ = false;
   return 1;
 }
 
 void ReadIndex::begin(const consensus::Status& status) {
   is_open_ = true;
-  ++rounds_.begun;
+  rounds_.begin();
   term_ = status.term;
   index_ = status.commit_index;
   confirmed_by_.clear();
@@ -47,7 +47,7 @@ void ReadIndex::begin(const consensus::Status& status) {
 }
 
 void ReadIndex::take_reply(consensus::NodeId voter, const TermBody& reply) {
-  if (is_open_ && reply.term == term_ && reply.round == rounds_.begun && !has_confirmed(voter))
+  if (is_open_ && reply.term == term_ && reply.round == rounds_.begun() && !has_confirmed(voter))
     confirmed_by_.push_back(voter);
 }
 

@@ -26,7 +26,7 @@ struct Fixture {
   }
   /// Submits a query and returns the number of the ReadIndex round (leadership check) that it waits for.
   std::uint64_t query() { return rounds.join(); }
-  [[nodiscard]] bool passes(std::uint64_t round) const { return round <= rounds.passed; }
+  [[nodiscard]] bool passes(std::uint64_t round) const { return round <= rounds.passed(); }
 
   ReadRounds rounds;
   ReadIndex read_index{1, rounds};

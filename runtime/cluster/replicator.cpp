@@ -20,10 +20,13 @@ using consensus::Role;
 
 /// How long a leader waits for new entries to carry its commit index to followers before sending the index alone.
 constexpr std::int64_t hint_after_ns = 100'000;
+/// A follower wakes its executors at most this often, unless its batch pool is filling up.
+constexpr std::int64_t follower_execution_interval_ns = 1'000'000;
 
 }  // namespace
 
-Replicator::Replicator(Parts parts, consensus::StoredState stored, const JournalPosition& committed)
+Replicator::Replicator(Parts parts, consensus::StoredState stored, const JournalPosition& committed,
+                       BarrierQueue& barriers)
     : parts_(std::move(parts)),
       stored_(std::move(stored)),
       state_(parts_.leadership, parts_.is_log_only),
@@ -34,7 +37,7 @@ Replicator::Replicator(Parts parts, consensus::StoredState stored, const Journal
       transfer_({parts_.engine, parts_.peers, parts_.agreement}),
       divergence_({parts_.engine, parts_.peers, parts_.disk, parts_.directory, parts_.agreement, state_, transfer_}),
       gate_({parts_.engine, parts_.pool, parts_.sequencer, parts_.peers, parts_.leadership, state_, transfer_,
-             divergence_},
+             divergence_, losses_},
             parts_.agreement.self(), parts_.clock),
       roster_({parts_.engine, parts_.sequencer, parts_.peers, parts_.disk, parts_.directory, parts_.agreement, state_},
               stored_),
@@ -42,9 +45,9 @@ Replicator::Replicator(Parts parts, consensus::StoredState stored, const Journal
                  parts_.snapshots, stored_.snapshot),
       repair_({parts_.engine, parts_.writer, parts_.pool, parts_.peers, parts_.disk, parts_.directory, state_,
                transfer_, snapshots_}),
-      catch_up_({parts_.pool, parts_.sequencer, parts_.disk, parts_.directory, repair_}),
-      appender_({parts_.engine, parts_.writer, parts_.pool, parts_.sequencer, parts_.peers, parts_.directory, state_,
-                 roster_, snapshots_, repair_, catch_up_},
+      catch_up_({parts_.pool, parts_.sequencer, barriers, parts_.disk, parts_.directory, repair_}),
+      appender_({parts_.engine, parts_.writer, parts_.pool, parts_.sequencer, barriers, parts_.peers, parts_.directory,
+                 state_, roster_, snapshots_, repair_, catch_up_},
                 committed, parts_.crashes.executed_batch),
       skips_({parts_.engine, parts_.pool, parts_.sequencer, parts_.peers, parts_.disk, parts_.directory,
               parts_.leadership, state_, parts_.agreement.self()},
@@ -54,6 +57,7 @@ Replicator::Replicator(Parts parts, consensus::StoredState stored, const Journal
 
 int Replicator::do_work(const Now& now) {
   state_.set_time(now);
+  const std::uint64_t changes_before = gate_.changes();
   int done = work_on_log(now);
   // Drain network events even if the replicator has not started or has stopped.
   done += parts_.peers.poll(now, {.raft = this,
@@ -67,7 +71,7 @@ int Replicator::do_work(const Now& now) {
                                   .upgrades = &upgrades_});
   if (state_.is_working()) done += advance(now);
   parts_.peers.flush();
-  return done;
+  return done + (gate_.changes() != changes_before ? 1 : 0);  // Reporting work wakes the other perimeters.
 }
 
 /// Polls the journal writer, submits new batches to the Raft engine and reports those that became durable.
@@ -185,6 +189,7 @@ int Replicator::run_actions() {
 }
 
 int Replicator::publish_commit(const Now& now) {
+  has_deferred_batches_ = false;
   if (state_.has_ended()) return 0;
   BatchPool& pool = parts_.pool;
   const consensus::Status& status = parts_.engine.status();
@@ -192,7 +197,10 @@ int Replicator::publish_commit(const Now& now) {
   if (status.installing) return moved;
   const std::uint64_t committed = appender_.committed_here();
   parts_.writer.set_commit_index(committed);
-  if (committed > pool.committed().read() && !divergence_.is_fenced() && !upgrades_.is_copying()) {
+  has_deferred_batches_ = defers_execution(committed, now);
+  if (committed > pool.committed().read() && !has_deferred_batches_ && !divergence_.is_fenced() &&
+      !upgrades_.is_copying()) {
+    next_execution_ns_ = now.steady_ns + follower_execution_interval_ns;
     skips_.note_committed(committed);
     if (state_.has_ended()) return moved + 1;
     pool.committed().publish(committed);
@@ -209,9 +217,16 @@ int Replicator::publish_commit(const Now& now) {
   return moved;
 }
 
+/// No request waits for a follower's executors, and waking them for each batch delays the follower's next write.
+bool Replicator::defers_execution(consensus::Index committed, const Now& now) const {
+  const std::uint64_t published = parts_.pool.committed().read();
+  return parts_.engine.status().role == Role::follower && now.steady_ns < next_execution_ns_ && committed > published &&
+         committed < published + parts_.pool.slabs() / 4;
+}
+
 /// Lets durable batches' buffers be reused. Does nothing during a truncation, when the durable index is out of date.
 int Replicator::release_slabs() {
-  const std::uint64_t durable = parts_.writer.durable_index();
+  const std::uint64_t durable = std::min(parts_.writer.durable_index(), parts_.pool.sealed());
   if (parts_.writer.truncating() || durable <= parts_.pool.written().read()) return 0;
   parts_.pool.written().publish(durable);
   return 1;
@@ -344,6 +359,7 @@ void Replicator::publish_status() {
   deadline_ns_ =
       std::min({parts_.writer.deadline_ns(), parts_.peers.deadline_ns(), snapshots_.deadline_ns(), gate_.deadline_ns(),
                 progress_.deadline_ns(), appender_.hint_due_ns(), static_cast<std::int64_t>(timeout_ms()) * 1'000'000});
+  if (has_deferred_batches_) deadline_ns_ = std::min(deadline_ns_, next_execution_ns_);
 }
 
 }  // namespace lockstep::cluster

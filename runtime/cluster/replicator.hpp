@@ -9,7 +9,7 @@
 ///     journal ───durable──▶ persist ┤     │      (in order)  └─▶ message: to its peer, with the batches it refers to
 ///     clock ──────────────▶ timeout ┘     └─▶ commit index ──▶ pool.committed ──▶ executors ──▶ applied
 ///
-/// * Entry N is batch N (log_entry.hpp). On every member, `sequencer.end()` is the last batch placed in memory.
+/// * Entry N is batch N (log_entry.hpp). On every member, `sequencer.end()` is the last batch in the pool.
 /// * Executors run only committed batches. A quorum may commit a batch before it is durable locally.
 /// * A follower drops the entries of an append request for which it has no free batch buffer (slab).
 /// * A log-only member stores, acknowledges and votes, but never leads. It marks batches as executed on commit.
@@ -74,8 +74,8 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
 
   /// `stored` is the Raft state read from disk; in a new cluster it includes batch 1, not yet written.
   /// `parts.sequencer` must be at the log's end. `parts.pool` must have `committed` as its commit index and hold all
-  /// later batches.
-  Replicator(Parts parts, consensus::StoredState stored, const JournalPosition& committed);
+  /// later batches, except those in `barriers`, which must outlive the replicator.
+  Replicator(Parts parts, consensus::StoredState stored, const JournalPosition& committed, BarrierQueue& barriers);
 
   [[nodiscard]] std::string_view name() const override { return "replicator"; }
   int do_work(const Now& now) override;
@@ -132,6 +132,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   int submit_sealed();
   int report_durable();
   int publish_commit(const Now& now);
+  [[nodiscard]] bool defers_execution(consensus::Index committed, const Now& now) const;
   int release_slabs();
   void hint(const Now& now);
   int keep_snapshots();
@@ -148,6 +149,8 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   consensus::Update update_;
   consensus::Index compacted_index_ = 0;  ///< Applied index when compact_engine_log() last trimmed the log.
   std::int64_t deadline_ns_ = 0;
+  std::int64_t next_execution_ns_ = 0;  ///< When a follower next passes committed batches to its executors.
+  bool has_deferred_batches_ = false;
   std::uint64_t no_election_until_ms_ = 0;
 
   // Each component refers only to those declared before it.

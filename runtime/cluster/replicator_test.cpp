@@ -152,7 +152,7 @@ struct Fixture {
                             leadership,    CheckpointAgreement(1, {1, 2}),
                             changer,       is_log_only ? nullptr : &snapshots,
                             is_log_only};
-    replicator = std::make_unique<Replicator>(std::move(parts), std::move(stored), JournalPosition{});
+    replicator = std::make_unique<Replicator>(std::move(parts), std::move(stored), JournalPosition{}, barriers);
   }
   static PeerAddress address_of(std::uint32_t node, bool is_voter = false) {
     return {node, {.host = "10.0.0.1", .port = static_cast<std::uint16_t>(node)}, is_voter};
@@ -190,6 +190,7 @@ struct Fixture {
   ClusterClock cluster_clock{clock};
   testing::PeerFabric fabric;
   MemoryDisk disk;
+  BarrierQueue barriers;
   std::unique_ptr<JournalWriter> writer;
   BatchPool pool{{.slabs = 4, .max_batch_bytes = 4096, .executors = 1}};
   Sequencer sequencer{pool, {}, {}};
@@ -219,7 +220,7 @@ TEST_CASE("a message is not sent until the preceding vote is durable") {
   CHECK(stored.voted_for == 3);
 }
 
-TEST_CASE("votes and replies are sent while an earlier no-op entry waits for a free batch buffer") {
+TEST_CASE("votes and replies are sent while the batch pool has no buffer for an earlier no-op entry") {
   Fixture fixture;
   fixture.send(0, 4, 0);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 4; }));
@@ -233,6 +234,7 @@ TEST_CASE("votes and replies are sent while an earlier no-op entry waits for a f
   fixture.engine.next.messages.push_back({2, AppendReply{3, 5, 4}});
   give();
   CHECK(fixture.pool.sealed() == 4);
+  CHECK(fixture.writer->durable_index() == 5);
   REQUIRE(fixture.leader.inbox.size() == 1);
   CHECK(load_hard_state(fixture.disk, "data")->term == 3);
   CHECK(std::get<AppendReply>(fixture.leader.inbox.front().body).rejected_index == 5);

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Leadership state that the Raft layer shares with the client I/O code. Standalone nodes do not use it. The atomic
-/// fields have one writer and may be read by any thread; `reads` is not thread-safe.
+/// Leadership state that the Raft layer shares with the client I/O code. Standalone nodes do not use it. Thread-safe.
 
 #include <atomic>
 #include <cstdint>
@@ -10,15 +9,29 @@
 namespace lockstep {
 
 /// A linearizable query waits for a ReadIndex round that starts after its arrival (runtime/cluster/read_index.hpp).
-/// Round numbers keep increasing across leader changes. Accessed only on the thread shared by the perimeter and the
-/// replicator.
-struct ReadRounds {
-  std::uint64_t wanted = 0;  ///< Highest ReadIndex round that a query waits for. Written by the client I/O code.
-  std::uint64_t begun = 0;   ///< Highest ReadIndex round started. Written by the replicator.
-  std::uint64_t passed = 0;  ///< Highest ReadIndex round completed. Written by the replicator.
+/// Round numbers keep increasing across leader changes. All accesses are sequentially consistent, so a round that
+/// join() has not seen starts after the query arrived.
+class alignas(128) ReadRounds {
+ public:
+  /// Requests a new round and returns its number. A query that arrives now must wait for that round.
+  [[nodiscard]] std::uint64_t join() {
+    const std::uint64_t round = begun() + 1;
+    for (std::uint64_t seen = wanted(); seen < round && !wanted_.compare_exchange_weak(seen, round);) continue;
+    return round;
+  }
+  /// Starts the next round. Replicator thread only.
+  void begin() { ++begun_; }
+  /// Completes the round that started last. Replicator thread only.
+  void pass() { passed_ = begun(); }
 
-  /// Requests a new ReadIndex round and returns its number. A query that arrives now must wait for that round.
-  [[nodiscard]] std::uint64_t join() { return wanted = begun + 1; }
+  [[nodiscard]] std::uint64_t wanted() const { return wanted_; }
+  [[nodiscard]] std::uint64_t begun() const { return begun_; }
+  [[nodiscard]] std::uint64_t passed() const { return passed_; }
+
+ private:
+  std::atomic<std::uint64_t> wanted_{0};
+  std::atomic<std::uint64_t> begun_{0};
+  std::atomic<std::uint64_t> passed_{0};
 };
 
 struct Leadership {
@@ -26,7 +39,17 @@ struct Leadership {
   /// ordering suffices because the flag is only a hint: the sequencer makes the final decision.
   std::atomic<bool> sequencing{false};
   std::atomic<std::uint64_t> leader{0};  ///< Id of the current leader, or 0 if unknown.
+  /// Counts the times that this node stopped accepting requests. A perimeter that sees a new value disconnects its
+  /// clients, even if the node leads again. It puts the value in each record that it queues for the sequencer, which
+  /// discards records with an older value. No request therefore runs after an earlier one of its connection was lost.
+  std::atomic<std::uint64_t> step_downs{0};
   ReadRounds reads;
+
+  /// Clears `sequencing` and returns the new value of `step_downs`. Replicator thread only.
+  std::uint64_t step_down() {
+    sequencing.store(false, std::memory_order_relaxed);
+    return step_downs.fetch_add(1, std::memory_order_release) + 1;  // Pairs with Intake::follow_leadership().
+  }
 };
 
 }  // namespace lockstep

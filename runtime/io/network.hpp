@@ -28,6 +28,7 @@ struct Endpoint {
   std::uint16_t port = 0;  ///< TCP port. Pass 0 to listen() to let the kernel choose one.
   bool shared = false;     ///< Use SO_REUSEPORT. Every listener on the port must set this.
   int inherited = -1;      ///< A socket that already listens at this address. listen() duplicates it.
+  bool is_first = false;   ///< With `shared`: fail if the port already has a listener, such as another node.
   /// Returns HOST:PORT, with an IPv6 host in brackets.
   [[nodiscard]] std::string text() const {
     const bool brackets = host.find(':') != std::string::npos;

@@ -32,11 +32,14 @@ Result<AddressList> parse_numeric(const Endpoint& at) {
 
 /// Returns 0 or an errno. Retries EADDRINUSE, because a killed process holds its port for a few milliseconds until the
 /// kernel tears down its io_uring.
-int bind_and_listen(int fd, const addrinfo& address) {
+int bind_and_listen(int fd, const addrinfo& address, bool shared) {
+  const int reuse = shared ? 1 : 0;
   constexpr int attempts = 50;
   constexpr auto pause = std::chrono::milliseconds(20);
   for (int attempt = 1;; ++attempt) {
-    if (::bind(fd, address.ai_addr, address.ai_addrlen) == 0 && ::listen(fd, SOMAXCONN) == 0) return 0;
+    if (::bind(fd, address.ai_addr, address.ai_addrlen) == 0 &&
+        ::setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &reuse, sizeof reuse) == 0 && ::listen(fd, SOMAXCONN) == 0)
+      return 0;
     if (errno != EADDRINUSE || attempt == attempts) return errno;
     std::this_thread::sleep_for(pause);
   }
@@ -83,11 +86,12 @@ Result<ListeningSocket> listen_on_address(const Endpoint& at, const std::string&
   ::setsockopt(listener.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
   const int off = 0;  // [::] accepts IPv4 too, regardless of net.ipv6.bindv6only.
   if (address.ai_family == AF_INET6) ::setsockopt(listener.get(), IPPROTO_IPV6, IPV6_V6ONLY, &off, sizeof off);
-  if (at.shared) ::setsockopt(listener.get(), SOL_SOCKET, SO_REUSEPORT, &on, sizeof on);
+  // The first listener sets this option only after bind(), so that it cannot join the listeners of another process.
+  if (at.shared && !at.is_first) ::setsockopt(listener.get(), SOL_SOCKET, SO_REUSEPORT, &on, sizeof on);
   // Accepted sockets inherit this option, which saves a system call per connection.
   ::setsockopt(listener.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
   limit_accepted_sockets(listener.get());
-  if (const int error = bind_and_listen(listener.get(), address); error != 0)
+  if (const int error = bind_and_listen(listener.get(), address, at.shared); error != 0)
     return system_failure("listen", object, error);
 
   sockaddr_storage bound{};

@@ -8,7 +8,7 @@
 namespace lockstep {
 
 void ClientShares::add(Connection& connection, const std::string& remote_host, std::int64_t now_ns) {
-  ++count_;
+  limits_.node_count->fetch_add(1, std::memory_order_relaxed);
   connection.usage = {.serial = ++last_serial_,
                       .source = std::hash<std::string>{}(remote_host),
                       .last_use_ns = now_ns,
@@ -17,7 +17,7 @@ void ClientShares::add(Connection& connection, const std::string& remote_host, s
 }
 
 void ClientShares::remove(Connection& connection, std::int64_t now_ns) {
-  --count_;
+  limits_.node_count->fetch_sub(1, std::memory_order_relaxed);
   memory_bytes_ -= std::exchange(connection.usage, {}).memory_bytes;
   abandoned_ += connection.in_flight;
   if (connection.in_flight != 0) abandoned_changed_ns_ = now_ns;
@@ -32,6 +32,7 @@ std::vector<Connection*> ClientShares::slot_victims() {
     holders.push_back({usage.serial, source, usage.uses, usage.last_use_ns});
     if (!connection.authenticated) unauthenticated.push_back(holders.back());
   }
+  if (holders.empty()) return {};
   // A few unauthenticated connections are spared, so that new clients have time to authenticate.
   holders = choose_slot_victims(unauthenticated.size() > holders.size() / 16 ? unauthenticated : holders);
   std::ranges::sort(holders, {}, &SlotHolder::id);

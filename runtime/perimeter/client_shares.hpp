@@ -7,9 +7,11 @@
 /// Client I/O thread only.
 
 #include <algorithm>
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
+#include <memory>
 #include <string>
 #include <utility>
 #include <vector>
@@ -27,6 +29,8 @@ class ClientShares {
     /// Once this many requests are in flight in total, each connection is limited to its own window.
     std::uint32_t shared_in_flight = 1024;
     std::uint32_t max_reply_bytes = 0;  ///< The reply size that is assumed for a new connection.
+    /// Counts the connections of all client I/O threads of the node. Relaxed, because it guards no data.
+    std::shared_ptr<std::atomic<std::uint32_t>> node_count = std::make_shared<std::atomic<std::uint32_t>>(0);
   };
 
   ClientShares(ConnectionTable& connections, const Limits& limits) : connections_(connections), limits_(limits) {}
@@ -34,9 +38,9 @@ class ClientShares {
   void add(Connection& connection, const std::string& remote_host, std::int64_t now_ns);
   /// Releases the shares of a connection that is closing. Call once for each add().
   void remove(Connection& connection, std::int64_t now_ns);
-  /// Returns the number of connections that are not closing.
-  [[nodiscard]] std::uint32_t count() const { return count_; }
-  /// Returns the connections to close so that a new one fits.
+  /// Returns the number of connections, on all threads, that are not closing.
+  [[nodiscard]] std::uint32_t node_count() const { return limits_.node_count->load(std::memory_order_relaxed); }
+  /// Returns the connections of this thread to close so that a new one fits. There are none if the thread has none.
   [[nodiscard]] std::vector<Connection*> slot_victims();
 
   /// Updates the memory total after the connection's buffers have changed.
@@ -80,7 +84,6 @@ class ClientShares {
   ConnectionTable& connections_;
   Limits limits_;
   std::uint64_t last_serial_ = 0;
-  std::uint32_t count_ = 0;
   std::size_t memory_bytes_ = 0;
   /// Requests of closed connections that are still queued. Counting them denies a reconnecting client a new share.
   std::uint64_t abandoned_ = 0;

@@ -90,6 +90,7 @@ Admission Intake::submit_to_ring(const RecordHeader& header, const RecordPrefix&
   const std::span<std::byte> body = frame.subspan(sizeof(RecordHeader));
   const bool valid = application_.verify(handler, write_body(body.data(), prefix, payload));
   RecordHeader stamped = header;
+  stamped.seq = valid ? step_downs_ : 0;
   if (valid)
     stamped.check = record_check(stamped, body);
   else
@@ -127,6 +128,7 @@ Admission Intake::submit_session(RecordKind kind, std::uint64_t session, std::ui
     routes_.records->publish();
     return Admission::no_capacity;
   }
+  header.seq = step_downs_;
   std::memcpy(frame.data(), &header, sizeof header);
   copy(frame.data() + sizeof header, body);
   return Admission::accepted;
@@ -183,7 +185,7 @@ int Intake::release_queries() {
   for (auto frame = waiting_->peek(); !frame.empty(); frame = waiting_->peek(), ++released) {
     QueryFrame header;
     std::memcpy(&header, frame.data(), sizeof header);
-    if (header.round > routes_.leadership->reads.passed) break;
+    if (header.round > routes_.leadership->reads.passed()) break;
     ByteRing& ring = ring_to(header.actor_type, header.key);
     const std::span<std::byte> to = ring.claim(frame.size());
     if (to.empty()) break;  // The executor's ring is full; retry on a later poll.
@@ -194,9 +196,13 @@ int Intake::release_queries() {
   return released;
 }
 
-void Intake::drop_queries() {
-  if (waiting_ == nullptr) return;
-  while (!waiting_->peek().empty()) waiting_->release();
+bool Intake::follow_leadership() {
+  if (routes_.leadership == nullptr) return false;
+  // Pairs with the release in Leadership::step_down().
+  const std::uint64_t step_downs = routes_.leadership->step_downs.load(std::memory_order_acquire);
+  if (std::exchange(step_downs_, step_downs) == step_downs) return false;
+  while (waiting_ != nullptr && !waiting_->peek().empty()) waiting_->release();
+  return true;
 }
 
 void Intake::follow_pause() {

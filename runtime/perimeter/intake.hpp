@@ -81,8 +81,8 @@ class Intake {
   [[nodiscard]] bool read_stream(std::uint64_t route, std::uint64_t id, const Address& actor, const StreamRead& read);
   /// Forwards queries whose ReadIndex round has completed and returns their count. Call once per poll.
   int release_queries();
-  /// Drops all waiting queries. Their clients retry on another member.
-  void drop_queries();
+  /// Returns true, and drops the waiting queries, if the node has stepped down since the last call. Call once per poll.
+  [[nodiscard]] bool follow_leadership();
   /// Submits a session_open or session_close record. Returns accepted, no_capacity, halted, disk_full or not_leader.
   [[nodiscard]] Admission submit_session(RecordKind kind, std::uint64_t session, std::uint64_t route,
                                          std::span<const std::byte> payload, std::int64_t arrival_ns,
@@ -125,6 +125,7 @@ class Intake {
   Routes routes_;
   std::size_t max_payload_bytes_;
   std::uint64_t pause_number_ = 0;
+  std::uint64_t step_downs_ = 0;
   bool is_disk_full_ = false;
   std::unique_ptr<Unit[]> scratch_;    ///< Aligned buffer for verifying queries.
   std::unique_ptr<ByteRing> waiting_;  ///< Queries awaiting a ReadIndex round. Used only by this thread.

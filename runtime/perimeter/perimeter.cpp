@@ -42,8 +42,7 @@ Perimeter::Perimeter(io::Network& network, const Application& application, Intak
       subscriptions_(application, intake_, metrics_),
       native_(authenticator_, intake_, outbox_, subscriptions_, metrics_, options.codec, options.schema_id,
               options.draw_secret != nullptr ? options.draw_secret : random_secret),
-      frames_(options.frame_timeout_ns),
-      was_leader_(intake_.may_sequence()) {
+      frames_(options.frame_timeout_ns) {
   const auto address_of = [this](io::ConnectionId id) {
     return options_.advertised_resp.value_or(network_.endpoints(id).local);
   };
@@ -207,7 +206,7 @@ Connection* Perimeter::admit(io::ConnectionId id, CodecKind codec) {
     network_.close(id);
     return nullptr;
   }
-  if (shares_.count() == options_.max_connections) {
+  if (shares_.node_count() >= options_.max_connections) {
     for (Connection* const victim : shares_.slot_victims()) {
       metrics_.connections_rejected_total.add();
       close(*victim);
@@ -398,14 +397,13 @@ void Perimeter::close_ended() {
 /// with the same request numbers. Idle native connections without a session stay open.
 void Perimeter::follow_leadership() {
   if (intake_.may_sequence() || now_.steady_ns >= leader_by_ns_) leader_by_ns_ = INT64_MAX;
-  if (std::exchange(was_leader_, intake_.may_sequence()) <= intake_.may_sequence()) return;
+  if (!intake_.follow_leadership()) return;
   for (Connection& connection : connections_.all()) {
     if (connection.id == io::ConnectionId::none || connection.closing || connection.close_when_flushed) continue;
     if (connection.codec == CodecKind::native && connection.durable == 0 && connection.in_flight == 0) continue;
     if (connection.codec == CodecKind::native) native_.redirect(connection);
     end(connection);
   }
-  intake_.drop_queries();
 }
 
 /// Sends an error to the clients that wait for the journal. Their requests remain queued.

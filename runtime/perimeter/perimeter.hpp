@@ -139,8 +139,6 @@ class Perimeter final : public Agent {
   std::uint64_t in_flight_ = 0;  ///< Requests awaiting a reply, across all connections.
   std::int64_t deadline_ns_ = INT64_MAX;
 
-  bool was_leader_;  ///< Whether the node accepted requests as leader in the previous poll iteration.
-
   enum class Stop : std::uint8_t { no, draining, closing };
   Stop stop_ = Stop::no;
   std::atomic<std::int64_t> stop_by_ns_{INT64_MAX};  ///< Shutdown deadline. Its release store publishes hands_over_.

@@ -225,7 +225,7 @@ TEST_CASE("losing leadership disconnects clients with sessions but keeps idle se
   fixture.poll_times(2);
   REQUIRE(fixture.read(client).size() == 1);
   fixture.send_and_poll(client, deposit_frame(1), 2);
-  leadership.sequencing = false;
+  leadership.step_down();
   fixture.poll_times(3);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 1);

@@ -40,7 +40,10 @@ struct MemberFixture {
   }
   void send(const std::string& frames) { fixture.send_and_poll(reader, frames, 2); }
   /// Starts the next ReadIndex round and simulates its confirmation by a quorum.
-  void pass_round() { leadership.reads.passed = ++leadership.reads.begun; }
+  void pass_round() {
+    leadership.reads.begin();
+    leadership.reads.pass();
+  }
 
   Leadership leadership;
   PerimeterFixture fixture{{.perimeter = without_windows(), .leadership = &leadership}};
@@ -50,16 +53,16 @@ struct MemberFixture {
 TEST_CASE("a query waits for a ReadIndex round that started after its arrival") {
   MemberFixture member(true);
   ReadRounds& reads = member.leadership.reads;
-  ++reads.begun;  // This round starts before the first query arrives.
+  reads.begin();  // This round starts before the first query arrives.
   member.send(query_frame(1));
-  CHECK(reads.wanted == 2);
-  reads.passed = 1;
+  CHECK(reads.wanted() == 2);
+  reads.pass();
   member.fixture.poll_times(2);
   CHECK(member.fixture.execute_queries() == 0);
-  ++reads.begun;
+  reads.begin();
   member.send(query_frame(2) + query_frame(3));
-  CHECK(reads.wanted == 3);
-  reads.passed = 2;
+  CHECK(reads.wanted() == 3);
+  reads.pass();
   member.fixture.poll_times(2);
   CHECK(member.fixture.execute_queries() == 1);
   member.pass_round();
@@ -95,7 +98,11 @@ TEST_CASE("losing leadership drops waiting queries and redirects their clients")
   MemberFixture member(true);
   const auto idle = member.connect_client();
   member.send(query_frame(1));
-  member.leadership.sequencing = false;
+  member.leadership.step_down();
+  SUBCASE("the node stays a follower") {}
+  SUBCASE("the node leads again before the perimeter runs") {
+    member.leadership.sequencing = true;
+  }
   member.fixture.poll_times(3);
   const auto read = member.fixture.read(member.reader);
   REQUIRE(read.size() == 1);

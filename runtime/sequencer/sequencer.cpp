@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "control_generated.h"
+#include "journal/format/block.hpp"
 #include "journal/format/format.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/checkpoint.hpp"
@@ -45,7 +46,7 @@ std::byte* Sequencer::claim(std::size_t payload_bytes) {
   LOCKSTEP_ASSERT(payload_bytes <= max_payload_bytes(), "record must fit a batch");
   const auto bytes = static_cast<std::uint32_t>(record_bytes(payload_bytes));
   if (base_ != nullptr && used_bytes_ + bytes > pool_.max_batch_bytes()) seal();
-  if (base_ == nullptr && !open_batch()) return nullptr;
+  if (base_ == nullptr && ((has_blocked_ring_ && first_source() != inbound_.size()) || !open_batch())) return nullptr;
   claimed_bytes_ = static_cast<std::uint32_t>(payload_bytes);
   std::memset(base_ + used_bytes_ + bytes - record_alignment, 0, record_alignment);  // Zero the padding.
   return base_ + used_bytes_ + sizeof(RecordHeader);
@@ -118,6 +119,7 @@ void Sequencer::append_control(RecordKind kind, std::span<const std::byte> paylo
 void Sequencer::set_sequencing(bool sequencing) {
   if (sequencing_ && !sequencing) rewind_to(end_);
   sequencing_ = sequencing;
+  has_blocked_ring_ = false;
   clock_lead_ns_ = unknown_lead_ns;
 }
 
@@ -186,11 +188,14 @@ bool Sequencer::has_reached_activation() const {
                             std::min({pool_.committed().read(), pool_.written().read(), pool_.executed_by_all() + 1});
 }
 
-void Sequencer::follow() {
-  const BatchHeader& batch = pool_.header(index_ + 1);
+void Sequencer::follow(const BatchView& next) {
+  const BatchHeader& batch = *next.header;
   LOCKSTEP_ASSERT(!sequencing_ && batch.index == index_ + 1 && batch.prev_chain == chain_,
                   "a batch from the leader must directly follow the local log, and local sequencing must be disabled");
-  RecordCursor records({pool_.payload(batch.index), batch.payload_bytes});
+  std::ranges::copy(next.payload, pool_.payload(batch.index));
+  pad_for_journal({pool_.payload(batch.index), pool_.max_batch_bytes()}, next.payload.size());
+  pool_.header(batch.index) = batch;
+  RecordCursor records(next.payload);
   while (const auto record = records.next()) note_session(*record->header);
   mark_for_snapshot(batch);
   end_ = position_after(batch);
@@ -296,17 +301,29 @@ void Sequencer::watch_clock(const Now& now) {
   clock_lead_ns_ = lead_ns;
 }
 
+/// Returns the ring that fills the next batch first, or the number of rings if it is this thread's turn. Without turns,
+/// one client I/O thread could take every buffer that a full pool frees.
+std::size_t Sequencer::first_source() const {
+  return index_ % (inbound_.size() + 1);
+}
+
 int Sequencer::merge_inbound() {
+  if (inbound_.empty()) return 0;
+  has_blocked_ring_ = false;
   int total = 0;
   for (int round = -1; round != 0;) {
     round = 0;
-    for (ByteRing* ring : inbound_)
-      for (int i = 0; i != frames_per_round && take_frame(*ring); ++i) ++round;
+    for (std::size_t first = first_source(), next = first; next != first + inbound_.size(); ++next) {
+      ByteRing& ring = *inbound_[next % inbound_.size()];
+      for (int i = 0; i != frames_per_round && take_frame(ring); ++i) ++round;
+    }
     total += round;
     // Few batches await commit, so stop adding records and let the caller send this batch to the journal.
     if (record_count_ != 0 && index_ - pool_.committed().read() < options_.seal_depth) break;
   }
   for (ByteRing* ring : inbound_) ring->flush();
+  has_blocked_ring_ =
+      base_ == nullptr && std::ranges::any_of(inbound_, [](ByteRing* ring) { return !ring->peek().empty(); });
   return total;
 }
 
@@ -315,8 +332,9 @@ bool Sequencer::take_frame(ByteRing& ring) {
   if (frame.empty()) return false;
   RecordHeader header;
   std::memcpy(&header, frame.data(), sizeof header);
-  if (header.kind == void_record) {
-    if (header.seq != 0 && header.seq == pause_number_.load(std::memory_order_relaxed)) ++paused_rings_;
+  if (header.kind == void_record || header.seq != step_downs_) {
+    if (header.kind == void_record && header.seq != 0 && header.seq == pause_number_.load(std::memory_order_relaxed))
+      ++paused_rings_;
     ring.release();
     return true;
   }

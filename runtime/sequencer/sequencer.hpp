@@ -85,15 +85,18 @@ class Sequencer final : public Agent {
   void set_sequencing(bool sequencing);
   /// Closes and publishes the batch being filled, regardless of how many batches are uncommitted.
   void seal_open();
-  /// Publishes a cluster control record, such as a no-op, as its own batch with the latest timestamp. Sequencing must
-  /// be disabled, except in a new journal, where the record joins the first batch. Returns false if the pool is full.
+  /// Publishes a cluster control record, such as a membership, as its own batch with the latest timestamp. Sequencing
+  /// must be disabled, except in a new journal, where the record joins the first batch. Returns false if the pool is
+  /// full.
   [[nodiscard]] bool seal_control(RecordKind kind, std::span<const std::byte> payload);
   /// Publishes a batch even if no request is waiting. Does nothing unless requests can be sequenced now.
   void seal_padding();
   /// Logs the decision to skip handler call `id`. Sequencing must be enabled. Returns false if the batch pool is full.
   [[nodiscard]] bool seal_skip(const InvocationId& id);
-  /// Appends a batch replicated from the leader. Its header, payload and padding must already be in the batch pool.
-  void follow();
+  /// Copies a complete batch, such as one from the leader, to the end of the log. The pool must have room for it.
+  void follow(const BatchView& next);
+  /// Discards every record in the rings whose `seq` field differs from `step_downs`. See Leadership::step_downs.
+  void set_step_downs(std::uint64_t step_downs) { step_downs_ = step_downs; }
   /// Truncates the uncommitted batches after `end`.
   void rewind_to(const JournalPosition& end);
   /// Returns the position after the last complete batch, whether built locally or received from the leader.
@@ -136,6 +139,7 @@ class Sequencer final : public Agent {
   void append_control(RecordKind kind, std::span<const std::byte> payload, std::int64_t now_ns);
   void mark_for_snapshot(const BatchHeader& batch);
   [[nodiscard]] bool takes_snapshot(const BatchHeader& batch);
+  [[nodiscard]] std::size_t first_source() const;
   int merge_inbound();
   [[nodiscard]] bool take_frame(ByteRing& ring);
   int stamp_tick(const Now& now);
@@ -166,6 +170,8 @@ class Sequencer final : public Agent {
   std::int64_t first_time_ns_ = 0;
 
   std::vector<ByteRing*> inbound_;
+  std::uint64_t step_downs_ = 0;
+  bool has_blocked_ring_ = false;  ///< A record in a ring waits for a batch buffer.
   std::vector<const NextDue*> due_;
   std::atomic<bool> timers_stopped_ = false;
   SessionDirectory sessions_;

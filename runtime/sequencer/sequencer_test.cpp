@@ -53,6 +53,43 @@ struct Fixture {
   std::uint64_t requests = 0;
 };
 
+void enqueue(ByteRing& ring, std::string_view payload, std::uint64_t step_downs = 0) {
+  RecordHeader header = header_for(payload, 1);
+  header.seq = step_downs;
+  const std::span<std::byte> frame = ring.claim(sizeof header + payload.size());
+  std::memcpy(frame.data(), &header, sizeof header);
+  std::memcpy(frame.data() + sizeof header, payload.data(), payload.size());
+  ring.publish();
+}
+
+TEST_CASE("records that were queued before the node stepped down are discarded") {
+  Fixture fixture;
+  ByteRing ring(1 << 16, 4096);
+  fixture.sequencer.add_inbound(ring);
+  fixture.sequencer.set_step_downs(1);
+  enqueue(ring, "outdated", 0);
+  enqueue(ring, "new", 1);
+  fixture.work();
+  REQUIRE(fixture.sequencer.last_seq() == 1);
+  CHECK(RecordCursor(fixture.pool.view(1).payload).next()->payload.size() == 3);
+}
+
+TEST_CASE("all client I/O threads get buffers from a full pool") {
+  Fixture fixture;
+  ByteRing first(1 << 16, 4096), second(1 << 16, 4096);
+  fixture.sequencer.add_inbound(first);
+  fixture.sequencer.add_inbound(second);
+  for (int i = 0; i < 12; ++i) enqueue(first, std::string(3000, 'a')), enqueue(second, std::string(3000, 'b'));
+  std::string sources;
+  for (std::uint64_t index = 1; index <= 10; ++index) {
+    while (fixture.add(std::string(3000, 'c'), 0)) continue;
+    fixture.work();
+    sources += static_cast<char>(fixture.pool.view(index).payload[sizeof(RecordHeader)]);
+    fixture.finish(index);
+  }
+  CHECK(sources == "ccccbcabca");
+}
+
 TEST_CASE("an idle sequencer immediately publishes a single record as a valid batch") {
   Fixture fixture;
   REQUIRE(fixture.add("hello", 1000));
@@ -326,12 +363,7 @@ TEST_CASE("a follower's sequencer appends replicated batches and continues after
   Fixture leader;
   Fixture follower;
   follower.sequencer.set_sequencing(false);
-  const auto copy = [&](std::uint64_t index) {
-    const BatchView batch = leader.pool.view(index);
-    std::memcpy(follower.pool.payload(index), batch.payload.data(), batch.payload.size());
-    follower.pool.header(index) = *batch.header;
-    follower.sequencer.follow();
-  };
+  const auto copy = [&](std::uint64_t index) { follower.sequencer.follow(leader.pool.view(index)); };
   for (std::uint64_t index = 1; index <= 3; ++index) {
     REQUIRE(leader.add("x", static_cast<std::int64_t>(index * 100)));
     leader.work();

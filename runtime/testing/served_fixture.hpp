@@ -60,8 +60,9 @@ class ServedFixture {
   }
 
   int pass_round() {
-    if (leadership_ == nullptr || leadership_->reads.wanted <= leadership_->reads.begun) return 0;
-    leadership_->reads.passed = ++leadership_->reads.begun;
+    if (leadership_ == nullptr || leadership_->reads.wanted() <= leadership_->reads.begun()) return 0;
+    leadership_->reads.begin();
+    leadership_->reads.pass();
     return 1;
   }
 

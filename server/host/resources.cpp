@@ -65,7 +65,7 @@ Result<void> fit_open_files(NodeConfig& config, std::uint64_t limit) {
     return fail(ErrorCode::usage,
                 fmt::format("the limit of {} open files is too low; raise ulimit -n to at least {}", limit, needed));
   const std::uint64_t reserved = std::min<std::uint64_t>(limit - limit / 4, 448 + 200ULL * config.perimeters);
-  lower_setting(config.max_connections, (limit - reserved) / config.perimeters, "[limits] max_connections",
+  lower_setting(config.max_connections, limit - reserved, "[limits] max_connections",
                 "limit on open files (ulimit -n)");
   return {};
 }
@@ -119,6 +119,11 @@ Result<void> fit_to_host(NodeConfig& config, const HostLimits& host) {
   if (rlimit cpu{}; ::getrlimit(RLIMIT_CPU, &cpu) == 0 && cpu.rlim_cur != RLIM_INFINITY)
     log(LogLevel::warning, "host", "the kernel will kill this node after {} s of CPU time; remove ulimit -t",
         cpu.rlim_cur);
+  if (config.threads == "one" && config.perimeters > 1)
+    return fail(
+        ErrorCode::usage,
+        "[threads] layout \"one\" supports only one perimeter; set perimeters to 1 or use layout \"dedicated\"");
+  config.perimeters = perimeter_count(config, host);
   LOCKSTEP_TRY(fit_open_files(config, host.open_files));
   LOCKSTEP_TRY(fit_file_size(config, host.file_bytes));
   if (config.cluster_node != 0)

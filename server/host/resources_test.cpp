@@ -47,8 +47,12 @@ TEST_CASE("the lowest limit of a cgroup and its ancestors applies") {
   CHECK(limits.threads == 70);
 }
 
-TEST_CASE("the automatic number of executors fits the cores, the memory and the thread limit") {
-  CHECK(ThreadLayout({}, {.cpus = {}, .cores = 64}).executors() == 63);
+TEST_CASE("the automatic number of threads fits the cores, the memory and the thread limit") {
+  CHECK(ThreadLayout({}, {.cpus = {}, .cores = 64}).executors() == 32);
+  CHECK(ThreadLayout({}, {.cpus = {}, .cores = 16}).executors() == 10);
+  CHECK(perimeter_count({}, {.cpus = {}, .cores = 7}) == 1);
+  CHECK(perimeter_count({}, {.cpus = {}, .cores = 16}) == 4);
+  CHECK(perimeter_count({}, {.cpus = {}, .cores = 64}) == 8);
   CHECK(ThreadLayout({}, {.cpus = {}, .cores = 64, .memory_bytes = 512 << 20}).executors() == 6);
   CHECK(ThreadLayout({}, {.cpus = {}, .cores = 64, .threads = 64}).max_threads() == 32);
 }

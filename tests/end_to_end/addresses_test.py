@@ -62,6 +62,8 @@ def advertised_address_is_not_local():
         listen, = on("127.0.0.1")
         cluster.overrides[0] = {"cluster.listen": listen}
         cluster.start(0, 1)
+        cluster.wait_log("needs all initial members for its first election; start node 3", 0)
+        cluster.start(2)
         assert cluster.status(0)["peers"] == listen
         check_serves(cluster)
         assert cluster.peers[0] in capture(lockstep, "cluster", "status", "--admin", *cluster.admins()).stdout
@@ -76,7 +78,7 @@ def names_appear_and_change():
         services.write_text("hosts: files\n")
         for file in (hosts, services):
             run("mount", "--bind", str(file), f"/etc/{file.name}")
-        configure(cluster, on("db1", "db2", "db3"))
+        configure(cluster, on("db1", "db2"))
 
         def start_on(i, host):
             cluster.overrides[i] = {"cluster.listen": cluster.peers[i].replace(f"db{i + 1}", host)}

@@ -7,6 +7,7 @@ import os
 import re
 import signal
 import struct
+import shutil
 import sys
 import tempfile
 import time
@@ -169,8 +170,11 @@ def cluster_member():
 
 
 def peer_with_a_changed_message():
-    with Cluster(poison, tempfile.mkdtemp(dir=work), cluster_settings, start=False) as cluster:
-        cluster.start(0, 2)
+    with Cluster(poison, tempfile.mkdtemp(dir=work), cluster_settings) as cluster:
+        cluster.leader()
+        cluster.wait_converged()
+        cluster.stop(1)
+        shutil.rmtree(cluster.data(1))
         cluster.program = renamed
         cluster.start(1)
         cluster.wait_log("runs another program, in which type poison.Add: field worth was removed", 1)

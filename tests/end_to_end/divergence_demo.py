@@ -18,9 +18,11 @@ from support import cluster_settings, load
 def start(cluster, environments):
     """Starts the members so that node 3 is a follower, and returns the leader's Node."""
     cluster.env = dict(enumerate(environments))
-    cluster.start(0, 1)
-    cluster.leader()
-    cluster.start(2)
+    cluster.start(0, 1, 2)
+    if cluster.leader() == 2:
+        cluster.stop(2)
+        cluster.leader()
+        cluster.start(2)
     cluster.wait_converged()
     return cluster.nodes[cluster.leader()]
 

@@ -46,6 +46,7 @@ if get_option('cluster')
     'cluster': [bank, lockstep, exactly_once_client],
     'health': [poison, lockstep],
     'membership': [bank, lockstep, exactly_once_client],
+    'perimeters': [bank, lockstep, exactly_once_client],
     'poison_cluster': [poison, lockstep],
     'procedures': [poison, lockstep],
     'force_reconfigure': [bank, lockstep, exactly_once_client],

@@ -23,6 +23,7 @@ def loaded_cluster():
     """On exit, checks that each request ran once and that the members have the same valid history."""
     with tempfile.TemporaryDirectory() as work, Ledger(programs, work, start=False) as cluster:
         cluster.env = {i: {"LEDGER_FAULTS": f"{work}/fault{i}", "LEDGER_CRASHES": "1"} for i in range(3)}
+        cluster.overrides.update({i: {"threads.perimeters": 2} for i in range(3)})
         cluster.install(2)
         cluster.start(0, 1, 2)
         with OldClient(programs, cluster.ports) as client:

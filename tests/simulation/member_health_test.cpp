@@ -147,4 +147,44 @@ TEST_CASE_FIXTURE(Fixture, "a copy from an idle cluster is detected once its mem
   heal_and_check();
 }
 
+TEST_CASE_FIXTURE(Fixture, "two erased members that still have bootstrap set do not elect each other") {
+  for (const std::uint32_t member : {second, third, leader}) kill(member);
+  for (const std::uint32_t member : {second, third}) members.replace_disk(member, {}), members.start(member);
+  const auto elects = [&] { return members.wait([&] { return members.leader().has_value(); }, 6 * election_ns); };
+  CHECK_FALSE(elects());
+  CHECK(not_ready(second) == "it waits for all initial members to connect");
+  members.start(leader);
+  CHECK_FALSE(elects());
+  CHECK(not_ready(second) == "it has lost acknowledged batches");
+  CHECK(members.violation() == "");
+}
+
+TEST_CASE_FIXTURE(Fixture, "the cluster recovers after more failed leaders than it has batch buffers") {
+  kill(third);
+  REQUIRE(serves(20 * election_ns));
+  const std::uint32_t slabs = members.at(leader).config().batch_slabs;
+  const consensus::Index committed = members.status(leader)->commit_index;
+  members.isolate(leader);
+  run_for(election_ns / 2);
+  const auto restart_leader = [&] { kill(leader), members.start(leader), members.fabric().heal(); };
+  for (std::uint32_t term = 0; term < slabs + 2; ++term) {
+    restart_leader();
+    REQUIRE_MESSAGE(members.wait([&] { return members.status(leader)->role == consensus::Role::leader; }),
+                    members.describe());
+    members.isolate(leader);
+    REQUIRE(members.wait([&] { return members.status(leader)->durable_index == members.status(leader)->last_index; }));
+  }
+  restart_leader();
+  REQUIRE(members.status(leader)->last_index > committed + slabs);
+  SUBCASE("the barriers commit") {
+    REQUIRE_MESSAGE(serves(20 * election_ns), members.describe());
+  }
+  SUBCASE("the barriers are truncated") {
+    members.isolate(leader);
+  }
+  members.start(third);
+  REQUIRE_MESSAGE(serves(20 * election_ns), members.describe());
+  heal_and_check();
+}
+
 }  // namespace lockstep::member_health_test

@@ -48,7 +48,7 @@ class RegisterReader {
 
   std::uint64_t below(std::uint64_t bound) { return random_() % bound; }
   [[nodiscard]] std::int64_t now_ns() const { return members_.clock().steady_ns(); }
-  [[nodiscard]] FakeNetwork& network() const { return members_.at(member_).network(); }
+  [[nodiscard]] FakeNetwork& network() const { return members_.at(member_).network(perimeter_); }
   [[nodiscard]] client::Instant now() const { return client::Instant(std::chrono::nanoseconds(now_ns())); }
 
   void connect() {
@@ -64,6 +64,7 @@ class RegisterReader {
     handshake_by_ = attempt_->handshake_by;
     attempt_.reset();
     if (!members_.is_up(member_)) return session_.on_disconnected("the member is down");
+    ++perimeter_;
     connection_ = network().connect();
     session_.on_connected();
     write_all(session_, network(), connection_, now());
@@ -99,6 +100,7 @@ class RegisterReader {
   std::optional<client::ConnectAttempt> attempt_;  ///< The next connection attempt, waiting for its start time.
   client::Instant handshake_by_;
   std::uint32_t member_ = 0;
+  std::uint64_t perimeter_ = 0;
   io::ConnectionId connection_{};
   RegisterHistory::Operation query_;  ///< The latest query.
   std::vector<RegisterHistory::Operation> replied_;

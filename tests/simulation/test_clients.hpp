@@ -44,7 +44,8 @@ class TestClients {
   void on_member_crash(std::uint32_t member) {
     for (RegisterReader& reader : readers_) reader.on_member_crash(member);
     if (at_ != member) return;
-    for (const auto& client : clients_) client->read(members_.at(member).network()), client->node_lost();
+    for (const auto& client : clients_)
+      client->read(members_.at(member).network(client->account())), client->node_lost();
     at_.reset();
   }
   [[nodiscard]] bool all_replied() const {
@@ -83,7 +84,7 @@ class TestClients {
       at_ = leader;
     }
     if (at_ && members_.is_up(*at_))
-      for (const auto& client : clients_) use(*client, members_.at(*at_).network());
+      for (const auto& client : clients_) use(*client, members_.at(*at_).network(client->account()));
   }
 
   SimulatedMembers& members_;
@@ -97,7 +98,7 @@ class TestClients {
 /// Queries an account's balance at `member`. Returns 0 for an unknown account or an error, and nullopt on timeout.
 inline std::optional<std::int64_t> balance_at(SimulatedMembers& members, std::uint32_t member, std::uint64_t account,
                                               std::uint8_t flags = wire::flag_stale) {
-  FakeNetwork& network = members.at(member).network();
+  FakeNetwork& network = members.at(member).network(account);
   const auto connection = network.connect();
   client::Session session;
   session.on_connected();

@@ -381,8 +381,8 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   setting("--io", "node.io", "I/O backend: auto (default), uring or epoll");
   setting("--trust-build", "node.trusted_build",
           "ID of a new build that may serve although the previous build did not shut down cleanly");
-  setting("--executors", "threads.executors", "Number of executors, which run actors; 0 uses all remaining cores");
-  setting("--perimeters", "threads.perimeters", "Number of client I/O threads");
+  setting("--executors", "threads.executors", "Number of executors, which run actors; 0 chooses automatically");
+  setting("--perimeters", "threads.perimeters", "Number of client I/O threads; 0 chooses automatically");
   setting("--threads", "threads.layout", "Thread layout: auto (default), one or dedicated");
   setting("--spin-us", "threads.spin_us",
           "Microseconds an idle thread polls before sleeping; -1 chooses automatically");

@@ -11,6 +11,11 @@ namespace lockstep::testing {
 
 void FaultInjector::step() {
   if (below(300) == 0) inject_fault();
+  if (below(3000) == 0) {
+    const auto member = static_cast<std::uint32_t>(below(members_.size()));
+    members_.trace("the additional perimeters of node {} pause", member + 1);
+    members_.pause_perimeters(member, static_cast<std::int64_t>(below(500'000'000)));
+  }
   for (std::uint32_t i = 0; i < members_.size(); ++i)
     if (members_.is_up(i) && members_.has_failed(i)) ++stats_.failures, crash_member(i);
 }

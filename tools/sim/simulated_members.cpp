@@ -93,6 +93,7 @@ bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
   Member& it = members_[member];
   NodeConfig config;
   config.executors = 1 + static_cast<std::uint32_t>(random_() % 3);
+  config.perimeters = 1 + static_cast<std::uint32_t>(random_() % 3);
   config.cluster_node = member + 1;
   config.cluster_name = "simulated";
   config.cluster_key = key_file();
@@ -347,6 +348,8 @@ void SimulatedMembers::poll_once(std::uint32_t member) {
     if (is_due) disk.complete_only(disk.in_flight()), it.next_completion_ns = clock_.steady_ns() + 60'000'000;
   }
   clock_.steady_ns() < it.executors_paused_until_ns ? node.poll_without_executors() : node.poll_once();
+  for (std::uint32_t i = 1; i < at(member).config().perimeters; ++i)
+    if (random_() % 4 != 0 && clock_.steady_ns() >= it.perimeters_paused_until_ns) node.poll_perimeter(i);
   read_roots(member);
   if (!node.failed()) return;
   members_[member].failed = true;

@@ -141,6 +141,11 @@ class SimulatedMembers {
     members_[member].executors_paused_until_ns = clock_.steady_ns() + for_ns;
   }
 
+  /// Suspends all of the member's perimeters but the first for `for_ns`.
+  void pause_perimeters(std::uint32_t member, std::int64_t for_ns) {
+    members_[member].perimeters_paused_until_ns = clock_.steady_ns() + for_ns;
+  }
+
   /// Polls each member up to twice and advances time by 20 to 220 microseconds.
   void step();
   /// Steps until `holds` is true. Returns false on timeout or invariant violation.
@@ -180,6 +185,7 @@ class SimulatedMembers {
     std::unique_ptr<SimulatedNode> node = nullptr;
     std::int64_t paused_until_ns = 0;
     std::int64_t executors_paused_until_ns = 0;
+    std::int64_t perimeters_paused_until_ns = 0;
     std::int64_t next_completion_ns = 0;  ///< When a very slow disk next completes its operations.
     std::uint64_t starts = 0;
     std::int64_t clock_off_ns = 0;

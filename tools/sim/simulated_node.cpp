@@ -46,7 +46,7 @@ SimulatedNode::SimulatedNode(const Application& application, const resp::Applica
   config.genesis = {.shards = 8, .max_rounds = 64, .checkpoint_interval = 64};
   config.seed = 5;
   const auto reactor = [this, peers]() -> Result<std::unique_ptr<io::Reactor>> {
-    return std::make_unique<SimulatedReactor>(network_, disk_, peers);
+    return std::make_unique<SimulatedReactor>(networks_.emplace_back(), disk_, peers);
   };
   auto opened = Node::open(application, resp, config, clock, reactor, {}, handover);
   config_ = std::move(config);

@@ -4,6 +4,7 @@
 /// One run of a node in SimulatedMembers, from start to crash, with its disk and client network.
 
 #include <cstdint>
+#include <deque>
 #include <memory>
 #include <string>
 
@@ -29,12 +30,13 @@ class SimulatedNode {
   [[nodiscard]] const std::string& rejection() const { return rejection_; }
   [[nodiscard]] const NodeConfig& config() const { return config_; }
   [[nodiscard]] lockstep::Node& node() { return *node_; }
-  [[nodiscard]] FakeNetwork& network() { return network_; }
+  /// Returns the network of the perimeter that serves the client with this number.
+  [[nodiscard]] FakeNetwork& network(std::uint64_t client = 0) { return networks_[client % networks_.size()]; }
   [[nodiscard]] MemoryDisk& disk() { return disk_; }
 
  private:
   NodeConfig config_;
-  FakeNetwork network_;
+  std::deque<FakeNetwork> networks_;
   MemoryDisk disk_;
   std::unique_ptr<lockstep::Node> node_;
   std::string rejection_;

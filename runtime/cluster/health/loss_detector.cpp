@@ -8,7 +8,8 @@
 
 namespace lockstep::cluster {
 
-void LossDetector::merge(const AcknowledgedIndexes& reported) {
+void LossDetector::merge(consensus::NodeId peer, const AcknowledgedIndexes& reported) {
+  reporters_.insert(peer);
   std::ranges::transform(acknowledged_, reported, acknowledged_.begin(), std::ranges::max);
   if (!parts_.state.is_working()) return;
   update();
@@ -37,6 +38,29 @@ void LossDetector::update() {
   if (members.size() == 1 && members[0].id == parts_.self) next[parts_.self] = 0;
   acknowledged_ = next;
   check_own_log();
+  log_awaited_member();
+}
+
+bool LossDetector::may_be_erased() const {
+  return parts_.engine.status().last_index == 1 && (awaited_member() != 0 || std::ranges::max(acknowledged_) > 1);
+}
+
+/// Returns a member whose report is needed before the first election, or 0. A new cluster starts in term 1.
+consensus::NodeId LossDetector::awaited_member() const {
+  if (parts_.engine.status().term > 1) return 0;
+  for (const consensus::Member& member : parts_.engine.membership())
+    if (member.id != parts_.self && !reporters_.contains(member.id)) return member.id;
+  return 0;
+}
+
+void LossDetector::log_awaited_member() {
+  const std::uint64_t now_ms = parts_.state.now_ms();
+  if (next_warning_ms_ == 0) next_warning_ms_ = now_ms + 2000;
+  if (now_ms < next_warning_ms_ || awaited_member() == 0) return;
+  next_warning_ms_ = now_ms + 30'000;
+  log(LogLevel::warning, "cluster",
+      "a new cluster needs all initial members for its first election; start node {} or check its address",
+      awaited_member());
 }
 
 void LossDetector::check_own_log() {

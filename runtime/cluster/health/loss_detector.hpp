@@ -11,9 +11,13 @@
 /// A leader appends a batch whenever a peer connects. A copy of a stopped member is therefore out of date as soon as
 /// that member has run again, even in an idle cluster.
 ///
+/// Erased members that still have `bootstrap` set look like a new cluster to each other. A member therefore starts the
+/// first election only after every initial member has reported its indexes.
+///
 /// Runs on the replicator's thread.
 
 #include <cstdint>
+#include <set>
 #include <utility>
 
 #include "consensus/engine.hpp"
@@ -36,7 +40,7 @@ class LossDetector {
   explicit LossDetector(const Parts& parts) : parts_(parts), acknowledged_(parts.writer.hard_state().acknowledged) {}
 
   /// Adds the indexes that a peer knows.
-  void merge(const AcknowledgedIndexes& reported);
+  void merge(consensus::NodeId peer, const AcknowledgedIndexes& reported);
   /// Adds the indexes that the Raft engine knows, and checks this member's log. The engine must be started.
   void update();
   /// Passes the indexes to the journal writer. Call periodically.
@@ -52,12 +56,19 @@ class LossDetector {
   [[nodiscard]] bool lacks_batches() const {
     return has_lost_batches_ && parts_.engine.status().durable_index < acknowledged_[parts_.self];
   }
+  /// Returns true if the log has only the bootstrap batch and the cluster is not known to be new. The member must not
+  /// start an election.
+  [[nodiscard]] bool may_be_erased() const;
 
  private:
+  [[nodiscard]] consensus::NodeId awaited_member() const;
+  void log_awaited_member();
   void check_own_log();
 
   Parts parts_;
   AcknowledgedIndexes acknowledged_;
+  std::set<consensus::NodeId> reporters_;
+  std::uint64_t next_warning_ms_ = 0;
   bool has_lost_batches_ = false;
   bool wants_batch_ = false;
   std::uint64_t connected_ms_ = 0;  ///< When a peer last connected.

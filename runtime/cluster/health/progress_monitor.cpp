@@ -69,6 +69,7 @@ std::string_view ProgressMonitor::find_problem() const {
   const consensus::Status& status = parts_.engine.status();
   if (parts_.losses.has_lost_batches()) return "it has lost acknowledged batches";
   if (const std::string_view stall = find_stall(); !stall.empty()) return stall;
+  if (parts_.losses.may_be_erased()) return "it waits for all initial members to connect";
   if (status.recovering) return "it has not caught up with a leader";
   if (status.role != consensus::Role::leader) {
     const ProgressBody* const leader = recent_report(status.leader);
@@ -153,7 +154,7 @@ void ProgressMonitor::on_progress(consensus::NodeId peer, const ProgressBody& re
   wrong_clocks_[peer] = report.has(ProgressBody::has_wrong_clock);
   // A former member may know batches that `cluster force-reconfigure` discarded.
   if (report.term >= parts_.engine.status().term || consensus::find_member(parts_.engine.membership(), peer) != nullptr)
-    parts_.losses.merge(report.acknowledged);
+    parts_.losses.merge(peer, report.acknowledged);
 }
 
 }  // namespace lockstep::cluster

@@ -38,9 +38,16 @@ JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, C
   begin_gap();
 }
 
+/// Reports which batches the members have stored, because a peer may need the report to start an election.
+void JournalRepair::on_connected(consensus::NodeId peer) {
+  ProgressBody report;
+  report.acknowledged = state().acknowledged;
+  peers_.send(peer, PeerFrameKind::progress, object_bytes(report));
+}
+
 int JournalRepair::do_work(const Now& now) {
   now_ns_ = now.steady_ns;
-  int done = peers_.poll(now, {.raft = this, .removal = this, .snapshots = this, .repair = this});
+  int done = peers_.poll(now, {.raft = this, .progress = this, .removal = this, .snapshots = this, .repair = this});
   if (!has_ended()) done += advance();
   peers_.flush();
   const std::int64_t own_ns = asked_ != 0 ? asked_ns_ + retry_ns : backoff_until_ns_;

@@ -47,6 +47,7 @@ struct RepairProgress {
 
 class JournalRepair final : public Agent,
                             private RaftHandler,
+                            private ProgressHandler,
                             private RemovalHandler,
                             private SnapshotHandler,
                             private RepairHandler {
@@ -84,6 +85,8 @@ class JournalRepair final : public Agent,
   };
 
   [[nodiscard]] bool on_message(PeerMessage message) override;
+  void on_connected(consensus::NodeId peer) override;
+  void on_progress(consensus::NodeId /*peer*/, const ProgressBody& /*report*/) override {}
   void on_removed(consensus::NodeId peer, consensus::Index index) override;
   void on_snapshot_piece(consensus::NodeId peer, const SnapshotPiece& piece, std::span<const std::byte> bytes) override;
   void on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted) override;

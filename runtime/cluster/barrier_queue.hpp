@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// BarrierQueue holds the end of the log when that end consists of barriers (no-op entries of new leaders) for which
+/// the batch pool has no buffer. Buffers are freed only by a commit, and a new leader commits nothing before its own
+/// barrier. Any number of leaders in a row may fail, so no fixed reserve of buffers is enough.
+///
+/// A queued barrier is journaled and replicated from the queue, and later moves to the pool. Not thread-safe.
+
+#include <deque>
+#include <optional>
+
+#include "base/aligned_buffer.hpp"
+#include "consensus/entry.hpp"
+#include "journal/format/batch.hpp"
+
+namespace lockstep::cluster {
+
+class BarrierQueue {
+ public:
+  /// A batch that owns its payload. The payload is padded for the journal.
+  struct Barrier {
+    BatchHeader header;
+    AlignedBuffer buffer;
+
+    [[nodiscard]] BatchView view() const { return {&header, buffer.span().first(header.payload_bytes)}; }
+  };
+
+  /// Builds the barrier that the leader of `term` appends after `end`.
+  [[nodiscard]] static Barrier build(const JournalPosition& end, consensus::Term term);
+
+  /// Copies `batch` to the end of the queue. Returns false if the batch is not a barrier.
+  [[nodiscard]] bool push(const BatchView& batch);
+  void pop() { barriers_.pop_front(); }
+  void truncate_after(consensus::Index index);
+
+  /// Returns the queued batch with this index. The view is valid until the batch leaves the queue.
+  [[nodiscard]] std::optional<BatchView> find(consensus::Index index) const;
+  /// Returns the position after the last queued batch, or nullopt if the queue is empty.
+  [[nodiscard]] std::optional<JournalPosition> end() const;
+
+ private:
+  std::deque<Barrier> barriers_;
+};
+
+}  // namespace lockstep::cluster

@@ -149,7 +149,7 @@ TEST_CASE_FIXTURE(Fixture, "a copy from an idle cluster is detected once its mem
 
 TEST_CASE_FIXTURE(Fixture, "two erased members that still have bootstrap set do not elect each other") {
   for (const std::uint32_t member : {second, third, leader}) kill(member);
-  for (const std::uint32_t member : {second, third}) members.replace_disk(member, {}), members.start(member);
+  for (const std::uint32_t member : {second, third}) members.replace_disk(member, MemoryDisk()), members.start(member);
   const auto elects = [&] { return members.wait([&] { return members.leader().has_value(); }, 6 * election_ns); };
   CHECK_FALSE(elects());
   CHECK(not_ready(second) == "it waits for all initial members to connect");
@@ -174,8 +174,8 @@ TEST_CASE_FIXTURE(Fixture, "the cluster recovers after more failed leaders than 
     members.isolate(leader);
     REQUIRE(members.wait([&] { return members.status(leader)->durable_index == members.status(leader)->last_index; }));
   }
-  restart_leader();
   REQUIRE(members.status(leader)->last_index > committed + slabs);
+  restart_leader();
   SUBCASE("the barriers commit") {
     REQUIRE_MESSAGE(serves(20 * election_ns), members.describe());
   }

@@ -92,7 +92,7 @@ TEST_CASE_FIXTURE(Guarded, "a principal cannot take another's memory by using ma
   const auto large = message_frame<Deposit>(wire::FrameKind::request, 1, 1, std::string(40'000, 'x'));
   const auto modest = log_in("seven");
   ask(modest, large.substr(0, 30'000));
-  for (int i = 0; i != 30; ++i) ask(log_in("eight"), large.substr(0, 10'000));
+  for (int i = 0; i != 30; ++i) ask(node.network.connect(), hello_with("eight", 0) + large.substr(0, 10'000));
   CHECK(node.perimeter.metrics().cut_off_total.value() != 0);
   CHECK(ask(modest, large.substr(30'000)).size() == 1);
 }

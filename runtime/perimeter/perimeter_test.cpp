@@ -26,7 +26,7 @@ TEST_CASE("the handshake returns the session and the connection limits") {
   CHECK(ok.session == 1);  // A session's id is the sequence number of the record that opened it.
   CHECK(ok.session_secret == 1234);
   CHECK(ok.schema_id == 77);
-  CHECK(ok.version == 1);
+  CHECK(ok.version == 2);
   CHECK(ok.max_in_flight == 1024);
   CHECK(ok.reply_window == 1024);
   CHECK(ok.session_expiry_ms == 60'000);
@@ -189,7 +189,7 @@ TEST_CASE("a protocol violation gets an error and closes only that connection") 
   }
   SUBCASE("an unsupported protocol version") {
     wire::Hello hello;
-    hello.version_min = 2;
+    hello.version_min = wire::protocol_version + 1;
     hello.version_max = 9;
     fixture.network.client_sends(client, hello_frame(hello));
     expected = WireError::version;

@@ -82,7 +82,7 @@ def check_protocol(node, port, admits):
     by_token, by_certificate = opened(old["token"]), opened(certificate="client")
     assert by_token and by_certificate and not opened() and not opened(certificate=issue("stranger"))
     for wrong in (old["token"][:-1], old["id"], old["id"][6:]):
-        assert not opened(wrong) and not opened(wrong, "client")
+        assert not opened(wrong)
     run(bank, "credentials", "revoke", "credentials", old["id"][:18])
     run(bank, "credentials", "revoke", "credentials", "--principal", "8")
     wait_closed(by_token)

@@ -23,6 +23,7 @@
 
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/scalar_table.hpp"
+#include "lockstep/detail/string_table.hpp"
 #include "lockstep/detail/table_encoder.hpp"
 #include "lockstep/detail/uninterruptible.hpp"
 #include "lockstep/trap.hpp"
@@ -97,6 +98,10 @@ class MessageBuilder {
       if (layout.bytes() > max_bytes_) detail::trap(TrapKind::effect_bytes, "message_bytes", max_bytes_);
       layout.write(block_.data(), args...);
       return {block_.data(), layout.bytes()};
+    } else if constexpr (detail::fits_string_table<detail::FieldsOf<M>, Args...>) {
+      const detail::Uninterruptible section;
+      static const detail::StringTable<M> table(builder(), scratch_);
+      return table.write({block_.data(), max_bytes_}, args...);
     } else {
       const detail::Uninterruptible section;
       fbs::FlatWriter& fbb = builder();

@@ -140,6 +140,17 @@ TEST_CASE("the fast encoder for scalar-only tables produces the same bytes as Fl
   }
 }
 
+TEST_CASE("the fast encoder for strings produces the same bytes as the general encoder") {
+  static_assert(detail::fits_string_table<detail::FieldsOf<Do>, unsigned, unsigned, unsigned, std::string>);
+  static_assert(!detail::fits_string_table<detail::FieldsOf<Do>, unsigned, unsigned, unsigned, const char*>);
+  MessageBuilder builder(max_bytes);
+  for (std::string text(20, 'x');; text.pop_back()) {
+    const Payload expected(builder.encode<Do>(1U, 2U, 3U, text.c_str()));
+    CHECK(std::ranges::equal(builder.encode<Do>(1U, 2U, 3U, text), expected.span()));
+    if (text.empty()) break;
+  }
+}
+
 TEST_CASE("fixed-size and variable-size messages can alternate, even after a failed encode") {
   MessageBuilder builder(1024);
   const auto text = [&] { return Payload(builder.encode<Do>(1u, 2u, 3u, "text")); };

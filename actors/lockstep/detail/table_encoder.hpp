@@ -77,6 +77,12 @@ class TableEncoder {
     writer_.Finish(flatbuffers::Offset<M>(checked<M>(write_table<M>(args...))));
   }
 
+  template <class T>
+  static const auto& field_ids() {
+    static const auto ids = find_field_ids(T::Traits::Create, T::MiniReflectTypeTable()->num_elems);
+    return ids;
+  }
+
  private:
   /// Describes the union field being written. Other fields ignore it.
   struct UnionField {
@@ -87,12 +93,6 @@ class TableEncoder {
   using UnionValue = flatbuffers::Offset<void>;
   template <class T>
   static constexpr bool has_key = requires(const T* object) { object->KeyCompareLessThan(object); };
-
-  template <class T>
-  static const auto& field_ids() {
-    static const auto ids = find_field_ids(T::Traits::Create, T::MiniReflectTypeTable()->num_elems);
-    return ids;
-  }
 
   template <class T, class... Args>
   Position write_table(const Args&... args) {

@@ -194,11 +194,15 @@ TEST_CASE("a journal written under mixed load and snapshots replays to the recor
   const ScratchDirectory directory;
   SystemClock clock;
   serve(threaded_config(directory.path()), clock);
-  // The restart loads a snapshot and verifies its replay against the first run's hashes.
-  serve(threaded_config(directory.path()), clock);
+  // The restart loads a snapshot and verifies its replay against the first run's hashes. Its only executor may
+  // move between threads.
+  NodeConfig automatic = threaded_config(directory.path());
+  automatic.threads = "auto";
+  automatic.executors = 1;
+  serve(automatic, clock);
   for (const bool own_threads : {true, false}) {
     const auto run = must(replay(directory.path(), 3, own_threads, clock));
-    CHECK(run.handlers > 2 * 3 * requests_each);
+    CHECK(run.handlers > 5 * requests_each);
   }
 }
 

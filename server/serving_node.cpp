@@ -12,6 +12,7 @@
 #include "base/decimal.hpp"
 #include "base/log.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "runtime/core/movable_agent.hpp"
 #include "runtime/executor/trap_log.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_api.hpp"
@@ -129,6 +130,7 @@ class ServingNode final : public Node {
   std::vector<std::unique_ptr<ByteRing>> inbound_;  // Requests to the sequencer from each I/O thread but the first.
   std::vector<std::unique_ptr<Perimeter>> perimeters_;
   std::unique_ptr<UpgradeAgent> upgrades_;
+  std::optional<MovableAgent> movable_executor_;
   std::vector<std::unique_ptr<Runner>> runners_;
   mutable HealthMonitor health_{env_, *state_, *log_, runners_};
   std::optional<FileSaver> files_;  // Set while the threads run.
@@ -158,6 +160,7 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
       return fail(ErrorCode::usage, "this program does not support the Redis protocol; omit --resp");
     LOCKSTEP_TRY(listen(*perimeters_.back(), config_.resp, CodecKind::resp, resp_, inherited));
   }
+  if (member_ != nullptr) state_->execution().reads()->confirm_with(member_->leadership().reads);
   make_runners();
   if (config_.admin.empty()) return {};
   admin_ = LOCKSTEP_TRY(AdminServer::start(config_, admin_handlers()));
@@ -198,12 +201,13 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   if (index == 0) {
     routes.sequencer = &log_->sequencer();
   } else {
-    inbound_.push_back(std::make_unique<ByteRing>(record_ring_bytes, config_.max_batch_bytes));
+    inbound_.push_back(std::make_unique<ByteRing>(record_ring_bytes, config_.max_batch_bytes + sizeof(ReadFrame)));
     log_->sequencer().add_inbound(*inbound_.back());
     routes.records = inbound_.back().get();
   }
   for (std::uint32_t i = 0; !state_->fence() && i < env_.layout.executors(); ++i)
     routes.queries.push_back(&state_->execution().queries(i, index));
+  routes.reads = state_->execution().reads();
   routes.pause_number = &log_->sequencer().pause_number();
   routes.disk_full = &health_.rejects_requests();
   routes.executor_of = executor_of_actor;
@@ -256,6 +260,11 @@ void ServingNode::make_runners() {
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) agents.executors.push_back(&state_->execution().agent(i));
   agents.storage.push_back(&health_);
   agents.storage.push_back(upgrades_.get());
+  if (env_.layout.moves_executor()) {
+    movable_executor_.emplace(*agents.executors[0], env_.clock);
+    agents.shared_executor = &movable_executor_->on_shared_thread();
+    agents.executors[0] = &movable_executor_->on_own_thread();
+  }
   agents.snapshots = state_->snapshots();
   runners_ = env_.layout.make_runners(agents, log_->clock(), env_.reactors);
   // The journal must be closed on the first runner's thread, which owns the disk's io_uring.
@@ -372,7 +381,9 @@ std::string ServingNode::summary() const {
   const JournalPosition& end = state_->replay_end();
   return fmt::format("{}: {}, seq {}, chain {}; {} {}, durability {}, {}", config_.data, pluralize(end.index, "batch"),
                      end.seq, end.chain.short_hex(), pluralize(env_.layout.executors(), "executor"),
-                     env_.layout.own_threads() ? "on dedicated threads" : "on the perimeter thread",
+                     env_.layout.moves_executor() ? "on a dedicated thread when busy"
+                     : env_.layout.own_threads()  ? "on dedicated threads"
+                                                  : "on the perimeter thread",
                      durability_name(config_.durability), env_.reactor().backend());
 }
 

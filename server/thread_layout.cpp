@@ -37,6 +37,8 @@ ThreadLayout::ThreadLayout(const NodeConfig& config, const HostLimits& host) {
   const std::uint32_t perimeters = perimeter_count(config, host);
   executors_ = config.executors != 0 ? config.executors : automatic_executors(perimeters, host);
   own_threads_ = config.threads == "auto" ? host.cores > 1 || perimeters > 1 : config.threads == "dedicated";
+  // On a member, a slow handler on the I/O thread would stop the heartbeats.
+  moves_executor_ = own_threads_ && config.threads == "auto" && executors_ == 1 && config.cluster_node == 0;
   busy_threads_ = own_threads_ ? executors_ + perimeters : 1;
   spin_ns_ = config.spin_us >= 0 ? config.spin_us * 1000 : (busy_threads_ < host.cores ? 20'000 : 0);
   if (config.pin) pinned_cpus_ = host.cpus;
@@ -50,6 +52,8 @@ std::vector<std::unique_ptr<Runner>> ThreadLayout::make_runners(
     const NodeAgents& agents, Clock& clock, std::span<const std::unique_ptr<io::Reactor>> reactors) const {
   std::vector<Agent*> first = agents.storage;
   first.insert(first.begin(), agents.perimeters[0]);
+  // The executor runs right after the reactor has submitted the journal writes, so that both proceed in parallel.
+  if (agents.shared_executor != nullptr) first.insert(first.begin(), agents.shared_executor);
   if (!own_threads_) {
     first.insert(first.end(), agents.executors.begin(), agents.executors.end());
     if (agents.snapshots != nullptr) first.push_back(agents.snapshots);

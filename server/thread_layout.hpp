@@ -18,7 +18,8 @@ struct NodeAgents {
   std::vector<Agent*> perimeters;
   std::vector<Agent*> storage;  ///< Components that order and store batches; polled in order on the first I/O thread.
   std::vector<Agent*> executors;
-  Agent* snapshots = nullptr;  ///< Writes snapshots; null if they are disabled.
+  Agent* shared_executor = nullptr;  ///< Set if ThreadLayout::moves_executor(); polled on the first I/O thread.
+  Agent* snapshots = nullptr;        ///< Writes snapshots; null if they are disabled.
 };
 
 /// Returns the configured number of client I/O threads, or else one per four cores and at most eight.
@@ -32,6 +33,8 @@ class ThreadLayout {
   [[nodiscard]] std::uint32_t executors() const { return executors_; }
   /// Returns true if each executor and the snapshot agent has its own thread; otherwise they share the I/O thread.
   [[nodiscard]] bool own_threads() const { return own_threads_; }
+  /// Returns true if the only executor runs on the I/O thread while it is lightly used. See MovableAgent.
+  [[nodiscard]] bool moves_executor() const { return moves_executor_; }
   /// Returns the number of threads that the node needs, including those that are mostly idle.
   [[nodiscard]] std::uint32_t max_threads() const;
 
@@ -42,6 +45,7 @@ class ThreadLayout {
  private:
   std::uint32_t executors_;
   bool own_threads_;
+  bool moves_executor_;
   std::uint32_t busy_threads_;
   std::vector<int> pinned_cpus_;  // Empty if threads are not pinned.
   std::int64_t spin_ns_;

@@ -15,7 +15,8 @@ class Query {
   Query(const Query&) = delete;
   Query& operator=(const Query&) = delete;
 
-  /// Returns the latest journal timestamp that has been applied.
+  /// Returns the latest journal timestamp that has been applied. For a Redis command, the time is at least the
+  /// command's arrival time, and passes a timer's deadline only after the journal has passed that deadline.
   [[nodiscard]] Time now() const { return now_; }
   [[nodiscard]] Address self() const { return self_; }
   /// Returns the client that is reading, or `anonymous` if it presented no credential.

@@ -143,13 +143,14 @@ class Command {
   }
 
   /// Sends an `M` built from one argument per field. render() receives the reply. Call at most once per command.
+  ///
+  /// If the actor handles `M` with a Query, the command is not journaled. It is still linearizable, and sees the
+  /// earlier commands of its connection and none of the later ones. If the actor does not exist, the query reads a
+  /// default-constructed actor, or fails with `no_actor` if the type has start() or restricts Creates.
   template <Message M, class Actor, class... Args>
   void ask(Ref<Actor> to, const Args&... fields) {
     static_assert(detail::check_accepted<Actor, M>());
-    static_assert(
-        !requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); },
-        "lockstep: a Redis command cannot use a query handler, which could run before earlier pipelined writes; "
-        "handle the message with a Context");
+    is_query_ = requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); };
     to_ = to.address();
     message_type_ = message_id<M>;
     payload_ = builder_.encode<M>(fields...);
@@ -172,6 +173,7 @@ class Command {
 
   // Accessors for the server's RESP protocol handler.
   [[nodiscard]] bool is_forwarded() const { return asked_ && !replied_; }
+  [[nodiscard]] bool is_query() const { return is_query_; }
   [[nodiscard]] bool has_reply() const { return replied_; }
   [[nodiscard]] bool is_malformed() const { return malformed_; }
   [[nodiscard]] const Address& to() const { return to_; }
@@ -191,6 +193,7 @@ class Command {
   std::span<const std::byte> payload_;
   std::uint32_t shape_ = 0;
   bool asked_ = false;
+  bool is_query_ = false;
   bool replied_ = false;
   bool malformed_ = false;
 };

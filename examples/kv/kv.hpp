@@ -34,6 +34,8 @@ struct Expiry {
 struct Entry {
   lockstep::String value;
   Expiry expiry;
+
+  [[nodiscard]] bool has_expired(std::int64_t now_ms) const { return expiry.at_ms != 0 && expiry.at_ms < now_ms; }
 };
 
 /// Number of databases. Each is an actor, keyed by the number that SELECT takes.
@@ -54,23 +56,28 @@ struct Database {
   std::int64_t sweep_at_ms = 0;  // The expiry time that sweep_timer waits for, or 0.
 
   template <class M>
+    requires(!ReadOnly<M>)
   void on(const M& m, Context& cx) {
     run(m, time_ms(cx), cx);
     schedule_sweep(cx);
+  }
+
+  template <ReadOnly M>
+  void on(const M& m, lockstep::Query& query) const {
+    run(m, time_ms(query), query);
   }
 
  private:
   static constexpr int sweep_keys = 256;  ///< Maximum keys expired per timer call, to avoid stalling requests.
 
   void run(const Transaction& m, std::int64_t now_ms, Context& cx) {
-    const auto run_step = [&](const Step* step) {
-      return [this, step, now_ms](flatbuffers::FlatBufferBuilder& fbb) {
-        StepOutput out{fbb};
-        if (!Requests::visit(*step, [&](const auto& request) { this->run(request, now_ms, out); })) reply<Nil>(out);
-        return out.result;
-      };
-    };
-    cx.reply<Results>(std::views::transform(*m.steps(), run_step));  // Runs each step as it encodes the result.
+    run_steps(m, cx, [&](const auto& request, StepOutput& out) { this->run(request, now_ms, out); });
+  }
+
+  void run(const ReadOnlyTransaction& m, std::int64_t now_ms, lockstep::Query& query) const {
+    run_steps(m, query, [&]<class M>(const M& request, StepOutput& out) {
+      if constexpr (ReadOnly<M>) this->run(request, now_ms, out);
+    });
   }
 
   void run(const Set& m, std::int64_t now_ms, auto& out) {
@@ -94,7 +101,9 @@ struct Database {
     if (!m.keep_ttl()) set_expiry(key, target, at_ms);
   }
 
-  void run(const Get& m, std::int64_t now_ms, auto& out) { reply_value(out, find(m.key()->string_view(), now_ms)); }
+  void run(const Get& m, std::int64_t now_ms, auto& out) const {
+    reply_value(out, find(m.key()->string_view(), now_ms));
+  }
 
   void run(const Del& m, std::int64_t now_ms, auto& out) {
     std::int64_t removed = 0;
@@ -107,7 +116,7 @@ struct Database {
     reply<Integer>(out, removed);
   }
 
-  void run(const Exists& m, std::int64_t now_ms, auto& out) {
+  void run(const Exists& m, std::int64_t now_ms, auto& out) const {
     std::int64_t present = 0;
     for (const auto* key : *m.keys()) present += find(key->string_view(), now_ms) != nullptr ? 1 : 0;
     reply<Integer>(out, present);
@@ -126,7 +135,7 @@ struct Database {
     reply<Integer>(out, sum);
   }
 
-  void run(const Mget& m, std::int64_t now_ms, auto& out) {
+  void run(const Mget& m, std::int64_t now_ms, auto& out) const {
     const auto value = [&](const flatbuffers::String* key) {
       const Entry* entry = find(key->string_view(), now_ms);
       return entry == nullptr ? std::string_view("") : entry->value.view();
@@ -174,7 +183,7 @@ struct Database {
   }
 
   /// Replies -2 if the key does not exist and -1 if it has no expiry.
-  void run(const Ttl& m, std::int64_t now_ms, auto& out) {
+  void run(const Ttl& m, std::int64_t now_ms, auto& out) const {
     const Entry* entry = find(m.key()->string_view(), now_ms);
     if (entry == nullptr) return reply<Integer>(out, -2);
     if (entry->expiry.at_ms == 0) return reply<Integer>(out, -1);
@@ -182,7 +191,9 @@ struct Database {
     reply<Integer>(out, m.unit() == Unit::Seconds ? (left_ms / 500 + 1) / 2 : left_ms);
   }
 
-  void run(const Size&, std::int64_t, auto& out) { reply<Integer>(out, static_cast<std::int64_t>(entries.size())); }
+  void run(const Size&, std::int64_t, auto& out) const {
+    reply<Integer>(out, static_cast<std::int64_t>(entries.size()));
+  }
 
   void run(const Flush&, std::int64_t, auto& out) {
     entries.clear();
@@ -199,12 +210,17 @@ struct Database {
     }
   }
 
-  static std::int64_t time_ms(const Context& cx) { return cx.now().time_since_epoch().count() / 1'000'000; }
+  static std::int64_t time_ms(const auto& cx) { return cx.now().time_since_epoch().count() / 1'000'000; }
 
-  /// Returns the entry, or null if it is missing or expired. Erases an expired entry.
+  /// Returns the entry, or null if it is missing or expired.
+  const Entry* find(std::string_view key, std::int64_t now_ms) const {
+    const Entry* entry = entries.peek(key);
+    return entry == nullptr || entry->has_expired(now_ms) ? nullptr : entry;
+  }
+  /// Like the const overload, but also erases an expired entry.
   Entry* find(std::string_view key, std::int64_t now_ms) {
     Entry* entry = entries.get_if(key);
-    if (entry == nullptr || entry->expiry.at_ms == 0 || entry->expiry.at_ms >= now_ms) return entry;
+    if (entry == nullptr || !entry->has_expired(now_ms)) return entry;
     erase(key, entry->expiry);
     return nullptr;
   }
@@ -226,7 +242,8 @@ struct Database {
     expiries[entry.expiry].assign(key);
   }
 
-  /// Sets the timer for the earliest expiry, unless the timer already fires by then.
+  /// Sets the timer for the earliest expiry, unless the timer already fires by then. The deadline is exact, so a query
+  /// sees a key as expired only once the journal has reached that time. No failover can then bring the key back.
   void schedule_sweep(Context& cx) {
     if (expiries.empty()) return;
     const std::int64_t earliest_ms = expiries.cbegin()->first.at_ms;
@@ -234,8 +251,8 @@ struct Database {
     cx.cancel(sweep_timer);
     sweep_at_ms = earliest_ms;
     constexpr std::int64_t day_ms = 86'400'000;  // A much longer delay would overflow when converted to nanoseconds.
-    const std::int64_t wait_ms = std::clamp<std::int64_t>(earliest_ms - time_ms(cx), 0, day_ms) + 1;
-    sweep_timer = cx.after<Sweep>(std::chrono::milliseconds(wait_ms));
+    const std::chrono::milliseconds deadline(std::min(earliest_ms, time_ms(cx) + day_ms) + 1);
+    sweep_timer = cx.at<Sweep>(std::max(cx.now(), lockstep::Time(deadline)));
   }
 };
 

@@ -169,7 +169,10 @@ void combine(Command& exec, const lockstep::Address& actor, std::span<const lock
     const void* request = flatbuffers::GetRoot<flatbuffers::Table>(message.payload);
     return lockstep::table<Step>(Requests::tag_of(message.message_type), request);
   };
-  exec.ask<Transaction>(lockstep::ref<Database>(actor.key), std::views::transform(messages, step));
+  const auto to = lockstep::ref<Database>(actor.key);
+  if (std::ranges::all_of(messages, Requests::is_read_only, &lockstep::resp::Queued::message_type))
+    return exec.ask<ReadOnlyTransaction>(to, std::views::transform(messages, step));
+  exec.ask<Transaction>(to, std::views::transform(messages, step));
 }
 
 void render_values(const Values& values, Writer& out) {

@@ -13,10 +13,19 @@
 
 namespace kv {
 
+template <class M, class... Listed>
+concept OneOf = (std::same_as<M, Listed> || ...);
+/// The messages that are handled as queries, and are therefore not journaled.
+template <class M>
+concept ReadOnly = OneOf<M, Get, Exists, Mget, Ttl, Size, ReadOnlyTransaction>;
+
 template <class... M>
 struct RequestList {
-  using Accepts = lockstep::Accepts<M..., Transaction>;
+  using Accepts = lockstep::Accepts<M..., Transaction, ReadOnlyTransaction>;
 
+  static bool is_read_only(std::uint32_t message_type) {
+    return ((ReadOnly<M> && message_type == lockstep::message_id<M>) || ...);
+  }
   /// Calls `visitor` with the step's request. Returns false if the request has an unknown type.
   static bool visit(const Step& step, const auto& visitor) {
     return ((step.request_as<M>() != nullptr && (visitor(*step.request_as<M>()), true)) || ...);
@@ -50,8 +59,8 @@ struct StepOutput {
 };
 
 template <class M>
-void reply(lockstep::Context& cx, const auto&... fields) {
-  cx.reply<M>(fields...);
+void reply(OneOf<lockstep::Context, lockstep::Query> auto& cx, const auto&... fields) {
+  cx.template reply<M>(fields...);
 }
 
 template <class M>
@@ -60,6 +69,20 @@ void reply(StepOutput& out, const auto&... fields) {
   // Braces fix the order of evaluation, so every compiler produces the same bytes.
   const auto response = std::apply(create, std::tuple{out.encode(fields)...});
   out.result = CreateStepResult(out.fbb, ResponseTraits<M>::enum_value, response.Union());
+}
+
+/// Calls `run(request, output)` for each step, and replies with the results. A step without a reply yields Nil.
+void run_steps(const auto& transaction, auto& cx, const auto& run) {
+  const auto run_step = [&](const Step* step) {
+    return [&run, step](flatbuffers::FlatBufferBuilder& fbb) {
+      StepOutput out{fbb};
+      Requests::visit(*step, [&](const auto& request) { run(request, out); });
+      if (out.result.IsNull()) reply<Nil>(out);
+      return out.result;
+    };
+  };
+  reply<Results>(cx,
+                 std::views::transform(*transaction.steps(), run_step));  // Runs each step as it encodes the result.
 }
 
 }  // namespace kv

@@ -24,6 +24,9 @@ class Agent {
   virtual int do_work(const Now& now) = 0;
   /// Returns the monotonic time by which do_work() must run even without input, or INT64_MAX for no deadline.
   [[nodiscard]] virtual std::int64_t deadline_ns() const { return INT64_MAX; }
+  /// Returns false if no other thread has given the agent work, so that its thread need not wake. Thread-safe. Loads
+  /// may be relaxed, because Runner's fences order the call after the last do_work() that returned work.
+  [[nodiscard]] virtual bool may_have_work() const { return true; }
 };
 
 }  // namespace lockstep

@@ -68,35 +68,32 @@ int Runner::poll_except(std::string_view stuck) {
 }
 
 void Runner::loop() {
-  std::int64_t idle_since_ns = -1;
   while (!stop_.load(std::memory_order_acquire)) {  // Pairs with request_stop().
+    if (poll() > 0 || spin()) {
+      wake_peers();
+      continue;
+    }
+    asleep_.store(1, std::memory_order_release);          // Pairs with the acquire load in wake_peers().
+    std::atomic_thread_fence(std::memory_order_seq_cst);  // Pairs with the fences in notify() and wake_peers().
     if (poll() > 0) {
-      idle_since_ns = -1;
+      asleep_.store(0, std::memory_order_relaxed);
       wake_peers();
       continue;
     }
     const std::int64_t now_ns = clock_.steady_ns();
-    if (idle_since_ns < 0) idle_since_ns = now_ns;
-    if (now_ns - idle_since_ns < options_.spin_ns) {
-      cpu_relax();
-      continue;
-    }
-    sched_yield();
-    asleep_.store(1, std::memory_order_relaxed);
-    std::atomic_thread_fence(std::memory_order_seq_cst);  // Pairs with the fence in notify().
-    if (poll() > 0) {
-      asleep_.store(0, std::memory_order_relaxed);
-      idle_since_ns = -1;
-      wake_peers();
-      continue;
-    }
-    const std::int64_t deadline_ns = next_deadline_ns();
-    const std::int64_t timeout_ns = deadline_ns == INT64_MAX ? -1 : std::max<std::int64_t>(0, deadline_ns - now_ns);
-    due_ns_.store(std::max(deadline_ns, now_ns), std::memory_order_relaxed);
-    if (!stop_.load(std::memory_order_acquire)) sleep(timeout_ns);
+    const std::int64_t deadline_ns = std::max(next_deadline_ns(), now_ns);
+    due_ns_.store(deadline_ns, std::memory_order_relaxed);
+    if (!stop_.load(std::memory_order_acquire)) sleep(deadline_ns == INT64_MAX ? -1 : deadline_ns - now_ns);
     asleep_.store(0, std::memory_order_relaxed);
-    idle_since_ns = -1;
   }
+}
+
+/// Polls for up to `spin_ns`. Returns true as soon as there was work.
+bool Runner::spin() {
+  // poll() stores its start time in due_ns_, which saves a reading of the clock.
+  for (const std::int64_t end_ns = due_ns() + options_.spin_ns; due_ns() < end_ns; cpu_relax())
+    if (poll() > 0 || stop_.load(std::memory_order_relaxed)) return true;
+  return false;
 }
 
 void Runner::sleep(std::int64_t timeout_ns) {
@@ -126,7 +123,10 @@ void Runner::connect_peers(std::span<const std::unique_ptr<Runner>> runners) {
 }
 
 void Runner::wake_peers() {
-  for (Runner* peer : peers_) peer->notify();
+  std::atomic_thread_fence(std::memory_order_seq_cst);  // Pairs with the fence in loop().
+  for (Runner* peer : peers_)
+    if (peer->asleep_.load(std::memory_order_acquire) != 0 && std::ranges::any_of(peer->agents_, &Agent::may_have_work))
+      peer->notify();
 }
 
 std::int64_t Runner::next_deadline_ns() const {

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A thread that polls node components (agents) in order. After doing any work, it wakes the other runners.
+/// A thread that polls node components (agents) in order. After doing any work, it wakes the other runners whose agents
+/// may have work.
 ///
-/// An idle runner spins for `spin_ns`, yields once, then sleeps in its I/O reactor or, without one, on a futex. The
-/// yield lets disk completions run on this CPU before the next scheduler tick. To avoid lost wakeups, the runner sets
-/// `asleep_` and polls once more before sleeping, and other threads issue a fence before reading the flag.
+/// An idle runner spins for `spin_ns`, then sleeps in its I/O reactor or, without one, on a futex. To avoid lost
+/// wakeups, the runner sets `asleep_` and polls once more before sleeping, and other threads issue a fence before
+/// reading the flag.
 ///
 /// The creating thread calls start(), request_stop() and join(). notify() is thread-safe. Instead of calling start(),
 /// one thread (such as the simulator) may poll the runner directly.
@@ -67,6 +68,7 @@ class Runner {
 
  private:
   void loop();
+  [[nodiscard]] bool spin();
   void sleep(std::int64_t timeout_ns);
   void wake_peers();
   [[nodiscard]] std::int64_t next_deadline_ns() const;

@@ -21,6 +21,9 @@ class Paddle final : public Agent {
     out_.store(value + 1, std::memory_order_release);  // Pairs with the other agent's load.
     return 1;
   }
+  [[nodiscard]] bool may_have_work() const override {
+    return in_.load(std::memory_order_relaxed) > out_.load(std::memory_order_relaxed);
+  }
 
  private:
   std::atomic<std::uint64_t>& in_;

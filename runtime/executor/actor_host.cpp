@@ -194,13 +194,15 @@ void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind tra
   });
 }
 
-std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& home) {
+std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& home, IfMissing if_missing) {
   stage_.begin();
   const Handler* const handler = application_.find(query.target.type, query.message_type);
   const Actor* const actor = shards_[home.shard]->find(query.target, home.hash);
   TrapKind trap = TrapKind::none;
   if (handler == nullptr || !handler->is_query()) {
     trap = TrapKind::no_handler;
+  } else if (actor == nullptr && if_missing == IfMissing::use_initial_state) {
+    trap = query_initial_state(*shards_[home.shard], *handler, query);
   } else if (actor == nullptr) {
     trap = handler->keys.contains(query.target.key) ? TrapKind::no_actor : TrapKind::invalid_key;
   } else {
@@ -239,6 +241,25 @@ TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const 
   barrier_.undo_query(*actor.arena);
   if (observer_ != nullptr) [[unlikely]]
     observer_->settled();
+  return trap;
+}
+
+/// Runs a query on a temporary actor. The actor is built in the temporary blocks of one of the shard's own arenas.
+TrapKind ActorHost::query_initial_state(Shard& shard, const Handler& handler, const Delivery& query) {
+  const ActorType& type = *application_.actor(query.target.type);
+  const auto needs_actor = [](const Handler& each) { return !each.is_query() && !each.creates; };
+  if (type.start != nullptr || std::ranges::any_of(type.handlers, needs_actor)) return TrapKind::no_actor;
+  Arena& arena = shard.memory().arena(Shard::deferred_arena);
+  const auto user_code = [&] {
+    const QueryStep step(arena);
+    std::byte* const root = arena.at(arena.allocate(type.root_bytes));
+    type.construct(root);
+    Query context(query.target, Time(Duration(query.stamp_ns)), header_of(query), stage_);
+    monitor_.run_query({handler, root, query.payload.data(), context}, query.session);
+  };
+  const TrapKind trap = traps_.guard(user_code, TrapReporter::Code::query);
+  barrier_.undo_query(arena);
+  metrics_.of(type).queries_total.add();
   return trap;
 }
 

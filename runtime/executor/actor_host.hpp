@@ -49,8 +49,11 @@ class ActorHost {
   /// timer whose previous firing was also rejected.
   [[nodiscard]] std::span<const std::byte> reject(const Delivery& delivery, const Home& home, TrapKind kind);
 
+  /// What a query does if its actor does not exist. An actor type with start() or Creates has no initial state.
+  enum class IfMissing : bool { trap, use_initial_state };
   /// Runs a read-only query on the current state. Returns its replies, or one trap effect if the handler failed.
-  [[nodiscard]] std::span<const std::byte> reply(const Delivery& query, const Home& home);
+  [[nodiscard]] std::span<const std::byte> reply(const Delivery& query, const Home& home,
+                                                 IfMissing if_missing = IfMissing::trap);
 
   /// Runs a query handler that is not in the application's table, and reports its trap. Discards its replies.
   [[nodiscard]] TrapKind inspect(const Actor& actor, const Handler& handler, const Delivery& query);
@@ -115,6 +118,7 @@ class ActorHost {
   [[nodiscard]] TrapKind run(Shard& shard, const Delivery& delivery, std::uint64_t hash, const Handler& handler);
   [[nodiscard]] TrapKind call(Actor& actor, bool fresh, const Handler& handler, const Delivery& delivery);
   [[nodiscard]] TrapKind run_query(const Actor& actor, const Handler& handler, const Delivery& query);
+  [[nodiscard]] TrapKind query_initial_state(Shard& shard, const Handler& handler, const Delivery& query);
   void stage_failure(const Delivery& delivery, const Home& home, TrapKind trap);
   void postpone(const Delivery& outcome, const Home& home, TrapKind trap);
   [[nodiscard]] EffectHeader header_of(const Delivery& delivery) const;

@@ -46,6 +46,7 @@ class EffectRouter {
   void post(const Outbox& outbox) { outbox_ = outbox; }
   /// Delivers the posted effects. Returns false if a ring is full; the caller must retry.
   [[nodiscard]] bool flush();
+  [[nodiscard]] bool is_flushed() const { return outbox_.effects.empty(); }
   /// Makes the delivered effects visible to other threads.
   void publish();
   /// Moves the messages received from other executors into the local mailboxes.

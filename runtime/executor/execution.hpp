@@ -79,6 +79,8 @@ class Execution {
   [[nodiscard]] ByteRing& queries(std::uint32_t executor, std::uint32_t perimeter) {
     return *queries_[executor * options_.perimeters + perimeter];
   }
+  /// Returns null if there are no client I/O threads.
+  [[nodiscard]] ReadQueue* reads() { return reads_.get(); }
   /// Returns the executor that owns `actor`.
   [[nodiscard]] std::uint32_t owner(const Address& actor) const {
     return executor_of(home_of(actor, genesis_.shards).shard, options_.executors);
@@ -111,6 +113,7 @@ class Execution {
   std::vector<NextDue> due_;
   std::vector<std::unique_ptr<ByteRing>> replies_;
   std::vector<std::unique_ptr<ByteRing>> queries_;
+  std::unique_ptr<ReadQueue> reads_;
   QueryQuarantine quarantine_;
   SnapshotControl snapshots_;
   std::vector<std::unique_ptr<Executor>> executors_;

@@ -33,7 +33,8 @@ Executor::Executor(const Options& options)
                .has_sends = options.application->has_sends(),
                .message_rings = options.message_rings,
                .replies = options.replies},
-              options.genesis, session_manager_, backlog_) {}
+              options.genesis, session_manager_, backlog_),
+      reads_(options.reads, options.index, options.genesis.shards, host_, router_) {}
 
 bool Executor::step(const BatchView& batch, bool take_snapshot) {
   if (phase_ == Phase::idle) {
@@ -43,6 +44,7 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
     take_snapshot_ = take_snapshot;
     begin(batch);
   }
+  monitor_.begin_batch(batch_.index);  // On every step, because the executor may have moved to another thread.
   while (!is_paused_ && router_.flush() && advance()) {
     ++progress_;
     if (phase_ != Phase::idle) continue;
@@ -57,7 +59,7 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
 
 void Executor::begin(const BatchView& batch) {
   batch_ = *batch.header;
-  monitor_.begin_batch(batch_.index);
+  reads_.begin_batch();
   if (host_.recorder() != nullptr) host_.recorder()->begin_batch(batch_.index);
   is_checkpoint_ = is_checkpoint(batch, options_.genesis.checkpoint_interval);
   if (is_quiet(batch)) [[unlikely]] {
@@ -88,8 +90,7 @@ bool Executor::advance() {
     case Phase::messages:
       return run_messages();
     case Phase::backlog:
-      run_backlog();
-      return true;
+      return run_backlog();
     case Phase::close_pass:
       return close_pass();
     case Phase::await_peers:
@@ -139,7 +140,9 @@ void Executor::run_timer(const TimerIndex::Entry& entry) {
 }
 
 bool Executor::run_records() {
-  while (const std::optional<RecordView> record = records_.next()) {
+  for (auto rest = records_; const std::optional<RecordView> record = rest.next();) {
+    if (!reads_.run_before(record->header->seq, record->header->timestamp_ns)) return false;
+    records_ = rest;
     __builtin_prefetch(record->payload.data() + record_prefetch_bytes);
     __builtin_prefetch(record->payload.data() + record_prefetch_bytes + 64);
     switch (record->header->kind) {
@@ -163,8 +166,14 @@ bool Executor::run_records() {
       is_paused_ = true;
     if (is_paused_ || !router_.flush()) return false;
   }
+  if (!run_overtaken_reads()) return false;
   phase_ = backlog_.empty() ? Phase::close_pass : Phase::backlog;
   return true;
+}
+
+/// Runs the reads that must not see the batch's last record, which may belong to another executor.
+bool Executor::run_overtaken_reads() {
+  return reads_.run_before(batch_.first_seq - 1 + batch_.record_count, batch_.last_time_ns);
 }
 
 /// Deduplicates a request in journal order, then runs it, or queues it if its shard is under backpressure.
@@ -174,8 +183,10 @@ void Executor::accept_request(const RecordView& record) {
   if (!host_.owns(home.shard)) return;
   if (is_durable(header.session) && !session_manager_.admit(header, home.shard))
     return router_.post({session_manager_.admission_reply(), home.shard});
-  if (backlog_.must_wait(home.shard)) [[unlikely]]
+  if (backlog_.must_wait(home.shard)) [[unlikely]] {
+    reads_.note_delayed(home.shard, header.seq);
     return backlog_.add(home.shard, header.seq, record);
+  }
   run_request(header, record.payload, home);
 }
 
@@ -211,7 +222,8 @@ void Executor::accept_frame(std::uint32_t shard, std::span<const std::byte> fram
   deliver_frame(frame, stamp_ns);
 }
 
-void Executor::run_backlog() {
+bool Executor::run_backlog() {
+  if (!reads_.run_resumed()) return false;
   const std::optional<Backlog::Work> work = backlog_.take();
   if (!work) {
     phase_ = Phase::close_pass;
@@ -219,10 +231,13 @@ void Executor::run_backlog() {
     deliver_frame(message->frame, message->stamp_ns);
   } else if (const auto* const record = std::get_if<RecordView>(&*work)) {
     const RecordHeader& header = *record->header;
-    run_request(header, record->payload, home_of({header.actor_type, 0, header.key}, options_.genesis.shards));
+    const Home home = home_of({header.actor_type, 0, header.key}, options_.genesis.shards);
+    run_request(header, record->payload, home);
+    reads_.note_resumed(home.shard, header);
   } else {
     run_timer(std::get<TimerIndex::Entry>(*work));
   }
+  return true;
 }
 
 bool Executor::close_pass() {
@@ -270,6 +285,7 @@ void Executor::settle() {
 }
 
 bool Executor::checkpoint() {
+  if (!run_overtaken_reads()) return false;  // A batch that runs no handlers skips run_records().
   host_.remove_stopped();
   if (options_.collector != nullptr && is_checkpoint_) {
     const std::optional<CheckpointCollector::Slot> slot = options_.collector->open(options_.index);
@@ -316,7 +332,7 @@ int Executor::serve_queries() {
   if (Queries seen = queries_.load(); seen != Queries::served)
     return seen == Queries::stopping && queries_.compare_exchange_strong(seen, Queries::stopped) ? 1 : 0;
   constexpr int queries_per_ring = 256;  // A client that keeps a ring full must not delay batches forever.
-  int replied = 0;
+  int replied = reads_.run_ready(batch_);
   for (ByteRing* ring : options_.queries) {
     for (int taken = 0; router_.flush() && taken != queries_per_ring; ++taken) {
       const std::span<const std::byte> frame = ring->peek();
@@ -357,6 +373,16 @@ int Executor::serve_streams(std::int64_t now_ns) {
   streams_.expire(now_ns);
   if (phase_ != Phase::idle || queries_.load() != Queries::served) return 0;
   return streams_.serve({batch_.index, executed_seq_, executed_ns_});
+}
+
+bool Executor::has_input() const {
+  return reads_.has_reads() || std::ranges::any_of(options_.queries, &ByteRing::has_frames) ||
+         queries_.load() == Queries::stopping || (options_.capture != nullptr && options_.capture->is_forced());
+}
+
+bool Executor::has_blocked_output() const {
+  return !router_.is_flushed() || streams_.has_ready_reads() ||
+         (options_.capture != nullptr && options_.capture->active());
 }
 
 int Executor::capture() {

@@ -32,6 +32,7 @@
 #include "runtime/executor/delivery_observer.hpp"
 #include "runtime/executor/effect_router.hpp"
 #include "runtime/executor/invocation_monitor.hpp"
+#include "runtime/executor/read_server.hpp"
 #include "runtime/executor/session_manager.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/executor/stream_server.hpp"
@@ -50,6 +51,7 @@ class Executor {
     MessageRings* message_rings = nullptr;  ///< Required if multiple executors exchange messages.
     std::vector<ByteRing*> replies = {};    ///< Outgoing replies; one ring per client I/O thread.
     std::vector<ByteRing*> queries = {};    ///< Incoming queries; one ring per client I/O thread.
+    ReadQueue* reads = nullptr;
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
     SnapshotCapture* capture = nullptr;
@@ -88,6 +90,10 @@ class Executor {
   /// Answers some of the stream reads that serve_queries() has queued, and returns their count. `now_ns` is monotonic.
   int serve_streams(std::int64_t now_ns);
   [[nodiscard]] const StreamServer& streams() const { return streams_; }
+  /// Returns true if another thread has queued a query or has made a request other than a batch. Thread-safe.
+  [[nodiscard]] bool has_input() const;
+  /// Returns true if the executor has work that can continue only after another thread empties a ring.
+  [[nodiscard]] bool has_blocked_output() const;
   /// Leaves queries in their rings while `hold` is true. Thread-safe.
   void hold_queries(bool hold) { queries_.store(hold ? Queries::stopping : Queries::served); }
   /// Returns true once the executor has seen hold_queries(true), so that no query is running. Thread-safe.
@@ -150,7 +156,8 @@ class Executor {
   void run_request(const RecordHeader& header, std::span<const std::byte> payload, const Home& home);
   [[nodiscard]] bool run_messages();
   void accept_frame(std::uint32_t shard, std::span<const std::byte> frame, std::int64_t stamp_ns);
-  void run_backlog();
+  [[nodiscard]] bool run_backlog();
+  [[nodiscard]] bool run_overtaken_reads();
   [[nodiscard]] bool close_pass();
   [[nodiscard]] bool await_peers();
   void defer();
@@ -172,6 +179,7 @@ class Executor {
   Backlog backlog_;
   EffectRouter router_;
   StreamServer streams_{host_, options_.replies};
+  ReadServer reads_;
 
   // State of the current batch.
   Phase phase_ = Phase::idle;

@@ -9,6 +9,19 @@
 namespace lockstep {
 
 int ExecutorAgent::do_work(const Now& now) {
+  const std::uint64_t before = executor_.progress();
+  const int done = execute(now);
+  is_blocked_.store(executor_.has_blocked_output(), std::memory_order_relaxed);
+  // Any progress counts as work, so that the threads that wait for this executor are woken.
+  return done == 0 && executor_.progress() != before ? 1 : done;
+}
+
+bool ExecutorAgent::may_have_work() const {
+  return pool_.executed(index_).read() != pool_.committed().read() || is_blocked_.load(std::memory_order_relaxed) ||
+         executor_.has_input();
+}
+
+int ExecutorAgent::execute(const Now& now) {
   if (EvidenceRecorder* const recorder = executor_.host().recorder()) recorder->poll();
   int done = executor_.serve_queries();
   done += executor_.serve_streams(now.steady_ns);
@@ -19,11 +32,8 @@ int ExecutorAgent::do_work(const Now& now) {
       if (std::exchange(delayed_, executed_) != executed_) delayed_batches_.add();
       break;
     }
-    const std::uint64_t before = executor_.progress();
     if (!executor_.step(pool_.view(executed_ + 1), pool_.snapshot_wanted(executed_ + 1))) {
-      // The executor is waiting for another executor or for queue space. If it made progress, report work so that the
-      // other threads are woken. If not, this thread can safely sleep: the thread that unblocks it will wake it.
-      return done + (executor_.progress() != before ? 1 : 0);
+      return done;  // The executor is waiting for another executor or for queue space.
     }
     pool_.executed(index_).publish(++executed_);
     done += 1 + executor_.serve_streams(now.steady_ns);

@@ -5,6 +5,7 @@
 /// batch so that its buffer can be reused. Single-threaded.
 
 #include <algorithm>
+#include <atomic>
 #include <cstdint>
 
 #include "runtime/core/agent.hpp"
@@ -21,6 +22,7 @@ class ExecutorAgent final : public Agent {
 
   [[nodiscard]] std::string_view name() const override { return "executor"; }
   int do_work(const Now& now) override;
+  [[nodiscard]] bool may_have_work() const override;
   [[nodiscard]] std::int64_t deadline_ns() const override {
     return std::min(wants_idle_hash() ? next_hash_ns_ : INT64_MAX, executor_.streams().deadline_ns());
   }
@@ -39,6 +41,7 @@ class ExecutorAgent final : public Agent {
   [[nodiscard]] bool wants_idle_hash() const {
     return idle_hashes_ != nullptr && hashed_ != executed_ && executed_ == pool_.committed().read();
   }
+  int execute(const Now& now);
   void record_idle_hashes(std::int64_t now_ns);
 
   Executor& executor_;
@@ -47,6 +50,7 @@ class ExecutorAgent final : public Agent {
   std::uint64_t executed_;
   std::uint64_t delayed_ = 0;  // Value of executed_ when a batch last waited for a snapshot.
   Counter delayed_batches_;
+  std::atomic<bool> is_blocked_ = false;  // Relaxed: see Agent::may_have_work().
   IdleHashes* idle_hashes_ = nullptr;
   std::uint64_t hashed_ = 0;  // Last batch recorded in idle_hashes_.
   std::int64_t next_hash_ns_ = 0;

@@ -65,7 +65,11 @@ class SnapshotCapture {
   /// Returns true once for each forced snapshot. See SnapshotControl::forced.
   [[nodiscard]] bool take_forced() {
     const std::uint64_t forced = control_.forced.load(std::memory_order_acquire);
-    return std::exchange(forced_, forced) != forced;
+    return is_forced() && forced_.exchange(forced, std::memory_order_relaxed) != forced;
+  }
+  /// Returns true if take_forced() would. Thread-safe.
+  [[nodiscard]] bool is_forced() const {
+    return control_.forced.load(std::memory_order_relaxed) != forced_.load(std::memory_order_relaxed);
   }
 
   [[nodiscard]] ByteRing& ring() { return ring_; }
@@ -95,9 +99,9 @@ class SnapshotCapture {
   Step step_ = Step::idle;
   std::uint64_t batch_ = 0;
   std::uint64_t quota_bytes_ = 0;
-  std::uint64_t forced_ = 0;
-  std::deque<Part> parts_;        // The shards that have not been sent completely, in order.
-  std::uint64_t sent_bytes_ = 0;  // Bytes of state sent by the current capture() call.
+  std::atomic<std::uint64_t> forced_ = 0;  // Relaxed: publishes no other data.
+  std::deque<Part> parts_;                 // The shards that have not been sent completely, in order.
+  std::uint64_t sent_bytes_ = 0;           // Bytes of state sent by the current capture() call.
 };
 
 }  // namespace lockstep

@@ -17,6 +17,10 @@ void StreamServer::add(std::span<const std::byte> frame) {
   ++reads_;
 }
 
+bool StreamServer::has_ready_reads() const {
+  return std::ranges::any_of(queues_, [](const Queue& queue) { return !queue.ready.empty(); });
+}
+
 void StreamServer::expire(std::int64_t now_ns) {
   if (now_ns < next_expiry_ns_) return;
   next_expiry_ns_ = now_ns + stream_wait_ns;

@@ -26,6 +26,8 @@ class StreamServer {
   /// Queues a QueryFrame that holds a StreamRead.
   void add(std::span<const std::byte> frame);
   [[nodiscard]] bool has_reads() const { return reads_ != 0; }
+  /// Returns true if a read waits only for its turn.
+  [[nodiscard]] bool has_ready_reads() const;
   /// Ends the waits that are due. Unlike serve(), it may be called during a batch.
   void expire(std::int64_t now_ns);
   /// Runs one turn and returns the number of reads that it handled.

@@ -21,6 +21,7 @@ struct Consumed {
     more,           ///< More input is needed.
     wait_capacity,  ///< Retry the remaining bytes when the sequencer or executor has capacity.
     wait_replies,   ///< Retry the remaining bytes after in-flight requests complete.
+    wait_output,    ///< Retry the remaining bytes after the client has read some replies.
     drain,          ///< Complete in-flight requests, then close.
     close,          ///< Flush the output, then close.
   };

@@ -67,6 +67,7 @@ struct Connection {
   std::uint32_t subscriptions = 0;               ///< Stream subscriptions, which `in_flight` does not count.
   CodecKind codec = CodecKind::native;
   Hold hold = Hold::none;
+  bool awaits_output = false;    ///< `input` holds commands that wait until the client reads its replies.
   bool handshake_done = false;   ///< The client has sent the native protocol's hello frame.
   bool opening = false;          ///< Waiting for the record that opens or resumes the session to execute.
   bool sending = false;          ///< A send is in flight; `outgoing` must not change.
@@ -99,6 +100,12 @@ struct Connection {
   Connection& operator=(Connection&&) noexcept;
 
   [[nodiscard]] std::size_t unsent_bytes() const { return outgoing.size() - sent_bytes + output.size(); }
+  /// Returns true if `input_bytes` of commands should wait until the client reads its replies. Input is still received
+  /// meanwhile, because many clients send a whole pipeline first. Commands that are larger than the output do not wait.
+  [[nodiscard]] bool should_await_output(std::size_t input_bytes) const {
+    constexpr std::size_t min_output_bytes = 256U << 10U;
+    return unsent_bytes() > min_output_bytes && unsent_bytes() > input_bytes;
+  }
 };
 
 class ConnectionTable {

@@ -140,10 +140,7 @@ Admission Intake::query(const InboundMessage& message, bool stale) {
   if (!handler->keys.contains(message.key)) return Admission::invalid_key;
   const bool waits = waiting_ != nullptr && !stale;
   if (waits && !may_sequence()) return routes_.halted ? Admission::halted : Admission::not_leader;
-  if (message.payload.size() > max_payload_bytes_) return Admission::too_large;
-  auto* const aligned = reinterpret_cast<std::byte*>(scratch_.get());
-  copy(aligned, message.payload);
-  if (!application_.verify(*handler, {aligned, message.payload.size()})) return Admission::verification_failed;
+  if (const Admission verdict = verify_query(*handler, message.payload); verdict != Admission::accepted) return verdict;
 
   ByteRing& ring = waits ? *waiting_ : ring_to(message.actor_type, message.key);
   const std::span<std::byte> frame = ring.claim(sizeof(QueryFrame) + message.payload.size());
@@ -176,6 +173,46 @@ bool Intake::read_stream(std::uint64_t route, std::uint64_t id, const Address& a
                           .length = sizeof read};
   std::memcpy(frame.data(), &header, sizeof header);
   std::memcpy(frame.data() + sizeof header, &read, sizeof read);
+  return true;
+}
+
+Admission Intake::verify_query(const Handler& handler, std::span<const std::byte> payload) {
+  if (payload.size() > max_payload_bytes_) return Admission::too_large;
+  auto* const aligned = reinterpret_cast<std::byte*>(scratch_.get());
+  copy(aligned, payload);
+  return application_.verify(handler, {aligned, payload.size()}) ? Admission::accepted : Admission::verification_failed;
+}
+
+Admission Intake::read(const InboundMessage& message, bool follows_write, std::int64_t arrival_ns) {
+  const Handler* const handler = application_.find(message.actor_type, message.message_type);
+  if (handler == nullptr || !handler->from_clients || !handler->is_query()) return Admission::unknown_type;
+  if (!handler->keys.contains(message.key)) return Admission::invalid_key;
+  if (routes_.halted) return Admission::halted;
+  if (!may_sequence() || !takes_queries()) return Admission::not_leader;
+  if (is_disk_full_) return Admission::disk_full;  // The read may depend on a timer, which cannot fire.
+  if (const Admission verdict = verify_query(*handler, message.payload); verdict != Admission::accepted) return verdict;
+  const std::uint32_t executor = routes_.executor_of(routes_.context, {message.actor_type, 0, message.key});
+  ReadFrame header{.query = {.route = message.session,
+                             .request = message.request,
+                             .key = message.key,
+                             .actor_type = message.actor_type,
+                             .message_type = message.message_type,
+                             .length = static_cast<std::uint32_t>(message.payload.size()),
+                             .principal = message.principal},
+                   .time_ns = arrival_ns,
+                   .executor = static_cast<std::uint16_t>(executor),
+                   .follows_write = follows_write};
+  return send_read(header, message.payload) ? Admission::accepted : Admission::no_capacity;
+}
+
+bool Intake::send_read(ReadFrame& header, std::span<const std::byte> payload) {
+  if (routes_.sequencer != nullptr) return routes_.sequencer->add_read(header, payload);
+  if (is_paused()) return false;
+  const std::span<std::byte> frame = routes_.records->claim(sizeof(RecordHeader) + sizeof header + payload.size());
+  if (frame.empty()) return false;
+  copy(frame.data(), object_bytes(RecordHeader{.kind = read_record, .seq = step_downs_}));
+  std::memcpy(frame.data() + sizeof(RecordHeader), &header, sizeof header);
+  copy(frame.data() + sizeof(RecordHeader) + sizeof header, payload);
   return true;
 }
 

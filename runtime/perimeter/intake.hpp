@@ -59,6 +59,7 @@ class Intake {
     ByteRing* records = nullptr;
     /// Queues for read-only queries, one per executor; empty if the node does not serve queries.
     std::vector<ByteRing*> queries;
+    ReadQueue* reads = nullptr;  ///< Null if the node does not serve ordered reads.
     /// Returns the executor that owns an actor. Receives `context` as its first argument.
     std::uint32_t (*executor_of)(const void* context, const Address& actor) = nullptr;
     const void* context = nullptr;
@@ -79,6 +80,12 @@ class Intake {
   [[nodiscard]] Admission query(const InboundMessage& message, bool stale = false);
   /// Sends a read to the actor's executor. Returns false if its ring is full.
   [[nodiscard]] bool read_stream(std::uint64_t route, std::uint64_t id, const Address& actor, const StreamRead& read);
+  /// Submits a query that runs in order with the connection's requests. See ReadFrame for `follows_write`.
+  [[nodiscard]] Admission read(const InboundMessage& message, bool follows_write, std::int64_t arrival_ns);
+  /// Cancels the ordered reads of a connection that has closed.
+  void cancel_reads(std::uint64_t route) const {
+    if (routes_.reads != nullptr) routes_.reads->cancel(route);
+  }
   /// Forwards queries whose ReadIndex round has completed and returns their count. Call once per poll.
   int release_queries();
   /// Returns true, and drops the waiting queries, if the node has stepped down since the last call. Call once per poll.
@@ -117,6 +124,8 @@ class Intake {
 
   [[nodiscard]] Admission submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix,
                                          std::span<const std::byte> payload, const Handler& handler);
+  [[nodiscard]] bool send_read(ReadFrame& header, std::span<const std::byte> payload);
+  [[nodiscard]] Admission verify_query(const Handler& handler, std::span<const std::byte> payload);
   [[nodiscard]] ByteRing& ring_to(std::uint32_t actor_type, std::uint64_t key) const {
     return *routes_.queries[routes_.executor_of(routes_.context, {actor_type, 0, key})];
   }

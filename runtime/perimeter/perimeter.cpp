@@ -178,6 +178,7 @@ int Perimeter::take_events() {
       case io::NetworkEventKind::sent:
         outbox_.sent(*connection);
         if (connection->subscriptions != 0) subscriptions_.resume(*connection);
+        if (connection->awaits_output && connection->hold == Hold::none) hold(*connection, Hold::capacity);
         limit_memory(*connection);
         break;
       case io::NetworkEventKind::closed:
@@ -253,7 +254,9 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
   in_flight_ += connection.in_flight - in_flight_before;
   connection.timer.start(connection.in_flight - in_flight_before);
   keep_rest(connection, bytes.subspan(consumed.bytes));
+  connection.awaits_output = consumed.then == Consumed::Then::wait_output;
   switch (consumed.then) {
+    case Consumed::Then::wait_output:
     case Consumed::Then::more:
       hold(connection, Hold::none);
       break;
@@ -286,7 +289,7 @@ void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
   const bool unfinished = !connection.input.empty() || !connection.authenticated ||
                           (connection.codec == CodecKind::native && !connection.handshake_done) ||
                           (connection.resp != nullptr && connection.resp->has_large_transaction());
-  if (connection.hold != Hold::none || !unfinished)
+  if (connection.hold != Hold::none || connection.awaits_output || !unfinished)
     frames_.stop(connection);
   else if ((restart && connection.authenticated) || connection.frame_deadline.at_ns == 0)
     frames_.start(connection, now_.steady_ns);
@@ -346,6 +349,7 @@ void Perimeter::close(Connection& connection) {
 void Perimeter::retire(Connection& connection) {
   connection.closing = true;
   connection.hold = Hold::ended;
+  if (connection.in_flight != 0) intake_.cancel_reads(connection.session);
   connection.resp.reset();
   frames_.stop(connection);
   outbox_.discard(connection);

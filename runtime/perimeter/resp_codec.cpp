@@ -71,6 +71,7 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
   const std::string_view text(reinterpret_cast<const char*>(bytes.data()), bytes.size());
   Consumed consumed;
   while (consumed.bytes != text.size()) {
+    if (connection.should_await_output(text.size() - consumed.bytes)) return {consumed.bytes, Then::wait_output};
     // Stop reading once out-of-order replies fill half the output limit, because a client over it is disconnected.
     if (connection.in_flight >= connection.allowance || session.count >= limits_.max_in_flight ||
         session.early_bytes >= outbox_.max_output_bytes() / 2) {
@@ -150,7 +151,7 @@ Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
 /// Writes the command's reply to reply_. Returns false if the command is unknown.
 bool RespCodec::run_built_in(Connection& connection, resp::Command& command, const Now& now) {
   const RespServerInfo info{.connections = metrics_.connections.value(),
-                            .commands = metrics_.requests_total.value(),
+                            .commands = metrics_.requests_total.value() + metrics_.queries_total.value(),
                             .uptime_seconds = static_cast<std::uint64_t>(now.steady_ns - started_ns_) / 1'000'000'000,
                             .databases = application_.databases,
                             .session = connection.session,
@@ -239,13 +240,16 @@ Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& comma
       command.to().type,  command.message_type(),        command.to().key,
       connection.session, session.first + session.count, static_cast<std::uint32_t>(session.count),
       command.payload(),  connection.principal};
-  const Admission admission = intake_.submit(message, now.real_ns);
+  const bool follows_write = session.last_ordered >= session.first;
+  const Admission admission =
+      command.is_query() ? intake_.read(message, follows_write, now.real_ns) : intake_.submit(message, now.real_ns);
   if (admission == Admission::no_capacity) return Then::wait_capacity;
   if (admission == Admission::accepted) {
     RespSession::Pending& slot = session.push(command.shape());
     if (session.transaction != nullptr) session.submit_transaction(slot);
     ++connection.in_flight;
-    metrics_.requests_total.add();
+    if (follows_write || !command.is_query()) session.last_ordered = message.request;
+    (command.is_query() ? metrics_.queries_total : metrics_.requests_total).add();
   } else {
     session.transaction.reset();
     reply_now(connection, admission == Admission::disk_full ? full_disk_reply("was not executed")

@@ -83,10 +83,11 @@ struct RespSession {
   std::string transcript;  ///< The commands of `transaction` as received, so that the next release can repeat them.
   RespScan scan;
   std::uint32_t database = 0;
-  std::string name;             ///< Set by CLIENT SETNAME.
-  std::uint64_t first = 1;      ///< Request number of the oldest pending command.
-  std::size_t count = 0;        ///< Number of pending commands.
-  std::size_t early_bytes = 0;  ///< Total size of buffered replies.
+  std::string name;                ///< Set by CLIENT SETNAME.
+  std::uint64_t first = 1;         ///< Request number of the oldest pending command.
+  std::uint64_t last_ordered = 0;  ///< Request number of the newest write, or of the newest read that waits for one.
+  std::size_t count = 0;           ///< Number of pending commands.
+  std::size_t early_bytes = 0;     ///< Total size of buffered replies.
 
  private:
   static constexpr std::size_t largest_kept_bytes = 4096;

@@ -56,6 +56,12 @@ class ByteRing {
   /// Returns the maximum payload size.
   [[nodiscard]] std::size_t max_frame_bytes() const { return std::max(inline_bytes(), large_bytes_); }
 
+  /// Returns true if the consumer has not yet freed every published frame. Any thread may call it. The loads are
+  /// relaxed, because the caller reads no frame.
+  [[nodiscard]] bool has_frames() const {
+    return head_.value.load(std::memory_order_relaxed) != tail_.value.load(std::memory_order_relaxed);
+  }
+
   // Methods for the producer thread.
 
   /// Reserves an uninitialised frame of `bytes` > 0 bytes, to be filled before publish(). Returns an empty span if the

@@ -28,6 +28,7 @@
 #include "runtime/core/agent.hpp"
 #include "runtime/core/batch_pool.hpp"
 #include "runtime/core/next_due.hpp"
+#include "runtime/core/read_queue.hpp"
 #include "runtime/core/snapshot_control.hpp"
 #include "runtime/core/upgrade_record.hpp"
 #include "runtime/ring/byte_ring.hpp"
@@ -37,6 +38,8 @@ namespace lockstep {
 
 /// Record kind of a message that failed verification after it was copied into the ring. The sequencer ignores it.
 inline constexpr RecordKind void_record{0};
+/// Record kind of a ring frame whose payload is a ReadFrame and its message. It is never journaled.
+inline constexpr RecordKind read_record{255};
 
 class Sequencer final : public Agent {
  public:
@@ -57,6 +60,8 @@ class Sequencer final : public Agent {
   void add_inbound(ByteRing& ring) { inbound_.push_back(&ring); }
   /// Registers the variable in which an executor publishes its next timer deadline. Call before do_work().
   void add_due(const NextDue& due) { due_.push_back(&due); }
+  /// Sets the queue for add_read(). Call before do_work().
+  void send_reads_to(ReadQueue* reads) { reads_ = reads; }
   /// Stops creating batches for timers, so that a shutdown can execute and hash every batch. Thread-safe. The flag is
   /// relaxed, because it publishes no data.
   void stop_timers() { timers_stopped_.store(true, std::memory_order_relaxed); }
@@ -74,6 +79,10 @@ class Sequencer final : public Agent {
   /// Appends the claimed record with a new sequence number and timestamp. All other fields, including the checksum,
   /// come from `header`.
   void commit(const RecordHeader& header, std::int64_t arrival_ns);
+
+  /// Orders a read after all records so far and before all later records. Returns false if the read queue is full or an
+  /// upgrade delays requests; retry on a later poll. The read is cancelled if another leader changes the log.
+  [[nodiscard]] bool add_read(ReadFrame& read, std::span<const std::byte> message);
 
   /// Appends the first record of a journal (genesis), which holds its fixed settings. No record may precede it.
   void append_genesis(std::span<const std::byte> payload, std::int64_t now_ns);
@@ -132,6 +141,8 @@ class Sequencer final : public Agent {
   static constexpr std::int64_t unknown_lead_ns = INT64_MIN / 2;
 
   void note_activation();
+  void cancel_reads();
+  [[nodiscard]] bool take_read(ByteRing& ring, std::span<const std::byte> frame);
   void note_close(std::uint64_t session);
   void watch_clock(const Now& now);
   [[nodiscard]] bool open_batch();
@@ -168,6 +179,9 @@ class Sequencer final : public Agent {
   std::uint32_t claimed_bytes_ = nothing_claimed;  // Payload size reserved by claim(), until commit().
   std::uint32_t record_count_ = 0;
   std::int64_t first_time_ns_ = 0;
+
+  ReadQueue* reads_ = nullptr;
+  std::int64_t read_ns_ = INT64_MIN;  // Time of the newest read. No later record gets an earlier timestamp.
 
   std::vector<ByteRing*> inbound_;
   std::uint64_t step_downs_ = 0;

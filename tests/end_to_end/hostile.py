@@ -27,9 +27,10 @@ def hello(session=0, secret=0, token=b""):
 
 
 def get_request(number, key):
-    """Returns a native kv.Get request that acknowledges no earlier reply."""
-    payload = struct.pack("<I3H2xiII", 12, 6, 8, 4, 8, 4, len(key)) + key + bytes(4 - len(key) % 4)
-    return struct.pack("<IBBHQIIQ", len(payload), 3, 0, number - 1, number, name_id("kv.Get"), name_id("kv.Database"),
+    """Returns a native request for `SET key key NX GET` that acknowledges no earlier reply."""
+    vtable = struct.pack("<8H", 16, 16, 4, 8, 0, 0, 12, 13)
+    payload = struct.pack("<I16siIIBB2xI", 20, vtable, 16, 12, 8, 1, 1, len(key)) + key + bytes(4 - len(key) % 4)
+    return struct.pack("<IBBHQIIQ", len(payload), 3, 0, number - 1, number, name_id("kv.Set"), name_id("kv.Database"),
                        15) + payload
 
 

@@ -70,9 +70,16 @@ def a_client_that_does_not_read_causes_little_work():
     with serve(kv, f"{work}/unread", *with_resp) as node:
         redis = Redis(node.port("resp"))
         assert redis.ask("SET", "big", bytes(900_000)) == "OK"
-        redis.send(b"GET big\r\n" * 4000)
-        node.wait("the client is disconnected", lambda: node.metrics()["lockstep_slow_clients_closed_total"] == 1)
-        assert node.metrics()["lockstep_requests_total"] < 50
+        redis.send(b"GET big\r\n" * 100)
+        other = Redis(node.port("resp"))
+        assert all(other.ask("SET", "small", i) == "OK" for i in range(50))
+        assert node.metrics()["lockstep_queries_total"] < 50
+        redis.close()
+        # A client may send a whole pipeline before it reads, even if the replies exceed output_limit_bytes.
+        late = Redis(node.port("resp"))
+        late.send(b"GET big\r\n" * 40 + Redis.encode("SET", "other", bytes(100_000)))
+        assert all(other.ask("SET", "small", i) == "OK" for i in range(50))
+        assert [len(late.read()) for _ in range(41)] == [900_000] * 40 + [2]
 
 
 def a_member_rejoins_while_all_ports_are_full():

@@ -12,7 +12,7 @@ simulation_sources = sim_tests
 wraps = []
 if get_option('cluster')
   simulations += ['cluster_repair', 'cluster_simulation', 'cluster_snapshots', 'fenced_members',
-    'member_health', 'membership_simulation', 'stream_simulation', 'upgrade_simulation']
+    'member_health', 'membership_simulation', 'redis_reads', 'stream_simulation', 'upgrade_simulation']
 endif
 # An injected bug may cause memory errors, so the mutation tests do not run under sanitizers.
 if get_option('cluster') and not sanitized

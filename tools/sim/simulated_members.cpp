@@ -36,13 +36,15 @@ const std::string& key_file() {
 }  // namespace
 
 SimulatedMembers::SimulatedMembers(const Application& application, std::uint32_t size, std::uint64_t seed,
-                                   EngineFaults faults, std::uint64_t snapshot_every_bytes)
+                                   EngineFaults faults, std::uint64_t snapshot_every_bytes,
+                                   const resp::Application* resp)
     : releases_{{application.release(), &application}},
       random_(seed),
       clock_(1'700'000'000'000'000'000),
       fabric_(clock_, seed),
       faults_(std::move(faults)),
-      snapshot_every_bytes_(snapshot_every_bytes) {
+      snapshot_every_bytes_(snapshot_every_bytes),
+      resp_(resp) {
   for (std::uint32_t i = 1; i <= size; ++i) members_.push_back({.disk = MemoryDisk(seed * 100 + i)});
   for (std::uint32_t i = 0; i < size; ++i) start(i);
 }
@@ -106,7 +108,7 @@ bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
   config.make_engine = [this, seed = static_cast<std::uint32_t>(random_())](const consensus::RaftOptions& options) {
     return make_engine(options, seed);
   };
-  open(member, nullptr, std::move(config), &fabric_.plug_in(member, it.moved_to.value_or(address(member))));
+  open(member, resp_, std::move(config), &fabric_.plug_in(member, it.moved_to.value_or(address(member))));
   LOCKSTEP_ASSERT(it.is_watched || !is_up(member), "a member must create its engine with NodeConfig::make_engine");
   const std::string& rejection = at(member).rejection();
   trace("node {} starts{}{}", member + 1, rejection.empty() ? "" : " and fails: ", rejection);

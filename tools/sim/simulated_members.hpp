@@ -44,7 +44,7 @@ class SimulatedMembers {
  public:
   /// Starts a cluster. Members take a snapshot every `snapshot_every_bytes` of journal. 0 disables snapshots.
   SimulatedMembers(const Application& application, std::uint32_t size, std::uint64_t seed, EngineFaults faults = {},
-                   std::uint64_t snapshot_every_bytes = 0);
+                   std::uint64_t snapshot_every_bytes = 0, const resp::Application* resp = nullptr);
 
   /// Simulates a standalone node as member 0, which is down until start_standalone().
   SimulatedMembers(const Application& application, MemoryDisk disk);
@@ -222,6 +222,7 @@ class SimulatedMembers {
   PeerFabric fabric_;
   EngineFaults faults_;
   std::uint64_t snapshot_every_bytes_;
+  const resp::Application* resp_ = nullptr;
   ClusterOracle oracle_;
   std::vector<Member> members_;
   std::vector<std::string> trace_;

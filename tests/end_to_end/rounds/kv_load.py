@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The key-value workload. Each RESP client sends one command at a time and records the reply in the history. GET goes
-through the log like SET and INCR, so reads must be linearizable too."""
+"""The key-value workload. Each RESP client sends one command at a time and records the reply in the history. GET is
+not journaled, but must be linearizable too."""
 
 import contextlib
 import random

@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Runs the ordered reads (runtime/core/read_queue.hpp) of one executor. A read runs at the earlier of two points:
+///
+/// 1. Between batches, once its `batch` has run, its ReadIndex round has passed, and no timer is due at its arrival
+/// time.
+///    It then sees the arrival time. A read therefore never sees a deadline pass before the journal records that time.
+/// 2. Just before the first record after its `seq`, with the time of that record. This needs no ReadIndex round: this
+///    node appended the record after the read arrived, so the record's commit proves that no other leader committed
+///    first.
+///
+/// Batches never wait for a read to become ready, and reads change no state. Executor thread only.
+
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <span>
+#include <vector>
+
+#include "journal/format/batch.hpp"
+#include "runtime/core/read_queue.hpp"
+#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/effect_router.hpp"
+
+namespace lockstep {
+
+class ReadServer {
+ public:
+  /// `queue` is null if the executor serves no clients.
+  ReadServer(ReadQueue* queue, std::uint32_t executor, std::uint32_t shards, ActorHost& host, EffectRouter& router);
+
+  /// Runs reads that are ready after the batch `executed`. Returns their count. Call between batches.
+  int run_ready(const BatchHeader& executed);
+
+  void begin_batch() { first_seq_ = 0; }
+  /// Runs the reads that must not see record `seq`. Returns false, and must be called again, if a reply ring is full.
+  [[nodiscard]] bool run_before(std::uint64_t seq, std::int64_t time_ns) {
+    return seq <= first_seq_ || run_overtaken(seq, time_ns);
+  }
+
+  /// Notes that backpressure delays request `seq`. Later reads of the shard then wait for that request.
+  void note_delayed(std::uint32_t shard, std::uint64_t seq);
+  /// Notes that a delayed request has run. Call run_resumed() before the next handler.
+  void note_resumed(std::uint32_t shard, const RecordHeader& request);
+  /// Runs the reads that waited for that request. Returns false, and must be called again, if a reply ring is full.
+  [[nodiscard]] bool run_resumed();
+
+  /// Returns true if a read is queued. Thread-safe.
+  [[nodiscard]] bool has_reads() const;
+
+ private:
+  using Frames = std::deque<std::vector<std::byte>>;
+  struct DelayedShard {
+    std::uint64_t last_seq = 0;             ///< The shard's newest delayed request.
+    std::map<std::uint64_t, Frames> reads;  ///< Keyed by the request that the reads follow.
+  };
+
+  [[nodiscard]] std::span<const std::byte> peek(ByteRing& ring);
+  [[nodiscard]] bool run_overtaken(std::uint64_t seq, std::int64_t time_ns);
+  void run(std::span<const std::byte> frame, std::int64_t time_ns);
+  [[nodiscard]] bool delay(std::span<const std::byte> frame);
+
+  ReadQueue* queue_;
+  std::vector<ByteRing*> rings_;
+  std::uint32_t shards_;
+  ActorHost& host_;
+  EffectRouter& router_;
+  std::uint64_t first_seq_ = 0;  // No read that the current batch overtakes has a lower `seq`.
+  int cancelled_ = 0;            // Reads dropped since the last run_ready().
+  std::map<std::uint32_t, DelayedShard> delayed_;
+  Frames resumed_;
+  std::int64_t resumed_ns_ = 0;
+  EffectHeader empty_reply_;
+};
+
+}  // namespace lockstep

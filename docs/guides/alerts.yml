@@ -50,7 +50,7 @@ groups:
       - alert: LockstepShardNearlyFull
         expr: lockstep_shard_fullest_ratio >= 0.8
       - alert: LockstepLimitExceeded
-        expr: increase(lockstep_traps_total{kind=~"arena_exhausted|shard_full|effect_bytes|too_many_effects|write_budget|message_flood"}[10m]) > 0
+        expr: increase(lockstep_traps_total{kind=~"arena_exhausted|shard_full|stream_full|effect_bytes|too_many_effects|write_budget|message_flood"}[10m]) > 0
       - alert: LockstepBackpressure
         expr: rate(lockstep_connection_pauses_total[5m]) > 10
         for: 5m

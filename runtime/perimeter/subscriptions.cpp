@@ -67,7 +67,7 @@ void Subscriptions::close_all(const Connection& connection) {
 void Subscriptions::remove(Entry entry) {
   Subscription& subscription = entry->second;
   subscription.sink = nullptr;
-  blocked_.erase(entry->first);
+  blocked_.erase(blocked_key(entry));
   if (subscription.is_reading) return;
   if (subscription.connection != nullptr) --subscription.connection->subscriptions;
   all_.erase(entry);
@@ -78,17 +78,17 @@ void Subscriptions::schedule(Entry entry) {
   const Subscription& subscription = entry->second;
   if (subscription.is_reading || subscription.credit_bytes <= 0) return;
   if (subscription.connection->unsent_bytes() < subscriber_pause_bytes) return start_read(entry);
-  blocked_.insert(entry->first);
+  blocked_.insert(blocked_key(entry));
 }
 
 void Subscriptions::resume(const Connection& connection) {
-  for (auto key = blocked_.lower_bound({connection.session, 0});
-       key != blocked_.end() && key->first == connection.session;)
-    start_read(all_.find(*key++));
+  for (auto key = blocked_.lower_bound({connection.session, 0, 0});
+       key != blocked_.end() && key->route == connection.session;)
+    start_read(all_.find({connection.session, key++->id}));
 }
 
 void Subscriptions::start_read(Entry entry) {
-  blocked_.erase(entry->first);
+  blocked_.erase(blocked_key(entry));
   entry->second.is_reading = true;
   ready_.push_back(entry);
 }

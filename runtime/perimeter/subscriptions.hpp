@@ -90,7 +90,17 @@ class Subscriptions {
     bool is_reading = false;        // The subscription is in `ready_`, or an executor has its read.
   };
   using Entry = std::map<Key, Subscription>::iterator;
+  /// Orders a connection's subscriptions by their last output, so that they take turns on a saturated connection.
+  struct BlockedKey {
+    std::uint64_t route;
+    std::int64_t heartbeat_ns;
+    std::uint64_t id;
+    friend auto operator<=>(const BlockedKey&, const BlockedKey&) = default;
+  };
 
+  static BlockedKey blocked_key(Entry entry) {
+    return {entry->first.first, entry->second.heartbeat_ns, entry->first.second};
+  }
   [[nodiscard]] std::optional<wire::ErrorBody> unavailability() const;
   [[nodiscard]] std::uint32_t page_limit(const Subscription& subscription) const;
   void schedule(Entry entry);
@@ -103,7 +113,7 @@ class Subscriptions {
   PerimeterMetrics& metrics_;
   std::map<Key, Subscription> all_;
   std::deque<Entry> ready_;
-  std::set<Key> blocked_;  // Subscriptions that wait for a send to complete.
+  std::set<BlockedKey> blocked_;  // Subscriptions that wait for a send to complete.
   std::int64_t now_ns_ = 0;
   std::optional<std::int64_t> leaderless_since_ns_;
 };

@@ -36,6 +36,7 @@ actors_tests = files(
   'lockstep/cursor_test.cpp',
   'lockstep/detail/arena_test.cpp',
   'lockstep/detail/encode_test.cpp',
+  'lockstep/detail/event_log_test.cpp',
   'lockstep/detail/persistent_test.cpp',
   'lockstep/detail/write_barrier_test.cpp',
   'lockstep/fixed_test.cpp',

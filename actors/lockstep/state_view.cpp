@@ -61,6 +61,8 @@ std::string text_of(const StateView& view, std::uint64_t limit, StateWalk& walk)
   if (reader.is_scalar()) return detail::scalar_text(reader.type(), reader.bytes());
   if (reader.kind() == StateKind::optional)
     return reader.size() == 0 ? "none" : text_of(reader.at(0)->value, limit, walk);
+  if (reader.kind() == StateKind::stream && limit != StateView::all && reader.size() != 0)
+    return fmt::format("{{events {} to {}}}", reader.stream().dropped + 1, reader.stream().last);
   const bool is_struct = reader.kind() == StateKind::structure;
   const bool is_numbered = reader.kind() == StateKind::pool || reader.kind() == StateKind::stream;
   std::string text;

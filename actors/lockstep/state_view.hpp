@@ -103,7 +103,8 @@ class StateView {
     detail::copy_state(*this, detail::state_table<T>(), reinterpret_cast<std::byte*>(&target));
   }
 
-  /// Returns the value on one line, with at most `limit` elements of each container.
+  /// Returns the value on one line, with at most `limit` elements of each container. With a limit, a stream shows only
+  /// the range of its event numbers.
   [[nodiscard]] std::string text(std::uint64_t limit = all) const;
   /// Returns the whole value as JSON. A map is an array of {"key", "value"}, and a Pool an array of {"index",
   /// "generation", "value"}. A String that is not UTF-8 is {"hex"}. Infinity and NaN are strings.

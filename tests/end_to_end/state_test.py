@@ -52,6 +52,8 @@ def pages_of_a_running_node_add_up_to_its_reply():
     actors = show("--offset", "14")
     assert actors["actor_counts"] == {"bank.Branch": 16}, actors
     assert [entry["path"] for entry in actors["entries"]] == ["bank.Branch/14", "bank.Branch/15"], actors
+    posting = show("bank.Branch/3.postings[1]")["value"]
+    assert posting["type"] == "bank.Posted" and posting["fields"]["amount"] == posting["fields"]["balance"], posting
     timer = show("bank.Branch/3")["entries"][-1]["value"]
     assert (timer["message"], timer["body"], timer["period_ns"]) == ("bank.Accrue", {"rate_ppm": 50}, 86400 * 10**9), timer
 

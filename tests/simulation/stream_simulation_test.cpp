@@ -52,7 +52,7 @@ class Subscriber {
   void connect(SimulatedNode& node, std::uint32_t credit_bytes = ample_credit,
                StreamStart start = StreamStart::position, std::string_view stream = "feed",
                std::uint64_t key = ticker.key) {
-    network_ = &node.network();
+    network_ = &node.network(connections_++);
     id_ = network_->connect();
     send(hello_frame({}) + frame_of({.kind = FrameKind::subscribe,
                                      .request = 7,
@@ -89,6 +89,7 @@ class Subscriber {
  private:
   FakeNetwork* network_ = nullptr;
   io::ConnectionId id_{};
+  std::uint32_t connections_ = 0;  // Selects the perimeter.
 };
 
 class Cluster : public SimulatedMembers {

@@ -86,7 +86,8 @@ def a_deposit_changes_one_account():
     deposit = next(this for this, following in zip(records, records[1:])
                    if this["type"] == "bank.Deposit" and this["batch"] == following["batch"])
     report = run_json(bank, "state", "diff", str(deposit["seq"] - 1), str(deposit["seq"]), "--data", data, status=1)
-    (path, (before, after)), = differences(report).items()
+    (path, (before, after)), (_, (_, posting)) = differences(report).items()
+    assert posting["fields"] == {**deposit["body"], "balance": after}, report
     assert path == f"bank.Branch/{deposit['key']}.accounts[{deposit['body']['account']}]", report
     assert after - (before or 0) == deposit["body"]["amount"], report
 

@@ -35,6 +35,7 @@ cold_code = get_option('optimization') in ['2', '3'] ? ['optimization=1'] : []
 
 root_dep = declare_dependency(include_directories: ['.', 'base/include'])
 thread_dep = dependency('threads')
+cpp.has_header('boost/beast/version.hpp', required: true)
 cli11_dep = dependency('CLI11')
 dw_dep = dependency('libdw')
 flatbuffers_dep = dependency('flatbuffers')

@@ -39,8 +39,6 @@ replay_sources = files(
   'journal_range.cpp',
   'memory_journal.cpp',
   'message_decoder.cpp',
-  'message_from_json.cpp',
-  'message_to_json.cpp',
   'record_printer.cpp',
   'recorded_roots.cpp',
   'inline_replayer.cpp',
@@ -107,7 +105,6 @@ replay_tests = files(
   'journal_range_test.cpp',
   'lint/source_file_test.cpp',
   'message_decoder_test.cpp',
-  'message_json_test.cpp',
   'migration_test.cpp',
   'periodic_timer_test.cpp',
   'recorded_roots_test.cpp',
@@ -121,9 +118,3 @@ replay_tests = files(
   'write_checker_test.cpp',
 )
 allocation_tests += files('replay_memory_test.cpp')
-
-# The code generated for a key calls std::stable_sort, for which clang 19 warns inside libstdc++ 12.
-drawing_dep = declare_dependency(compile_args: '-Wno-deprecated-declarations', sources: [
-  custom_target(input: 'testing/shapes.fbs', kwargs: compile_schema),
-  custom_target(input: 'testing/drawing.fbs', depend_files: 'testing/shapes.fbs', kwargs: compile_schema),
-])

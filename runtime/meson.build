@@ -57,6 +57,7 @@ runtime_sources = files(
   'executor/execution.cpp',
   'executor/executor.cpp',
   'executor/executor_agent.cpp',
+  'executor/idempotency_table.cpp',
   'executor/idle_hashes.cpp',
   'executor/actor_messages.cpp',
   'executor/actor_metrics.cpp',
@@ -128,6 +129,21 @@ runtime_sources = files(
   'upgrade/state_migration.cpp',
   'upgrade/upgrade_message.cpp',
 )
+http_sources = files(
+  'json/json_document.cpp',
+  'json/json_encoder.cpp',
+  'json/json_scalars.cpp',
+  'json/message_to_json.cpp',
+  'perimeter/http/browser_policy.cpp',
+  'perimeter/http/event_stream.cpp',
+  'perimeter/http/exchange.cpp',
+  'perimeter/http/http_codec.cpp',
+  'perimeter/http/message_bodies.cpp',
+  'perimeter/http/problem.cpp',
+  'perimeter/http/request_parser.cpp',
+  'perimeter/http/router.cpp',
+)
+openapi_sources = files('json/json_schema.cpp', 'perimeter/http/openapi.cpp')
 # The mutation tests wrap functions in these files (tests/simulation/node_bugs.cpp). The linker can wrap only calls
 # between object files, so these stay out of unity builds.
 runtime_wrapped_sources = files(
@@ -142,8 +158,14 @@ runtime_deps = [actors_dep, journal_dep, consensus_dep, control_messages_dep, ur
 runtime_args = cpp.get_id() == 'gcc' ? ['-fno-tree-slp-vectorize'] : []
 runtime_wrapped_lib = static_library('lockstep_runtime_wrapped', runtime_wrapped_sources, cpp_args: runtime_args,
   dependencies: [runtime_deps, pch_dep], override_options: 'unity=off', build_by_default: false)
+# The templates of Beast and the JSON library compile slowly, so their users are separate translation units.
+http_lib = static_library('lockstep_http', http_sources, dependencies: [runtime_deps, json_dep, pch_dep],
+  build_by_default: false)
+openapi_lib = static_library('lockstep_openapi', openapi_sources, dependencies: [runtime_deps, json_dep, cold_pch_dep],
+  override_options: cold_code, build_by_default: false)
 runtime_lib = static_library('lockstep_runtime', runtime_sources, dependencies: [runtime_deps, pch_dep],
-  cpp_args: runtime_args, objects: runtime_wrapped_lib.extract_all_objects(recursive: false))
+  cpp_args: runtime_args, objects: [runtime_wrapped_lib.extract_all_objects(recursive: false),
+    http_lib.extract_all_objects(recursive: false), openapi_lib.extract_all_objects(recursive: false)])
 runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_deps)
 
 runtime_tests = files(
@@ -191,6 +213,11 @@ runtime_tests = files(
   'sequencer/session_directory_test.cpp',
   'storage/snapshot_test.cpp',
 )
+http_tests = files(
+  'executor/idempotency_table_test.cpp',
+  'json/message_json_test.cpp',
+  'perimeter/http/http_codec_test.cpp',
+)
 threads_tests += files(
   'core/runner_test.cpp',
   'executor/executor_threads_test.cpp',
@@ -216,3 +243,9 @@ if get_option('cluster')
 endif
 io_test_support = files('io/testing/test_support.cpp')
 fakes += files('testing/fake_network.cpp')
+
+# The code generated for a key calls std::stable_sort, for which clang 19 warns inside libstdc++ 12.
+drawing_dep = declare_dependency(compile_args: '-Wno-deprecated-declarations', sources: [
+  custom_target(input: 'json/testing/shapes.fbs', kwargs: compile_schema),
+  custom_target(input: 'json/testing/drawing.fbs', depend_files: 'json/testing/shapes.fbs', kwargs: compile_schema),
+])

@@ -12,7 +12,10 @@ Result<void> validate_client_ports(const NodeConfig& config) {
   if (config.tls_certificate.empty() != config.tls_certificate_key.empty())
     return fail(ErrorCode::usage,
                 "[clients] TLS needs certificate (--tls-cert) and certificate_key (--tls-key): set both, or neither");
-  for (const std::string& address : {config.listen, config.resp}) {
+  LOCKSTEP_TRY(http::BrowserPolicy{config.http_origins, config.http_hosts}.validate());
+  if (!config.advertise_http.empty() && !http::is_origin(config.advertise_http))
+    return fail(ErrorCode::usage, "[http] advertise must be a URL without a path, such as https://db1.example:8080");
+  for (const std::string& address : {config.listen, config.resp, config.http}) {
     if (address.empty()) continue;
     const auto at = LOCKSTEP_TRY(parse_endpoint(address));
     if (is_loopback(at)) continue;
@@ -38,6 +41,24 @@ Result<std::shared_ptr<ClientAccess>> open_client_access(const NodeConfig& confi
                                      .serves_clients = true},
                              .credentials = config.client_credentials,
                              .allows_anonymous = config.allow_anonymous});
+}
+
+http::BrowserPolicy browser_policy(const NodeConfig& config, std::string_view peer_address) {
+  return {config.http_origins, fmt::format("{} {} {} {}", config.http_hosts, http::host_of(config.http),
+                                           http::host_of(config.advertise_http), http::host_of(peer_address))};
+}
+
+MemberAddresses client_addresses(const NodeConfig& config, std::string_view peer_address, const io::Endpoint& native,
+                                 const io::Endpoint& web) {
+  const auto reachable = [&](const std::string& configured, std::uint16_t port) {
+    const io::Endpoint at{parse_endpoint(configured).value().host, port};
+    return parse_member_address(at.text()) ? at.text() : fmt::format("{}:{}", http::host_of(peer_address), port);
+  };
+  MemberAddresses addresses{config.cluster_node, reachable(config.listen, native.port)};
+  if (config.http.empty()) return addresses;
+  const char* const scheme = config.tls_certificate.empty() ? "http://" : "https://";
+  addresses.http = config.advertise_http.empty() ? scheme + reachable(config.http, web.port) : config.advertise_http;
+  return addresses;
 }
 
 std::vector<Sample> client_access_samples(const ClientAccess& access) {

@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Applies the [clients] settings, which secure the ports of all client protocols. Thread-safe.
+/// Applies the [clients] and [http] settings to the ports of all client protocols. Thread-safe.
 
 #include <memory>
 #include <vector>
 
 #include "base/error.hpp"
 #include "base/metrics.hpp"
+#include "runtime/core/member_directory.hpp"
+#include "runtime/perimeter/http/browser_policy.hpp"
 #include "server/config.hpp"
 
 namespace lockstep {
@@ -17,6 +19,13 @@ namespace lockstep {
 
 /// Returns config.client_access if it is set. Otherwise loads the certificate and the credentials file.
 [[nodiscard]] Result<std::shared_ptr<ClientAccess>> open_client_access(const NodeConfig& config);
+
+/// Allows the configured hosts and the node's own names. `peer_address` is its entry in [cluster] members, or empty.
+[[nodiscard]] http::BrowserPolicy browser_policy(const NodeConfig& config, std::string_view peer_address);
+
+/// Returns the addresses at which clients reach a member's bound ports. The host of `peer_address` replaces a wildcard.
+[[nodiscard]] MemberAddresses client_addresses(const NodeConfig& config, std::string_view peer_address,
+                                               const io::Endpoint& native, const io::Endpoint& web);
 
 [[nodiscard]] std::vector<Sample> client_access_samples(const ClientAccess& access);
 

@@ -201,6 +201,7 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   options.hello.max_batch_bytes = config.max_batch_bytes;
   options.key = key_;
   options.configured = members_;
+  options.directory = &leadership_.members;
   options.peers = std::move(peers);
   options.max_batch_bytes = config.max_batch_bytes;
   options.max_output_bytes = std::max(options.max_output_bytes, config.batch_slabs * options.max_batch_bytes);

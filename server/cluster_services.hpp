@@ -80,6 +80,8 @@ class ClusterServices {
   [[nodiscard]] std::optional<std::int64_t> certificate_expiry_s() const;
   /// Reads the TLS files again, for new connections. Thread-safe.
   [[nodiscard]] Result<void> reload_certificate() { return credentials_ ? credentials_->reload() : Result<void>{}; }
+  /// Returns this member's entry in [cluster] members. Call after join().
+  [[nodiscard]] std::string_view peer_address() const { return mesh_->advertised_address(self_); }
   /// Returns the peer listen address.
   [[nodiscard]] const io::Endpoint& endpoint() const { return endpoint_; }
 

@@ -218,6 +218,13 @@ std::vector<Key> make_config_keys() {
       integer(
           "cluster", "evidence_bytes", [](auto& c) -> auto& { return c.evidence_bytes; }, 0, 1LL << 32,
           "Memory that records recent invocations for `replay bisect`. 0 disables divergence bundles."),
+      text("http", "listen", &NodeConfig::http, "Listen address for requests, queries and streams. Empty disables it."),
+      text("http", "advertise", &NodeConfig::advertise_http,
+           "URL to which followers redirect while this member leads. Empty derives it from the member's addresses."),
+      text("http", "origins", &NodeConfig::http_origins,
+           "Origins of the web pages that may call the node, separated by spaces, or * for all."),
+      text("http", "hosts", &NodeConfig::http_hosts,
+           "Additional host names that anonymous clients may use without TLS, separated by spaces, or * for all."),
       text("clients", "credentials", &NodeConfig::client_credentials,
            "File that maps tokens and client certificates to principals. Empty makes all clients anonymous."),
       text("clients", "certificate", &NodeConfig::tls_certificate,

@@ -93,6 +93,11 @@ struct NodeConfig {
   /// The loaded form of the settings above. `serve` sets it, so that a node that reopens keeps the last valid files.
   std::shared_ptr<ClientAccess> client_access;
 
+  std::string http;            ///< Listen address for the application's HTTP interface; empty disables it.
+  std::string advertise_http;  ///< URL to which other members redirect; empty is automatic.
+  std::string http_origins;    ///< Origins of the web pages that may call the node.
+  std::string http_hosts;      ///< Additional names under which the node serves anonymous clients.
+
   std::string admin_token_file;       ///< Path of the token for remote access to the admin server.
   std::string admin_certificate;      ///< Path of the admin server's TLS certificate; empty disables TLS.
   std::string admin_certificate_key;  ///< Path of the private key.

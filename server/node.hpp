@@ -91,6 +91,7 @@ class Node {
   [[nodiscard]] virtual const io::Endpoint& native_endpoint() const = 0;
   /// Returns the Redis protocol address. The port is 0 if that protocol is disabled.
   [[nodiscard]] virtual const io::Endpoint& resp_endpoint() const = 0;
+  [[nodiscard]] virtual const io::Endpoint& http_endpoint() const = 0;
   /// Returns the admin server's address. The port is 0 if the server is disabled.
   [[nodiscard]] virtual io::Endpoint admin_endpoint() const = 0;
   /// Returns the functions behind the admin endpoints. They are valid until the node is destroyed.

@@ -55,6 +55,7 @@ class RepairNode final : public Node {
   const Error& failure() const override { return repair_.failure(); }
   bool wants_reopening() const override { return repair_.wants_reopening(); }
   const io::Endpoint& native_endpoint() const override { return unbound_; }
+  const io::Endpoint& http_endpoint() const override { return unbound_; }
   const io::Endpoint& resp_endpoint() const override { return unbound_; }
   io::Endpoint admin_endpoint() const override { return admin_ ? admin_->endpoint() : io::Endpoint{}; }
   AdminHandlers admin_handlers() const override;

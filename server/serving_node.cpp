@@ -83,6 +83,7 @@ class ServingNode final : public Node {
   bool wants_reopening() const override { return member_ != nullptr && member_->replicator()->wants_reopening(); }
   const io::Endpoint& native_endpoint() const override { return native_; }
   const io::Endpoint& resp_endpoint() const override { return resp_; }
+  const io::Endpoint& http_endpoint() const override { return http_; }
   io::Endpoint admin_endpoint() const override { return admin_ ? admin_->endpoint() : io::Endpoint{}; }
   AdminHandlers admin_handlers() const override;
   std::vector<Result<void>> reload() override;
@@ -114,6 +115,7 @@ class ServingNode final : public Node {
   NodeMode mode_;
   io::Endpoint native_;
   io::Endpoint resp_;
+  io::Endpoint http_;
   std::optional<io::Endpoint> advertised_resp_;
   std::shared_ptr<std::atomic<std::uint32_t>> connection_count_ = std::make_shared<std::atomic<std::uint32_t>>(0);
   bool started_ = false;
@@ -155,12 +157,14 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
     ClientSockets inherited = std::move(handover.clients[i]);
     perimeters_.back()->inherit(std::move(inherited.connections), has_led ? elected_by_ns : 0);
     LOCKSTEP_TRY(listen(*perimeters_.back(), config_.listen, CodecKind::native, native_, inherited));
-    if (config_.resp.empty()) continue;
-    if (env_.resp == nullptr)
+    if (!config_.resp.empty() && env_.resp == nullptr)
       return fail(ErrorCode::usage, "this program does not support the Redis protocol; omit --resp");
     LOCKSTEP_TRY(listen(*perimeters_.back(), config_.resp, CodecKind::resp, resp_, inherited));
+    LOCKSTEP_TRY(listen(*perimeters_.back(), config_.http, CodecKind::http, http_, inherited));
   }
   if (member_ != nullptr) state_->execution().reads()->confirm_with(member_->leadership().reads);
+  if (member_ != nullptr)
+    member_->leadership().members.set(client_addresses(config_, member_->peer_address(), native_, http_));
   make_runners();
   if (config_.admin.empty()) return {};
   admin_ = LOCKSTEP_TRY(AdminServer::start(config_, admin_handlers()));
@@ -170,7 +174,7 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
 
 AdminHandlers ServingNode::admin_handlers() const {
   AdminHandlers all =
-      AdminApi(env_, mode_, *state_, *log_, health_, *upgrades_, perimeters_, native_, resp_).handlers();
+      AdminApi(env_, mode_, *state_, *log_, health_, *upgrades_, perimeters_, native_, resp_, http_).handlers();
   all.metrics = [this, others = all.metrics] {
     const std::int64_t expiry_s = admin_expiry_s_.load(std::memory_order_relaxed);
     const Sample expiry{Sample::Kind::gauge,
@@ -231,6 +235,9 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.advertised_resp = advertised_resp_;
   options.schema_id = env_.application.schema_id();
   if (env_.resp != nullptr) options.resp = *env_.resp;
+  if (!config_.http.empty())
+    options.http = {browser_policy(config_, member_ != nullptr ? member_->peer_address() : ""), config_.cluster_node,
+                    state_->genesis().idempotency_window_ms};
   io::Network* const shared = index == 0 ? log_->shared_network() : nullptr;
   io::Network& network = shared != nullptr ? *shared : env_.reactors[index]->network();
   perimeters_.push_back(std::make_unique<Perimeter>(network, env_.application, std::move(routes), options));
@@ -241,11 +248,12 @@ void ServingNode::make_perimeter(std::uint32_t index) {
 /// The first client I/O thread binds the configured address. The other threads listen on the same port.
 Result<void> ServingNode::listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec, io::Endpoint& bound,
                                  const ClientSockets& inherited) {
+  if (wanted.empty()) return {};
   auto at = LOCKSTEP_TRY(parse_endpoint(wanted));
   at.shared = config_.perimeters > 1;
   at.is_first = bound.port == 0;
   if (bound.port != 0) at.port = bound.port;
-  const std::size_t index = codec == CodecKind::native ? 0 : 1;
+  const std::size_t index = perimeter.listener_count();
   if (index < inherited.listeners.size()) at.inherited = inherited.listeners[index].get();
   bound = LOCKSTEP_TRY(perimeter.listen(at, codec));
   return {};

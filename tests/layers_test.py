@@ -17,7 +17,7 @@ LAYERS = {
     "": ["base schemas", "actors journal consensus", "clients runtime", "replay", "server", "tools", "examples",
          "tests bench"],
     "journal": ["disk", "format", "read", "snapshot", "write", "repair"],
-    "runtime": ["ring", "memory", "io", "log", "core", "sequencer", "perimeter", "executor", "storage", "upgrade",
+    "runtime": ["json ring", "memory", "io", "log", "core", "sequencer", "perimeter", "executor", "storage", "upgrade",
                 "cluster"],
 }
 

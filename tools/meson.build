@@ -16,6 +16,7 @@ tools_sources = files(
   'cli/journal_repair_command.cpp',
   'cli/lint_command.cpp',
   'cli/manifest_command.cpp',
+  'cli/openapi_command.cpp',
   'cli/output.cpp',
   'cli/query_command.cpp',
   'cli/release_replay.cpp',

@@ -28,6 +28,7 @@ class Application {
   [[nodiscard]] std::uint32_t release() const { return manifest_.release(); }
   [[nodiscard]] std::span<const std::string> retired_actors() const { return retired_actors_; }
   [[nodiscard]] std::span<const std::span<const std::byte>> message_schemas() const { return message_schemas_; }
+  [[nodiscard]] const fbs::MessageTypes& message_types() const { return types_; }
 
   /// Returns null if the actor type is unknown.
   [[nodiscard]] const ActorType* actor(std::uint32_t actor_type) const;

@@ -28,6 +28,9 @@ struct Limits {
   std::uint32_t session_reply_bytes = 0;     ///< Total size of the replies that a shard caches for one session.
   std::uint32_t session_expiry_ms = 60'000;  ///< Idle time after which a session expires.
 
+  std::uint32_t idempotency_window_ms = 300'000;  ///< Time for which an HTTP Idempotency-Key is remembered.
+  std::uint32_t idempotency_bytes = 256U << 20U;  ///< Total size of one shard's idempotency keys and their replies.
+
   friend bool operator==(const Limits&, const Limits&) = default;
 };
 

@@ -37,7 +37,7 @@ std::string InvocationRecord::cause_text() const {
   const std::string client = principal == anonymous ? "" : fmt::format(", principal {}", principal);
   if (!request) return "timer at " + time_text(time_ns) + client;
   const std::string text = fmt::format("seq {} at {}{}", request->seq, time_text(time_ns), client);
-  return is_durable(request->session)
+  return is_durable(request->session) && !is_keyed(request->session)
              ? fmt::format("{}, session {}, request {}", text, request->session, request->number)
              : text;
 }

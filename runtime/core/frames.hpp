@@ -71,6 +71,14 @@ inline constexpr std::uint64_t ephemeral_bit = std::uint64_t{1} << 63;
   return session != 0 && (session & ephemeral_bit) == 0;
 }
 
+inline constexpr std::uint64_t keyed_bit = std::uint64_t{1} << 62;
+
+/// Returns true for a request that has an idempotency key. The low 62 bits of its session id and its request number are
+/// a hash of the key. The id counts as durable, but no record opens or closes it.
+[[nodiscard]] constexpr bool is_keyed(std::uint64_t session) {
+  return (session & (ephemeral_bit | keyed_bit)) == keyed_bit;
+}
+
 /// Builds the id of a session that lasts for one connection; the id also identifies the connection. Bits 40-62 hold the
 /// node's start count, bits 32-39 the index of the client I/O thread and bits 0-31 a counter.
 [[nodiscard]] constexpr std::uint64_t session_number(std::uint64_t incarnation, std::uint8_t perimeter,

@@ -53,6 +53,10 @@ constexpr LimitField all_limit_fields[] = {
         "Size of the replies that a shard caches for one session. 0 derives the size."),
     limit_field<&Limits::session_expiry_ms>("session_expiry_ms", 1000, UINT32_MAX,
                                             "Idle time after which a session expires."),
+    limit_field<&Limits::idempotency_window_ms>("idempotency_window_ms", 1000, UINT32_MAX,
+                                                "Time for which an HTTP Idempotency-Key is remembered."),
+    limit_field<&Limits::idempotency_bytes>("idempotency_bytes", 65'536, 1U << 30U,
+                                            "Maximum size of one shard's idempotency keys and their replies."),
 };
 
 std::unexpected<Error> invalid_limit(const char* name, std::uint64_t value, const std::string& wanted) {
@@ -100,6 +104,8 @@ std::vector<std::byte> encode(const Genesis& genesis) {
   table.add_checkpoint_interval(genesis.checkpoint_interval);
   table.add_cluster_seed(genesis.cluster_seed);
   table.add_application(genesis.application);
+  table.add_idempotency_bytes(genesis.idempotency_bytes);
+  table.add_idempotency_window_ms(genesis.idempotency_window_ms);
   table.add_session_expiry_ms(genesis.session_expiry_ms);
   table.add_session_reply_bytes(genesis.session_reply_bytes);
   table.add_max_sessions(genesis.max_sessions);
@@ -124,7 +130,7 @@ Result<Genesis> decode_genesis(std::span<const std::byte> payload) {
     return fail(ErrorCode::corrupt, "the journal's first record (genesis) is not a valid lockstep.control.Genesis");
   }
   const auto& read = decode<control::Genesis>(payload.data());
-  if (read.max_sessions() == 0)
+  if (read.idempotency_bytes() == 0)
     return fail(ErrorCode::incompatible,
                 "the journal's genesis record has an older format; use the lockstep version that wrote it");
   const Limits limits{
@@ -142,6 +148,8 @@ Result<Genesis> decode_genesis(std::span<const std::byte> payload) {
       .reply_window = read.reply_window(),
       .session_reply_bytes = read.session_reply_bytes(),
       .session_expiry_ms = read.session_expiry_ms(),
+      .idempotency_window_ms = read.idempotency_window_ms(),
+      .idempotency_bytes = read.idempotency_bytes(),
   };
   Genesis genesis(limits, read.application(), read.cluster_seed());
   genesis.release = read.release();

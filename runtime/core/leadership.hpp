@@ -6,6 +6,8 @@
 #include <atomic>
 #include <cstdint>
 
+#include "runtime/core/member_directory.hpp"
+
 namespace lockstep {
 
 /// A linearizable query waits for a ReadIndex round that starts after its arrival (runtime/cluster/read_index.hpp).
@@ -44,6 +46,7 @@ struct Leadership {
   /// discards records with an older value. No request therefore runs after an earlier one of its connection was lost.
   std::atomic<std::uint64_t> step_downs{0};
   ReadRounds reads;
+  MemberDirectory members;
 
   /// Clears `sequencing` and returns the new value of `step_downs`. Replicator thread only.
   std::uint64_t step_down() {

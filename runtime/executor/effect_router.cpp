@@ -83,10 +83,11 @@ bool EffectRouter::put(const EffectHeader& effect) {
 }
 
 bool EffectRouter::put_session_reply(const EffectHeader& effect) {
-  const SessionManager::Recipient* const to = session_manager_.recipient(effect);
-  if (to == nullptr) return true;
-  if (!put_frame(*to, effect)) return false;
-  session_manager_.delivered();
+  do {
+    const SessionManager::Recipient* const to = session_manager_.recipient(effect);
+    if (to == nullptr) return true;
+    if (!put_frame(*to, effect)) return false;
+  } while (session_manager_.next_recipient(effect));
   return true;
 }
 

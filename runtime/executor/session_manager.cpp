@@ -15,10 +15,25 @@ SessionTable::Reply reply_of(const EffectHeader& effect) {
   return {effect.kind, effect.trap, effect.message_type, effect_payload(effect)};
 }
 
+[[gnu::noinline]] RequestAdmission admit_keyed(IdempotencyTable& keys, const RecordHeader& record) {
+  const RecordPrefix prefix = record_prefix(record);
+  const auto message =
+      std::span(reinterpret_cast<const std::byte*>(&record + 1), record.length).subspan(prefix.stored_bytes());
+  return keys.admit({.id = {record.session, record.request},
+                     .seq = record.seq,
+                     .time_ns = record.timestamp_ns,
+                     .principal = prefix.principal,
+                     .fingerprint = xxh3_64(message, record.message_type),
+                     .route = prefix.route});
+}
+
 wire::WireError rejection_of(Verdict verdict) {
   switch (verdict) {
     case Verdict::lost:
       return wire::WireError::reply_lost;
+    case Verdict::keys_full:
+      return wire::WireError::window;
+    case Verdict::mismatch:
     case Verdict::stale:
       return wire::WireError::stale;
     case Verdict::no_session:
@@ -105,7 +120,9 @@ std::span<const std::byte> SessionManager::emit(std::uint64_t session, std::uint
 
 bool SessionManager::admit(const RecordHeader& record, std::uint32_t shard) {
   const SessionTable::Admission admission =
-      table(shard).admit(record.session, record.request, record.ack_distance, record.timestamp_ns);
+      is_keyed(record.session)
+          ? admit_keyed(table(shard).keys(), record)
+          : table(shard).admit(record.session, record.request, record.ack_distance, record.timestamp_ns);
   if (admission.verdict == Verdict::fresh) return true;
   admission_reply_ = {};
   if (admission.verdict != Verdict::attached) emit(record, shard, admission);
@@ -207,9 +224,20 @@ std::span<const std::byte> SessionManager::next_outstanding() {
 
 const SessionManager::Recipient* SessionManager::recipient(const EffectHeader& effect) {
   if (recipient_) return &*recipient_;
+  if (is_keyed(effect.session)) [[unlikely]] {
+    if (!table(effect.origin).keys().reply({effect.session, effect.request}, reply_of(effect))) return nullptr;
+    // The result must not depend on the waiters, because a restart loses them.
+    return take_waiter(effect) ? &*recipient_ : &recipient_.emplace(0U, 0U);
+  }
   const auto to = table(effect.origin).reply(effect.session, effect.request, reply_of(effect));
   // Copy field by field: copying the freshly written struct would stall on store forwarding.
   return to ? &recipient_.emplace(to->route, to->replies) : nullptr;
+}
+
+bool SessionManager::take_waiter(const EffectHeader& effect) {
+  const auto route = table(effect.origin).keys().take_waiter({effect.session, effect.request});
+  if (route) recipient_.emplace(*route, 1U);
+  return route.has_value();
 }
 
 }  // namespace lockstep

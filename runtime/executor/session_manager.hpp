@@ -58,9 +58,13 @@ class SessionManager {
   [[nodiscard]] bool has_waiting() const { return has_waiting_; }
 
   /// Returns the connection to send a reply to, or null. Call on the shard that received the request. The first call
-  /// caches the reply; further calls return the same recipient until delivered().
+  /// caches the reply; further calls return the same recipient until next_recipient().
   [[nodiscard]] const Recipient* recipient(const EffectHeader& effect);
-  void delivered() { recipient_.reset(); }
+  /// Call once the reply is sent. Returns true if another connection waits for it; recipient() then returns that one.
+  [[nodiscard]] bool next_recipient(const EffectHeader& effect) {
+    recipient_.reset();
+    return is_keyed(effect.session) && take_waiter(effect);
+  }
 
   /// Records a reply to a request that has no durable session.
   void note_reply(const EffectHeader& effect) {
@@ -79,6 +83,7 @@ class SessionManager {
     bool is_answered = false;
   };
 
+  [[nodiscard]] bool take_waiter(const EffectHeader& effect);
   void await_reply(const Delivery& request);
   void mark_answered(const EffectHeader& effect);
   [[nodiscard]] std::span<const std::byte> stage(const EffectHeader& effect, std::span<const std::byte> payload);

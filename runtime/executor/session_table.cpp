@@ -7,6 +7,7 @@
 
 #include "base/eviction.hpp"
 #include "lockstep/detail/digest.hpp"
+#include "runtime/core/frames.hpp"
 
 namespace lockstep {
 namespace {
@@ -44,10 +45,13 @@ SessionTable::SessionTable(Arena& arena, const Genesis& genesis)
       max_sessions_(genesis.max_sessions),
       session_reply_bytes_(genesis.session_reply_bytes),
       max_reply_bytes_(2 * std::max<std::uint64_t>(session_reply_bytes_, 32U << 20U)),
-      slots_(initial_slots) {
+      slots_(initial_slots),
+      keys_(arena, sizeof(Sessions), genesis) {
   waiting_.reserve(first_waiting);
   const FinalStep step(arena_);
-  if (arena_.header().blocks == 0) static_cast<void>(arena_.allocate(sizeof(Sessions)));
+  if (arena_.header().blocks == 0) static_cast<void>(arena_.allocate(sizeof(Sessions) + IdempotencyTable::root_bytes));
+  static_assert(sizeof(Sessions) % 8 == 0);
+  keys_.list_running(waiting_);
   sessions().for_each([this](Handle<Session> handle, const Session& session) {
     add_slot({session.number, handle, arena_.offset_of(&session)});
     reply_bytes_ += session.reply_bytes;
@@ -253,6 +257,7 @@ std::optional<SessionTable::Waiting> SessionTable::take_waiting() {
 }
 
 bool SessionTable::is_running(const Waiting& waiting) {
+  if (is_keyed(waiting.session)) return keys_.is_running(waiting);
   const Session* const session = session_of(waiting.session);
   if (session == nullptr) return false;
   const CurrentArena current(arena_);

@@ -29,6 +29,7 @@
 #include "lockstep/pool.hpp"
 #include "lockstep/ring.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/executor/idempotency_table.hpp"
 
 namespace lockstep {
 
@@ -64,17 +65,6 @@ struct Session {
 };
 static_assert(sizeof(Session) == 64);
 
-/// Result of admit(). Only fresh requests are executed.
-enum class Verdict : std::uint8_t {
-  fresh,        ///< New request, now recorded.
-  replied,      ///< Duplicate with a cached reply.
-  attached,     ///< Duplicate of a request that is still running.
-  lost,         ///< Duplicate whose reply was not cached.
-  stale,        ///< Already acknowledged by the client.
-  no_session,   ///< Unknown session.
-  no_capacity,  ///< No memory to record the request.
-};
-
 class SessionTable {
  public:
   /// `arena` must be empty or contain a restored table.
@@ -83,6 +73,8 @@ class SessionTable {
   SessionTable& operator=(const SessionTable&) = delete;
 
   [[nodiscard]] std::size_t size() const { return sessions().size(); }
+  /// Returns the table for requests that have an idempotency key instead of a session. wait() covers both kinds.
+  [[nodiscard]] IdempotencyTable& keys() { return keys_; }
 
   /// Opens a session. Returns false if max_sessions are already open.
   [[nodiscard]] bool open(std::uint64_t number, std::uint64_t secret, std::uint64_t route, std::int64_t stamp_ns);
@@ -95,18 +87,8 @@ class SessionTable {
   /// Removes the session and its cached replies. Returns its connection id, or nullopt if the session is unknown.
   std::optional<std::uint64_t> close(std::uint64_t number);
 
-  /// A cached reply. `payload` is valid until the table is next modified.
-  struct Reply {
-    EffectKind kind = EffectKind::nothing;
-    TrapKind trap = TrapKind::none;
-    std::uint32_t message_type = 0;
-    std::span<const std::byte> payload = {};
-  };
-  struct Admission {
-    Verdict verdict = Verdict::fresh;
-    std::uint64_t route = 0;  ///< Connection to reply to; 0 if the session is unknown.
-    Reply reply = {};         ///< The cached reply, if `verdict` is Verdict::replied.
-  };
+  using Reply = CachedReply;
+  using Admission = RequestAdmission;
   /// Checks whether a request is a duplicate. Also drops cached replies to requests below `request - ack_distance`.
   [[nodiscard]] Admission admit(std::uint64_t session, std::uint64_t request, std::uint32_t ack_distance,
                                 std::int64_t stamp_ns);
@@ -123,11 +105,7 @@ class SessionTable {
   void wait(std::uint64_t session, std::uint64_t request);
   /// Returns true if any request marked by wait() is still queued, even if it has since been answered.
   [[nodiscard]] bool has_waiting() const { return !waiting_.empty(); }
-  struct Waiting {
-    std::uint64_t session = 0;
-    std::uint64_t request = 0;
-    friend auto operator<=>(const Waiting&, const Waiting&) = default;
-  };
+  using Waiting = RequestKey;
   /// Removes and returns the waiting request with the lowest (session, request). Call until it returns nullopt.
   [[nodiscard]] std::optional<Waiting> take_waiting();
 
@@ -175,6 +153,7 @@ class SessionTable {
   Slot last_;                      // Caches the last lookup, because reply() usually follows admit().
   std::vector<Waiting> waiting_;
   bool sorted_ = false;
+  IdempotencyTable keys_;
 };
 
 }  // namespace lockstep

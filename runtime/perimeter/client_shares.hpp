@@ -18,6 +18,7 @@
 
 #include "runtime/io/tls/tls_network.hpp"
 #include "runtime/perimeter/connection.hpp"
+#include "runtime/perimeter/http/exchange.hpp"
 #include "runtime/perimeter/resp_session.hpp"
 
 namespace lockstep {
@@ -49,6 +50,7 @@ class ClientShares {
     if (connection.resp != nullptr) bytes += connection.resp->memory_bytes();
     if (connection.tls != TlsState::off)
       bytes += io::TlsNetwork::memory_bytes(connection.tls == TlsState::handshaking, connection.unsent_bytes());
+    if (connection.http != nullptr) bytes += connection.http->memory_bytes();
     memory_bytes_ += bytes - std::exchange(connection.usage.memory_bytes, bytes);
   }
   [[nodiscard]] std::size_t memory_bytes() const { return memory_bytes_; }

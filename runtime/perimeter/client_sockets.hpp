@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The sockets that a perimeter passes to the next release in an upgrade. A Redis client cannot safely retry a command,
+/// The sockets that a perimeter passes to the next release in an upgrade. A Redis or HTTP client cannot always retry,
 /// and a new client does not retry at all, so their connections stay open. Other native clients resume their sessions.
 /// A TLS connection is closed after its last reply, because OpenSSL cannot export its state.
 
@@ -17,11 +17,12 @@ namespace lockstep {
 struct KeptConnection {
   Descriptor socket;
   std::string input;               ///< Bytes that were received but not yet decoded.
-  std::uint32_t resp_version = 0;  ///< 0 for a native connection, which has not begun its handshake.
+  std::uint32_t resp_version = 0;  ///< 0 for HTTP, and for a native connection that has not begun its handshake.
   std::uint32_t database = 0;
   std::string name = {};
   std::string transaction = {};  ///< The commands of the open MULTI transaction.
   std::string credential = {};   ///< See Connection::credential.
+  bool is_http = false;
 };
 
 struct ClientSockets {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Types shared by the client protocol codecs (native and RESP). A codec decodes requests and encodes replies, but
-/// performs no I/O. Each client I/O thread has one codec per protocol and calls it without virtual dispatch.
+/// Types shared by the client protocol codecs (native, RESP and HTTP). A codec decodes requests and encodes replies,
+/// but performs no I/O. Each client I/O thread has one codec per protocol and calls it without virtual dispatch.
 
 #include <algorithm>
 #include <cstddef>
@@ -24,6 +24,7 @@ struct Consumed {
     wait_output,    ///< Retry the remaining bytes after the client has read some replies.
     drain,          ///< Complete in-flight requests, then close.
     close,          ///< Flush the output, then close.
+    linger,         ///< Like close, but keep reading for a while. Closing with unread input could destroy the output.
   };
   std::size_t bytes = 0;
   Then then = Then::more;

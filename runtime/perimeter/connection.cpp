@@ -5,6 +5,7 @@
 
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/perimeter/http/exchange.hpp"
 #include "runtime/perimeter/resp_session.hpp"
 
 namespace lockstep {

@@ -24,8 +24,11 @@ namespace lockstep {
 
 struct Connection;
 struct RespSession;
+namespace http {
+struct Exchange;
+}
 
-enum class CodecKind : std::uint8_t { native, resp };
+enum class CodecKind : std::uint8_t { native, resp, http };
 
 /// Why a connection's input is not being read.
 enum class Hold : std::uint8_t {
@@ -74,16 +77,18 @@ struct Connection {
   bool dirty = false;            ///< Queued for the next Outbox::flush().
   bool close_when_idle = false;  ///< Close once no requests are in flight.
   bool close_when_flushed = false;
+  bool lingers = false;                ///< Input is discarded until the client closes or close_deadline_ns passes.
   bool closing = false;                ///< close() was called.
   std::int64_t close_deadline_ns = 0;  ///< Monotonic time at which a closing connection stops waiting to flush.
   DeadlineLink frame_deadline;         ///< For receiving the rest of a frame or handshake.
   DeadlineLink send_deadline;          ///< For completing the send in flight.
   ConnectionUsage usage;
-  std::size_t sent_bytes = 0;         ///< Bytes at the start of `outgoing` that have been sent.
-  std::string input;                  ///< A partial frame, or input buffered while paused.
-  std::string outgoing;               ///< Bytes being sent.
-  std::string output;                 ///< Bytes for the next send.
-  std::unique_ptr<RespSession> resp;  ///< Redis protocol state, created on the first input.
+  std::size_t sent_bytes = 0;            ///< Bytes at the start of `outgoing` that have been sent.
+  std::string input;                     ///< A partial frame, or input buffered while paused.
+  std::string outgoing;                  ///< Bytes being sent.
+  std::string output;                    ///< Bytes for the next send.
+  std::unique_ptr<RespSession> resp;     ///< Redis protocol state, created on the first input.
+  std::unique_ptr<http::Exchange> http;  ///< HTTP state, created on the first input.
   RequestTimer timer;
 
   // Maintained by Authenticator.

@@ -115,6 +115,10 @@ class Intake {
   [[nodiscard]] std::uint64_t leader() const {
     return routes_.leadership == nullptr ? 0 : routes_.leadership->leader.load(std::memory_order_relaxed);
   }
+  /// Returns the client addresses of the known members, including this one. Empty on a standalone node.
+  [[nodiscard]] std::vector<MemberAddresses> members() const {
+    return routes_.leadership == nullptr ? std::vector<MemberAddresses>() : routes_.leadership->members.all();
+  }
   [[nodiscard]] bool takes_queries() const { return !routes_.queries.empty(); }
 
  private:

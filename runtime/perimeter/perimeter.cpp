@@ -47,11 +47,14 @@ Perimeter::Perimeter(io::Network& network, const Application& application, Intak
     return options_.advertised_resp.value_or(network_.endpoints(id).local);
   };
   if (options.resp) resp_.emplace(address_of, authenticator_, intake_, outbox_, metrics_, options.codec, *options.resp);
+  if (options.http)
+    http_.emplace(application, intake_, outbox_, authenticator_, subscriptions_, metrics_, *options.http);
 }
 
 Result<io::Endpoint> Perimeter::listen(const io::Endpoint& at, CodecKind codec) {
   if (codec == CodecKind::resp && !resp_)
     return fail(ErrorCode::usage, "cannot listen for RESP on " + at.text() + ": this program maps no RESP commands");
+  LOCKSTEP_ASSERT(codec != CodecKind::http || http_, "an HTTP listener requires Options::http");
   Result<io::Endpoint> bound = network_.listen(at);
   if (bound) listeners_.push_back(codec);
   return bound;
@@ -74,6 +77,7 @@ void Perimeter::inherit(std::vector<KeptConnection> connections, std::int64_t le
 int Perimeter::do_work(const Now& now) {
   now_ = now;
   if (resp_) resp_->begin_poll();
+  if (http_) http_->begin_poll();
   subscriptions_.begin_poll(now.steady_ns);
   int done = drain_replies();
   follow_leadership();
@@ -132,6 +136,8 @@ void Perimeter::deliver(std::span<const std::byte> frame) {
   std::uint32_t replied = reply.replies;
   if (connection->codec == CodecKind::native)
     ends = native_.send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length));
+  else if (connection->codec == CodecKind::http)
+    replied = http_->send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length)) ? 1 : 0;
   else if (!resp_->send_reply(*connection, reply, frame.data() + sizeof reply))
     replied = 0;
   // Avoid underflow: a resumed session may get replies to requests that were counted on its previous connection.
@@ -241,7 +247,7 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
 }
 
 void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
-  if (leader_by_ns_ != INT64_MAX && connection.codec == CodecKind::resp) [[unlikely]] {
+  if (leader_by_ns_ != INT64_MAX && connection.codec != CodecKind::native) [[unlikely]] {
     keep_rest(connection, bytes);
     return hold(connection, Hold::capacity);
   }
@@ -250,6 +256,7 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
       connection.codec == CodecKind::native ? options_.codec.native_in_flight() : options_.codec.max_in_flight;
   connection.allowance = std::min(max_in_flight, shares_.allowance(connection, in_flight_, now_.steady_ns));
   const Consumed consumed = connection.codec == CodecKind::native ? native_.consume(connection, bytes, now_.real_ns)
+                            : connection.codec == CodecKind::http ? http_->consume(connection, bytes, now_.real_ns)
                                                                   : resp_->consume(connection, bytes, now_);
   in_flight_ += connection.in_flight - in_flight_before;
   connection.timer.start(connection.in_flight - in_flight_before);
@@ -270,6 +277,11 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
       hold(connection, Hold::ended);
       connection.close_when_idle = true;
       if (connection.in_flight == 0) end(connection);
+      break;
+    case Consumed::Then::linger:
+      connection.lingers = true;
+      end(connection);
+      network_.resume(connection.id);
       break;
     case Consumed::Then::close:
       end(connection);
@@ -335,7 +347,9 @@ void Perimeter::end(Connection& connection) {
   hold(connection, Hold::ended);
   if (connection.close_when_flushed) return;
   connection.close_when_flushed = true;
-  connection.close_deadline_ns = now_.steady_ns + options_.linger_ns;
+  // An HTTP client that uses a connection for one request needs the usual time to read a large response.
+  const bool is_routine = connection.codec == CodecKind::http && !connection.lingers && stop_ == Stop::no;
+  connection.close_deadline_ns = now_.steady_ns + (is_routine ? options_.frame_timeout_ns : options_.linger_ns);
   ended_.push_back(&connection);
 }
 
@@ -351,6 +365,7 @@ void Perimeter::retire(Connection& connection) {
   connection.hold = Hold::ended;
   if (connection.in_flight != 0) intake_.cancel_reads(connection.session);
   connection.resp.reset();
+  connection.http.reset();
   frames_.stop(connection);
   outbox_.discard(connection);
   subscriptions_.close_all(connection);
@@ -388,7 +403,8 @@ void Perimeter::cut_off(Connection& connection) {
 
 void Perimeter::close_ended() {
   for (Connection* const connection : ended_)
-    if (connection->unsent_bytes() == 0 || connection->close_deadline_ns <= now_.steady_ns) close(*connection);
+    if ((connection->unsent_bytes() == 0 && !connection->lingers) || connection->close_deadline_ns <= now_.steady_ns)
+      close(*connection);
   std::erase_if(ended_, [](const Connection* connection) { return connection->closing; });
   deadline_ns_ = stop_ != Stop::closing ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
   deadline_ns_ = std::min({deadline_ns_, leader_by_ns_, frames_.next_ns(), outbox_.deadlines().next_ns()});
@@ -398,14 +414,15 @@ void Perimeter::close_ended() {
 }
 
 /// Disconnects clients when leadership is lost. Their requests may or may not commit, so they retry on the new leader
-/// with the same request numbers. Idle native connections without a session stay open.
+/// with the same request numbers. Idle native and HTTP connections without a session stay open.
 void Perimeter::follow_leadership() {
   if (intake_.may_sequence() || now_.steady_ns >= leader_by_ns_) leader_by_ns_ = INT64_MAX;
   if (!intake_.follow_leadership()) return;
   for (Connection& connection : connections_.all()) {
     if (connection.id == io::ConnectionId::none || connection.closing || connection.close_when_flushed) continue;
-    if (connection.codec == CodecKind::native && connection.durable == 0 && connection.in_flight == 0) continue;
+    if (connection.codec != CodecKind::resp && connection.durable == 0 && connection.in_flight == 0) continue;
     if (connection.codec == CodecKind::native) native_.redirect(connection);
+    if (connection.codec == CodecKind::http) http_->interrupt(connection, "the node is no longer the leader");
     end(connection);
   }
 }
@@ -420,6 +437,9 @@ void Perimeter::follow_leadership() {
       in_flight_ -= std::exchange(connection.in_flight, 0U);
       if (connection.hold == Hold::replies) hold(connection, Hold::capacity);
       if (connection.close_when_idle) end(connection);
+    } else if (connection.codec == CodecKind::http) {
+      http_->interrupt(connection, disk_full_text);
+      end(connection);
     } else if (connection.durable != 0 || connection.opening) {
       native_.report_full_disk(connection);
       end(connection);
@@ -432,6 +452,7 @@ void Perimeter::follow_leadership() {
   for (Connection& connection : connections_.all()) {
     if (connection.closing || connection.close_when_flushed || !authenticator_.is_revoked(connection)) continue;
     if (connection.codec == CodecKind::native) native_.report_revocation(connection);
+    if (connection.codec == CodecKind::http) http_->interrupt(connection, "the credential was revoked");
     end(connection);
   }
 }
@@ -447,6 +468,7 @@ bool Perimeter::release_sockets() {
   for (Connection& connection : connections_.all()) {
     if (connection.id == io::ConnectionId::none || connection.hold == Hold::ended || connection.handshake_done)
       continue;
+    if (connection.subscriptions != 0) continue;
     hold(connection, Hold::handover);
     if (connection.in_flight == 0 && connection.unsent_bytes() == 0) release(connection);
     is_done = is_done && connection.closing;
@@ -463,7 +485,7 @@ void Perimeter::release(Connection& connection) {
   const auto version = connection.codec == CodecKind::resp ? static_cast<std::uint32_t>(session.protocol) : 0;
   if (socket->is_open())
     kept_.connections.push_back({std::move(*socket), connection.input, version, session.database, session.name,
-                                 session.transcript, connection.credential});
+                                 session.transcript, connection.credential, connection.codec == CodecKind::http});
   close(connection);
 }
 
@@ -471,8 +493,8 @@ void Perimeter::adopt_inherited() {
   for (KeptConnection& kept : std::exchange(inherited_, {})) {
     const bool is_resp = kept.resp_version != 0;
     const io::ConnectionId id = network_.adopt(std::move(kept.socket));
-    Connection* const connection =
-        id == io::ConnectionId::none ? nullptr : admit(id, is_resp ? CodecKind::resp : CodecKind::native);
+    const CodecKind codec = is_resp ? CodecKind::resp : kept.is_http ? CodecKind::http : CodecKind::native;
+    Connection* const connection = id == io::ConnectionId::none ? nullptr : admit(id, codec);
     if (connection == nullptr) continue;
     if (!kept.credential.empty() && !authenticator_.identify(*connection, kept.credential)) end(*connection);
     update_frame_deadline(*connection, false);
@@ -497,6 +519,7 @@ void Perimeter::step_stop() {
     for (Connection& connection : connections_.all()) {
       if (connection.id == io::ConnectionId::none || connection.closing) continue;
       if (!connection.close_when_flushed && connection.codec == CodecKind::native) native_.goodbye(connection);
+      if (connection.codec == CodecKind::http) http_->interrupt(connection, "the node is shutting down");
       end(connection);
     }
   }

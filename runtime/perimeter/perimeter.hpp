@@ -34,6 +34,7 @@
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/deadline_list.hpp"
+#include "runtime/perimeter/http/http_codec.hpp"
 #include "runtime/perimeter/intake.hpp"
 #include "runtime/perimeter/native_codec.hpp"
 #include "runtime/perimeter/outbox.hpp"
@@ -60,6 +61,7 @@ class Perimeter final : public Agent {
     NativeCodec::DrawSecret draw_secret = nullptr;  ///< Generates session secrets. If null, getrandom(2) is used.
     std::optional<resp::Application> resp;          ///< RESP command mapping; required for a RESP listener.
     std::optional<io::Endpoint> advertised_resp;    ///< Overrides the address that SENTINEL reports.
+    std::optional<http::HttpCodec::Options> http;   ///< Required for an HTTP listener.
   };
 
   Perimeter(io::Network& network, const Application& application, Intake::Routes routes, const Options& options);
@@ -68,6 +70,7 @@ class Perimeter final : public Agent {
 
   /// Accepts clients that use `codec`. Returns the bound endpoint.
   [[nodiscard]] Result<io::Endpoint> listen(const io::Endpoint& at, CodecKind codec);
+  [[nodiscard]] std::size_t listener_count() const { return listeners_.size(); }
   /// Registers the ring buffer through which an executor returns replies.
   void add_replies(ByteRing& ring) { replies_.push_back(&ring); }
 
@@ -129,6 +132,7 @@ class Perimeter final : public Agent {
   Subscriptions subscriptions_;
   NativeCodec native_;
   std::optional<RespCodec> resp_;
+  std::optional<http::HttpCodec> http_;
   std::vector<CodecKind> listeners_;
   std::vector<ByteRing*> replies_;
 

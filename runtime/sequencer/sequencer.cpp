@@ -88,6 +88,7 @@ void Sequencer::cancel_reads() {
 void Sequencer::note_session(const RecordHeader& record) {
   switch (record.kind) {
     case RecordKind::message:
+      if (is_keyed(record.session)) break;
       if (is_durable(record.session)) sessions_.touch(record.session, record.timestamp_ns);
       if (record.flags != 0) sessions_.set_principal(record.session, record_prefix(record).principal);
       break;

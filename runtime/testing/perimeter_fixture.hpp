@@ -91,13 +91,14 @@ struct NodeFixture {
     BatchPool::Options pool{.slabs = 8, .max_batch_bytes = 64U << 10, .executors = 1, .last_index = 0};
     bool with_queries = true;
     Leadership* leadership = nullptr;
+    const Application* application = &bank_application();
   };
   NodeFixture(io::Network& network, const Options& options)
       : pool(options.pool),
         sequencer(pool, {}, {.seal_depth = 2, .schema_id = 1}),
         replies(1U << 20),
         queries(1U << 18),
-        perimeter(network, bank_application(), routes_of(options), limited(options)) {
+        perimeter(network, *options.application, routes_of(options), limited(options)) {
     perimeter.add_replies(replies);
   }
 
@@ -153,7 +154,9 @@ struct NodeFixture {
   }
   void send_reply(const RecordHeader& record, std::span<const std::byte> payload, Outcome outcome = Outcome::reply,
                   std::uint32_t detail = 0) {
-    push_reply({.route = is_durable(record.session) ? routes.at(record.session) : record.session,
+    push_reply({.route = is_keyed(record.session)     ? record_prefix(record).route
+                         : is_durable(record.session) ? routes.at(record.session)
+                                                      : record.session,
                 .request = record.request,
                 .message_type = record.message_type,
                 .length = static_cast<std::uint32_t>(payload.size()),

@@ -268,6 +268,7 @@ std::string AdminApi::status() const {
                       {"threads", env_.layout.own_threads() ? "dedicated" : "one"},
                       {"listen", native_.text()},
                       {"resp", resp_.port == 0 ? "" : resp_.text()},
+                      {"http", http_.port == 0 ? "" : http_.text()},
                       {"batch_sealed", log_.sealed_index()},
                       {"batch_executed", executed_batch()},
                       {"failed", log_.failed()}};

@@ -21,7 +21,8 @@ class AdminApi {
   using Perimeters = std::span<const std::unique_ptr<Perimeter>>;
 
   AdminApi(const NodeEnvironment& env, NodeMode mode, StateMachine& state, CommitLog& commit_log, HealthMonitor& health,
-           UpgradeAgent& upgrades, Perimeters perimeters, const io::Endpoint& native, const io::Endpoint& resp)
+           UpgradeAgent& upgrades, Perimeters perimeters, const io::Endpoint& native, const io::Endpoint& resp,
+           const io::Endpoint& http)
       : env_(env),
         mode_(mode),
         state_(state),
@@ -30,7 +31,8 @@ class AdminApi {
         upgrades_(upgrades),
         perimeters_(perimeters),
         native_(native),
-        resp_(resp) {}
+        resp_(resp),
+        http_(http) {}
 
   /// Returns handlers that each hold a copy of this object. The constructor's arguments must outlive the handlers.
   [[nodiscard]] AdminHandlers handlers() const;
@@ -53,6 +55,7 @@ class AdminApi {
   Perimeters perimeters_;
   const io::Endpoint& native_;
   const io::Endpoint& resp_;
+  const io::Endpoint& http_;
 };
 
 }  // namespace lockstep

@@ -13,6 +13,7 @@ constexpr const char* handover_variable = "LOCKSTEP_HANDOVER";
 constexpr std::pair<const char*, std::string NodeConfig::*> kept_addresses[] = {
     {"listen", &NodeConfig::listen},
     {"resp", &NodeConfig::resp},
+    {"http", &NodeConfig::http},
     {"admin", &NodeConfig::admin},
     {"monitoring", &NodeConfig::monitoring}};
 
@@ -33,6 +34,7 @@ nlohmann::json publish_sockets(const ClientSockets& sockets) {
     page["connections"].push_back({{"socket", keep_across_exec(each.socket.get())},
                                    {"input", each.input},
                                    {"resp_version", each.resp_version},
+                                   {"http", each.is_http},
                                    {"database", each.database},
                                    {"name", each.name},
                                    {"transaction", each.transaction},
@@ -46,7 +48,8 @@ ClientSockets receive_sockets(const nlohmann::json& page) {
   for (const auto& each : page.at("connections"))
     sockets.connections.push_back({inherit_descriptor(each.value("socket", -1)), each.value("input", ""),
                                    each.value("resp_version", 0U), each.value("database", 0U), each.value("name", ""),
-                                   each.value("transaction", ""), each.value("credential", "")});
+                                   each.value("transaction", ""), each.value("credential", ""),
+                                   each.value("http", false)});
   return sockets;
 }
 

@@ -507,7 +507,7 @@ def queries():
                                 (["bank.Branch/0"], "bank.Branch/-1", "bank.GetTotal"),
                                 (["is not a query", "bank.GetBalance, bank.GetTotal"], "bank.Branch/3", "bank.GetMoney"),
                                 (["a request", "bank.GetBalance"], "bank.Branch/3", "bank.Deposit"),
-                                (["no field 'acount'", "expected fields: account"], "bank.Branch/3", "bank.GetBalance",
+                                (["acount is not a field", "expected fields: account"], "bank.Branch/3", "bank.GetBalance",
                                  '{"acount": 1}')):
             fails(2, words, *query(*command))
         node.stop()

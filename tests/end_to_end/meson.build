@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Tests of whole programs over real sockets and files. Each uses its own ports and directories, so they run in parallel.
 subdir('bank_clients')
+subdir('canvas')
 subdir('cards')
 subdir('echo')
 subdir('inspected')
@@ -20,6 +21,7 @@ end_to_end = {
   'gdb': [poison, inspected],
   'host': [poison],
   'hostile_clients': [kv, get_option('cluster') ? 'cluster' : []],
+  'http_gateway': [bank, canvas, ledgers[0], ledgers[1], get_option('cluster') ? 'cluster' : []],
   'journal_tools': [bank, lockstep],
   'kv_commands': [kv],
   'kv_crash': [kv],

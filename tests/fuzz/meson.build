@@ -17,7 +17,8 @@ if get_option('fuzz')
     'verify': hostile_dep,
     'state': actors_dep,
     'peer': hostile_peer_dep,
-    'json': [replay_dep, drawing_dep],
+    'json': [runtime_dep, drawing_dep],
+    'http': [runtime_dep, drawing_dep, fakes_dep],
     'journal': [replay_dep, fakes_dep],
   }
     fuzzers += executable('fuzz_' + name, 'fuzz_' + name + '.cpp', dependencies: [subject, pch_dep],

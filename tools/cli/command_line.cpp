@@ -19,6 +19,7 @@
 #include "tools/cli/journal_command.hpp"
 #include "tools/cli/lint_command.hpp"
 #include "tools/cli/manifest_command.hpp"
+#include "tools/cli/openapi_command.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
 #include "tools/cli/query_command.hpp"
@@ -41,7 +42,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
   for (const ProgramCommand& own : program.commands) {
     if (argc > 1 && std::string_view(argv[1]) == own.name) return own.run(argc - 1, argv + 1);
   }
-  for (const std::string_view name : {"serve", "replay", "lint", "query", "bench"}) {
+  for (const std::string_view name : {"serve", "replay", "lint", "openapi", "query", "bench"}) {
     if (application != nullptr || argc < 2 || argv[1] != name) continue;
     return static_cast<int>(report(
         {ErrorCode::usage, fmt::format("'{}' needs actor code; run it with your application's executable", name)}));
@@ -56,6 +57,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
     add_replay(root, *application);
     add_lint(root, *application);
     add_query(root, *application);
+    add_openapi(root, *application);
     if (program.load != nullptr) add_bench(root, program);
     for (const ProgramCommand& own : program.commands) root.add(own.name, own.description);
   }

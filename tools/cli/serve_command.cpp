@@ -99,6 +99,7 @@ std::string ready_file_text(const Node& node, const Service& service) {
                             {"monitoring", service.monitoring_address()},
                             {"listen", node.native_endpoint().text()},
                             {"resp", node.resp_endpoint().port == 0 ? "" : node.resp_endpoint().text()},
+                            {"http", node.http_endpoint().port == 0 ? "" : node.http_endpoint().text()},
                             {"admin", node.admin_endpoint().port == 0 ? "" : node.admin_endpoint().text()}};
   return json_text(page) + "\n";
 }
@@ -106,6 +107,7 @@ std::string ready_file_text(const Node& node, const Service& service) {
 std::string addresses(const Node& node) {
   std::string text = fmt::format("native on {}", node.native_endpoint().text());
   if (node.resp_endpoint().port != 0) text += fmt::format(", resp on {}", node.resp_endpoint().text());
+  if (node.http_endpoint().port != 0) text += fmt::format(", http on {}", node.http_endpoint().text());
   const io::Endpoint admin = node.admin_endpoint();
   text += admin.port != 0 ? fmt::format(", admin on {}", admin.text()) : ", without an admin address";
   return text;
@@ -231,6 +233,7 @@ Result<void> NodeSupervisor::exec(const ReleaseExecutable& executable, const Pro
 void NodeSupervisor::keep_addresses() {
   if (serves_clients()) config_.listen = node_->native_endpoint().text();
   if (node_->resp_endpoint().port != 0) config_.resp = node_->resp_endpoint().text();
+  if (node_->http_endpoint().port != 0) config_.http = node_->http_endpoint().text();
   if (node_->admin_endpoint().port != 0) config_.admin = node_->admin_endpoint().text();
 }
 
@@ -365,6 +368,9 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   setting("--listen", "node.listen",
           "HOST:PORT for the native protocol (default 127.0.0.1:7070; port 0 picks a free port)");
   setting("--resp", "node.resp", "HOST:PORT for the Redis protocol");
+  setting("--http", "http.listen", "HOST:PORT for requests, queries and streams over HTTP");
+  setting("--http-origins", "http.origins", "Origins of the web pages that may use --http, separated by commas");
+  setting("--http-hosts", "http.hosts", "Host names under which anonymous clients may use --http, separated by commas");
   setting("--admin", "node.admin", "HOST:PORT for the admin HTTP server (default 127.0.0.1:0)");
   setting("--monitoring", "node.monitoring", "HOST:PORT that serves only /metrics, /livez and /readyz");
   setting("--credentials", "clients.credentials", "Require a token or client certificate that this file lists");

@@ -138,7 +138,9 @@ class SchemaLoader {
         .required = from.required() && !from.deprecated(),
         .deprecated = from.deprecated(),
         .key = from.key(),
-        .default_value = type->kind == Kind::real ? from.default_real() : static_cast<double>(from.default_integer())};
+        .has_default = type->kind <= Kind::real && !is_vector && !owner.type.is_inline() && !from.optional(),
+        .default_bits = static_cast<std::uint64_t>(from.default_integer()),
+        .default_real = from.default_real()};
     return true;
   }
 

@@ -52,7 +52,9 @@ struct Field {
   bool required = false;
   bool deprecated = false;
   bool key = false;
-  double default_value = 0;
+  bool has_default = false;        ///< The field is a scalar of a table and is not optional.
+  std::uint64_t default_bits = 0;  ///< The default of an integer, bool or enum, sign-extended.
+  double default_real = 0;
 };
 
 /// A table or a struct.

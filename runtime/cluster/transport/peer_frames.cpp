@@ -217,6 +217,7 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
     case PeerFrameKind::proof:
     case PeerFrameKind::manifest:
     case PeerFrameKind::address:
+    case PeerFrameKind::client_addresses:
     case PeerFrameKind::alive:
     case PeerFrameKind::checkpoint:
     case PeerFrameKind::clock:
@@ -239,6 +240,16 @@ Result<std::string> read_address(std::span<const std::byte> body) {
   std::string text(reinterpret_cast<const char*>(body.data()), body.size());
   if (!parse_member_address(text)) return bad("address frame is malformed");
   return text;
+}
+
+Result<MemberAddresses> read_client_addresses(consensus::NodeId from, std::span<const std::byte> body) {
+  constexpr std::size_t max_bytes = 1024;
+  const std::string text(reinterpret_cast<const char*>(body.data()), body.size());
+  const auto is_invisible = [](char c) { return c <= ' ' || c > '~'; };
+  const std::size_t space = text.find(' ');
+  if (text.size() > max_bytes || space == std::string::npos || std::ranges::count_if(text, is_invisible) != 1)
+    return bad("client address frame is malformed");
+  return MemberAddresses{from, text.substr(0, space), text.substr(space + 1)};
 }
 
 Result<ClockBody> read_clock(std::span<const std::byte> body) {

@@ -14,6 +14,7 @@
 ///     proof            PeerProof
 ///     manifest         an encoded Manifest; ends the handshake between different programs
 ///     address          the sender's advertised HOST:PORT, as text; follows the handshake
+///     client_addresses the sender's native HOST:PORT, a space and its HTTP URL, as text; follows the handshake
 ///     vote_request     VoteRequestBody
 ///     vote_reply       VoteReplyBody
 ///     append_request   AppendRequestBody, then an EntryHead and payload per entry, zero-padded to 16 bytes:
@@ -60,6 +61,7 @@
 #include "journal/format/stored_batch.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/core/checkpoint.hpp"
+#include "runtime/core/member_directory.hpp"
 
 namespace lockstep::cluster {
 
@@ -83,6 +85,7 @@ enum class PeerFrameKind : std::uint8_t {
   removed = 12,
   manifest = 13,
   address = 14,
+  client_addresses = 15,
   install_request = 16,
   snapshot_fetch = 17,
   snapshot_piece = 18,
@@ -284,6 +287,7 @@ struct PeerMessage {
                                                std::span<const std::byte> body);
 
 [[nodiscard]] Result<std::string> read_address(std::span<const std::byte> body);
+[[nodiscard]] Result<MemberAddresses> read_client_addresses(consensus::NodeId from, std::span<const std::byte> body);
 [[nodiscard]] Result<ClockBody> read_clock(std::span<const std::byte> body);
 [[nodiscard]] Result<ProgressBody> read_progress(std::span<const std::byte> body);
 [[nodiscard]] Result<RemovedBody> read_removed(std::span<const std::byte> body);

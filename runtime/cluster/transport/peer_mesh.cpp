@@ -34,7 +34,10 @@ void PeerMesh::set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer
   self_.members.clear();
   self_.voters.clear();
   self_.removed.clear();
-  for (const RemovedPeer& gone : removed_) self_.removed.push_back(gone.node);
+  for (const RemovedPeer& gone : removed_) {
+    self_.removed.push_back(gone.node);
+    if (options_.directory != nullptr) options_.directory->remove(gone.node);
+  }
   for (const PeerAddress& address : peers) {
     self_.members.push_back(address.node);
     if (address.is_voter) self_.voters.push_back(address.node);
@@ -235,6 +238,9 @@ Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& fr
     case PeerFrameKind::address:
       find_node(node)->advertised = LOCKSTEP_TRY(read_address(frame.body));
       return true;
+    case PeerFrameKind::client_addresses:
+      return dispatch(read_client_addresses(node, frame.body), options_.directory,
+                      [](auto& directory, const MemberAddresses& member) { directory.set(member); });
     case PeerFrameKind::checkpoint:
       return dispatch(read_checkpoint(frame.body), handlers.checkpoints,
                       [&](auto& handler, const Checkpoint& body) { handler.on_checkpoint(node, body); });
@@ -314,6 +320,11 @@ void PeerMesh::finish_handshake(Peer& peer) {
   peer.advertised.clear();
   if (const std::string_view own = advertised_address(self_.hello.node); !own.empty())
     send(peer.address.node, PeerFrameKind::address, std::as_bytes(std::span(own)));
+  if (const auto own = options_.directory != nullptr ? options_.directory->find(self_.hello.node) : MemberAddresses{};
+      !own.native.empty()) {
+    const std::string text = own.native + " " + own.http;
+    send(peer.address.node, PeerFrameKind::client_addresses, std::as_bytes(std::span(text)));
+  }
   peer.logged.fault.clear();
   const BuildId& build = peer.connection->link->build();
   if (build == self_.hello.build || std::exchange(peer.logged_build, build) == build) return;

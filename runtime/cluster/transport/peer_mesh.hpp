@@ -61,6 +61,7 @@ class PeerMesh {
     ClusterKey key;
     std::vector<PeerAddress> peers;    ///< The other members.
     consensus::Membership configured;  ///< Valid addresses from the configuration. This node advertises its own entry.
+    MemberDirectory* directory = nullptr;  ///< Has this node's client addresses and gets the peers'; may be null.
     std::size_t max_batch_bytes = 1 << 20;
     std::size_t max_output_bytes = 32 << 20;  ///< Per-peer backlog above which messages are dropped.
     std::int64_t handshake_timeout_ns = 2'000'000'000;

@@ -7,10 +7,10 @@
 #include <charconv>
 #include <cmath>
 #include <limits>
-#include <optional>
+#include <utility>
 
 #include "lockstep/detail/flat_view.hpp"
-#include "replay/message_json.hpp"
+#include "runtime/json/message_json.hpp"
 
 namespace lockstep::fbs {
 namespace {
@@ -22,19 +22,28 @@ std::string to_base64(const void* data, std::size_t bytes) {
   return text;
 }
 
-/// Returns `text` as a JSON string, or nullopt if it is not UTF-8. A NUL byte must follow `text`.
-std::optional<std::string> json_string(std::string_view text) {
-  std::string literal = "\"";
-  for (const char* at = text.data(); at < text.data() + text.size();) {
+/// Appends `text` as a JSON string, or returns false if it is not UTF-8. A NUL byte must follow `text`.
+bool append_string(std::string& out, std::string_view text) {
+  if (!is_utf8(text)) return false;
+  out += '"';
+  const char* copied = text.data();
+  const char* const end = text.data() + text.size();
+  for (const char* at = copied; at < end;) {
     const char* const first = at;
     const int code = flatbuffers::FromUTF8(&at);
-    if (code < 0) return std::nullopt;
-    if (code == '"' || code == '\\') literal += '\\';
     // Escape every character that could end the line or control a terminal.
     const bool is_control = code < 0x20 || (code >= 0x7f && code < 0xa0) || code == 0x2028 || code == 0x2029;
-    literal += code == '\n' ? "\\n" : is_control ? fmt::format("\\u{:04x}", code) : std::string(first, at);
+    if (!is_control && code != '"' && code != '\\') continue;
+    out.append(std::exchange(copied, at), first).push_back('\\');
+    if (!is_control || code == '\n') {
+      out += is_control ? 'n' : *first;
+      continue;
+    }
+    out += 'u';
+    for (const int shift : {12, 8, 4, 0}) out += "0123456789abcdef"[code >> shift & 15];
   }
-  return literal + '"';
+  out.append(copied, end).push_back('"');
+  return true;
 }
 
 /// Returns the name of an enum value, or the names of a set of flags. Returns "" unless every bit has a name.
@@ -52,23 +61,31 @@ std::string enum_names(const Enum& enumeration, std::uint64_t bits) {
 
 class JsonPrinter {
  public:
-  std::string print(const Object& object, std::span<const std::byte> payload) && {
+  JsonPrinter(std::string& out, JsonStyle style) : out_(out), is_web_(style == JsonStyle::web) {}
+
+  void print(const Object& object, std::span<const std::byte> payload) {
     slot(object.type, payload.data());
-    if (needs_raw_) {
+    if (needs_raw_ && !is_web_) {
       out_.pop_back();
       key("$raw");
       out_ += fmt::format("\"{}\"}}", to_base64(payload.data(), payload.size()));
     }
-    return std::move(out_);
+  }
+
+  void print_default(const Field& field) {
+    if (field.type.kind != Kind::real)
+      return integer(field.type, reinterpret_cast<const std::byte*>(&field.default_bits));
+    field.type.bytes == sizeof(float) ? real(static_cast<float>(field.default_real)) : real(field.default_real);
   }
 
  private:
   void key(std::string_view name) {
     if (out_.back() != '{') out_ += ',';
-    const std::optional<std::string> literal = json_string(name);
-    needs_raw_ |= !literal;
-    out_ += literal ? *literal : fmt::format("\"{}\"", to_base64(name.data(), name.size()));
-    out_ += ": ";
+    if (!append_string(out_, name)) {
+      needs_raw_ = true;
+      string(to_base64(name.data(), name.size()));
+    }
+    out_ += is_web_ ? ":" : ": ";
   }
 
   void list(std::size_t count, const auto& print_element) {
@@ -86,13 +103,9 @@ class JsonPrinter {
 
   /// Returns false if the text is not UTF-8 and was printed as base64.
   bool string(std::string_view text) {
-    const std::optional<std::string> literal = json_string(text);
-    if (literal) {
-      out_ += *literal;
-    } else {
-      binary(text.data(), text.size());
-    }
-    return literal.has_value();
+    const bool is_text = append_string(out_, text);
+    if (!is_text) binary(text.data(), text.size());
+    return is_text;
   }
 
   template <class Real>
@@ -117,12 +130,14 @@ class JsonPrinter {
     const std::uint64_t sign = is_signed ? std::uint64_t{1} << (8 * type.bytes - 1) : 0;
     const std::uint64_t bits = (load_bits(at, type.bytes) ^ sign) - sign;
     const std::string names = type.enumeration == nullptr ? "" : enum_names(*type.enumeration, bits);
-    if (!names.empty()) {
+    if (!names.empty() || (is_web_ && bits == 0 && type.enumeration != nullptr && type.enumeration->bit_flags)) {
       string(names);
-    } else if (type.kind == Kind::boolean && bits <= 1) {
-      out_ += bits == 1 ? "true" : "false";
+    } else if (type.kind == Kind::boolean && (bits <= 1 || is_web_)) {
+      out_ += bits != 0 ? "true" : "false";
     } else {
-      out_ += is_signed ? std::to_string(static_cast<std::int64_t>(bits)) : std::to_string(bits);
+      const auto digits = is_signed ? fmt::format_int(static_cast<std::int64_t>(bits)) : fmt::format_int(bits);
+      const std::string_view quote = is_web_ && type.bytes == 8 ? "\"" : "";
+      out_.append(quote).append(digits.data(), digits.size()).append(quote);
     }
   }
 
@@ -141,7 +156,7 @@ class JsonPrinter {
       case Kind::structure:
         return structure(*type.object, at);
       case Kind::table:
-        return table(*type.object, TableView(at));
+        return is_web_ ? web_table(*type.object, TableView(at)) : table(*type.object, TableView(at));
       case Kind::string:
         string(VectorView(at).text());
         return;
@@ -182,11 +197,31 @@ class JsonPrinter {
     out_ += '}';
   }
 
+  /// Prints what the generated accessors would return.
+  void web_table(const Object& object, const TableView& view) {
+    out_ += '{';
+    for (std::size_t id = 0; id < object.fields.size(); ++id) {
+      const Field& field = object.fields[id];
+      if (field.deprecated) continue;
+      if (view.field(id) != nullptr) {
+        table_field(field, view, id);
+      } else if (field.has_default) {
+        key(field.name);
+        print_default(field);
+      }
+    }
+    out_ += '}';
+  }
+
   void table_field(const Field& field, const TableView& view, std::size_t id) {
     key(field.name);
     const bool is_union = field.type.kind == Kind::union_value;
     if (!field.is_vector) return slot(field.type, view.field(id), is_union ? view.tag(id) : std::uint8_t{0});
     const VectorView vector(follow(view.field(id)));
+    if (is_web_ && is_plain_byte(field.type)) {
+      out_.append("\"").append(to_base64(vector.data(), vector.size())).append("\"");
+      return;
+    }
     list(vector.size(), [&](std::size_t i) {
       slot(field.type, vector.data() + i * field.type.bytes, is_union ? view.tags(id)[i] : std::uint8_t{0});
     });
@@ -207,6 +242,8 @@ class JsonPrinter {
       real(node.AsDouble());
     } else if (node.IsString() || node.IsKey()) {
       needs_raw_ |= !string(node.IsKey() ? std::string(node.AsKey()) : node.AsString().str());
+    } else if (is_web_ && node.IsIntOrUint() && std::abs(node.AsDouble()) >= 0x1p53) {
+      string(node.ToString());
     } else {
       out_ += node.ToString();
     }
@@ -225,14 +262,33 @@ class JsonPrinter {
     out_ += '}';
   }
 
-  std::string out_;
+  std::string& out_;
+  bool is_web_;
   bool needs_raw_ = false;  ///< The message holds data that the printed fields do not capture.
 };
 
 }  // namespace
 
-std::string message_to_json(const Object& type, std::span<const std::byte> payload) {
-  return JsonPrinter().print(type, payload);
+bool is_utf8(std::string_view text) {
+  for (const char* at = text.data(); at < text.data() + text.size();)
+    if (flatbuffers::FromUTF8(&at) < 0) return false;
+  return true;
+}
+
+void append_json(std::string& out, const Object& type, std::span<const std::byte> payload, JsonStyle style) {
+  JsonPrinter(out, style).print(type, payload);
+}
+
+std::string message_to_json(const Object& type, std::span<const std::byte> payload, JsonStyle style) {
+  std::string text;
+  append_json(text, type, payload, style);
+  return text;
+}
+
+std::string default_to_json(const Field& field) {
+  std::string text;
+  JsonPrinter(text, JsonStyle::web).print_default(field);
+  return text;
 }
 
 }  // namespace lockstep::fbs

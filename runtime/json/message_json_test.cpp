@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/message_json.hpp"
+#include "runtime/json/message_json.hpp"
 
 #include <doctest/doctest.h>
 
 #include <random>
 
 #include "base/testing/results.hpp"
-#include "replay/testing/json_round_trip.hpp"
+#include "runtime/json/testing/json_round_trip.hpp"
 
 namespace lockstep::message_json_test {
 
@@ -178,8 +178,48 @@ TEST_CASE("a JSON error names the field") {
            {R"({"options": {"color": "Pink"}})", "color must be one of Red, Green, Blue"},
            {R"({"figure": {"shape": {}}})", "shape_type is required"},
            {R"({"figure": {"shape": {},"shape_type": "Label"}})", "shape.text is required"},
-           {R"({"envelope": {"inner": {"x": 1}}})", "inner has no field 'x'"}})
+           {R"({"envelope": {"inner": {"x": 1}}})", "inner.x is not a field"}})
     check_error(parsed<Drawing>(json), ErrorCode::usage, error);
+}
+
+/// Parses and prints a Drawing in the web style, or returns the error.
+std::string through_web(std::string_view json) {
+  const auto payload = fbs::message_from_json(type_of<Drawing>(), json, fbs::JsonStyle::web);
+  return payload ? fbs::message_to_json(type_of<Drawing>(), *payload, fbs::JsonStyle::web) : payload.error().message;
+}
+
+TEST_CASE("the web style prints 64-bit integers as strings and fills in defaults") {
+  CHECK(through_web(web_drawing) == web_drawing);
+  CHECK(through_web("{\n\t\"numbers\": {\"large\": 9007199254740993},\r\n\"options\": {}}") ==
+        R"({"options":{},"numbers":{"precise":0.0,"large":"9007199254740993","style":""}})");
+  CHECK(through_web(R"({"figure":{"shape":{"text":""},"shape_type":"Label"}})").contains(R"("fontSize":12)"));
+  CHECK(through_web(R"({"envelope":{"extra":[7,9007199254740993]}})").contains(R"([7,"9007199254740993"])"));
+}
+
+TEST_CASE("the web style rejects what the schema does not declare, and names the field") {
+  using namespace std::string_literals;
+  for (const auto& [json, error] : std::initializer_list<std::pair<std::string, const char*>>{
+           {R"({"options":{"limit":1,"limit":1}})", "options.limit is given twice"},
+           {R"({"envelope":{"extra":{"a":1,"a":2}}})", "envelope.extra.a is given twice"},
+           {R"({"options":{"limit":"9223372036854775808"}})", "options.limit must be an integer"},
+           {R"({"options":{"limit":1.5}})", "options.limit must be an integer"},
+           {R"({"options":{"limit":""}})", "options.limit must be an integer"},
+           {R"({"numbers":{"large":18446744073709551616}})", "numbers.large must be an integer"},
+           {R"({"numbers":{"large":"-1"}})", "numbers.large must be an integer"},
+           {R"({"numbers":{"precise":"nan"}})", "numbers.precise must be a finite number"},
+           {R"({"numbers":{"precise":1e999}})", "numbers.precise is not valid JSON"},
+           {R"({"numbers":{"floats":[1,NaN]}})", "numbers.floats[1] is not valid JSON"},
+           {R"({"numbers":{"style":4}})", "numbers.style must be one of"},
+           {R"({"options":{"color":7}})", "options.color must be one of"},
+           {R"({"lists":{"flags":[1]}})", "lists.flags[0] must be true or false"},
+           {R"({"lists":{"points":[{"x":1,"y":2},{"x":1}]}})", "lists.points[1].y is required"},
+           {"{\"lists\":{\"names\":[\"\xff\"]}}", "lists.names[0] is not valid JSON"},
+           {"{\"lists\":{\"names\":[\"\\\"\n\"]}}", "lists.names[0] is not valid JSON"},
+           {R"({"figure":{"shape_type":"Circle"}})", "figure.shape is required"},
+           {R"({"$raw":""})", "$raw is not a field"},
+           {"{}\0x"s, "Drawing is not valid JSON"},
+           {R"({"lists":)" + std::string(100'000, '['), "[0] is nested too deeply"}})
+    CHECK_MESSAGE(through_web(json).contains(error), through_web(json));
 }
 
 Bytes mutated(Bytes bytes, unsigned seed) {

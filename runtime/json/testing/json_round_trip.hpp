@@ -12,7 +12,7 @@
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/detail/message_verifier.hpp"
-#include "replay/message_json.hpp"
+#include "runtime/json/message_json.hpp"
 
 namespace lockstep::drawing {
 
@@ -27,6 +27,16 @@ inline constexpr const char* full_drawing =
     R"("precise": 0.30000000000000004,"large": 18446744073709551615,"style": "Bold Hidden",)"
     R"("matrix": {"cells": [1.0,2.5],"corners": [{"x": 5,"y": 6}]}},)"
     R"("envelope": {"inner": {"options": {"limit": 1}},"extra": {"a": [-1,2.0,null,true],"b": {"c": "d"}}}})";
+
+/// A Drawing with every kind of field, exactly as it is printed in the web style.
+inline constexpr const char* web_drawing =
+    R"({"options":{"limit":"-9223372036854775808","color":"Red"},)"
+    R"("figure":{"shape_type":"Label","shape":{"text":"ü\u0000\n\"\\","fontSize":3},)"
+    R"("parts_type":["Circle","Point","Caption"],"parts":[{"radius":0},{"x":1,"y":"2"},"c"]},)"
+    R"("lists":{"circles":[],"names":[""],"points":[{"x":3,"y":"4"}],"flags":[true,false],"colors":["Blue"]},)"
+    R"("numbers":{"floats":[0.1,-0.0],"precise":0.30000000000000004,"large":"18446744073709551615",)"
+    R"("style":"Bold Hidden","matrix":{"cells":[1.0,2.5],"corners":[{"x":5,"y":"6"}]}},)"
+    R"("envelope":{"inner":{"options":{"limit":"1"}},"extra":{"a":[-1,2.0,null,true],"b":{"c":"d"}}}})";
 
 inline std::span<const std::byte> binary_schema() {
   return std::as_bytes(std::span(DrawingBinarySchema::data(), DrawingBinarySchema::size()));

@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// JsonDocument holds parsed JSON in one array, in document order. Unlike nlohmann::json, it reuses its memory, keeps
+/// duplicate members, bounds its size and can name the location of each value. Not thread-safe.
+
+#include <cstddef>
+#include <cstdint>
+#include <expected>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace lockstep::fbs {
+
+struct JsonError {
+  std::string field;    ///< The location, such as "lines[0].count". Empty for the outermost value.
+  std::string problem;  ///< A predicate, such as "is required".
+
+  /// Returns a sentence that calls the outermost value `root`.
+  [[nodiscard]] std::string text(std::string_view root) const;
+};
+
+template <class T>
+using JsonResult = std::expected<T, JsonError>;
+
+/// An element of a JsonDocument. Never copy it: a value finds its parent and children by their distance.
+struct JsonValue {
+  enum class Kind : std::uint8_t { null, boolean, natural, negative, real, string, array, object };
+
+  Kind kind = Kind::null;
+  std::uint32_t size = 0;      ///< Number of children.
+  std::uint32_t extent = 1;    ///< Distance to the next sibling.
+  std::uint32_t parent = 0;    ///< Distance back to the parent, or 0 for the outermost value.
+  std::uint64_t bits = 0;      ///< A bool, a 64-bit integer or a double.
+  std::string_view name = {};  ///< Set for a member of an object.
+  std::string_view text = {};  ///< Set for a string.
+
+  struct Iterator {
+    const JsonValue* at;
+    const JsonValue& operator*() const { return *at; }
+    void operator++() { at += at->extent; }
+    bool operator==(const Iterator&) const = default;
+  };
+  [[nodiscard]] Iterator begin() const { return {this + 1}; }
+  [[nodiscard]] Iterator end() const { return {this + extent}; }
+
+  /// Returns the first member with this name, or null.
+  [[nodiscard]] const JsonValue* find(std::string_view member) const;
+  [[nodiscard]] std::string path() const;
+  [[nodiscard]] std::unexpected<JsonError> error(std::string problem) const;
+  /// Returns an error about a member of this object. The member need not exist.
+  [[nodiscard]] std::unexpected<JsonError> error(std::string_view member, std::string problem) const;
+};
+
+class JsonDocument {
+ public:
+  struct Member {
+    std::string_view name;
+    std::string_view text;
+    bool is_json = false;  ///< If false, `text` is the value of a string.
+  };
+
+  explicit JsonDocument(std::size_t max_values = UINT32_MAX) : max_values_(max_values) {}
+
+  /// Replaces the document.
+  [[nodiscard]] JsonResult<void> parse(std::string_view text);
+  /// Replaces the document with an object that has these members.
+  [[nodiscard]] JsonResult<void> parse(std::span<const Member> members);
+  /// Returns the outermost value. Call only after a successful parse().
+  [[nodiscard]] const JsonValue& root() const { return values_.front(); }
+
+ private:
+  class Builder;
+
+  std::size_t max_values_;
+  std::vector<JsonValue> values_;
+  std::string input_;
+  std::string strings_;  ///< Reserved before parsing, so that views into it stay valid.
+};
+
+}  // namespace lockstep::fbs

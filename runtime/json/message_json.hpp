@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Converts messages to and from JSON, as specified in docs/reference/messages.md. The converter of the FlatBuffers
+/// library is not used, because it rounds floating-point numbers, prints invalid JSON and drops unknown data.
+/// Thread-safe.
+
+#include <cstddef>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/error.hpp"
+#include "lockstep/detail/message_types.hpp"
+
+namespace lockstep::fbs {
+
+enum class JsonStyle : std::uint8_t {
+  exact,  ///< For the journal tools: shows all the data of a message, and reads it back unchanged.
+  web,    ///< For HTTP: prints 64-bit integers as strings, and accepts only values that the schema declares.
+};
+
+/// Returns true if the web style prints a vector of this type in base64.
+[[nodiscard]] inline bool is_plain_byte(const Type& element) {
+  return element.kind == Kind::unsigned_integer && element.bytes == 1 && element.enumeration == nullptr;
+}
+
+/// Returns a message as one line of JSON. The payload must have passed verify_message().
+[[nodiscard]] std::string message_to_json(const Object& type, std::span<const std::byte> payload,
+                                          JsonStyle style = JsonStyle::exact);
+/// Like message_to_json(), but appends to `out`.
+void append_json(std::string& out, const Object& type, std::span<const std::byte> payload, JsonStyle style);
+/// Returns the default of a scalar table field in the web style.
+[[nodiscard]] std::string default_to_json(const Field& field);
+/// Returns true if `text` is valid UTF-8. A NUL byte must follow `text`.
+[[nodiscard]] bool is_utf8(std::string_view text);
+
+/// Returns a payload that passes verify_message(), or a `usage` error that names the invalid field.
+[[nodiscard]] Result<std::vector<std::byte>> message_from_json(const Object& type, std::string_view text,
+                                                               JsonStyle style = JsonStyle::exact);
+
+}  // namespace lockstep::fbs

@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Serves an application's requests, queries and streams over HTTP, as described in docs/guides/http.md.
+///
+/// The bytes of a request are consumed only when it is submitted or refused. An unfinished request thus stays in
+/// Connection::input, where the frame timeout applies and from where an upgrade passes it to the next release.
+///
+/// Client I/O thread only.
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <string>
+#include <string_view>
+
+#include "runtime/perimeter/authenticator.hpp"
+#include "runtime/perimeter/codec.hpp"
+#include "runtime/perimeter/http/browser_policy.hpp"
+#include "runtime/perimeter/http/event_stream.hpp"
+
+namespace lockstep::http {
+
+class HttpCodec {
+ public:
+  struct Options {
+    BrowserPolicy browsers;
+    std::uint64_t member = 0;  ///< This node's id, or 0 if it is standalone.
+    std::uint32_t idempotency_window_ms = 0;
+  };
+
+  HttpCodec(const Application& application, Intake& intake, Outbox& outbox, Authenticator& authenticator,
+            Subscriptions& subscriptions, PerimeterMetrics& metrics, Options options);
+
+  /// Renews the limit on the work of one poll, which keeps large requests from delaying heartbeats.
+  void begin_poll() { polled_bytes_ = 0; }
+  [[nodiscard]] Consumed consume(Connection& connection, std::span<const std::byte> bytes, std::int64_t arrival_ns);
+  /// Returns false if the connection does not await this reply, as when a request causes several replies.
+  [[nodiscard]] bool send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload);
+  /// Tells the client that the outcome of its running request, if any, is unknown. The caller closes the connection.
+  void interrupt(Connection& connection, std::string_view reason);
+
+ private:
+  [[nodiscard]] Consumed take_request(Connection& connection, std::string_view input, std::int64_t arrival_ns);
+  [[nodiscard]] Checked<void> serve(Connection& connection, std::int64_t arrival_ns);
+  [[nodiscard]] Checked<void> authenticate(Connection& connection);
+  [[nodiscard]] Checked<void> submit(Connection& connection, const Resource& resource, std::int64_t arrival_ns);
+  [[nodiscard]] Problem refusal(const Request& request, Admission admission) const;
+  [[nodiscard]] std::string leader_url() const;
+  [[nodiscard]] std::string describe_node() const;
+  void report(Connection& connection, const Problem& problem);
+
+  Intake& intake_;
+  Outbox& outbox_;
+  Authenticator& authenticator_;
+  PerimeterMetrics& metrics_;
+  Options options_;
+  Router router_;
+  MessageBodies bodies_;
+  EventStream events_;
+  std::string openapi_;
+  std::size_t polled_bytes_ = 0;  ///< Size of the requests and immediate responses since begin_poll().
+};
+
+}  // namespace lockstep::http

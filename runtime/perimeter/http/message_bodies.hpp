@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// MessageBodies converts between messages and the JSON of requests, replies and events. It reuses its buffers, so a
+/// result is valid until the next call. Not thread-safe.
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <string>
+#include <string_view>
+
+#include "runtime/json/json_encoder.hpp"
+#include "runtime/perimeter/http/router.hpp"
+
+namespace lockstep::http {
+
+/// Returns true if a query string gives the field as JSON. The other fields are given as text without quotes.
+[[nodiscard]] bool is_json_parameter(const fbs::Field& field);
+
+class MessageBodies {
+ public:
+  MessageBodies(const fbs::MessageTypes& types, std::size_t max_payload_bytes);
+
+  [[nodiscard]] std::size_t max_body_bytes() const { return 4 * max_payload_bytes_ + 4096; }
+  /// Builds the message from the body of a POST, or from the query string of a GET.
+  [[nodiscard]] Checked<std::span<const std::byte>> read(const Request& request, const Resource& resource);
+  /// Returns {"type":NAME,"body":FIELDS}.
+  [[nodiscard]] Checked<std::string_view> print(std::uint32_t message_type, std::span<const std::byte> payload);
+
+ private:
+  [[nodiscard]] fbs::JsonResult<void> parse(const Request& request, const Resource& resource, const fbs::Object& type);
+
+  const fbs::MessageTypes& types_;
+  std::size_t max_payload_bytes_;
+  fbs::JsonDocument document_;
+  fbs::JsonEncoder encoder_{fbs::JsonStyle::web};
+  std::string text_;
+};
+
+}  // namespace lockstep::http

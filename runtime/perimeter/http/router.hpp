@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Router resolves the target of a request to one of these resources:
+///
+///     /v1                           the node
+///     /openapi.json
+///     /v1/ACTOR/KEY/MESSAGE         a request or a query
+///     /v1/ACTOR/KEY/streams/NAME
+///
+/// ACTOR and MESSAGE may omit their namespace if the rest is unambiguous. Not thread-safe.
+
+#include <cstdint>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "lockstep/application.hpp"
+#include "runtime/json/json_document.hpp"
+#include "runtime/perimeter/http/request_parser.hpp"
+
+namespace lockstep::http {
+
+struct Resource {
+  enum class Kind : std::uint8_t { node, openapi, message, stream };
+  Kind kind = Kind::node;
+  Address actor = {};
+  const Handler* handler = nullptr;
+  std::uint32_t stream = 0;
+  /// The decoded query string. A NUL byte follows each value. Valid until the next call of Router::resolve().
+  std::span<fbs::JsonDocument::Member> parameters = {};
+};
+
+class Router {
+ public:
+  explicit Router(const Application& application) : application_(application) {}
+
+  /// Also checks that the resource allows the request's method.
+  [[nodiscard]] Checked<Resource> resolve(const Request& request);
+
+ private:
+  [[nodiscard]] Checked<Resource> resolve_path(std::string_view path);
+  [[nodiscard]] Checked<std::string_view> unescape(std::string_view text, char plus = '+');
+
+  const Application& application_;
+  std::string decoded_;  ///< Reserved before decoding, so that views into it stay valid.
+  std::vector<fbs::JsonDocument::Member> parameters_;
+};
+
+}  // namespace lockstep::http

@@ -1,0 +1,8 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/json/testing/canvas.hpp"
+
+#include "lockstep/run.hpp"
+
+int main(int argc, char** argv) {
+  return lockstep::run<lockstep::drawing::Canvas>(argc, argv);
+}

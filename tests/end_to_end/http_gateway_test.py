@@ -1,0 +1,169 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Requests, retries and streams over HTTP, including the commands in the README and in the HTTP guide.
+usage: http_gateway_test.py BANK CANVAS LEDGER_1 LEDGER_2 [cluster]"""
+
+import http.client
+import json
+import os
+import re
+import shlex
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from cluster import Cluster
+from node import Process, run, timeout_s
+from support import cluster_settings, fails, run_cases, run_json, serve
+
+bank, canvas, ledger = map(os.path.abspath, sys.argv[1:4])
+source = Path(__file__).resolve().parents[2]
+with_http = ("--http", "127.0.0.1:0")
+
+
+class Client:
+    """Uses one connection, and never retries."""
+
+    def __init__(self, node, token=None):
+        self.connection = http.client.HTTPConnection("127.0.0.1", node.port("http"), timeout=timeout_s)
+        self.headers = {"Authorization": "Bearer " + token} if token else {}
+
+    def open(self, path, fields=None, headers=None, status=200):
+        method, body = ("GET", None) if fields is None else ("POST", json.dumps(fields))
+        self.connection.request(method, path, body, self.headers | (headers or {}))
+        response = self.connection.getresponse()
+        assert response.status == status, (response.status, response.read())
+        return response
+
+    def call(self, path, fields=None, key=None, status=200):
+        page = json.load(self.open(path, fields, key and {"Idempotency-Key": key}, status))
+        return page["body" if status == 200 else "error"]
+
+    def deposit(self, account, key=None):
+        return int(self.call(f"/v1/Branch/{account}/Deposit", {"account": account, "amount": 1}, key)["amount"])
+
+
+def events(response):
+    """Yields (event, id, data) for each server-sent event."""
+    fields = {}
+    for line in response:
+        name, _, fields[name] = line.decode().rstrip("\n").partition(": ")
+        if line == b"\n" and "data" in fields:
+            yield fields.pop("event", None), fields["id"], json.loads(fields.pop("data"))
+
+
+def documented_commands_work():
+    for page in ("README.md", "docs/guides/http.md"):
+        blocks = re.findall(r"```console\n(.*?)```", (source / page).read_text(), re.DOTALL)
+        start, *steps = re.split(r"(?m)^\$ ", "".join(block for block in blocks if "curl" in block))[1:]
+        assert steps and start == "build/main/examples/bank/bank serve --data /tmp/bank --http 127.0.0.1:8080 &\n"
+        with serve(bank, Path(page).stem, *with_http) as node:
+            for step in steps:
+                command, expected = step.replace("127.0.0.1:8080", node.addresses["http"]).split("\n", 1)
+                pattern = re.compile(".*".join(map(re.escape, expected.split("..."))), re.DOTALL)
+                with Process(*shlex.split(command)) as curl:
+                    curl.wait(f"{command} prints {expected}", lambda: pattern.match(curl.output()))
+
+
+def outcomes_and_streams():
+    with serve(canvas, "canvas", *with_http, "--io", "epoll") as node:
+        client, actor = Client(node), "/v1/Canvas/1/"
+        document = json.load(client.open("/openapi.json"))
+        assert document == json.loads(run(canvas, "openapi"))
+        assert "/v1/test.Canvas/{key}/streams/drawings" in document["paths"]
+        assert not any("Options" in path for path in document["paths"])
+        assert client.call(actor + "Search", status=404)["code"] == "no_actor"
+        assert client.call(actor + "Index", {}) is None
+        assert client.call(actor + "Entry", {"name": ""}, status=500)["trap"] == "exception"
+        assert len(client.call(actor + "Search", {"text": "x" * 1_000_000})["text"]) == 1_000_000
+        Client(node).call(actor + "Search", {"text": "x" * 9_000_000}, status=413)
+
+        stream = events(Client(node).open(actor + "streams/drawings"))
+        kind, start, _ = next(stream)
+        assert kind == "start"
+        for number in range(2 ** 60, 2 ** 60 + 100):
+            drawing = {"options": {"limit": str(number)}}
+            assert client.call(actor + "Drawing", drawing) == drawing == next(stream)[2]["body"]
+        assert next(events(Client(node).open(actor + "streams/drawings?from=" + start)))[0] == "gap"
+        client.call(actor + "Rank", {"score": 0})
+        assert next(stream)[0] == "reset"
+        node.stop()
+
+
+def principals_have_their_own_keys_and_streams():
+    first, second = (run_json(bank, "credentials", "add", "credentials", "--principal", n)["token"] for n in ("7", "13"))
+    with serve(canvas, "private", *with_http, "--credentials", "credentials") as node:
+        path, feed = "/v1/Canvas/1/Drawing", "/v1/Canvas/1/streams/drawings"
+        client = Client(node, first)
+        client.call(path, {}, "key")
+        client.call(path, {"options": {}}, "key", status=422)
+        client.call("/v1/Canvas/2/Drawing", {"options": {}}, "key")
+        assert Client(node, second).call(path, {"options": {}}, "key") == {"options": {}}
+        client.headers = {}  # A proxy may reuse the connection for another user.
+        client.call(path, {}, "key", status=401)
+        Client(node, second).call(feed, status=403)
+        stream = Client(node, first).open(feed)
+        run(bank, "credentials", "revoke", "credentials", "--principal", "7")
+        assert [kind for kind, _, _ in events(stream)] == ["start"]
+    fails(2, ["needs authentication"], bank, "serve", "--data", "unused", "--http", "0.0.0.0:0")
+    fails(2, ["is not an origin"], bank, "serve", "--data", "unused", "--http-origins", "https://shop.example/")
+
+
+def keys_survive_a_snapshot_and_a_crash():
+    settings = {"genesis.idempotency_bytes": 65536, "genesis.checkpoint_interval": 16}
+    for is_retry in (False, True):
+        with serve(bank, "restarted", *with_http, settings=settings) as node:
+            client = Client(node)
+            for balance in range(1, 275):
+                assert client.deposit(3, f"key {balance}") == balance
+                if balance == 100 and not is_retry:
+                    run(bank, "snapshot", "take", node.addresses["admin"])
+            assert client.call("/v1/Branch/3/Deposit", {}, "one more", status=429)["executed"] == "no"
+    run(bank, "replay", "verify", "restarted", "--executors", "3")
+
+
+def keys_and_connections_survive_an_upgrade():
+    def deposit(account):
+        client, balance = Client(node), 0
+        while upgrade.running():
+            balance += 1
+            assert (Client(node) if account == 1 else client).deposit(account) == balance
+
+    with serve(ledger, "upgraded", *with_http, "--releases", os.path.dirname(ledger), env={"LEDGER_PATIENT": "1"}) as node:
+        idle = Client(node)
+        assert idle.deposit(3, "key") == 1
+        with (ThreadPoolExecutor() as pool,
+              Process(ledger, "upgrade", "2", "--max-pause", "100", "--admin", node.addresses["admin"]) as upgrade):
+            list(pool.map(deposit, (1, 2)))
+            upgrade.finish()
+        assert json.load(idle.open("/v1"))["release"] == 2 and idle.deposit(3, "key") == 1
+
+
+def followers_redirect_and_keys_survive_a_failover():
+    def deposit(member, key):
+        url = cluster.nodes[member].addresses["http"] + "/v1/Branch/3/Deposit"
+        return json.loads(run("curl", "-fL", "--retry", "60", "--retry-delay", "1", "--retry-all-errors", url,
+                              "-H", "Idempotency-Key: " + key, "-d", '{"account": 3, "amount": 1}'))["body"]["amount"]
+
+    with Cluster(bank, os.getcwd(), cluster_settings | {"http.listen": "127.0.0.1:0"}, tool=bank) as cluster:
+        leader, feed = cluster.leader(), "/v1/Branch/3/streams/postings?from=oldest"
+        assert [deposit(i, "first") for i in range(3)] == ["1"] * 3
+        urls = ["http://" + node.addresses["http"] for node in cluster.nodes]
+        assert json.load(Client(cluster.nodes[leader]).open("/v1"))["members"] == urls
+        position = next(at for kind, at, _ in events(Client(cluster.nodes[leader]).open(feed)) if not kind)
+        cluster.kill(leader)
+        for i in cluster.running():
+            assert (deposit(i, "first"), deposit(i, "second")) == ("1", "2")
+            resumed = events(Client(cluster.nodes[i]).open(feed, headers={"Last-Event-ID": position}))
+            assert next(resumed)[:2] == ("start", position) and next(resumed)[2]["body"]["balance"] == "2"
+        cluster.wait_converged()
+        cluster.stop_and_verify()
+
+
+with tempfile.TemporaryDirectory() as work:
+    os.chdir(work)
+    os.environ["no_proxy"] = "*"
+    run_cases(documented_commands_work, outcomes_and_streams, principals_have_their_own_keys_and_streams,
+              keys_survive_a_snapshot_and_a_crash, keys_and_connections_survive_an_upgrade)
+    if "cluster" in sys.argv[5:]:
+        run_cases(followers_redirect_and_keys_survive_a_failover)

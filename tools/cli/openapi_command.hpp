@@ -1,0 +1,11 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+#include "lockstep/application.hpp"
+#include "tools/cli/parser.hpp"
+
+namespace lockstep {
+
+void add_openapi(cli::Command parent, const Application& application);
+
+}  // namespace lockstep

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cluster import Cluster
-from node import Process, run, timeout_s
+from node import Node, Process, run, timeout_s
 from support import cluster_settings, fails, run_cases, run_json, serve
 
 bank, canvas, ledger = map(os.path.abspath, sys.argv[1:4])
@@ -119,7 +119,9 @@ def keys_survive_a_snapshot_and_a_crash():
                 if balance == 100 and not is_retry:
                     run(bank, "snapshot", "take", node.addresses["admin"])
             assert client.call("/v1/Branch/3/Deposit", {}, "one more", status=429)["executed"] == "no"
-    run(bank, "replay", "verify", "restarted", "--executors", "3")
+            if is_retry:
+                node.stop()
+    run(bank, "replay", "verify", "--data", "restarted", "--executors", "3")
 
 
 def keys_and_connections_survive_an_upgrade():
@@ -129,7 +131,7 @@ def keys_and_connections_survive_an_upgrade():
             balance += 1
             assert (Client(node) if account == 1 else client).deposit(account) == balance
 
-    with serve(ledger, "upgraded", *with_http, "--releases", os.path.dirname(ledger), env={"LEDGER_PATIENT": "1"}) as node:
+    with Node(ledger, "upgraded", *with_http, "--releases", os.path.dirname(ledger), env={"LEDGER_PATIENT": "1"}) as node:
         idle = Client(node)
         assert idle.deposit(3, "key") == 1
         with (ThreadPoolExecutor() as pool,

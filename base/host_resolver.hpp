@@ -35,6 +35,8 @@ class HostResolver {
   /// Waits up to `timeout` for the running lookup, and returns the newest known addresses. Fails with `busy` until the
   /// first lookup finishes.
   const HostAddresses& addresses(std::chrono::nanoseconds timeout = {});
+  /// Returns true from refresh() until addresses() has taken the result of the lookup.
+  [[nodiscard]] bool is_refreshing() const { return lookup_.valid(); }
   [[nodiscard]] const std::string& host() const { return host_; }
 
  private:

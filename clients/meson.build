@@ -1,7 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 clients_sources = files(
+  'cpp/async_client.cpp',
   'cpp/client.cpp',
-  'cpp/connection.cpp',
+  'cpp/client_types.cpp',
+  'cpp/connector.cpp',
+  'cpp/link.cpp',
+  'cpp/node_list.cpp',
+  'cpp/requester.cpp',
+  'cpp/subscriber.cpp',
   'cpp/session.cpp',
   'cpp/socket.cpp',
   'cpp/tls.cpp',
@@ -12,4 +18,4 @@ clients_lib = static_library('lockstep_clients', clients_sources, dependencies: 
 clients_dep = declare_dependency(link_with: clients_lib, dependencies: clients_deps)
 
 clients_tests = files('cpp/session_test.cpp')
-threads_tests += files('cpp/client_test.cpp')
+threads_tests += files('cpp/async_client_test.cpp', 'cpp/client_test.cpp')

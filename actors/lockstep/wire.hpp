@@ -1,42 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The client protocol over TCP. A frame is a 32-byte little-endian header followed by `length` payload bytes. The
-/// client first sends hello. The node replies with hello_ok, or sends an error and closes the connection. Requests may
-/// then be pipelined. Replies carry the request number and can arrive in any order.
-///
-/// A session survives reconnects and node restarts. A hello with the session's id and secret resumes it, and its
-/// replies then use the new connection. Requests are deduplicated: to retry, resend the same number and bytes. Never
-/// use a number for a different request or after acknowledging it. Each request acknowledges all numbers below `request
-/// - ack_distance`. A session ends on goodbye, or after session_expiry_ms without a request.
-///
-/// Queries need no session and are never journaled. A query observes every acknowledged write. With flag_stale, it
-/// reads the state that the contacted member has applied.
-///
-///      0        4      5       6              8         16             20           24    32
-///     +--------+------+-------+--------------+---------+--------------+------------+-----+---------
-///     | length | kind | flags | ack distance | request | message type | actor type | key | payload
-///     +--------+------+-------+--------------+---------+--------------+------------+-----+---------
-///
-///     kind      from    payload                request      types, key
-///     hello     client  Hello                  0            0
-///     hello_ok  node    HelloOk                0            0
-///     request   client  message (FlatBuffers)  >= 1         message type and target actor
-///     query     client  message (FlatBuffers)  >= 1         message type and target actor
-///     reply     node    message (FlatBuffers)  echoed       message type
-///     error     node    ErrorBody, text        echoed or 0  0
-///     goodbye   both    none                   0            0
-///
-/// After a client's goodbye, the node sends the outstanding replies and ends the session. A node's goodbye closes only
-/// the connection.
-///
-/// Any executing member serves subscriptions, which need no session. `request` is the subscription's id: a number that
-/// the client uses for nothing else on this connection. An error with that id ends the subscription.
-///
-///     subscribe    client  Subscribe                 name_id() of the stream as message type, and the actor
-///     credit       client  Credit                    0
-///     unsubscribe  client  none                      0
-///     stream_item  node    StreamItem, then a message if it is an event   message type of an event, or 0
+/// The structs of the native client protocol, which docs/reference/native-protocol.md specifies. A frame is a 32-byte
+/// little-endian header followed by `length` payload bytes.
 ///
 /// Later versions may append fields to Hello, HelloOk and ErrorBody; readers ignore unknown fields. Frames need no
 /// padding, because receivers copy payloads to 16-byte aligned memory.
@@ -63,6 +29,7 @@ enum class FrameKind : std::uint8_t {
   credit = 9,
   unsubscribe = 10,
   stream_item = 11,
+  members = 12,
 };
 
 struct FrameHeader {
@@ -94,6 +61,8 @@ enum Capability : std::uint32_t {
   capability_queries = 1U << 0,
   /// Requests a new or resumed session. A client without a session can only send queries or another hello.
   capability_sessions = 1U << 1,
+  /// Requests `members` frames, which list the client addresses of a cluster.
+  capability_members = 1U << 2,
 };
 
 /// The client's first frame. To resume a session, pass the id and secret from its HelloOk. To open a new session, set

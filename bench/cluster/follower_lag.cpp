@@ -27,7 +27,7 @@ constexpr std::chrono::milliseconds pause{20};  // Delay between deposits. Longe
 constexpr std::int64_t timeout_ns = 5'000'000'000;
 
 Client connect(const char* port) {
-  auto client = Client::connect({.port = static_cast<std::uint16_t>(std::stoul(port))});
+  auto client = Client::connect({.port = static_cast<std::uint16_t>(std::stoul(port)), .discover = false});
   if (!client) fatal(client.error().message);
   return std::move(*client);
 }

@@ -2,86 +2,148 @@
 #include "lockstep/client.hpp"
 
 #include <fmt/format.h>
+#include <poll.h>
 
-#include <cstring>
+#include <algorithm>
+#include <optional>
+#include <tuple>
 #include <utility>
 
-#include "clients/cpp/connection.hpp"
+#include "base/error.hpp"
+#include "clients/cpp/requester.hpp"
+#include "clients/cpp/subscriber.hpp"
 
 namespace lockstep {
+namespace {
 
-Reply::Reply(std::uint64_t request, std::uint32_t message_type, std::span<const std::byte> payload)
-    : request_(request),
-      message_type_(message_type),
-      bytes_(payload.size()),
-      units_(std::make_unique_for_overwrite<Unit[]>((payload.size() + sizeof(Unit) - 1) / sizeof(Unit) + 1)) {
-  if (!payload.empty()) std::memcpy(units_.get(), payload.data(), payload.size());
+using client::make_error;
+
+/// send() flushes automatically once this many bytes are queued.
+constexpr std::size_t flush_bytes = 64 * 1024;
+
+}  // namespace
+
+/// Runs the event loop until `is_done` returns true. Returns false on timeout.
+template <class Condition>
+bool Client::run_until(std::chrono::milliseconds timeout, const Condition& is_done) {
+  if (is_done()) return true;
+  const client::Instant deadline = client::deadline_after(std::chrono::steady_clock::now(), timeout);
+  for (;;) {
+    async_.process();
+    while (auto done = async_.next_completion()) arrived_.emplace(done->request, std::move(done->result));
+    if (is_done()) return true;
+    if (std::chrono::steady_clock::now() >= deadline) return false;
+    pollfd entry{async_.descriptor(), POLLIN, 0};
+    const client::Instant wake_at = std::min({deadline, async_.requester().deadline(), async_.subscriber().deadline()});
+    ::poll(&entry, 1, client::poll_timeout_ms(wake_at));
+  }
 }
 
 ClientResult<Client> Client::connect(const ClientOptions& options) {
-  Client client(std::make_unique<Connection>(options));
-  if (auto opened = client.connection_->open(); !opened) return std::unexpected(std::move(opened.error()));
-  return client;
-}
-
-Client::Client(std::unique_ptr<Connection> connection) : connection_(std::move(connection)) {}
-Client::Client(Client&&) noexcept = default;
-Client& Client::operator=(Client&&) noexcept = default;
-Client::~Client() {
-  if (connection_ != nullptr) connection_->close_session();
+  ClientOptions unlimited = options;  // A request stays in flight after collect() times out.
+  unlimited.request_timeout = std::chrono::milliseconds::max();
+  Client created(LOCKSTEP_TRY(AsyncClient::create(unlimited)), options.request_timeout);
+  const client::Link& link = created.async_.requester().link();
+  std::ignore = created.run_until(std::chrono::milliseconds::max(), [&] { return !link.is_in_first_round(); });
+  if (link.handshakes() != 0) return created;
+  ClientError error = link.error();
+  if (error.kind == ClientError::Kind::closed) error.kind = ClientError::Kind::unreachable;
+  return std::unexpected(std::move(error));
 }
 
 ClientResult<std::uint64_t> Client::send_encoded(wire::FrameKind kind, const Address& to, std::uint32_t message_type,
                                                  std::span<const std::byte> payload, std::uint8_t flags) {
-  if (payload.size() > node().max_payload_bytes) return std::unexpected(too_large());
-  wire::FrameHeader header;
-  header.kind = kind;
-  header.flags = flags;
-  header.message_type = message_type;
-  header.actor_type = to.type;
-  header.key = to.key;
-  return connection_->queue(header, payload);
+  return wait_for_room(async_.send_encoded(kind, to, message_type, payload, flags));
+}
+
+/// Limits the queue by waiting until the node's limits admit the queued request.
+ClientResult<std::uint64_t> Client::wait_for_room(ClientResult<std::uint64_t> queued) {
+  if (!queued) return queued;
+  const client::Session& session = async_.requester().session();
+  if (!run_until(request_timeout_, [&] { return !session.is_held(*queued); })) {
+    abandon(*queued);
+    return timed_out();
+  }
+  // Ignore a flush error: the request is already queued and is resent on reconnect. Reporting the error would make the
+  // caller retry under a new request number and execute it twice.
+  if (session.output().size() >= flush_bytes) std::ignore = flush();
+  return queued;
 }
 
 ClientResult<void> Client::flush() {
-  return connection_->flush();
+  const client::Requester& requester = async_.requester();
+  if (!run_until(request_timeout_, [&] { return requester.is_flushed(); })) return timed_out();
+  if (requester.link().has_failed()) return std::unexpected(requester.link().error());
+  return {};
 }
 
 ClientResult<Reply> Client::collect(std::uint64_t request) {
-  return connection_->collect(request);
+  const client::PendingRequests& pending = async_.requester().session().pending();
+  if (!run_until(request_timeout_, [&] { return !pending.contains(request); })) return timed_out();
+  if (auto entry = arrived_.extract(request)) return std::move(entry.mapped());
+  return std::unexpected(make_error(ClientError::Kind::misuse, fmt::format("request {} is not in flight", request)));
 }
 
-ClientResult<Reply> Client::collect_or_abandon(std::uint64_t request) {
-  ClientResult<Reply> reply = collect(request);
-  if (!reply) abandon(request);
+ClientResult<Reply> Client::collect_or_abandon(const ClientResult<std::uint64_t>& queued) {
+  if (!queued) return std::unexpected(queued.error());
+  ClientResult<Reply> reply = collect(*queued);
+  if (!reply) abandon(*queued);
   return reply;
 }
 
 ClientResult<Reply> Client::collect_any(std::uint64_t* failed) {
-  return connection_->collect_any(failed);
+  if (failed != nullptr) *failed = 0;
+  if (in_flight() == 0) return std::unexpected(make_error(ClientError::Kind::misuse, "no request is in flight"));
+  if (!run_until(request_timeout_, [&] { return !arrived_.empty(); })) return timed_out();
+  auto entry = arrived_.extract(arrived_.begin());
+  if (!entry.mapped() && failed != nullptr) *failed = entry.key();
+  return std::move(entry.mapped());
 }
 
 void Client::abandon(std::uint64_t request) {
-  connection_->abandon(request);
+  async_.abandon(request);
+  arrived_.erase(request);
 }
 
-std::size_t Client::in_flight() const {
-  return connection_->in_flight();
+std::unexpected<ClientError> Client::timed_out() const {
+  const client::Requester& requester = async_.requester();
+  if (requester.link().is_ready())
+    return std::unexpected(
+        make_error(ClientError::Kind::timeout, "request timed out; it may or may not have executed"));
+  ClientError error = requester.link().error();
+  if (requester.session().pending().window_used() != 0)
+    error.message += "; pending requests may or may not have executed";
+  return std::unexpected(std::move(error));
 }
 
-const wire::HelloOk& Client::node() const {
-  return connection_->node();
+ClientResult<std::uint64_t> Client::subscribe(const Address& actor, std::string_view stream,
+                                              const SubscriptionStart& start) {
+  const std::uint64_t number = LOCKSTEP_TRY(async_.subscribe(actor, stream, start));
+  std::optional<SubscriptionItem> item;
+  const auto is_answered = [&] {
+    while ((item = async_.next_item()) && item->subscription != number) items_.push_back(std::move(*item));
+    return item.has_value();
+  };
+  if (!run_until(request_timeout_, is_answered)) {
+    unsubscribe(number);
+    return std::unexpected(async_.subscriber().link().error());
+  }
+  if (item->kind == SubscriptionItem::Kind::failed) return std::unexpected(std::move(item->error));
+  return number;
 }
 
-MessageBuilder& Client::builder() {
-  return connection_->builder();
+ClientResult<SubscriptionItem> Client::next_item(std::chrono::milliseconds timeout) {
+  std::optional<SubscriptionItem> item = client::take_front(items_);
+  const auto has_item = [&] { return item || (item = async_.next_item()); };
+  if (!has_item() && async_.subscriber().empty())
+    return std::unexpected(make_error(ClientError::Kind::misuse, "the client has no subscription"));
+  if (run_until(timeout, has_item)) return std::move(*item);
+  return std::unexpected(make_error(ClientError::Kind::timeout, "no event arrived in time"));
 }
 
-ClientError Client::too_large() const {
-  return {ClientError::Kind::misuse,
-          {},
-          TrapKind::none,
-          fmt::format("message exceeds the node's payload limit of {} bytes", node().max_payload_bytes)};
+void Client::unsubscribe(std::uint64_t subscription) {
+  async_.unsubscribe(subscription);
+  std::erase_if(items_, [&](const SubscriptionItem& item) { return item.subscription == subscription; });
 }
 
 }  // namespace lockstep

@@ -14,6 +14,11 @@ namespace lockstep::client {
 
 using Instant = std::chrono::steady_clock::time_point;
 
+/// Returns `now + timeout`, or Instant::max() if the sum would overflow.
+[[nodiscard]] inline Instant deadline_after(Instant now, std::chrono::milliseconds timeout) {
+  return timeout < std::chrono::floor<std::chrono::milliseconds>(Instant::max() - now) ? now + timeout : Instant::max();
+}
+
 /// See ClientOptions for the timeouts.
 struct SearchOptions {
   std::size_t nodes = 1;
@@ -54,6 +59,8 @@ class LeaderSearch {
     return ConnectAttempt{node_, start, share, has_connected_ ? resume_by : share};
   }
 
+  /// The number of nodes must not decrease.
+  void set_nodes(std::size_t nodes) { options_.nodes = nodes; }
   void skip_node() { node_ = (node_ + 1) % options_.nodes; }
   void on_handshake() {
     searching_ = false;

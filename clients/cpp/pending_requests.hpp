@@ -60,6 +60,7 @@ class PendingRequests {
   [[nodiscard]] bool is_request(std::uint64_t number) const {
     return contains(number) && at(number).header.kind == wire::FrameKind::request;
   }
+  [[nodiscard]] std::uint32_t payload_bytes(std::uint64_t number) const { return at(number).header.length; }
   [[nodiscard]] bool empty() const { return size_ == 0; }
   [[nodiscard]] std::size_t size() const { return size_; }
   [[nodiscard]] std::size_t stored_bytes() const { return payloads_.size(); }

@@ -12,11 +12,12 @@ namespace {
 using wire::FrameKind;
 using wire::WireError;
 
-/// Decodes a reply or error frame.
+/// Decodes a reply, stream_item or error frame.
 Response decode_response(const Frame& frame) {
   Response response{
       .request = frame.header.request, .message_type = frame.header.message_type, .payload = frame.payload};
-  if (frame.header.kind == FrameKind::reply) return response;
+  if (frame.header.kind == FrameKind::stream_item) response.kind = Response::Kind::stream_item;
+  if (frame.header.kind != FrameKind::error) return response;
   response.kind = Response::Kind::error;
   if (frame.payload.size() < sizeof response.error) return response;
   std::memcpy(&response.error, frame.payload.data(), sizeof response.error);
@@ -42,6 +43,7 @@ ClientError Response::to_error() const {
   if (kind == Kind::expired)
     return make_error(ClientError::Kind::unknown,
                       "session expired before the reply arrived; the request may or may not have executed");
+  if (kind == Kind::too_large) return make_error(ClientError::Kind::misuse, "message exceeds the node's payload limit");
   if (error.code == WireError{}) return make_error(ClientError::Kind::closed, "node sent a malformed error frame");
   ClientError result{.kind = kind_of(error.code), .code = error.code, .message = std::string(text)};
   if (spans_upgrade && result.kind == ClientError::Kind::rejected) {
@@ -53,7 +55,7 @@ ClientError Response::to_error() const {
     result.message += fmt::format(" (trap {}: {})", trap_name(result.trap), trap_text(result.trap));
   }
   if (error.code == WireError::not_leader && error.detail != 0)
-    result.message += fmt::format("; the leader is node {}; pass that node's address to the client", error.detail);
+    result.message += fmt::format("; the leader is node {}", error.detail);
   if (error.code == WireError::not_leader && error.detail == 0)
     result.message +=
         " and knows of no leader; check with `lockstep cluster status` that a majority of the voters is running and "
@@ -70,30 +72,53 @@ void Session::prepare_request(Instant now) {
 }
 
 std::uint64_t Session::send(const wire::FrameHeader& header, std::span<const std::byte> payload) {
-  if (pending_.empty()) awaiting_reply_ = false;
+  if (pending_.empty() && !has_abandoned_) awaiting_reply_ = false;
   const std::uint64_t number = pending_.add(header, payload);
-  if (is_established()) pending_.append_to(output_, number);
+  transmit();
   return number;
 }
 
+void Session::abandon(std::uint64_t request) {
+  has_abandoned_ |= pending_.erase(request);
+  transmit();
+}
+
+/// Moves the messages that have never been sent to the output, up to the first request that must wait.
+void Session::transmit() {
+  for (; first_unsent_ != pending_.next_number() && is_established() && !is_held(first_unsent_); ++first_unsent_) {
+    if (!pending_.contains(first_unsent_)) continue;
+    if (pending_.payload_bytes(first_unsent_) > node_.max_payload_bytes)
+      drop(first_unsent_, Response::Kind::too_large);
+    else
+      pending_.append_to(output_, first_unsent_);
+  }
+}
+
+void Session::drop(std::uint64_t request, Response::Kind why) {
+  pending_.erase(request);
+  dropped_.push_back({.kind = why, .request = request});
+}
+
 std::optional<Response> Session::next_response() {
-  while (expired_.empty()) {
+  while (dropped_.empty()) {
     const auto frame = reader_.next();
     // Count the handshake as successful only after all buffered frames are read, since an error may follow hello_ok.
     if (!frame && is_established()) search_.on_handshake();
     if (!frame || state_ == State::failed) return std::nullopt;
     const wire::FrameHeader& header = frame->header;
-    if (header.kind == FrameKind::reply || (header.kind == FrameKind::error && header.request != 0)) {
-      search_.on_reply();
+    if (header.kind == FrameKind::reply || header.kind == FrameKind::stream_item ||
+        (header.kind == FrameKind::error && header.request != 0)) {
       Response response = decode_response(*frame);
       response.spans_upgrade = header.request < first_request_of_release_ && pending_.is_request(header.request);
       response.was_pending = pending_.erase(header.request);
+      if (response.was_pending || header.kind != FrameKind::error) search_.on_reply();
+      transmit();
       return response;
     }
     if (is_connected()) on_control_frame(*frame);
   }
-  const Response response{.kind = Response::Kind::expired, .request = expired_.back()};
-  expired_.pop_back();
+  const Response response = dropped_.back();
+  dropped_.pop_back();
   return response;
 }
 
@@ -126,6 +151,10 @@ void Session::fail_over(std::string reason) {
   on_disconnected(std::move(reason));
 }
 
+void Session::leave_node(std::string reason) {
+  on_connection_error({.code = WireError::not_leader, .message = std::move(reason)});
+}
+
 void Session::on_written(std::size_t bytes, Instant now) {
   if (bytes != 0 && !std::exchange(awaiting_reply_, true)) silent_since_ = now;
   written_ += bytes;
@@ -135,7 +164,9 @@ void Session::on_written(std::size_t bytes, Instant now) {
 }
 
 void Session::on_read(std::size_t bytes, Instant now) {
-  if (bytes != 0) silent_since_ = now;
+  if (bytes == 0) return;
+  silent_since_ = now;
+  has_abandoned_ = false;
   reader_.added(bytes);
 }
 
@@ -143,6 +174,7 @@ void Session::send_hello(State next) {
   wire::Hello hello{.capabilities = wire::capability_queries,
                     .resume_session = id_,
                     .resume_secret = id_ == 0 ? 0 : node_.session_secret};
+  if (discovers_) hello.capabilities |= wire::capability_members;
   if (needs_session_) hello.capabilities |= wire::capability_sessions;
   hello.token_bytes = static_cast<std::uint32_t>(token_.size());
   const std::string payload = std::string(reinterpret_cast<const char*>(&hello), sizeof hello) + token_;
@@ -155,6 +187,9 @@ void Session::on_control_frame(const Frame& frame) {
   switch (frame.header.kind) {
     case FrameKind::hello_ok:
       return on_hello_ok(frame.payload);
+    case FrameKind::members:
+      members_.assign(reinterpret_cast<const char*>(frame.payload.data()), frame.payload.size());
+      return;
     case FrameKind::error:
       return on_connection_error(decode_response(frame).to_error());
     case FrameKind::goodbye:
@@ -171,22 +206,24 @@ void Session::on_hello_ok(std::span<const std::byte> payload) {
   if (payload.size() < sizeof node_ || node_.magic != wire::protocol_magic)
     return end_connection(State::failed, make_error(ClientError::Kind::unreachable, "server is not a lockstep node"));
   id_ = node_.session;
-  if (node_.schema_id != previous_schema) first_request_of_release_ = pending_.next_number();
+  if (node_.schema_id != previous_schema) first_request_of_release_ = first_unsent_;
   if (node_.release < min_release_)  // The error is not final, because only this member may be behind.
     return on_disconnected("the node runs release " + std::to_string(node_.release) +
                            ", but this client needs release " + std::to_string(min_release_) +
                            "; upgrade the nodes first");
   if (std::exchange(state_, State::ready) == State::handshaking)
-    for (const std::uint64_t number : pending_.numbers()) pending_.append_to(output_, number);
+    for (const std::uint64_t number : pending_.numbers())
+      if (was_sent(number)) pending_.append_to(output_, number);
+  transmit();
   if (needs_session_ && !session_requested_) send_hello(State::opening_session);
 }
 
 void Session::on_connection_error(ClientError cause) {
   switch (cause.code) {
     case WireError::no_session:
-      // Pending requests may have executed, so they must not be resent in a new session. Queries stay pending.
+      // Sent requests may have executed, so they must not be resent in a new session. Queries stay pending.
       id_ = 0;
-      while (pending_.window_used() != 0) pending_.erase(expired_.emplace_back(pending_.oldest_request()));
+      while (was_sent(pending_.oldest_request())) drop(pending_.oldest_request(), Response::Kind::expired);
       break;
     case WireError::not_leader:
       // Use silent_since_ as the current time: on_read() set it when this error arrived.
@@ -195,10 +232,6 @@ void Session::on_connection_error(ClientError cause) {
     case WireError::overload:
     case WireError::stopping:
       break;
-    case WireError::unauthenticated:
-      // Pending requests may have executed before the credential was revoked.
-      if (pending_.window_used() != 0) cause.kind = ClientError::Kind::unknown;
-      [[fallthrough]];
     default:
       return end_connection(State::failed, std::move(cause));
   }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The client side of the protocol (lockstep/wire.hpp) as a state machine without I/O or a clock. Client, the load
+/// The client side of the protocol (lockstep/wire.hpp) as a state machine without I/O or a clock. Link, the load
 /// generator and the simulator all drive it. Not thread-safe.
 ///
 ///                  on_connected()                hello_ok          prepare_request()
@@ -22,22 +22,26 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "clients/cpp/frame_reader.hpp"
 #include "clients/cpp/leader_search.hpp"
 #include "clients/cpp/pending_requests.hpp"
-#include "lockstep/client.hpp"
+#include "lockstep/client_types.hpp"
 #include "lockstep/wire.hpp"
 
 namespace lockstep::client {
 
-/// The outcome of a request or query. The views are valid until the next input_space() or on_connected() call.
+/// The outcome of a request or query, or an item of a subscription. The views are valid until the next input_space() or
+/// on_connected() call.
 struct Response {
   enum class Kind : std::uint8_t {
     reply,
     error,
-    expired,  ///< The session expired. The request may or may not have executed.
+    expired,      ///< The session expired. The request may or may not have executed.
+    too_large,    ///< The message exceeds the node's payload limit and was not sent.
+    stream_item,  ///< `request` is the id of the subscription.
   };
   Kind kind = Kind::reply;
   bool was_pending = true;  ///< False if the request had already completed or was abandoned.
@@ -48,7 +52,7 @@ struct Response {
   std::string_view text = {};  ///< Error message.
   bool spans_upgrade = false;  ///< True for a request that was first sent to another release.
 
-  /// Converts an `error` or `expired` response to a ClientError.
+  /// Converts an `error`, `expired` or `too_large` response to a ClientError.
   [[nodiscard]] ClientError to_error() const;
 };
 
@@ -70,13 +74,20 @@ class Session {
   void prepare_request(Instant now);
   /// Returns true if the node has answered the request for a session and the in-flight limit is not reached. A halted
   /// node answers without granting a session; requests are still allowed, so that the caller receives its error.
-  [[nodiscard]] bool can_request() const {
-    return (id_ != 0 || (state_ == State::ready && session_requested_)) &&
-           pending_.window_used() < std::max(node_.reply_window, 1U);
-  }
-  /// Queues a request or query and returns its number. For a request, can_request() must be true.
+  [[nodiscard]] bool can_request() const { return has_room_for(pending_.next_number()); }
+  /// Queues a request or query and returns its number. Messages enter output() in order, as the limits permit.
   std::uint64_t send(const wire::FrameHeader& header, std::span<const std::byte> payload);
-  void abandon(std::uint64_t request) { pending_.erase(request); }
+  /// Returns true if request `number` waits for a session or for the replies to earlier requests.
+  [[nodiscard]] bool is_held(std::uint64_t number) const {
+    return !has_room_for(number) && pending_.is_request(number);
+  }
+  /// Returns true if message `number` may have reached a node.
+  [[nodiscard]] bool was_sent(std::uint64_t number) const { return number < first_unsent_; }
+  void abandon(std::uint64_t request);
+  /// Queues a frame that is not resent after a reconnect. The state must be `ready`.
+  void send_once(const wire::FrameHeader& header, std::span<const std::byte> payload) {
+    append_frame(output_, header, payload);
+  }
   /// Processes input up to the next response.
   [[nodiscard]] std::optional<Response> next_response();
   /// Returns true if the session has been unused for half its expiry time. The caller should then close() it, because
@@ -96,6 +107,12 @@ class Session {
   [[nodiscard]] Instant silence_deadline() const { return search_.silence_deadline(silent_since_); }
   /// Disconnects and selects the next node.
   void fail_over(std::string reason);
+  /// Leaves a node that responds but cannot serve. Unlike fail_over(), it pauses once every node has refused.
+  void leave_node(std::string reason);
+  /// Asks each node for the addresses of the members. take_members() returns each answer once.
+  void discover_members() { discovers_ = true; }
+  [[nodiscard]] std::string take_members() { return std::exchange(members_, {}); }
+  void set_nodes(std::size_t nodes) { search_.set_nodes(nodes); }
 
   // Buffers for the caller's socket reads and writes.
 
@@ -106,6 +123,7 @@ class Session {
 
   [[nodiscard]] State state() const { return state_; }
   [[nodiscard]] bool is_connected() const { return state_ != State::disconnected && state_ != State::failed; }
+  [[nodiscard]] bool is_established() const { return state_ == State::ready || state_ == State::opening_session; }
   /// Returns the cause of the latest disconnect or failure.
   [[nodiscard]] const ClientError& error() const { return error_; }
   /// Returns the session ID, or 0 if there is no session.
@@ -116,7 +134,12 @@ class Session {
   [[nodiscard]] const PendingRequests& pending() const { return pending_; }
 
  private:
-  [[nodiscard]] bool is_established() const { return state_ == State::ready || state_ == State::opening_session; }
+  [[nodiscard]] bool has_room_for(std::uint64_t request) const {
+    return (id_ != 0 || (state_ == State::ready && session_requested_)) &&
+           request - pending_.oldest_request() < std::max(node_.reply_window, 1U);
+  }
+  void transmit();
+  void drop(std::uint64_t request, Response::Kind why);
   void send_hello(State next);
   void on_control_frame(const Frame& frame);
   void on_hello_ok(std::span<const std::byte> payload);
@@ -128,10 +151,13 @@ class Session {
   std::uint16_t min_release_;
   std::string token_;
   PendingRequests pending_;
-  std::vector<std::uint64_t> expired_;  ///< Expired requests that next_response() has yet to report.
+  std::uint64_t first_unsent_ = 1;
+  std::vector<Response> dropped_;  ///< Local failures that next_response() has yet to report.
+  bool discovers_ = false;
+  std::string members_;
   wire::HelloOk node_;
   std::uint64_t id_ = 0;
-  std::uint64_t first_request_of_release_ = 0;  ///< Lower numbers were queued before the node's schema changed.
+  std::uint64_t first_request_of_release_ = 0;  ///< Lower numbers were sent before the node's schema changed.
   bool needs_session_ = false;
   Instant last_request_at_;
   ClientError error_;
@@ -142,6 +168,7 @@ class Session {
   std::size_t written_ = 0;  ///< Bytes of output_ already sent.
   bool session_requested_ = false;
   bool awaiting_reply_ = false;  ///< True if a frame has been sent and a reply is expected.
+  bool has_abandoned_ = false;   ///< True if a request was abandoned since the node last sent data.
   Instant silent_since_;
 };
 

@@ -60,8 +60,10 @@ struct Fixture {
     return responses;
   }
   void accept(std::uint64_t id) {
-    receive(FrameKind::hello_ok, 0,
-            wire::HelloOk{.session = id, .session_secret = 99, .reply_window = 4, .session_expiry_ms = 1000});
+    receive(
+        FrameKind::hello_ok, 0,
+        wire::HelloOk{
+            .session = id, .session_secret = 99, .max_payload_bytes = 8, .reply_window = 4, .session_expiry_ms = 1000});
   }
   Response reply(std::uint64_t request) { return receive(FrameKind::reply, request, 0).at(0); }
   std::vector<Response> reject(WireError code) { return receive(FrameKind::error, 0, wire::ErrorBody{code}); }
@@ -102,6 +104,18 @@ TEST_CASE_FIXTURE(Fixture, "the limit on requests in flight counts from the olde
   CHECK(session.can_request());
 }
 
+TEST_CASE_FIXTURE(Fixture, "requests beyond the reply window wait, and survive the expiry of the session") {
+  open();
+  for (const char* payload : {"a", "b", "c", "d", "e", "f"}) send(payload);
+  CHECK(written() == "1-0:a 2-1:b 3-2:c 4-3:d ");
+  reply(1);
+  CHECK(written() == "5-3:e ");
+  CHECK(reject(WireError::no_session).size() == 4);
+  dial();
+  accept(8);
+  CHECK(written() == "6-0:f ");
+}
+
 TEST_CASE_FIXTURE(Fixture, "a resent request that a new release rejects has an unknown outcome") {
   const auto outcome = [&](std::uint64_t request) {
     return receive(FrameKind::error, request, wire::ErrorBody{WireError::unknown_type}).at(0).to_error().kind;
@@ -111,7 +125,8 @@ TEST_CASE_FIXTURE(Fixture, "a resent request that a new release rejects has an u
   const std::uint64_t query = send("q", FrameKind::query);
   session.on_disconnected("upgrade");
   dial();
-  receive(FrameKind::hello_ok, 0, wire::HelloOk{.session = 7, .schema_id = 2, .reply_window = 4});
+  receive(FrameKind::hello_ok, 0,
+          wire::HelloOk{.session = 7, .schema_id = 2, .max_payload_bytes = 8, .reply_window = 4});
   CHECK(outcome(resent) == ClientError::Kind::unknown);
   CHECK(outcome(query) == ClientError::Kind::rejected);
   CHECK(outcome(send("b")) == ClientError::Kind::rejected);
@@ -205,6 +220,16 @@ TEST_CASE_FIXTURE(Fixture, "the failover timeout starts when the first unanswere
   }
   session.fail_over("timed out");
   CHECK(attempt().node == 1);
+}
+
+TEST_CASE_FIXTURE(Fixture, "requests with a short timeout do not keep the client on a silent node") {
+  open();
+  for (; now != Instant(900ms); now += 300ms) {
+    const std::uint64_t request = send("a");
+    written();
+    CHECK((session.silence_deadline() == Instant(1s)));
+    session.abandon(request);
+  }
 }
 
 TEST_CASE_FIXTURE(Fixture, "a session is idle after half the expiry time with nothing pending") {

@@ -12,18 +12,20 @@
 #include <string>
 
 #include "base/descriptor.hpp"
-#include "base/host_resolver.hpp"
 #include "clients/cpp/transport.hpp"
 
 namespace lockstep::client {
 
 using Deadline = std::chrono::steady_clock::time_point;
 
+/// Returns the timeout argument of poll(2) for `deadline`. Deadline::max() means no limit.
+[[nodiscard]] int poll_timeout_ms(Deadline deadline);
+
 class ClientSocket {
  public:
-  /// Resolves `host` again and tries each of its addresses in order. `deadline` also limits the name lookup.
-  [[nodiscard]] static std::expected<ClientSocket, std::string> connect(HostResolver& host, std::uint16_t port,
-                                                                        Deadline deadline);
+  /// Takes ownership of a connected, non-blocking socket.
+  explicit ClientSocket(int socket) : descriptor_(socket), transport_(std::make_unique<Transport>(socket)) {}
+  /// Blocks until a Connector has finished.
   [[nodiscard]] static std::expected<ClientSocket, std::string> connect(const std::string& host, std::uint16_t port,
                                                                         Deadline deadline);
 
@@ -49,8 +51,6 @@ class ClientSocket {
   [[nodiscard]] int descriptor() const { return descriptor_.get(); }
 
  private:
-  explicit ClientSocket(int descriptor)
-      : descriptor_(descriptor), transport_(std::make_unique<Transport>(descriptor)) {}
   Descriptor descriptor_;
   std::unique_ptr<Transport> transport_;
 };

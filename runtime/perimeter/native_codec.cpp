@@ -69,6 +69,7 @@ bool NativeCodec::is_valid(const Connection& connection, const FrameHeader& head
     case FrameKind::unsubscribe:
       return connection.handshake_done && header.flags == 0 && header.ack_distance == 0 && header.request != 0;
     case FrameKind::stream_item:
+    case FrameKind::members:
     case FrameKind::hello_ok:
     case FrameKind::reply:
     case FrameKind::error:
@@ -109,6 +110,7 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
     return end(connection, 0, WireError::unauthenticated);
   connection.capabilities = hello.capabilities & wire::capability_queries;
   if (!intake_.takes_queries()) connection.capabilities = 0;
+  connection.capabilities |= hello.capabilities & wire::capability_members;
   if (hello.resume_session == 0 && (hello.capabilities & wire::capability_sessions) == 0) {
     connection.handshake_done = true;
     send_handshake(connection);
@@ -141,7 +143,18 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   return Then::more;
 }
 
+void NativeCodec::send_members(Connection& connection) {
+  if ((connection.capabilities & wire::capability_members) == 0) return;
+  std::string addresses;
+  for (const MemberAddresses& member : intake_.members()) addresses += member.native + '\n';
+  if (addresses.empty()) return;
+  std::string& output = outbox_.open(connection);
+  append(output, FrameHeader{.length = static_cast<std::uint32_t>(addresses.size()), .kind = FrameKind::members});
+  output += addresses;
+}
+
 void NativeCodec::send_handshake(Connection& connection) {
+  send_members(connection);
   wire::HelloOk ok;
   ok.capabilities = connection.capabilities | (connection.durable != 0 ? wire::capability_sessions : 0U);
   ok.session = connection.durable;
@@ -337,6 +350,7 @@ void NativeCodec::report_revocation(Connection& connection) {
 }
 
 void NativeCodec::redirect(Connection& connection) {
+  send_members(connection);
   write_error(connection, 0, WireError::not_leader, static_cast<std::uint32_t>(intake_.leader()));
 }
 

@@ -57,6 +57,7 @@ class NativeCodec final : private StreamSink {
   [[nodiscard]] Then take_hello(Connection& connection, std::span<const std::byte> payload, std::int64_t arrival_ns);
   [[nodiscard]] Then take_goodbye(Connection& connection, std::int64_t arrival_ns);
   [[nodiscard]] bool take_event(Connection& connection, const ReplyFrame& reply);
+  void send_members(Connection& connection);
   void send_handshake(Connection& connection);
   [[nodiscard]] Then take_message(Connection& connection, const wire::FrameHeader& header,
                                   std::span<const std::byte> payload, std::int64_t arrival_ns);

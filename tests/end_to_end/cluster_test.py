@@ -51,7 +51,7 @@ def followers_serve_only_stale_queries(cluster):
         assert run(*query, follower, "--stale") == total
     # On a loaded machine, the short timeout can expire before the follower replies.
     cluster.wait("a follower names the leader", lambda: f"not the leader; the leader is node {leader + 1}"
-                 in capture(*query, followers[0], "--timeout-ms", "300", status=7).stderr)
+                 in capture(*query, followers[0], "--no-discover", "--timeout-ms", "300", status=7).stderr)
 
 
 def metrics_agree_and_cover_alert_rules(cluster):

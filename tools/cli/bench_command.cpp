@@ -7,10 +7,9 @@
 #include <memory>
 
 #include "runtime/core/genesis.hpp"
-#include "server/admin/admin_client.hpp"
+#include "tools/cli/client_flags.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
-#include "tools/cli/security_flags.hpp"
 #include "tools/load/load.hpp"
 #include "tools/load/load_report.hpp"
 
@@ -19,11 +18,10 @@ namespace {
 
 struct BenchOptions {
   Program program;
-  std::string connect;    ///< The node's client address, as HOST:PORT.
-  LoadOptions load;       ///< Host and port are taken from `connect`.
+  ClientFlags client;
+  LoadOptions load;       ///< The addresses and credentials are taken from `client`.
   std::string hgrm_file;  ///< Optional HdrHistogram output file.
   bool json = false;
-  SecurityFlags security;
 };
 
 /// Adapts Program::load to the load generator.
@@ -53,12 +51,12 @@ Result<void> write_hgrm(const std::string& path, const LoadResult& result) {
 }
 
 ExitCode bench_command(const BenchOptions& options) {
-  const auto at = parse_endpoint(options.connect);
+  const auto at = options.client.resolve();
   if (!at) return report(at.error());
-  const auto security = options.security.resolve();
-  if (!security) return report(security.error());
   LoadOptions load = options.load;
-  load.security = *security;
+  load.security = at->security;
+  load.others = at->others;
+  load.discover = at->discover;
   load.host = at->host;
   load.port = at->port;
   const auto factory = [&](std::uint32_t) { return std::make_unique<ProgramWorkload>(options.program.load); };
@@ -81,7 +79,7 @@ void add_bench(cli::Command parent, const Program& program) {
                                     [options] { return bench_command(*options); });
   options->program = program;
   options->load.requests = 1'000'000;
-  command.text("--connect", &options->connect, "Client HOST:PORT of the node or cluster leader").required();
+  options->client.add_to(command);
   command.integer("--requests", &options->load.requests, "Number of requests", 1);
   command.rate("--rate", &options->load.rate, "Requests per second (open loop); 0 sends as fast as replies arrive");
   command.integer("--connections", &options->load.connections, "Number of connections", 1, 10'000);
@@ -89,7 +87,6 @@ void add_bench(cli::Command parent, const Program& program) {
   command.integer("--threads", &options->load.threads, "Number of sending threads", 1, 64);
   command.integer("--warmup", &options->load.warmup, "Number of initial requests to exclude from the results");
   command.text("--hgrm", &options->hgrm_file, "Write the latency distribution to this file");
-  options->security.add_to(command);
   command.json_flag(&options->json);
 }
 

@@ -19,15 +19,16 @@
 #include "tools/cli/journal_command.hpp"
 #include "tools/cli/lint_command.hpp"
 #include "tools/cli/manifest_command.hpp"
+#include "tools/cli/message_command.hpp"
 #include "tools/cli/openapi_command.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
-#include "tools/cli/query_command.hpp"
 #include "tools/cli/replay_command.hpp"
 #include "tools/cli/serve_command.hpp"
 #include "tools/cli/skip_command.hpp"
 #include "tools/cli/snapshot_command.hpp"
 #include "tools/cli/state_command.hpp"
+#include "tools/cli/subscribe_command.hpp"
 #include "tools/cli/upgrade_command.hpp"
 
 namespace lockstep {
@@ -42,7 +43,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
   for (const ProgramCommand& own : program.commands) {
     if (argc > 1 && std::string_view(argv[1]) == own.name) return own.run(argc - 1, argv + 1);
   }
-  for (const std::string_view name : {"serve", "replay", "lint", "openapi", "query", "bench"}) {
+  for (const std::string_view name : {"serve", "replay", "lint", "openapi", "send", "query", "subscribe", "bench"}) {
     if (application != nullptr || argc < 2 || argv[1] != name) continue;
     return static_cast<int>(report(
         {ErrorCode::usage, fmt::format("'{}' needs actor code; run it with your application's executable", name)}));
@@ -56,7 +57,8 @@ int parse_and_run(const Application* application, const Program& program, int ar
     add_serve(root, *application, program);
     add_replay(root, *application);
     add_lint(root, *application);
-    add_query(root, *application);
+    add_message_commands(root, *application);
+    add_subscribe(root, *application);
     add_openapi(root, *application);
     if (program.load != nullptr) add_bench(root, program);
     for (const ProgramCommand& own : program.commands) root.add(own.name, own.description);

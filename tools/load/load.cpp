@@ -124,11 +124,11 @@ Result<LoadResult> run_load(const LoadOptions& options, const WorkloadFactory& w
   LOCKSTEP_TRY(validate(options));
   std::vector<std::unique_ptr<Workload>> workloads;
   LoadAdapters connections;
+  auto opened = LOCKSTEP_TRY(LoadConnection::open_all(options));
   for (std::uint32_t i = 0; i != options.connections; ++i) {
     if (i < options.threads) workloads.push_back(workload(i));
-    auto connection = LOCKSTEP_TRY(LoadConnection::open(options));
     // Connection i runs on thread i % threads, so no workload is shared between threads.
-    connections.push_back(std::make_unique<NativeAdapter>(std::move(connection), *workloads[i % options.threads]));
+    connections.push_back(std::make_unique<NativeAdapter>(std::move(opened[i]), *workloads[i % options.threads]));
   }
   return run_load_on(connections, options, progress);
 }

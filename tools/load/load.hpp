@@ -14,11 +14,12 @@
 #include <memory>
 #include <span>
 #include <string>
+#include <vector>
 
 #include "base/error.hpp"
 #include "base/histogram.hpp"
 #include "lockstep/address.hpp"
-#include "lockstep/client_security.hpp"
+#include "lockstep/client_types.hpp"
 #include "lockstep/wire.hpp"
 #include "tools/load/load_adapter.hpp"
 
@@ -53,6 +54,8 @@ struct LoadOptions {
   std::int64_t reply_timeout_ns = 30'000'000'000;  ///< The run ends after this long without a reply.
   std::int64_t duration_ns = INT64_MAX;            ///< Sending stops after this long.
   ClientSecurity security = {};
+  std::vector<NodeAddress> others = {};  ///< Members to try if `host` is unreachable or is not the leader.
+  bool discover = true;                  ///< Also try the addresses that the members report.
 };
 
 struct LoadResult {

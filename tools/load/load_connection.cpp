@@ -6,9 +6,11 @@
 #include <algorithm>
 #include <bit>
 #include <chrono>
+#include <thread>
 #include <tuple>
 #include <utility>
 
+#include "clients/cpp/node_list.hpp"
 #include "clients/cpp/session_io.hpp"
 
 namespace lockstep {
@@ -34,19 +36,54 @@ Error handshake_error(const client::Session& session) {
 
 }  // namespace
 
-Result<LoadConnection> LoadConnection::open(const LoadOptions& options) {
+struct LoadConnection::Search {
+  client::TlsContext tls;
+  client::NodeList nodes;
+  std::size_t node = 0;
+  std::optional<Error> redirect = {};  ///< The latest not_leader error.
+};
+
+Result<std::vector<LoadConnection>> LoadConnection::open_all(const LoadOptions& options) {
   const auto tls = client::TlsContext::create(options.security);
   if (!tls) return fail(ErrorCode::usage, tls.error());
+  Search search{*tls, client::NodeList({options.host, options.port}, options.others)};
+  std::vector<LoadConnection> connections;
+  while (connections.size() != options.connections)
+    connections.push_back(LOCKSTEP_TRY(open_on_leader(options, search)));
+  return connections;
+}
+
+/// Tries each node once. If any is a follower, continues until an election has had time to finish.
+Result<LoadConnection> LoadConnection::open_on_leader(const LoadOptions& options, Search& search) {
+  const client::Deadline deadline = std::chrono::steady_clock::now() + std::chrono::seconds(10);
+  search.redirect.reset();
+  for (std::size_t tried = 1;; ++tried) {
+    auto connection = open(options, search);
+    if (connection || connection.error().code == ErrorCode::usage) return connection;
+    search.node = (search.node + 1) % search.nodes.size();
+    if (tried % search.nodes.size() != 0) continue;
+    if (!search.redirect) return connection;
+    if (std::chrono::steady_clock::now() >= deadline) return std::unexpected(*search.redirect);
+    std::this_thread::sleep_for(std::chrono::milliseconds(50));
+  }
+}
+
+Result<LoadConnection> LoadConnection::open(const LoadOptions& options, Search& search) {
+  const auto& [host, port] = search.nodes[search.node].address;
   const client::Deadline deadline = std::chrono::steady_clock::now() + connect_timeout;
-  auto socket = client::ClientSocket::connect(options.host, options.port, deadline);
+  auto socket = client::ClientSocket::connect(host, port, deadline);
   if (!socket) return fail(ErrorCode::io, std::move(socket.error()));
-  socket->start_tls(*tls, options.host);
+  socket->start_tls(search.tls, host);
   LoadConnection connection(std::move(*socket));
   connection.session_.set_token(options.security.token);
-  if (auto done = connection.handshake(deadline, options.depth); !done)
-    return fail(done.error().code,
-                fmt::format("handshake with {}:{} failed: {}", options.host, options.port, done.error().message));
-  return connection;
+  if (options.discover) connection.session_.discover_members();
+  const auto done = connection.handshake(deadline, options.depth);
+  if (done) return connection;
+  const Error error{done.error().code,
+                    fmt::format("handshake with {}:{} failed: {}", host, port, done.error().message)};
+  if (connection.session_.error().code == wire::WireError::not_leader) search.redirect = error;
+  search.nodes.learn(connection.session_.take_members());
+  return std::unexpected(error);
 }
 
 Result<void> LoadConnection::handshake(client::Deadline deadline, std::uint32_t depth) {

@@ -18,7 +18,8 @@ namespace lockstep {
 
 class LoadConnection {
  public:
-  [[nodiscard]] static Result<LoadConnection> open(const LoadOptions& options);
+  /// Finds the leader and opens `options.connections` sessions with it. Waits up to 10 s for an election.
+  [[nodiscard]] static Result<std::vector<LoadConnection>> open_all(const LoadOptions& options);
 
   [[nodiscard]] bool can_send() const {
     return !is_closed() && in_flight_ < depth_ && session_.can_request() &&
@@ -47,6 +48,9 @@ class LoadConnection {
   [[nodiscard]] const std::string& reason() const { return session_.error().message; }
 
  private:
+  struct Search;
+  [[nodiscard]] static Result<LoadConnection> open_on_leader(const LoadOptions& options, Search& search);
+  [[nodiscard]] static Result<LoadConnection> open(const LoadOptions& options, Search& search);
   explicit LoadConnection(client::ClientSocket socket) : socket_(std::move(socket)) {}
   [[nodiscard]] Result<void> handshake(client::Deadline deadline, std::uint32_t depth);
   [[nodiscard]] std::size_t slot(std::uint64_t request) const { return request & (planned_ns_.size() - 1); }

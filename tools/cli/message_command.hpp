@@ -6,6 +6,7 @@
 
 namespace lockstep {
 
-void add_query(cli::Command parent, const Application& application);
+/// Adds the query and send commands.
+void add_message_commands(cli::Command parent, const Application& application);
 
 }  // namespace lockstep

@@ -1,0 +1,126 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/async_client.hpp"
+
+#include <fmt/format.h>
+#include <sys/epoll.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <system_error>
+#include <utility>
+
+#include "clients/cpp/requester.hpp"
+#include "clients/cpp/subscriber.hpp"
+
+namespace lockstep {
+namespace {
+
+std::uint32_t payload_limit(const wire::HelloOk& node) {
+  constexpr std::uint32_t largest_bytes = 32U << 20U;  // No node can be configured to accept more.
+  return node.max_payload_bytes == 0 ? largest_bytes : std::min(node.max_payload_bytes, largest_bytes);
+}
+
+}  // namespace
+
+struct AsyncClient::Parts {
+  explicit Parts(client::Link::Shared common) : shared(std::move(common)), requester(shared), subscriber(shared) {}
+
+  client::Link::Shared shared;
+  client::Requester requester;
+  client::Subscriber subscriber;
+  std::optional<MessageBuilder> builder;
+  std::uint32_t builder_bytes = 0;
+};
+
+ClientResult<AsyncClient> AsyncClient::create(const ClientOptions& options) {
+  auto tls = client::TlsContext::create(options.security);
+  if (!tls) return std::unexpected(client::make_error(ClientError::Kind::misuse, std::move(tls.error())));
+  Descriptor epoll(::epoll_create1(EPOLL_CLOEXEC));
+  if (!epoll.is_open())
+    return std::unexpected(
+        client::make_error(ClientError::Kind::unreachable,
+                           "cannot create an epoll descriptor: " + std::generic_category().message(errno)));
+  client::NodeList nodes({options.host, options.port}, options.others);
+  return AsyncClient(
+      std::make_unique<Parts>(client::Link::Shared{options, std::move(*tls), std::move(nodes), std::move(epoll)}));
+}
+
+AsyncClient::AsyncClient(std::unique_ptr<Parts> parts) : parts_(std::move(parts)) {}
+AsyncClient::AsyncClient(AsyncClient&&) noexcept = default;
+AsyncClient& AsyncClient::operator=(AsyncClient&&) noexcept = default;
+AsyncClient::~AsyncClient() = default;
+
+int AsyncClient::descriptor() const {
+  return parts_->shared.epoll.get();
+}
+
+int AsyncClient::timeout_ms() const {
+  return client::poll_timeout_ms(std::min(requester().deadline(), subscriber().deadline()));
+}
+
+void AsyncClient::process() {
+  const client::Instant now = std::chrono::steady_clock::now();
+  parts_->requester.process(now);
+  parts_->subscriber.process(now);
+}
+
+ClientResult<std::uint64_t> AsyncClient::send_encoded(wire::FrameKind kind, const Address& to,
+                                                      std::uint32_t message_type, std::span<const std::byte> payload,
+                                                      std::uint8_t flags) {
+  if (payload.size() > payload_limit(node())) return std::unexpected(too_large());
+  const wire::FrameHeader header{
+      .kind = kind, .flags = flags, .message_type = message_type, .actor_type = to.type, .key = to.key};
+  return parts_->requester.send(header, payload, std::chrono::steady_clock::now());
+}
+
+std::optional<AsyncClient::Completion> AsyncClient::next_completion() {
+  return parts_->requester.next_completion();
+}
+
+void AsyncClient::abandon(std::uint64_t request) {
+  parts_->requester.abandon(request);
+}
+
+ClientResult<std::uint64_t> AsyncClient::subscribe(const Address& actor, std::string_view stream,
+                                                   const SubscriptionStart& start) {
+  return parts_->subscriber.subscribe(actor, stream, start);
+}
+
+std::optional<SubscriptionItem> AsyncClient::next_item() {
+  return parts_->subscriber.next_item();
+}
+
+void AsyncClient::unsubscribe(std::uint64_t subscription) {
+  parts_->subscriber.unsubscribe(subscription);
+}
+
+std::size_t AsyncClient::in_flight() const {
+  return requester().in_flight();
+}
+
+const wire::HelloOk& AsyncClient::node() const {
+  return requester().session().node();
+}
+
+MessageBuilder& AsyncClient::builder() {
+  if (const std::uint32_t limit = payload_limit(node()); parts_->builder_bytes != limit) {
+    parts_->builder.emplace(limit);
+    parts_->builder_bytes = limit;
+  }
+  return *parts_->builder;
+}
+
+ClientError AsyncClient::too_large() const {
+  return client::make_error(ClientError::Kind::misuse,
+                            fmt::format("message exceeds the node's payload limit of {} bytes", payload_limit(node())));
+}
+
+const client::Requester& AsyncClient::requester() const {
+  return parts_->requester;
+}
+
+const client::Subscriber& AsyncClient::subscriber() const {
+  return parts_->subscriber;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/client_types.hpp"
+
+#include <cstring>
+
+namespace lockstep {
+
+Reply::Reply(std::uint64_t request, std::uint32_t message_type, std::span<const std::byte> payload)
+    : request_(request),
+      message_type_(message_type),
+      bytes_(payload.size()),
+      units_(std::make_unique_for_overwrite<Unit[]>((payload.size() + sizeof(Unit) - 1) / sizeof(Unit) + 1)) {
+  if (!payload.empty()) std::memcpy(units_.get(), payload.data(), payload.size());
+}
+
+}  // namespace lockstep

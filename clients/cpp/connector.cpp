@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "clients/cpp/connector.hpp"
+
+#include <fmt/format.h>
+#include <netdb.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <poll.h>
+#include <sys/socket.h>
+
+#include <cerrno>
+#include <memory>
+#include <system_error>
+
+namespace lockstep::client {
+
+Connector::Connector(HostResolver& host, std::uint16_t port, Deadline now, Deadline connect_by)
+    : host_(host),
+      port_(port),
+      // A slow name service must leave time to try the addresses from the previous lookup.
+      resolve_by_(host.addresses() ? now + (connect_by - now) / 8 : connect_by),
+      connect_by_(connect_by) {
+  host.refresh();
+}
+
+std::optional<Connector::Outcome> Connector::process(Deadline now) {
+  if (addresses_.empty()) {
+    const HostAddresses& found = host_.addresses();
+    wake_at_ = now + std::chrono::milliseconds(2);  // A lookup has no descriptor to wait for.
+    if (host_.is_refreshing() && now < resolve_by_) return std::nullopt;
+    if (!found) return std::unexpected(found.error().message);
+    addresses_ = *found;
+  }
+  int error = socket_.is_open() ? status(now) : start_next(now);
+  while (error != 0 && error != EINPROGRESS && tried_ != addresses_.size()) error = start_next(now);
+  if (error == EINPROGRESS) return std::nullopt;
+  if (error == 0) return ClientSocket(socket_.release());
+  return std::unexpected(
+      fmt::format("cannot connect to {}:{}: {}", host_.host(), port_, std::generic_category().message(error)));
+}
+
+/// Starts connecting to the next address, with an equal share of the remaining time. Returns the same as status().
+int Connector::start_next(Deadline now) {
+  wake_at_ = now + (connect_by_ - now) / static_cast<int>(addresses_.size() - tried_);
+  addrinfo hints{};
+  hints.ai_socktype = SOCK_STREAM;
+  hints.ai_flags = AI_NUMERICHOST | AI_NUMERICSERV;
+  addrinfo* at = nullptr;
+  if (::getaddrinfo(addresses_[tried_++].c_str(), std::to_string(port_).c_str(), &hints, &at) != 0) return EINVAL;
+  const std::unique_ptr<addrinfo, decltype(&::freeaddrinfo)> owner(at, &::freeaddrinfo);
+  socket_.reset();
+  socket_.reset(::socket(at->ai_family, at->ai_socktype | SOCK_NONBLOCK | SOCK_CLOEXEC, at->ai_protocol));
+  if (!socket_.is_open()) return errno;
+  const int on = 1;
+  ::setsockopt(descriptor(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+  if (::connect(descriptor(), at->ai_addr, at->ai_addrlen) != 0 && errno != EINPROGRESS) return errno;
+  return status(now);
+}
+
+/// Returns 0 if the socket is connected, EINPROGRESS if it is still connecting, or the errno of the failure.
+int Connector::status(Deadline now) const {
+  pollfd entry{descriptor(), POLLOUT, 0};
+  if (::poll(&entry, 1, 0) <= 0) return now < wake_at_ ? EINPROGRESS : ETIMEDOUT;
+  int error = 0;
+  socklen_t size = sizeof error;
+  return ::getsockopt(descriptor(), SOL_SOCKET, SO_ERROR, &error, &size) == 0 ? error : errno;
+}
+
+}  // namespace lockstep::client

@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Non-blocking client for an event loop. No function waits for the network, the name service or a TLS handshake.
+/// Requests have the guarantees that lockstep/client.hpp describes. Not thread-safe.
+///
+///     auto client = lockstep::AsyncClient::create({.port = 7070}).value();
+///     auto number = client.send<Deposit>(lockstep::ref<Bank>(7), account, amount);
+///     for (;;) {
+///       pollfd entry{client.descriptor(), POLLIN, 0};
+///       poll(&entry, 1, client.timeout_ms());
+///       client.process();
+///       while (auto done = client.next_completion()) use(done->request, done->result);
+///       while (auto item = client.next_item()) use(*item);
+///     }
+
+#include <cstddef>
+#include <cstdint>
+#include <expected>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string_view>
+
+#include "lockstep/address.hpp"
+#include "lockstep/client_types.hpp"
+#include "lockstep/detail/encode.hpp"
+#include "lockstep/query.hpp"
+#include "lockstep/receives.hpp"
+
+namespace lockstep {
+
+namespace client {
+class Requester;
+class Subscriber;
+}  // namespace client
+
+class AsyncClient {
+ public:
+  struct Completion {
+    std::uint64_t request = 0;  ///< The result of send().
+    ClientResult<Reply> result;
+  };
+
+  /// Reads the files that `options.security` names. The client connects in process(), and accepts requests before that.
+  [[nodiscard]] static ClientResult<AsyncClient> create(const ClientOptions& options);
+  AsyncClient(AsyncClient&&) noexcept;
+  AsyncClient& operator=(AsyncClient&&) noexcept;
+  /// Asks the node to close the session. Requests in flight may still execute.
+  ~AsyncClient();
+
+  /// Returns the descriptor to watch for reading. It stays the same across reconnects. Do not read or close it.
+  [[nodiscard]] int descriptor() const;
+  /// Returns how long the event loop may wait before it calls process(), or -1 for no limit. Every non-const function
+  /// can change the result, so call it before each wait.
+  [[nodiscard]] int timeout_ms() const;
+  /// Connects, writes, reads and handles timeouts. It may be called at any time, and reads a bounded amount of data.
+  void process();
+
+  /// Builds `M` from `fields`, queues it and returns its request number. The queue has no limit; see in_flight().
+  ///
+  /// Each number gets exactly one completion. After ClientOptions::request_timeout, the result is `unreachable` if the
+  /// request was never sent, and `timeout` otherwise.
+  template <Message M, class Actor, class... Args>
+  [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor> to, const Args&... fields) {
+    return queue<M>(std::uint8_t{0}, to, fields...);
+  }
+  /// Queues a query of the connected member's local state. A follower may lag, without bound if it is partitioned.
+  template <Message M, class Actor, class... Args>
+  [[nodiscard]] ClientResult<std::uint64_t> query_stale(Ref<Actor> to, const Args&... fields) {
+    static_assert(is_query<M, Actor>, "lockstep: query_stale() requires a message that the actor handles as a query");
+    return queue<M>(wire::flag_stale, to, fields...);
+  }
+  /// Queues an already encoded message. See wire::FrameHeader for `flags`.
+  [[nodiscard]] ClientResult<std::uint64_t> send_encoded(wire::FrameKind kind, const Address& to,
+                                                         std::uint32_t message_type, std::span<const std::byte> payload,
+                                                         std::uint8_t flags = 0);
+  /// Returns the next finished request, if any. Requests may finish in any order.
+  [[nodiscard]] std::optional<Completion> next_completion();
+  /// Stops tracking `request`, which then gets no completion. It may still execute.
+  void abandon(std::uint64_t request);
+
+  /// Follows a stream and returns the subscription's number. The first item is `start` or `failed`. The subscription
+  /// reconnects without a time limit, and neither repeats nor skips events. A client can have 4,096 subscriptions.
+  template <class Actor>
+  [[nodiscard]] ClientResult<std::uint64_t> subscribe(Ref<Actor> actor, std::string_view stream,
+                                                      const SubscriptionStart& start = StreamStart::end) {
+    return subscribe(actor.address(), stream, start);
+  }
+  [[nodiscard]] ClientResult<std::uint64_t> subscribe(const Address& actor, std::string_view stream,
+                                                      const SubscriptionStart& start = StreamStart::end);
+  /// Returns the next item of any subscription, if any. A subscription pauses while it has 256 KiB of unread events.
+  [[nodiscard]] std::optional<SubscriptionItem> next_item();
+  /// Ends a subscription and discards its unread items.
+  void unsubscribe(std::uint64_t subscription);
+
+  /// Returns the number of requests that next_completion() has yet to return.
+  [[nodiscard]] std::size_t in_flight() const;
+  /// Returns the node's latest handshake reply. Its limits are 0 before the first handshake.
+  [[nodiscard]] const wire::HelloOk& node() const;
+
+ private:
+  friend class Client;
+  struct Parts;
+  explicit AsyncClient(std::unique_ptr<Parts> parts);
+
+  template <class M, class Actor>
+  static constexpr bool is_query =
+      requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); };
+
+  template <Message M, class Actor, class... Args>
+  [[nodiscard]] ClientResult<std::uint64_t> queue(std::uint8_t flags, Ref<Actor> to, const Args&... fields) {
+    static_assert(detail::check_accepted<Actor, M>());
+    try {
+      return send_encoded(is_query<M, Actor> ? wire::FrameKind::query : wire::FrameKind::request, to.address(),
+                          message_id<M>, builder().template encode<M>(fields...), flags);
+    } catch (const TrapError& trap) {
+      detail::clear_trap();
+      if (trap.kind == TrapKind::misuse)
+        return std::unexpected(ClientError{.kind = ClientError::Kind::misuse, .message = trap.what});
+      return std::unexpected(too_large());
+    }
+  }
+  [[nodiscard]] MessageBuilder& builder();
+  [[nodiscard]] ClientError too_large() const;
+  [[nodiscard]] const client::Requester& requester() const;
+  [[nodiscard]] const client::Subscriber& subscriber() const;
+
+  std::unique_ptr<Parts> parts_;
+};
+
+}  // namespace lockstep

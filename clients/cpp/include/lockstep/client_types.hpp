@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The options, errors and results that Client and AsyncClient share.
+
+#include <chrono>
+#include <cstddef>
+#include <cstdint>
+#include <expected>
+#include <memory>
+#include <span>
+#include <string>
+#include <variant>
+#include <vector>
+
+#include "lockstep/client_security.hpp"
+#include "lockstep/detail/message.hpp"
+#include "lockstep/stream_position.hpp"
+#include "lockstep/trap.hpp"
+#include "lockstep/wire.hpp"
+
+namespace lockstep {
+
+struct NodeAddress {
+  std::string host = "127.0.0.1";
+  std::uint16_t port = 0;
+
+  friend bool operator==(const NodeAddress&, const NodeAddress&) = default;
+};
+
+struct ClientOptions {
+  std::string host = "127.0.0.1";
+  std::uint16_t port = 0;
+  /// Other cluster members. The client tries them in order when a node is unreachable or is not the leader.
+  std::vector<NodeAddress> others = {};
+  std::chrono::milliseconds connect_timeout{2'000};   ///< Time limit for connecting, including the handshake.
+  std::chrono::milliseconds request_timeout{10'000};  ///< Time to wait for each reply, including reconnects.
+  /// The client switches to the next node if a reply is pending and no data arrives for this long. Ignored if the
+  /// client knows only one node. Subscriptions wait 3 s longer, to allow for the interval between heartbeats.
+  std::chrono::milliseconds silence_timeout{2'000};
+  /// The client refuses nodes that run an earlier release, because they would ignore newer message fields.
+  std::uint16_t min_release = 0;
+  ClientSecurity security = {};
+  /// Also use the addresses that the members report, so that one member's address is enough to find the leader.
+  bool discover = true;
+};
+
+struct ClientError {
+  enum class Kind {
+    unreachable,  ///< No node could be reached in time. Nothing was sent.
+    timeout,      ///< No reply arrived in time. The request may still execute.
+    closed,       ///< Reconnecting failed. Pending requests stay in flight.
+    rejected,     ///< The request was not executed. See `code`.
+    trapped,      ///< The handler failed and its changes were rolled back.
+    incomplete,   ///< The request's own handler took effect, but a handler that ran because of it failed.
+    reply_lost,   ///< The request executed, but its reply was too large to cache.
+    unknown,      ///< Outcome unknown: the session expired, the node halted, or an upgrade retired the message.
+    misuse,       ///< The message is invalid or too large, or the request is not in flight.
+  };
+  Kind kind = Kind::closed;
+  wire::WireError code{};          ///< The node's error code, if `kind` is `rejected`, `trapped` or `incomplete`.
+  TrapKind trap = TrapKind::none;  ///< How the handler failed, if `kind` is `trapped` or `incomplete`.
+  std::string message = {};
+};
+
+template <class T>
+using ClientResult = std::expected<T, ClientError>;
+
+/// The reply to one request. Owns its payload.
+class Reply {
+ public:
+  Reply() = default;
+  Reply(std::uint64_t request, std::uint32_t message_type, std::span<const std::byte> payload);
+
+  [[nodiscard]] std::uint64_t request() const { return request_; }
+  [[nodiscard]] std::uint32_t message_type() const { return message_type_; }
+  /// Returns true if the request executed but the actor sent no reply message.
+  [[nodiscard]] bool is_empty() const { return message_type_ == 0; }
+  [[nodiscard]] std::span<const std::byte> payload() const {
+    return {reinterpret_cast<const std::byte*>(units_.get()), bytes_};
+  }
+  /// Returns the payload as `M`, or nullptr if it has another type or is invalid. The pointer is valid for the lifetime
+  /// of this Reply.
+  template <Message M>
+  [[nodiscard]] const M* as() const {
+    if (message_type_ != message_id<M> || !verify<M>(payload())) return nullptr;
+    return &decode<M>(payload().data());
+  }
+
+ private:
+  struct alignas(16) Unit {
+    std::byte bytes[16];
+  };
+  std::uint64_t request_ = 0;
+  std::uint32_t message_type_ = 0;
+  std::size_t bytes_ = 0;
+  std::unique_ptr<Unit[]> units_;
+};
+
+/// Where a subscription starts: StreamStart::end, StreamStart::oldest, or after a position.
+using SubscriptionStart = std::variant<StreamStart, StreamPosition>;
+
+/// An event of a stream, or a notice about the subscription.
+struct SubscriptionItem {
+  enum class Kind {
+    start,  ///< A member has accepted the subscription. Client::subscribe() consumes this item.
+    event,
+    gap,     ///< The stream dropped unread events. The subscription continues with the oldest remaining event.
+    reset,   ///< The actor stopped, or the position is from another history. Continues with the oldest event.
+    failed,  ///< The subscription has ended. See `error`.
+  };
+  std::uint64_t subscription = 0;  ///< The result of subscribe().
+  Kind kind = Kind::event;
+  StreamPosition position = {};  ///< A subscription from this position continues after this item.
+  Reply message = {};            ///< Empty unless the item is an event.
+  ClientError error = {};
+
+  /// Returns nullptr unless the item is an event of type `M`. The pointer is valid for the lifetime of the item.
+  template <Message M>
+  [[nodiscard]] const M* as() const {
+    return message.as<M>();
+  }
+};
+
+}  // namespace lockstep

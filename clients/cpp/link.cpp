@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "clients/cpp/link.hpp"
+
+#include <fmt/format.h>
+#include <sys/epoll.h>
+
+#include <cerrno>
+#include <system_error>
+
+#include "base/join.hpp"
+#include "clients/cpp/session_io.hpp"
+
+namespace lockstep::client {
+
+Link::Link(Shared& shared, OnResponse on_response)
+    : shared_(shared),
+      on_response_(std::move(on_response)),
+      session_({shared.nodes.size(), shared.options.connect_timeout, shared.options.silence_timeout},
+               shared.options.min_release) {
+  session_.set_token(shared.options.security.token);
+  if (shared.options.discover) session_.discover_members();
+}
+
+bool Link::process(Instant now, bool is_needed) {
+  deliver_responses();
+  if (!socket_ && !attempt_ && is_needed && now >= retry_at_) plan_attempt(now);
+  if (!socket_ && attempt_ && now >= attempt_->start_at) dial(now);
+  if (!socket_) return false;
+  const bool has_read = transfer(now);
+  if (session_.state() == Session::State::handshaking) {
+    if (now >= attempt_->handshake_by) session_.on_disconnected("timed out");
+  } else if (attempt_ && session_.is_connected()) {
+    attempt_.reset();
+    ++handshakes_;
+  }
+  if (session_.is_connected())
+    watch(socket_->descriptor(), EPOLLIN | (socket_->wants_write(is_write_blocked_) ? std::uint32_t{EPOLLOUT} : 0U));
+  else
+    drop_socket();
+  return has_read;
+}
+
+Instant Link::deadline(bool is_needed) const {
+  if (socket_) {
+    const bool can_write = !session_.output().empty() && !is_write_blocked_;
+    if (can_write || has_more_input_ || !session_.is_connected()) return {};
+    return attempt_ ? attempt_->handshake_by : Instant::max();
+  }
+  if (connector_) return connector_->deadline();
+  if (attempt_) return attempt_->start_at;
+  return is_needed && !has_failed() ? retry_at_ : Instant::max();
+}
+
+void Link::close(Instant now) {
+  if (!socket_) return;
+  session_.close();
+  write_some(session_, *socket_, now);
+  if (session_.is_connected()) session_.on_disconnected("the client closed the session");
+  drop_socket();
+}
+
+ClientError Link::error() const {
+  if (has_failed()) return session_.error();
+  if (errors_.empty()) return make_error(ClientError::Kind::closed, "timed out waiting for a reply from the node");
+  return make_error(ClientError::Kind::closed, join(errors_, "; ", [](const auto& entry) { return entry.second; }));
+}
+
+void Link::plan_attempt(Instant now) {
+  attempt_ = session_.next_attempt(now, Instant::max());
+  if (!attempt_) retry_at_ = now + std::chrono::milliseconds(100);
+}
+
+void Link::dial(Instant now) {
+  node_ = attempt_->node;
+  auto& [address, resolver] = shared_.nodes[node_];
+  if (!connector_) connector_.emplace(resolver, address.port, now, attempt_->connect_by);
+  unwatch();
+  auto outcome = connector_->process(now);
+  if (!outcome) return watch(connector_->descriptor(), EPOLLOUT);
+  connector_.reset();
+  if (*outcome) {
+    socket_.emplace(std::move(**outcome)).start_tls(shared_.tls, address.host);
+    return session_.on_connected();
+  }
+  errors_[node_] = outcome->error();
+  session_.on_disconnected(outcome->error());
+  attempt_.reset();
+}
+
+/// Reads before it writes, because a response can release queued requests. Returns true if any bytes arrived.
+bool Link::transfer(Instant now) {
+  constexpr int max_reads = 16;  // Keeps a fast sender from occupying the caller's event loop.
+  int reads = 0;
+  for (; reads != max_reads && read_some(session_, *socket_, now); ++reads) deliver_responses();
+  has_more_input_ = reads == max_reads;
+  while (write_some(session_, *socket_, now)) {
+  }
+  is_write_blocked_ = !session_.output().empty();
+  return reads != 0;
+}
+
+void Link::deliver_responses() {
+  while (const auto response = session_.next_response()) {
+    if (response->kind != Response::Kind::error) errors_.clear();
+    on_response_(*response);
+  }
+  shared_.nodes.learn(session_.take_members());
+  session_.set_nodes(shared_.nodes.size());
+}
+
+void Link::drop_socket() {
+  const auto& [host, port] = shared_.nodes[node_].address;
+  errors_[node_] = fmt::format("{} {}:{} failed: {}", attempt_ ? "handshake with" : "connection to", host, port,
+                               session_.error().message);
+  unwatch();
+  socket_.reset();
+  attempt_.reset();
+}
+
+void Link::watch(int descriptor, std::uint32_t events) {
+  if (descriptor < 0 || (descriptor == watched_ && events == watched_events_)) return;
+  epoll_event event{events, {}};
+  if (::epoll_ctl(shared_.epoll.get(), descriptor == watched_ ? EPOLL_CTL_MOD : EPOLL_CTL_ADD, descriptor, &event) != 0)
+    return session_.on_disconnected("cannot watch the socket: " + std::generic_category().message(errno));
+  watched_ = descriptor;
+  watched_events_ = events;
+}
+
+/// Closing the socket would not end its registration while a child process holds a copy.
+void Link::unwatch() {
+  if (watched_ >= 0) ::epoll_ctl(shared_.epoll.get(), EPOLL_CTL_DEL, std::exchange(watched_, -1), nullptr);
+}
+
+}  // namespace lockstep::client

@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Does the socket I/O of one Session without blocking, and reconnects it while its owner needs a connection. The
+/// current socket is registered with an epoll descriptor. Not thread-safe.
+
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "clients/cpp/connector.hpp"
+#include "clients/cpp/node_list.hpp"
+#include "clients/cpp/session.hpp"
+#include "clients/cpp/tls.hpp"
+
+namespace lockstep::client {
+
+template <class T>
+[[nodiscard]] std::optional<T> take_front(std::deque<T>& queue) {
+  if (queue.empty()) return std::nullopt;
+  std::optional<T> front(std::move(queue.front()));
+  queue.pop_front();
+  return front;
+}
+
+class Link {
+ public:
+  /// The objects that the links of one client share.
+  struct Shared {
+    ClientOptions options;
+    TlsContext tls;
+    NodeList nodes;
+    Descriptor epoll;
+  };
+  using OnResponse = std::function<void(const Response&)>;
+
+  Link(Shared& shared, OnResponse on_response);
+  Link(const Link&) = delete;
+  Link& operator=(const Link&) = delete;
+
+  /// Connects if `is_needed`, reads and writes. Returns true if any bytes arrived.
+  bool process(Instant now, bool is_needed);
+  /// Returns the latest time for the next process() call.
+  [[nodiscard]] Instant deadline(bool is_needed) const;
+  /// Asks the node to close the session, and disconnects.
+  void close(Instant now);
+
+  [[nodiscard]] Session& session() { return session_; }
+  [[nodiscard]] const Session& session() const { return session_; }
+  [[nodiscard]] bool is_ready() const { return session_.state() == Session::State::ready; }
+  [[nodiscard]] bool has_failed() const { return session_.state() == Session::State::failed; }
+  /// Returns true until a handshake has succeeded or every node has been tried once.
+  [[nodiscard]] bool is_in_first_round() const { return handshakes_ == 0 && retry_at_ == Instant{} && !has_failed(); }
+  /// Returns the number of connections that have completed their handshake.
+  [[nodiscard]] std::uint64_t handshakes() const { return handshakes_; }
+  /// Returns the final error if the link has failed, or else the latest error of each node.
+  [[nodiscard]] ClientError error() const;
+
+ private:
+  void plan_attempt(Instant now);
+  void dial(Instant now);
+  bool transfer(Instant now);
+  void deliver_responses();
+  void drop_socket();
+  void watch(int descriptor, std::uint32_t events);
+  void unwatch();
+
+  Shared& shared_;
+  OnResponse on_response_;
+  Session session_;
+  std::optional<ConnectAttempt> attempt_;  ///< Set until the handshake succeeds or the attempt fails.
+  std::optional<Connector> connector_;
+  std::optional<ClientSocket> socket_;
+  std::size_t node_ = 0;  ///< Index of the node of the latest attempt.
+  Instant retry_at_;      ///< Delays the next round while no node has ever been reached.
+  std::uint64_t handshakes_ = 0;
+  std::map<std::size_t, std::string> errors_;  ///< The latest error of each node since the last reply.
+  bool has_more_input_ = false;
+  bool is_write_blocked_ = false;
+  int watched_ = -1;
+  std::uint32_t watched_events_ = 0;
+};
+
+}  // namespace lockstep::client

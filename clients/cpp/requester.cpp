@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "clients/cpp/requester.hpp"
+
+#include <algorithm>
+#include <vector>
+
+namespace lockstep::client {
+
+Requester::Requester(Link::Shared& shared)
+    : options_(shared.options), link_(shared, [this](const Response& response) { on_response(response); }) {}
+
+ClientResult<std::uint64_t> Requester::send(const wire::FrameHeader& header, std::span<const std::byte> payload,
+                                            Instant now) {
+  if (link_.has_failed()) return std::unexpected(link_.error());
+  if (session().is_idle(now)) link_.close(now);
+  if (header.kind == wire::FrameKind::request) link_.session().prepare_request(now);
+  const std::uint64_t number = link_.session().send(header, payload);
+  if (const Instant at = deadline_after(now, options_.request_timeout); at != Instant::max())
+    timeouts_.push_back({number, at});
+  return number;
+}
+
+void Requester::abandon(std::uint64_t request) {
+  link_.session().abandon(request);
+  std::erase_if(completions_, [&](const AsyncClient::Completion& done) { return done.request == request; });
+}
+
+void Requester::process(Instant now) {
+  link_.process(now, needs_link());
+  if (link_.has_failed()) give_up(session().pending().numbers());
+  if (now >= silence_deadline()) {
+    ++silent_failovers_;
+    link_.session().fail_over("timed out waiting for a reply");
+  }
+  std::vector<std::uint64_t> late;
+  for (; !timeouts_.empty(); timeouts_.pop_front()) {
+    const auto [request, at] = timeouts_.front();
+    if (!session().pending().contains(request)) continue;
+    if (at > now) break;
+    late.push_back(request);
+  }
+  give_up(late);
+}
+
+Instant Requester::deadline() const {
+  return std::min(
+      {link_.deadline(needs_link()), silence_deadline(), timeouts_.empty() ? Instant::max() : timeouts_.front().at});
+}
+
+Instant Requester::silence_deadline() const {
+  if (session().pending().empty() || !session().is_established()) return Instant::max();
+  return deadline_after(session().silence_deadline(), options_.silence_timeout * silent_failovers_);
+}
+
+void Requester::on_response(const Response& response) {
+  silent_failovers_ = 0;
+  if (!response.was_pending) return;
+  if (response.kind == Response::Kind::reply)
+    completions_.push_back({response.request, Reply(response.request, response.message_type, response.payload)});
+  else
+    completions_.push_back({response.request, std::unexpected(response.to_error())});
+}
+
+void Requester::give_up(std::span<const std::uint64_t> requests) {
+  for (const std::uint64_t request : requests) completions_.push_back({request, std::unexpected(failure_of(request))});
+  // Start with the newest, because abandoning a request sends those that wait behind it.
+  for (auto request = requests.rbegin(); request != requests.rend(); ++request) link_.session().abandon(*request);
+}
+
+/// Returns the error for a request that has timed out, or whose link has failed.
+ClientError Requester::failure_of(std::uint64_t request) const {
+  ClientError error = link_.error();
+  const bool was_sent = session().was_sent(request);
+  if (!link_.has_failed()) error.kind = was_sent ? ClientError::Kind::timeout : ClientError::Kind::unreachable;
+  if (was_sent && session().pending().is_request(request)) {
+    if (link_.has_failed()) error.kind = ClientError::Kind::unknown;
+    error.message += "; the request may or may not have executed";
+  }
+  return error;
+}
+
+}  // namespace lockstep::client

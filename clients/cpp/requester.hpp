@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Sends the requests and queries of an AsyncClient, and produces one completion for each. Not thread-safe.
+
+#include <chrono>
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <optional>
+#include <span>
+
+#include "clients/cpp/link.hpp"
+#include "lockstep/async_client.hpp"
+
+namespace lockstep::client {
+
+class Requester {
+ public:
+  explicit Requester(Link::Shared& shared);
+  ~Requester() { link_.close(std::chrono::steady_clock::now()); }
+
+  [[nodiscard]] ClientResult<std::uint64_t> send(const wire::FrameHeader& header, std::span<const std::byte> payload,
+                                                 Instant now);
+  void abandon(std::uint64_t request);
+  [[nodiscard]] std::optional<AsyncClient::Completion> next_completion() { return take_front(completions_); }
+
+  void process(Instant now);
+  /// Returns the latest time for the next process() call.
+  [[nodiscard]] Instant deadline() const;
+
+  [[nodiscard]] std::size_t in_flight() const { return session().pending().size() + completions_.size(); }
+  [[nodiscard]] bool is_flushed() const {
+    return session().output().empty() && (link_.is_ready() || session().pending().empty());
+  }
+  [[nodiscard]] const Link& link() const { return link_; }
+  [[nodiscard]] const Session& session() const { return link_.session(); }
+
+ private:
+  struct Timeout {
+    std::uint64_t request = 0;
+    Instant at;
+  };
+
+  [[nodiscard]] bool needs_link() const { return !session().pending().empty() || link_.is_in_first_round(); }
+  [[nodiscard]] Instant silence_deadline() const;
+  [[nodiscard]] ClientError failure_of(std::uint64_t request) const;
+  void on_response(const Response& response);
+  void give_up(std::span<const std::uint64_t> requests);
+
+  const ClientOptions& options_;
+  Link link_;
+  std::deque<Timeout> timeouts_;  ///< In order of time.
+  std::deque<AsyncClient::Completion> completions_;
+  /// Failovers caused by silence since the last response. Each extends the next wait, so that a slow query can finish.
+  int silent_failovers_ = 0;
+};
+
+}  // namespace lockstep::client

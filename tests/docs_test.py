@@ -13,7 +13,8 @@ ALERTS = ROOT / "docs/guides/alerts.yml"
 
 
 def files(*patterns):
-    return sorted(path for folder in FOLDERS for pattern in patterns for path in (ROOT / folder).rglob(pattern))
+    return sorted(path for folder in FOLDERS for pattern in patterns for path in (ROOT / folder).rglob(pattern)
+                  if "node_modules" not in path.parts)
 
 
 def read(path):

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# usage: fresh.sh SUITE MIRROR COMMAND... < SOURCES.tar
-# Implements ./dev fresh. Must run as root.
+# usage: fresh.sh SUITE MIRROR NPM_REGISTRY COMMAND... < SOURCES.tar
+# Implements ./dev fresh. Must run as root. An empty NPM_REGISTRY selects npm's default.
 set -euo pipefail
-suite=$1 mirror=$2
+suite=$1 mirror=$2 registry=$3
 
 # The script runs itself again in new mount and PID namespaces. All mounts and processes end with those namespaces,
 # so the chroot is a plain directory by the time it is deleted.
@@ -14,7 +14,7 @@ if [[ -z ${LOCKSTEP_CHROOT:-} ]]; then
   unshare --mount --pid --kill-child --mount-proc "$0" "$@"
   exit
 fi
-shift 2
+shift 3
 trap 'exit 130' INT TERM
 
 # The parent directory has mode 0700, which keeps other users away from the passwordless sudo inside.
@@ -35,6 +35,11 @@ mount --rbind /dev "$root/dev"
 chroot "$root" useradd --create-home user
 echo 'user ALL=(ALL) NOPASSWD: ALL' >"$root/etc/sudoers.d/user"
 as_user() { chroot --userspec=user:user "$root" env -i HOME=/home/user USER=user PATH=/usr/bin:/bin "$@"; }
+[[ -z $registry ]] || echo "registry=$registry" >>"$root/home/user/.npmrc"
+if [[ -f /etc/ssl/certs/ca-certificates.crt ]]; then
+  cp /etc/ssl/certs/ca-certificates.crt "$root/etc/host-authorities.crt"
+  echo cafile=/etc/host-authorities.crt >>"$root/home/user/.npmrc"
+fi
 as_user mkdir /home/user/lockstep
 as_user tar -x -C /home/user/lockstep
 as_user env -C /home/user/lockstep "$@" </dev/null

@@ -1,0 +1,145 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Sends requests and queries, and decides when a retry is safe."""
+
+import base64
+import json
+import re
+import ssl
+import time
+import uuid
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+from ._errors import TRANSPORT_ERRORS, OutcomeUnknown, RequestFailed, Unavailable, is_final
+from ._members import Members, retry_pause
+from ._subscription import Subscription
+
+
+class Reply(NamedTuple):
+    """Both fields are None if the actor sent no reply. In `body`, 64-bit integers are decimal strings."""
+
+    type: str | None
+    body: Any
+
+
+class Client:
+    """A client of one node or cluster. Thread-safe. It connects on first use. Times are in seconds.
+
+    urls             The URL of one or more members, as a list or separated by commas.
+    token            A bearer token, or a function that returns the current token. Beyond loopback, it requires https://
+                     or allow_plaintext_token.
+    tls              Supplies a private authority or a client certificate for https:// URLs.
+    timeout          The time limit of a call, including retries.
+    silence_timeout  The client tries another member after this long without data. Must exceed the 2 s between the
+                     heartbeats of a subscription.
+    discover         Also use the URLs that the members report. Turn this off behind a proxy."""
+
+    def __init__(self, urls: str | Iterable[str], *, token: str | Callable[[], str] | None = None,
+                 tls: ssl.SSLContext | None = None, timeout: float = 30, silence_timeout: float = 5,
+                 discover: bool = True, allow_plaintext_token: bool = False):
+        self._members = Members(urls, token, tls, discover, allow_plaintext_token)
+        self._timeout, self._silence_timeout = timeout, silence_timeout
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.close()
+
+    def close(self) -> None:
+        """Closes the idle connections. Subscriptions stay open."""
+        self._members.close()
+
+    def request(self, actor: str, key: int, message: str, fields: dict[str, Any] | None = None, *,
+                idempotency_key: str | None = None) -> Reply:
+        """Executes a request at most once, across retries and failovers. The default idempotency key is random.
+
+        Raises RequestFailed, Unavailable or OutcomeUnknown."""
+        call = _Call(self._members, _path(actor, key, message), fields, idempotency_key)
+        return call.run(self._timeout, self._silence_timeout)
+
+    def query(self, actor: str, key: int, message: str, fields: dict[str, Any] | None = None, *,
+              stale: bool = False) -> Reply:
+        """Reads linearizably, or from any member's state if `stale` is set. Raises RequestFailed or Unavailable."""
+        call = _Call(self._members, _path(actor, key, message), fields, is_query=True, stale=stale)
+        return call.run(self._timeout, self._silence_timeout)
+
+    def subscribe(self, actor: str, key: int, stream: str, *, start: str = "end") -> Subscription:
+        """Follows a stream from "end", from "oldest" or from a position. Returns once a member has confirmed the start.
+
+        Raises RequestFailed or Unavailable."""
+        path = _path(actor, key, "streams", stream)
+        return Subscription(self._members, path, start, self._timeout, self._silence_timeout)
+
+
+def _path(*parts):
+    return "/v1/" + "/".join(quote(str(part), safe="") for part in parts)
+
+
+def _encode_bytes(value):
+    if not isinstance(value, (bytes, bytearray, memoryview)):
+        raise TypeError(f"a message field cannot have the type {type(value).__name__}")
+    return base64.b64encode(value).decode()
+
+
+class _Stopwatch:
+    """Uses two clocks, because the monotonic clock stops during a suspend and the wall clock can be set back."""
+
+    def __init__(self):
+        self._monotonic, self._wall = time.monotonic(), time.time()
+
+    def elapsed(self):
+        return max(time.monotonic() - self._monotonic, time.time() - self._wall)
+
+
+class _Call:
+    """The attempts of one request or query."""
+
+    def __init__(self, members, path, fields, key=None, *, is_query=False, stale=False):
+        self._members, self._path, self._is_query = members, path, is_query
+        self._body = json.dumps(fields or {}, default=_encode_bytes).encode()
+        # A query also has a key, in case the caller has named a message that changes state.
+        self._key = str(uuid.uuid4()) if key is None else key
+        if not re.fullmatch("[!-~]{1,255}", self._key):
+            raise ValueError("an idempotency key must have 1 to 255 printable ASCII characters, without spaces")
+        self._headers = {"Content-Type": "application/json", "Idempotency-Key": self._key}
+        if stale:
+            self._headers["Lockstep-Read"] = "stale"
+        self._in_doubt = None  # Measures the time since the first attempt that may have executed.
+
+    def run(self, timeout, silence_timeout):
+        started, reason = time.monotonic(), "the timeout is not positive"
+        while (left := started + timeout - time.monotonic()) > 0:
+            url = self._members.current
+            try:
+                return self._attempt(url, min(left, silence_timeout))
+            except (RequestFailed, *TRANSPORT_ERRORS) as error:
+                reason = f"{url}{self._path}: {error}"
+                if is_final(error):
+                    # Only an error from execution also describes the earlier attempts.
+                    if self._in_doubt and error.executed != "yes" and not error.trap:
+                        raise OutcomeUnknown(reason, self._key) from error
+                    raise
+                if isinstance(error, TimeoutError):
+                    silence_timeout *= 1.5  # A slow handler must eventually get enough time.
+                self._members.fail_over(url, error)
+            time.sleep(retry_pause(time.monotonic() - started))
+        reason = f"no reply within {timeout:g} s; last error: {reason}"
+        raise OutcomeUnknown(reason, self._key) if self._in_doubt else Unavailable(reason)
+
+    def _attempt(self, url, timeout):
+        connection = self._members.connect(url, timeout)
+        sent = _Stopwatch()
+        try:
+            # The other half of the window allows for network delay and for clock differences between leaders.
+            if self._in_doubt and self._in_doubt.elapsed() >= self._members.idempotency_window / 2:
+                raise OutcomeUnknown(f"a retry of {self._path} could arrive after the idempotency window", self._key)
+            reply = json.load(self._members.send(connection, "POST", url + self._path, self._headers, self._body))
+        except BaseException as error:
+            connection.close()
+            if not self._is_query and getattr(error, "executed", "unknown") != "no":
+                self._in_doubt = self._in_doubt or sent
+            raise
+        self._members.release(url, connection)
+        return Reply(reply["type"], reply["body"])

@@ -1,0 +1,61 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The exceptions of this package."""
+
+import http.client
+import json
+
+# A ValueError means that a response is not valid JSON.
+TRANSPORT_ERRORS = (OSError, http.client.HTTPException, ValueError)
+
+
+class Error(Exception):
+    """The base class. `executed` tells whether the request took effect: "no", "yes" or "unknown"."""
+
+    executed = "no"
+
+
+class Unavailable(Error):
+    """No member served the call in time. The call changed nothing."""
+
+
+class OutcomeUnknown(Error):
+    """The request may or may not have executed.
+
+    Repeating it with `idempotency_key` is safe within the cluster's idempotency window, counted from the first call."""
+
+    executed = "unknown"
+
+    def __init__(self, reason: str, idempotency_key: str):
+        super().__init__(reason, idempotency_key)
+        self.idempotency_key = idempotency_key
+
+    def __str__(self):
+        return f"outcome unknown: the request may or may not have executed: {self.args[0]}"
+
+
+class RequestFailed(Error):
+    """The server answered with an error.
+
+    `code` is a stable name, such as "invalid_field". `field` is the path of an invalid field, and `trap` tells how a
+    handler failed. `status` is the HTTP status, or 200 if the error ended a running subscription."""
+
+    def __init__(self, status: int, body: bytes | str):
+        super().__init__(status, body)
+        try:
+            error = json.loads(body)["error"]
+            self.code, self.message, self.executed = error["code"], error["message"], error["executed"]
+        except (ValueError, KeyError, TypeError):  # The response is from a proxy.
+            error = {}
+            self.code, self.message = "unexpected_response", f"HTTP status {status} without a lockstep error"
+            self.executed = "no" if 400 <= status < 500 else "unknown"
+        self.status = status
+        self.field, self.trap, self.leader = error.get("field"), error.get("trap"), error.get("leader")
+
+    def __str__(self):
+        return f"{self.code}: {self.message}"
+
+
+def is_final(error: Exception) -> bool:
+    """Returns true if neither waiting nor trying another member can help."""
+    return (isinstance(error, RequestFailed) and error.status not in (429, 502, 503, 504)
+            and error.code not in ("not_leader", "unavailable", "interrupted"))

@@ -1,0 +1,131 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tracks the members of a cluster and keeps connections to them."""
+
+import http.client
+import json
+import math
+import random
+import re
+import selectors
+import ssl
+import threading
+import time
+from urllib.parse import urlsplit
+
+from ._errors import RequestFailed
+
+_REFRESH_INTERVAL_S = 10
+
+
+def retry_pause(outage: float) -> float:
+    """Returns the seconds to wait before the next attempt. The pause grows with the seconds of `outage`."""
+    return min(max(outage / 8, 0.005), 0.25) * random.uniform(0.5, 1)
+
+
+def _is_closed(connection):
+    """Returns true if the server has closed an idle connection."""
+    with selectors.DefaultSelector() as selector:
+        selector.register(connection.sock, selectors.EVENT_READ)
+        return bool(selector.select(0))
+
+
+class Members:
+    """Thread-safe. `current` is the URL of the member to try next."""
+
+    def __init__(self, urls, token, tls, discover, allow_plaintext_token):
+        self._seeds = [url.strip().rstrip("/") for url in (urls.split(",") if isinstance(urls, str) else urls)]
+        schemes = {url.partition("://")[0] for url in self._seeds}
+        if schemes not in ({"http"}, {"https"}):
+            raise ValueError(f"invalid URLs {urls!r}; all must start with http://, or all with https://")
+        if tls and schemes == {"http"}:
+            raise ValueError("the tls argument requires URLs that start with https://")
+        self._tls = (tls or ssl.create_default_context()) if schemes == {"https"} else None
+        self._requires_loopback = token and not self._tls and not allow_plaintext_token
+        if not all(map(self._is_safe, self._seeds)):
+            raise ValueError("the token would cross the network in plaintext; use https:// or allow_plaintext_token")
+        self._token, self._discover = token, discover
+        self._lock = threading.Lock()
+        self._urls = self._seeds
+        self._idle = []  # Connections to `current`.
+        self._refresh_at = -math.inf
+        self.current = self._seeds[0]
+        self.idempotency_window = 0.0  # In seconds. Set by connect().
+
+    def close(self):
+        with self._lock:
+            self._close_idle()
+
+    def connect(self, url, timeout):
+        """Returns an open connection. The caller must release or close it."""
+        connection = self._take_idle(url) or self._new_connection(url)
+        try:
+            connection.timeout = timeout
+            if connection.sock:
+                connection.sock.settimeout(timeout)
+            if time.monotonic() >= self._refresh_at:
+                self._refresh(json.load(self.send(connection, "GET", f"{url}/v1", {})))
+            if not connection.sock:
+                connection.connect()
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    def release(self, url, connection):
+        with self._lock:
+            if url == self.current and connection.sock:
+                self._idle.append(connection)
+            else:
+                connection.close()
+
+    def send(self, connection, method, url, headers, body=None):
+        """Returns the response, or raises RequestFailed unless its status is 200."""
+        headers = headers | {"Lockstep-Redirect": "no"}
+        if token := self._token() if callable(self._token) else self._token:
+            headers["Authorization"] = f"Bearer {token.strip()}"
+        connection.request(method, urlsplit(url)._replace(scheme="", netloc="").geturl(), body, headers)
+        response = connection.getresponse()
+        if response.status != 200:
+            raise RequestFailed(response.status, response.read())
+        return response
+
+    def fail_over(self, url, error):
+        """Leaves the member at `url` for the leader that `error` names, or else for the least recently tried member."""
+        with self._lock:
+            if url != self.current:  # Another thread has already left that member.
+                return
+            self._urls = sorted(self._urls, key=lambda each: each == url)
+            leader = getattr(error, "leader", None)
+            self.current = leader if leader and leader != url and self._may_use(leader) else self._urls[0]
+            self._refresh_at = -math.inf
+            self._close_idle()
+
+    def _may_use(self, url):
+        return url in self._seeds or (self._discover and self._is_safe(url))
+
+    def _is_safe(self, url):
+        """Returns false if using `url` would change the scheme or expose the token."""
+        is_loopback = re.fullmatch(r"127(\.\d+){3}|::1|localhost", urlsplit(url).hostname or "")
+        return url.startswith("https://" if self._tls else "http://") and (is_loopback or not self._requires_loopback)
+
+    def _refresh(self, description):
+        with self._lock:
+            self.idempotency_window = description["idempotency_window_ms"] / 1000
+            new = [url for url in description["members"] if url not in self._urls and self._may_use(url)]
+            self._urls = self._urls + new
+            self._refresh_at = time.monotonic() + _REFRESH_INTERVAL_S
+
+    def _take_idle(self, url):
+        with self._lock:
+            connection = self._idle.pop() if url == self.current and self._idle else None
+        if connection and _is_closed(connection):
+            connection.close()
+        return connection
+
+    def _new_connection(self, url):
+        host = urlsplit(url).netloc
+        return http.client.HTTPSConnection(host, context=self._tls) if self._tls else http.client.HTTPConnection(host)
+
+    def _close_idle(self):
+        while self._idle:
+            self._idle.pop().close()

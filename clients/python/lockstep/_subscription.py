@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Follows a stream as server-sent events: https://html.spec.whatwg.org/multipage/server-sent-events.html"""
+
+import contextlib
+import json
+import socket
+import threading
+import time
+from typing import Any, Literal, NamedTuple
+from urllib.parse import quote
+
+from ._errors import TRANSPORT_ERRORS, RequestFailed, Unavailable, is_final
+from ._members import retry_pause
+
+
+class StreamItem(NamedTuple):
+    """An event, or a notice that events are missing. A subscription from `position` continues after this item.
+
+    A "gap" means that the stream dropped unread events. A "reset" means that the actor stopped, or that the position is
+    from another history. Only an event has a type and a body."""
+
+    kind: Literal["event", "gap", "reset"]
+    position: str
+    type: str | None = None
+    body: Any = None
+
+
+def _blocks(response):
+    """Yields the fields of each complete server-sent event. lockstep sends each field on one line."""
+    fields = {}
+    for line in response:
+        if line in (b"\n", b"\r\n"):
+            yield fields
+            fields = {}
+        else:
+            name, _, value = line.decode().partition(":")
+            fields[name] = value.strip()
+    raise ConnectionError("the member closed the connection")
+
+
+class Subscription:
+    """An iterator of StreamItem that reconnects without a time limit, and resumes where it stopped.
+
+    Iteration raises RequestFailed if access is denied. Only close() may be called from another thread."""
+
+    def __init__(self, members, path, start, timeout, silence_timeout):
+        self._members, self._path, self._start, self._silence_timeout = members, path, start, silence_timeout
+        self._closed = threading.Event()
+        self._socket = None
+        self._items = self._follow(timeout)
+        self._first = next(self._items)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.close()
+
+    def __iter__(self):
+        return self
+
+    def __next__(self) -> StreamItem:
+        item, self._first = self._first, None
+        while item is None:
+            item = next(self._items)
+        return item
+
+    def close(self) -> None:
+        """Ends the iteration, even if another thread is waiting for an item."""
+        self._closed.set()
+        with contextlib.suppress(OSError):
+            # SSLSocket.shutdown() would discard the TLS state that the other thread is using.
+            socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+        with contextlib.suppress(ValueError):  # Another thread is running the generator, which then ends by itself.
+            self._items.close()
+
+    def _follow(self, timeout):
+        """Yields the items of successive connections. `timeout` applies until the start is confirmed."""
+        heard_at = time.monotonic()
+        while not self._closed.is_set():
+            url = self._members.current
+            try:
+                for item in self._read(url):
+                    yield item
+                    heard_at, timeout = time.monotonic(), None
+            except (RequestFailed, *TRANSPORT_ERRORS) as error:
+                if self._closed.is_set():
+                    return
+                if is_final(error):
+                    raise
+                self._members.fail_over(url, error)
+                if timeout is not None and time.monotonic() - heard_at >= timeout:
+                    raise Unavailable(f"cannot subscribe within {timeout:g} s: {url}{self._path}: {error}") from error
+            self._closed.wait(retry_pause(time.monotonic() - heard_at))
+
+    def _read(self, url):
+        """Yields the items of one connection, and None for a position that comes without an item."""
+        target = url + self._path + ("" if self._start == "end" else f"?from={quote(self._start)}")
+        with contextlib.closing(self._members.connect(url, self._silence_timeout)) as connection:
+            self._socket = connection.sock
+            with self._members.send(connection, "GET", target, {"Accept": "text/event-stream"}) as response:
+                for block in _blocks(response):
+                    if self._closed.is_set():
+                        return
+                    if block.get("event") == "error":
+                        raise RequestFailed(response.status, block["data"])
+                    if "id" in block:
+                        yield _item(block)
+                        self._start = block["id"]
+
+
+def _item(block):
+    if block.get("event") in ("gap", "reset"):
+        return StreamItem(block["event"], block["id"])
+    if "event" in block or "data" not in block:
+        return None
+    message = json.loads(block["data"])
+    return StreamItem("event", block["id"], message["type"], message["body"])

@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: Apache-2.0
+import { OutcomeUnknown, RequestFailed, Unavailable, causeOf, isFinal } from "./errors.js";
+import type { Members } from "./members.js";
+import { retryPause, stopwatch, within } from "./time.js";
+
+export interface CallOptions {
+  /** A query also has a key, in case the caller has named a message that changes state. */
+  key: string;
+  isQuery?: boolean;
+  stale?: boolean;
+}
+
+/** Makes the attempts of one request or query, and decides when a retry is safe. */
+export class Call {
+  /** Returns the time since the first attempt that may have executed. */
+  private inDoubtMs?: () => number;
+
+  constructor(private members: Members, private path: string, private body: string, private options: CallOptions) {
+    if (!/^[!-~]{1,255}$/.test(options.key))
+      throw new TypeError("an idempotency key must have 1 to 255 printable ASCII characters, without spaces");
+  }
+
+  async run(): Promise<any> {
+    const elapsedMs = stopwatch();
+    let { timeoutMs, silenceTimeoutMs } = this.members;
+    let reason: string;
+    do {
+      const url = this.members.current;
+      const controller = new AbortController();
+      try {
+        const limitMs = Math.min(timeoutMs - elapsedMs(), silenceTimeoutMs);
+        return await within(limitMs, controller, this.attempt(url, controller));
+      } catch (error) {
+        reason = `${url}${this.path}: ${causeOf(error).message}`;
+        if (error instanceof OutcomeUnknown) throw error;
+        if (error instanceof RequestFailed && isFinal(error)) {
+          // Only an error from execution also describes the earlier attempts.
+          const isCertain = !this.inDoubtMs || error.executed === "yes" || error.trap;
+          throw isCertain ? error : new OutcomeUnknown(reason, this.options.key);
+        }
+        if (controller.signal.aborted) silenceTimeoutMs *= 1.5; // A slow handler must eventually get enough time.
+        this.members.failOver(url, error);
+      }
+      await retryPause(elapsedMs());
+    } while (elapsedMs() < timeoutMs);
+    reason = `no reply within ${timeoutMs} ms; last error: ${reason}`;
+    throw this.inDoubtMs ? new OutcomeUnknown(reason, this.options.key) : new Unavailable(reason);
+  }
+
+  private async attempt(url: string, { signal }: AbortController): Promise<unknown> {
+    const { key, isQuery, stale } = this.options;
+    await this.members.refresh(url, signal);
+    // The other half of the window allows for network delay and for clock differences between leaders.
+    const earlier = this.inDoubtMs;
+    if (earlier && earlier() >= this.members.idempotencyWindowMs / 2)
+      throw new OutcomeUnknown(`a retry of ${this.path} could arrive after the idempotency window`, key);
+    const headers: Record<string, string> = { "Content-Type": "application/json", "Idempotency-Key": key };
+    if (stale) headers["Lockstep-Read"] = "stale";
+    if (!isQuery) this.inDoubtMs ??= stopwatch();
+    try {
+      return await (await this.members.send(url + this.path, headers, signal, this.body)).json();
+    } catch (error) {
+      const isRefused =
+        error instanceof RequestFailed ? error.executed === "no" : causeOf(error).code === "ECONNREFUSED";
+      if (isRefused && !signal.aborted) this.inDoubtMs = earlier;
+      throw error;
+    }
+  }
+}

@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+import { Call } from "./call.js";
+import { type ClientOptions, Members } from "./members.js";
+import type { ActorName, Fields, QueryName, Reply, RequestName, StreamEvent, StreamName } from "./schema.js";
+import { Subscription } from "./subscription.js";
+
+/** An actor's key. Use a bigint or a decimal string for a key of 2^53 or more. */
+type Key = number | bigint | string;
+
+/**
+ * A client of one node or cluster. It connects on first use, and calls may overlap.
+ * `Paths` is the `paths` type that openapi-typescript generates from the application's OpenAPI document.
+ */
+export class Client<Paths = any> {
+  private readonly members: Members;
+
+  /** Takes the URL of one or more members, as an array or separated by commas. */
+  constructor(urls: string | readonly string[], options: ClientOptions = {}) {
+    this.members = new Members(urls, options);
+  }
+
+  /**
+   * Executes a request at most once, across retries and failovers. The default idempotency key is random.
+   * Throws RequestFailed, Unavailable or OutcomeUnknown.
+   */
+  async request<Actor extends ActorName<Paths>, Name extends RequestName<Paths, Actor>>(
+    actor: Actor,
+    key: Key,
+    message: Name,
+    fields: Fields<Paths, Actor, Name>,
+    { idempotencyKey }: { idempotencyKey?: string } = {},
+  ): Promise<Reply<Paths, Actor, Name>> {
+    const [path, body] = [pathOf(actor, key, message), encode(fields)];
+    return new Call(this.members, path, body, { key: idempotencyKey ?? (await randomKey()) }).run();
+  }
+
+  /** Reads linearizably, or from any member's state if `stale` is set. Throws RequestFailed or Unavailable. */
+  async query<Actor extends ActorName<Paths>, Name extends QueryName<Paths, Actor>>(
+    actor: Actor,
+    key: Key,
+    message: Name,
+    fields: Fields<Paths, Actor, Name>,
+    { stale }: { stale?: boolean } = {},
+  ): Promise<Reply<Paths, Actor, Name>> {
+    const [path, body] = [pathOf(actor, key, message), encode(fields)];
+    return new Call(this.members, path, body, { key: await randomKey(), isQuery: true, stale }).run();
+  }
+
+  /**
+   * Follows a stream from "end", from "oldest" or from a position. Resolves once a member has confirmed the start.
+   * Throws RequestFailed or Unavailable.
+   */
+  async subscribe<Actor extends ActorName<Paths>, Name extends StreamName<Paths, Actor>>(
+    actor: Actor,
+    key: Key,
+    stream: Name,
+    { start = "end" }: { start?: string } = {},
+  ): Promise<Subscription<StreamEvent<Paths, Actor, Name>>> {
+    return Subscription.open(this.members, pathOf(actor, key, "streams", stream), start);
+  }
+}
+
+function pathOf(actor: string, key: Key, ...names: string[]): string {
+  if (typeof key === "number" && !Number.isSafeInteger(key))
+    throw new RangeError(`the actor key ${key} is not an exact integer; use a bigint or a string`);
+  return "/v1/" + [actor, String(key), ...names].map(encodeURIComponent).join("/");
+}
+
+function encode(fields: unknown): string {
+  return JSON.stringify(fields ?? {}, (name, value) => {
+    // JSON.stringify() would write null, which means that the field is absent.
+    if (typeof value === "number" && !Number.isFinite(value)) throw new RangeError(`the field '${name}' is ${value}`);
+    return typeof value === "bigint" ? String(value) : value;
+  });
+}
+
+async function randomKey(): Promise<string> {
+  // Node.js 18 has no global `crypto`. The variable keeps bundlers from resolving the module for a browser.
+  const module = "node:crypto";
+  const crypto: Crypto = globalThis.crypto ?? (await import(module)).webcrypto;
+  return crypto.getRandomValues(new Uint32Array(4)).join("-");
+}

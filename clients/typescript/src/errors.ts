@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+
+/** The base class of the errors of this package. */
+export class LockstepError extends Error {
+  /** Tells whether the request took effect. */
+  executed: "no" | "yes" | "unknown" = "no";
+}
+
+/** No member served the call in time. The call changed nothing. */
+export class Unavailable extends LockstepError {
+  name = "Unavailable";
+}
+
+/**
+ * The request may or may not have executed. Repeating it with `idempotencyKey` is safe within the cluster's idempotency
+ * window, counted from the first call.
+ */
+export class OutcomeUnknown extends LockstepError {
+  name = "OutcomeUnknown";
+
+  constructor(reason: string, readonly idempotencyKey: string) {
+    super(`outcome unknown: the request may or may not have executed: ${reason}`);
+    this.executed = "unknown";
+  }
+}
+
+/** The server answered with an error. `status` is the HTTP status, or 200 if the error ended a running subscription. */
+export class RequestFailed extends LockstepError {
+  name = "RequestFailed";
+  /** A stable name, such as "invalid_field". */
+  readonly code: string;
+  /** The path of an invalid field. */
+  readonly field?: string;
+  /** Tells how a handler failed. */
+  readonly trap?: string;
+  /** The leader's URL, if the code is "not_leader". */
+  readonly leader?: string;
+
+  constructor(readonly status: number, body: string) {
+    const error = parseError(status, body);
+    super(`${error.code}: ${error.message}`);
+    this.code = error.code;
+    this.executed = error.executed;
+    this.field = error.field;
+    this.trap = error.trap;
+    this.leader = error.leader;
+  }
+}
+
+function parseError(status: number, body: string) {
+  try {
+    const { error } = JSON.parse(body);
+    if (error.code && error.executed) return error;
+  } catch {
+    // The response is from a proxy.
+  }
+  const executed = status >= 400 && status < 500 ? "no" : "unknown";
+  return { code: "unexpected_response", message: `HTTP status ${status} without a lockstep error`, executed };
+}
+
+/** Returns true if neither waiting nor trying another member can help. */
+export function isFinal(error: RequestFailed): boolean {
+  const retryableCodes = ["not_leader", "unavailable", "interrupted"];
+  return ![429, 502, 503, 504].includes(error.status) && !retryableCodes.includes(error.code);
+}
+
+/** Returns the underlying error. The fetch() of Node.js wraps every network error in "fetch failed". */
+export function causeOf(error: unknown): Error & { code?: string } {
+  if (!(error instanceof Error)) return new Error(String(error));
+  return error.cause ? causeOf(error.cause) : error;
+}

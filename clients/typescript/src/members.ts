@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: Apache-2.0
+import { RequestFailed } from "./errors.js";
+
+type Headers = Record<string, string>;
+
+/** The part of fetch() that the client uses. */
+export type Fetch = (
+  url: string,
+  init: { method: string; headers: Headers; body?: string; signal: AbortSignal },
+) => Promise<Response>;
+
+export interface ClientOptions {
+  /** A bearer token, or a function that returns the current token. */
+  token?: string | (() => string | Promise<string>);
+  /** Allows sending the token beyond loopback without TLS. */
+  allowPlaintextToken?: boolean;
+  /** The time limit of a call, including retries. Default: 30,000. */
+  timeoutMs?: number;
+  /**
+   * The client tries another member after this long without data. Must exceed the 2 s between the heartbeats of a
+   * subscription. Default: 5,000.
+   */
+  silenceTimeoutMs?: number;
+  /** Also use the URLs that the members report. Turn this off behind a proxy. Default: true. */
+  discover?: boolean;
+  /** Replaces the global fetch(). See tlsFetch() in "lockstep-client/node". */
+  fetch?: Fetch;
+}
+
+const refreshIntervalMs = 10_000;
+
+/** Tracks the members of a cluster and sends HTTP requests to them. */
+export class Members {
+  /** The URL of the member to try next. */
+  current: string;
+  /** Set by refresh(). */
+  idempotencyWindowMs = 0;
+  readonly timeoutMs: number;
+  readonly silenceTimeoutMs: number;
+  readonly #options: ClientOptions;
+  readonly #scheme: string;
+  readonly #urls: Set<string>; // The least recently tried member comes first.
+  #refreshAt = -Infinity;
+
+  constructor(urls: string | readonly string[], options: ClientOptions) {
+    const seeds = (typeof urls === "string" ? urls.split(",") : urls).map((url) => url.trim().replace(/\/$/, ""));
+    const scheme = ["http://", "https://"].find((each) => seeds.every((url) => url.startsWith(each)));
+    if (!scheme || seeds.length === 0)
+      throw new TypeError(`invalid URLs '${urls}'; all must start with http://, or all with https://`);
+    this.current = seeds[0];
+    this.timeoutMs = options.timeoutMs ?? 30_000;
+    this.silenceTimeoutMs = options.silenceTimeoutMs ?? 5_000;
+    this.#options = options;
+    this.#scheme = scheme;
+    this.#urls = new Set(seeds);
+    if (!seeds.every((url) => this.#isSafe(url)))
+      throw new TypeError("the token would cross the network in plaintext; use https:// or allowPlaintextToken");
+  }
+
+  /** Asks the member at `url` for the other members and the idempotency window, unless the last answer is recent. */
+  async refresh(url: string, signal: AbortSignal): Promise<void> {
+    if (performance.now() < this.#refreshAt) return;
+    const description = await (await this.send(`${url}/v1`, {}, signal)).json();
+    for (const member of description.members) if (this.#mayUse(member)) this.#urls.add(member);
+    this.idempotencyWindowMs = description.idempotency_window_ms;
+    this.#refreshAt = performance.now() + refreshIntervalMs;
+  }
+
+  /** Sends a POST if there is a body, or else a GET. Throws RequestFailed unless the status is 200. */
+  async send(url: string, headers: Headers, signal: AbortSignal, body?: string): Promise<Response> {
+    const { token, fetch = globalThis.fetch } = this.#options;
+    const bearer = typeof token === "function" ? await token() : token;
+    // fetch() would drop the Authorization header when it follows a redirect to another member.
+    headers = { ...headers, "Lockstep-Redirect": "no" };
+    if (bearer) headers.Authorization = `Bearer ${bearer.trim()}`;
+    const response = await fetch(url, { method: body ? "POST" : "GET", headers, body, signal });
+    if (response.status !== 200) throw new RequestFailed(response.status, await response.text());
+    return response;
+  }
+
+  /** Leaves the member at `url` for the leader that `error` names, or else for the least recently tried member. */
+  failOver(url: string, error: unknown): void {
+    if (url !== this.current) return; // Another call has already left that member.
+    this.#urls.delete(url);
+    const [next] = this.#urls.add(url);
+    const leader = error instanceof RequestFailed && error.leader;
+    this.current = leader && leader !== url && this.#mayUse(leader) ? leader : next;
+    this.#refreshAt = -Infinity;
+  }
+
+  #mayUse(url: string): boolean {
+    return this.#urls.has(url) || (this.#options.discover !== false && this.#isSafe(url));
+  }
+
+  /** Returns false if using `url` would change the scheme or expose the token. */
+  #isSafe(url: string): boolean {
+    if (!url.startsWith(this.#scheme)) return false;
+    const isLoopback = /^(127(\.\d+){3}|\[::1\]|localhost)$/.test(new URL(url).hostname);
+    return this.#scheme === "https://" || isLoopback || !this.#options.token || !!this.#options.allowPlaintextToken;
+  }
+}

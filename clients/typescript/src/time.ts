@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+
+/**
+ * Returns a function that returns the elapsed milliseconds. It uses two clocks, because the monotonic clock stops
+ * during a suspend and the wall clock can be set back.
+ */
+export function stopwatch(): () => number {
+  const [monotonic, wall] = [performance.now(), Date.now()];
+  return () => Math.max(performance.now() - monotonic, Date.now() - wall);
+}
+
+/** Waits before the next attempt. The pause grows with the length of the outage. */
+export function retryPause(outageMs: number): Promise<void> {
+  const longestMs = Math.min(Math.max(outageMs / 8, 5), 250);
+  return new Promise((resolve) => setTimeout(resolve, (longestMs * (1 + Math.random())) / 2));
+}
+
+/** Waits for `work`, and aborts `controller` if that takes longer than `timeoutMs`. */
+export async function within<T>(timeoutMs: number, controller: AbortController, work: Promise<T>): Promise<T> {
+  let timer: ReturnType<typeof setTimeout> | undefined;
+  const timeout = new Promise<never>((_, reject) => {
+    timer = setTimeout(() => {
+      reject(new Error("timed out"));
+      controller.abort();
+    }, timeoutMs);
+  });
+  return Promise.race([work, timeout]).finally(() => clearTimeout(timer));
+}

@@ -1,0 +1,38 @@
+// SPDX-License-Identifier: Apache-2.0
+// This file is only compiled. The compiler fails if a line that expects an error is valid.
+import { Client } from "lockstep-client";
+import type { paths } from "./bank.js";
+
+const client = new Client<paths>("http://127.0.0.1:8080");
+const reply = await client.request("bank.Branch", 3, "bank.Deposit", { account: "3", amount: "50" });
+if (reply.type === "bank.Balance") reply.body.amount satisfies string;
+await client.query("bank.Branch", 3n, "bank.GetTotal", {});
+
+// @ts-expect-error: unknown field
+await client.request("bank.Branch", 3, "bank.Deposit", { account: "3", amount: "50", memo: "" });
+// @ts-expect-error: missing field
+await client.request("bank.Branch", 3, "bank.Deposit", { account: "3" });
+// @ts-expect-error: the fields of another message
+await client.request("bank.Branch", 3, "bank.Transfer", { account: "3", amount: "50" });
+// @ts-expect-error: a number cannot hold 64 bits
+await client.request("bank.Branch", 3, "bank.Deposit", { account: "3", amount: 50 });
+// @ts-expect-error: unknown actor
+await client.query("bank.Vault", 3, "bank.GetTotal", {});
+// @ts-expect-error: clients may not send this message
+await client.request("bank.Branch", 3, "bank.Accrue", { rate_ppm: 1 });
+// @ts-expect-error: not a query
+await client.query("bank.Branch", 3, "bank.Deposit", { account: "3", amount: "50" });
+// @ts-expect-error: the type of the reply is not checked
+reply.body?.amount;
+// @ts-expect-error: unknown enumerator
+if (reply.type === "bank.Rejected") reply.body.reason === "Closed";
+// @ts-expect-error: unknown stream
+await client.subscribe("bank.Branch", 3, "news");
+
+for await (const item of await client.subscribe("bank.Branch", 3, "postings")) {
+  // @ts-expect-error: the item may be a gap
+  item.body;
+  if (item.kind === "event") item.body.balance satisfies string;
+  // @ts-expect-error: unknown field
+  if (item.kind === "event") item.body.memo;
+}

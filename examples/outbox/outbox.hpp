@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Outbox example (docs/guides/outbox.md). A handler cannot call another service, because every member and every replay
+/// would repeat the call. The handler publishes the call to a held stream instead, and worker.py makes it.
+
+#include <lockstep/actor.hpp>
+
+#include <cstdint>
+#include <string_view>
+
+#include "outbox_bfbs_generated.h"
+#include "outbox_generated.h"
+
+namespace shop {
+
+/// The worker must be principal 1. On a node without credentials, all clients are anonymous.
+inline bool is_worker(lockstep::Principal client) {
+  return client == 1 || client == lockstep::anonymous;
+}
+
+struct Payments {
+  static constexpr auto name = "shop.Payments";
+  static constexpr std::uint64_t arena_bytes = 32U << 20U;
+  using Accepts = lockstep::Accepts<Pay, Settle, GetPayment>;
+  using PublicStreams = lockstep::PublicStreams<"charges">;
+  using Keys = lockstep::Keys<0, 0>;
+  using Schema = PayBinarySchema;
+
+  lockstep::Map<std::uint64_t, Status> orders;
+  lockstep::HeldStream<1U << 20U, Charge> charges;
+
+  /// Stores the order and its charge in one atomic step.
+  void on(const Pay& m, lockstep::Context& cx) {
+    if (m.amount() <= 0) return cx.reply<Rejected>(Reason::BadAmount);
+    if (status(m.order()) != Status::Unknown) return cx.reply<Rejected>(Reason::OrderExists);
+    if (!charges.has_room(sizeof(Charge))) return cx.reply<Rejected>(Reason::Busy);
+    orders[m.order()] = Status::Pending;
+    cx.publish<Charge>(charges, m.order(), m.amount());
+    cx.reply<Payment>(m.order(), Status::Pending);
+  }
+
+  /// Applies only the first result for an order, because a restarted worker may report the result again.
+  void on(const Settle& m, lockstep::Context& cx) {
+    if (!is_worker(cx.principal())) return cx.reply<Rejected>(Reason::NotWorker);
+    if (status(m.order()) == Status::Pending) orders[m.order()] = m.approved() ? Status::Paid : Status::Declined;
+    release_settled();
+    cx.reply<Payment>(m.order(), status(m.order()));
+  }
+
+  void on(const GetPayment& m, lockstep::Query& q) const { q.reply<Payment>(m.order(), status(m.order())); }
+
+  bool may_read(std::string_view, const lockstep::Query& q) const { return is_worker(q.principal()); }
+
+ private:
+  Status status(std::uint64_t order) const { return orders.get(order, Status::Unknown); }
+
+  /// Releases the charges before the oldest pending one. Results may arrive in any order.
+  void release_settled() {
+    while (!charges.empty()) {
+      const std::uint64_t first = charges.oldest().number + 1;
+      if (status(charges.get_if<Charge>(first)->order()) == Status::Pending) return;
+      charges.release(first);
+    }
+  }
+};
+
+}  // namespace shop

@@ -15,12 +15,14 @@ end_to_end = {
   'authentication': [bank, kv, get_option('cluster') ? 'cluster' : []],
   'changed_program': [poison, get_option('cluster') ? 'cluster' : []],
   'checked_replay': [poison],
+  'client_packages': [bank, kv, matching_engine, outbox, shelf, canvas],
   'command_line': [bank, kv, lockstep],
   'debugging_guide': [bank, corpus, corpus_second, inspected, lockstep, sample_journal, get_option('cluster') ? cards : []],
   'full_disk': [poison, kv, lockstep],
   'gdb': [poison, inspected],
   'host': [poison],
   'hostile_clients': [kv, get_option('cluster') ? 'cluster' : []],
+  'http_clients': [bank],
   'http_gateway': [bank, canvas, ledgers[0], ledgers[1], get_option('cluster') ? 'cluster' : []],
   'journal_tools': [bank, lockstep],
   'kv_commands': [kv],
@@ -28,6 +30,8 @@ end_to_end = {
   'limits': [echo, get_option('cluster') ? ['cluster'] : []],
   'lint': [inspected, bank, kv, matching_engine],
   'monitoring': [poison],
+  'native_protocol': [bank],
+  'outbox': [outbox],
   'output': [bank, kv, lockstep],
   'poison': [poison, lockstep],
   'matching_engine': [matching_engine, matching_sample],
@@ -45,6 +49,8 @@ if get_option('cluster')
     'addresses': [bank, lockstep],
     'bisect': [cards, bank],
     'certificates': [bank, lockstep, exactly_once_client],
+    'client_commands': [bank],
+    'client_scenario': [bank, scenario_client],
     'cluster': [bank, lockstep, exactly_once_client],
     'health': [poison, lockstep],
     'membership': [bank, lockstep, exactly_once_client],
@@ -61,8 +67,8 @@ if get_option('b_sanitize') == 'none'
   end_to_end += {'clock': [kv, lockstep, get_option('cluster') ? 'cluster' : []]}
 endif
 # Starting the longest tests first shortens a parallel run.
-long_tests = ['cluster', 'command_line', 'kv_commands', 'log_only_member', 'poison_cluster', 'procedures',
-  'quiet_executor']
+long_tests = ['client_scenario', 'cluster', 'command_line', 'kv_commands', 'log_only_member', 'poison_cluster',
+  'procedures', 'quiet_executor']
 foreach name, programs : end_to_end
   test(name, python, args: [files(name + '_test.py'), programs], suite: 'end_to_end', timeout: 300,
     priority: name in long_tests ? 10 : 0)

@@ -1,0 +1,153 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Runs the same cases with the Python and the TypeScript client, against scripted members and a real node.
+
+usage: http_clients_test.py BANK"""
+
+import json
+import sys
+import tempfile
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from client_packages import TypeScriptPackage, lockstep
+from node import free_ports, run
+from support import run_cases, serve
+
+bank = sys.argv[1]
+ok, disconnect, hang = 'HTTP/1.0 200 OK\r\n\r\n{"type": "T", "body": "done"}', "", "<hang>"
+stream = "HTTP/1.0 200 OK\r\n\r\n"
+
+
+def error(status, code, executed="no", **details):
+    body = json.dumps({"error": {"code": code, "message": "scripted", "executed": executed} | details})
+    return f"HTTP/1.0 {status} Error\r\n\r\n{body}" if status else f"event: error\ndata: {body}\n\n"
+
+
+def event(position):
+    return f'id: {position}\ndata: {{"type": "T", "body": "{position}"}}\n\n'
+
+
+def notice(kind, position):
+    return f'event: {kind}\nid: {position}\ndata: {{"position": "{position}"}}\n\n'
+
+
+class Member(ThreadingHTTPServer):
+    """Sends the scripted responses in order, and repeats the last. A response that ends with `hang` stays open."""
+
+    def __init__(self, *script, window_ms=300_000, members=()):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url, self.script, self.keys, self.starts = f"http://127.0.0.1:{self.server_port}", script, [], []
+        self.description = json.dumps({"idempotency_window_ms": window_ms, "members": members})
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def handle_error(self, *_):
+        """Ignores the connections that a client abandons."""
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        member = self.server
+        if self.path == "/v1":
+            return self.wfile.write((stream + member.description).encode())
+        self.rfile.read(int(self.headers["Content-Length"] or 0))
+        response = member.script[min(len(member.keys), len(member.script) - 1)]
+        member.keys.append(self.headers["Idempotency-Key"])
+        member.starts.append(self.path.partition("?from=")[2])
+        self.wfile.write(response.removesuffix(hang).encode())
+        if response.endswith(hang):
+            self.rfile.read()
+
+    do_POST = do_GET
+
+
+def python_driver(urls, method, name, fields, start, count, **options):
+    outcome = []
+    try:
+        with lockstep.Client(urls, **options) as client:
+            if method != "subscribe":
+                return [getattr(client, method)("bank.Branch", 15, name, fields).body]
+            for item in (items := client.subscribe("bank.Branch", 15, name, start=start)):
+                outcome.append(item.body or item.kind)
+                if len(outcome) == count:
+                    threading.Timer(0.01, items.close).start()
+    except lockstep.Error as failure:
+        outcome.append(getattr(failure, "code", type(failure).__name__))
+    return outcome
+
+
+def typescript_driver(**arguments):
+    return json.loads(run("node", script, json.dumps(arguments)))
+
+
+def call(urls, method="request", name="bank.Deposit", **arguments):
+    """Returns a list of the reply's body or the received items, followed by the error if there is one."""
+    defaults = {"fields": {}, "start": "end", "count": 0, "timeout": 100, "silence_timeout": 1000}
+    return driver(urls=urls, method=method, name=name, **defaults | arguments)
+
+
+def retries_keep_the_key():
+    member = Member(disconnect, ok[:-3], error(503, "interrupted", "unknown"), error(429, "idempotency_full"),
+                    "HTTP/1.0 502 Bad Gateway\r\n\r\n<html>", hang, ok)
+    assert call(member.url, silence_timeout=0.3) == ["done"]
+    assert len(set(member.keys)) == 1
+    assert call(member.url) == ["done"] and len(set(member.keys)) == 2
+
+
+def client_finds_other_members():
+    leader = Member(ok)
+    redirect = error(503, "not_leader", leader=leader.url)
+    assert call(Member(redirect, ok, members=[leader.url]).url, discover=False) == ["done"] and not leader.keys
+    assert call([closed_port, Member(redirect).url]) == ["done"]
+    assert call(Member(disconnect, members=[closed_port, leader.url]).url) == ["done"]
+
+
+def retries_end_within_the_window():
+    member = Member(hang, ok, window_ms=400)
+    assert call(member.url, silence_timeout=0.3) == ["OutcomeUnknown"] and len(member.keys) <= 1
+    assert call(Member(error(503, "unavailable"), ok, window_ms=0).url) == ["done"]
+    assert call(Member(disconnect, ok, window_ms=0).url, "query") == ["done"]
+
+
+def errors_tell_whether_the_request_executed():
+    assert call(closed_port, timeout=0.05) == call(closed_port, "subscribe", timeout=0.05) == ["Unavailable"]
+    member = Member(disconnect, error(503, "unavailable"))
+    assert call(member.url, timeout=0.5) == ["OutcomeUnknown"] or not member.keys
+    assert call(Member(disconnect, error(401, "unauthenticated")).url) == ["OutcomeUnknown"]
+    assert call(Member(disconnect, error(500, "trapped", trap="exception")).url) == ["trapped"]
+    assert call(Member(disconnect, error(410, "reply_lost", "yes")).url) == ["reply_lost"]
+
+
+def subscription_resumes_after_the_last_complete_item():
+    member = Member(stream + notice("start", "a"), stream + event("b") + event("c")[:-1],
+                    stream + notice("gap", "d") + ":\nid: e\n\n" + error(None, "not_leader"),
+                    stream + notice("reset", "f") + event("g") + error(None, "forbidden"))
+    assert call(member.url, "subscribe") == ["b", "gap", "reset", "g", "forbidden"]
+    assert member.starts == ["", "a", "b", "e"]
+
+
+def subscription_leaves_a_silent_member():
+    silent, other = Member(stream + notice("start", "a") + hang), Member(error(403, "forbidden"))
+    assert call([silent.url, other.url], "subscribe", silence_timeout=0.3) == ["forbidden"]
+
+
+def real_node():
+    with tempfile.TemporaryDirectory() as data:
+        token = run(bank, "credentials", "add", f"{data}/tokens", "--principal", "7")
+        with serve(bank, f"{data}/data", "--http", "127.0.0.1:0", "--credentials", f"{data}/tokens") as node:
+            url, account = f"http://127.0.0.1:{node.port('http')}", {"account": str(2**64 - 1)}
+            deposit = account | {"amount": "5"}
+            assert call(url) == call(url, "subscribe", "postings", token="wrong") == ["unauthenticated"]
+            assert call(url, token=token, fields={"amuont": 1}) == ["invalid_field"]
+            assert call(url, token=token, fields=deposit) == [deposit]
+            assert call(url, "query", "bank.GetBalance", token=token, fields=account) == [deposit]
+            items = call(url, "subscribe", "postings", token=token, start="1-1-1", count=2)
+            assert items == ["reset", deposit | {"balance": "5"}], items
+
+
+with tempfile.TemporaryDirectory() as work:
+    script, closed_port = TypeScriptPackage(work).compile("driver"), f"http://127.0.0.1:{free_ports(1)[0]}"
+    for driver in (python_driver, typescript_driver):
+        run_cases(retries_keep_the_key, client_finds_other_members, retries_end_within_the_window,
+                  errors_tell_whether_the_request_executed, subscription_resumes_after_the_last_complete_item,
+                  subscription_leaves_a_silent_member, real_node)

@@ -17,6 +17,9 @@ namespace {
 
 using JsonKind = JsonValue::Kind;
 
+/// A FlexBuffer value takes about ten times as long to encode as other values.
+constexpr unsigned max_flex_values = 32'768;
+
 bool is_absent(const JsonValue* value) {
   return value == nullptr || value->kind == JsonKind::null;
 }
@@ -71,7 +74,7 @@ JsonResult<std::span<const std::byte>> JsonEncoder::encode(const Object& object,
   slots_.clear();
   offsets_.clear();
   bytes_.clear();
-  depth_ = vtables_ = 0;
+  depth_ = vtables_ = flex_values_ = 0;
   if (const JsonValue* const raw = style_ == JsonStyle::exact ? in.find("$raw") : nullptr) {
     const std::string_view message = LOCKSTEP_TRY(parse_base64(*raw, bytes_));
     return std::as_bytes(std::span(message));
@@ -164,6 +167,9 @@ JsonResult<Position> JsonEncoder::write_object(const Type& type, const JsonValue
   if (type.kind == Kind::string) return writer_.write_string(LOCKSTEP_TRY(parse_string(in, bytes_)));
   if (type.kind == Kind::table) return write_table(*type.object, in);
   if (type.kind == Kind::flexbuffer) {
+    flex_values_ += in.extent;
+    if (style_ == JsonStyle::web && flex_values_ > max_flex_values)
+      return in.error(fmt::format("exceeds the limit of {} FlexBuffer values in a message", max_flex_values));
     flexbuffers::Builder builder;
     LOCKSTEP_TRY(write_flex(builder, in, depth_));
     builder.Finish();

@@ -53,6 +53,7 @@ class JsonEncoder {
   std::string bytes_;              ///< The scalars, structs or binary data that are written next.
   unsigned depth_ = 0;
   unsigned vtables_ = 0;
+  unsigned flex_values_ = 0;
 };
 
 }  // namespace lockstep::fbs

@@ -6,6 +6,7 @@
 #include <random>
 
 #include "base/testing/results.hpp"
+#include "runtime/json/json_document.hpp"
 #include "runtime/json/testing/json_round_trip.hpp"
 
 namespace lockstep::message_json_test {
@@ -220,6 +221,14 @@ TEST_CASE("the web style rejects what the schema does not declare, and names the
            {"{}\0x"s, "Drawing is not valid JSON"},
            {R"({"lists":)" + std::string(100'000, '['), "[0] is nested too deeply"}})
     CHECK_MESSAGE(through_web(json).contains(error), through_web(json));
+}
+
+TEST_CASE("the number of values in a message is limited") {
+  std::string values = "[0";
+  for (int i = 1; i < 32'768; ++i) values += ",0";
+  CHECK(through_web(R"({"envelope":{"extra":)" + values + "]}}").contains("envelope.extra exceeds the limit"));
+  CHECK(fbs::JsonDocument(3).parse("[1,2]").has_value());
+  CHECK_FALSE(fbs::JsonDocument(3).parse("[1,2,3]").has_value());
 }
 
 Bytes mutated(Bytes bytes, unsigned seed) {

@@ -18,7 +18,7 @@ bool is_json_parameter(const fbs::Field& field) {
 }
 
 MessageBodies::MessageBodies(const fbs::MessageTypes& types, std::size_t max_payload_bytes)
-    : types_(types), max_payload_bytes_(max_payload_bytes), document_(max_payload_bytes / 4 + 4096) {}
+    : types_(types), max_payload_bytes_(max_payload_bytes), document_(max_payload_bytes / 8 + 4096) {}
 
 Checked<std::span<const std::byte>> MessageBodies::read(const Request& request, const Resource& resource) {
   const fbs::Object* const type = types_.find(resource.handler->message_type);

@@ -22,7 +22,8 @@ class MessageBodies {
  public:
   MessageBodies(const fbs::MessageTypes& types, std::size_t max_payload_bytes);
 
-  [[nodiscard]] std::size_t max_body_bytes() const { return 4 * max_payload_bytes_ + 4096; }
+  /// This limit and the one on JSON values keep the time for one request below the default election timeout.
+  [[nodiscard]] std::size_t max_body_bytes() const { return 2 * max_payload_bytes_ + 4096; }
   /// Builds the message from the body of a POST, or from the query string of a GET.
   [[nodiscard]] Checked<std::span<const std::byte>> read(const Request& request, const Resource& resource);
   /// Returns {"type":NAME,"body":FIELDS}.

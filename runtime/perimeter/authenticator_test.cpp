@@ -34,7 +34,7 @@ struct Guarded {
     made.perimeter.shares.memory_bytes = 200'000;
     return made;
   }
-  std::vector<ReadFrame> ask(io::ConnectionId client, const std::string& bytes) {
+  std::vector<testing::ReadFrame> ask(io::ConnectionId client, const std::string& bytes) {
     node.send_and_poll(client, bytes, 2);
     node.execute();
     node.poll_times(2);

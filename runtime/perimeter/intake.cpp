@@ -259,6 +259,17 @@ bool Intake::follow_disk() {
   return !std::exchange(is_disk_full_, is_full) && is_full;
 }
 
+std::uint64_t Intake::node_version() const {
+  std::uint64_t changes = routes_.pause_number != nullptr ? routes_.pause_number->load(std::memory_order_relaxed) : 0;
+  if (routes_.leadership != nullptr) changes += routes_.leadership->step_downs.load(std::memory_order_relaxed);
+  return 2 * changes + (leader() != 0 ? 1 : 0);
+}
+
+bool Intake::is_blocked() const {
+  return (waiting_ != nullptr && waiting_->has_frames()) ||
+         (routes_.pause_number != nullptr && routes_.pause_number->load(std::memory_order_relaxed) != pause_number_);
+}
+
 void Intake::flush() {
   if (waiting_ != nullptr) waiting_->publish();
   if (routes_.records != nullptr) routes_.records->publish();

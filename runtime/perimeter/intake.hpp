@@ -101,6 +101,10 @@ class Intake {
   [[nodiscard]] bool follow_disk();
   /// Publishes accepted messages to the other threads. Call once per poll.
   void flush();
+  /// Returns a number that changes when the node pauses, resumes, steps down, or finds or loses a leader. Thread-safe.
+  [[nodiscard]] std::uint64_t node_version() const;
+  /// Returns true if a query or the confirmation of a pause has not been forwarded yet.
+  [[nodiscard]] bool is_blocked() const;
 
   [[nodiscard]] std::uint32_t release() const { return application_.release(); }
   [[nodiscard]] std::size_t max_payload_bytes() const { return max_payload_bytes_; }

@@ -76,6 +76,7 @@ void Perimeter::inherit(std::vector<KeptConnection> connections, std::int64_t le
 
 int Perimeter::do_work(const Now& now) {
   now_ = now;
+  seen_version_.store(intake_.node_version(), std::memory_order_relaxed);
   if (resp_) resp_->begin_poll();
   if (http_) http_->begin_poll();
   subscriptions_.begin_poll(now.steady_ns);
@@ -97,7 +98,15 @@ int Perimeter::do_work(const Now& now) {
   metrics_.connections.set(connections_.count());
   metrics_.memory_bytes.set(shares_.memory_bytes());
   metrics_.sent_bytes_total.set(outbox_.bytes_sent());
+  is_blocked_.store(!held_.empty() || intake_.is_blocked() || subscriptions_.has_unsent_reads(),
+                    std::memory_order_relaxed);
   return done;
+}
+
+bool Perimeter::may_have_work() const {
+  return is_blocked_.load(std::memory_order_relaxed) ||
+         seen_version_.load(std::memory_order_relaxed) != intake_.node_version() ||
+         std::ranges::any_of(replies_, &ByteRing::has_frames);
 }
 
 /// Takes a bounded amount from each ring, so that large replies cannot delay the journal and the peers on this thread.

@@ -91,6 +91,7 @@ class Perimeter final : public Agent {
   [[nodiscard]] std::string_view name() const override { return "perimeter"; }
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
+  [[nodiscard]] bool may_have_work() const override;
 
  private:
   int drain_replies();
@@ -142,6 +143,10 @@ class Perimeter final : public Agent {
   DeadlineList<&Connection::frame_deadline> frames_;
   std::uint64_t in_flight_ = 0;  ///< Requests awaiting a reply, across all connections.
   std::int64_t deadline_ns_ = INT64_MAX;
+
+  // For may_have_work(). Relaxed, because Runner orders the accesses.
+  std::atomic<std::uint64_t> seen_version_{0};  ///< Intake::node_version() at the start of the last poll.
+  std::atomic<bool> is_blocked_{false};         ///< Input waits for queue space, an election or a ReadIndex round.
 
   enum class Stop : std::uint8_t { no, draining, closing };
   Stop stop_ = Stop::no;

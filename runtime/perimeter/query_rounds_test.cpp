@@ -94,6 +94,19 @@ TEST_CASE("any member serves stale queries, and a follower redirects linearizabl
   CHECK_FALSE(follower.fixture.network.is_open(follower.reader));
 }
 
+TEST_CASE("a perimeter is woken for a waiting query or a step-down, but not while it is idle") {
+  MemberFixture member(true);
+  member.fixture.poll_times(3);
+  CHECK_FALSE(member.fixture.perimeter.may_have_work());
+  SUBCASE("query") {
+    member.send(query_frame(1));
+  }
+  SUBCASE("step-down") {
+    member.leadership.step_down();
+  }
+  CHECK(member.fixture.perimeter.may_have_work());
+}
+
 TEST_CASE("losing leadership drops waiting queries and redirects their clients") {
   MemberFixture member(true);
   const auto idle = member.connect_client();

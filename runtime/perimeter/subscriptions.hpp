@@ -76,6 +76,7 @@ class Subscriptions {
   [[nodiscard]] bool deliver(const ReplyFrame& reply, std::span<const std::byte> payload);
   /// Sends the pending reads to the executors and returns their count. Call once per poll.
   int send_reads();
+  [[nodiscard]] bool has_unsent_reads() const { return !ready_.empty(); }
 
  private:
   using Key = std::pair<std::uint64_t, std::uint64_t>;  // Connection::session and the subscription's id.

@@ -26,6 +26,7 @@ constexpr std::int64_t clock_jump_ns = 1'000'000'000;
 
 /// Maximum frames read from one ring before moving to the next.
 constexpr int frames_per_round = 64;
+constexpr int frames_per_poll = 8192;
 
 }  // namespace
 
@@ -334,15 +335,15 @@ int Sequencer::merge_inbound() {
   if (inbound_.empty()) return 0;
   has_blocked_ring_ = false;
   int total = 0;
-  for (int round = -1; round != 0;) {
+  const std::uint64_t sealed = index_;
+  // Stop at a full batch, or after a bounded number of frames, so that the journal and the peers are served.
+  for (int round = -1; round != 0 && index_ == sealed && total < frames_per_poll;) {
     round = 0;
     for (std::size_t first = first_source(), next = first; next != first + inbound_.size(); ++next) {
       ByteRing& ring = *inbound_[next % inbound_.size()];
       for (int i = 0; i != frames_per_round && take_frame(ring); ++i) ++round;
     }
     total += round;
-    // Few batches await commit, so stop adding records and let the caller send this batch to the journal.
-    if (record_count_ != 0 && index_ - pool_.committed().read() < options_.seal_depth) break;
   }
   for (ByteRing* ring : inbound_) ring->flush();
   has_blocked_ring_ =

@@ -74,6 +74,16 @@ TEST_CASE("records that were queued before the node stepped down are discarded")
   CHECK(RecordCursor(fixture.pool.view(1).payload).next()->payload.size() == 3);
 }
 
+TEST_CASE("all records that wait in a ring join one batch") {
+  BatchPool pool({.slabs = 4, .max_batch_bytes = 1 << 16, .executors = 1});
+  Sequencer sequencer(pool, {}, {});
+  ByteRing ring(1 << 16, 4096);
+  sequencer.add_inbound(ring);
+  for (int i = 0; i < 200; ++i) enqueue(ring, "request");
+  sequencer.do_work({});
+  CHECK(pool.header(1).record_count == 200);
+}
+
 TEST_CASE("all client I/O threads get buffers from a full pool") {
   Fixture fixture;
   ByteRing first(1 << 16, 4096), second(1 << 16, 4096);

@@ -276,6 +276,8 @@ TEST_CASE("after a log truncation a member repairs corruption in a discarded bat
   for (const BlockType lost : {BlockType::batch, BlockType::truncate}) {
     CAPTURE(lost);
     RepairFixture fixture(1);
+    // A leader whose earlier batches await commit would seal no new batch, and so have nothing to truncate.
+    REQUIRE(fixture.wait([&] { return fixture.members.all_caught_up(); }));
     const std::uint32_t first = fixture.members.leader().value();
     const std::string path = used_segments(fixture.members.at(first).disk()).back();
     const std::size_t tail_offset = round_up_to_block(used_bytes(fixture.members.at(first).disk().bytes(path)));

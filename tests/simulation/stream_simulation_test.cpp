@@ -66,7 +66,7 @@ class Subscriber {
   void close() { network_->client_closes(id_); }
 
   Subscriber& read() {
-    for (const ReadFrame& received : frames_of(network_->client_reads(id_))) {
+    for (const auto& received : frames_of(network_->client_reads(id_))) {
       if (received.header.kind == FrameKind::error) error = received.error().code;
       if (received.header.kind != FrameKind::stream_item) continue;
       wire::StreamItem item;

@@ -73,6 +73,7 @@ runtime_sources = files(
   'executor/trap_log.cpp',
   'executor/trap_reporter.cpp',
   'executor/watchdog.cpp',
+  'io/background_disk.cpp',
   'io/endpoint.cpp',
   'io/epoll/disk_threads.cpp',
   'io/epoll/epoll_disk.cpp',

@@ -43,6 +43,8 @@ Result<std::unique_ptr<JournalWriter>> open_writer(const NodeEnvironment& env, R
   options.max_inflight = env.config.journal_inflight;
   options.max_batch_bytes = env.config.max_batch_bytes;
   options.max_record_bytes = env.config.max_frame_bytes;
+  options.synced_writes = env.config.durability != Durability::write;
+  options.pack = env.config.journal_pack;
   return JournalWriter::open(env.disk(), std::move(journal), options, env.application.schema());
 }
 

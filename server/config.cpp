@@ -183,6 +183,8 @@ std::vector<Key> make_config_keys() {
       integer(
           "journal", "inflight", [](auto& c) -> auto& { return c.journal_inflight; }, 1, 64,
           "Maximum number of concurrent block writes."),
+      flag("journal", "pack", &NodeConfig::journal_pack,
+           "Remove the padding from full segments of small batches, in the background."),
       integer(
           "clock", "jump_delay_s", [](auto& c) -> auto& { return c.clock_jump_delay_s; }, 0, 86'400,
           "A standalone node follows a jump of its wall clock once the jump has lasted this long."),

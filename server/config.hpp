@@ -59,6 +59,7 @@ struct NodeConfig {
   std::uint32_t seal_depth = 2;  ///< Keep filling the current batch while this many batches await commit.
   std::uint64_t segment_bytes = 64 << 20;
   std::uint32_t journal_inflight = 8;  ///< Maximum number of journal writes in flight.
+  bool journal_pack = true;            ///< Remove the padding from sealed segments of small batches.
 
   std::int64_t clock_jump_delay_s = 60;     ///< Time before a standalone node follows a jump of its wall clock.
   std::int64_t clock_max_jump_s = 259'200;  ///< Largest jump that it follows without an operator: three days.

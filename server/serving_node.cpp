@@ -119,6 +119,7 @@ class ServingNode final : public Node {
   std::optional<io::Endpoint> advertised_resp_;
   std::shared_ptr<std::atomic<std::uint32_t>> connection_count_ = std::make_shared<std::atomic<std::uint32_t>>(0);
   bool started_ = false;
+  bool is_switching_ = false;  // Clients wait for the next release. Set before the threads are told to stop.
   std::optional<std::int64_t> drain_deadline_ns_;  // Set once the shutdown has begun.
   Result<void> journal_closed_;  // Result of closing the journal. Set on runners_[0]'s thread; read after joining it.
 
@@ -280,8 +281,11 @@ void ServingNode::make_runners() {
 }
 
 void ServingNode::close_journal() {
-  if (JournalWriter* const writer = log_->writer())
-    journal_closed_ = writer->close([this] { env_.reactor().run_once(); });
+  JournalWriter* const writer = log_->writer();
+  if (writer == nullptr) return;
+  const auto poll_disk = [this] { env_.reactor().run_once(); };
+  journal_closed_ = writer->close(poll_disk);
+  if (journal_closed_ && !is_switching_ && !wants_reopening() && !failed()) journal_closed_ = writer->shrink(poll_disk);
 }
 
 void ServingNode::start_bundle_saver() {
@@ -336,6 +340,7 @@ Result<void> ServingNode::stop() {
 
 Result<void> ServingNode::stop_for_switch(PendingSwitch& next) {
   constexpr std::int64_t handover_limit_ns = 1'000'000'000;  // A client that reads its replies too slowly is closed.
+  is_switching_ = true;
   next = upgrades_->take_switch();
   if (!next.state) return stop();
   LOCKSTEP_TRY(next.state->set_position(next.activation.position));

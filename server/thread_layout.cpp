@@ -9,7 +9,7 @@ namespace lockstep {
 namespace {
 
 /// Threads for disk I/O, snapshots, HTTP, name resolution and watchdogs.
-constexpr std::uint32_t background_threads = 19;
+constexpr std::uint32_t background_threads = 20;
 
 /// Returns one executor per remaining core, within half of the thread limit and a quarter of the memory. An eighth
 /// of the cores is left to the kernel. The count stops at 32, because each pair of executors needs two rings.

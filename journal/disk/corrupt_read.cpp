@@ -7,11 +7,6 @@
 #include "base/aligned_buffer.hpp"
 
 namespace lockstep {
-namespace {
-
-constexpr int unreadable_fill = 0x5A;
-
-}  // namespace
 
 std::size_t read_past_errors(Disk& disk, FileId file, std::uint64_t offset, std::span<std::byte> into) {
   if (const auto got = disk.read(file, offset, into)) return *got;

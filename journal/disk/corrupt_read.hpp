@@ -11,6 +11,9 @@
 
 namespace lockstep {
 
+/// Replaces bytes that cannot be read. It is not zero, because zeros indicate a torn write.
+inline constexpr int unreadable_fill = 0x5A;
+
 /// Reads like Disk::read, but fills unreadable sectors with 0x5A, which cannot be mistaken for zeros or padding.
 [[nodiscard]] std::size_t read_past_errors(Disk& disk, FileId file, std::uint64_t offset, std::span<std::byte> into);
 

@@ -34,6 +34,13 @@ enum class OpenMode {
   append,         ///< Buffered appends. Creates the file if it is missing.
 };
 
+enum class WriteMode {
+  plain,   ///< The data is durable only after a later sync.
+  synced,  ///< The data is durable on completion (RWF_DSYNC). Other writes to the file may not be.
+};
+
+class Pacer;
+
 struct DiskCompletion {
   std::uint64_t token = 0;
   /// Bytes written, 0 for a sync or a background task that succeeded, or -errno.
@@ -74,13 +81,21 @@ class Disk {
   /// Returns the free space that an unprivileged user may use in `directory`, or UINT64_MAX if it is unknown.
   [[nodiscard]] virtual std::uint64_t available_bytes(const std::string& /*directory*/) { return UINT64_MAX; }
 
+  // Hints from a background task. Only the Disk that a reactor passes to such a task acts on them.
+  /// Spreads the task's later reads and writes over time. They fail once `pacer` is cancelled.
+  virtual void pace_with(Pacer& /*pacer*/) {}
+  /// Truncates a deleted file in small steps, unless it has another link or reader. Freeing a large file at once can
+  /// block the device for tens of milliseconds.
+  virtual void free_gradually(FileId /*file*/) {}
+
   // Asynchronous calls.
   /// Writes up to 1024 buffers contiguously at `offset`. Completes with the number of bytes written. The caller must
   /// treat a short write as a failure.
-  virtual void submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) = 0;
+  virtual void submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token,
+                            WriteMode mode) = 0;
   /// Submits an fdatasync, which covers every write completed before this call.
   virtual void submit_sync(FileId file, std::uint64_t token) = 0;
-  /// Runs `work`, such as preallocating a segment (about 40 ms), on another thread. `work` must use only the blocking
+  /// Runs `work`, such as preallocating a segment, on another thread. `work` must use only the blocking
   /// calls. The completion's result is 0 on success, or the error converted to -errno, without its message.
   virtual void submit_background(std::function<Result<void>(Disk&)> work, std::uint64_t token) = 0;
   /// Returns the completions since the last call. The span is valid until the next call.

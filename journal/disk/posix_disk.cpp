@@ -9,7 +9,6 @@
 #include "base/system_error.hpp"
 
 namespace lockstep {
-namespace {}  // namespace
 
 PosixDisk::~PosixDisk() {
   for (const FileId file : open_) ::close(descriptor_of(file));
@@ -37,10 +36,12 @@ void PosixDisk::close(FileId file) {
   ::close(descriptor_of(file));
 }
 
-void PosixDisk::submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) {
+void PosixDisk::submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token,
+                             WriteMode mode) {
   ssize_t put = -1;
   do {
-    put = ::pwritev(descriptor_of(file), pieces.data(), static_cast<int>(pieces.size()), static_cast<off_t>(offset));
+    put = ::pwritev2(descriptor_of(file), pieces.data(), static_cast<int>(pieces.size()), static_cast<off_t>(offset),
+                     write_flags_of(mode));
   } while (put < 0 && errno == EINTR);
   done_.push_back({token, put < 0 ? -errno : put});
 }

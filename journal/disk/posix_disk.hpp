@@ -23,7 +23,8 @@ class PosixDisk final : public PosixFiles {
   Result<FileId> open_directory(const std::string& path) override;
   void close(FileId file) override;
 
-  void submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) override;
+  void submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token,
+                    WriteMode mode) override;
   void submit_sync(FileId file, std::uint64_t token) override;
   void submit_background(std::function<Result<void>(Disk&)> work, std::uint64_t token) override;
   std::span<const DiskCompletion> poll() override;

@@ -42,7 +42,7 @@ TEST_CASE("a vectored write is contiguous and completes at the next poll") {
   std::memset(first.data(), 1, first.size());
   std::memset(second.data(), 2, second.size());
   const std::array<iovec, 2> pieces{iovec{first.data(), first.size()}, iovec{second.data(), second.size()}};
-  disk.submit_write(file, disk_block_bytes, pieces, 7);
+  disk.submit_write(file, disk_block_bytes, pieces, 7, WriteMode::plain);
   disk.submit_sync(file, 8);
   const auto done = disk.poll();
   REQUIRE(done.size() == 2);

@@ -33,4 +33,9 @@ class PosixFiles : public Disk {
   return static_cast<int>(file);
 }
 
+/// Returns the flags for pwritev2().
+[[nodiscard]] inline int write_flags_of(WriteMode mode) {
+  return mode == WriteMode::synced ? RWF_DSYNC : 0;
+}
+
 }  // namespace lockstep

@@ -5,17 +5,14 @@
 #include <cstring>
 #include <utility>
 
-#include "journal/disk/corrupt_read.hpp"
 #include "journal/read/corrupt_header.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 
-Result<void> BlockStream::open(const std::string& path) {
-  close();
-  file_ = LOCKSTEP_TRY(OwnedFile::open(*disk_, path, OpenMode::read));
+Result<void> BlockStream::open(const std::string& path, OpenMode mode) {
+  LOCKSTEP_TRY(image_.open(path, mode));
   path_ = path;
-  file_bytes_ = LOCKSTEP_TRY(disk_->size(file_.id()));
   refresh();
   read_header();
   offset_ = sizeof header_;
@@ -90,7 +87,7 @@ BlockExamination BlockStream::examine() {
   }
   if (result.verdict == BlockVerdict::incomplete) {
     result.verdict = BlockVerdict::garbage;
-    result.bad_offset = std::max(offset_, file_bytes_);
+    result.bad_offset = std::max(offset_, file_bytes());
     result.cause = "the file ends inside the block";
   }
   if (result.verdict != BlockVerdict::valid) return result;
@@ -146,7 +143,7 @@ bool BlockStream::resume_after() {
 std::span<const std::byte> BlockStream::window(std::uint64_t offset, std::size_t bytes, std::size_t ahead) {
   const bool held = offset >= buffered_from_ && offset + bytes <= buffered_from_ + buffered_bytes_;
   if (!held) {
-    const std::uint64_t rest = file_bytes_ > offset ? file_bytes_ - offset : 0;
+    const std::uint64_t rest = file_bytes() > offset ? file_bytes() - offset : 0;
     refill(offset, round_up_to_block(std::max<std::size_t>(bytes, std::min<std::uint64_t>(bytes + ahead, rest))));
   }
   const std::size_t start = static_cast<std::size_t>(offset - buffered_from_);
@@ -166,7 +163,7 @@ void BlockStream::refill(std::uint64_t offset, std::size_t needed) {
   }
   buffered_from_ = offset;
   const auto into = buffer_.span().first(std::max(needed, kept)).subspan(kept);
-  buffered_bytes_ = kept + read_past_errors(*disk_, file_.id(), offset + kept, into);
+  buffered_bytes_ = kept + image_.read(offset + kept, into);
 }
 
 }  // namespace lockstep

@@ -9,21 +9,21 @@
 #include <string>
 
 #include "base/error.hpp"
-#include "journal/disk/owned_file.hpp"
 #include "journal/format/block.hpp"
+#include "journal/read/segment_image.hpp"
 
 namespace lockstep {
 
 class BlockStream {
  public:
-  explicit BlockStream(Disk& disk) : disk_(&disk) {}
+  explicit BlockStream(Disk& disk) : image_(disk) {}
 
   /// Opens a segment and reads its header. An invalid header is reported by header_defect(), not as an error. A corrupt
   /// header is restored in memory if a checksum confirms the correction.
-  [[nodiscard]] Result<void> open(const std::string& path);
+  [[nodiscard]] Result<void> open(const std::string& path, OpenMode mode = OpenMode::read);
   /// Substitutes `header` for the segment's lost header and rewinds to the first block.
   void assume(const SegmentHeader& header);
-  void close() { file_.close(); }
+  void close() { image_.close(); }
 
   [[nodiscard]] const SegmentHeader& header() const { return header_; }
   [[nodiscard]] const std::optional<SegmentHeaderDefect>& header_defect() const { return header_defect_; }
@@ -32,9 +32,11 @@ class BlockStream {
   /// Returns true if the header was corrupt and has been restored exactly.
   [[nodiscard]] bool header_restored() const { return header_status_ == HeaderStatus::restored; }
   /// Returns true if the file is shorter than the size in its header.
-  [[nodiscard]] bool is_short_file() const { return header_known() && file_bytes_ < header_.segment_bytes; }
+  [[nodiscard]] bool is_short_file() const { return header_known() && file_bytes() < header_.segment_bytes; }
   [[nodiscard]] const std::string& path() const { return path_; }
-  [[nodiscard]] std::uint64_t file_bytes() const { return file_bytes_; }
+  /// Returns the size of the file when it is not packed.
+  [[nodiscard]] std::uint64_t file_bytes() const { return image_.bytes(); }
+  [[nodiscard]] const SegmentImage& image() const { return image_; }
 
   /// Validates the block at offset(). The result's spans are valid until the next non-const call.
   [[nodiscard]] BlockExamination examine();
@@ -73,10 +75,8 @@ class BlockStream {
   std::span<const std::byte> window(std::uint64_t offset, std::size_t bytes, std::size_t ahead = read_ahead_bytes);
   void refill(std::uint64_t offset, std::size_t needed);
 
-  Disk* disk_;
-  OwnedFile file_;
+  SegmentImage image_;
   std::string path_;
-  std::uint64_t file_bytes_ = 0;
   SegmentHeader header_;
   std::optional<SegmentHeaderDefect> header_defect_;
   HeaderStatus header_status_ = HeaderStatus::unknown;

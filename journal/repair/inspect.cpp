@@ -180,7 +180,7 @@ Result<void> Inspection::scan(std::size_t at) {
   SegmentInfo info;
   info.file = segment_name(ids_[at]);
   info.segment_id = ids_[at];
-  info.file_bytes = segment.file_bytes();
+  info.file_bytes = segment.image().stored_bytes();
   info.incarnation = header.incarnation;
   info.preallocated = at >= used_;
   const auto& defect = segment.header_defect();

@@ -9,7 +9,6 @@
 #include <ranges>
 
 #include "journal/disk/file_copy.hpp"
-#include "journal/disk/owned_file.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/format.hpp"
 #include "journal/read/corrupt_header.hpp"
@@ -85,6 +84,7 @@ class GapFiller {
   const std::string& directory_;
   const Gap& gap_;
   std::span<const StoredBatch> batches_;
+  SegmentImage source_{disk_};
   HardState state_;
   JournalPosition before_;  ///< Position before the segment's first block.
   std::vector<KeptBlock> kept_;
@@ -182,9 +182,8 @@ Result<void> GapFiller::add_schema(SegmentBuilder& file) {
 }
 
 Result<void> GapFiller::add_kept(SegmentBuilder& file, const KeptBlock& kept) {
-  const auto source = LOCKSTEP_TRY(OwnedFile::open(disk_, path_of(directory_, gap_.segment_id), OpenMode::read));
   AlignedBuffer block(kept.header.total_bytes);
-  const auto got = LOCKSTEP_TRY(disk_.read(source.id(), kept.offset, block.span()));
+  const std::size_t got = source_.read(kept.offset, block.span());
   const bool is_inline = (kept.header.flags & block_flag_inline) != 0;
   const auto payload = block.span().subspan(is_inline ? sizeof(BlockHeader) : kept.header.header_bytes);
   if (got < block.size() || xxh3_128(payload.first(kept.header.payload_bytes)) != kept.header.payload_digest)
@@ -194,6 +193,7 @@ Result<void> GapFiller::add_kept(SegmentBuilder& file, const KeptBlock& kept) {
 }
 
 Result<void> GapFiller::write_file(SegmentBuilder& file, std::size_t& filled) {
+  if (!kept_.empty()) LOCKSTEP_TRY(source_.open(path_of(directory_, gap_.segment_id)));
   LOCKSTEP_TRY(file.start());
   LOCKSTEP_TRY(add_schema(file));
   for (const KeptBlock& kept : kept_)

@@ -16,6 +16,12 @@ namespace lockstep {
 
 inline constexpr JournalOptions small_journal{
     .segment_bytes = min_segment_bytes, .max_inflight = 4, .max_batch_bytes = 16 << 10, .max_record_bytes = 8 << 10};
+/// Adds the options that a node uses by default.
+inline constexpr JournalOptions packed_journal = [] {
+  JournalOptions options = small_journal;
+  options.synced_writes = options.pack = true;
+  return options;
+}();
 
 class JournalRun {
  public:
@@ -55,6 +61,8 @@ class JournalRun {
     return true;
   }
   bool append_random() { return wait_for_capacity() && append(maker_.make_random(6, 1500)); }
+  /// Appends a batch that leaves most of its block as padding.
+  bool append_small() { return wait_for_capacity() && append(maker_.make_random(2, 600)); }
   /// Polls until all batches are durable. Returns false if the writer fails.
   bool settle() {
     while (!writer_->failure() && writer_->durable_index() < writer_->appended_index()) poll();

@@ -287,7 +287,8 @@ Result<std::vector<std::string>> MemoryDisk::list(const std::string& path) {
   return names;
 }
 
-void MemoryDisk::submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) {
+void MemoryDisk::submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token,
+                              WriteMode mode) {
   auto handle = handle_of(file, "write");
   LOCKSTEP_ASSERT(handle, "submit_write() requires an open file");
   std::vector<std::byte> content;
@@ -303,6 +304,8 @@ void MemoryDisk::submit_write(FileId file, std::uint64_t offset, std::span<const
   submission.offset = offset;
   submission.pieces.assign(pieces.begin(), pieces.end());
   submission.change = submission.file->begin_write(offset, std::move(content));
+  submission.mode = mode;
+  if (mode == WriteMode::synced) submission.covered = {submission.change};
   submitted_.push_back(std::move(submission));
 }
 
@@ -361,7 +364,8 @@ std::int64_t MemoryDisk::complete_write(Submission& submission) {
     return -ENOSPC;
   }
   file.finish_write(submission.change, attempted.size());
-  return bytes;
+  const std::int64_t synced = submission.mode == WriteMode::synced ? complete_sync(submission) : 0;
+  return synced < 0 ? synced : bytes;
 }
 
 std::int64_t MemoryDisk::complete_sync(const Submission& submission) {
@@ -453,6 +457,10 @@ MemoryDisk MemoryDisk::copy() const {
   MemoryDisk copied;
   copied.directories_ = directories_;
   for (const auto& [path, file] : names_) copied.put_shared(path, file->shared_view());
+  for (const auto& [path, mapped] : shared_) {
+    const auto& [size, memory] = mapped;
+    std::copy_n(memory.get(), size, copied.map_shared(path, size)->get());
+  }
   return copied;
 }
 

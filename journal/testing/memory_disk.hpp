@@ -92,7 +92,8 @@ class MemoryDisk final : public Disk {
   std::uint64_t available_bytes(const std::string&) override { return free_bytes_; }
   Result<FileId> open_directory(const std::string& path) override;
 
-  void submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) override;
+  void submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token,
+                    WriteMode mode) override;
   void submit_sync(FileId file, std::uint64_t token) override;
   void submit_background(std::function<Result<void>(Disk&)> work, std::uint64_t token) override;
   std::span<const DiskCompletion> poll() override;
@@ -123,9 +124,10 @@ class MemoryDisk final : public Disk {
     FilePointer file;
     std::string path;
     std::uint64_t offset = 0;
+    WriteMode mode = WriteMode::plain;
     std::uint64_t change = 0;            ///< For a write: the id returned by MemoryFile::begin_write().
     std::vector<iovec> pieces;           ///< For a write: the caller's buffers.
-    std::vector<std::uint64_t> covered;  ///< For a sync: ids of the changes to make durable.
+    std::vector<std::uint64_t> covered;  ///< For a sync or a synced write: ids of the changes to make durable.
     std::function<Result<void>(Disk&)> work;
   };
 

@@ -30,7 +30,7 @@ struct Fixture {
   }
   void submit(std::uint64_t offset, AlignedBuffer& sector, std::uint64_t token) {
     const iovec piece{sector.data(), sector.size()};
-    disk.submit_write(file, offset, std::span(&piece, 1), token);
+    disk.submit_write(file, offset, std::span(&piece, 1), token, WriteMode::plain);
   }
   [[nodiscard]] int value_at(std::uint64_t offset) { return std::to_integer<int>(disk.bytes("d/file")[offset]); }
 
@@ -188,6 +188,16 @@ TEST_CASE("T62: modifying a buffer while its write is in flight aborts") {
   REQUIRE(::waitpid(child, &status, 0) == child);
   CHECK(WIFSIGNALED(status));
   CHECK(WTERMSIG(status) == SIGABRT);
+}
+
+TEST_CASE("a mapped file survives a process crash, but not a power cut") {
+  MemoryDisk disk;
+  const auto mapped = disk.map_shared("markers", 8).value();
+  mapped[7] = std::byte{1};
+  MemoryDisk crashed = disk.copy();
+  mapped[7] = std::byte{2};
+  CHECK(crashed.map_shared("markers", 8).value()[7] == std::byte{1});
+  CHECK(disk.after_power_cut(1).map_shared("markers", 8).value()[7] == std::byte{0});
 }
 
 }  // namespace lockstep::memory_disk_test

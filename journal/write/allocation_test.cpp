@@ -37,7 +37,7 @@ class AcceptingDisk final : public Disk {
   Result<void> lock(FileId file) override { return files_.lock(file); }
   Result<FileId> open_directory(const std::string& path) override { return files_.open_directory(path); }
 
-  void submit_write(FileId, std::uint64_t, std::span<const iovec> pieces, std::uint64_t token) override {
+  void submit_write(FileId, std::uint64_t, std::span<const iovec> pieces, std::uint64_t token, WriteMode) override {
     std::int64_t bytes = 0;
     for (const iovec& piece : pieces) bytes += static_cast<std::int64_t>(piece.iov_len);
     done_.push_back({token, bytes});

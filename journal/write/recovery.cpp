@@ -66,6 +66,7 @@ class Recovery {
   SegmentHeader last_header_;          ///< Header of the last used segment.
   JournalPosition position_;
   std::vector<SegmentStart> starts_;
+  std::vector<SegmentUsage> unpacked_;
   std::vector<std::uint64_t> schema_ids_;
   SegmentScan last_;  ///< Scan result of the last used segment.
   std::vector<Finding> findings_;
@@ -199,6 +200,10 @@ Result<void> Recovery::scan_all() {
     schema_ids_.insert(schema_ids_.end(), scan.schema_ids.begin(), scan.schema_ids.end());
     has_skips_ = has_skips_ || scan.has_skips;
     starts_.push_back({files_.segments[i], scan.before.index + 1});
+    const std::uint64_t sealed_bytes = scan.end_offset + (scan.sealed ? 0 : seal_block_bytes);
+    if (!segment_.image().is_packed())
+      unpacked_.push_back({files_.segments[i], segment_.header().segment_bytes, sealed_bytes, scan.payload_bytes,
+                           scan.records, scan.position.index});
     context.before = scan.position;
     // After corruption, the next segment's starting position is unknown.
     if (scan.tail == TailClass::corrupt) context.before.reset();
@@ -307,6 +312,7 @@ Result<void> Recovery::drop_preallocated() {
 Result<void> Recovery::seal_last() {
   if (used_ == 0 || last_.sealed) return {};
   const std::uint64_t id = files_.segments[used_ - 1];
+  LOCKSTEP_TRY(unpack_segment(disk_, options_.directory, id));  // A packed segment may have lost its SEAL block.
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk_, path_of(id), OpenMode::write_direct));
   BlockHeader header = control_header(BlockType::seal, last_header_, position_);
   const auto payload = last_.seal.payload();
@@ -385,6 +391,7 @@ Recovered Recovery::take(DirectoryLock lock) {
   schema_ids_.erase(repeated.begin(), repeated.end());
   result.schema_ids = schema_ids_;
   result.segments = std::move(starts_);
+  result.unpacked = std::move(unpacked_);
   result.gaps = std::move(gaps_);
   return result;
 }

@@ -22,6 +22,7 @@
 #include "journal/read/gaps.hpp"
 #include "journal/read/tail_classification.hpp"
 #include "journal/write/maintenance.hpp"
+#include "journal/write/packing.hpp"
 
 namespace lockstep {
 
@@ -59,6 +60,7 @@ struct Recovered {
   std::vector<Gap> gaps;               ///< Corrupt ranges. Call fill_gap() and recover() again before writing.
   std::uint64_t seed = 0;              ///< Seed for the random ids (nonces) of new segments.
   bool is_handover = false;
+  std::vector<SegmentUsage> unpacked = {};  ///< The scanned segments that are not packed.
 };
 
 /// Recovers the directory. `findings`, if given, receives every defect found, even if recovery fails.

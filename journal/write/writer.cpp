@@ -18,6 +18,7 @@ namespace {
 constexpr std::uint64_t sync_token = max_inflight_limit;
 constexpr std::uint64_t preallocation_token = max_inflight_limit + 1;
 constexpr std::uint64_t maintenance_token = max_inflight_limit + 2;
+constexpr std::uint64_t packing_token = max_inflight_limit + 3;
 
 std::string reason_of(std::int64_t result, std::uint32_t expected) {
   if (result >= 0) return fmt::format("only {} of {} bytes were written", result, expected);
@@ -51,6 +52,8 @@ JournalWriter::JournalWriter(Disk& disk, Recovered&& recovered, const JournalOpt
   newest_header_.segment_id = recovered.last_segment_id;
   newest_header_.nonce = recovered.last_nonce;
   if (recovered.is_handover) small_segment_id_ = recovered.last_segment_id + 1;
+  for (const SegmentUsage& segment : recovered.unpacked)
+    if (options_.pack) packing_.add(segment);
 }
 
 Result<std::unique_ptr<JournalWriter>> JournalWriter::open(Disk& disk, Recovered&& recovered,
@@ -69,6 +72,8 @@ Result<std::unique_ptr<JournalWriter>> JournalWriter::open(Disk& disk, Recovered
 }
 
 JournalWriter::~JournalWriter() {
+  preallocation_pacer_.set_mode(Pacer::Mode::cancelled);
+  packing_.pacer().set_mode(Pacer::Mode::cancelled);
   // In-flight operations still use this object's memory.
   while (outstanding_ > 0)
     if (reap(idle_since_ns_) == 0) std::this_thread::yield();
@@ -132,6 +137,7 @@ void JournalWriter::begin_segment(const Segment& segment) {
   stage_ = Stage::open;
   seal_.start(segment.header, position_);
   offset_ = sizeof(SegmentHeader);
+  usage_ = {.segment_id = segment.header.segment_id, .segment_bytes = segment.header.segment_bytes};
   segment_base_ = submitted_;
   last_checksum_ = segment.header.checksum;
   schema_written_ = schema_bytes_ == 0;
@@ -211,8 +217,11 @@ void JournalWriter::submit_batch(const BatchView& batch, std::uint64_t term) {
 
 void JournalWriter::submit(BlockHeader& header, std::span<const std::byte> payload) {
   LOCKSTEP_ASSERT(slot_free(), "at most max_inflight blocks may be in flight");
+  const bool is_synced = options_.synced_writes && all_durable();
   ++submitted_;
   Slot& slot = slot_of(submitted_);
+  slot.mode = is_synced ? WriteMode::synced : WriteMode::plain;
+  if (is_synced) begin_sync(submitted_);
   header.cluster_id = segment_.header.cluster_id;
   header.segment_id = segment_.header.segment_id;
   header.nonce = segment_.header.nonce;
@@ -239,25 +248,52 @@ void JournalWriter::submit(BlockHeader& header, std::span<const std::byte> paylo
     slot.pieces[pieces++] = {const_cast<std::byte*>(payload.data()), round_up_to_block(payload.size())};
   }
   offset_ += slot.total_bytes;
+  usage_.used_bytes = offset_;
+  usage_.payload_bytes += payload.size();
+  usage_.records += header.record_count;
+  usage_.last_index = position_.index;
   tail_marked_ = header.type == BlockType::mark || header.type == BlockType::seal;
   ++counters_.blocks;
   counters_.bytes += slot.total_bytes;
   ++outstanding_;
   disk_->submit_write(segment_.file, slot.offset, std::span(slot.pieces).first(pieces),
-                      (submitted_ - 1) % slots_.size());
+                      (submitted_ - 1) % slots_.size(), slot.mode);
 }
 
 int JournalWriter::poll(std::int64_t now_ns) {
+  polled_at_ns_ = now_ns;
   int done = reap(now_ns);
   if (failure_) return done;
   done += truncate();
   done += roll();
   submit_held();
-  done += sync_written(now_ns);
+  done += sync_written();
   done += mark_when_idle(now_ns);
   done += start_maintenance();
   done += preallocate_segment(now_ns);
+  done += start_packing();
+  pace_background_tasks();
   return done;
+}
+
+int JournalWriter::start_packing() {
+  if (closing_ || stage_ != Stage::open || !packing_.begin(hard_state())) return 0;
+  ++outstanding_;
+  disk_->submit_background(
+      [this](Disk& disk) -> Result<void> {
+        packing_.run(disk);
+        return {};
+      },
+      packing_token);
+  return 1;
+}
+
+void JournalWriter::pace_background_tasks() {
+  packing_.pacer().set_journal_bytes(counters_.bytes);
+  preallocation_pacer_.set_journal_bytes(counters_.bytes);
+  if (preallocation_ != Preallocation::creating || closing_) return;
+  const std::uint64_t room = stage_ == Stage::open ? segment_.header.segment_bytes - offset_ : 0;
+  if (preallocated_.empty() && room < options_.segment_bytes / 2) preallocation_pacer_.set_mode(Pacer::Mode::urgent);
 }
 
 int JournalWriter::reap(std::int64_t now_ns) {
@@ -266,11 +302,15 @@ int JournalWriter::reap(std::int64_t now_ns) {
     ++done;
     --outstanding_;
     if (completion.token < slots_.size()) {
-      finish_write(slots_[completion.token], completion.result);
+      Slot& slot = slots_[completion.token];
+      finish_write(slot, completion.result);
+      if (slot.mode == WriteMode::synced) finish_sync(0, now_ns);
     } else if (completion.token == sync_token) {
       finish_sync(completion.result, now_ns);
     } else if (completion.token == preallocation_token) {
       finish_preallocation(now_ns);
+    } else if (completion.token == packing_token) {
+      packing_.finish();
     } else {
       finish_maintenance();
     }
@@ -301,12 +341,16 @@ void JournalWriter::finish_sync(std::int64_t result, std::int64_t now_ns) {
   idle_since_ns_ = now_ns;
 }
 
-int JournalWriter::sync_written(std::int64_t now_ns) {
-  if (failure_ || sync_running_ || written_ == durable_) return 0;
+void JournalWriter::begin_sync(std::uint64_t last_block) {
   sync_running_ = true;
-  sync_covers_ = written_;
-  sync_started_ns_ = now_ns;
+  sync_covers_ = last_block;
+  sync_started_ns_ = polled_at_ns_;
   ++counters_.syncs;
+}
+
+int JournalWriter::sync_written() {
+  if (failure_ || sync_running_ || written_ == durable_) return 0;
+  begin_sync(written_);
   ++outstanding_;
   disk_->submit_sync(segment_.file, sync_token);
   return 1;
@@ -321,6 +365,7 @@ int JournalWriter::roll() {
   const bool next_wanted = held_ || truncate_target_ || !closing_;
   if (stage_ != Stage::between || !all_durable() || !next_wanted || preallocated_.empty()) return 0;
   if (segment_.file != FileId::none) disk_->close(segment_.file);
+  if (options_.pack) packing_.add(usage_);
   const Segment next = preallocated_.front();
   preallocated_.erase(preallocated_.begin());
   begin_segment(next);
@@ -361,10 +406,13 @@ int JournalWriter::preallocate_segment(std::int64_t now_ns) {
   if (!needs_segment() || now_ns < preallocate_after_ns_) return 0;
   preallocation_ = Preallocation::creating;
   preallocation_error_.reset();
+  preallocation_pacer_.start();
+  if (closing_) preallocation_pacer_.set_mode(Pacer::Mode::urgent);
   preallocation_result_ = {FileId::none, next_segment_header()};
   ++outstanding_;
   disk_->submit_background(
       [this, reserved_bytes = reserved_bytes_](Disk& disk) -> Result<void> {
+        disk.pace_with(preallocation_pacer_);
         // Remove any file left by a failed attempt or a crash.
         static_cast<void>(
             disk.remove(directory_ + "/" + segment_name(preallocation_result_.header.segment_id) + ".tmp"));
@@ -383,6 +431,7 @@ int JournalWriter::preallocate_segment(std::int64_t now_ns) {
 void JournalWriter::finish_preallocation(std::int64_t now_ns) {
   preallocation_ = preallocation_error_ ? Preallocation::idle : Preallocation::created;
   if (!preallocation_error_) return;
+  if (preallocation_error_->code == ErrorCode::busy && preallocation_pacer_.mode() == Pacer::Mode::cancelled) return;
   if (preallocation_error_->code == ErrorCode::full) {
     const bool may_prune = !closing_ && hard_state().previous_snapshot_index <= verified_index_;
     if (!may_prune || !maintenance_.request_prune_oldest()) out_of_space_ = preallocation_error_;
@@ -464,6 +513,8 @@ std::int64_t JournalWriter::deadline_ns() const {
 
 Result<void> JournalWriter::close(const std::function<void()>& poll_disk) {
   closing_ = true;
+  preallocation_pacer_.set_mode(wanted_segments() > 0 ? Pacer::Mode::urgent : Pacer::Mode::cancelled);
+  packing_.pacer().set_mode(Pacer::Mode::cancelled);
   const auto settled = [this] { return all_durable() && tail_marked_ && !held_ && !truncate_target_; };
   const auto stuck = [this] { return failure_ || ((held_ || truncate_target_) && out_of_space_); };
   // Drain in-flight operations even after a failure. They use this object's memory and the batch buffers.
@@ -474,6 +525,31 @@ Result<void> JournalWriter::close(const std::function<void()>& poll_disk) {
   if (failure_) return std::unexpected(*failure_);
   if (held_ || truncate_target_) return std::unexpected(*out_of_space_);
   return maintenance_.store(next_hard_state(newest_header_.segment_id));
+}
+
+Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
+  constexpr int max_packed_segments = 3;  // Bounds the shutdown time. The next start packs the others.
+  LOCKSTEP_ASSERT(closing_ && all_durable(), "shrink() requires a successful close()");
+  if (!options_.pack || segment_.file == FileId::none || !(packing_.was_used() || usage_.is_worth_packing())) return {};
+  if (stage_ != Stage::between) {
+    stage_ = Stage::seal_pending;
+    roll();
+    LOCKSTEP_TRY(close(poll_disk));
+  }
+  // As in recovery, update the hard state and then remove the highest id first, so that a crash leaves no gap.
+  const HardState state = next_hard_state(segment_.header.segment_id);
+  LOCKSTEP_TRY(maintenance_.store(state));
+  for (std::uint64_t id = newest_header_.segment_id; id > state.newest_segment_id; --id) {
+    LOCKSTEP_TRY(disk_->remove(directory_ + "/" + segment_name(id)));
+    LOCKSTEP_TRY(disk_->sync_directory(directory_));
+  }
+  LOCKSTEP_TRY(disk_->truncate(segment_.file, offset_));
+  packing_.add(usage_);
+  for (int i = 0; i < max_packed_segments && packing_.begin(state); ++i) {
+    packing_.run(*disk_);
+    packing_.finish();
+  }
+  return {};
 }
 
 void JournalWriter::fail_with(const std::string& what) {

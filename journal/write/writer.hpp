@@ -21,6 +21,7 @@
 #include "base/metrics.hpp"
 #include "journal/format/segment_file.hpp"
 #include "journal/write/maintenance.hpp"
+#include "journal/write/packing_queue.hpp"
 #include "journal/write/recovery.hpp"
 
 namespace lockstep {
@@ -34,6 +35,9 @@ struct JournalOptions {
   std::int64_t mark_after_ns = 1'000'000;
   std::int64_t space_retry_ns = 1'000'000'000;  ///< Preallocation retry interval on a full disk.
   std::uint8_t build_id[32] = {};               ///< Program hash, for diagnostics only.
+  /// Write and sync a block in one operation if no other block is in flight. This delays written_index().
+  bool synced_writes = false;
+  bool pack = false;  ///< Pack sealed segments that are mostly padding.
 };
 
 struct JournalCounters {
@@ -121,6 +125,10 @@ class JournalWriter {
   /// follow. Call it even after a failure(): it then drains in-flight operations and returns the failure. `poll_disk`
   /// is called while waiting, to drive the disk's event loop if it has one.
   [[nodiscard]] Result<void> close(const std::function<void()>& poll_disk = {});
+  /// Frees disk space after a successful close(), if the journal has had segments worth packing: seals the last
+  /// segment, removes the preallocated ones and packs the newest ones. Blocks for the time it takes to read three
+  /// segments.
+  [[nodiscard]] Result<void> shrink(const std::function<void()>& poll_disk = {});
 
  private:
   /// An in-flight block and the journal position after it.
@@ -133,6 +141,7 @@ class JournalWriter {
     std::uint64_t index = 0;  ///< Index of the journal's last batch once this block is written.
     Digest chain;
     bool written = false;
+    WriteMode mode = WriteMode::plain;
   };
   struct Segment {
     FileId file = FileId::none;
@@ -174,8 +183,11 @@ class JournalWriter {
   void finish_write(Slot& slot, std::int64_t result);
   void finish_sync(std::int64_t result, std::int64_t now_ns);
   void finish_preallocation(std::int64_t now_ns);
-  int sync_written(std::int64_t now_ns);
+  int sync_written();
+  void begin_sync(std::uint64_t last_block);
   int roll();
+  int start_packing();
+  void pace_background_tasks();
   [[nodiscard]] std::size_t wanted_segments() const;
   [[nodiscard]] bool needs_segment() const;
   int preallocate_segment(std::int64_t now_ns);
@@ -192,6 +204,8 @@ class JournalWriter {
   std::string directory_;
   JournalOptions options_;
   std::uint64_t seed_;
+  PackingQueue packing_{directory_};
+  std::int64_t polled_at_ns_ = 0;
 
   AlignedBuffer schema_;
   std::size_t schema_bytes_ = 0;
@@ -200,6 +214,7 @@ class JournalWriter {
   Segment segment_;
   Stage stage_ = Stage::between;
   SealBuilder seal_;
+  SegmentUsage usage_;
   std::uint64_t offset_ = 0;
   std::uint64_t segment_base_ = 0;  ///< Value of submitted_ when the segment was opened.
   Digest last_checksum_;
@@ -236,6 +251,7 @@ class JournalWriter {
   Segment preallocation_result_;        ///< The new segment. Read only after the preallocation task completes.
   Preallocation preallocation_ = Preallocation::idle;
   std::optional<Error> preallocation_error_;  ///< Error from the preallocation task, if any.
+  Pacer preallocation_pacer_;
   std::int64_t preallocate_after_ns_ = INT64_MIN;
   std::uint64_t reserved_bytes_ = 0;
   std::uint64_t verified_index_ = 0;

@@ -224,4 +224,18 @@ TEST_CASE("open rejects invalid options") {
   CHECK(rejects({.max_batch_bytes = batch_bytes_limit + 4096}));
 }
 
+TEST_CASE("a synced write commits a lone batch with one completion, and does not cover the next batch") {
+  MemoryDisk disk;
+  std::vector<BatchHeader> history;
+  const auto run = must(JournalRun::start(disk, directory, history, 1, packed_journal));
+  for (int i = 0; i < 20; ++i) run->poll();
+  REQUIRE(run->append_small());
+  REQUIRE(run->append_small());
+  run->poll();
+  CHECK(run->writer().written_index() == 2);
+  CHECK(run->writer().durable_index() == 1);
+  MemoryDisk left = disk.after_power_cut([](std::size_t) { return false; });
+  CHECK(must(read_and_compare(left, directory, history)) == 1);
+}
+
 }  // namespace lockstep::writer_test

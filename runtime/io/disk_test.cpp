@@ -8,6 +8,8 @@
 #include <set>
 #include <thread>
 
+#include "journal/disk/owned_file.hpp"
+#include "runtime/io/background_disk.hpp"
 #include "runtime/io/testing/test_support.hpp"
 
 namespace lockstep::disk_test {
@@ -77,7 +79,7 @@ TEST_CASE("a vectored O_DIRECT write can be read back after a sync") {
     {
       // The iovec list goes out of scope before the write completes. Only the data it points to must stay valid.
       const iovec pieces[] = {{&pages[0], sizeof(Page)}, {&pages[1], 2 * sizeof(Page)}};
-      disk.submit_write(*file, 8192, pieces, 1);
+      disk.submit_write(*file, 8192, pieces, 1, WriteMode::plain);
     }
     CHECK(result_of(*reactor, 1) == 3 * sizeof(Page));
     disk.submit_sync(*file, 2);
@@ -106,7 +108,8 @@ TEST_CASE("concurrent writes each complete once with their own token") {
     for (std::size_t i = 0; i < count; ++i) {
       std::memset(&pages[i], static_cast<int>(i), sizeof(Page));
       const iovec piece{&pages[i], sizeof(Page)};
-      disk.submit_write(*file, i * sizeof(Page), {&piece, 1}, 1000 + i);
+      disk.submit_write(*file, i * sizeof(Page), {&piece, 1}, 1000 + i,
+                        i % 2 == 0 ? WriteMode::plain : WriteMode::synced);
     }
     for (const auto& [token, result] : results_of(*reactor, count)) CHECK(result == sizeof(Page));
     disk.close(*file);
@@ -127,8 +130,8 @@ TEST_CASE("a write across the file size limit is short and a write past it fails
     const iovec piece{pages.get(), 3 * sizeof(Page)};
     {
       const LowerLimit limit(RLIMIT_FSIZE, 2 * sizeof(Page));
-      disk.submit_write(*file, 0, {&piece, 1}, 1);
-      disk.submit_write(*file, 4 * sizeof(Page), {&piece, 1}, 2);
+      disk.submit_write(*file, 0, {&piece, 1}, 1, WriteMode::plain);
+      disk.submit_write(*file, 4 * sizeof(Page), {&piece, 1}, 2, WriteMode::plain);
       const auto results = results_of(*reactor, 2);
       CHECK(results.at(1) == 2 * sizeof(Page));
       CHECK(results.at(2) == -EFBIG);
@@ -154,7 +157,7 @@ TEST_CASE("close() is deferred until the file's operations complete") {
       const auto page = std::make_unique<Page>();
       std::memset(page.get(), 0x5A, sizeof(Page));
       const iovec piece{page.get(), sizeof(Page)};
-      disk.submit_write(*file, 0, {&piece, 1}, 1);
+      disk.submit_write(*file, 0, {&piece, 1}, 1, WriteMode::plain);
       disk.submit_sync(*file, 2);
       disk.close(*file);
       auto other = disk.open(directory.path + "/second", OpenMode::create_direct);
@@ -177,7 +180,7 @@ TEST_CASE("an operation on a file that is not open completes with EBADF") {
     const auto reactor = reactor_of(backend);
     const auto page = std::make_unique<Page>();
     const iovec piece{page.get(), sizeof(Page)};
-    reactor->disk().submit_write(FileId{1'000'000}, 0, {&piece, 1}, 1);
+    reactor->disk().submit_write(FileId{1'000'000}, 0, {&piece, 1}, 1, WriteMode::plain);
     reactor->disk().submit_sync(FileId::none, 2);
     const auto results = results_of(*reactor, 2);
     CHECK(results.at(1) == -EBADF);
@@ -230,7 +233,7 @@ TEST_CASE("a reactor destroyed with writes in flight waits for them") {
     auto pages = std::make_unique<Page[]>(256);
     std::memset(pages.get(), 0x5A, 256 * sizeof(Page));
     const iovec piece{pages.get(), 256 * sizeof(Page)};
-    reactor->disk().submit_write(*file, 0, {&piece, 1}, 1);
+    reactor->disk().submit_write(*file, 0, {&piece, 1}, 1, WriteMode::plain);
     reactor->run_once();
     reactor.reset();
     pages.reset();
@@ -294,6 +297,28 @@ TEST_CASE("locking a locked directory fails with ErrorCode::busy") {
     CHECK(disk.lock(*second).has_value());
     disk.close(*second);
   });
+}
+
+TEST_CASE("a deleted file is truncated only if it has no other link or reader") {
+  const Directory directory;
+  const std::string path = directory.path + "/segment";
+  Pacer pacer;
+  BackgroundDisk disk;
+  disk.pace_with(pacer);
+  const auto file = OwnedFile::open(disk, path, OpenMode::create_direct).value();
+  REQUIRE(disk.zero_fill(file.id(), 200 << 10));
+  const auto bytes_left = [&] {
+    disk.free_gradually(file.id());
+    return disk.size(file.id()).value();
+  };
+  CHECK(bytes_left() == 200 << 10);
+  auto reader = OwnedFile::open(disk, path, OpenMode::read).value();
+  REQUIRE(disk.remove(path));
+  CHECK(bytes_left() == 200 << 10);
+  reader.close();
+  CHECK(bytes_left() == 0);
+  pacer.set_mode(Pacer::Mode::cancelled);
+  CHECK(!disk.zero_fill(file.id(), 4096));
 }
 
 }  // namespace lockstep::disk_test

@@ -64,8 +64,38 @@ def records(payload):
         at += 64 + (length + 15) // 16 * 16
 
 
+def is_packed(content):
+    return content[sector + 8:sector + 16] == b"LKSTPACK"
+
+
+def runs(content):
+    """Yields (unpacked offset, file offset, data bytes, padding bytes) for each run of a packed segment."""
+    for page in range(sector, len(content), sector):
+        checksum, magic, version, count, own_offset, nonce, offset = struct.unpack_from("<Q8sHHI8sI", content, page)
+        at = page + 40 + 4 * count
+        assert (magic, version, own_offset, nonce) == (b"LKSTPACK", 1, page, content[64:72])
+        assert checksum == hash64(content[page + 8:at])
+        for data, padding in struct.iter_unpack("<HH", content[page + 40:at]):
+            yield offset, at, data, padding
+            offset, at = offset + data + padding, at + data
+
+
+def unpack(content):
+    if not is_packed(content):
+        return content
+    return content[:sector] + b"".join(content[at:at + data] + b"\xa5" * padding for _, at, data, padding in runs(content))
+
+
+def stored_offset(content, offset):
+    """Returns the file offset of a byte of the unpacked segment. For padding, returns that of the last byte before it."""
+    if offset < sector or not is_packed(content):
+        return offset
+    return next(at + min(offset - start, data - 1) for start, at, data, padding in runs(content) if offset < start + data + padding)
+
+
 def blocks(segment):
     """Verifies and yields the blocks in a segment's bytes. Stops at the first invalid block header."""
+    segment = unpack(segment)
     assert segment[16:24] == b"LKSTSEG1" and digest(segment[16:sector]) == segment[:16]
     at, number, previous_digest = sector, 1, segment[:16]
     while segment[at + 16:at + 24] == b"LKSTBLK1":

@@ -69,6 +69,17 @@ def compare_with_python_reader(data):
     assert records == [(line["batch"], line["seq"], line["time_ns"]) for line in lines]
 
 
+def single_requests_are_packed(work):
+    data, requests = work + "/packed", 1000
+    with serve(bank, data) as node:
+        load(node, requests, "--connections", "1", "--depth", "1")
+        node.stop()
+    assert sum(map(os.path.getsize, glob.glob(data + "/seg-*"))) < 1000 * requests
+    compare_with_python_reader(data)
+    run(bank, "replay", "verify", "--data", data)
+    dump_and_repair_corruption(data, work + "/packed-copies")
+
+
 def cut_and_replay(data, work):
     last = info(data)["last_seq"]
     whole = run_json(bank, "replay", "run", "--data", data)
@@ -216,6 +227,7 @@ with tempfile.TemporaryDirectory(prefix="lockstep-tools-") as work:
     compare_with_python_reader(data)
     cut_and_replay(data, work)
     cut_after_snapshot(work)
+    single_requests_are_packed(work)
     dump_and_repair_corruption(data, work)
     repair_segment_headers(work)
     accept_tail(work)

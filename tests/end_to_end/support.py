@@ -11,6 +11,8 @@ import tempfile
 import time
 from pathlib import Path
 
+from journal_reader import stored_offset
+
 from cluster import write_config
 from node import Node, Redis, capture, run
 
@@ -88,7 +90,9 @@ def contents(directory):
 
 
 def flip_bit(path, offset):
+    """In a packed segment, `offset` refers to the unpacked bytes."""
     with open(path, "r+b") as file:
+        offset = stored_offset(file.read(), offset)
         byte, = os.pread(file.fileno(), 1, offset)
         os.pwrite(file.fileno(), bytes([byte ^ 1]), offset)
 

@@ -38,21 +38,27 @@ enum class StopState {
   marked,     ///< The journal ends with a MARK block, which records that all batches are durable.
   unmarked,   ///< The writer was killed before it recorded that its last batches are durable.
   restarted,  ///< A restart closed the last used segment and preallocated new ones, but wrote no batch.
+  packed,     ///< The writer shut down and packed every segment.
 };
 
-/// Builds a journal written by two successive processes, both killed.
+/// Builds a journal written by two successive processes.
 Result<std::unique_ptr<Image>> make_image(StopState stop_state) {
   const bool marked = stop_state != StopState::unmarked;
+  const bool packs = stop_state == StopState::packed;
   auto image = std::make_unique<Image>();
   MemoryDisk disk(3);
   const std::vector<std::byte> schema(600, std::byte{9});
   for (std::uint64_t run_number = 1; run_number <= 2; ++run_number) {
-    auto run = LOCKSTEP_TRY(
-        JournalRun::start(disk, data_directory, image->expected.history, run_number, small_journal, schema));
+    auto run = LOCKSTEP_TRY(JournalRun::start(disk, data_directory, image->expected.history, run_number,
+                                              packs ? packed_journal : small_journal, schema));
     for (int i = 0; i < 22; ++i)
-      if (!run->append_random() || !run->settle()) return fail(ErrorCode::io, "test setup failed");
+      if (!(packs ? run->append_small() : run->append_random()) || !run->settle())
+        return fail(ErrorCode::io, "test setup failed");
     if (marked) run->advance(10'000'000);
     for (int i = 0; i < 10; ++i) run->poll();
+    if (!packs) continue;
+    LOCKSTEP_TRY(run->writer().close());
+    LOCKSTEP_TRY(run->writer().shrink());
   }
   if (stop_state == StopState::restarted) {
     auto run = LOCKSTEP_TRY(JournalRun::start(disk, data_directory, image->expected.history, 3, small_journal, schema));
@@ -266,7 +272,7 @@ int main(int argc, char** argv) {
       "Injects one fault into an acknowledged journal: truncation, a bit flip, a zeroed, random or misplaced "
       "sector,\nor a missing or renamed file. Recovery must return every batch or fail.",
       argc, argv);
-  for (const StopState stop_state : {StopState::restarted, StopState::marked, StopState::unmarked}) {
+  for (const StopState stop_state : {StopState::restarted, StopState::marked, StopState::unmarked, StopState::packed}) {
     const auto image = make_image(stop_state);
     if (!image) {
       fmt::print(stderr, "{}\n", image.error().message);

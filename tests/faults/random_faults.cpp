@@ -41,6 +41,7 @@ class RandomCase {
   std::mt19937_64 random_;
   MemoryDisk disk_;
   bool reports_all_faults_;  ///< If true, no silent corruption is injected.
+  bool packs_ = chance(2);   ///< If true, the writer gets small batches, uses synced writes and packs segments.
   Expectations expected_;
   std::uint64_t provably_durable_ = 0;  ///< Recovery must detect silent corruption of batches up to this index.
   bool silent_fault_ = false;           ///< The latest run corrupted data without the disk reporting an error.
@@ -76,13 +77,13 @@ void RandomCase::run_workload(JournalRun& run) {
   const int iterations = static_cast<int>(random_() % 60);
   for (int iteration = 0; iteration < iterations && !run.writer().failure(); ++iteration) {
     disk_.complete_only(chance(6) ? random_() % 3 : UINT64_MAX);
-    if (!chance(3) && run.writer().can_append()) run.append_random();
+    if (!chance(3) && run.writer().can_append()) packs_ ? run.append_small() : run.append_random();
     if (chance(12)) run.advance(2'000'000);
     run.poll();
   }
   disk_.complete_only(UINT64_MAX);
   if (chance(3)) run.settle();
-  if (chance(4)) static_cast<void>(run.writer().close());
+  if (chance(4) && run.writer().close()) static_cast<void>(run.writer().shrink());
 }
 
 void RandomCase::stop_process(std::unique_ptr<JournalRun> run) {
@@ -139,7 +140,8 @@ Result<std::string> RandomCase::run() {
   std::string verdict = "untouched";
   for (int run_number = 0; run_number < runs_per_case; ++run_number) {
     plan_faults();
-    auto run = JournalRun::start(disk_, data_directory, expected_.history, random_());
+    auto run =
+        JournalRun::start(disk_, data_directory, expected_.history, random_(), packs_ ? packed_journal : small_journal);
     if (run) {
       run_workload(**run);
       stop_process(std::move(*run));

@@ -60,6 +60,19 @@ void close(ScenarioState& context) {
   static_cast<void>(context.run->writer().close());
 }
 
+// Scenario: the writer packs a full segment in the background, and the last segment at shutdown.
+
+bool prepare_packing(ScenarioState& context) {
+  return context.start(2, packed_journal);
+}
+
+void pack_and_shrink(ScenarioState& context) {
+  for (int i = 0; i < 20; ++i)
+    if (!context.run->append_small() || !context.run->settle()) return;
+  context.run_background_work();
+  if (context.run->writer().close()) static_cast<void>(context.run->writer().shrink());
+}
+
 // Scenarios: recovery when the end of the journal is intact, partially written or corrupt.
 
 bool prepare_killed(ScenarioState& context) {
@@ -326,6 +339,7 @@ Result<std::string> check_hash_log(const ScenarioState& context, MemoryDisk& lef
 constexpr Scenario table[] = {
     {"journal creation", prepare_nothing, start_only, check_invariants},
     {"segment rollover", prepare_start, make_segments_and_roll, check_invariants},
+    {"packing", prepare_packing, pack_and_shrink, check_invariants},
     {"closing", prepare_batches, close, check_invariants},
     {"recovery with preallocated segments", prepare_killed, start_and_append, check_invariants},
     {"recovery with a torn tail", prepare_torn, start_and_append, check_invariants},
@@ -340,8 +354,8 @@ constexpr Scenario table[] = {
 
 }  // namespace
 
-bool ScenarioState::start(std::uint64_t seed) {
-  auto started = JournalRun::start(disk, data_directory, expected.history, seed);
+bool ScenarioState::start(std::uint64_t seed, const JournalOptions& options) {
+  auto started = JournalRun::start(disk, data_directory, expected.history, seed, options);
   if (started) run = std::move(*started);
   return started.has_value();
 }

@@ -26,7 +26,7 @@ struct ScenarioState {
   std::uint64_t entries_synced = 0;
 
   /// Recovers the directory and opens a writer.
-  bool start(std::uint64_t seed);
+  bool start(std::uint64_t seed, const JournalOptions& options = small_journal);
   /// Appends batches and waits until they are durable. Returns false on failure.
   bool append(int batches);
   /// Polls long enough for background work to finish.

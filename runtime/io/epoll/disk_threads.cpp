@@ -3,36 +3,13 @@
 
 #include <pthread.h>
 
-#include <unistd.h>
-
 #include <csignal>
-#include <cstdlib>
 #include <utility>
 
 #include "base/system_error.hpp"
-#include "journal/disk/posix_files.hpp"
-#include "lockstep/detail/assert.hpp"
+#include "runtime/io/background_disk.hpp"
 
 namespace lockstep::io {
-namespace {
-
-/// The Disk passed to background work. It shares no state with the reactor's Disk.
-class BlockingDisk final : public PosixFiles {
- public:
-  void close(FileId file) override { ::close(static_cast<int>(file)); }
-  void submit_write(FileId, std::uint64_t, std::span<const iovec>, std::uint64_t) override { reject(); }
-  void submit_sync(FileId, std::uint64_t) override { reject(); }
-  void submit_background(std::function<Result<void>(Disk&)>, std::uint64_t) override { reject(); }
-  std::span<const DiskCompletion> poll() override { reject(); }
-
- private:
-  [[noreturn]] static void reject() {
-    LOCKSTEP_ASSERT(false, "background work must use only blocking Disk calls");
-    std::abort();
-  }
-};
-
-}  // namespace
 
 DiskThreads::DiskThreads(const std::string& name, unsigned threads, std::function<void()> notify)
     : notify_(std::move(notify)) {
@@ -88,7 +65,7 @@ void DiskThreads::run(const std::stop_token& stop) {
 }
 
 std::int64_t run_background(const std::function<Result<void>(Disk&)>& work) {
-  BlockingDisk disk;
+  BackgroundDisk disk;
   const Result<void> done = work(disk);
   return done ? 0 : -errno_of(done.error().code);
 }

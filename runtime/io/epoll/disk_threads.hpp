@@ -18,6 +18,9 @@
 
 namespace lockstep::io {
 
+/// One thread each for preallocation, packing and the hard state, so that storing a vote never waits for a thread.
+inline constexpr unsigned background_disk_threads = 3;
+
 class DiskThreads {
  public:
   /// Starts all threads, so that a host that lacks threads fails at startup and not during a write.

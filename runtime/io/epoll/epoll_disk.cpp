@@ -7,12 +7,14 @@
 namespace lockstep::io {
 
 EpollDisk::EpollDisk(const std::function<void()>& notify)
-    : writers_("lockstep-write", 2, notify), background_("lockstep-disk", 2, notify) {}
+    : writers_("lockstep-write", 2, notify), background_("lockstep-disk", background_disk_threads, notify) {}
 
-void EpollDisk::submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) {
+void EpollDisk::submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token,
+                             WriteMode mode) {
   const std::uint32_t slot = operations_.begin(file, pieces, token);
-  auto write = [fd = static_cast<int>(file), offset, list = operations_.pieces(slot)] {
-    const ssize_t put = ::pwritev(fd, list.data(), static_cast<int>(list.size()), static_cast<off_t>(offset));
+  auto write = [fd = static_cast<int>(file), offset, mode, list = operations_.pieces(slot)] {
+    const ssize_t put =
+        ::pwritev2(fd, list.data(), static_cast<int>(list.size()), static_cast<off_t>(offset), write_flags_of(mode));
     return put < 0 ? std::int64_t{-errno} : std::int64_t{put};
   };
   writers_.submit(write, slot);

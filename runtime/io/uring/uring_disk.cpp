@@ -8,13 +8,15 @@
 namespace lockstep::io {
 
 UringDisk::UringDisk(IoUring& ring, const std::function<void()>& notify)
-    : ring_(ring), background_("lockstep-disk", 2, notify) {}
+    : ring_(ring), background_("lockstep-disk", background_disk_threads, notify) {}
 
-void UringDisk::submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) {
+void UringDisk::submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token,
+                             WriteMode mode) {
   const std::uint32_t slot = operations_.begin(file, pieces, token);
   const std::span<const iovec> list = operations_.pieces(slot);
   ring_.queue({TagKind::write, operations_.generation(slot), slot}, [&](io_uring_sqe* entry) {
-    io_uring_prep_writev(entry, static_cast<int>(file), list.data(), static_cast<unsigned>(list.size()), offset);
+    io_uring_prep_writev2(entry, static_cast<int>(file), list.data(), static_cast<unsigned>(list.size()), offset,
+                          write_flags_of(mode));
   });
 }
 

@@ -20,7 +20,8 @@ class UringDisk final : public PosixFiles {
   UringDisk(IoUring& ring, const std::function<void()>& notify);
 
   void close(FileId file) override { operations_.close(file); }
-  void submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) override;
+  void submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token,
+                    WriteMode mode) override;
   void submit_sync(FileId file, std::uint64_t token) override;
   void submit_background(std::function<Result<void>(Disk&)> work, std::uint64_t token) override;
   std::span<const DiskCompletion> poll() override;

@@ -5,7 +5,7 @@ import os
 import shutil
 import subprocess
 
-from journal_reader import batch_block, blocks
+from journal_reader import batch_block, blocks, stored_offset
 from rounds.faults import Fault, Kill
 from support import run_json
 
@@ -75,9 +75,14 @@ class Corrupt(Kill):
         file = self.random.choice(self.sealed_segments())
         path = f"{self.cluster.data(self.member)}/{file}"
         with open(path, "r+b") as segment:
-            offset = self.random.choice([block.offset for block in blocks(segment.read()) if block.kind == batch_block])
+            content = segment.read()
+            found = list(blocks(content))
             # Keep the SEAL block, which proves that the corrupt batches were durable.
-            size = min(self.random.choice((512, 4096, 20000)), os.path.getsize(path) - 4096 - offset)
+            end = stored_offset(content, found[-1].offset)
+            offset = stored_offset(content, self.random.choice([block.offset for block in found if block.kind == batch_block]))
+            if offset < end // 4096 * 4096:  # In a packed segment, also keep the header of that block's page.
+                end -= end % 4096
+            size = min(self.random.choice((512, 4096, 20000)), end - offset)
             segment.seek(offset)
             segment.write(self.random.randbytes(size))
         return f"corrupt {self.name()} ({file}, {size} bytes at {offset})"

@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Pacer spreads the I/O of one background task over time, so that a commit waits behind at most one small request.
+/// The task transfers 64 KiB and then pauses. It stops pausing while it has transferred less than three times as much
+/// as the journal has since the task began. A new segment is therefore ready before the current one is full.
+/// The task also stops pausing while the journal is idle.
+///
+/// The journal's thread calls start(), set_journal_bytes() and set_mode(). The task's thread makes the other calls.
+
+#include <algorithm>
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <utility>
+
+namespace lockstep {
+
+class Pacer {
+ public:
+  enum class Mode { paced, urgent, cancelled };
+  struct Step {
+    std::size_t bytes = 0;
+    bool pauses = false;  ///< The task pauses before it transfers `bytes`.
+  };
+
+  /// Prepares for a new task. The previous task must have completed.
+  void start() {
+    set_mode(Mode::paced);
+    forget_lag();
+  }
+  /// Reports the total number of bytes that the journal has written.
+  void set_journal_bytes(std::uint64_t bytes) { journal_bytes_.store(bytes, std::memory_order_relaxed); }
+  void set_mode(Mode mode) { mode_.store(mode, std::memory_order_relaxed); }
+  [[nodiscard]] Mode mode() const { return mode_.load(std::memory_order_relaxed); }
+
+  /// Makes the task count as being on schedule.
+  void forget_lag() { done_bytes_ = due_bytes(); }
+  /// Plans the next request of a transfer that has `remaining_bytes` left.
+  [[nodiscard]] Step next(std::size_t remaining_bytes) {
+    const std::uint64_t due = due_bytes();
+    idle_steps_ = std::exchange(last_due_bytes_, due) == due ? idle_steps_ + 1 : 0;
+    const bool is_late = mode() != Mode::paced || due > done_bytes_ + max_lag_bytes;
+    const std::size_t limit = is_late ? large_request_bytes : small_request_bytes;
+    const Step step{std::min(remaining_bytes, limit), !is_late && due <= done_bytes_ && idle_steps_ < max_idle_steps};
+    done_bytes_ += step.bytes;
+    return step;
+  }
+
+ private:
+  static constexpr std::size_t small_request_bytes = 64 << 10;
+  static constexpr std::size_t large_request_bytes = 1 << 20;
+  static constexpr std::uint64_t max_lag_bytes = 8 << 20;
+  static constexpr std::uint64_t max_idle_steps = 8;
+
+  [[nodiscard]] std::uint64_t due_bytes() const { return 3 * journal_bytes_.load(std::memory_order_relaxed); }
+
+  // Relaxed: these values only affect timing, and publish no other data.
+  std::atomic<std::uint64_t> journal_bytes_ = 0;
+  std::atomic<Mode> mode_ = Mode::paced;
+  std::uint64_t done_bytes_ = 0;
+  std::uint64_t last_due_bytes_ = 0;
+  std::uint64_t idle_steps_ = 0;  ///< Requests since the journal last wrote.
+};
+
+}  // namespace lockstep

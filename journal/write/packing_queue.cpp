@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "journal/write/packing_queue.hpp"
+
+#include "base/log.hpp"
+#include "journal/format/directory.hpp"
+
+namespace lockstep {
+
+void PackingQueue::add(const SegmentUsage& segment) {
+  if (!segment.is_worth_packing()) return;
+  waiting_.push_back(segment);
+  was_used_ = true;
+}
+
+bool PackingQueue::begin(const HardState& stored) {
+  if (current_ || waiting_.empty()) return false;
+  std::erase_if(waiting_, [&](const SegmentUsage& segment) { return segment.segment_id < stored.oldest_segment_id; });
+  // One packed page can hold both a batch and the blocks that prove it durable. The hard state must hold that proof
+  // first, or recovery could mistake the loss of the page for a torn write.
+  for (auto segment = waiting_.end(); segment != waiting_.begin();) {
+    if ((--segment)->last_index > stored.durable_index) continue;
+    current_ = *segment;
+    waiting_.erase(segment);
+    pacer_.start();
+    return true;
+  }
+  return false;
+}
+
+void PackingQueue::run(Disk& disk) {
+  disk.pace_with(pacer_);
+  const auto packed = pack_segment(disk, directory_, current_->segment_id, current_->used_bytes);
+  is_interrupted_ = !packed && pacer_.mode() == Pacer::Mode::cancelled;
+  if (is_interrupted_) return;
+  const std::string path = directory_ + "/" + segment_name(current_->segment_id);
+  // If the segment was pruned meanwhile, renaming the copy may have created it again.
+  if (const auto state = load_hard_state(disk, directory_); state && current_->segment_id < state->oldest_segment_id)
+    static_cast<void>(disk.remove(path));
+  else if (!packed)
+    log(LogLevel::warning, "journal", "cannot pack {} until the next start: {}", path, packed.error().message);
+}
+
+void PackingQueue::finish() {
+  if (is_interrupted_) waiting_.push_back(*current_);
+  current_.reset();
+}
+
+}  // namespace lockstep

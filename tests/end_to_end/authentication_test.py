@@ -3,6 +3,7 @@
 usage: authentication_test.py BANK KV [cluster]"""
 
 import contextlib
+import http.client
 import json
 import os
 import socket
@@ -13,7 +14,7 @@ import tempfile
 from pathlib import Path
 
 from cluster import Cluster
-from hostile import hello
+from hostile import hello, name_id
 from node import Redis, capture, run, timeout_s
 from support import cluster_settings, contents, fails, load, reload, run_cases, run_json, serve, with_resp
 
@@ -61,7 +62,12 @@ def handshake(connection, token="", session=0, secret=0):
 def native_admits(connection, token):
     result = handshake(connection, token)
     assert isinstance(result, tuple) or result == unauthenticated, result
-    return result != unauthenticated
+    if result == unauthenticated:
+        return False
+    # Subscribes to a stream, which revocation must also end.
+    connection.sendall(struct.pack("<IB3xQIIQ28xI", 32, 8, 1, name_id("postings"), name_id("bank.Branch"), 3, 4096))
+    assert connection.recv(4096)[4] == 11
+    return True
 
 
 def resp_admits(connection, token):
@@ -70,6 +76,21 @@ def resp_admits(connection, token):
     replies = [lines.readline().split()[0] for _ in range(1 + bool(token))]
     assert replies in ([b"+OK"], [b"+OK"] * 2, [b"-NOAUTH"], [b"-WRONGPASS", b"-NOAUTH"]), replies
     return replies[-1] == b"+OK"
+
+
+def http_admits(connection, token, path="/openapi.json"):
+    header = f"Authorization: Bearer {token}\r\n" if token else ""
+    connection.sendall(f"GET {path} HTTP/1.1\r\nHost: bank.test\r\n{header}\r\n".encode())
+    response = http.client.HTTPResponse(connection)
+    response.begin()
+    assert response.status in (200, 401), response.read()
+    if response.length:
+        response.read()
+    return response.status == 200
+
+
+def http_subscribes(connection, token):
+    return http_admits(connection, token, "/v1/bank.Branch/3/streams/postings")
 
 
 def check_protocol(node, port, admits):
@@ -129,6 +150,21 @@ def redis_protocol():
     assert "principal 8" in run(kv, "journal", "dump", "redis")
 
 
+def http_protocol():
+    with serve(bank, "http", *secured, "--http", "127.0.0.1:0") as node:
+        check_protocol(node, "http", http_subscribes)
+        shared = connect(node.port("http"))  # A proxy sends the requests of many clients over one connection.
+        assert http_admits(shared, token) and not http_admits(shared, "")
+        other = add(2)["token"]
+        reload(node)
+        deposit = ("curl", "-sS", "--cacert", "node.pem", "--json", '{"account": 19, "amount": 5}',
+                   f"https://{node.addresses['http']}/v1/bank.Branch/3/bank.Deposit", "-H", "Idempotency-Key: a", "-H")
+        assert "Balance" in run(*deposit, "Authorization: Bearer " + token)
+        assert "NotOwner" in run(*deposit, "Authorization: Bearer " + other)
+        node.stop()
+    assert all(token.encode() not in data for data in contents("http").values())
+
+
 def commands_verify_the_node_and_files_reload():
     add(3, issue("tool"))
     with serve(bank, "reloaded", *secured, "--io", "epoll") as node:
@@ -169,7 +205,7 @@ def handshakes_count_against_the_limits():
 
 
 def exposed_ports_need_a_flag():
-    for flag in ("--listen", "--resp"):
+    for flag in ("--listen", "--resp", "--http"):
         check = (kv, "serve", "--dump-config", flag, "192.0.2.1:1")
         fails(2, ["--allow-anonymous"], *check)
         fails(2, ["--allow-plaintext-tokens"], *check, *secured[:2], "--allow-anonymous")
@@ -202,5 +238,6 @@ with tempfile.TemporaryDirectory() as work:
     issue("node")
     token = add(1)["token"]
     Path("token").write_text(token + "\n")
-    run_cases(native_protocol, redis_protocol, commands_verify_the_node_and_files_reload, handshakes_count_against_the_limits,
-              exposed_ports_need_a_flag, *([no_certificate_is_both_client_and_peer] if "cluster" in sys.argv else []))
+    run_cases(native_protocol, redis_protocol, http_protocol, commands_verify_the_node_and_files_reload,
+              handshakes_count_against_the_limits, exposed_ports_need_a_flag,
+              *([no_certificate_is_both_client_and_peer] if "cluster" in sys.argv else []))

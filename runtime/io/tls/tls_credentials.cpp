@@ -142,6 +142,9 @@ void configure_for_members(SSL_CTX* context) {
 
 void configure_for_clients(SSL_CTX* context) {
   SSL_CTX_set_cert_verify_callback(context, check_client_certificate, nullptr);
+  // AES-128 needs less CPU time per byte than OpenSSL's default, AES-256.
+  SSL_CTX_set_ciphersuites(context, "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256");
+  SSL_CTX_set_options(context, SSL_OP_CIPHER_SERVER_PREFERENCE);
   SSL_CTX_set_max_cert_list(context, 16 << 10);
   SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
 }

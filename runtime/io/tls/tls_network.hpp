@@ -47,8 +47,8 @@ class TlsNetwork final : public Network {
   void close(ConnectionId id) override;
   std::optional<Descriptor> release_listener(std::uint32_t index) override { return network_.release_listener(index); }
 
-  /// Sets whether new clients are asked for a certificate, which is optional. A browser may then prompt its user.
-  void request_certificates(bool request) { requests_certificates_ = request; }
+  /// Starts asking new clients for a certificate, which is optional. A browser may then prompt its user.
+  void request_certificates() { requests_certificates_ = true; }
   /// Returns the other side's certificate in DER format, or "" if it presented none.
   [[nodiscard]] std::string peer_certificate(ConnectionId id);
   /// Returns true if the caller must poll again without waiting for I/O.

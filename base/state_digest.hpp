@@ -1,19 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Defines the Merkle hash of all actor state, live or in a snapshot. An arena is one actor's memory, a shard is a
-/// group of actors, and the genesis digest is the hash of the journal's first record.
+/// Defines the hash of all actor state, live or in a snapshot. An arena is one actor's memory, a shard is a group of
+/// actors, and the genesis digest is the hash of the journal's first record.
 ///
-///     page    XXH3-128 of its bytes, up to the end of the used part of the arena.
-///     tree    Level k has ceil(leaves / 64^k) nodes. Each is the XXH3-128 of up to 64 children, seeded with k.
-///             The root is the first level with one digest. An empty tree has the zero digest.
-///     arena   Tree root over its pages.
-///     shard   Tree root over its arenas.
+///     line    64 aligned bytes of an arena. NH (Black et al., Crypto 1999) compresses them to 128 bits, which two
+///             XXH3-64 hashes then mix with the line's offset. A line of zeros has the zero digest.
+///     arena   Sum of its lines; the last line is padded with zeros. An arena of up to one page is hashed whole
+///     instead. shard   Sum over its arenas of the XXH3-128 of the arena's digest, seeded with the arena's number.
 ///     state   XXH3-128 of the genesis digest followed by the shard digests.
 ///
-/// hash_tree.hpp maintains these trees incrementally. StateDigest computes them in one pass and is not thread-safe.
+/// Each half of a sum is taken modulo 2^64. A change replaces one term, so its cost does not depend on the size of the
+/// state (AdHash: Bellare and Micciancio, Eurocrypt 1997). The hash detects faults, but not a deliberate collision.
+///
+/// shard_memory.hpp maintains the sums incrementally. StateDigest computes them in one pass and is not thread-safe.
 
-#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <span>
@@ -23,12 +24,23 @@
 
 namespace lockstep {
 
-inline constexpr std::uint64_t tree_fanout = 64;
-inline constexpr std::size_t state_page_bytes = 4096;
+/// Identifies this definition and the layout of a shard's internal arenas. The genesis record stores it.
+inline constexpr std::uint32_t state_hash_version = 2;
+inline constexpr std::size_t state_line_bytes = 64;
+inline constexpr std::size_t state_page_bytes = 64 * state_line_bytes;
 
-/// Returns the hash of an inner node. Level 1 is directly above the leaves.
-[[nodiscard]] inline Digest tree_node(std::span<const Digest> children, unsigned level) {
-  return xxh3_128(std::as_bytes(children), level);
+inline void operator+=(Digest& sum, const Digest& term) {
+  sum = {sum.low + term.low, sum.high + term.high};
+}
+inline void operator-=(Digest& sum, const Digest& term) {
+  sum = {sum.low - term.low, sum.high - term.high};
+}
+
+/// Returns the sum of some lines of the page that has `offset` in its arena. Bit i of `lines` selects line i.
+[[nodiscard]] Digest hash_lines(const std::byte* page, std::uint64_t offset, std::uint64_t lines);
+/// Returns the term that arena number `index` adds to the digest of its shard.
+[[nodiscard]] inline Digest shard_term(std::uint64_t index, const Digest& arena) {
+  return xxh3_128(object_bytes(arena), index);
 }
 
 /// Returns the hash of all actor state, computed from the hash of the journal's first record and each shard's hash.
@@ -37,41 +49,25 @@ inline constexpr std::size_t state_page_bytes = 4096;
 /// Returns the hash of one arena, given its used bytes.
 [[nodiscard]] Digest arena_digest(std::span<const std::byte> image);
 
-/// Computes a Merkle tree's root hash from a stream of leaf hashes.
-class TreeDigest {
- public:
-  void add(Digest leaf);
-  /// Returns the root hash and resets the tree.
-  [[nodiscard]] Digest finish();
-
- private:
-  struct Level {
-    std::array<Digest, tree_fanout> digests;
-    std::uint32_t used = 0;
-    std::uint64_t total = 0;
-  };
-  void push(std::size_t level, Digest digest);
-
-  std::vector<Level> levels_;
-};
-
 /// Computes each shard's state hash from its actors' memory pages. Add the pages in order, by shard and then by actor.
 class StateDigest {
  public:
   /// Starts hashing one actor's memory (its arena). `image_bytes` is the used size and must be positive.
-  void begin_arena(std::uint64_t image_bytes) { left_ = image_bytes; }
+  void begin_arena(std::uint64_t image_bytes) { left_ = image_bytes_ = image_bytes; }
   /// Adds the arena's next pages. Only the arena's last page may be short.
   void add_pages(std::span<const std::byte> pages);
   /// Returns the arena's digest. All its pages must have been added.
   [[nodiscard]] Digest end_arena();
-  void end_shard() { shards_.push_back(arenas_.finish()); }
+  void end_shard();
   [[nodiscard]] std::span<const Digest> shards() const { return shards_; }
   /// Returns the number of bytes of the current arena that have not been added yet.
   [[nodiscard]] std::uint64_t left_bytes() const { return left_; }
 
  private:
-  TreeDigest pages_;
-  TreeDigest arenas_;
+  Digest arena_;
+  Digest shard_;
+  std::uint64_t arena_index_ = 0;
+  std::uint64_t image_bytes_ = 0;
   std::vector<Digest> shards_;
   std::uint64_t left_ = 0;
 };

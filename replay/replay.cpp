@@ -83,16 +83,18 @@ class ExecutorThreads {
   ExecutorThreads(const ExecutorThreads&) = delete;
   ExecutorThreads& operator=(const ExecutorThreads&) = delete;
 
-  /// Polls the executors, or wakes their threads.
-  void poll_once(bool fed) {
+  /// Polls the executors, or wakes their threads. `last` is the newest batch in the pool.
+  void poll_once(bool fed, const BatchHeader& last) {
     if (runners_.empty())
       for (std::uint32_t i = 0; i < execution_.executors(); ++i) execution_.agent(i).do_work({});
     for (auto& runner : runners_) runner->notify();
     idle_polls_ = fed || runners_.empty() ? 0 : idle_polls_ + 1;
+    if (idle_polls_ == 0) return;
+    const std::uint64_t queued_records = (last.index - execution_.pool().executed_by_all()) * last.record_count;
     // Small batches finish too soon for a sleep. After a long wait, the queued batches are likely to outlast one.
-    if (idle_polls_ > polls_before_sleep) {
+    if (idle_polls_ > polls_before_sleep || queued_records > records_per_sleep * runners_.size()) {
       std::this_thread::sleep_for(idle_sleep);
-    } else if (idle_polls_ > 0) {
+    } else {
       std::this_thread::yield();
     }
   }
@@ -106,6 +108,7 @@ class ExecutorThreads {
  private:
   static constexpr std::uint64_t polls_before_sleep = 64;
   static constexpr std::chrono::microseconds idle_sleep{200};
+  static constexpr std::uint64_t records_per_sleep = 1500;  // An executor needs longer than idle_sleep for these.
 
   Execution& execution_;
   std::vector<std::unique_ptr<Runner>> runners_;
@@ -141,7 +144,7 @@ Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution,
   while (!feed.at_end() || execution.pool().executed_by_all() < feed.last().index) {
     if (options.is_done && options.is_done()) feed.stop();
     const auto fed = LOCKSTEP_TRY(feed.poll_once(options.is_done ? 1 : 8));
-    executor_threads.poll_once(fed > 0);
+    executor_threads.poll_once(fed > 0, feed.last());
     for (std::uint32_t p = 0; p < options.perimeters; ++p) execution.discard_replies(p);
     LOCKSTEP_TRY(take_checkpoints(execution, options, run));
     const std::uint64_t next_seq = feed.last().first_seq + feed.last().record_count;

@@ -64,6 +64,7 @@ class ServingNode final : public Node {
     for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) {
       state_->execution().traps(i).report_to(&trap_log_.sink(i));
       state_->execution().agent(i).hash_when_idle(*idle_hashes_);
+      state_->execution().executor(i).scrubber().start(env_.is_member());
     }
     trap_log_.start();
     files_.emplace(env_, *state_, *idle_hashes_);

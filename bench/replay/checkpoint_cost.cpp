@@ -38,14 +38,15 @@ class State {
     digest_ = memory_.digest();
   }
 
-  /// Dirties `count` evenly spaced pages and returns the nanoseconds needed to rehash the state.
+  /// Writes one word in each of `count` evenly spaced pages and hashes the state. Returns the nanoseconds for both,
+  /// because the write barrier does half of the hashing.
   double checkpoint(std::uint64_t count) {
     const std::uint64_t pages_of_block = pages_ / blocks_.size();
+    const std::int64_t started_ns = clock_.steady_ns();
     for (std::uint64_t i = 0; i < count; ++i) {
       const std::uint64_t page = i * pages_ / count;
       store(blocks_[page / pages_of_block], static_cast<std::uint32_t>(page % pages_of_block * page_bytes));
     }
-    const std::int64_t started_ns = clock_.steady_ns();
     const Digest digest = memory_.digest();
     const std::int64_t took_ns = clock_.steady_ns() - started_ns;
     if (digest == digest_) fatal("the state changed but its digest did not");
@@ -100,7 +101,7 @@ void measure_states(double seconds, const Results& results, Table& figures) {
   }
   const Series series = run_plain_rounds(cases, seconds);
   add_figures(figures, series, Better::lower, "checkpoint", "us");
-  Table table({"state size, dirty pages", "us, median", "best", "ns per dirty page", "GiB/s", "n"});
+  Table table({"state size, dirty pages", "us, median", "best", "ns per dirty page", "n"});
   Plot plot{.title = "checkpoint time by dirty pages",
             .x_label = "dirty pages",
             .y_label = "microseconds",
@@ -114,9 +115,7 @@ void measure_states(double seconds, const Results& results, Table& figures) {
     const double ns_per_page = *median * 1000 / static_cast<double>(shapes[i].dirty_pages);
     table.add_row({outcome.name, fmt::format("{:.1f}", *median),
                    fmt::format("{:.1f}", *outcome.best(Regime::one_cpu, Better::lower)),
-                   fmt::format("{:.0f}", ns_per_page),
-                   fmt::format("{:.1f}", static_cast<double>(page_bytes) / ns_per_page * 1e9 / (1 << 30)),
-                   fmt::format("{}", outcome.in(Regime::one_cpu).size())});
+                   fmt::format("{:.0f}", ns_per_page), fmt::format("{}", outcome.in(Regime::one_cpu).size())});
     if (i % dirty_per_mille.size() == 0)
       plot.lines.push_back({.name = fmt::format("{} MiB", shapes[i].mib), .points = {}});
     plot.lines.back().points.emplace_back(shapes[i].dirty_pages, *median);

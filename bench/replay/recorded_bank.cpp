@@ -27,14 +27,54 @@ namespace {
 constexpr std::uint64_t account_count = 10'000;
 constexpr std::uint32_t max_batch_bytes = 256U << 10U;
 
-const Application& bank_application() {
-  return application<bank::Branch>();
+/// Runs a chain of dependent multiplications.
+std::uint64_t compute(std::uint64_t value, std::int64_t steps) {
+  for (; steps > 0; --steps) {
+    value = (value ^ value >> 29U) * 0xBF58476D1CE4E5B9U;
+    asm volatile("" : "+r"(value));
+  }
+  return value;
 }
 
-Genesis genesis_of_bank() {
-  Genesis genesis;
-  genesis.application = bank_application().digest();
-  return genesis;
+std::int64_t steps_in_2_us() {
+  constexpr std::int64_t steps = 100'000;
+  std::int64_t best_ns = INT64_MAX;
+  for (int round = 0; round < 20; ++round) {
+    const std::int64_t started_ns = SystemClock{}.steady_ns();
+    compute(1, steps);
+    best_ns = std::min(best_ns, SystemClock{}.steady_ns() - started_ns);
+  }
+  return steps * 2000 / best_ns;
+}
+
+/// Treats the amount of each message as a number of steps to compute.
+struct SlowAccount {
+  static constexpr auto name = "bench.SlowAccount";
+  using Accepts = lockstep::Accepts<bank::Deposit, bank::Transfer>;
+  using Receives = lockstep::Receives<bank::Credit>;
+  using Sends = lockstep::Sends<bank::Credit>;
+  using Schema = bank::DepositBinarySchema;
+
+  std::uint64_t value = 1;
+
+  void on(const bank::Deposit& m, Context& cx) {
+    value = compute(value, m.amount());
+    cx.reply<bank::Balance>(m.account(), m.amount());
+  }
+  void on(const bank::Transfer& m, Context& cx) {
+    value = compute(value, m.amount());
+    cx.send<bank::Credit>(ref<SlowAccount>(m.to()), m.from(), m.to(), m.amount());
+    cx.reply<bank::Transferred>(m.from(), m.to(), m.amount());
+  }
+  void on(const bank::Credit& m, Context&) { value = compute(value, m.amount()); }
+};
+
+const Application& application_of(Handlers handlers) {
+  return handlers == Handlers::slow ? application<SlowAccount>() : application<bank::Branch>();
+}
+
+Genesis genesis_of(Handlers handlers) {
+  return {Limits{}, application_of(handlers).digest()};
 }
 
 struct Prepared {
@@ -43,7 +83,10 @@ struct Prepared {
 };
 
 /// Encodes one deposit per account, then alternating deposits and transfers. Transfers cause actor-to-actor messages.
-std::vector<Prepared> prepare_messages() {
+std::vector<Prepared> prepare_messages(Handlers handlers) {
+  const bool is_slow = handlers == Handlers::slow;
+  const std::int64_t deposited = is_slow ? steps_in_2_us() : 100;
+  const std::int64_t transferred = is_slow ? deposited : 1;
   std::vector<Prepared> messages(16'384);
   MessageBuilder builder(4096);
   std::uint64_t state = 1;
@@ -54,15 +97,15 @@ std::vector<Prepared> prepare_messages() {
   for (std::size_t i = 0; i < messages.size(); ++i) {
     const std::uint64_t account = i < account_count ? i : random() % account_count;
     const bool transfer = i >= account_count && i % 2 == 0;
-    const auto payload = transfer ? builder.encode<bank::Transfer>(account, random() % account_count, std::int64_t{1})
-                                  : builder.encode<bank::Deposit>(account, std::int64_t{100});
+    const auto payload = transfer ? builder.encode<bank::Transfer>(account, random() % account_count, transferred)
+                                  : builder.encode<bank::Deposit>(account, deposited);
     LOCKSTEP_ASSERT(payload.size() <= messages[i].payload.size(), "a message must fit the payload buffer");
     std::memcpy(messages[i].payload.data(), payload.data(), payload.size());
     RecordHeader& header = messages[i].header;
     header.length = static_cast<std::uint32_t>(payload.size());
-    header.actor_type = name_id(bank::Branch::name);
+    header.actor_type = name_id(is_slow ? SlowAccount::name : bank::Branch::name);
     header.message_type = transfer ? message_id<bank::Transfer> : message_id<bank::Deposit>;
-    header.key = account % bank::branches;
+    header.key = is_slow ? account : account % bank::branches;
     header.session = session_number(1, 0, 1);
     header.request = 1;
     header.check = record_check(header, payload);
@@ -72,23 +115,24 @@ std::vector<Prepared> prepare_messages() {
 
 class Recorder {
  public:
-  explicit Recorder(const std::string& directory)
-      : recovered_(or_exit(recover(disk_, {.directory = directory}))),
+  Recorder(const std::string& directory, Handlers handlers)
+      : handlers_(handlers),
+        recovered_(or_exit(recover(disk_, {.directory = directory}))),
         log_(or_exit(HashLog::open(disk_, directory, recovered_.hard_state.value().cluster_id, 0, 0))),
-        writer_(or_exit(JournalWriter::open(disk_, std::move(recovered_), {}, bank_application().schema()))),
-        execution_(bank_application(), genesis_of_bank(),
+        writer_(or_exit(JournalWriter::open(disk_, std::move(recovered_), {}, application_of(handlers).schema()))),
+        execution_(application_of(handlers), genesis_of(handlers),
                    {.executors = 1, .perimeters = 1, .slabs = 16, .max_batch_bytes = max_batch_bytes}),
-        sequencer_(execution_.pool(), {}, {.schema_id = bank_application().schema_id()}),
+        sequencer_(execution_.pool(), {}, {.schema_id = application_of(handlers).schema_id()}),
         journal_(*writer_, execution_.pool(), Durability::write),
         checkpoints_(execution_.collector(), log_, &execution_.pool().written()),
         executor_({.name = "executor", .spin_ns = 100'000}, clock_, nullptr, {&execution_.agent(0)}) {
     sequencer_.add_due(execution_.due(0));
-    sequencer_.append_genesis(encode(genesis_of_bank()), clock_.real_ns());
+    sequencer_.append_genesis(encode(genesis_of(handlers)), clock_.real_ns());
     executor_.start();
   }
 
   Recording record(std::uint64_t bytes) {
-    const std::vector<Prepared> messages = prepare_messages();
+    const std::vector<Prepared> messages = prepare_messages(handlers_);
     const std::int64_t started_ns = clock_.steady_ns();
     std::uint64_t sent = 0;
     while (writer_->counters().bytes < bytes) {
@@ -107,7 +151,7 @@ class Recorder {
     const std::uint64_t written_bytes = writer_->counters().bytes;
     or_exit(writer_->close());
     LOCKSTEP_ASSERT(replied_ == sent, "every request must get exactly one reply");
-    return {sent, written_bytes, seconds};
+    return {handlers_, sent, written_bytes, seconds};
   }
 
  private:
@@ -135,6 +179,7 @@ class Recorder {
     replies.flush();
   }
 
+  Handlers handlers_;
   SystemClock clock_;
   PosixDisk disk_;
   Recovered recovered_;
@@ -150,8 +195,8 @@ class Recorder {
 
 }  // namespace
 
-Recording record_bank(const std::string& directory, std::uint64_t bytes) {
-  return std::make_unique<Recorder>(directory)->record(bytes);
+Recording record_bank(const std::string& directory, std::uint64_t bytes, Handlers handlers) {
+  return std::make_unique<Recorder>(directory, handlers)->record(bytes);
 }
 
 double replay_bank(const std::string& directory, std::uint32_t executors, const Recording& recording) {
@@ -160,7 +205,7 @@ double replay_bank(const std::string& directory, std::uint32_t executors, const 
   RecordedRoots recorded(or_exit(read_hash_log(disk, directory)));
   const std::int64_t started_ns = clock.steady_ns();
   JournalReader reader = or_exit(JournalReader::open(disk, directory));
-  Execution execution(bank_application(), genesis_of_bank(),
+  Execution execution(application_of(recording.handlers), genesis_of(recording.handlers),
                       {.executors = std::max(executors, 1U), .max_batch_bytes = max_batch_bytes});
   ReplaySettings options;
   options.own_threads = executors != 0;

@@ -83,7 +83,7 @@ void measure_replay(double seconds, double journal_mib, const Results& results, 
   const double started_s = now_s();
   do {
     directory.clear();
-    recording = record_bank(directory.path(), static_cast<std::uint64_t>(journal_mib * mib));
+    recording = record_bank(directory.path(), static_cast<std::uint64_t>(journal_mib * mib), Handlers::bank);
     const auto messages = static_cast<double>(recording.messages) / 1e6;
     rows.front().values.push_back(messages / recording.seconds);
     for (std::size_t i = 0; i < shapes.size(); ++i)
@@ -106,6 +106,22 @@ void measure_replay(double seconds, double journal_mib, const Results& results, 
       static_cast<double>(recording.messages) / 1e6, static_cast<double>(recording.bytes) / mib, table.text());
   add_rows(figures, "replay", "million messages/s", rows);
   results.plot("executors", plot);
+}
+
+/// Compares one and two executors when the handlers take most of the time.
+void measure_slow_handlers(double seconds, Table& figures) {
+  const Directory directory("slow");
+  const Recording recording = record_bank(directory.path(), 24U << 20U, Handlers::slow);
+  const auto messages = static_cast<double>(recording.messages) / 1e6;
+  std::vector<Row> rows{{"1 executor"}, {"2 executors"}};
+  const double started_s = now_s();
+  while (rows[0].values.size() < 3 || now_s() - started_s < seconds) {
+    for (std::uint32_t i = 0; i < 2; ++i)
+      rows[i].values.push_back(messages / replay_bank(directory.path(), i + 1, recording));
+  }
+  fmt::print("\n2 us handlers: 2 executors are {:.2f} times as fast as 1 ({:.3f} and {:.3f} million messages/s)\n",
+             rows[1].median() / rows[0].median(), rows[1].median(), rows[0].median());
+  add_rows(figures, "replay with 2 us handlers", "million messages/s", rows);
 }
 
 /// Measures snapshot write and restore rates on the recovery benchmark's data.
@@ -139,7 +155,8 @@ int run(const Options& options) {
   fmt::print("{}", describe_machine());
   const Results results(options.out, "replay");
   Table figures = figures_table();
-  measure_replay(options.seconds * 0.5, options.mib == 0 ? default_mib : options.mib, results, figures);
+  measure_replay(options.seconds * 0.4, options.mib == 0 ? default_mib : options.mib, results, figures);
+  measure_slow_handlers(options.seconds * 0.1, figures);
   measure_checkpoints(options.seconds * 0.3, results, figures);
   measure_snapshots(options.seconds * 0.2, figures);
   results.figures(figures);

@@ -56,6 +56,8 @@ groups:
         for: 5m
       - alert: LockstepActorLogFailed
         expr: lockstep_actor_log_failed == 1
+      - alert: LockstepStateCorrupt
+        expr: lockstep_state_corrupt_pages > 0
       - alert: LockstepCallsStuck
         expr: lockstep_calls_stuck > 0
         for: 5m

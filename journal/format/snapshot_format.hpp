@@ -29,7 +29,7 @@ namespace lockstep {
 
 inline constexpr std::uint64_t snapshot_magic = magic("LKSTSNAP");
 inline constexpr std::uint64_t snapshot_end_magic = magic("LKSTSNPE");
-inline constexpr std::uint16_t snapshot_version = 2;
+inline constexpr std::uint16_t snapshot_version = 3;
 inline constexpr std::size_t snapshot_genesis_bytes = 2048;
 inline constexpr std::uint32_t snapshot_shards_limit = 4096;
 

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <set>
 
 #include "base/join.hpp"
 #include "base/json_text.hpp"
@@ -32,6 +33,7 @@ Result<ActorHashes> hashes_in_snapshot(const DataDirectory& directory, std::uint
 
 ActorHashes actor_hashes(const Manifest& manifest, const Evidence& evidence, const BatchRange& range) {
   std::map<Address, ActorHash> by_address;
+  std::set<Address> corrupt;
   for (const EvidenceRecord& record : evidence.records()) {
     if (!range.contains(record.batch())) continue;
     ActorHash& hash = by_address[record.actor()];
@@ -39,13 +41,15 @@ ActorHashes actor_hashes(const Manifest& manifest, const Evidence& evidence, con
     if ((record.flags & EvidenceRecord::stopped_actor) != 0) hash.state = 0;
     for (const EvidencePart& part : record.parts()) {
       if (part.kind() == EvidencePart::Kind::actor_hash) hash.state = part.hash();
+      if (part.kind() == EvidencePart::Kind::corrupt_page) corrupt.insert(record.actor());
       if (part.kind() == EvidencePart::Kind::effect || part.kind() == EvidencePart::Kind::omitted_effects)
         hash.effects = xxh3_64(part.data(), hash.effects);
     }
   }
   ActorHashes hashes;
   for (const auto& [address, hash] : by_address)
-    if (hash.effects != 0) hashes[actor_name(manifest, address)] = {address, hash.state, hash.effects};
+    if (hash.effects != 0 || corrupt.contains(address))
+      hashes[actor_name(manifest, address)] = {address, hash.state, hash.effects};
   return hashes;
 }
 

@@ -33,6 +33,8 @@ bool is_well_formed(const EvidencePart& part) {
     case EvidencePart::Kind::page_hash:
     case EvidencePart::Kind::actor_hash:
       return bytes == sizeof(std::uint64_t);
+    case EvidencePart::Kind::corrupt_page:
+      return bytes == 0;
     case EvidencePart::Kind::page:
       return bytes <= page_bytes && part.offset() % page_bytes == 0;
   }

@@ -6,7 +6,6 @@
 #include <algorithm>
 #include <deque>
 
-#include "base/clock.hpp"
 #include "runtime/log/actor_log.hpp"
 
 namespace lockstep {
@@ -71,13 +70,10 @@ Result<FullReplay> replay_once(const DataDirectory& directory, const Application
   };
   const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, options.from_batch, settings));
   const auto actor_log = LOCKSTEP_TRY(open_actor_log(options.log_file, replayer->execution()));
-  SystemClock clock;
-  const std::int64_t started_ns = clock.steady_ns();
   const auto run =
       options.checked ? run_checked(*replayer, options.last_batch, finding) : replayer->run_through(options.last_batch);
   if (actor_log != nullptr) LOCKSTEP_TRY(actor_log->close());
   LOCKSTEP_TRY(run);
-  result.seconds = static_cast<double>(clock.steady_ns() - started_ns) / 1e9;
   result.from = replayer->start();
   result.hashes = replayer->hashes();
   result.verification = LOCKSTEP_TRY(replayer->verify_here());

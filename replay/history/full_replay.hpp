@@ -31,7 +31,6 @@ struct FullReplay {
   std::uint64_t checkpoints = 0;
   std::uint64_t handlers = 0;
   std::uint64_t traps = 0;
-  double seconds = 0;
   std::uint32_t parts = 1;  ///< Number of parts that were replayed separately; see replay_in_parallel().
 };
 

@@ -7,7 +7,6 @@
 #include <mutex>
 #include <thread>
 
-#include "base/clock.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/repair/skips.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
@@ -126,16 +125,12 @@ Result<FullReplay> replay_in_parallel(const DataDirectory& directory, const Appl
   if (jobs == 1) return replay_fully(directory, application, std::move(options), finding);
   if (!options.log_file.empty())
     return fail(ErrorCode::usage, "parallel jobs cannot share a log file; remove --log or --jobs");
-  SystemClock clock;
-  const std::int64_t started_ns = clock.steady_ns();
   if (options.replayer.scan_for_skips) {  // Most journals have no skips, so the parts need not scan again.
     const Skips skips = LOCKSTEP_TRY(read_skips(directory.disk(), directory.path(), true));
     options.replayer.scan_for_skips = !skips.all.empty();
   }
   options.replayer.own_threads = options.replayer.own_threads && options.replayer.executors > 1;
-  auto result = ParallelReplay(directory, application, options).run(jobs, finding);
-  if (result) result->seconds = static_cast<double>(clock.steady_ns() - started_ns) / 1e9;
-  return result;
+  return ParallelReplay(directory, application, options).run(jobs, finding);
 }
 
 }  // namespace lockstep

@@ -82,7 +82,11 @@ Result<void> Replayer::load(std::uint64_t batch) {
   read_ = from.position;
   start_ = position_ = Position::after(read_);
   reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk, path, read_.index + 1)));
-  auto skips = LOCKSTEP_TRY(read_skips(disk, path, options_.scan_for_skips));
+  // A standalone node flags a skip in its hard state first, so a hard state that covers the journal needs no check.
+  const HardState& state = reader_->hard_state();
+  const bool is_current =
+      state.replica_id == 0 && state.durable_index >= directory_.last().batch && directory_.releases().size() == 1;
+  auto skips = LOCKSTEP_TRY(read_skips(disk, path, options_.scan_for_skips && !is_current));
   std::erase(skips.all, options_.unskip);
   execution_ = LOCKSTEP_TRY(from.execution(application_, genesis_,
                                            {.executors = options_.executors,

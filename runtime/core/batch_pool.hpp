@@ -21,6 +21,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <vector>
 
@@ -39,6 +40,7 @@ class BatchPool {
     std::uint32_t executors = 1;
     std::uint64_t last_index = 0;  ///< Last recovered batch; the initial value of every cursor.
     bool sparse = false;           ///< Only the used part of each buffer takes memory. Disables huge pages.
+    std::uint32_t shards = 1;      ///< Number of shards, which decides the executor of each record.
   };
 
   /// Allocates all memory up front, on huge pages if available. Throws std::bad_alloc on failure.
@@ -68,7 +70,10 @@ class BatchPool {
     prefetch_for_write(&header(index).prev_chain);
   }
   /// Publishes batch `index` to the readers. The batch is immutable afterwards.
-  void publish_sealed(std::uint64_t index) { sealed_.publish(index); }
+  void publish_sealed(std::uint64_t index) {
+    if (options_.executors > 1) assign_records(index);
+    sealed_.publish(index);
+  }
 
   /// Discards the batches after `index` following a leader change. They must be uncommitted and have no readers.
   void truncate(std::uint64_t index);
@@ -77,6 +82,10 @@ class BatchPool {
 
   /// Returns published batch `index`. The caller must not have released it yet by advancing its cursor to `index`.
   [[nodiscard]] BatchView view(std::uint64_t index) const;
+  /// Returns the payload offsets of the records of a published batch that `executor` must read, in order: the messages
+  /// for its shards and all control records. Returns nullopt if it is the only executor.
+  [[nodiscard]] std::optional<std::span<const std::uint32_t>> records_for(std::uint64_t index,
+                                                                          std::uint32_t executor) const;
   /// Returns the payload padded to the journal's block size.
   [[nodiscard]] std::span<const std::byte> padded_payload(std::uint64_t index) const;
 
@@ -100,9 +109,13 @@ class BatchPool {
     return memory_.data() + (index & mask_) * options_.max_batch_bytes;
   }
 
+  [[nodiscard]] std::uint32_t* record_list(std::uint64_t index, std::uint32_t executor) const;
+  void assign_records(std::uint64_t index);
+
   Options options_;
   std::uint64_t mask_;
   Region memory_;
+  Region record_lists_;  // For each slab and executor, a count followed by that many offsets.
   struct Flags {
     bool snapshot_wanted = false;
   };

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 
+#include "base/state_digest.hpp"
 #include "control_generated.h"
 #include "lockstep/detail/arena.hpp"
 #include "lockstep/detail/effects.hpp"
@@ -116,6 +117,7 @@ std::vector<std::byte> encode(const Genesis& genesis) {
   table.add_handler_effects(genesis.handler_effects);
   table.add_max_rounds(genesis.max_rounds);
   table.add_shards(genesis.shards);
+  table.add_hash_version(state_hash_version);
   if (genesis.release != 1) {
     table.add_release(genesis.release);
     table.add_frozen_batch(genesis.frozen_batch);
@@ -133,6 +135,10 @@ Result<Genesis> decode_genesis(std::span<const std::byte> payload) {
   if (read.idempotency_bytes() == 0)
     return fail(ErrorCode::incompatible,
                 "the journal's genesis record has an older format; use the lockstep version that wrote it");
+  if (read.hash_version() != state_hash_version)
+    return fail(ErrorCode::incompatible, fmt::format("the journal uses state hash version {}, but this program uses "
+                                                     "version {}; use the lockstep version that wrote it",
+                                                     read.hash_version(), state_hash_version));
   const Limits limits{
       .shards = read.shards(),
       .max_rounds = read.max_rounds(),

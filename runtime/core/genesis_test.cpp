@@ -3,6 +3,8 @@
 
 #include <doctest/doctest.h>
 
+#include "control_generated.h"
+
 namespace lockstep::genesis_test {
 
 TEST_CASE("genesis encoding round-trips and is deterministic") {
@@ -37,6 +39,17 @@ TEST_CASE("validation names the out-of-range field") {
   genesis.handler_effect_bytes = genesis.message_bytes;
   CHECK_FALSE(validate(genesis));
   CHECK_FALSE(decode_genesis(encode(genesis)));
+}
+
+TEST_CASE("decoding rejects a genesis with another state hash version") {
+  flatbuffers::FlatBufferBuilder fbb;
+  control::GenesisBuilder table(fbb);
+  table.add_max_sessions(1);
+  fbb.Finish(table.Finish());
+  const auto read = decode_genesis(std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())));
+  REQUIRE_FALSE(read);
+  CHECK(read.error().code == ErrorCode::incompatible);
+  CHECK(read.error().message.contains("state hash version 1"));
 }
 
 TEST_CASE("decoding rejects a truncated or empty genesis") {

@@ -101,9 +101,11 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
     metrics_.remove(*actor);
     stopped_.push_back(delivery.target);
     shard.deselect();
-  } else if (!stage_.timers().empty()) {
-    index_timers(*actor);
+    return TrapKind::none;
   }
+  // Every handler dirties the whole actor struct. The evidence must hold no hash of an actor after it has stopped.
+  if (actor->type->root_bytes <= page_bytes && stopped_.empty()) shard.memory().hash_while_cached(*actor->arena);
+  if (!stage_.timers().empty()) index_timers(*actor);
   return TrapKind::none;
 }
 

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <cstring>
 #include <tuple>
+#include <utility>
 
 namespace lockstep {
 namespace {
@@ -24,9 +25,10 @@ MessageRings::MessageRings(std::uint32_t executors, std::size_t ring_bytes, std:
   }
 }
 
-Mailbox::Mailbox() {
+Mailbox::Mailbox(std::uint32_t shards) : shard_ends_(shards) {
   chunks_.emplace_back(mailbox_chunk_bytes);
   entries_.reserve(first_entries);
+  grouped_.reserve(first_entries);
 }
 
 void Mailbox::add(std::uint32_t shard, std::span<const std::byte> frame) {
@@ -43,10 +45,30 @@ void Mailbox::sort(bool out_of_order) {
   // If a shard sent messages out of journal order, ignore cause_seq: sorting by it could reorder one sender's messages.
   if (out_of_order)
     for (Entry& entry : entries_) entry.cause_seq = 0;
-  std::ranges::sort(entries_, [](const Entry& a, const Entry& b) {
+  const auto is_before = [](const Entry& a, const Entry& b) {
     return std::tie(a.shard, a.cause_seq, a.sender, a.arrival_index) <
            std::tie(b.shard, b.cause_seq, b.sender, b.arrival_index);
-  });
+  };
+  if (entries_.size() < shard_ends_.size() / 4) return std::sort(entries_.begin(), entries_.end(), is_before);
+  // The messages for one shard mostly arrive in order, so grouping leaves little to sort.
+  group_by_shard();
+  Entry* first = entries_.data();
+  for (const std::size_t end : shard_ends_) {
+    Entry* const last = entries_.data() + end;
+    if (!std::is_sorted(first, last, is_before)) std::sort(first, last, is_before);
+    first = last;
+  }
+}
+
+/// Orders the entries by shard with a counting sort.
+void Mailbox::group_by_shard() {
+  std::ranges::fill(shard_ends_, 0);
+  for (const Entry& entry : entries_) ++shard_ends_[entry.shard];
+  std::size_t total = 0;
+  for (std::size_t& count : shard_ends_) total += std::exchange(count, total);
+  grouped_.resize(total);
+  for (const Entry& entry : entries_) grouped_[shard_ends_[entry.shard]++] = entry;
+  entries_.swap(grouped_);
 }
 
 void Mailbox::clear() {

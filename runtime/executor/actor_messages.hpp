@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "lockstep/detail/effects.hpp"
+#include "runtime/core/placement.hpp"
 #include "runtime/memory/tick_arena.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
@@ -56,30 +57,9 @@ struct PassReport {
 };
 static_assert(sizeof(PassReport) < sizeof(EffectHeader), "the size of a frame distinguishes the two types");
 
-[[nodiscard]] inline std::uint64_t address_hash(const Address& address) {
-  static_assert(sizeof(Address) == 16 && offsetof(Address, key) == 8);
-  return xxh3_64_of(std::uint64_t{address.zero} << 32 | address.type, address.key);
-}
-[[nodiscard]] constexpr std::uint32_t shard_of(std::uint64_t hash, std::uint32_t shards) {
-  // Avoid the division if the shard count is a power of two, as it is by default.
-  const bool is_power = (shards & (shards - 1)) == 0;
-  return static_cast<std::uint32_t>(is_power ? hash & (shards - 1) : hash % shards);
-}
-/// Location of an actor. Computed once per message because it costs a hash and a division.
-struct Home {
-  std::uint64_t hash = 0;  ///< Hash of the actor's address, used to look up the actor within its shard.
-  std::uint32_t shard = 0;
-};
-[[nodiscard]] inline Home home_of(const Address& address, std::uint32_t shards) {
-  const std::uint64_t hash = address_hash(address);
-  return {hash, shard_of(hash, shards)};
-}
 /// Returns the destination shard of an effect.
 [[nodiscard]] inline std::uint32_t receiving_shard(const EffectHeader& effect, std::uint32_t shards) {
   return effect.kind == EffectKind::send ? home_of(effect.target(), shards).shard : effect.origin;
-}
-[[nodiscard]] constexpr std::uint32_t executor_of(std::uint32_t shard, std::uint32_t executors) {
-  return shard % executors;
 }
 
 /// One ring per ordered pair of executors.
@@ -110,7 +90,7 @@ class Mailbox {
     }
   };
 
-  Mailbox();
+  explicit Mailbox(std::uint32_t shards);
 
   /// Copies the effect in `frame` into the mailbox.
   void add(std::uint32_t shard, std::span<const std::byte> frame);
@@ -127,8 +107,12 @@ class Mailbox {
     TickArena frames;
   };
 
+  void group_by_shard();
+
   std::list<Chunk> chunks_;
   std::vector<Entry> entries_;
+  std::vector<Entry> grouped_;           // Scratch space for group_by_shard().
+  std::vector<std::size_t> shard_ends_;  // After group_by_shard(), the end of each shard's entries.
 };
 
 /// Returns the payload that follows `effect` in memory.

@@ -88,7 +88,7 @@ class EffectRouter {
 
   // Messages sent in pass n are buffered in mailbox n mod 2 and delivered in pass n + 1.
   std::uint64_t pass_ = 0;
-  Mailbox mailboxes_[2];
+  Mailbox mailboxes_[2] = {Mailbox(shards_), Mailbox(shards_)};
   std::size_t next_report_ = 0;
 };
 

@@ -46,6 +46,7 @@ struct EvidencePart {
     page_hash,        ///< Low 64 bits of the hash of a page.
     actor_hash,       ///< Low 64 bits of the hash of the actor's image.
     page,             ///< Contents of a page at the time when the evidence was saved.
+    corrupt_page,     ///< No data. The page did not match its checksum.
   };
   std::uint32_t at = 0;              ///< Offset in the actor's image, in 16-byte units.
   std::uint32_t bytes_and_kind = 0;  ///< The size of the data times 256, plus the kind.

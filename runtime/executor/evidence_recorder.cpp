@@ -6,6 +6,7 @@
 #include <set>
 #include <utility>
 
+#include "base/prefetch.hpp"
 #include "runtime/executor/actor_host.hpp"
 
 namespace lockstep {
@@ -225,24 +226,32 @@ inline EvidenceRecord& EvidenceRecorder::open_record(const InvocationInfo& info)
     if (actor.header().stopped != 0) header.flags |= EvidenceRecord::stopped_actor;
   }
   top_ = parts.finish(header);
+  // The ring is larger than the caches, so each line of a later record would miss.
+  for (std::size_t ahead = 1024; ahead < 1024 + 384; ahead += 64) prefetch_for_write(top_ + ahead);
 }
 
-void EvidenceRecorder::on_page_hashed(std::span<const std::byte> image, std::uint64_t page, const Digest& hash) {
+void EvidenceRecorder::record_corrupt_page(const Address& actor, std::uint64_t page) {
+  EvidenceRecord& header = open_record(actor_in_batch(actor, batch_));
+  new (top_) EvidencePart(part_header(PartKind::corrupt_page, page * page_bytes, 0));
+  top_ = PartWriter(top_ + sizeof(EvidencePart)).finish(header);
+}
+
+void EvidenceRecorder::on_page_hashed(std::span<const std::byte> image, std::uint64_t page, std::uint64_t hash) {
   add_hash(image, PartKind::page_hash, page, hash);
 }
 
 void EvidenceRecorder::on_image_hashed(std::span<const std::byte> image, const Digest& hash) {
-  add_hash(image, PartKind::actor_hash, 0, hash);
+  add_hash(image, PartKind::actor_hash, 0, hash.low);
   hashes_ = nullptr;
 }
 
 void EvidenceRecorder::add_hash(std::span<const std::byte> image, PartKind kind, std::uint64_t page,
-                                const Digest& hash) {
+                                std::uint64_t hash) {
   if (hashes_ == nullptr || top_ > last_start_)
     hashes_ =
         &open_record(actor_in_batch(reinterpret_cast<const ActorHeader*>(&image[sizeof(ArenaHeader)])->self, batch_));
   PartWriter parts(top_);
-  parts.add_hash(kind, page * page_bytes, hash.low);
+  parts.add_hash(kind, page * page_bytes, hash);
   top_ = parts.finish(*hashes_);
 }
 

@@ -44,6 +44,8 @@ class EvidenceRecorder final : private HashObserver {
   /// Records an invocation. Call before its writes are committed or rolled back.
   void record(const InvocationInfo& info, const Actor& actor, const WriteBarrier& barrier, TrapKind trap,
               std::span<const std::byte> effects);
+  /// Records that a page of an actor did not match its checksum.
+  void record_corrupt_page(const Address& actor, std::uint64_t page);
 
   /// Returns the ring without copying it, and starts an empty one. If `pages_after` is set, also copies the pages that
   /// changed after that batch, up to twice the size of the ring. Call between handlers.
@@ -58,9 +60,9 @@ class EvidenceRecorder final : private HashObserver {
  private:
   static constexpr std::size_t chunk_bytes = 1U << 20U;
 
-  void on_page_hashed(std::span<const std::byte> image, std::uint64_t page, const Digest& hash) override;
+  void on_page_hashed(std::span<const std::byte> image, std::uint64_t page, std::uint64_t hash) override;
   void on_image_hashed(std::span<const std::byte> image, const Digest& hash) override;
-  void add_hash(std::span<const std::byte> image, EvidencePart::Kind kind, std::uint64_t page, const Digest& hash);
+  void add_hash(std::span<const std::byte> image, EvidencePart::Kind kind, std::uint64_t page, std::uint64_t hash);
 
   void attach(EvidenceRecorder* recorder);
   RecordedEvidence start_ring(std::uint64_t last_batch);

@@ -59,7 +59,8 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
              .max_batch_bytes = options.max_batch_bytes,
              .executors = options.executors,
              .last_index = options.last_index,
-             .sparse = options.sparse_slabs}),
+             .sparse = options.sparse_slabs,
+             .shards = genesis.shards}),
       collector_(genesis.shards, options.executors, genesis_digest(genesis)),
       due_(options.executors) {
   snapshots_.shards.resize(genesis.shards);
@@ -83,6 +84,7 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
       parts.queries.push_back(&queries(i, p));
     }
     parts.reads = reads_.get();
+    parts.pool = &pool_;
     parts.collector = &collector_;
     parts.due = &due_[i];
     parts.monitor = {.skips = options.skips,

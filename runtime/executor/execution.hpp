@@ -71,6 +71,12 @@ class Execution {
     for (const auto& each : executors_) sum += each->stuck_calls();
     return sum;
   }
+  /// Returns the number of pages of state that did not match their checksums. Thread-safe.
+  [[nodiscard]] std::uint64_t corrupt_pages() const {
+    std::uint64_t sum = 0;
+    for (const auto& each : executors_) sum += each->scrubber().corrupt_pages();
+    return sum;
+  }
   [[nodiscard]] ActorHost& host(std::uint32_t executor) { return executors_[executor]->host(); }
   [[nodiscard]] const NextDue& due(std::uint32_t executor) const { return due_[executor]; }
   [[nodiscard]] ByteRing& replies(std::uint32_t executor, std::uint32_t perimeter) {

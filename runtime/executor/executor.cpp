@@ -10,9 +10,6 @@
 namespace lockstep {
 namespace {
 
-/// Distance at which the following records are prefetched. A batch is usually not in the executor's cache.
-constexpr std::size_t record_prefetch_bytes = 256;
-
 InvocationKind invocation_kind(const Delivery& delivery) {
   if (delivery.sender.type == 0) return InvocationKind::request;
   if (delivery.is_outcome())
@@ -66,7 +63,8 @@ void Executor::begin(const BatchView& batch) {
     phase_ = Phase::checkpoint;
     return;
   }
-  records_ = RecordCursor(batch.payload);
+  const bool reads_all = options_.pool == nullptr || pause_seq_ != 0;  // A pause may follow another executor's record.
+  records_ = {batch.payload, reads_all ? std::nullopt : options_.pool->records_for(batch_.index, options_.index)};
   batch_round_ = 0;
   due_.clear();
   next_due_ = 0;
@@ -143,8 +141,6 @@ bool Executor::run_records() {
   for (auto rest = records_; const std::optional<RecordView> record = rest.next();) {
     if (!reads_.run_before(record->header->seq, record->header->timestamp_ns)) return false;
     records_ = rest;
-    __builtin_prefetch(record->payload.data() + record_prefetch_bytes);
-    __builtin_prefetch(record->payload.data() + record_prefetch_bytes + 64);
     switch (record->header->kind) {
       case RecordKind::message:
         accept_request(*record);
@@ -291,6 +287,7 @@ bool Executor::checkpoint() {
     const std::optional<CheckpointCollector::Slot> slot = options_.collector->open(options_.index);
     if (!slot) return false;
     if (options_.index == 0) *slot->batch = batch_;
+    scrubber_.before_checkpoint();
     digest_shards(slot->shards);
     options_.collector->publish(options_.index);
     if (take_snapshot_ && options_.capture != nullptr) options_.capture->begin(batch_, host_);

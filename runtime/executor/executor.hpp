@@ -23,6 +23,7 @@
 
 #include "journal/format/batch.hpp"
 #include "lockstep/application.hpp"
+#include "runtime/core/batch_pool.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/core/next_due.hpp"
@@ -33,6 +34,8 @@
 #include "runtime/executor/effect_router.hpp"
 #include "runtime/executor/invocation_monitor.hpp"
 #include "runtime/executor/read_server.hpp"
+#include "runtime/executor/record_selection.hpp"
+#include "runtime/executor/scrubber.hpp"
 #include "runtime/executor/session_manager.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/executor/stream_server.hpp"
@@ -52,6 +55,7 @@ class Executor {
     std::vector<ByteRing*> replies = {};    ///< Outgoing replies; one ring per client I/O thread.
     std::vector<ByteRing*> queries = {};    ///< Incoming queries; one ring per client I/O thread.
     ReadQueue* reads = nullptr;
+    const BatchPool* pool = nullptr;        ///< Holds the batches. Without it, the executor reads every record.
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
     SnapshotCapture* capture = nullptr;
@@ -128,6 +132,7 @@ class Executor {
   /// executor is blocked on another thread.
   [[nodiscard]] std::uint64_t progress() const { return progress_ + router_.progress(); }
   [[nodiscard]] ActorHost& host() { return host_; }
+  [[nodiscard]] Scrubber& scrubber() { return scrubber_; }
   [[nodiscard]] TrapReporter& traps() { return host_.traps(); }
   /// Returns the number of calls between actors whose answered() or failed() handler awaits a retry. Thread-safe.
   [[nodiscard]] std::uint64_t stuck_calls() const { return host_.calls().stuck(); }
@@ -180,13 +185,14 @@ class Executor {
   EffectRouter router_;
   StreamServer streams_{host_, options_.replies};
   ReadServer reads_;
+  Scrubber scrubber_{*options_.application, host_};
 
   // State of the current batch.
   Phase phase_ = Phase::idle;
   BatchHeader batch_;
   bool take_snapshot_ = false;
   bool is_checkpoint_ = false;
-  RecordCursor records_{{}};
+  RecordSelection records_{{}, std::nullopt};
   std::uint32_t batch_round_ = 0;
   std::vector<TimerIndex::Entry> due_;
   std::size_t next_due_ = 0;

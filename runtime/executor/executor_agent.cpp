@@ -23,6 +23,7 @@ bool ExecutorAgent::may_have_work() const {
 
 int ExecutorAgent::execute(const Now& now) {
   if (EvidenceRecorder* const recorder = executor_.host().recorder()) recorder->poll();
+  if (now.steady_ns > next_scrub_ns()) executor_.scrubber().step(now.steady_ns);
   int done = executor_.serve_queries();
   done += executor_.serve_streams(now.steady_ns);
   const std::uint64_t committed = pool_.committed().read();

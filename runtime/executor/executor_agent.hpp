@@ -24,7 +24,8 @@ class ExecutorAgent final : public Agent {
   int do_work(const Now& now) override;
   [[nodiscard]] bool may_have_work() const override;
   [[nodiscard]] std::int64_t deadline_ns() const override {
-    return std::min(wants_idle_hash() ? next_hash_ns_ : INT64_MAX, executor_.streams().deadline_ns());
+    return std::min(
+        {wants_idle_hash() ? next_hash_ns_ : INT64_MAX, executor_.streams().deadline_ns(), next_scrub_ns()});
   }
   /// Makes the agent record its shards' hashes in `hashes` when it is idle. Call before its thread starts.
   void hash_when_idle(IdleHashes& hashes) { idle_hashes_ = &hashes; }
@@ -42,6 +43,10 @@ class ExecutorAgent final : public Agent {
     return idle_hashes_ != nullptr && hashed_ != executed_ && executed_ == pool_.committed().read();
   }
   int execute(const Now& now);
+  /// Another thread may hash the state while queries are stopped, so the scrubber stops too.
+  [[nodiscard]] std::int64_t next_scrub_ns() const {
+    return executor_.has_stopped_queries() ? INT64_MAX : executor_.scrubber().deadline_ns();
+  }
   void record_idle_hashes(std::int64_t now_ns);
 
   Executor& executor_;

@@ -60,6 +60,7 @@ SessionTable::SessionTable(Arena& arena, const Genesis& genesis)
       if (entry.state == SessionRequest::State::running) waiting_.push_back({session.number, entry.request});
     }
   });
+  running_ = waiting_.size();
 }
 
 const SessionTable::Sessions& SessionTable::sessions() const {
@@ -134,11 +135,11 @@ std::optional<std::uint64_t> SessionTable::close(std::uint64_t number) {
 
 SessionTable::Admission SessionTable::admit_known(Session& session, std::uint32_t index) {
   const SessionRequest& known = session.requests.peek(index);
+  const std::byte* const payload =
+      known.payload.is_null() ? object_bytes(known.small_payload).data() : arena_.at(known.payload);
   switch (known.state) {
     case SessionRequest::State::replied:
-      return {Verdict::replied,
-              session.route,
-              {known.kind, known.trap, known.message_type, {arena_.at(known.payload), known.length}}};
+      return {Verdict::replied, session.route, {known.kind, known.trap, known.message_type, {payload, known.length}}};
     case SessionRequest::State::lost:
       return {Verdict::lost, session.route};
     case SessionRequest::State::running:
@@ -165,6 +166,7 @@ bool SessionTable::insert(Session& session, std::uint64_t request) {
   entry.request = request;
   entry.epoch = session.epoch;
   entry.waiters = 1;
+  ++running_;
   for (std::size_t at = requests.size() - 1; at > 0 && requests.peek(at - 1).request > request; --at)
     std::swap(requests[at], requests[at - 1]);
   return true;
@@ -175,7 +177,8 @@ void SessionTable::drop_oldest(Session& session) {
   const SessionRequest& oldest = session.requests.peek(0);
   session.reply_bytes -= oldest.length;
   reply_bytes_ -= oldest.length;
-  arena_.free(oldest.payload, oldest.length);
+  if (oldest.state == SessionRequest::State::running) --running_;
+  if (!oldest.payload.is_null()) arena_.free(oldest.payload, oldest.length);
   session.requests.pop_front();
 }
 
@@ -188,6 +191,7 @@ void SessionTable::drop_oldest(Session& session) {
   if (!holds(session->requests, index, request)) return std::nullopt;
   if (session->requests.peek(index).state != SessionRequest::State::running) return std::nullopt;
   SessionRequest& entry = session->requests[index];
+  --running_;
   entry.state = keep(*session, entry, reply) ? SessionRequest::State::replied : SessionRequest::State::lost;
   if (reply_bytes_ > max_reply_bytes_) evict_replies(session->last_activity_ns);
   return Recipient{session->route, entry.epoch == session->epoch ? entry.waiters : 0U};
@@ -200,14 +204,18 @@ bool SessionTable::keep(Session& session, SessionRequest& entry, const Reply& re
   if (reply.payload.empty()) return true;
   const auto bytes = static_cast<std::uint32_t>(reply.payload.size());
   if (bytes > session_reply_bytes_ - session.reply_bytes) return false;
-  if (!has_capacity(bytes, arena_.capacity_bytes() / 2)) return false;
+  const bool is_small = bytes <= sizeof entry.small_payload;
+  if (!is_small && !has_capacity(bytes, arena_.capacity_bytes() / 2)) return false;
   arena_.before_write(&session, sizeof session);
   session.reply_bytes += bytes;
   reply_bytes_ += bytes;
-  entry.payload = arena_.allocate(bytes);
   entry.length = bytes;
-  std::byte* const to = arena_.at(entry.payload);
-  arena_.before_write(to, bytes);
+  void* to = entry.small_payload.data();
+  if (!is_small) {
+    entry.payload = arena_.allocate(bytes);
+    to = arena_.at(entry.payload);
+    arena_.before_write(to, bytes);
+  }
   std::memcpy(to, reply.payload.data(), bytes);
   return true;
 }
@@ -247,6 +255,7 @@ void SessionTable::wait(std::uint64_t session, std::uint64_t request) {
 }
 
 std::optional<SessionTable::Waiting> SessionTable::take_waiting() {
+  if (running_ == 0) waiting_.clear();
   if (!std::exchange(sorted_, true)) std::ranges::sort(waiting_, std::greater{});
   while (!waiting_.empty()) {
     const Waiting next = waiting_.back();

@@ -17,6 +17,7 @@
 ///
 /// The owning executor calls the table between handlers.
 
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <optional>
@@ -41,7 +42,7 @@ struct SessionRequest {
     lost,     ///< The reply was sent but did not fit the cache.
   };
   std::uint64_t request = 0;
-  Link payload = {};  ///< Cached reply payload, or null.
+  Link payload = {};  ///< Cached reply payload, or null if the payload fits in `small_payload`.
   std::uint32_t length = 0;
   std::uint32_t message_type = 0;
   std::uint32_t epoch = 0;    ///< Session::epoch at the last attempt. A mismatch means the client has reconnected.
@@ -50,8 +51,9 @@ struct SessionRequest {
   EffectKind kind = EffectKind::nothing;
   State state = State::running;
   std::uint16_t zero = 0;
+  std::array<std::uint64_t, 6> small_payload = {};
 };
-static_assert(sizeof(SessionRequest) == 32);
+static_assert(sizeof(SessionRequest) == 80);
 
 struct Session {
   std::uint64_t number = 0;
@@ -151,6 +153,7 @@ class SessionTable {
   std::uint64_t reply_bytes_ = 0;  // Sum of Session::reply_bytes.
   std::vector<Slot> slots_;        // Open-addressing hash table of sessions; the size is a power of two.
   Slot last_;                      // Caches the last lookup, because reply() usually follows admit().
+  std::uint64_t running_ = 0;      // Number of requests that have no reply yet.
   std::vector<Waiting> waiting_;
   bool sorted_ = false;
   IdempotencyTable keys_;

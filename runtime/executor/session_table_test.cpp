@@ -52,6 +52,16 @@ TEST_CASE("a request is admitted once and a retry gets the cached reply") {
   CHECK(again.reply.message_type == 7);
 }
 
+TEST_CASE("a retry gets the same reply whether or not the reply fits in its entry") {
+  Fixture fixture;
+  for (std::uint64_t size = 1; size < 100; ++size) {
+    CHECK(fixture.submit(size) == Verdict::fresh);
+    CHECK(fixture.table.reply(5, size, reply(std::string(size, 'x'))));
+  }
+  for (std::uint64_t size = 1; size < 100; ++size)
+    CHECK(text_of(fixture.table.admit(5, size, 0, 30).reply) == std::string(size, 'x'));
+}
+
 TEST_CASE("only the first reply is cached") {
   Fixture fixture;
   CHECK(fixture.submit(1) == Verdict::fresh);

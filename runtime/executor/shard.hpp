@@ -94,7 +94,8 @@ class Shard {
   [[nodiscard]] Digest state_digest() { return memory_.digest(); }
   /// Returns true if a page of an existing actor is unchanged since the last state_digest() call.
   [[nodiscard]] bool matches_hash(const Address& address, std::uint64_t page) const {
-    return memory_.matches_hash(own_arenas + directory_.find(address, address_hash(address)).value(), page);
+    const std::uint32_t index = own_arenas + directory_.find(address, address_hash(address)).value();
+    return !memory_.is_dirty(index, page) && memory_.is_intact(index, page);
   }
 
  private:

@@ -5,6 +5,7 @@
 #include <sys/mman.h>
 
 #include <algorithm>
+#include <atomic>
 #include <cstdlib>
 #include <cstring>
 
@@ -18,6 +19,19 @@ namespace {
 
 /// Bytes that this thread has passed to free() and has not allocated again.
 constinit thread_local std::size_t idle_heap_bytes = 0;
+
+/// The number of buffers that are mappings. Relaxed: it publishes no other data.
+constinit std::atomic<std::size_t> mapped_buffers = 0;
+
+/// Huge pages avoid most TLB misses in a large arena. From this size, the last one wastes at most an eighth.
+constexpr std::size_t min_huge_buffer_bytes = std::size_t{16} << 20;
+constexpr std::size_t huge_buffer_alignment = std::size_t{2} << 20;
+
+/// Growing a mapping neither copies nor clears memory, but vm.max_map_count allows only 65,530 mappings by default.
+bool should_map(std::size_t size) {
+  return size >= GrowingBuffer::mapped_bytes ||
+         (size >= 128U << 10U && mapped_buffers.load(std::memory_order_relaxed) < 8192);
+}
 
 std::byte* require_memory(void* memory, std::size_t size) {
   if (memory != nullptr && memory != MAP_FAILED) return static_cast<std::byte*>(memory);
@@ -71,6 +85,24 @@ std::byte* grow_after_shared_pages(std::span<std::byte> old, std::size_t shared,
   return memory;
 }
 
+std::byte* grow_mapping(std::span<std::byte> old, std::size_t size) {
+  return require_memory(::mremap(old.data(), old.size(), size, MREMAP_MAYMOVE), size);
+}
+
+/// Moves a mapping to an aligned address. Between such addresses, the kernel moves 2 MiB with one page table entry.
+std::byte* grow_aligned(std::span<std::byte> old, std::size_t size) {
+  const std::size_t spare = huge_buffer_alignment + size - old.size();  // mremap(2) counts the growth separately.
+  void* const space = ::mmap(nullptr, size + spare, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+  if (space == MAP_FAILED) return grow_mapping(old, size);  // `ulimit -v` does not allow both ranges at once.
+  const std::size_t before = -reinterpret_cast<std::uintptr_t>(space) % huge_buffer_alignment;
+  std::byte* const memory = static_cast<std::byte*>(space) + before;
+  if (before != 0) ::munmap(space, before);
+  ::munmap(memory + size, spare - before);
+  require_memory(::mremap(old.data(), old.size(), size, MREMAP_MAYMOVE | MREMAP_FIXED, memory), size);
+  ::madvise(memory, size, MADV_HUGEPAGE);
+  return memory;
+}
+
 std::byte* move_to_mapping(std::span<std::byte> old, std::size_t size) {
   std::byte* const memory = map_zeros(size);
   std::ranges::copy(old, memory);
@@ -81,31 +113,42 @@ std::byte* move_to_mapping(std::span<std::byte> old, std::size_t size) {
 }  // namespace
 
 GrowingBuffer::GrowingBuffer(const SharedMemory& memory, std::size_t offset, std::size_t size)
-    : shared_bytes_(round_up(size, SharedMemory::host_page_bytes())) {
-  void* const pages = ::mmap(nullptr, shared_bytes_, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_POPULATE,
+    : shared_pages_(static_cast<std::uint32_t>((size - 1) / SharedMemory::host_page_bytes() + 1)), is_mapped_(true) {
+  void* const pages = ::mmap(nullptr, shared_bytes(), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_POPULATE,
                              memory.descriptor(), static_cast<off_t>(offset));
-  bytes_ = {require_memory(pages, size), shared_bytes_};
+  bytes_ = {require_memory(pages, size), shared_bytes()};
+  mapped_buffers.fetch_add(1, std::memory_order_relaxed);
 }
 
 GrowingBuffer::~GrowingBuffer() {
-  if (shared_bytes_ != 0) ::madvise(data(), shared_bytes_, MADV_REMOVE);
-  if (shared_bytes_ != 0 || bytes_.size() >= mapped_bytes) {
+  if (shared_pages_ != 0) ::madvise(data(), shared_bytes(), MADV_REMOVE);
+  if (is_mapped_) {
     ::munmap(data(), bytes_.size());
+    mapped_buffers.fetch_sub(1, std::memory_order_relaxed);
   } else if (!bytes_.empty()) {
     free_to_heap(bytes_);
   }
 }
 
+std::size_t GrowingBuffer::shared_bytes() const {
+  return shared_pages_ * SharedMemory::host_page_bytes();
+}
+
 void GrowingBuffer::grow(std::size_t size) {
-  size = round_up(std::max(size, bytes_.size() + bytes_.size() / 8), 16);
-  if (shared_bytes_ != 0) {
-    bytes_ = {grow_after_shared_pages(bytes_, shared_bytes_, size), size};
-  } else if (size < mapped_bytes) {
-    bytes_ = {grow_on_heap(bytes_, size), size};
-  } else if (bytes_.size() < mapped_bytes) {
+  size = std::max(size, bytes_.size() + bytes_.size() / 8);
+  const bool is_huge = size >= min_huge_buffer_bytes;
+  size = round_up(size, is_huge ? huge_buffer_alignment : size > 4096 ? 64 : 16);
+  if (!is_mapped_ && should_map(size)) {
     bytes_ = {move_to_mapping(bytes_, size), size};
+    is_mapped_ = true;
+    mapped_buffers.fetch_add(1, std::memory_order_relaxed);
+  }
+  if (!is_mapped_) {
+    bytes_ = {grow_on_heap(bytes_, size), size};
+  } else if (shared_pages_ != 0) {
+    bytes_ = {grow_after_shared_pages(bytes_, shared_bytes(), size), size};
   } else {
-    bytes_ = {require_memory(::mremap(data(), bytes_.size(), size, MREMAP_MAYMOVE), size), size};
+    bytes_ = {is_huge ? grow_aligned(bytes_, size) : grow_mapping(bytes_, size), size};
   }
 }
 

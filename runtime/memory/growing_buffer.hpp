@@ -4,11 +4,13 @@
 /// GrowingBuffer owns zero-initialised, 16-byte aligned memory that may move when it grows.
 ///
 /// Small buffers come from malloc, so they share pages and reuse freed memory of any size. A large buffer is a mapping
-/// of its own and grows with mremap(2), so growth never copies more than `mapped_bytes`.
+/// of its own and grows with mremap(2), so growth never copies more than `mapped_bytes`. A very large buffer uses
+/// transparent huge pages. The size of a buffer above 4096 bytes is a multiple of 64.
 ///
 /// Not thread-safe. Running out of host memory aborts the process.
 
 #include <cstddef>
+#include <cstdint>
 #include <span>
 #include <type_traits>
 #include <utility>
@@ -19,6 +21,7 @@ class SharedMemory;
 
 class GrowingBuffer {
  public:
+  /// A buffer of this size is always a mapping. Smaller buffers are mappings while the process has few of them.
   static constexpr std::size_t mapped_bytes = std::size_t{4} << 20;
 
   GrowingBuffer() = default;
@@ -27,11 +30,11 @@ class GrowingBuffer {
   /// pages are never copied, and the destructor removes them from `memory`. A forked process shares them with its
   /// parent.
   GrowingBuffer(const SharedMemory& memory, std::size_t offset, std::size_t size);
-  GrowingBuffer(GrowingBuffer&& other) noexcept
-      : bytes_(std::exchange(other.bytes_, {})), shared_bytes_(std::exchange(other.shared_bytes_, 0)) {}
+  GrowingBuffer(GrowingBuffer&& other) noexcept { *this = std::move(other); }
   GrowingBuffer& operator=(GrowingBuffer&& other) noexcept {
     std::swap(bytes_, other.bytes_);
-    std::swap(shared_bytes_, other.shared_bytes_);
+    std::swap(shared_pages_, other.shared_pages_);
+    std::swap(is_mapped_, other.is_mapped_);
     return *this;
   }
   ~GrowingBuffer();
@@ -45,9 +48,11 @@ class GrowingBuffer {
 
  private:
   void grow(std::size_t size);
+  [[nodiscard]] std::size_t shared_bytes() const;
 
   std::span<std::byte> bytes_;
-  std::size_t shared_bytes_ = 0;  // Size of the start of bytes_ that came from a SharedMemory.
+  std::uint32_t shared_pages_ = 0;  // Number of host pages at the start of bytes_ that came from a SharedMemory.
+  bool is_mapped_ = false;
 };
 
 /// An array in a GrowingBuffer. New elements are zero.

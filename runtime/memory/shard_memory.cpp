@@ -9,15 +9,6 @@
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
-namespace {
-
-Digest hash_page(std::span<const std::byte> page) {
-  // Most of a dirty page is usually not in the cache.
-  for (std::size_t at = 0; at < page.size(); at += 64) __builtin_prefetch(&page[at]);
-  return xxh3_128(page);
-}
-
-}  // namespace
 
 ShardMemory::ShardMemory(std::uint64_t limit_bytes, WriteBarrier& barrier)
     : barrier_(barrier), quota_{limit_bytes}, shared_(barrier, *this, &quota_) {}
@@ -40,10 +31,14 @@ bool ShardMemory::create(std::uint64_t capacity_bytes, std::uint32_t first_block
 ArenaMemory ShardMemory::append(std::uint64_t capacity_bytes, std::uint64_t bytes) {
   const std::uint32_t index = arena_count();
   Slot& slot = slots_.emplace_back();
-  reserve(slot, bytes);
+  slot.buffer.reserve(bytes);
   Arena::format(slot.buffer.data(), capacity_bytes);
-  tree_.reserve(slots_.size());
-  tree_.mark(index);
+  reserve(slot, bytes);
+  if (index == peak_count_) {  // Otherwise remove() has already added the number to stale_.
+    digests_.reserve(++peak_count_);
+    stale_.reserve(peak_count_);
+    stale_[stale_count_++] = index;
+  }
   return memory_of(index);
 }
 
@@ -53,7 +48,8 @@ void ShardMemory::remove(std::uint32_t index) {
   if (observer_ != nullptr) observer_->on_remove(index, last, std::move(slots_[index].buffer));
   if (index != last) slots_[index] = std::move(slots_[last]);
   slots_.pop_back();
-  tree_.mark(index);
+  invalidate(index);
+  invalidate(last);
 }
 
 Result<void> ShardMemory::restore(std::uint32_t index, std::uint64_t image_bytes, GrowingBuffer buffer) {
@@ -65,23 +61,24 @@ Result<void> ShardMemory::restore(std::uint32_t index, std::uint64_t image_bytes
   if (image_bytes > capacity_bytes) return reject();
   Slot slot;
   slot.buffer = std::move(buffer);
-  reserve(slot, image_bytes);
+  slot.buffer.reserve(image_bytes);
   const std::span<std::byte> restored = slot.buffer.bytes().first(image_bytes);
   if (!Arena::is_image(restored, capacity_bytes)) return reject();
+  reserve(slot, image_bytes);
   if (index >= internal_.size()) quota_.used_bytes += image_bytes - image(index).size();
   slots_[index] = std::move(slot);
   arena(index).attach(memory_of(index));
-  tree_.mark(index);
+  invalidate(index);
   return {};
 }
 
+/// Grows a slot whose header is dirty. The end of the image may still be in an Overflow.
 void ShardMemory::reserve(Slot& slot, std::uint64_t bytes) {
+  const std::uint64_t used_bytes = std::min(image_at(slot.buffer.data()).size(), slot.buffer.bytes().size());
   slot.buffer.reserve(bytes);
-  const std::uint64_t pages = page_count(slot.buffer.bytes().size());
-  if (pages <= 1) return;
-  if (!slot.pages) slot.pages = std::make_unique<HashTree>();
-  slot.pages->reserve(pages);
-  slot.pages->mark(0);  // Page 0, the header, is already dirty. Carry that over to a newly created tree.
+  if (slot.buffer.bytes().size() <= page_bytes) return;
+  if (!slot.lines) slot.lines = std::make_unique<LineHashes>(used_bytes);
+  slot.lines->reserve(slot.buffer.bytes().size());
 }
 
 ArenaMemory ShardMemory::grow(std::uint32_t index, std::uint64_t bytes) {
@@ -89,39 +86,62 @@ ArenaMemory ShardMemory::grow(std::uint32_t index, std::uint64_t bytes) {
   return memory_of(index);
 }
 
-void ShardMemory::mark_dirty(std::uint32_t index, std::uint64_t page) {
+/// Removes an arena's term from the sum until the next digest().
+inline void ShardMemory::invalidate(std::uint32_t index) {
+  if (digests_[index].is_zero()) return;
+  sum_ -= shard_term(index, std::exchange(digests_[index], {}));
+  stale_[stale_count_++] = index;
+}
+
+[[gnu::flatten]] void ShardMemory::mark_dirty(std::uint32_t index, std::uint64_t page, std::uint64_t lines) {
   Slot& slot = slots_[index];
   LOCKSTEP_ASSERT(page * page_bytes < slot.buffer.bytes().size(), "a write must end inside its arena");
-  if (observer_ != nullptr) observer_->before_change(index, page);
-  if (slot.pages) slot.pages->mark(page);
-  if (std::exchange(slot.dirty, 1) == 0) tree_.mark(index);
+  if (observer_ != nullptr && !is_dirty(index, page)) [[unlikely]]
+    observer_->before_change(index, page);
+  invalidate(index);
+  if (slot.lines) return slot.lines->mark(slot.buffer.data(), page, lines);
+  slot.only_page.dirty_lines = UINT64_MAX;
 }
 
 Digest ShardMemory::digest(std::vector<std::uint32_t>* changed) {
-  return tree_.update(slots_.size(), [this, changed](std::uint64_t index) {
-    if (changed != nullptr) changed->push_back(static_cast<std::uint32_t>(index));
-    return hash(slots_[index], index < internal_.size() ? nullptr : hash_observer_);
-  });
+  peak_count_ = arena_count();
+  for (const std::uint32_t index : std::span(stale_.data(), std::exchange(stale_count_, 0))) {
+    if (index >= peak_count_) continue;
+    if (changed != nullptr) changed->push_back(index);
+    digests_[index] = hash(slots_[index], index < internal_.size() ? nullptr : hash_observer_);
+    sum_ += shard_term(index, digests_[index]);
+  }
+  return sum_;
 }
 
 Digest ShardMemory::hash(Slot& slot, HashObserver* observer) {
   const std::span<const std::byte> bytes = image_at(slot.buffer.data());
-  slot.dirty = 0;
-  const auto hash_leaf = [&bytes, observer](std::uint64_t page) {
-    const Digest leaf = hash_page(image_page(bytes, page));
-    if (observer != nullptr) observer->on_page_hashed(bytes, page, leaf);
-    return leaf;
-  };
-  const Digest root = slot.pages ? slot.pages->update(page_count(bytes.size()), hash_leaf) : hash_leaf(0);
-  if (observer != nullptr) observer->on_image_hashed(bytes, root);
-  return root;
+  const auto pages = slot.lines ? slot.lines->update(bytes.data()) : std::span<const std::uint32_t>{};
+  const bool is_small = bytes.size() <= page_bytes;
+  const Digest result = is_small ? xxh3_128(bytes) : slot.lines->sum();
+  slot.only_page = {.checksum = result.low};
+  if (observer == nullptr) return result;
+  if (is_small) {
+    observer->on_page_hashed(bytes, 0, result.low);
+  } else {
+    for (const std::uint32_t page : pages) observer->on_page_hashed(bytes, page, slot.lines->pages()[page].checksum);
+  }
+  observer->on_image_hashed(bytes, result);
+  return result;
 }
 
-bool ShardMemory::matches_hash(std::uint32_t index, std::uint64_t page) const {
+bool ShardMemory::is_intact(std::uint32_t index, std::uint64_t page) const {
   const Slot& slot = slots_[index];
-  const std::span<const Digest> leaves = slot.pages ? slot.pages->leaves() : tree_.leaves();
-  const std::uint64_t leaf = slot.pages ? page : index;
-  return leaf < leaves.size() && leaves[leaf] == xxh3_128(image_page(image(index), page));
+  if (image(index).size() > slot.buffer.bytes().size()) return false;  // The size in the header is corrupt.
+  if (slot.lines) return slot.lines->checksum_error(slot.buffer.bytes(), page) == 0;
+  return is_dirty(index, 0) || xxh3_128(image(index)).low == slot.only_page.checksum;
+}
+
+void ShardMemory::rehash(std::uint32_t index, std::uint64_t page) {
+  const Slot& slot = slots_[index];
+  LOCKSTEP_ASSERT(image(index).size() <= slot.buffer.bytes().size(), "an arena's size must not exceed its memory");
+  if (slot.lines) slot.lines->absorb_error(slot.buffer.bytes(), page);
+  if (!is_dirty(index, page)) mark_dirty(index, page, 1);
 }
 
 }  // namespace lockstep

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Holds the arenas of one shard and their hash trees. Each arena has a GrowingBuffer of about the size of its image,
+/// Holds the arenas of one shard and their hashes. Each arena has a GrowingBuffer of about the size of its image,
 /// whatever its capacity. Addresses and buffer sizes never affect a digest.
 ///
 /// Arenas are numbered from 0 without gaps. The shard's internal arenas come first, and each has its own Arena handle.
@@ -21,17 +21,13 @@
 #include "lockstep/detail/arena.hpp"
 #include "lockstep/detail/digest.hpp"
 #include "runtime/memory/growing_buffer.hpp"
-#include "runtime/memory/hash_tree.hpp"
+#include "runtime/memory/line_hashes.hpp"
 
 namespace lockstep {
 
 /// Returns the used bytes (the "image") of the arena that starts at `memory`.
 [[nodiscard]] inline std::span<const std::byte> image_at(const std::byte* memory) {
   return {memory, reinterpret_cast<const ArenaHeader*>(memory)->high_water_bytes};
-}
-
-[[nodiscard]] constexpr std::uint64_t page_count(std::uint64_t bytes) {
-  return (bytes + page_bytes - 1) / page_bytes;
 }
 
 /// Returns one page of an image. The last page may be short.
@@ -54,7 +50,7 @@ class MemoryObserver {
 /// Receives the hashes that ShardMemory::digest() computes for each actor: first the pages, then the whole image.
 class HashObserver {
  public:
-  virtual void on_page_hashed(std::span<const std::byte> image, std::uint64_t page, const Digest& hash) = 0;
+  virtual void on_page_hashed(std::span<const std::byte> image, std::uint64_t page, std::uint64_t hash) = 0;
   virtual void on_image_hashed(std::span<const std::byte> image, const Digest& hash) = 0;
 
  protected:
@@ -102,10 +98,22 @@ class ShardMemory final : private ArenaOwner {
   /// Updates and returns the root hash over all arenas. Call only between handlers. Appends to `changed`, if given, the
   /// arenas that were created, written or renumbered since the previous call.
   [[nodiscard]] Digest digest(std::vector<std::uint32_t>* changed = nullptr);
-  /// Returns the digest of each arena as of the last digest() call.
-  [[nodiscard]] std::span<const Digest> arena_digests() const { return tree_.leaves(); }
-  /// Hashes a page again, and returns true if the page is unchanged since the last digest() call.
-  [[nodiscard]] bool matches_hash(std::uint32_t index, std::uint64_t page) const;
+  /// Calls digest() if a large arena has many dirty pages, which would leave the CPU caches before the next checkpoint.
+  void hash_while_cached(const Arena& written) {
+    if (written.header().high_water_bytes > 16U << 20U && slots_[written.index()].lines->dirty_count() >= 64)
+      static_cast<void>(digest());
+  }
+  /// Returns the digest of each arena. Call after digest() and before the next change.
+  [[nodiscard]] std::span<const Digest> arena_digests() const { return {digests_.data(), slots_.size()}; }
+
+  /// Returns true if the write barrier has reported a change to a page since the last digest() call.
+  [[nodiscard]] bool is_dirty(std::uint32_t index, std::uint64_t page) const {
+    return memory_of(index).pages[page].dirty_lines != 0;
+  }
+  /// Hashes a page again, and returns false if a change to the page has bypassed the write barrier.
+  [[nodiscard]] bool is_intact(std::uint32_t index, std::uint64_t page) const;
+  /// Makes the next digest() depend on the contents of a page that is not intact.
+  void rehash(std::uint32_t index, std::uint64_t page);
 
   /// These functions set an observer, which may be null.
   void observe_hashes(HashObserver* observer) { hash_observer_ = observer; }
@@ -114,19 +122,20 @@ class ShardMemory final : private ArenaOwner {
  private:
   struct Slot {
     GrowingBuffer buffer;
-    std::unique_ptr<HashTree> pages;  ///< Null while the buffer is at most one page.
-    std::uint64_t dirty = 1;          ///< 1 if any page is dirty. Serves as the bitmap while `pages` is null.
+    std::unique_ptr<LineHashes> lines;  ///< Null while the buffer is at most one page.
+    PageState only_page{UINT64_MAX};    ///< Used while `lines` is null. All of its lines become dirty together.
   };
 
-  void mark_dirty(std::uint32_t index, std::uint64_t page) override;
+  void mark_dirty(std::uint32_t index, std::uint64_t page, std::uint64_t lines) override;
   ArenaMemory grow(std::uint32_t index, std::uint64_t bytes) override;
 
   [[nodiscard]] ArenaMemory memory_of(std::uint32_t index) const {
     const Slot& slot = slots_[index];
-    return {slot.buffer.bytes(), slot.pages ? slot.pages->dirty_bits() : &slot.dirty, index};
+    return {slot.buffer.bytes(), slot.lines ? slot.lines->pages() : &slot.only_page, index};
   }
   ArenaMemory append(std::uint64_t capacity_bytes, std::uint64_t bytes);
   static void reserve(Slot& slot, std::uint64_t bytes);
+  void invalidate(std::uint32_t index);
   [[nodiscard]] static Digest hash(Slot& slot, HashObserver* observer);
 
   WriteBarrier& barrier_;
@@ -134,7 +143,11 @@ class ShardMemory final : private ArenaOwner {
   Arena shared_;
   std::vector<std::unique_ptr<Arena>> internal_;
   std::deque<Slot> slots_;
-  HashTree tree_;
+  Digest sum_;                         // Sum of the terms of the arenas that are not in stale_.
+  GrowingArray<Digest> digests_;       // Indexed by arena. Zero for the numbers in stale_.
+  GrowingArray<std::uint32_t> stale_;  // The arena numbers whose contents changed since the last digest().
+  std::uint32_t stale_count_ = 0;
+  std::uint32_t peak_count_ = 0;  // The highest arena_count() since the last digest().
   MemoryObserver* observer_ = nullptr;
   HashObserver* hash_observer_ = nullptr;
 };

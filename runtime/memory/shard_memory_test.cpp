@@ -2,10 +2,12 @@
 #include "runtime/memory/shard_memory.hpp"
 
 #include <doctest/doctest.h>
+#include <sys/resource.h>
 
 #include <algorithm>
 #include <cstring>
 #include <random>
+#include <set>
 #include <vector>
 
 #include "base/state_digest.hpp"
@@ -104,8 +106,18 @@ struct Fixture {
     REQUIRE(same(memory.image(index), before));
   }
 
+  std::uint64_t corrupt_pages() const {
+    std::uint64_t count = 0;
+    for (std::uint32_t index = 0; index < memory.arena_count(); ++index) {
+      for (std::uint64_t page = 0; page < page_count(memory.image(index).size()); ++page)
+        count += !memory.is_intact(index, page);
+    }
+    return count;
+  }
+
   /// Compares the incremental digests and the byte count with a full recomputation.
   void check_digest() {
+    REQUIRE(corrupt_pages() == 0);
     const Digest root = memory.digest();
     StateDigest state;
     std::uint64_t bytes = 0;
@@ -172,13 +184,74 @@ TEST_CASE("an arena keeps its contents when it moves from the heap to a mapping 
   Fixture fixture;
   Arena& arena = fixture.create();
   std::vector<Link> links;
-  while (links.size() < 20) {
+  while (links.size() < 24) {
     links.push_back(arena.allocate(block_bytes));
     store(arena, links.back(), block_bytes / 2, links.back().units);
     fixture.barrier.commit();
     if (links.size() % 5 == 0) fixture.check_digest();
   }
   for (const Link link : links) CHECK(load(arena, link, block_bytes / 2) == link.units);
+}
+
+TEST_CASE("the digest of a large arena is stable and depends on every bit of a line and on its offset") {
+  Image image(2 * page_bytes + 16);
+  image[64] = image[2 * page_bytes] = std::byte{7};
+  // If this hash changes, increment state_hash_version.
+  CHECK(arena_digest(image).hex() == "44e5c4564c525ef429d96117b5f6ccd1");
+  std::set<std::uint64_t> seen{arena_digest(image).low};
+  for (unsigned bit = 0; bit < 3 * 512; ++bit) {
+    Image other = image;
+    other[bit / 8] ^= std::byte{1} << (bit % 8);
+    REQUIRE(seen.insert(arena_digest(other).low).second);
+  }
+}
+
+TEST_CASE("reserving a large block does not touch its pages") {
+  Fixture fixture;
+  Arena& arena = fixture.create();
+  const auto page_faults = [] {
+    rusage usage{};
+    getrusage(RUSAGE_THREAD, &usage);
+    return usage.ru_minflt;
+  };
+  constexpr std::uint32_t pages = 16'384;
+  const long before = page_faults();
+  for (int i = 0; i < 2; ++i) {
+    store(arena, arena.allocate(pages * page_bytes), 0, 1);
+    store(arena, arena.allocate(8), 0, 2);
+  }
+  fixture.barrier.commit();
+  static_cast<void>(fixture.memory.digest());
+  CHECK(page_faults() - before < pages / 4);
+}
+
+TEST_CASE("a flipped bit is found, and changes the digest only after rehash()") {
+  for (const std::uint32_t bytes : {1000U, 100'000U}) {
+    Fixture fixture;
+    Arena& arena = fixture.create();
+    const Link block = arena.allocate(bytes);
+    fixture.barrier.commit();
+    const Digest correct = fixture.memory.digest();
+    arena.at(block)[bytes / 2] ^= std::byte{4};
+    CHECK(fixture.corrupt_pages() == 1);
+    CHECK(fixture.memory.digest() == correct);
+    fixture.memory.rehash(0, arena.offset_of(arena.at(block) + bytes / 2) / page_bytes);
+    CHECK(fixture.memory.digest() != correct);
+    CHECK(fixture.corrupt_pages() == 0);
+  }
+}
+
+TEST_CASE("a write to a line of a large arena does not hide an earlier flipped bit") {
+  Fixture fixture;
+  Arena& arena = fixture.create();
+  const Link block = arena.allocate(100'000);
+  fixture.barrier.commit();
+  fixture.check_digest();
+  arena.at(block)[8] ^= std::byte{4};
+  store(arena, block, 0, 1);
+  fixture.barrier.commit();
+  static_cast<void>(fixture.memory.digest());
+  CHECK(fixture.corrupt_pages() == 1);
 }
 
 TEST_CASE("a checkpoint lists the arenas that changed, and a query changes none") {

@@ -113,11 +113,11 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const Snap
     auto larger = Region::reserve(actor.arena_bytes, "migration");
     if (!larger) throw StateError(larger.error().message);
     scratch_ = std::move(*larger);
-    dirty_.assign(scratch_.size() / page_bytes / 64 + 1, UINT64_MAX);
+    pages_.reserve(scratch_.size() / page_bytes);
   }
   std::memset(scratch_.data(), 0, scratch_used_bytes_);
   Arena::format(scratch_.data(), actor.arena_bytes);
-  arena_.attach({scratch_.bytes(), dirty_.data()});
+  arena_.attach({scratch_.bytes(), pages_.data()});
   const FinalStep step(arena_);
   detail::clear_trap();
 

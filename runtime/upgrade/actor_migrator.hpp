@@ -11,6 +11,7 @@
 #include "journal/format/snapshot_format.hpp"
 #include "lockstep/detail/conversion_plan.hpp"
 #include "lockstep/upgrade_plan.hpp"
+#include "runtime/memory/growing_buffer.hpp"
 #include "runtime/memory/region.hpp"
 #include "runtime/upgrade/migration_guard.hpp"
 
@@ -43,9 +44,9 @@ class ActorMigrator final : private ArenaOwner {
   void require_call(std::uint32_t actor_type, std::uint32_t request_type) const;
   [[nodiscard]] std::string old_name(std::uint32_t id) const;
 
-  // The scratch arena has its whole capacity, and all its pages count as dirty.
-  void mark_dirty(std::uint32_t, std::uint64_t) override {}
-  ArenaMemory grow(std::uint32_t, std::uint64_t) override { return {scratch_.bytes(), dirty_.data()}; }
+  // The scratch arena has its whole capacity and is hashed whole.
+  void mark_dirty(std::uint32_t, std::uint64_t page, std::uint64_t) override { pages_[page].dirty_lines = UINT64_MAX; }
+  ArenaMemory grow(std::uint32_t, std::uint64_t) override { return {scratch_.bytes(), pages_.data()}; }
 
   const Manifest& old_;
   const Application& application_;
@@ -53,7 +54,7 @@ class ActorMigrator final : private ArenaOwner {
   std::map<std::uint32_t, OldActorType> types_;
   Region scratch_;
   std::size_t scratch_used_bytes_ = 0;
-  std::vector<std::uint64_t> dirty_;
+  GrowingArray<PageState> pages_;
   std::vector<std::byte> unused_undo_log_{WriteBarrier::min_log_bytes};
   WriteBarrier barrier_{unused_undo_log_};
   Arena arena_{barrier_, *this};

@@ -23,11 +23,10 @@ struct CheckedMigration {
 
 Digest root_of_contents(const SnapshotContents& contents) {
   std::vector<Digest> shards;
-  TreeDigest tree;
   auto arena = contents.arenas.begin();
   for (const SnapshotShard& shard : contents.shards) {
-    for (std::uint64_t i = 0; i < shard.arenas; ++i) tree.add(arena++->digest);
-    shards.push_back(tree.finish());
+    Digest& sum = shards.emplace_back();
+    for (std::uint64_t i = 0; i < shard.arenas; ++i) sum += shard_term(i, arena++->digest);
   }
   return state_root(xxh3_128(std::as_bytes(std::span(contents.header.genesis, contents.header.genesis_bytes))), shards);
 }

@@ -84,6 +84,11 @@ void add_trap_samples(Execution& execution, std::vector<Sample>& all) {
                  "Calls whose answered() or failed() handler has trapped and not yet succeeded.",
                  static_cast<double>(execution.stuck_calls()),
                  {}});
+  all.push_back({Sample::Kind::gauge,
+                 "lockstep_state_corrupt_pages",
+                 "Pages of state that changed without the write barrier.",
+                 static_cast<double>(execution.corrupt_pages()),
+                 {}});
 }
 
 void add_reactor_samples(std::span<const std::unique_ptr<io::Reactor>> reactors, std::vector<Sample>& all) {

@@ -15,7 +15,7 @@ from pathlib import Path
 from cluster import Cluster
 from divergence_demo import send_event, start, wait_bundle
 from node import run
-from support import cluster_settings, fails, flip_bit, run_json
+from support import cluster_settings, fails, flip_bit, load, run_json, serve
 
 cards, other_program = map(os.path.abspath, sys.argv[1:3])
 source = (Path(__file__).parent / "cards/faults.hpp").read_text().splitlines()
@@ -104,10 +104,20 @@ def the_writes_exceed_a_record(cluster):
     assert report["values_at_batch"] == report["first_different_batch"], report
 
 
+def await_scrubber(node):
+    node.wait("the scrubber finds the page", lambda: node.metrics()["lockstep_state_corrupt_pages"] == 1)
+    node.wait("the finding is logged", lambda: "the memory of cards.Faults/1 changed" in node.log_text())
+
+
 def a_bit_flips_beside_a_write(cluster, access="write", index=1010):
     leader = prepare(cluster)
+    load(leader, 100)  # Passes a checkpoint, so that none lies between the flip and the access.
+    cluster.wait_converged()
     flip(cluster, index)
-    send_event(leader, access)
+    if access:
+        send_event(leader, access, 501)
+    await_scrubber(cluster.nodes[2])
+    load(leader, 2000)
     report = bisect(take_bundles(cluster))
     expect(report, "memory", f"cards.Faults/1.values[{index}]", ("0", "64"))
     assert ("invocation" in report) == (access == "read") and "what changed the memory" in report["undetermined"][0], report
@@ -115,6 +125,21 @@ def a_bit_flips_beside_a_write(cluster, access="write", index=1010):
 
 def a_flipped_bit_is_only_read(cluster):
     a_bit_flips_beside_a_write(cluster, "read", 1001)
+
+
+def a_bit_flips_in_an_idle_actor(cluster):
+    a_bit_flips_beside_a_write(cluster, None, 150_000)
+
+
+def a_standalone_node_keeps_its_hashes_after_a_flipped_bit(cluster):
+    data = f"{cluster.work}/standalone"
+    with serve(cards, data) as node:
+        send_event(node, "fill")
+        run(cards, "query", "cards.Faults/1", "cards.FlipBit", '{"index": 5000}', "--connect", node.addresses["listen"])
+        await_scrubber(node)
+        load(node, 2000)
+        node.stop()
+    assert run_json(cards, "replay", "verify", "--data", data)["verdict"] == "equal"
 
 
 def the_majority_has_overwritten_its_evidence(cluster):
@@ -168,6 +193,7 @@ def run_case(case):
 
 cases = [all_three_read_the_clock, only_a_reply_differs_under_load, the_sender_precedes_the_receiver, a_new_block_differs,
          one_node_traps, the_writes_exceed_a_record, a_bit_flips_beside_a_write, a_flipped_bit_is_only_read,
+         a_bit_flips_in_an_idle_actor, a_standalone_node_keeps_its_hashes_after_a_flipped_bit,
          the_majority_has_overwritten_its_evidence, the_diverged_node_has_overwritten_its_evidence,
          missing_inputs_are_reported]
 # A case spends most of its time waiting for an election.

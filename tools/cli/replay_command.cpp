@@ -7,7 +7,9 @@
 #include <memory>
 #include <nlohmann/json.hpp>
 
+#include "base/clock.hpp"
 #include "base/decimal.hpp"
+#include "base/host_limits.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/history/parallel_replay.hpp"
 #include "runtime/executor/crash_handler.hpp"
@@ -38,16 +40,17 @@ struct ReplayCommandOptions {
   bool json = false;
 };
 
-void print_text(const ReplayCommandOptions& options, const DataDirectory& directory, const FullReplay& run) {
+void print_text(const ReplayCommandOptions& options, const DataDirectory& directory, const FullReplay& run,
+                double seconds) {
   if (run.from.batch != directory.release().first_batch())
     fmt::print(
         "starting from the snapshot of batch {}{}\n", with_separators(run.from.batch),
         options.from.empty() && directory.releases().size() == 1 ? ": the journal no longer starts at batch 1" : "");
-  fmt::print("replayed {}, {} on {}{} in {:.2f} s ({:.2f} M/s), {}\n",
-             pluralize(run.hashes.batch - run.from.batch, "batch"), pluralize(run.hashes.seq - run.from.seq, "message"),
-             pluralize(options.replay.replayer.executors, "executor"),
-             options.threads == "dedicated" && !options.replay.checked ? "" : " (one thread)", run.seconds,
-             static_cast<double>(run.handlers) / std::max(run.seconds, 1e-9) / 1e6, pluralize(run.traps, "trap"));
+  fmt::print(
+      "replayed {}, {} on {}{} in {:.2f} s ({:.2f} M/s), {}\n", pluralize(run.hashes.batch - run.from.batch, "batch"),
+      pluralize(run.hashes.seq - run.from.seq, "message"), pluralize(options.replay.replayer.executors, "executor"),
+      options.threads == "dedicated" && !options.replay.checked ? "" : " (one thread)", seconds,
+      static_cast<double>(run.hashes.seq - run.from.seq) / std::max(seconds, 1e-9) / 1e6, pluralize(run.traps, "trap"));
   fmt::print("root {}  effects {}  chain {}  at batch {}\n", run.hashes.root.short_hex(),
              run.hashes.effects.short_hex(), run.hashes.chain.short_hex(), run.hashes.batch);
   if (run.parts > 1)
@@ -75,7 +78,7 @@ void print_text(const ReplayCommandOptions& options, const DataDirectory& direct
                with_separators(verification.equal_up_to_batch), run.not_compared);
 }
 
-void print_json(const ReplayCommandOptions& options, const FullReplay& run) {
+void print_json(const ReplayCommandOptions& options, const FullReplay& run, double seconds) {
   const Verification& verification = run.verification;
   nlohmann::json out{{"schema", "lockstep.replay/1"},
                      {"data", options.data},
@@ -93,7 +96,7 @@ void print_json(const ReplayCommandOptions& options, const FullReplay& run) {
                      {"handlers", run.handlers},
                      {"traps", run.traps},
                      {"checked", options.replay.checked},
-                     {"seconds", run.seconds}};
+                     {"seconds", seconds}};
   if (options.verify) {
     out["checkpoints"] = verification.compared + verification.not_recorded;  // Also counts the hash of the final state.
     out["parts"] = run.parts;
@@ -115,14 +118,26 @@ void print_json_failure(const ReplayCommandOptions& options, const Error& error,
   print_json_line(out);
 }
 
-Result<ExitCode> replay_and_print(const Application& application, const ReplayCommandOptions& options,
+/// Executors wait for each other in every batch, so several of them help only with a long journal of large batches.
+std::uint32_t default_replay_executors(const ReplayCommandOptions& options, const Position& last) {
+  const bool needs_one =
+      options.replay.checked || options.jobs > 1 || options.threads == "one" || !options.replay.log_file.empty();
+  if (needs_one || last.seq < 500'000) return 1;
+  return static_cast<std::uint32_t>(
+      std::clamp<std::uint64_t>(last.seq / last.batch / 48, 1, std::min(host_limits().cores, 4U)));
+}
+
+Result<ExitCode> replay_and_print(const Application& application, ReplayCommandOptions options,
                                   CheckedFindings& finding) {
+  const std::int64_t started_ns = SystemClock{}.steady_ns();
   PosixDisk disk;
   const auto directory = LOCKSTEP_TRY(options.releases.open(disk, options.data));
   const Position last = LOCKSTEP_TRY(directory.resolve(options.to.empty() ? "end" : options.to));
   if (directory.corruption())
     fmt::print(stderr, "note: the journal is corrupt after the replayed range: {}\n", directory.corruption()->message);
   Progress progress("replaying", "messages", last.seq);
+  if (std::uint32_t& executors = options.replay.replayer.executors; executors == 0)
+    executors = default_replay_executors(options, last);
   FullReplayOptions settings = options.replay;
   if (!options.from.empty()) {
     const Position first = LOCKSTEP_TRY(directory.resolve(options.from));
@@ -139,13 +154,14 @@ Result<ExitCode> replay_and_print(const Application& application, const ReplayCo
   const FullReplay run =
       LOCKSTEP_TRY(replay_in_parallel(directory, application, settings, std::max(options.jobs, 1U), finding));
   progress.finish();
+  const double seconds = static_cast<double>(SystemClock{}.steady_ns() - started_ns) / 1e9;
   if (options.verify && options.to.empty()) LOCKSTEP_TRY(directory.require_durable_batches());
-  options.json ? print_json(options, run) : print_text(options, directory, run);
+  options.json ? print_json(options, run, seconds) : print_text(options, directory, run, seconds);
   return options.verify && !run.not_compared.empty() ? ExitCode::incomplete : ExitCode::equal;
 }
 
 ExitCode verify_with_matrix(const Application& application, const ReplayCommandOptions& options) {
-  if (options.replay.checked || !options.replay.log_file.empty() || options.replay.replayer.executors != 1)
+  if (options.replay.checked || !options.replay.log_file.empty() || options.replay.replayer.executors > 1)
     return report({ErrorCode::usage, "--matrix chooses its own settings; remove --checked, --executors and --log"});
   if (!options.releases.releases.empty())
     return report({ErrorCode::usage, "--matrix covers one release; remove --releases and run it with each executable"});
@@ -191,12 +207,13 @@ void add_replay(cli::Command parent, const Application& application) {
     cli::Command command =
         group.add(name, help, [options, &application] { return replay_command(application, *options); });
     options->verify = verify;
+    options->replay.replayer.executors = 0;
     command.text("--data", &options->data, "Data directory").required();
     command.text("--from", &options->from,
                  "Start at the newest snapshot up to this sequence number, timestamp or `end`");
     command.text("--to", &options->to, "Stop after the batch that contains this sequence number or timestamp");
     command.integer("--executors", &options->replay.replayer.executors,
-                    "Number of executors; does not affect the result", 1, 64);
+                    "Number of executors (default: up to 4 for a long journal); does not affect the result", 1, 64);
     command.choice("--threads", &options->threads, "Use a thread per executor (dedicated) or a single thread (one)",
                    {"dedicated", "one"});
     if (verify) add_verify_options(command, *options);

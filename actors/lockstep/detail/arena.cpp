@@ -69,15 +69,18 @@ std::span<std::byte> Arena::piece_at(std::uint64_t offset) const {
 }
 
 void Arena::reserve_guard(std::uint64_t min_bytes) {
-  mark_page(0);  // grow() requires that page 0, which holds the arena header, is already marked dirty.
+  mark_counters();  // grow() requires that the arena header is already marked dirty.
   ArenaMemory memory = owner_->grow(index_, std::max(min_bytes, header().high_water_bytes) + arena_guard_bytes);
   memory.bytes = memory.bytes.first(memory.bytes.size() - arena_guard_bytes);
   attach(memory);
 }
 
 void Arena::mark_slow(std::uint64_t offset, std::uint64_t bytes) {
-  const std::uint64_t end = (offset + bytes + page_bytes - 1) / page_bytes;
-  for (std::uint64_t page = offset / page_bytes; page < end; ++page) mark_page(page);
+  for (const std::uint64_t end = offset + bytes; offset < end;) {
+    const std::uint64_t part = std::min(end - offset, page_bytes - offset % page_bytes);
+    mark_lines(offset / page_bytes, line_mask(offset, part));
+    offset += part;
+  }
 }
 
 void Arena::notify_observer(WriteEvent event, const void* address, std::size_t bytes) const noexcept {
@@ -99,7 +102,7 @@ inline bool Arena::is_block(Link link, std::uint64_t bytes) const {
 
 /// Checks each FreeBlock that the allocator may read for a size class. Records a trap and returns false if one is
 /// corrupt. Does not throw, because destructors and the executor also use the allocator.
-inline bool Arena::check_free_list(std::uint32_t list) const {
+[[gnu::always_inline]] inline bool Arena::check_free_list(std::uint32_t list) const {
   std::uint32_t least_class = 0;  // The classes in a chain increase, which rules out a cycle.
   for (Link link = header().anchors[list % std::size(header().anchors)]; !link.is_null();) {
     if (!is_block(link, sizeof(FreeBlock))) return note_corrupt_free_list();
@@ -135,7 +138,7 @@ Link Arena::top_free_block(std::uint32_t list) const {
   return free_block(anchor).next.is_null() ? anchor : free_block(anchor).next;
 }
 
-Link Arena::allocate(std::uint32_t bytes) {
+[[gnu::flatten]] Link Arena::allocate(std::uint32_t bytes) {
   if (!join()) barrier_->raise(TrapKind::write_budget);
   const std::uint32_t list = size_class(bytes);
   const std::uint64_t size = class_bytes(list);
@@ -164,9 +167,9 @@ Link Arena::allocate(std::uint32_t bytes) {
   }
   if (is_large) barrier_->reused_ = {reinterpret_cast<std::uintptr_t>(at(link)), used_bytes};
   if (offset_of(link) < undo_limit_) barrier_->remember(at(link), used_bytes);
-  mark(offset_of(link), used_bytes);
-  mark_page_of(header_);
-  mark_page_of(&referrer);
+  mark(at(link), used_bytes);
+  mark_counters();
+  mark(&referrer, sizeof referrer);
   referrer = is_anchor ? free_block(link).next_anchor : free_block(link).next;
   free_block(link) = {};
   if (barrier_->observer_ != nullptr) [[unlikely]] {
@@ -176,39 +179,38 @@ Link Arena::allocate(std::uint32_t bytes) {
   return link;
 }
 
-Link Arena::take_fresh_block(std::uint64_t bytes) {
+[[gnu::noinline]] Link Arena::take_fresh_block(std::uint64_t bytes) {
   const std::uint64_t offset = header().high_water_bytes;
   if (bytes > capacity_bytes() - offset) {
     if (in_query_)
       detail::trap(TrapKind::arena_exhausted, "temporary containers of a query", capacity_bytes() - undo_limit_);
     detail::trap(TrapKind::arena_exhausted, "arena_bytes", capacity_bytes());
   }
-  if (!in_query_) record_growth(offset, bytes);
+  if (!in_query_ && quota_ != nullptr) charge_quota(bytes);
+  mark_counters();
   if (offset + bytes > contiguous_bytes_) {
     contiguous_bytes_ = std::min(contiguous_bytes_, offset);
     overflow_.append(offset, bytes);
+  } else if (bytes <= large_block_bytes) {
+    mark(base_ + offset, bytes);  // One call is cheaper than one for each part that the caller writes.
   }
   mutable_header().high_water_bytes = offset + bytes;
   return link_at(offset);
 }
 
-/// Charges a new block to the quota and marks the pages whose hashes change.
-void Arena::record_growth(std::uint64_t offset, std::uint64_t bytes) {
-  if (quota_ != nullptr) {
-    if (!quota_->fits(bytes)) detail::trap(TrapKind::shard_full, "shard_memory_bytes", quota_->limit_bytes);
-    quota_->used_bytes += bytes;
-  }
-  mark_page(0);
-  // Only the used part of the last page is hashed, so growth changes the hashes of the old and the new last page.
-  mark(offset - 1, 1);
-  mark(offset + bytes - 1, 1);
+void Arena::charge_quota(std::uint64_t bytes) {
+  if (!quota_->fits(bytes)) detail::trap(TrapKind::shard_full, "shard_memory_bytes", quota_->limit_bytes);
+  quota_->used_bytes += bytes;
 }
 
 /// Grows the arena's memory and moves into it the blocks that the handler allocated in overflow_, unless rolled back.
 void Arena::absorb_overflow() {
   if (header().high_water_bytes > contiguous_bytes_) {
     attach(owner_->grow(index_, header().high_water_bytes));
-    overflow_.copy_to(base_);
+    overflow_.for_each_written([this](std::uint64_t offset, std::span<const std::byte> bytes) {
+      mark_slow(offset, bytes.size());
+      std::memcpy(base_ + offset, bytes.data(), bytes.size());
+    });
   }
   overflow_.clear();
   contiguous_bytes_ = memory_bytes_;
@@ -265,7 +267,7 @@ void Arena::release(Outgrown& block) {
 }
 
 /// Frees the blocks of size class `list` that growing containers left behind, unless they are too small to matter.
-void Arena::release_outgrown_for(std::uint32_t list) {
+[[gnu::noinline]] void Arena::release_outgrown_for(std::uint32_t list) {
   if (class_bytes(list) <= capacity_bytes() / 1024) return;
   for (Outgrown& block : outgrown_) {
     if (size_class(block.bytes) == list) release(block);
@@ -288,9 +290,9 @@ void Arena::dispose_at_commit(std::span<const std::byte> object, void (*dispose)
   Link& referrer = is_anchor ? anchor : free_block(anchor).next;
   const std::size_t used_bytes = std::size_t{units(bytes)} << 4;
   if (!save(at(link), used_bytes) || !save(&referrer, sizeof referrer)) return false;
-  mark(offset_of(link), used_bytes);
-  mark_page_of(header_);
-  mark_page_of(&referrer);
+  mark(at(link), used_bytes);
+  mark_counters();
+  mark(&referrer, sizeof referrer);
   std::memset(at(link), 0, used_bytes);
   free_block(link) = is_anchor ? FreeBlock{.next_anchor = referrer, .size_class = list} : FreeBlock{.next = referrer};
   referrer = link;
@@ -310,7 +312,7 @@ void Arena::undo_growth(std::uint64_t high_water_bytes) {
   // Zero the bytes that the handler added. Clean pages are still zero, so skip them to avoid page faults.
   for (std::uint64_t from = high_water_bytes; from < end;) {
     const std::uint64_t to = std::min(end, (from / page_bytes + 1) * page_bytes);
-    if (is_dirty(from / page_bytes)) std::memset(base_ + from, 0, to - from);
+    if (pages_[from / page_bytes].dirty_lines != 0) std::memset(base_ + from, 0, to - from);
     from = to;
   }
 }
@@ -328,7 +330,7 @@ inline bool Arena::save_units(std::uint64_t offset, std::size_t bytes) {
 }
 
 /// Saves each 512-byte chunk of a range that is not yet in the undo log. Returns false if the log is full.
-bool Arena::save_chunks(std::uint64_t offset, std::size_t bytes) {
+[[gnu::noinline]] bool Arena::save_chunks(std::uint64_t offset, std::size_t bytes) {
   constexpr std::uint64_t size = WriteBarrier::chunk_bytes;
   for (std::uint64_t chunk = offset / size * size; chunk < offset + bytes; chunk += size) {
     const std::byte** const slot = barrier_->chunk_slot(base_ + chunk);
@@ -344,7 +346,7 @@ bool Arena::save_chunks(std::uint64_t offset, std::size_t bytes) {
 
 /// Saves the part of a range that existed before the handler. join() must have succeeded first, and the caller must
 /// mark the range dirty. Returns false if the log is full.
-inline bool Arena::save(const void* address, std::size_t bytes) {
+[[gnu::always_inline]] inline bool Arena::save(const void* address, std::size_t bytes) {
   const std::uint64_t offset = distance_to(address);
   if (offset >= undo_limit_ || barrier_->reused_.contains(reinterpret_cast<std::uintptr_t>(address), bytes))
     return true;
@@ -353,19 +355,20 @@ inline bool Arena::save(const void* address, std::size_t bytes) {
 }
 
 void Arena::preserve(const void* address, std::size_t bytes) {
-  if (bytes == 0 || distance_to(address) >= contiguous_bytes_) return;
+  if (bytes == 0) return;
+  if (distance_to(address) >= contiguous_bytes_) return overflow_.note_write(address, bytes);
   const detail::Uninterruptible section;
   notify(WriteEvent::preserve, address, bytes);
   if (!join() || !save(address, bytes)) barrier_->raise(TrapKind::write_budget);
-  if (!in_query_) mark(distance_to(address), bytes);
+  if (!in_query_) mark(address, bytes);
 }
 
-bool Arena::begin_step(void* address, std::size_t bytes) {
+[[gnu::flatten]] bool Arena::begin_step(void* address, std::size_t bytes) {
   LOCKSTEP_ASSERT(barrier_->arena_ == nullptr, "the previous handler's writes must be committed or undone first");
   const std::uint64_t offset = distance_to(address);
   if (!barrier_->enter(*this) || !save_units(offset, bytes)) return false;
   barrier_->first_ = {reinterpret_cast<std::uintptr_t>(address), bytes};
-  mark(offset, bytes);
+  mark(base_ + offset, bytes);
   return true;
 }
 
@@ -384,7 +387,7 @@ void Arena::save_for_undo(std::uint64_t offset, std::size_t bytes) {
   std::byte* const image = base_ + (unit << 4);
   std::memcpy(old, image, 16);
   barrier_->remember(image, 16);
-  mark_page(offset / page_bytes);
+  mark_lines(offset / page_bytes, line_mask(offset, 1));
 }
 
 /// Slow path for a handler's first write to this arena, or a write that crosses a 16-byte boundary or undo_limit_.
@@ -397,7 +400,7 @@ void Arena::save_for_undo_slow(std::uint64_t offset, std::size_t bytes) {
     barrier_->remember(base_ + offset, bytes);
     if (barrier_->first_.size == 0) barrier_->first_ = barrier_->last_;
   }
-  mark(offset, bytes);
+  mark(base_ + offset, bytes);
 }
 
 }  // namespace lockstep

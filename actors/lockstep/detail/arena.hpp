@@ -6,7 +6,7 @@
 /// the messages that the actor has handled, not on the process or compiler.
 ///
 /// Containers call before_write() before every write. It saves the old bytes so that a failed handler can be rolled
-/// back, and marks 4 KiB pages dirty for hashing and snapshots. Application code does not call it.
+/// back, and marks 64-byte lines dirty for hashing and snapshots. Application code does not call it.
 ///
 /// An arena occupies only the memory that it uses. Blocks that do not fit are placed in an Overflow until the handler
 /// ends. The arena then moves to larger memory, so a pointer into an arena is invalid after commit().
@@ -26,7 +26,14 @@
 
 namespace lockstep {
 
-inline constexpr std::size_t page_bytes = 4096;
+inline constexpr std::size_t dirty_line_bytes = 64;
+inline constexpr std::size_t page_bytes = 64 * dirty_line_bytes;
+
+/// Returns a mask of the lines that a range overlaps. The range must be non-empty and lie within one page.
+[[nodiscard]] constexpr std::uint64_t line_mask(std::uint64_t offset, std::uint64_t bytes) {
+  return (std::uint64_t{2} << ((offset + bytes - 1) / dirty_line_bytes % 64)) -
+         (std::uint64_t{1} << (offset / dirty_line_bytes % 64));
+}
 
 /// An offset into an arena, in 16-byte units. 0 is null, because the header occupies that offset.
 struct Link {
@@ -64,18 +71,24 @@ static_assert(sizeof(ArenaHeader) == 96 && offsetof(ArenaHeader, capacity_bytes)
 static_assert(offsetof(ArenaHeader, high_water_bytes) == 16 && offsetof(ArenaHeader, allocated_bytes) == 24);
 static_assert(offsetof(ArenaHeader, blocks) == 4 && offsetof(ArenaHeader, anchors) == 32);
 
-/// The current location of an arena.
-struct ArenaMemory {
-  std::span<std::byte> bytes;            ///< 16-byte aligned. Holds the image, followed by zeros.
-  const std::uint64_t* dirty = nullptr;  ///< Bitmap with one bit for each page of `bytes`.
-  std::uint32_t index = 0;               ///< Identifies the arena to its ArenaOwner.
+/// The record that an ArenaOwner keeps for one page. A write needs both fields, so they share a cache line.
+struct PageState {
+  std::uint64_t dirty_lines = 0;  ///< Bit i is set if line i may have changed since the arena was last hashed.
+  std::uint64_t checksum = 0;     ///< Covers the other lines. Only the owner uses it.
 };
 
-/// Provides the memory of arenas and records their dirty pages.
+/// The current location of an arena.
+struct ArenaMemory {
+  std::span<std::byte> bytes;        ///< 16-byte aligned. Holds the image, followed by zeros.
+  const PageState* pages = nullptr;  ///< One element for each page of `bytes`.
+  std::uint32_t index = 0;           ///< Identifies the arena to its ArenaOwner.
+};
+
+/// Provides the memory of arenas and records their dirty lines.
 class ArenaOwner {
  public:
-  /// Sets the page's dirty bit. Called before a clean page changes. Pages that grow() adds are not reported.
-  virtual void mark_dirty(std::uint32_t index, std::uint64_t page) = 0;
+  /// Adds `lines` to the page's dirty_lines. Called before those lines change, and only for clean lines.
+  virtual void mark_dirty(std::uint32_t index, std::uint64_t page, std::uint64_t lines) = 0;
   /// Moves the arena to memory of at least `bytes`.
   [[nodiscard]] virtual ArenaMemory grow(std::uint32_t index, std::uint64_t bytes) = 0;
 
@@ -106,7 +119,7 @@ class Arena {
     base_ = memory.bytes.data();
     header_ = reinterpret_cast<ArenaHeader*>(base_);
     contiguous_bytes_ = memory_bytes_ = memory.bytes.size();
-    dirty_ = memory.dirty;
+    pages_ = memory.pages;
     index_ = memory.index;
   }
 
@@ -172,16 +185,21 @@ class Arena {
   }
   [[nodiscard]] bool contains(const void* address) const { return offset_of(address) != UINT64_MAX; }
 
-  /// Saves a range in the undo log and marks its pages dirty. Call it before every write. Ignores addresses outside the
+  /// Saves a range in the undo log and marks its lines dirty. Call it before every write. Ignores addresses outside the
   /// arena. Throws TrapError if the undo log is full, so destructors must not call it.
   void before_write(void* address, std::size_t bytes) {
     notify(WriteEvent::declare, address, bytes);
     const std::uint64_t offset = distance_to(address);
     if (offset >= undo_limit_) {  // Outside the arena or newly allocated, so there are no old bytes to save.
-      mark(offset, bytes);
+      mark(address, bytes);
       return;
     }
     if (!barrier_->is_saved(address, bytes)) save_for_undo(offset, bytes);
+  }
+
+  /// Starts loading the PageState that a write to `link` would need, so that its cache miss overlaps that of the block.
+  [[gnu::always_inline]] void prefetch_page_state(Link link) const {
+    if (!in_query_) __builtin_prefetch(pages_ + offset_of(link) / page_bytes);
   }
 
   /// Saves a const range in the undo log, in case a `mutable` member in it changes. Unlike before_write(), this is
@@ -210,6 +228,8 @@ class Arena {
   }
   [[nodiscard]] const ArenaHeader& header() const { return *header_; }
   [[nodiscard]] std::uint64_t capacity_bytes() const { return header().capacity_bytes; }
+  /// Returns the number that identifies the arena to its ArenaOwner.
+  [[nodiscard]] std::uint32_t index() const { return index_; }
   /// The block that holds the actor struct.
   static constexpr Link first_block{sizeof(ArenaHeader) / 16};
   /// Equals at(first_block), provided that the owner created the arena with room for that block.
@@ -236,18 +256,20 @@ class Arena {
   [[nodiscard]] static Link link_at(std::uint64_t offset) { return {static_cast<std::uint32_t>(offset >> 4)}; }
   [[nodiscard]] ArenaHeader& mutable_header() { return *header_; }
 
-  [[nodiscard]] bool is_dirty(std::uint64_t page) const { return (dirty_[page >> 6] >> (page & 63) & 1) != 0; }
-  void mark_page(std::uint64_t page) {
-    if (!is_dirty(page)) [[unlikely]]
-      owner_->mark_dirty(index_, page);
+  void mark_lines(std::uint64_t page, std::uint64_t lines) {
+    if (const std::uint64_t clean = lines & ~pages_[page].dirty_lines; clean != 0)
+      owner_->mark_dirty(index_, page, clean);
   }
-  void mark_page_of(const void* address) {
-    if (distance_to(address) < contiguous_bytes_) mark_page(distance_to(address) / page_bytes);
+  /// Marks the line that holds the counters of the arena header.
+  void mark_counters() {
+    if (!in_query_) mark_lines(0, 1);
   }
-  void mark(std::uint64_t offset, std::uint64_t bytes) {
-    if (offset >= contiguous_bytes_) return;
-    if (offset % page_bytes + bytes > page_bytes || !is_dirty(offset / page_bytes)) [[unlikely]]
-      mark_slow(offset, bytes);
+  void mark(const void* address, std::uint64_t bytes) {
+    const std::uint64_t offset = distance_to(address);
+    if (offset >= contiguous_bytes_) return overflow_.note_write(address, bytes);
+    if (bytes - 1 >= page_bytes - offset % page_bytes) [[unlikely]]  // The range is empty or spans pages.
+      return mark_slow(offset, bytes);
+    mark_lines(offset / page_bytes, line_mask(offset, bytes));
   }
   [[gnu::noinline]] void mark_slow(std::uint64_t offset, std::uint64_t bytes);
 
@@ -282,7 +304,7 @@ class Arena {
 
   Link take_free_block(Link link, std::uint32_t list, std::uint32_t bytes);
   Link take_fresh_block(std::uint64_t bytes);
-  void record_growth(std::uint64_t offset, std::uint64_t bytes);
+  void charge_quota(std::uint64_t bytes);
   [[nodiscard]] bool push_free_block(Link link, std::uint32_t list, std::uint32_t bytes);
   void undo_growth(std::uint64_t high_water_bytes);
 
@@ -298,7 +320,7 @@ class Arena {
   std::uint64_t undo_limit_ = not_joined;  // Only writes below this offset are saved for undo, so 0 disables undo.
   WriteBarrier* barrier_;
   ArenaHeader* header_ = nullptr;  // Points to base_, or to a temporary header while a query runs.
-  const std::uint64_t* dirty_ = nullptr;
+  const PageState* pages_ = nullptr;
   std::uint32_t index_ = 0;
   bool in_query_ = false;
   std::uint64_t outgrown_count_ = 0;  // Number of blocks that the running handler has added to outgrown_.
@@ -334,7 +356,7 @@ class CurrentArena {
 };
 
 /// Disables undo logging for a scope. The executor uses it for its own writes between handlers, which are never rolled
-/// back. Writes still mark pages dirty. Also makes `arena` this thread's current arena.
+/// back. Writes still mark lines dirty. Also makes `arena` this thread's current arena.
 class FinalStep {
  public:
   explicit FinalStep(Arena& arena) : arena_(arena), current_(arena) {

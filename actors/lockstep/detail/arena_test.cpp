@@ -96,12 +96,6 @@ bool equal(std::span<const std::byte> one, std::span<const std::byte> other) {
 }
 
 /// Returns one page of the arena contents. The last page may be short.
-std::span<const std::byte> page_of(std::span<const std::byte> image, std::uint64_t page) {
-  const std::size_t from = std::min<std::size_t>(page * page_bytes, image.size());
-  return image.subspan(from, std::min<std::size_t>(page_bytes, image.size() - from));
-}
-
-constexpr std::array<std::byte, page_bytes> zero_page{};
 constexpr std::uint64_t workload_capacity = 96 * page_bytes;  // Small enough that the arena sometimes fills up.
 constexpr std::size_t workload_budget = 24'000;
 
@@ -187,20 +181,19 @@ TEST_CASE("undo after random operations restores the arena's contents and leaves
   }
 }
 
-TEST_CASE("writes mark every changed page dirty") {
+TEST_CASE("writes mark every changed line dirty") {
   for (std::uint64_t seed = 200; seed < 204; ++seed) {
     StandaloneArena fixture(workload_capacity, workload_budget);
     RandomWorkload workload(fixture, seed);
     for (int step = 0; step < 200; ++step) {
-      const auto before = fixture.copy_image();
+      auto before = fixture.copy_image();
       fixture.clear_marks();
       workload.step();
       const auto after = fixture.copy_image();
-      for (std::uint64_t page = 0; page * page_bytes < after.size(); ++page) {
-        const auto was = page_of(before, page);
-        const auto is = page_of(after, page);
-        const bool reserved_only = was.empty() && is.size() == page_bytes && equal(is, zero_page);
-        if (!equal(was, is) && !reserved_only) REQUIRE(fixture.is_marked(page));
+      before.resize(after.size());
+      for (std::uint64_t at = 0; at < after.size(); at += dirty_line_bytes) {
+        if (std::memcmp(&before[at], &after[at], std::min(dirty_line_bytes, after.size() - at)) != 0)
+          REQUIRE(fixture.is_marked(at));
       }
     }
   }
@@ -324,9 +317,9 @@ TEST_CASE("writes with undo logging disabled (FinalStep) produce the same bytes 
   }
   const std::vector<std::byte> image = fixture.copy_image();
   CHECK(final_fixture.has_image(image));
-  for (std::uint64_t page = 0; page * page_bytes < image.size(); ++page) {
-    CAPTURE(page);
-    CHECK(final_fixture.is_marked(page) == fixture.is_marked(page));
+  for (std::uint64_t at = 0; at < image.size(); at += dirty_line_bytes) {
+    CAPTURE(at);
+    CHECK(final_fixture.is_marked(at) == fixture.is_marked(at));
   }
   store(final_fixture.arena(), blocks[2], 0, 1);
   CHECK(final_fixture.barrier().used_bytes() != 0);  // Undo logging has resumed.
@@ -350,9 +343,9 @@ TEST_CASE("undo reverts interleaved writes to several arenas") {
   StandaloneArena fixture;
   StandaloneArena second;
   struct AlwaysDirty final : ArenaOwner {
-    void mark_dirty(std::uint32_t, std::uint64_t) override {}
+    void mark_dirty(std::uint32_t, std::uint64_t, std::uint64_t) override {}
     ArenaMemory grow(std::uint32_t, std::uint64_t) override { return {}; }
-    std::uint64_t marks = UINT64_MAX;
+    PageState marks{UINT64_MAX};
   } owner;
   Arena guest(fixture.barrier(), owner);
   guest.attach({{second.arena().at({}), page_bytes}, &owner.marks});

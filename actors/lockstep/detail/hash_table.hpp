@@ -34,7 +34,10 @@ class HashTable {
     if (size() == 0) return {};
     const std::uint32_t hash = hash_of(key);
     Link link = buckets_.chain(hash);
-    while (!link.is_null() && !(node(link).hash == hash && Traits::equal(key_of(link), key))) link = node(link).next;
+    for (; !link.is_null(); link = node(link).next) {
+      Arena::current().prefetch_page_state(link);
+      if (node(link).hash == hash && Traits::equal(key_of(link), key)) break;
+    }
     return {link, hash};
   }
   /// Returns the first entry after `key` in iteration order. `key` may be absent.

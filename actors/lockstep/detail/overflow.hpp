@@ -9,7 +9,7 @@
 
 #include <cstddef>
 #include <cstdint>
-#include <cstdlib>
+#include <functional>
 #include <memory>
 #include <span>
 #include <vector>
@@ -32,24 +32,34 @@ class Overflow {
   /// Returns the arena offset of `address`, or UINT64_MAX if no block contains the address.
   [[nodiscard, gnu::pure]] std::uint64_t offset_of(const void* address) const noexcept;
 
-  /// Copies each block to its offset in `image`. The destination must be zero, because zero pages are skipped.
-  void copy_to(std::byte* image) const;
+  /// Must precede each write to a block. Ignores other addresses.
+  void note_write(const void* address, std::uint64_t bytes) {
+    if (has_large_block_) [[unlikely]]
+      extend_written(address, bytes);
+  }
+  /// Calls visit(offset, bytes) for ranges that together hold all non-zero bytes. Does not read the unwritten end of a
+  /// large block, so the time does not depend on the space that a container has only reserved.
+  void for_each_written(const std::function<void(std::uint64_t, std::span<const std::byte>)>& visit) const;
   /// Discards all blocks. Keeps the first extent, so that a small overflow needs no allocation.
   void clear();
 
  private:
   struct Free {
-    void operator()(std::byte* memory) const { std::free(memory); }
+    std::size_t mapped_bytes;  ///< 0 if the memory came from calloc().
+    void operator()(std::byte* memory) const;
   };
   struct Extent {
     std::unique_ptr<std::byte, Free> memory;
     std::uint64_t size = 0;
     std::uint64_t offset = 0;  ///< Arena offset of the first byte.
     std::uint64_t used = 0;
+    std::uint64_t written = 0;  ///< All later bytes are zero.
   };
   void add_extent(std::uint64_t bytes);
+  void extend_written(const void* address, std::uint64_t bytes) noexcept;
 
   std::uint64_t used_bytes_ = 0;
+  bool has_large_block_ = false;
   std::vector<Extent> extents_;
 };
 

@@ -31,7 +31,7 @@ class StandaloneArena final : private ArenaOwner {
                   std::size_t write_budget_bytes = default_budget_bytes)
       : memory_(zeroed_pages(capacity_bytes, image)),
         log_(write_budget_bytes / sizeof(Unit)),
-        page_marks_((capacity_bytes / page_bytes + 63) / 64),
+        page_marks_(capacity_bytes / page_bytes),
         barrier_(std::as_writable_bytes(std::span(log_))),
         arena_(barrier_, *this),
         before_(Arena::set_current(&arena_)) {
@@ -64,12 +64,15 @@ class StandaloneArena final : private ArenaOwner {
     return rest.empty() || (rest[0] == std::byte{0} && std::memcmp(&rest[0], &rest[0] + 1, rest.size() - 1) == 0);
   }
 
-  [[nodiscard]] bool is_marked(std::uint64_t page) const { return (page_marks_[page / 64] >> (page % 64) & 1) != 0; }
-  void clear_marks() { page_marks_.assign(page_marks_.size(), 0); }
+  /// Returns true if the line that holds byte `offset` is dirty.
+  [[nodiscard]] bool is_marked(std::uint64_t offset) const {
+    return (page_marks_[offset / page_bytes].dirty_lines & line_mask(offset, 1)) != 0;
+  }
+  void clear_marks() { page_marks_.assign(page_marks_.size(), {}); }
 
  private:
-  void mark_dirty(std::uint32_t, std::uint64_t page) override {
-    page_marks_[page / 64] |= std::uint64_t{1} << (page % 64);
+  void mark_dirty(std::uint32_t, std::uint64_t page, std::uint64_t lines) override {
+    page_marks_[page].dirty_lines |= lines;
   }
   ArenaMemory grow(std::uint32_t, std::uint64_t) override { std::abort(); }  // Unreachable: fully preallocated.
 
@@ -89,7 +92,7 @@ class StandaloneArena final : private ArenaOwner {
 
   Pages memory_;
   std::vector<Unit> log_;
-  std::vector<std::uint64_t> page_marks_;
+  std::vector<PageState> page_marks_;
   WriteBarrier barrier_;
   Arena arena_;
   Arena* before_;

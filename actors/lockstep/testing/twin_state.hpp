@@ -3,7 +3,7 @@
 
 /// TwinState keeps two copies of an actor's state at different addresses, for randomised container tests. step()
 /// applies a change to both and checks that their bytes are identical. It also checks that undo restores the previous
-/// bytes, and that every changed page is marked dirty. Tests must not allocate in the arena outside step(). Not
+/// bytes, and that every changed line is marked dirty. Tests must not allocate in the arena outside step(). Not
 /// thread-safe.
 
 #include <doctest/doctest.h>
@@ -89,9 +89,9 @@ class TwinState {
   void require_changes_marked(StandaloneArena& twin) {
     const std::span<const std::byte> image = twin.arena().image();
     before_.resize(image.size());
-    for (std::size_t at = 0; at < image.size(); at += page_bytes) {
-      const bool changed = std::memcmp(&image[at], &before_[at], std::min(page_bytes, image.size() - at)) != 0;
-      if (changed) REQUIRE(twin.is_marked(at / page_bytes));
+    for (std::size_t at = 0; at < image.size(); at += dirty_line_bytes) {
+      const bool changed = std::memcmp(&image[at], &before_[at], std::min(dirty_line_bytes, image.size() - at)) != 0;
+      if (changed) REQUIRE(twin.is_marked(at));
     }
   }
   State& enter(StandaloneArena& twin) {

@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/executor/scrubber.hpp"
+
+#include <algorithm>
+#include <string>
+#include <utility>
+
+#include "base/log.hpp"
+#include "runtime/executor/evidence_recorder.hpp"
+
+namespace lockstep {
+
+void Scrubber::start(bool is_member) {
+  is_member_ = is_member;
+  next_step_ns_ = 0;
+}
+
+void Scrubber::step(std::int64_t now_ns) {
+  constexpr std::int64_t step_interval_ns = 10'000'000;
+  constexpr std::int64_t rest_ns = 1'000'000'000;
+  constexpr std::uint64_t step_bytes = 256U << 10U;
+  constexpr std::uint64_t min_cost_bytes = 1024;  // A small arena costs a few cache misses, whatever its size.
+  next_step_ns_ = now_ns + step_interval_ns;
+  for (std::uint64_t bytes = 0; bytes < step_bytes; ++next_.page) {
+    if (!find_next_page()) {
+      next_ = {};
+      found_in_pass_ = 0;
+      next_step_ns_ = now_ns + rest_ns;
+      return;
+    }
+    const ShardMemory& memory = shard_at(next_).memory();
+    if (!memory.is_intact(next_.arena, next_.page)) report();
+    bytes += std::clamp(memory.image(next_.arena).size(), min_cost_bytes, page_bytes);
+  }
+}
+
+bool Scrubber::exists(const Place& place) const {
+  const ShardMemory& memory = shard_at(place).memory();
+  return place.arena < memory.arena_count() && place.page < page_count(memory.image(place.arena).size());
+}
+
+/// Advances next_ until it names a page. Returns false at the end of the pass.
+bool Scrubber::find_next_page() {
+  while (next_.shard < host_.owned().size()) {
+    if (exists(next_)) return true;
+    const bool is_last = next_.arena + 1 >= shard_at(next_).memory().arena_count();
+    next_ = is_last ? Place{next_.shard + 1} : Place{next_.shard, next_.arena + 1};
+  }
+  return false;
+}
+
+void Scrubber::report() {
+  constexpr std::uint64_t max_logged_pages = 10;
+  if (is_member_) finding_ = next_;
+  if (++found_in_pass_ <= corrupt_pages()) return;
+  corrupt_pages_.set(found_in_pass_);
+  if (found_in_pass_ > max_logged_pages) return;
+  const Shard& shard = shard_at(next_);
+  std::string owner = fmt::format("the internal state of shard {}", shard.number());
+  if (next_.arena >= Shard::own_arenas) {
+    const Address& actor = shard.owner_of(next_.arena);
+    owner = fmt::format("{}/{}", application_.actor(actor.type)->name, actor.key);
+  }
+  log(LogLevel::error, "executor",
+      "the memory of {} changed without the write barrier, in the page at offset {}; {}; run `replay verify --checked` "
+      "to find a faulty handler, and test the host's memory if there is none",
+      owner, next_.page * page_bytes,
+      is_member_ ? "this member will diverge at the next checkpoint" : "restart the node to rebuild its state");
+}
+
+void Scrubber::before_checkpoint() {
+  const std::optional<Place> place = std::exchange(finding_, std::nullopt);
+  // If the arena has been renumbered, the next pass finds the page again.
+  if (!place || !exists(*place)) return;
+  Shard& shard = shard_at(*place);
+  if (shard.memory().is_intact(place->arena, place->page)) return;
+  shard.memory().rehash(place->arena, place->page);
+  if (host_.recorder() != nullptr && place->arena >= Shard::own_arenas)
+    host_.recorder()->record_corrupt_page(shard.owner_of(place->arena), place->page);
+}
+
+}  // namespace lockstep

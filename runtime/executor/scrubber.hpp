@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Finds changes to the state of one executor that bypassed the write barrier, such as a flipped bit. It compares every
+/// page with its checksum in turn, at up to 25 MiB/s, and rests for a second after each pass.
+///
+/// A corrupt page is logged and counted. On a cluster member, the page also enters the next checkpoint, so that the
+/// member diverges from its peers. A standalone node keeps its hashes, so that a restart restores the correct state.
+/// The scrubber never changes the state, or the hash of an intact page.
+///
+/// Executor thread only, between handlers, except for corrupt_pages().
+
+#include <cstdint>
+#include <optional>
+
+#include "base/metrics.hpp"
+#include "runtime/executor/actor_host.hpp"
+
+namespace lockstep {
+
+class Scrubber {
+ public:
+  Scrubber(const Application& application, ActorHost& host) : application_(application), host_(host) {}
+
+  /// Starts the first pass. Without this call, the scrubber does nothing.
+  void start(bool is_member);
+  /// Returns the monotonic time at which step() is due, or INT64_MAX.
+  [[nodiscard]] std::int64_t deadline_ns() const { return next_step_ns_; }
+  /// Verifies the next few pages.
+  void step(std::int64_t now_ns);
+  /// Adds the corrupt page that a member has found, if any, to the state hash. Call before hashing a checkpoint.
+  void before_checkpoint();
+
+  /// Returns the highest number of corrupt pages that one pass has found. Thread-safe.
+  [[nodiscard]] std::uint64_t corrupt_pages() const { return corrupt_pages_.value(); }
+
+ private:
+  struct Place {
+    std::size_t shard = 0;  ///< Index into ActorHost::owned().
+    std::uint32_t arena = 0;
+    std::uint64_t page = 0;
+  };
+
+  [[nodiscard]] Shard& shard_at(const Place& place) const { return host_.shard(host_.owned()[place.shard]); }
+  [[nodiscard]] bool exists(const Place& place) const;
+  [[nodiscard]] bool find_next_page();
+  void report();
+
+  const Application& application_;
+  ActorHost& host_;
+  bool is_member_ = false;
+  std::int64_t next_step_ns_ = INT64_MAX;
+  Place next_;
+  std::optional<Place> finding_;
+  std::uint64_t found_in_pass_ = 0;
+  Counter corrupt_pages_;
+};
+
+}  // namespace lockstep

@@ -1,6 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 python = find_program('python3')
 
+# By default, Meson makes malloc fill every block, which exposes reads of uninitialised memory (mallopt(3)). Filling the
+# buffers of a node makes it start four times slower, so only the tests that list `fill_heap` do that.
+add_test_setup('default', is_default: true, env: ['MALLOC_PERTURB_=0'])
+fill_heap = ['MALLOC_PERTURB_=165']
+
 cpp.has_header('doctest/doctest.h', required: true)
 doctest_dep = declare_dependency(
   link_with: static_library('doctest_main', 'doctest_main.cpp', override_options: 'optimization=0'))
@@ -35,7 +40,7 @@ endif
 foreach name, parts : unit_tests
   program = executable(name + '_test', parts[0], dependencies: [parts[1], doctest_dep, test_pch_dep],
     override_options: 'optimization=0')
-  test(name, program, suite: 'unit', workdir: meson.project_source_root(), timeout: 600)
+  test(name, program, suite: 'unit', workdir: meson.project_source_root(), timeout: 600, env: fill_heap)
 endforeach
 
 subdir('determinism')

@@ -39,9 +39,12 @@ simulation_test = executable('simulation_test', simulation_sources,
 
 test('sim', simulation_test, args: '-sf=*tools/sim/*', suite: 'simulation')
 foreach name : simulations
+  env = name == 'cluster_mutants' ? [] : fill_heap
   # Run fewer seeds under sanitizers, which make the simulation about fifty times slower.
-  test(name, simulation_test, args: '-sf=*/@0@_test.cpp'.format(name), suite: 'simulation', timeout: 600,
-    env: sanitized and name in ['cluster_simulation', 'upgrade_simulation'] ? ['LOCKSTEP_SEEDS=5'] : [])
+  if sanitized and name in ['cluster_simulation', 'upgrade_simulation']
+    env += 'LOCKSTEP_SEEDS=5'
+  endif
+  test(name, simulation_test, args: '-sf=*/@0@_test.cpp'.format(name), suite: 'simulation', timeout: 600, env: env)
 endforeach
 if get_option('cluster') and not sanitized
   # Seeds in addition to the default 20. `./dev torture` runs thousands.

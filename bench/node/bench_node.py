@@ -5,24 +5,22 @@
 usage: bench_node.py BUILD [--seconds N] [--out DIR] [--requests N]
 
 redis-benchmark drives the RESP servers, and bench/load/put_load drives the others in the same way: a closed loop of 50
-pipelined connections, with 3-byte values and 100,000 keys. Servers are measured in interleaved rounds while the others
-are suspended. CPU is the server's user plus system time per million requests. Ratios compare medians of the same run.
+pipelined connections, with 64-byte values and 100,000 keys. Servers are measured in interleaved rounds while the others
+are suspended. CPU is the server's user plus system time per million requests.
 """
 
 import argparse
 import csv
 import os
-import signal
 import statistics
-import sys
 import tempfile
 import time
 
 from plots import Plots
-from servers import EtcdServer, LockstepServer, NatsServer, RedisServer, fatal
+from servers import EtcdServer, LockstepServer, NatsServer, RedisServer, exit_on_signals, fatal
 
 PIPELINES = (1, 16, 64)
-# The performance goals apply to pipeline depth 16, so measure that depth first in case time runs out.
+# The latency plot uses pipeline depth 16, so measure that depth first in case time runs out.
 CASES = [(test, pipeline) for pipeline in (16, 1, 64) for test in ("set", "get")]
 
 NOTES = """\
@@ -73,13 +71,6 @@ def end_servers(servers):
         raise failure
 
 
-def exit_on_signal(number, _frame):
-    """Raises SystemExit, so that the servers are stopped and their data is removed."""
-    for each in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(each, signal.SIG_IGN)
-    sys.exit(128 + number)
-
-
 def run_rounds(servers, requests, deadline):
     """Returns the samples by (test, pipeline, server), and the number of complete rounds."""
     samples, rounds = {}, 0
@@ -121,7 +112,6 @@ def report(samples, servers, rounds, directory):
             rows.append(row)
             print(f"{name:24}{row[3]:>12,.0f}{row[4]:>12,.0f}{row[5]:>10,.0f}{row[6]:>10,.0f}{row[7]:>10,.0f}{row[8]:>10,.0f}"
                   f"{row[9]:>15.2f}{row[10]:>4}")
-    report_goals({(row[0], row[1], row[2]): row for row in rows})
     if not directory:
         return
     os.makedirs(directory, exist_ok=True)
@@ -131,21 +121,6 @@ def report(samples, servers, rounds, directory):
                          "cpu_s_per_million", "samples"])
         writer.writerows(rows)
     write_plots(Plots(directory, "node"), samples, servers)
-
-
-def report_goals(rows):
-    print()
-    for ours, theirs, goal in (("lockstep, none", "redis, no AOF", 1.0), ("lockstep, fsync", "redis, AOF always", 1.5)):
-        for test in ("set", "get"):
-            pair = [rows.get((test, 16, side)) for side in (ours, theirs)]
-            if None in pair:
-                continue
-            ratio, cpu = pair[0][3] / pair[1][3], pair[0][9] / pair[1][9] if pair[1][9] else float("inf")
-            goals = test == "set"
-            print(f"{test.upper()}, pipeline 16, {ours} / {theirs}: {ratio:.2f}x"
-                  + (f", goal {goal}x: {'reached' if ratio >= goal else 'NOT reached'}" if goals else "")
-                  + f"; CPU {cpu:.2f}x"
-                  + (f", goal below 1: {'reached' if cpu < 1 else 'NOT reached'}" if goals else ""))
 
 
 def write_plots(plots, samples, servers):
@@ -176,8 +151,7 @@ def main():
         fatal("--requests must be at least 20000, because CPU time accounting is too coarse for shorter samples")
     if os.sched_getscheduler(0) in (os.SCHED_FIFO, os.SCHED_RR):
         print("warning: real-time scheduling can stall disk writes for up to 1 s; run this benchmark without chrt")
-    for each in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(each, exit_on_signal)
+    exit_on_signals()
     with tempfile.TemporaryDirectory() as work:
         servers = start_servers(options.build, work)
         try:

@@ -13,12 +13,13 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../tests/end_to_end"))
-from node import Node, Redis  # noqa: E402
+from node import Node, Redis, free_ports
 
 CONNECTIONS = 50
+VALUE_BYTES = 64
 LOAD_TIMEOUT_S = 120
 TICKS = os.sysconf("SC_CLK_TCK")
 
@@ -27,13 +28,18 @@ Sample = collections.namedtuple("Sample", "requests rate p50 p99 p999 max cpu_s 
 
 
 def fatal(message):
-    raise SystemExit(f"bench_node: {message}")
+    raise SystemExit(f"bench: {message}")
 
 
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+def exit_on_signals():
+    """Turns SIGTERM and SIGHUP into SystemExit, so that the servers are stopped and their data is removed."""
+    def handle(number, _frame):
+        for each in (signal.SIGTERM, signal.SIGHUP):
+            signal.signal(each, signal.SIG_IGN)
+        sys.exit(128 + number)
+
+    for each in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(each, handle)
 
 
 def await_port(process, port, what):
@@ -52,7 +58,7 @@ def start(command, port):
     try:
         process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     except FileNotFoundError:
-        fatal(f"{command[0]} is not installed; ./dev bench node installs it")
+        fatal(f"{command[0]} is not installed; ./dev bench installs it")
     try:
         await_port(process, port, command[0])
     except BaseException:
@@ -108,15 +114,34 @@ def run_load(command):
     return done.stdout
 
 
+def load_sample(figures, hgrm):
+    """Converts the JSON report and the histogram file of lockstep's load generator."""
+    with open(hgrm) as file:
+        rows = [line.split() for line in file if line.strip() and line[0] != "#"][1:]
+    curve = [(float(row[0]), float(row[1]), int(row[2])) for row in rows]
+    latencies = (figures["latency_ns"][name] / 1000 for name in ("p50", "p99", "p99.9", "max"))
+    return Sample(figures["requests"], figures["rate"], *latencies, 0, curve)
+
+
+def native_load(program, address, requests, *arguments):
+    """Runs `program bench`, which fails unless every request gets a reply."""
+    with tempfile.NamedTemporaryFile() as hgrm:
+        report = run_load([program, "bench", "--connect", address, "--requests", str(requests), "--json",
+                           "--hgrm", hgrm.name, *map(str, arguments)])
+        return load_sample(json.loads(report), hgrm.name)
+
+
 class RespServer(Server):
-    """A server measured with redis-benchmark, using 100,000 keys and 3-byte values."""
+    """A server measured with redis-benchmark, which chooses uniformly among `keys` keys."""
+
+    keys = 100_000
 
     def __init__(self, process, port):
         self.process, self.port = process, port
 
     def load(self, test, pipeline, requests):
         text = run_load(["redis-benchmark", "-p", str(self.port), "-t", test, "-n", str(requests), "-P", str(pipeline),
-                         "-c", str(CONNECTIONS), "-r", "100000"]).replace("\r", "\n")
+                         "-c", str(CONNECTIONS), "-r", str(self.keys), "-d", str(VALUE_BYTES)]).replace("\r", "\n")
         rate = re.search(r"throughput summary: ([\d.]+) requests per second", text)
         lines = re.findall(r"^([\d.]+)% <= ([\d.]+) milliseconds \(cumulative count (\d+)\)", text, re.M)
         if not rate or not lines:
@@ -129,19 +154,31 @@ class RespServer(Server):
             return next(us for us, reached, _ in curve if reached >= share)
         return Sample(requests, float(rate.group(1)), at(0.5), at(0.99), at(0.999), curve[-1][0], 0, curve)
 
+    def fill(self, keys):
+        """Creates every key that redis-benchmark can choose."""
+        self.resume()
+        self.keys = keys
+        command = Redis.encode("SET", "key:" + "0" * 12, "x" * VALUE_BYTES).replace(b"0" * 12, b"%012d")
+        with subprocess.Popen(["redis-cli", "-p", str(self.port), "--pipe"], stdin=subprocess.PIPE,
+                              stdout=subprocess.PIPE) as pipe:
+            pipe.stdin.writelines(command % key for key in range(keys))
+            summary = pipe.communicate()[0].decode()
+        if f"errors: 0, replies: {keys}" not in summary:
+            fatal(f"port {self.port} did not store {keys} keys: {summary}")
+
     def check(self):
-        """Samples 100 keys. At least half must exist, all with redis-benchmark's value."""
+        """Samples 100 keys. At least half must exist, all with a value of the right size."""
         self.resume()
         connection = Redis(self.port)
         values = [connection.ask("GET", f"key:{key:012}") for key in range(0, 100_000, 1000)]
         connection.socket.close()
-        if any(value not in (b"VXK", b"xxx", None) for value in values) or sum(value is not None for value in values) < 50:
+        if values.count(None) > 50 or any(len(value) != VALUE_BYTES for value in values if value is not None):
             fatal(f"port {self.port} has missing or incorrect values: {values[:10]}...")
 
 
 class RedisServer(RespServer):
     def __init__(self, work, *arguments):
-        port = free_port()
+        port = free_ports(1)[0]
         super().__init__(start(["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "", "--dir", work,
                                 "--daemonize", "no", *arguments], port), port)
 
@@ -178,21 +215,17 @@ class PeerServer(Server):
         requests = self.requests_for(requests)
         figures = json.loads(run_load([
             self.put_load, self.protocol, "--port", str(self.port), "--connections", str(self.connections_for(pipeline)),
-            "--depth", str(self.pipeline_for(pipeline)), "--requests", str(requests), "--batched", "--value-bytes", "3",
-            "--hgrm", self.hgrm]))
+            "--depth", str(self.pipeline_for(pipeline)), "--requests", str(requests), "--batched",
+            "--value-bytes", str(VALUE_BYTES), "--hgrm", self.hgrm]))
         self.acknowledged += figures["replied"]
-        with open(self.hgrm) as file:
-            rows = [line.split() for line in file if line.strip() and line[0] != "#"][1:]
-        curve = [(float(row[0]), float(row[1]), int(row[2])) for row in rows]
-        latencies = (figures["latency_ns"][name] / 1000 for name in ("p50", "p99", "p99.9", "max"))
-        return Sample(requests, figures["rate"], *latencies, 0, curve)
+        return load_sample(figures, self.hgrm)
 
 
 class NatsServer(PeerServer):
     """Publishes to a file-backed JetStream stream."""
 
     def __init__(self, put_load, work):
-        port = free_port()
+        port = free_ports(1)[0]
         process = start(["nats-server", "-a", "127.0.0.1", "-p", str(port), "-js", "-sd", work], port)
         super().__init__(put_load, "nats", process, port, f"{work}/load.hgrm")
         try:
@@ -234,7 +267,7 @@ class EtcdServer(PeerServer):
     """Writes through the JSON gateway. Uses up to 800 connections instead of HTTP pipelining."""
 
     def __init__(self, put_load, work):
-        port, peer_port = free_port(), free_port()
+        port, peer_port = free_ports(2)
         client_url, peer_url = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
         process = start(["etcd", "--name", "bench", "--data-dir", f"{work}/data", "--log-level", "error",
                          "--listen-client-urls", client_url, "--advertise-client-urls", client_url,

@@ -38,7 +38,7 @@ class Plots:
 
     def write(self, subject, title, x_label, y_label, lines, settings, style):
         if not any(lines.values()):
-            print(f'bench_node: skipping the empty plot "{title}"', file=sys.stderr)
+            print(f'bench: skipping the empty plot "{title}"', file=sys.stderr)
             return
         with open(self.path(subject, "gp"), "w") as file:
             file.write("set terminal svg size 900,520 dynamic noenhanced background rgb 'white'\nset grid\nset key below\n"

@@ -1,0 +1,67 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs a list of workloads and prints one table that compares each result with its goal."""
+
+import argparse
+import csv
+import os
+import sys
+import tempfile
+
+from plots import Plots
+from servers import exit_on_signals
+
+
+class Run:
+    """The options and results of one benchmark. Each workload is a function of a Run and an empty directory."""
+
+    def __init__(self, name, description, workloads, add_options=lambda parser: None):
+        self._name, self._workloads = name, {workload.__name__.replace("_", "-"): workload for workload in workloads}
+        parser = argparse.ArgumentParser(
+            prog=f"./dev bench {name} --", description=description, formatter_class=argparse.RawDescriptionHelpFormatter,
+            epilog="workloads:\n" + "\n".join(f"  {key:16}{value.__doc__}" for key, value in self._workloads.items()))
+        parser.add_argument("build", help=argparse.SUPPRESS)
+        parser.add_argument("--out", required=True, help=argparse.SUPPRESS)
+        parser.add_argument("--only", nargs="+", choices=self._workloads, metavar="WORKLOAD", help="default: all")
+        parser.add_argument("--rounds", type=int, default=3, help="samples per case; the median is reported (default: 3)")
+        add_options(parser)
+        self.options = parser.parse_args()
+        if self.options.rounds < 1:
+            parser.error("--rounds must be at least 1")
+        self.plots = Plots(self.options.out, name)
+        self._rows = [("Workload", "Measured", "Compared with", "Ratio", "Goal", "Result")]
+
+    def example(self, name):
+        return f"{self.options.build}/examples/{name}/{name}"
+
+    def alternate(self, cases, key=lambda sample: sample.rate):
+        """Calls the functions in `cases` in turn, once per round. Returns the median sample of each."""
+        rounds = [[case() for case in cases] for _ in range(self.options.rounds)]
+        return [sorted(samples, key=key)[len(samples) // 2] for samples in zip(*rounds)]
+
+    def compare(self, workload, unit, measured, label, reference, *, at_least=None, at_most=None):
+        """Adds a row. The goal applies to measured / reference. `reference` is None if it was not measured."""
+        goal = f"at least {at_least}" if at_least else f"at most {at_most}"
+        if reference is None:
+            row = (workload, f"{measured:,.0f}{unit}", label, "", goal, "not compared")
+        else:
+            ratio = measured / reference
+            met = ratio >= at_least if at_least else ratio <= at_most
+            row = (workload, f"{measured:,.0f}{unit}", f"{label}: {reference:,.0f}{unit}", f"{ratio:.2f}", goal,
+                   "met" if met else "missed")
+        self._rows.append(row)
+        print("    " + "; ".join(filter(None, row)), file=sys.stderr)
+
+    def execute(self):
+        exit_on_signals()
+        os.makedirs(self.options.out, exist_ok=True)
+        for name in self.options.only or self._workloads:
+            print(f"{name}: {self._workloads[name].__doc__}", file=sys.stderr)
+            os.sync()  # The previous workload's writes must not delay this one.
+            # /tmp may be a memory file system, which would make syncs free.
+            with tempfile.TemporaryDirectory(dir=os.environ.get("TMPDIR", "/var/tmp")) as work:
+                self._workloads[name](self, work)
+        widths = [max(map(len, column)) for column in zip(*self._rows)]
+        for row in self._rows:
+            print("  ".join(cell.ljust(width) for cell, width in zip(row, widths)).rstrip())
+        with open(f"{self.options.out}/{self._name}.csv", "w", newline="") as file:
+            csv.writer(file).writerows(self._rows)

@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Workloads of the bank example. `bank bench` sends deposits, withdrawals and transfers over 100,000 accounts."""
+
+import contextlib
+import functools
+import json
+import re
+import tempfile
+import threading
+import time
+from pathlib import Path
+
+from cluster import write_config
+from node import Node, free_ports, wait_until
+from servers import fatal, native_load, run_load
+
+ONE_IN_FLIGHT = ("--connections", 1, "--depth", 1)
+
+
+def tail_latency(run, work):
+    """10,000 requests/s on one node, with a snapshot halfway"""
+    bank, seconds = run.example("bank"), run.options.seconds
+    floor, = run.alternate([lambda: json.loads(run_load([f"{run.options.build}/bench/cluster/floor_probe", work]))],
+                           key=lambda probe: probe["sync"])
+    with Node(bank, f"{work}/data") as node:
+        snapshot = threading.Timer(seconds / 2, node.post, ["/snapshot"])
+        snapshot.daemon = True
+        snapshot.start()
+        sample = native_load(bank, node.addresses["listen"], int(seconds * 10_000), "--rate", 10_000)
+        if node.metrics()["lockstep_snapshots_total"] == 0:
+            fatal("no snapshot finished during the run; increase --seconds")
+    label = "Round trip + sync"
+    run.compare("One node, 10,000/s, p50", " µs", sample.p50, label, floor["round_trip"] + floor["sync"], at_most=2.0)
+    run.compare("One node, 10,000/s, p99", " µs", sample.p99, label + ", p99", floor["round_trip_p99"] + floor["sync_p99"],
+                at_most=5.0)
+    run.plots.percentiles("tail", "bank, one node, fsync, 10,000 requests/s", {"lockstep": sample.distribution})
+
+
+def programs(run):
+    return [run.example("bank")] + ([run.options.baseline] if run.options.baseline else [])
+
+
+@contextlib.contextmanager
+def three_nodes(bank, work):
+    """Yields the leader's address. Unlike cluster.Cluster, also knows the names that f94c6f9 used."""
+    current = "bootstrap" in run_load([bank, "serve", "--data", work, "--dump-config"])
+    bootstrap, leading = ("bootstrap", "accepts_requests") if current else ("begin", "stamps")
+    with tempfile.TemporaryDirectory(dir=work) as directory, contextlib.ExitStack() as stack:
+        key = Path(directory, "key")
+        key.write_text("the shared key of the benchmark cluster")
+        key.chmod(0o600)
+        shared = {"cluster.name": "bench", "cluster.key_file": str(key), f"cluster.{bootstrap}": True,
+                  "cluster.members": " ".join(f"{i}=127.0.0.1:{port}" for i, port in enumerate(free_ports(3), 1))}
+        configs = [write_config(f"{directory}/{i}.toml", shared, {"cluster.node": i}) for i in (1, 2, 3)]
+        nodes = [stack.enter_context(Node(bank, f"{config}.data", "--config", config, wait=False)) for config in configs]
+        leaders = wait_until("a leader is elected",
+                             lambda: [node for node in nodes if node.try_status().get("cluster", {}).get(leading)])
+        yield leaders[0].addresses["listen"]
+
+
+def replication(run, work):
+    """Three nodes, with 1,024 requests in flight and with one"""
+    def sample(bank, requests, *arguments):
+        with three_nodes(bank, work) as leader:
+            return native_load(bank, leader, requests, "--warmup", requests // 10, *arguments)
+
+    ours, *old = run.alternate([functools.partial(sample, bank, 1_000_000) for bank in programs(run)])
+    run.compare("Three nodes, 1,024 in flight", "/s", ours.rate, "Baseline", old[0].rate if old else None, at_least=2.5)
+    ours, *old = run.alternate([functools.partial(sample, bank, 8_000, *ONE_IN_FLIGHT) for bank in programs(run)],
+                               key=lambda result: result.p50)
+    run.compare("Three nodes, one in flight, p50", " µs", ours.p50, "Baseline", old[0].p50 if old else None, at_most=0.6)
+    run.plots.percentiles("replication", "bank, three nodes, one request in flight",
+                          {name: result.distribution for name, result in zip(("lockstep", "baseline"), (ours, *old))})
+
+
+def replay(run, work):
+    """`replay verify` of 4 million requests, timed as a whole process"""
+    requests = 4_000_000
+
+    def rate(bank, data):
+        started = time.monotonic()
+        run_load([bank, "replay", "verify", data])
+        return requests / (time.monotonic() - started)
+
+    cases = []
+    for index, bank in enumerate(programs(run)):
+        with Node(bank, f"{work}/{index}") as node:
+            native_load(bank, node.addresses["listen"], requests)
+            node.stop()
+        cases.append(functools.partial(rate, bank, f"{work}/{index}"))
+    ours, *old = run.alternate(cases, key=float)
+    run.compare("replay verify", "/s", ours, "Baseline", old[0] if old else None, at_least=2.5)
+
+
+def executors(run, _work):
+    """Replay of 2 µs handlers on two executors and on one"""
+    report = run_load([f"{run.options.build}/bench/replay/replay_rates", "--seconds", "6", "--mib", "32"])
+    speedup = float(re.search(r"2 executors are ([\d.]+) times", report)[1])
+    run.compare("Replay, 2 µs handlers, two executors", "%", 100 * speedup, "One executor", 100, at_least=1.7)
+
+
+def journal_size(run, work):
+    """The disk space that each request retains, with one request in flight"""
+    bank, requests = run.example("bank"), 100_000
+
+    def size_after(count):
+        with Node(bank, f"{work}/data") as node:
+            native_load(bank, node.addresses["listen"], count, *ONE_IN_FLIGHT)
+            node.stop()
+        return sum(file.stat().st_blocks * 512 for file in Path(work, "data").rglob("*"))
+
+    # The first run creates the preallocated segments, whose size does not depend on the number of requests.
+    before = size_after(20_000)
+    run.compare("Disk space per request, one in flight", " B", (size_after(requests) - before) / requests, "Limit", 1000,
+                at_most=1.0)
+
+
+ALL = [tail_latency, replication, replay, executors, journal_size]

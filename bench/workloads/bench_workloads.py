@@ -1,0 +1,17 @@
+# SPDX-License-Identifier: Apache-2.0
+# builds: examples/kv/kv examples/bank/bank bench/cluster/floor_probe bench/replay/replay_rates
+"""Measures the bank and kv examples with default settings and realistic sizes, and compares each result with its goal.
+Takes about six minutes, and needs 8 GiB of memory and 10 GiB in TMPDIR (default /var/tmp)."""
+
+import bank_workloads
+import kv_workloads
+from goals import Run
+
+
+def add_options(parser):
+    parser.add_argument("--seconds", type=float, default=60, help="duration of tail-latency (default: 60)")
+    parser.add_argument("--baseline", metavar="BANK",
+                        help="an older build of the bank example, for replication and replay; the goals refer to f94c6f9")
+
+
+Run("workloads", __doc__, bank_workloads.ALL + kv_workloads.ALL, add_options).execute()

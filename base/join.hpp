@@ -22,4 +22,10 @@ template <class Range, class Project = std::identity>
   return text;
 }
 
+/// Returns two lower-case hexadecimal digits per byte.
+template <class Range>
+[[nodiscard]] std::string hex_bytes(const Range& bytes) {
+  return join(bytes, "", [](auto byte) { return fmt::format("{:02x}", static_cast<unsigned char>(byte)); });
+}
+
 }  // namespace lockstep

@@ -13,6 +13,7 @@
 
 #include "base/decimal.hpp"
 #include "base/descriptor.hpp"
+#include "base/join.hpp"
 #include "base/system_error.hpp"
 #include "lockstep/detail/assert.hpp"
 
@@ -35,11 +36,11 @@ std::array<unsigned char, 32> sha256(std::string_view bytes) {
 }
 
 std::string token_id(std::string_view token) {
-  return fmt::format("token:{:02x}", fmt::join(sha256(token), ""));
+  return fmt::format("token:{}", hex_bytes(sha256(token)));
 }
 
 std::string certificate_id(std::string_view der) {
-  return fmt::format("certificate:{:02x}", fmt::join(sha256(der), ""));
+  return fmt::format("certificate:{}", hex_bytes(sha256(der)));
 }
 
 Result<std::string> read_credentials_file(const std::string& path) {

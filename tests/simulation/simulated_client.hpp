@@ -138,6 +138,9 @@ class SimulatedClient {
         if (is_duplicate && response.error.code == wire::WireError::stale) return;
         return report_violation("request rejected with error " +
                                 std::to_string(static_cast<unsigned>(response.error.code)));
+      case client::Response::Kind::too_large:
+      case client::Response::Kind::stream_item:
+        return report_violation("unexpected kind of response to a deposit");
       case client::Response::Kind::expired:
         ++unknown_;
     }

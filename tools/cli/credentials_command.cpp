@@ -16,6 +16,7 @@
 #include <sstream>
 
 #include "base/descriptor.hpp"
+#include "base/join.hpp"
 #include "base/openssl_support.hpp"
 #include "runtime/perimeter/credentials_file.hpp"
 #include "tools/cli/output.hpp"
@@ -92,7 +93,7 @@ Result<std::string> read_certificate_id(const std::string& path) {
 Result<std::string> generate_token() {
   std::array<unsigned char, 32> secret{};
   if (::getrandom(secret.data(), secret.size(), 0) < 0) return system_failure("generate", "a token", errno);
-  return fmt::format("lockstep_{:02x}", fmt::join(secret, ""));
+  return fmt::format("lockstep_{}", hex_bytes(secret));
 }
 
 std::string short_id(const Credential& credential) {
@@ -106,11 +107,11 @@ nlohmann::json credential_json(const Credential& credential) {
           {"label", credential.label}};
 }
 
-void print_credentials(const std::vector<Credential>& credentials, const char* heading, bool json) {
-  if (!json) fmt::print("{:<24}  {:>9}  LABEL\n", heading, "PRINCIPAL");
+void print_credentials(const std::vector<Credential>& credentials, const char* heading, bool as_json) {
+  if (!as_json) fmt::print("{:<24}  {:>9}  LABEL\n", heading, "PRINCIPAL");
   for (const Credential& each : credentials)
-    json ? print_json_line(credential_json(each))
-         : fmt::print("{:<24}  {:>9}  {}\n", short_id(each), each.principal, each.label);
+    as_json ? print_json_line(credential_json(each))
+            : fmt::print("{:<24}  {:>9}  {}\n", short_id(each), each.principal, each.label);
 }
 
 Result<void> add_credential(const CredentialsOptions& options) {

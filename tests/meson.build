@@ -21,7 +21,7 @@ unit_tests = {
   'clients': [clients_tests, clients_dep],
   'journal': [journal_tests, [journal_dep, fakes_dep]],
   'runtime': [[runtime_tests, io_test_support], [server_dep, fakes_dep]],
-  'replay': [replay_tests, [replay_dep, fakes_dep]],
+  'replay': [replay_tests, [replay_dep, drawing_dep, fakes_dep]],
   'http': [http_tests, [replay_dep, drawing_dep, fakes_dep]],
   'server': [server_tests, [server_dep, fakes_dep]],
   'tools': [tools_tests, [tools_dep, fakes_dep]],

@@ -51,6 +51,7 @@ class IdempotencyTable {
   [[nodiscard]] std::optional<std::uint64_t> take_waiter(const RequestKey& id);
 
   [[nodiscard]] bool is_running(const RequestKey& id) const;
+  [[nodiscard]] bool has_running() const { return root().running != 0; }
   /// Appends the running requests to `ids`. Takes linear time.
   void list_running(std::vector<RequestKey>& ids) const;
 

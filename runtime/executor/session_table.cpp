@@ -51,7 +51,6 @@ SessionTable::SessionTable(Arena& arena, const Genesis& genesis)
   const FinalStep step(arena_);
   if (arena_.header().blocks == 0) static_cast<void>(arena_.allocate(sizeof(Sessions) + IdempotencyTable::root_bytes));
   static_assert(sizeof(Sessions) % 8 == 0);
-  keys_.list_running(waiting_);
   sessions().for_each([this](Handle<Session> handle, const Session& session) {
     add_slot({session.number, handle, arena_.offset_of(&session)});
     reply_bytes_ += session.reply_bytes;
@@ -61,6 +60,7 @@ SessionTable::SessionTable(Arena& arena, const Genesis& genesis)
     }
   });
   running_ = waiting_.size();
+  keys_.list_running(waiting_);
 }
 
 const SessionTable::Sessions& SessionTable::sessions() const {
@@ -255,7 +255,7 @@ void SessionTable::wait(std::uint64_t session, std::uint64_t request) {
 }
 
 std::optional<SessionTable::Waiting> SessionTable::take_waiting() {
-  if (running_ == 0) waiting_.clear();
+  if (running_ == 0 && !keys_.has_running()) waiting_.clear();
   if (!std::exchange(sorted_, true)) std::ranges::sort(waiting_, std::greater{});
   while (!waiting_.empty()) {
     const Waiting next = waiting_.back();

@@ -6,8 +6,8 @@
 ///
 ///     line    64 aligned bytes of an arena. NH (Black et al., Crypto 1999) compresses them to 128 bits, which two
 ///             XXH3-64 hashes then mix with the line's offset. A line of zeros has the zero digest.
-///     arena   Sum of its lines; the last line is padded with zeros. An arena of up to one page is hashed whole
-///     instead. shard   Sum over its arenas of the XXH3-128 of the arena's digest, seeded with the arena's number.
+///     arena   Sum of its lines; the last line is padded with zeros. An arena of up to one page is hashed whole.
+///     shard   Sum over its arenas of the XXH3-128 of the arena's digest, seeded with the arena's number.
 ///     state   XXH3-128 of the genesis digest followed by the shard digests.
 ///
 /// Each half of a sum is taken modulo 2^64. A change replaces one term, so its cost does not depend on the size of the

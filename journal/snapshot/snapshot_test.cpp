@@ -64,7 +64,7 @@ SnapshotHeader header_of(const std::vector<std::byte>& content) {
   return header;
 }
 
-TEST_CASE("a snapshot matches the version 2 golden file and can be read back") {
+TEST_CASE("a snapshot matches its golden file and can be read back") {
   const ExampleSnapshot expected(somewhere, cluster, {{528, 20}, {512}});
   MemoryDisk written = empty_directory();
   REQUIRE(expected.write(written, directory));
@@ -149,7 +149,7 @@ TEST_CASE("invalid header fields are rejected even with valid checksums") {
   CHECK(rejected([](SnapshotHeader& h) { h.root.low += 1; }) == ErrorCode::corrupt);
   CHECK(rejected([](SnapshotHeader& h) { h.effects.low += 1; }) == ErrorCode::corrupt);
   CHECK(rejected([](SnapshotHeader& h) { h.version = 1; }) == ErrorCode::incompatible);
-  CHECK(rejected([](SnapshotHeader& h) { h.version = 3; }) == ErrorCode::incompatible);
+  CHECK(rejected([](SnapshotHeader& h) { ++h.version; }) == ErrorCode::incompatible);
   CHECK(rejected([](SnapshotHeader& h) { h.flags = 1; }) == ErrorCode::incompatible);
   CHECK(rejected([](SnapshotHeader& h) { h.zero[7] = 1; }) == ErrorCode::incompatible);
 }

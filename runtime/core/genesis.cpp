@@ -132,9 +132,6 @@ Result<Genesis> decode_genesis(std::span<const std::byte> payload) {
     return fail(ErrorCode::corrupt, "the journal's first record (genesis) is not a valid lockstep.control.Genesis");
   }
   const auto& read = decode<control::Genesis>(payload.data());
-  if (read.idempotency_bytes() == 0)
-    return fail(ErrorCode::incompatible,
-                "the journal's genesis record has an older format; use the lockstep version that wrote it");
   if (read.hash_version() != state_hash_version)
     return fail(ErrorCode::incompatible, fmt::format("the journal uses state hash version {}, but this program uses "
                                                      "version {}; use the lockstep version that wrote it",

@@ -65,9 +65,9 @@ def metrics_agree_and_cover_alert_rules(cluster):
             assert ("lockstep_cluster_peer_lag_batches" + labels in metrics) == (i == leader and peer != i), metrics
         assert metrics["lockstep_cluster_accepts_requests"] == (i == leader), metrics
     rules = (Path(__file__).resolve().parents[2] / "docs/guides/alerts.yml").read_text()
-    # The excluded metrics exist only with an actor log, during a repair or with certificates.
+    # The excluded metrics exist only with an actor log, during a repair, or with certificates or credentials.
     required = set(re.findall(r"lockstep_\w+", rules)) - {"lockstep_actor_log_failed", "lockstep_repairing"}
-    required = {name for name in required if "certificate" not in name}
+    required = {name for name in required if not re.search("certificate|credentials", name)}
     exported = set(re.findall(r"# TYPE (\w+)", cluster.nodes[leader].get("/metrics")))
     assert required and required <= exported, required - exported
 

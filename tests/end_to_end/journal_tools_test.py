@@ -71,9 +71,10 @@ def compare_with_python_reader(data):
 
 def single_requests_are_packed(work):
     data, requests = work + "/packed", 1000
-    with serve(bank, data) as node:
-        load(node, requests, "--connections", "1", "--depth", "1")
-        node.stop()
+    for _ in range(2):  # A corrupt SEAL block is repairable only if another segment follows it.
+        with serve(bank, data) as node:
+            load(node, requests // 2, "--connections", "1", "--depth", "1")
+            node.stop()
     assert sum(map(os.path.getsize, glob.glob(data + "/seg-*"))) < 1000 * requests
     compare_with_python_reader(data)
     run(bank, "replay", "verify", "--data", data)

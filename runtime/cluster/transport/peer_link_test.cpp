@@ -102,7 +102,7 @@ TEST_CASE("the handshake rejects incompatible peers and non-members") {
   };
   CHECK(rejection([](auto& self) { ++self.hello.cluster_id.low; }).find("another cluster") != std::string::npos);
   CHECK(rejection([](auto& self) { ++self.hello.magic; }).find("another cluster") != std::string::npos);
-  CHECK(rejection([](auto& self) { ++self.hello.version; }).find("version 3") != std::string::npos);
+  CHECK(rejection([](auto& self) { ++self.hello.version; }).find("protocol version") != std::string::npos);
   CHECK(rejection([](auto& self) { self.hello.node = 9; }).find("node 9") != std::string::npos);
   CHECK(rejection([](auto& self) { self.hello.node = 2; }).find("node 2") != std::string::npos);
   CHECK(rejection([](auto& self) { ++self.hello.application; }).find("another program") != std::string::npos);

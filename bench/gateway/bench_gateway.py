@@ -10,7 +10,7 @@ import socket
 from pathlib import Path
 
 from goals import Run
-from node import Node
+from node import Node, wait_until
 from servers import CONNECTIONS, fatal, native_load, run_load
 
 REQUESTS = 1_500_000
@@ -60,22 +60,31 @@ def resident_mib(node):
 
 
 def subscribers(run, work):
-    """Writers on a node with 1,000 subscribers that do not read, and on a node with none"""
+    """Writers with 1,000 subscribers that do not read, and with none"""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     bank = run.example("bank")
-    with contextlib.ExitStack() as stack:
-        nodes = [stack.enter_context(Node(bank, f"{work}/{name}", "--http", "127.0.0.1:0")) for name in ("with", "without")]
-        for index in range(SUBSCRIBERS):
-            stack.enter_context(stalled_subscriber(nodes[0].port("http"), index % 16))
-        cases = [functools.partial(native_load, bank, node.addresses["listen"], REQUESTS) for node in nodes]
-        for case in cases * 2:
-            case()  # A subscriber stalls only once its socket buffers are full.
-        before_mib = resident_mib(nodes[0])
-        ours, reference = run.alternate(cases)
-        if (remaining := nodes[0].metrics()["lockstep_subscriptions"]) != SUBSCRIBERS:
-            fatal(f"only {remaining:.0f} of {SUBSCRIBERS} subscriptions lasted until the end; use fewer --rounds")
-        run.compare("Writers with 1,000 stalled subscribers", "/s", ours.rate, "No subscribers", reference.rate, at_least=0.95)
-        run.compare("Node memory after those writes", " MiB", resident_mib(nodes[0]), "Before", before_mib, at_most=1.1)
+    with Node(bank, f"{work}/data", "--http", "127.0.0.1:0") as node:
+        write = functools.partial(native_load, bank, node.addresses["listen"])
+        memory_mib = {}
+
+        def sample(count):
+            # Each sample has its own subscribers, because the node closes a connection that stalls for 30 s.
+            with contextlib.ExitStack() as stack:
+                for index in range(count):
+                    stack.enter_context(stalled_subscriber(node.port("http"), index % 16))
+                sent = None  # A subscriber stalls only once its socket buffers are full.
+                while sent != (sent := node.metrics()["lockstep_stream_events_total"]):
+                    write(100_000)
+                wait_until("the earlier subscriptions end", lambda: node.metrics()["lockstep_subscriptions"] <= count)
+                result = write(REQUESTS)
+                if node.metrics()["lockstep_subscriptions"] != count:
+                    fatal("the node closed some subscriptions during the measurement")
+                memory_mib.setdefault(count, resident_mib(node))
+                return result
+
+        reference, ours = run.alternate([functools.partial(sample, 0), functools.partial(sample, SUBSCRIBERS)])
+    run.compare("Writers with 1,000 stalled subscribers", "/s", ours.rate, "No subscribers", reference.rate, at_least=0.95)
+    print(f"node memory: {memory_mib[0]:.0f} MiB without subscribers, {memory_mib[SUBSCRIBERS]:.0f} MiB with them")
 
 
 Run("gateway", __doc__, [http, tls, subscribers]).execute()

@@ -114,11 +114,11 @@ def run_load(command):
     return done.stdout
 
 
-def load_sample(figures, hgrm):
+def load_sample(figures, hgrm, hgrm_units_per_us=1):
     """Converts the JSON report and the histogram file of lockstep's load generator."""
     with open(hgrm) as file:
         rows = [line.split() for line in file if line.strip() and line[0] != "#"][1:]
-    curve = [(float(row[0]), float(row[1]), int(row[2])) for row in rows]
+    curve = [(float(row[0]) / hgrm_units_per_us, float(row[1]), int(row[2])) for row in rows]
     latencies = (figures["latency_ns"][name] / 1000 for name in ("p50", "p99", "p99.9", "max"))
     return Sample(figures["requests"], figures["rate"], *latencies, 0, curve)
 
@@ -128,7 +128,7 @@ def native_load(program, address, requests, *arguments):
     with tempfile.NamedTemporaryFile() as hgrm:
         report = run_load([program, "bench", "--connect", address, "--requests", str(requests), "--json",
                            "--hgrm", hgrm.name, *map(str, arguments)])
-        return load_sample(json.loads(report), hgrm.name)
+        return load_sample(json.loads(report), hgrm.name, hgrm_units_per_us=1000)
 
 
 class RespServer(Server):

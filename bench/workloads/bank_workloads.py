@@ -12,9 +12,14 @@ from pathlib import Path
 
 from cluster import write_config
 from node import Node, free_ports, wait_until
-from servers import fatal, native_load, run_load
+from servers import TICKS, fatal, native_load, run_load
 
 ONE_IN_FLIGHT = ("--connections", 1, "--depth", 1)
+
+
+def stolen_s():
+    """Returns the CPU time that a hypervisor has withheld from this machine. See proc_stat(5)."""
+    return int(Path("/proc/stat").read_text().split()[8]) / TICKS
 
 
 def tail_latency(run, work):
@@ -26,7 +31,9 @@ def tail_latency(run, work):
         snapshot = threading.Timer(seconds / 2, node.post, ["/snapshot"])
         snapshot.daemon = True
         snapshot.start()
+        stolen_before_s = stolen_s()
         sample = native_load(bank, node.addresses["listen"], int(seconds * 10_000), "--rate", 10_000)
+        print(f"    CPU steal time: {stolen_s() - stolen_before_s:.1f} s in {seconds:g} s", flush=True)
         if node.metrics()["lockstep_snapshots_total"] == 0:
             fatal("no snapshot finished during the run; increase --seconds")
     label = "Round trip + sync"
@@ -79,7 +86,7 @@ def replay(run, work):
 
     def rate(bank, data):
         started = time.monotonic()
-        run_load([bank, "replay", "verify", data])
+        run_load([bank, "replay", "verify", "--data", data])
         return requests / (time.monotonic() - started)
 
     cases = []

@@ -3,6 +3,7 @@
 
 #include <random>
 
+#include "runtime/perimeter/http/problem.hpp"
 #include "runtime/testing/http_fixture.hpp"
 
 namespace lockstep::http_codec_test {
@@ -140,6 +141,11 @@ TEST_CASE("a deposed leader reports an unknown outcome, and then redirects") {
   CHECK(node.exchange(idle, rank(1)).contains("Location: http://db2:80/v1/Canvas/1/Rank\r\n"));
   CHECK(statuses(node.ask(rank(1, "Lockstep-Redirect: no\r\n") + http_request("GET /v1/Canvas/1/Search") +
                           http_request("GET /v1/Canvas/1/Search", "", "Lockstep-Read: stale\r\n"))) == "503 307 200");
+}
+
+TEST_CASE("an event that no member can send is a final error") {
+  CHECK(http::problem_of({wire::WireError::too_large}).kind.code == "too_large");
+  CHECK(http::problem_of({wire::WireError::halted}).kind.code == "unavailable");
 }
 
 TEST_CASE("randomly edited requests get well-formed responses") {

@@ -34,6 +34,9 @@ Problem problem_of(const wire::ErrorBody& error) {
       return {problems::malformed, text};
     case WireError::forbidden:
       return {problems::forbidden, text};
+    case WireError::too_large:  // Only a subscription gets this error. No member can send the event.
+      return {problems::too_large,
+              "the next event exceeds [genesis] message_bytes; raise that limit, or subscribe from a later position"};
     case WireError::reply_lost:
       return {problems::reply_lost, text};
     case WireError::not_leader:

@@ -71,6 +71,8 @@ void to_json(nlohmann::json& out, const FieldChange& change) {
   out["path"] = change.path;
   if (change.before) out["before"] = nlohmann::json::parse(change.before->json);
   if (change.after) out["after"] = nlohmann::json::parse(change.after->json);
+  if (change.before) out["before_text"] = change.before->text;
+  if (change.after) out["after_text"] = change.after->text;
 }
 
 void to_json(nlohmann::json& out, const EffectRecord& effect) {

@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <deque>
 #include <memory>
 
 #include "journal/disk/posix_disk.hpp"
@@ -24,6 +25,7 @@ struct BlameCommand {
   std::string from = "start";
   std::string to = "end";
   std::uint64_t max_changes = 20;
+  std::uint64_t last = 0;  ///< 0 lists all changes.
   bool ignore_mismatch = false;
   ReleaseOptions releases = {};
   bool json = false;
@@ -39,10 +41,18 @@ struct BlameCommand {
     Progress progress("replaying", "messages", options.to->seq);
     options.on_progress = [&](std::uint64_t seq) { progress.update(seq); };
     install_crash_handler();
-    return blame(directory, application, options, [&](const BlameEntry& entry) {
-      progress.finish();
-      receive(entry);
+    std::deque<BlameEntry> newest;
+    auto summary = blame(directory, application, options, [&](const BlameEntry& entry) {
+      if (last == 0) {
+        progress.finish();
+        return receive(entry);
+      }
+      if (newest.size() == last) newest.pop_front();
+      newest.push_back(entry);
     });
+    progress.finish();
+    for (const BlameEntry& entry : newest) receive(entry);
+    return summary;
   }
 
   Result<BlameSummary> print_entries() const {
@@ -77,8 +87,8 @@ struct BlameCommand {
   [[nodiscard]] ReleaseReplay across_releases() const {
     const auto batches = [this](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
       const Position after = LOCKSTEP_TRY(directory.resolve_before(from));
-      const Position last = LOCKSTEP_TRY(directory.resolve(to));
-      return ReleaseReplay::Batches{after.completed_batch() + 1, last.batch};
+      const Position through = LOCKSTEP_TRY(directory.resolve(to));
+      return ReleaseReplay::Batches{after.completed_batch() + 1, through.batch};
     };
     const auto has_value = [this](const Manifest& manifest) -> Result<void> {
       LOCKSTEP_TRY(parse_actor_path(manifest, path));
@@ -103,6 +113,7 @@ void add_blame(cli::Command replay, const Application& application) {
   command.text("--data", &own->data, "Data directory").required();
   command.text("--from", &own->from, "First sequence number or timestamp to include").show_default();
   command.text("--to", &own->to, "Last sequence number or timestamp to include").show_default();
+  command.integer("--last", &own->last, "List only the newest N invocations", 1, 100'000);
   command.integer("--max-changes", &own->max_changes, "Field changes to print for each invocation").show_default();
   command.flag("--ignore-mismatch", &own->ignore_mismatch, "Show results that differ from the recorded hashes");
   own->releases.add_to(command);

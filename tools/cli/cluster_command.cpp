@@ -20,6 +20,7 @@ struct ClusterStatusOptions {
   std::vector<std::string> admins;
   int timeout_ms = 2000;
   bool strict = false;
+  bool metrics = false;
   bool json = false;
 };
 
@@ -79,7 +80,7 @@ void print_text(const ClusterReport& summary) {
   if (!summary.reason.empty()) fmt::print("UNHEALTHY: {}\n", summary.reason);
 }
 
-nlohmann::json json_of(const ClusterRow& row) {
+nlohmann::json json_of(const ClusterRow& row, const ClusterStatusOptions& options) {
   nlohmann::json out{{"node", row.node}, {"admin", row.admin}, {"address", row.address}, {"role", row.role}};
   if (row.error) {
     out["error"] = row.error->message;
@@ -95,6 +96,10 @@ nlohmann::json json_of(const ClusterRow& row) {
               {"durable_batch", row.durable_batch},
               {"notes", row.notes}});
   if (row.lag) out["lag"] = *row.lag;
+  if (row.fenced_at) out["fenced_at"] = *row.fenced_at;
+  if (const auto admin = parse_admin_address(row.admin); admin && options.metrics) {
+    if (const auto text = admin_get(*admin, "/metrics", options.timeout_ms)) out["metrics"] = *text;
+  }
   if (row.checkpoint) {
     out["checkpoint"] = row.checkpoint->batch;
     out["root"] = row.checkpoint->root.hex();
@@ -102,7 +107,7 @@ nlohmann::json json_of(const ClusterRow& row) {
   return out;
 }
 
-void print_json(const ClusterReport& summary) {
+void print_json(const ClusterReport& summary, const ClusterStatusOptions& options) {
   nlohmann::json out{{"schema", "lockstep.cluster.status/1"},
                      {"healthy", summary.verdict == ExitCode::equal},
                      {"reason", summary.reason},
@@ -111,7 +116,7 @@ void print_json(const ClusterReport& summary) {
                      {"reachable", summary.reachable},
                      {"members", nlohmann::json::array()}};
   if (summary.roots.kind == HashVerdict::Kind::equal) out["equal_up_to"] = summary.roots.batch;
-  for (const ClusterRow& row : summary.rows) out["members"].push_back(json_of(row));
+  for (const ClusterRow& row : summary.rows) out["members"].push_back(json_of(row, options));
   print_json_line(out);
 }
 
@@ -119,7 +124,7 @@ ExitCode cluster_status_command(const ClusterStatusOptions& options) {
   ClusterReport summary = query_cluster(options.admins, options.timeout_ms);
   if (options.strict) require_healthy_members(summary);
   if (options.json) {
-    print_json(summary);
+    print_json(summary, options);
   } else {
     print_text(summary);
   }
@@ -138,6 +143,7 @@ void add_cluster(cli::Command parent) {
       .required();
   status.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each member", 1, 600'000);
   status.flag("--strict", &options->strict, "Fail unless every member is reachable, ready and caught up");
+  status.flag("--metrics", &options->metrics, "With --json, include each member's /metrics text");
   add_admin_options(status);
   status.json_flag(&options->json);
   add_cluster_changes(group);

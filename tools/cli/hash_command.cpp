@@ -355,6 +355,7 @@ void add_hash(cli::Command parent) {
       "Two or more admin addresses (HOST:PORT) or data directories", "Compare at this batch", hash_compare_command);
   add("show", "Print the latest checkpoint of a node or data directory", "Admin address (HOST:PORT) or data directory",
       "Show the checkpoint at this batch", hash_show_command);
+  add_hash_list(group);
 }
 
 }  // namespace lockstep

@@ -6,5 +6,6 @@
 namespace lockstep {
 
 void add_hash(cli::Command parent);
+void add_hash_list(cli::Command group);
 
 }  // namespace lockstep

@@ -9,6 +9,7 @@
 #include "base/decimal.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/repair/inspect.hpp"
+#include "replay/history/data_directory.hpp"
 #include "replay/record_printer.hpp"
 #include "tools/cli/output.hpp"
 
@@ -85,6 +86,23 @@ ExitCode journal_info_command(const JournalInspectOptions& options) {
   return info->valid() ? ExitCode::equal : ExitCode::corrupt;
 }
 
+ExitCode journal_range_command(const JournalInspectOptions& options) {
+  PosixDisk disk;
+  const auto directory = DataDirectory::open(disk, options.data);
+  if (!directory) return report(directory.error());
+  if (options.json) {
+    print_json_line({{"schema", "lockstep.journal.range/1"},
+                     {"first", directory->first()},
+                     {"snapshots", directory->snapshots()},
+                     {"last", directory->last()}});
+  } else {
+    fmt::print("start     {}\n", directory->first().text());
+    for (const Position& snapshot : directory->snapshots()) fmt::print("snapshot  {}\n", snapshot.text());
+    fmt::print("end       {}\n", directory->last().text());
+  }
+  return directory->corruption() ? report(*directory->corruption()) : ExitCode::equal;
+}
+
 ExitCode journal_verify_command(const JournalInspectOptions& options) {
   PosixDisk disk;
   const auto info = inspect_journal(disk, options.data, InspectDepth::state);
@@ -117,6 +135,7 @@ void add_journal(cli::Command parent, const Application* application) {
     command.json_flag(&options->json);
   };
   add("info", "Show segments, batch ranges and the state of the tail", journal_info_command);
+  add("range", "Show the first and last position that a replay can reach, and the snapshots", journal_range_command);
   add("verify", "Verify checksums, the hash chain, sequence numbers and timestamps", journal_verify_command);
   add_journal_readers(group);
   add_journal_cut(group, application);

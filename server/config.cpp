@@ -21,6 +21,7 @@
 #include "journal/format/record.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/io/endpoint.hpp"
+#include "server/admin/admin_client.hpp"
 #include "server/client_ports.hpp"
 #include "server/thread_layout.hpp"
 
@@ -243,6 +244,10 @@ std::vector<Key> make_config_keys() {
            "PEM certificate file of the admin server. Empty disables TLS."),
       text("admin", "certificate_key", &NodeConfig::admin_certificate_key,
            "PEM file with the certificate's private key."),
+      text("admin", "members", &NodeConfig::admin_members,
+           "Admin addresses of all members, separated by spaces or commas. The web console reads their status."),
+      text("admin", "ca_file", &NodeConfig::admin_ca_file,
+           "CA certificates for the https:// addresses in members. Empty trusts the system's CAs."),
       choice("log", "level", &NodeConfig::log_level,
              {{"debug", LogLevel::debug},
               {"info", LogLevel::info},
@@ -302,6 +307,9 @@ Result<void> validate_admin(const NodeConfig& config) {
   if (!config.monitoring.empty()) LOCKSTEP_TRY(parse_endpoint(config.monitoring));
   if (config.admin_certificate.empty() != config.admin_certificate_key.empty())
     return fail(ErrorCode::usage, "[admin] TLS needs certificate and certificate_key: set both, or neither");
+  for (const std::string& member : admin_members_of(config))
+    if (const auto address = parse_admin_address(member); !address)
+      return fail(ErrorCode::usage, "[admin] members: " + address.error().message);
   if (config.admin.empty()) return {};
   const auto admin = LOCKSTEP_TRY(parse_endpoint(config.admin));
   if (is_loopback(admin) || (!config.admin_token_file.empty() && !config.admin_certificate.empty())) return {};
@@ -330,6 +338,15 @@ Result<void> validate_cluster(const NodeConfig& config) {
 }
 
 }  // namespace
+
+std::vector<std::string> admin_members_of(const NodeConfig& config) {
+  std::vector<std::string> members;
+  std::string text = config.admin_members;
+  std::ranges::replace(text, ',', ' ');
+  std::istringstream words(text);
+  for (std::string word; words >> word;) members.push_back(word);
+  return members;
+}
 
 std::string_view durability_name(Durability durability) {
   switch (durability) {

@@ -27,6 +27,8 @@ namespace lockstep {
 
 class ClientAccess;
 class NextRelease;
+struct HttpRequest;
+struct HttpResponse;
 
 struct NodeConfig {
   std::string data;                       ///< Data directory.
@@ -102,7 +104,11 @@ struct NodeConfig {
   std::string admin_token_file;       ///< Path of the token for remote access to the admin server.
   std::string admin_certificate;      ///< Path of the admin server's TLS certificate; empty disables TLS.
   std::string admin_certificate_key;  ///< Path of the private key.
+  std::string admin_members;          ///< Admin addresses of all members, for the console.
+  std::string admin_ca_file;          ///< Path of the CA certificates for those addresses.
   std::string monitoring;             ///< Listen address for only /metrics, /livez and /readyz; empty disables it.
+  /// Serves the web console. `admin` is the node's admin address. Not configurable from a file; `serve` sets it.
+  std::function<HttpResponse(const HttpRequest&, const std::string& admin)> console;
 
   LogLevel log_level = LogLevel::info;
   LogFormat log_format = LogFormat::text;
@@ -121,6 +127,9 @@ struct NodeConfig {
   std::uint64_t seed = 0;              ///< Seed for the actors' random(); 0 chooses a seed automatically.
   std::set<std::string> genesis_keys;  ///< The fields of `genesis` that the file or a flag set, even to the default.
 };
+
+/// Splits `config.admin_members` into addresses.
+[[nodiscard]] std::vector<std::string> admin_members_of(const NodeConfig& config);
 
 /// Applies a TOML file to `config`. Rejects unknown keys and invalid values, reporting the file, line and key.
 [[nodiscard]] Result<void> load_config(const std::string& path, NodeConfig& config);

@@ -5,6 +5,7 @@ server_sources = files(
   'admin/admin_client.cpp',
   'admin/admin_server.cpp',
   'admin/admin_token.cpp',
+  'admin/bundle_transfer.cpp',
   'admin/clock_endpoint.cpp',
   'admin/http_server.cpp',
   'admin/membership_endpoint.cpp',

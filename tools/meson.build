@@ -29,6 +29,7 @@ tools_sources = files(
   'cli/snapshot_command.cpp',
   'cli/subscribe_command.cpp',
   'cli/trace_command.cpp',
+  'cli/ui_command.cpp',
   'cli/upgrade_command.cpp',
   'cli/upgrade_check.cpp',
   'cli/upgrade_online.cpp',
@@ -47,6 +48,9 @@ tools_sources = files(
   'cli/security_flags.cpp',
   'cli/state_command.cpp',
 )
+
+subdir('console')
+tools_sources += console_sources
 
 # Optimising CLI11 takes a long time, and its code runs only once.
 parser_lib = static_library('lockstep_parser', 'cli/parser.cpp', dependencies: [root_dep, fmt_dep, cli11_dep],

@@ -8,7 +8,6 @@
 
 #include "journal/disk/posix_disk.hpp"
 #include "replay/divergence/node_image.hpp"
-#include "replay/divergence/replica_pair.hpp"
 #include "replay/divergence/store_finder.hpp"
 #include "replay/divergence/store_watch.hpp"
 
@@ -303,9 +302,9 @@ class Bisector {
 }  // namespace
 
 Result<Bisection> bisect(const Application& application, const std::array<std::string, 2>& paths,
-                         const std::function<void(std::uint64_t)>& on_progress) {
+                         std::optional<RemoteBundle> remote, const std::function<void(std::uint64_t)>& on_progress) {
   PosixDisk disk;
-  ReplicaPair pair = LOCKSTEP_TRY(open_replica_pair(disk, paths));
+  ReplicaPair pair = LOCKSTEP_TRY(open_replica_pair(disk, paths, std::move(remote)));
   Bisection found{.batches = pair.batches()};
   for (std::size_t side = 0; side < 2; ++side)
     found.sides[side] = {paths[side], pair.evidence[side] ? pair.evidence[side]->header().node : 0};

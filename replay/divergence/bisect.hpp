@@ -15,6 +15,7 @@
 
 #include "lockstep/application.hpp"
 #include "replay/divergence/actor_hashes.hpp"
+#include "replay/divergence/replica_pair.hpp"
 #include "replay/divergence/value_differences.hpp"
 
 namespace lockstep {
@@ -51,8 +52,10 @@ struct Bisection {
 
 void to_json(nlohmann::json& out, const Bisection& found);
 
-/// `paths` are bundles or data directories. `on_progress` receives the sequence number that a replay has reached.
+/// `paths` are bundles or data directories, but `remote` replaces the second if it is given.
+/// `on_progress` receives the sequence number that a replay has reached.
 [[nodiscard]] Result<Bisection> bisect(const Application& application, const std::array<std::string, 2>& paths,
+                                       std::optional<RemoteBundle> remote,
                                        const std::function<void(std::uint64_t seq)>& on_progress = {});
 
 }  // namespace lockstep

@@ -27,10 +27,6 @@ std::string bundle_name(std::uint64_t batch, std::uint64_t node) {
   return fmt::format("{}{}-node{}", bundle_prefix, batch, node);
 }
 
-std::string evidence_path(const std::string& bundle) {
-  return bundle + "/evidence";
-}
-
 /// Returns the paths of the bundles in a data directory, by batch. Ignores archives such as "bundle-8-node2.tar".
 Result<std::multimap<std::uint64_t, std::string>> list_bundles(Disk& disk, const std::string& data) {
   const auto names = LOCKSTEP_TRY(disk.list(data));
@@ -111,11 +107,9 @@ Result<void> write_evidence_file(Disk& disk, const std::string& bundle, const Ev
 }
 
 Result<Evidence> load_evidence(Disk& disk, const std::string& path) {
-  // [cluster] evidence_bytes is at most 4 GiB, and the saved pages add up to twice that size.
-  constexpr std::uint64_t max_file_bytes = 13ULL << 30U;
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
   const std::uint64_t size = LOCKSTEP_TRY(disk.size(file.id()));
-  if (size > max_file_bytes) return fail(ErrorCode::corrupt, "the file is larger than any that a node writes");
+  if (size > max_evidence_file_bytes) return fail(ErrorCode::corrupt, "the file is larger than any that a node writes");
   std::vector<std::byte> bytes(size);
   LOCKSTEP_TRY(disk.read(file.id(), 0, bytes));
   return Evidence::decode(std::move(bytes));
@@ -134,6 +128,13 @@ Result<std::optional<Evidence>> read_evidence_file(Disk& disk, const std::string
 }
 
 }  // namespace
+
+std::optional<std::string> newest_bundle(const std::string& data) {
+  PosixDisk disk;
+  const auto bundles = list_bundles(disk, data);
+  if (!bundles || bundles->empty()) return std::nullopt;
+  return bundles->rbegin()->second;
+}
 
 Result<std::string> save_bundle(const std::string& data, std::uint64_t batch, const Evidence& evidence) {
   PosixDisk disk;

@@ -3,7 +3,9 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <filesystem>
+#include <functional>
 
 #include "journal/format/hard_state.hpp"
 #include "replay/divergence/bundle.hpp"
@@ -17,12 +19,12 @@ class HashLogCursor {
  public:
   explicit HashLogCursor(const DataDirectory& directory) : directory_(directory) {}
 
-  /// Moves to the first entry at or after `batch` and returns it. Returns null at the end of the log.
-  Result<const HashEntry*> seek(std::uint64_t batch) {
+  /// Moves to the first entry at or after `batch` and returns it. Returns nullopt at the end of the log.
+  Result<std::optional<Checkpoint>> operator()(std::uint64_t batch) {
     for (;; ++next_) {
       if (next_ == window_.entries.size()) LOCKSTEP_TRY(read_window());
-      if (window_.entries.empty()) return nullptr;
-      if (window_.entries[next_].index >= batch) return &window_.entries[next_];
+      if (window_.entries.empty()) return std::nullopt;
+      if (window_.entries[next_].index >= batch) return checkpoint_of(window_.entries[next_]);
     }
   }
 
@@ -40,20 +42,21 @@ class HashLogCursor {
   std::size_t next_ = 0;
 };
 
-Result<void> find_first_unequal(ReplicaPair& pair) {
-  HashLogCursor one(pair.directories[0]);
-  HashLogCursor other(pair.directories[1]);
+/// Each function returns the first checkpoint of one replica at or after a batch. The batches only increase.
+using CheckpointSeek = std::function<Result<std::optional<Checkpoint>>(std::uint64_t batch)>;
+
+Result<void> find_first_unequal(ReplicaPair& pair, const CheckpointSeek& one, const CheckpointSeek& other) {
   for (std::uint64_t batch = 1;;) {
-    const HashEntry* const left = LOCKSTEP_TRY(one.seek(batch));
-    const HashEntry* const right = LOCKSTEP_TRY(other.seek(batch));
-    if (left == nullptr || right == nullptr) return {};
-    batch = std::max(left->index, right->index);
-    if (left->index != right->index) continue;
-    if (checkpoint_of(*left) != checkpoint_of(*right)) {
-      pair.first_unequal = {checkpoint_of(*left), checkpoint_of(*right)};
+    const auto left = LOCKSTEP_TRY(one(batch));
+    const auto right = LOCKSTEP_TRY(other(batch));
+    if (!left || !right) return {};
+    batch = std::max(left->batch, right->batch);
+    if (left->batch != right->batch) continue;
+    if (*left != *right) {
+      pair.first_unequal = {*left, *right};
       return {};
     }
-    pair.last_equal = checkpoint_of(*left);
+    pair.last_equal = *left;
     ++batch;
   }
 }
@@ -77,21 +80,33 @@ Result<void> require_comparable(const ReplicaPair& pair) {
 
 }  // namespace
 
-Result<ReplicaPair> open_replica_pair(Disk& disk, const std::array<std::string, 2>& paths) {
+Result<ReplicaPair> open_replica_pair(Disk& disk, const std::array<std::string, 2>& paths,
+                                      std::optional<RemoteBundle> remote) {
   if (std::error_code ignored; std::filesystem::equivalent(paths[0], paths[1], ignored))
     return fail(ErrorCode::usage, fmt::format("{} is listed twice; specify the directories of two nodes", paths[0]));
   ReplicaPair pair;
-  for (const std::string& path : paths) pair.directories.push_back(LOCKSTEP_TRY(DataDirectory::open(disk, path)));
+  pair.directories.push_back(LOCKSTEP_TRY(DataDirectory::open(disk, paths[0])));
+  if (!remote) pair.directories.push_back(LOCKSTEP_TRY(DataDirectory::open(disk, paths[1])));
   const ClusterId cluster_id = LOCKSTEP_TRY(load_hard_state(disk, paths[0])).cluster_id;
-  if (LOCKSTEP_TRY(load_hard_state(disk, paths[1])).cluster_id != cluster_id)
+  if (cluster_id != (remote ? remote->hashes.origin.cluster : LOCKSTEP_TRY(load_hard_state(disk, paths[1])).cluster_id))
     return fail(ErrorCode::incompatible, fmt::format("{} and {} belong to different clusters", paths[0], paths[1]));
-  LOCKSTEP_TRY(find_first_unequal(pair));
+  const CheckpointSeek seek_remote = [&](std::uint64_t batch) -> std::optional<Checkpoint> {
+    const auto found = std::ranges::lower_bound(remote->hashes.checkpoints, batch, {}, &Checkpoint::batch);
+    return found == remote->hashes.checkpoints.end() ? std::nullopt : std::optional(*found);
+  };
+  LOCKSTEP_TRY(find_first_unequal(pair, HashLogCursor(pair.directories[0]),
+                                  remote ? seek_remote : HashLogCursor(pair.directories[1])));
+  if (pair.batches().last == 0 && remote)
+    return fail(ErrorCode::incomplete,
+                fmt::format("no checkpoint differs between {} and the newest bundle of {}; choose another member",
+                            paths[0], paths[1]));
   if (pair.batches().last == 0) {
     LOCKSTEP_TRY(require_comparable(pair));
     return pair;
   }
-  for (std::size_t side = 0; side < 2; ++side)
-    pair.evidence[side] = LOCKSTEP_TRY(read_bundle_evidence(paths[side], pair.batches().last));
+  pair.evidence[0] = LOCKSTEP_TRY(read_bundle_evidence(paths[0], pair.batches().last));
+  pair.evidence[1] =
+      remote ? std::move(remote->evidence) : LOCKSTEP_TRY(read_bundle_evidence(paths[1], pair.batches().last));
   return pair;
 }
 

@@ -10,13 +10,20 @@
 #include <vector>
 
 #include "replay/divergence/evidence.hpp"
+#include "replay/hash_response.hpp"
 #include "replay/history/data_directory.hpp"
 #include "runtime/core/checkpoint.hpp"
 
 namespace lockstep {
 
+/// The parts of a bundle that a member sends over the network. The other replica supplies the journal.
+struct RemoteBundle {
+  HashResponse hashes;
+  Evidence evidence;
+};
+
 struct ReplicaPair {
-  std::vector<DataDirectory> directories = {};
+  std::vector<DataDirectory> directories = {};   ///< Has one element if the second replica is remote.
   Checkpoint last_equal = {};                    ///< Its batch is 0 if no checkpoint is equal.
   std::array<Checkpoint, 2> first_unequal = {};  ///< Their batch is 0 if all common checkpoints are equal.
   std::array<std::optional<Evidence>, 2> evidence = {};
@@ -27,7 +34,9 @@ struct ReplicaPair {
   }
 };
 
-/// Fails if the directories belong to different clusters, or if their hashes cannot be compared.
-[[nodiscard]] Result<ReplicaPair> open_replica_pair(Disk& disk, const std::array<std::string, 2>& paths);
+/// Fails if the directories belong to different clusters, or if their hashes cannot be compared. `remote`, if
+/// given, replaces the directory `paths[1]`.
+[[nodiscard]] Result<ReplicaPair> open_replica_pair(Disk& disk, const std::array<std::string, 2>& paths,
+                                                    std::optional<RemoteBundle> remote);
 
 }  // namespace lockstep

@@ -12,17 +12,18 @@
 #include "replay/state/snapshot_state.hpp"
 
 namespace lockstep {
-namespace {
 
 class ReplayedState final : public StateSource {
  public:
   explicit ReplayedState(DataDirectory directory) : directory_(std::move(directory)) {}
 
-  Result<void> run_to(const Position& target, const StateAccess& access) {
-    replayer_ = LOCKSTEP_TRY(
-        Replayer::open(directory_, *access.application, target.completed_batch(), {.on_progress = access.on_progress}));
-    return replayer_->run_to(target);
+  /// Loads the newest snapshot that includes no batch after `batch`.
+  Result<void> load(std::uint64_t batch, const StateAccess& access) {
+    replayer_ =
+        LOCKSTEP_TRY(Replayer::open(directory_, *access.application, batch, {.on_progress = access.on_progress}));
+    return {};
   }
+  Replayer& replayer() { return *replayer_; }
 
   const Manifest& manifest() const override { return directory_.manifest(); }
   const MessageDecoder& decoder() const override { return directory_.decoder(); }
@@ -40,6 +41,8 @@ class ReplayedState final : public StateSource {
   DataDirectory directory_;
   std::unique_ptr<Replayer> replayer_;
 };
+
+namespace {
 
 bool is_directory_on(Disk& disk, const std::string& path) {
   return disk.list(path).has_value();
@@ -67,7 +70,8 @@ Result<std::unique_ptr<StateSource>> open_state_at(const StateAccess& access, Da
   if (access.application == nullptr) return needs_actor_code(available_snapshots(directory));
   directory = LOCKSTEP_TRY(directory.only(directory.release_at(position.batch)));
   auto state = std::make_unique<ReplayedState>(std::move(directory));
-  LOCKSTEP_TRY(state->run_to(position, access));
+  LOCKSTEP_TRY(state->load(position.completed_batch(), access));
+  LOCKSTEP_TRY(state->replayer().run_to(position));
   return std::unique_ptr<StateSource>(std::move(state));
 }
 
@@ -151,6 +155,48 @@ Result<std::unique_ptr<StateSource>> open_state(const StateAccess& access, const
   const Position position = LOCKSTEP_TRY(use_snapshot ? Result<Position>(directory.snapshots().back())
                                                       : directory.resolve(at.empty() ? "end" : at));
   return open_state_at(access, std::move(directory), position);
+}
+
+PausedReplay::PausedReplay(StateAccess access, std::string path) : access_(std::move(access)), path_(std::move(path)) {}
+
+PausedReplay::~PausedReplay() = default;
+
+/// Also sets target_, if the result is true.
+bool PausedReplay::can_continue_to(const std::string& at) {
+  if (!state_ || at == "end") return false;
+  const DataDirectory& directory = state_->replayer().directory();
+  // The journal may have grown since the directory was opened.
+  if (parse_timestamp(at).value_or(0) > directory.last().time_ns) return false;
+  const auto target = directory.resolve(at);
+  if (!target || target->completed_batch() < state_->position().batch) return false;
+  target_ = *target;
+  return std::ranges::none_of(directory.snapshots(), [&](const Position& snapshot) {
+    return snapshot.batch > state_->position().batch && snapshot.batch <= target_.completed_batch();
+  });
+}
+
+Result<void> PausedReplay::approach(const std::string& at) {
+  constexpr std::uint64_t margin_records = 20'000;
+  const bool continues = can_continue_to(at);
+  std::unique_ptr<ReplayedState> state = std::move(state_);  // A replay is unusable after an error.
+  if (!continues) {
+    state.reset();
+    const auto directory = LOCKSTEP_TRY(DataDirectory::open(access_.disk, path_));
+    target_ = LOCKSTEP_TRY(directory.resolve(at));
+    state = std::make_unique<ReplayedState>(LOCKSTEP_TRY(directory.only(directory.release_at(target_.batch))));
+    LOCKSTEP_TRY(state->load(target_.completed_batch(), access_));
+  }
+  if (Replayer& replayer = state->replayer(); target_.seq > replayer.position().seq + 2 * margin_records) {
+    const Position pause = LOCKSTEP_TRY(replayer.directory().at_seq(target_.seq - margin_records));
+    LOCKSTEP_TRY(replayer.run_through(pause.completed_batch()));
+  }
+  state_ = std::move(state);
+  return {};
+}
+
+Result<std::unique_ptr<StateSource>> PausedReplay::take() {
+  LOCKSTEP_TRY(state_->replayer().run_to(target_));
+  return std::unique_ptr<StateSource>(std::move(state_));
 }
 
 Result<StatePair> open_replicas(const StateAccess& access, const std::string& left, const std::string& right,

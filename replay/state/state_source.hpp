@@ -17,6 +17,8 @@
 
 namespace lockstep {
 
+class ReplayedState;
+
 /// Describes where a state came from.
 struct StateOrigin {
   std::string path;  ///< The snapshot file, or the data directory that was replayed.
@@ -58,6 +60,28 @@ struct StateAccess {
 /// the end of the journal or, without an application, the newest snapshot.
 [[nodiscard]] Result<std::unique_ptr<StateSource>> open_state(const StateAccess& access, const std::string& path,
                                                               const std::string& at);
+
+/// Keeps a replay paused shortly before the position that was requested last. A forked process can then reach that
+/// position, or a nearby one, without starting at a snapshot.
+class PausedReplay {
+ public:
+  /// `access` must have an application.
+  PausedReplay(StateAccess access, std::string path);
+  ~PausedReplay();
+
+  /// Runs to a batch shortly before `at`. Starts again from a snapshot if the replay is already past `at`.
+  [[nodiscard]] Result<void> approach(const std::string& at);
+  /// Runs on to the position of the last approach(), which must have succeeded. Call this in the forked process.
+  [[nodiscard]] Result<std::unique_ptr<StateSource>> take();
+
+ private:
+  [[nodiscard]] bool can_continue_to(const std::string& at);
+
+  StateAccess access_;
+  std::string path_;
+  std::unique_ptr<ReplayedState> state_;
+  Position target_;
+};
 
 struct StatePair {
   std::unique_ptr<StateSource> left;

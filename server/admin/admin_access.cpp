@@ -25,13 +25,18 @@ bool needs_token(const HttpRequest& request) {
   if (request.method != "GET" && request.method != "HEAD") return true;
   const std::string& path = request.path;
   const bool is_status = path == "/status" || path == "/hash" || path == "/snapshot" || path == "/cluster";
-  return !is_monitoring_path(path) && !(is_status && request.is_local && !request.is_encrypted);
+  return !is_monitoring_path(path) && !is_console_file(path) &&
+         !(is_status && request.is_local && !request.is_encrypted);
 }
 
 }  // namespace
 
 bool is_monitoring_path(const std::string& path) {
   return path == "/metrics" || path == "/livez" || path == "/readyz";
+}
+
+bool is_console_file(const std::string& path) {
+  return path == "/" || path == "/ui" || (path.starts_with("/ui/") && path.rfind('/') == 3);
 }
 
 std::optional<HttpResponse> refuse_web_page(const HttpRequest& request, bool checks_host) {

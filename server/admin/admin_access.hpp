@@ -14,6 +14,9 @@ namespace lockstep {
 /// Returns true for /metrics, /livez and /readyz.
 [[nodiscard]] bool is_monitoring_path(const std::string& path);
 
+/// Returns true for the web console's own files, which contain no data and need no token.
+[[nodiscard]] bool is_console_file(const std::string& path);
+
 /// Returns an error response if a web page may have caused the request. With `checks_host`, the Host header must be an
 /// IP address or localhost, because DNS rebinding can make any other name refer to this server.
 [[nodiscard]] std::optional<HttpResponse> refuse_web_page(const HttpRequest& request, bool checks_host);

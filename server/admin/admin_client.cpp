@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 #include <httplib.h>
 
+#include <cctype>
 #include <chrono>
 #include <cstdlib>
 #include <memory>
@@ -93,11 +94,12 @@ Error error_of_reply(const AdminCall& call, const httplib::Result& reply) {
     return {ErrorCode::usage, fmt::format("remote access needs TLS; use https://{}", call.at.endpoint.text())};
   if (reply->status == 404 && call.path.starts_with("/cluster"))
     return {ErrorCode::incomplete, "the node is not a cluster member, or this is not its admin address"};
+  if (reply->status == 410) return {ErrorCode::incomplete, reply->body.substr(0, reply->body.find('\n'))};
   return {ErrorCode::incomplete,
           fmt::format("{}: HTTP status {}; check that this is a lockstep admin address", call.path, reply->status)};
 }
 
-Result<std::string> admin_request(AdminCall call) {
+Result<std::string> admin_request(AdminCall& call) {
   // httplib has no timeout for name lookups, and reports a failed lookup as a failed connection.
   HostResolver resolver(call.at.endpoint.host);
   resolver.refresh();
@@ -122,11 +124,28 @@ AdminCredentials& admin_credentials() {
 }
 
 Result<std::string> admin_get(const AdminAddress& at, const std::string& path, int timeout_ms) {
-  return admin_request({at, false, path, timeout_ms});
+  AdminCall call{at, false, path, timeout_ms};
+  return admin_request(call);
 }
 
 Result<std::string> admin_post(const AdminAddress& at, const std::string& path, int timeout_ms) {
-  return admin_request({at, true, path, timeout_ms});
+  AdminCall call{at, true, path, timeout_ms};
+  return admin_request(call);
+}
+
+Result<std::string> find_console_url(const AdminAddress& at, int timeout_ms) {
+  AdminCall call{at, false, "/ui/api/info", timeout_ms};
+  LOCKSTEP_TRY(admin_request(call));
+  return console_url(call.at, call.token);
+}
+
+std::string console_url(const AdminAddress& at, std::string_view token) {
+  std::string url = fmt::format("{}{}/ui/#token=", at.uses_tls ? "" : "http://", at.text());
+  for (const char c : token) {
+    const bool is_plain = std::isalnum(static_cast<unsigned char>(c)) != 0 || std::string_view("-_.:@").contains(c);
+    url += is_plain ? std::string(1, c) : fmt::format("%{:02X}", static_cast<unsigned char>(c));
+  }
+  return url;
 }
 
 Result<AdminAddress> parse_admin_address(const std::string& text) {

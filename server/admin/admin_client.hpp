@@ -35,6 +35,12 @@ struct AdminCredentials {
 /// Like admin_get(), but sends an empty POST.
 [[nodiscard]] Result<std::string> admin_post(const AdminAddress& at, const std::string& path, int timeout_ms);
 
+/// Returns the web console's address for a node, including the token that the node accepts from this user.
+[[nodiscard]] Result<std::string> find_console_url(const AdminAddress& at, int timeout_ms);
+
+/// Returns the address that opens a web console with `token`. A browser does not send that part to any server.
+[[nodiscard]] std::string console_url(const AdminAddress& at, std::string_view token);
+
 /// Parses "HOST:PORT", "http://HOST:PORT" or "https://HOST:PORT". A URL may end with a slash.
 [[nodiscard]] Result<AdminAddress> parse_admin_address(const std::string& text);
 

@@ -15,6 +15,7 @@
 #include "runtime/io/sockets.hpp"
 #include "runtime/io/tls/tls_credentials.hpp"
 #include "server/admin/admin_token.hpp"
+#include "server/admin/bundle_transfer.hpp"
 
 namespace lockstep {
 namespace {
@@ -88,7 +89,7 @@ Result<std::unique_ptr<AdminServer>> AdminServer::start(const NodeConfig& config
         fmt::format(
             "admin: cannot listen on {}: the address is in use or not local; choose another with --admin HOST:PORT",
             at.text()));
-  std::unique_ptr<AdminServer> admin(new AdminServer(config.data, listener->socket.get()));
+  std::unique_ptr<AdminServer> admin(new AdminServer(config, listener->socket.get()));
   admin->endpoint_ = listener->bound;
   LOCKSTEP_TRY(admin->load_token(config));
   admin->http_ = LOCKSTEP_TRY(HttpServer::start(
@@ -120,9 +121,16 @@ Result<void> AdminServer::load_certificate(const NodeConfig& config) {
   return {};
 }
 
+HttpResponse AdminServer::route(const AdminHandlers& handlers, const HttpRequest& request) const {
+  if (console_ && (is_console_file(request.path) || request.path.starts_with("/ui/")))
+    return console_(request, endpoint_.text());
+  if (request.method == "GET" && request.path.starts_with("/bundle")) return answer_bundle_request(data_, request);
+  return route_request(handlers, request);
+}
+
 HttpResponse AdminServer::answer(const AdminHandlers& handlers, const HttpRequest& request) {
   const auto refusal = access_.refuse(request);
-  HttpResponse response = refusal ? *refusal : route_request(handlers, request);
+  HttpResponse response = refusal ? *refusal : route(handlers, request);
   const bool is_change = !refusal && request.method == "POST";
   log(is_change ? LogLevel::info : LogLevel::debug, "admin", "{:?} from {} host: status {}",
       request.method + " " + request.path, request.is_local ? "this" : "another", response.status);

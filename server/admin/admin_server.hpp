@@ -3,6 +3,7 @@
 
 /// The node's admin HTTP server. Serves GET /metrics (Prometheus text) and /status, /hash and /snapshot
 /// (JSON). POST /snapshot requests a snapshot, and POST /cluster/VERB changes the membership or skips an invocation.
+/// /bundle serves the newest divergence bundle, and /ui/ the web console.
 ///
 /// Runs on its own threads, off the message path. Requests are limited in size and time. Unknown paths return 404.
 /// Unsupported parameters return 400, except on /metrics, /livez and /readyz. AdminAccess checks each request first.
@@ -55,13 +56,17 @@ class AdminServer {
   [[nodiscard]] std::int64_t certificate_expiry_s() const { return certificate_expiry_s_; }
 
  private:
-  AdminServer(const std::string& directory, int listener) : access_(directory, listener) {}
+  AdminServer(const NodeConfig& config, int listener)
+      : access_(config.data, listener), data_(config.data), console_(config.console) {}
+  [[nodiscard]] HttpResponse route(const AdminHandlers& handlers, const HttpRequest& request) const;
   [[nodiscard]] HttpResponse answer(const AdminHandlers& handlers, const HttpRequest& request);
 
   AdminAccess access_;
-  std::unique_ptr<HttpServer> http_;
+  std::string data_;
+  decltype(NodeConfig::console) console_;
   io::Endpoint endpoint_;
   std::int64_t certificate_expiry_s_ = 0;
+  std::unique_ptr<HttpServer> http_;  // Destroyed first, because its threads use the other members.
 };
 
 }  // namespace lockstep

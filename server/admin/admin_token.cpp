@@ -52,11 +52,15 @@ Result<std::string> read_untrusted_line(const std::string& path) {
 
 }  // namespace
 
-Result<std::string> create_local_token(const std::string& path, int listener) {
+Result<std::string> random_secret() {
   std::uint64_t secret[2];
-  if (::getrandom(secret, sizeof secret, 0) < 0) return system_failure("generate", path, errno);
-  std::string token = fmt::format("{}{:016x}{:016x}@{}", local_token_prefix, secret[0], secret[1],
-                                  io::endpoints_of(listener).local.text());
+  if (::getrandom(secret, sizeof secret, 0) < 0) return system_failure("generate", "a secret", errno);
+  return fmt::format("{:016x}{:016x}", secret[0], secret[1]);
+}
+
+Result<std::string> create_local_token(const std::string& path, int listener) {
+  const std::string secret = LOCKSTEP_TRY(random_secret());
+  std::string token = fmt::format("{}{}@{}", local_token_prefix, secret, io::endpoints_of(listener).local.text());
   ::unlink(path.c_str());  // On a full disk, this frees the space for the new file.
   const Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
   if (!file.is_open() || ::write(file.get(), token.data(), token.size()) != std::ssize(token))

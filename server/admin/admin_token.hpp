@@ -23,6 +23,9 @@ struct LocalToken {
   io::Endpoint address;  ///< The numeric address of the server that generated the token.
 };
 
+/// Returns 128 random bits in hexadecimal.
+[[nodiscard]] Result<std::string> random_secret();
+
 /// Generates a token for the server on the socket `listener`, and writes it to a new file that only its owner can read.
 [[nodiscard]] Result<std::string> create_local_token(const std::string& path, int listener);
 

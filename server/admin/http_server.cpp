@@ -100,6 +100,12 @@ MHD_Result send_response(MHD_Connection* connection, HttpResponse response) {
   if (reply == nullptr) return MHD_NO;
   MHD_add_response_header(reply, MHD_HTTP_HEADER_CONTENT_TYPE, response.content_type);
   MHD_add_response_header(reply, MHD_HTTP_HEADER_CONNECTION, "close");
+  // A page from this server runs only this server's scripts, and contacts no other server.
+  MHD_add_response_header(reply, "Content-Security-Policy",
+                          "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'");
+  MHD_add_response_header(reply, "X-Content-Type-Options", "nosniff");
+  MHD_add_response_header(reply, MHD_HTTP_HEADER_CACHE_CONTROL, "no-store");
+  if (response.location != nullptr) MHD_add_response_header(reply, MHD_HTTP_HEADER_LOCATION, response.location);
   if (response.status == 401) MHD_add_response_header(reply, MHD_HTTP_HEADER_WWW_AUTHENTICATE, "Bearer");
   const MHD_Result queued = MHD_queue_response(connection, response.status, reply);
   MHD_destroy_response(reply);

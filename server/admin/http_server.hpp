@@ -41,6 +41,7 @@ struct HttpResponse {
   unsigned status = 200;
   std::string body = {};
   const char* content_type = "text/plain";
+  const char* location = nullptr;  ///< The target of a redirect.
 };
 
 class HttpServer {

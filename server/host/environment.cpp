@@ -39,8 +39,7 @@ Result<void> apply_environment(NodeConfig& config) {
 }
 
 void warn_of_unknown_variables() {
-  std::vector<std::string> keys = config_key_names();
-  keys.emplace_back("admin.ca_file");  // Admin clients read this variable.
+  const std::vector<std::string> keys = config_key_names();
   for (char** entry = environ; *entry != nullptr; ++entry) {
     const std::string_view assignment = *entry, name = assignment.substr(0, assignment.find('='));
     if (name == "LOCKSTEP_TOKEN_FILE") continue;  // Clients read this variable.

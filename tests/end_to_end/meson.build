@@ -52,6 +52,7 @@ if get_option('cluster')
     'client_commands': [bank],
     'client_scenario': [bank, scenario_client],
     'cluster': [bank, lockstep, exactly_once_client],
+    'console': [cards, bank, kv, lockstep],
     'health': [poison, lockstep],
     'membership': [bank, lockstep, exactly_once_client],
     'perimeters': [bank, lockstep, exactly_once_client],
@@ -67,7 +68,7 @@ if get_option('b_sanitize') == 'none'
   end_to_end += {'clock': [kv, lockstep, get_option('cluster') ? 'cluster' : []]}
 endif
 # Starting the longest tests first shortens a parallel run.
-long_tests = ['client_scenario', 'cluster', 'command_line', 'kv_commands', 'log_only_member', 'poison_cluster',
+long_tests = ['client_scenario', 'cluster', 'command_line', 'console', 'kv_commands', 'log_only_member', 'poison_cluster',
   'procedures', 'quiet_executor']
 foreach name, programs : end_to_end
   test(name, python, args: [files(name + '_test.py'), programs], suite: 'end_to_end', timeout: 300,

@@ -9,6 +9,8 @@
 #include "base/join.hpp"
 #include "replay/divergence/bisect.hpp"
 #include "runtime/executor/crash_handler.hpp"
+#include "server/admin/bundle_transfer.hpp"
+#include "tools/cli/admin_options.hpp"
 #include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
@@ -57,7 +59,7 @@ void print_bisect_advice(const Bisection& found) {
   for (const std::string& fact : found.undetermined) fmt::print("Could not determine {}.\n", fact);
   std::string next = found.cause == Bisection::Cause::memory ? "replay verify --checked" : "replay verify --matrix";
   if (found.cause == Bisection::Cause::handler) next = "replay gdb --at " + found.invocation.value().id.text();
-  fmt::print("next: {}\n", next_command(next, b.is_reproduced ? b.path : a.path));
+  fmt::print("next: {}\n", next_command(next, b.is_reproduced && !parse_admin_address(b.path) ? b.path : a.path));
 }
 
 void print_bisection(const Application& application, const Bisection& found) {
@@ -75,8 +77,15 @@ void print_bisection(const Application& application, const Bisection& found) {
 
 ExitCode bisect_command(const Application& application, const BisectOptions& options) {
   install_crash_handler();
+  std::optional<RemoteBundle> remote;
+  if (const auto admin = parse_admin_address(options.paths[1])) {
+    auto fetched = fetch_bundle(*admin);
+    if (!fetched) return report(fetched.error());
+    remote = std::move(*fetched);
+  }
   Progress progress("replaying", "messages", 0);
-  const auto found = bisect(application, options.paths, [&](std::uint64_t seq) { progress.update(seq); });
+  const auto found =
+      bisect(application, options.paths, std::move(remote), [&](std::uint64_t seq) { progress.update(seq); });
   progress.finish();
   if (!found) return report(found.error());
   options.json ? print_json_line(*found) : print_bisection(application, *found);
@@ -90,7 +99,9 @@ void add_bisect(cli::Command group, const Application& application) {
   cli::Command command = group.add("bisect", "Find the invocation, field and source line at which two nodes diverged",
                                    [options, &application] { return bisect_command(application, *options); });
   command.text("A", &options->paths.front(), "Divergence bundle or data directory of one node").required();
-  command.text("B", &options->paths.back(), "Divergence bundle or data directory of another node").required();
+  command.text("B", &options->paths.back(), "Divergence bundle, data directory or admin address of another node")
+      .required();
+  add_admin_options(command);
   command.json_flag(&options->json);
 }
 

@@ -29,7 +29,9 @@
 #include "tools/cli/snapshot_command.hpp"
 #include "tools/cli/state_command.hpp"
 #include "tools/cli/subscribe_command.hpp"
+#include "tools/cli/ui_command.hpp"
 #include "tools/cli/upgrade_command.hpp"
+#include "tools/console/command_process.hpp"
 
 namespace lockstep {
 namespace {
@@ -66,6 +68,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
   add_upgrade(root, application);
   add_state(root, application);
   add_journal(root, application);
+  add_ui(root, application);
   add_hash(root);
   add_manifest(root, application);
   add_cluster(root);
@@ -82,6 +85,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
 
 int run_command_line(const Application* application, const Program& program, int argc, char** argv) {
   hold_standard_descriptors();
+  console::prepare_command_process();
   int code = 0;
   try {
     code = run_within_rlimits([&] { return parse_and_run(application, program, argc, argv); });

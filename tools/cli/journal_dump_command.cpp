@@ -3,7 +3,9 @@
 
 #include <algorithm>
 #include <cstdio>
+#include <deque>
 #include <memory>
+#include <optional>
 
 #include "journal/disk/posix_disk.hpp"
 #include "journal/read/reader.hpp"
@@ -14,7 +16,9 @@
 #include "replay/stored_manifest.hpp"
 #include "tools/cli/journal_command.hpp"
 #include "tools/cli/output.hpp"
+#include "tools/cli/progress.hpp"
 #include "tools/cli/stop_signals.hpp"
+#include "tools/console/command_process.hpp"
 
 namespace lockstep {
 namespace {
@@ -26,8 +30,9 @@ struct JournalDumpOptions {
   std::string actor;         ///< TYPE or TYPE/KEY.
   std::string since;
   std::string until;
-  std::uint64_t limit = 0;  ///< Maximum number of records to print; 0 means no limit.
-  std::uint64_t last = 10;  ///< Number of existing messages that `journal follow` prints before new ones.
+  std::uint64_t limit = 0;   ///< Maximum number of records to print; 0 means no limit.
+  std::uint64_t last = 10;   ///< Number of existing messages that `journal follow` prints before new ones.
+  std::uint64_t newest = 0;  ///< If not 0, `journal dump` prints only this many of the last matching records.
   bool json = false;
 };
 
@@ -153,6 +158,44 @@ std::uint64_t first_batch_to_dump(Disk& disk, const std::string& data, const Seq
   return directory->at_seq(range.first).value_or(Position{}).batch;
 }
 
+/// Returns the part of `range` that holds its last `options.newest` matching records. Searches backwards, in windows of
+/// growing size. Skips corruption silently, because the dump reports it later.
+Result<SeqRange> range_of_newest(Disk& disk, const JournalDumpOptions& options, const StateSelection& actors,
+                                 SeqRange range) {
+  const std::uint64_t last_seq = LOCKSTEP_TRY(DataDirectory::open(disk, options.data)).last().seq;
+  if (range.first > last_seq) return range;
+  range.last = std::min(range.last, last_seq);
+  RecordPrinter filter(options.message_type, actors, false);
+  Progress progress("searching", "messages", range.last - range.first + 1);
+  std::uint64_t missing = options.newest, searched = 0;
+  for (std::uint64_t last = range.last, size = 4096;; size *= 8) {
+    const SeqRange window{last - std::min(size, last - range.first), last};
+    auto reader =
+        LOCKSTEP_TRY(JournalReader::open(disk, options.data, first_batch_to_dump(disk, options.data, window)));
+    const bool is_oldest = window.first == range.first || reader.position().seq >= window.first;
+    std::deque<std::uint64_t> found;
+    while (reader.position().seq < window.last) {
+      const auto batch = reader.next();
+      if (!batch && batch.error().code != ErrorCode::corrupt) return std::unexpected(batch.error());
+      if (!batch && LOCKSTEP_TRY(reader.skip_corruption())) continue;
+      if (!batch || !*batch) break;
+      filter.use_schema(reader, (*batch)->header->schema_id);
+      for (RecordCursor records((*batch)->payload); const auto record = records.next();) {
+        if (!window.contains(record->header->seq)) continue;
+        ++searched;
+        if (filter.matches(*record)) found.push_back(record->header->seq);
+        if (found.size() > missing) found.pop_front();
+      }
+      progress.update(searched);
+    }
+    if (missing == options.newest && !found.empty()) range.last = found.back();
+    missing -= found.size();
+    if (missing == 0) return SeqRange{found.front(), range.last};
+    if (is_oldest) return range;
+    last = window.first - 1;
+  }
+}
+
 Result<ExitCode> dump(const JournalDumpOptions& options) {
   constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Replaces the real end, which takes a scan to find.
   PosixDisk disk;
@@ -160,13 +203,18 @@ Result<ExitCode> dump(const JournalDumpOptions& options) {
   const auto last_seq = LOCKSTEP_TRY(counts_from_end ? last_readable_seq(disk, options.data) : unbounded);
   auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
   range = LOCKSTEP_TRY(limit_to_times(range, options.since, options.until, disk, options.data));
-  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, first_batch_to_dump(disk, options.data, range)));
   const auto actors = LOCKSTEP_TRY(actors_to_dump(disk, options));
+  if (options.newest != 0) range = LOCKSTEP_TRY(range_of_newest(disk, options, actors, range));
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, first_batch_to_dump(disk, options.data, range)));
   RecordLines lines(options, actors, range);
   SkippingReader batches(reader);
+  // On a terminal, a progress bar would mix with the records.
+  std::optional<Progress> progress;
+  if (console::is_command_process()) progress.emplace("searching", "messages", 0);
   for (;;) {
     const auto batch = LOCKSTEP_TRY(batches.next());
     if (!batch || !lines.print(reader, *batch)) break;
+    if (progress) progress->update(reader.position().seq);
   }
   if (reader.tail()) fmt::print(stderr, "note: {}\n", describe(*reader.tail()));
   if (batches.corrupt() || lines.corrupt()) return ExitCode::corrupt;
@@ -229,6 +277,7 @@ void add_journal_readers(cli::Command parent) {
   dump_command.text("--range", &options->range, "Same as RANGE, but also accepts -N..end (the last N records)");
   dump_command.text("--since", &options->since, "Print only records from this time on, such as 2026-01-07T10:36:00Z");
   dump_command.text("--until", &options->until, "Print only records before this time");
+  dump_command.integer("--last", &options->newest, "Print only the last N records that match", 1);
   cli::Command follow_command =
       add("follow", "Print messages as they are appended, like tail -f", journal_follow_command);
   follow_command.data_directory(&options->data, "Data directory");

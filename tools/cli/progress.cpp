@@ -10,6 +10,7 @@
 
 #include "base/clock.hpp"
 #include "base/decimal.hpp"
+#include "tools/console/command_process.hpp"
 
 namespace lockstep {
 namespace {
@@ -23,6 +24,7 @@ Progress::Progress(std::string verb, std::string unit, std::uint64_t total)
       unit_(std::move(unit)),
       total_(total),
       terminal_(isatty(STDERR_FILENO) == 1),
+      prints_json_(console::is_command_process()),
       started_ns_(SystemClock{}.steady_ns()),
       next_draw_ns_(started_ns_ + draw_every_ns) {}
 
@@ -31,11 +33,12 @@ Progress::~Progress() {
 }
 
 void Progress::update(std::uint64_t done) {
-  if (!terminal_) return;
+  if (!terminal_ && !prints_json_) return;
   const std::int64_t now_ns = SystemClock{}.steady_ns();
   if (now_ns < next_draw_ns_) return;
   next_draw_ns_ = now_ns + draw_every_ns;
-  draw(done, now_ns);
+  if (!prints_json_) return draw(done, now_ns);
+  fmt::print(stderr, "{{\"verb\":\"{}\",\"done\":{},\"total\":{},\"type\":\"progress\"}}\n", verb_, done, total_);
 }
 
 void Progress::draw(std::uint64_t done, std::int64_t now_ns) {

@@ -2,6 +2,7 @@
 #pragma once
 
 /// A progress bar on stderr, shown only on a terminal and redrawn at most ten times per second. Not thread-safe.
+/// A command that the web console runs prints a line of JSON instead of drawing the bar.
 
 #include <cstdint>
 #include <string>
@@ -27,6 +28,7 @@ class Progress {
   std::string unit_;
   std::uint64_t total_;
   bool terminal_;
+  bool prints_json_;
   bool drawn_ = false;
   std::int64_t started_ns_;
   std::int64_t next_draw_ns_;

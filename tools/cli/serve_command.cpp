@@ -9,6 +9,7 @@
 #include <cstdio>
 #include <cstdlib>
 #include <filesystem>
+#include <functional>
 #include <map>
 #include <memory>
 #include <nlohmann/json.hpp>
@@ -40,6 +41,7 @@
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/cli/stop_signals.hpp"
+#include "tools/console/console.hpp"
 
 namespace lockstep {
 namespace {
@@ -254,6 +256,8 @@ Result<void> prepare_to_serve(NodeConfig& config) {
   config.client_access = LOCKSTEP_TRY(open_client_access(config));
   if (!config.releases.empty())
     config.next_release = [directory = config.releases] { return std::make_shared<ReleaseProcess>(directory); };
+  config.console =
+      std::bind_front(&console::Console::answer, std::make_shared<console::Console>(console::Subject::of(config)));
   return fit_to_host(config, host_limits());
 }
 

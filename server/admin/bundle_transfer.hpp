@@ -1,0 +1,24 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Transfers the hashes and the evidence of a member's newest divergence bundle through its admin port. The snapshot
+/// and the journal stay on the member. Blocking and thread-safe.
+///
+///     GET /bundle                              the bundle's name, the size of its evidence, and its last checkpoints
+///     GET /bundle/evidence?name=NAME&offset=N  a part of the evidence
+///
+/// Status 410 means that the member has no such bundle.
+
+#include <string>
+
+#include "replay/divergence/replica_pair.hpp"
+#include "server/admin/admin_client.hpp"
+#include "server/admin/http_server.hpp"
+
+namespace lockstep {
+
+[[nodiscard]] HttpResponse answer_bundle_request(const std::string& data, const HttpRequest& request);
+
+[[nodiscard]] Result<RemoteBundle> fetch_bundle(const AdminAddress& at);
+
+}  // namespace lockstep

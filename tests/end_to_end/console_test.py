@@ -1,0 +1,279 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Uses the web console in Chromium, on a cluster, on a standalone node and offline.
+usage: console_test.py CARDS BANK KV LOCKSTEP"""
+
+import glob
+import http.client
+import json
+import os
+import signal
+import sys
+import tempfile
+from pathlib import Path
+from urllib.parse import quote
+
+from browser import Browser
+from cluster import Cluster
+from divergence_demo import send_event, start, wait_bundle
+from node import Process, Redis, capture, run, wait_until
+from support import cluster_settings, fails, load, run_cases, run_json, serve, skip, with_resp
+
+cards, bank, kv, lockstep = map(os.path.abspath, sys.argv[1:])
+attack = "<script>window.attacked=1</script><img src=x onerror=window.attacked=1>"
+
+
+class ConsoleCluster(Cluster):
+    """Gives the members fixed admin ports, and lists those in [admin] members."""
+
+    def admin_to_bind(self, i):
+        return self.network.address(i, 9001)
+
+    def launch(self, i):
+        self.overrides[i]["admin.members"] = " ".join(map(self.admin_to_bind, range(3)))
+        super().launch(i)
+
+
+def open_console(node):
+    browser.open(run(lockstep, "ui", "--admin", node.addresses["admin"]).strip())
+    browser.see(".top", "read-only")
+    assert "token" not in browser.driver.current_url
+
+
+def check_page():
+    assert browser.driver.execute_script("return [window.attacked, document.querySelectorAll('main script, main img').length]") == [None, 0]
+    origin = browser.driver.execute_script("return location.origin + '/'")
+    loaded = browser.driver.execute_script("return performance.getEntriesByType('resource').map(each => each.name)")
+    assert loaded and all(url.startswith(origin) for url in loaded), loaded
+    assert not (errors := browser.script_errors()), errors
+
+
+def see_divergence():
+    browser.see(".first-message", "card: 59383")
+    browser.see(".sides .marked th", "cards.Issuer/7.cards[59383].last_used")
+    assert browser.texts(".sides .marked tr:first-child td") == ["20260107", "20260108"]
+    assert browser.texts(".sides tbody:last-child mark") == ["98800", "99400"]
+    browser.see("p", "Actors that differ: cards.Issuer/7")
+    browser.see(".sides .marked .source", "issuer.hpp:40")
+    browser.see(".records .marked", "card: 59383")
+
+
+def cluster_shows_a_failover_and_a_divergence():
+    os.mkdir(directory := f"{work}/cluster")
+    with ConsoleCluster(cards, directory, cluster_settings, tool=lockstep, start=False) as cluster:
+        start(cluster, [{"TZ": "UTC"}, {"TZ": "UTC"}, {"TZ": "JST-9"}])
+        cluster.change("transfer", 2)
+        open_console(cluster.nodes[0])
+        browser.see(".members tr:nth-child(2) .leader")
+        browser.see(".empty", "No checkpoint yet")
+        load(cluster.nodes[cluster.leader()], 20_000)
+        browser.see(".hashes tr:nth-child(3) .equal")
+        browser.see(".notice.good", "Healthy")
+
+        cluster.kill(1)
+        browser.see(".events", f"Leadership moved from node 2 to node {cluster.leader() + 1}")
+        browser.see(".members tr:nth-child(2) .unreachable")
+        browser.see(".notice.warning", "Degraded")
+        browser.shot("failover")
+        cluster.start(1)
+        browser.see(".events", "Node 2 is reachable again")
+        cluster.change("transfer", 2)
+
+        capture(cards, "send", "cards.Faults/1", "cards.Fault", json.dumps({"name": attack}), "--connect", cluster.address(1),
+                "--timeout-ms", "100000")
+        browser.click(".top a", "Journal")
+        browser.submit("type", "Fault")
+        browser.wait("the filter leaves one message", lambda: len(browser.texts(".records tbody tr")) == 1)
+        browser.see(".records", attack)
+        browser.click(".records .type")
+        browser.see(".card header", attack)
+        browser.click(".top a", "Divergence")
+        browser.see(".empty", "no divergence bundle")
+        fails(5, ["no divergence bundle"], cards, "replay", "bisect", cluster.data(0), cluster.admin(2))
+
+        cluster.wait_converged()
+        send_event(cluster.nodes[cluster.leader()], "afternoon")
+        bundles = [wait_bundle(cluster, i) for i in range(3)]
+        browser.click(".top a", "Cluster")
+        browser.see(".members tr:nth-child(3) .fenced")
+        browser.see(".hashes tr:nth-child(3) .parted .differs")
+        assert not browser.texts(".hashes tr:nth-child(-n+2) .differs")
+        browser.shot("parted")
+        browser.click(".notice a", "Find the cause")
+        see_divergence()
+        browser.shot("divergence")
+        browser.click(".sides .marked th a")
+        browser.see(".history tbody tr:first-child .after", "20260107")
+        check_page()
+        fails(5, ["no checkpoint differs"], cards, "replay", "bisect", bundles[0], cluster.admin(1))
+        fails(1, ["DIFFERS"], lockstep, "hash", "list", *cluster.admins())
+
+    files = sorted(Path(directory).rglob("*"))
+    with Process(cards, "ui", bundles[0], bundles[2], env={"TZ": "UTC"}) as ui:
+        ui.wait("ui prints its address", lambda: ui.output().endswith("\n"))
+        assert request(ui.output().split("/")[2], "/ui/api/info").status == 401
+        browser.open(ui.output().strip())
+        browser.see(".hashes .parted .differs")
+        browser.shot("offline")
+        browser.click(".top a", "Divergence")
+        see_divergence()
+        check_page()
+        ui.stop()
+    assert sorted(Path(directory).rglob("*")) == files, "the offline console must not write to the directories"
+
+
+def a_message_leads_to_its_tree_state_and_history():
+    with serve(bank, f"{work}/bank") as node:
+        def send(actor, message, **fields):
+            run(bank, "send", actor, message, json.dumps(fields), "--connect", node.addresses["listen"], "--timeout-ms", "100000")
+
+        account = 2**53 + 3  # A double cannot represent this number.
+        send("bank.Branch/3", "bank.Deposit", account=account, amount=50000)
+        send("bank.Branch/3", "bank.Transfer", **{"from": account, "to": 20, "amount": 2500})
+        open_console(node)
+        browser.see(".notice.good", "Ready")
+        browser.click(".top a", "Journal")
+        browser.see(".records", f"account: {account}")
+        browser.shot("journal")
+        browser.click(".records .type", "bank.Transfer")
+        browser.see(".tree .branch .branch .reply", "bank.Transferred")
+        browser.see(".change", f"accounts[{account}]: 50000 → 47500")
+        browser.shot("trace")
+        browser.click(".card header a", "bank.Branch/3")
+        browser.see(".entries", "awaiting its outcome")
+        browser.shot("actor")
+        browser.click(".entries a", "accounts")
+        browser.see(".entries .value", "47500")
+        browser.click(".timeline a", "Back")
+        browser.see(".entries .changed .value", "50000")
+        browser.click(".timeline a", "Forward")
+        browser.see(".entries .changed", "47500 was 50000")
+        browser.shot("state")
+        browser.click(".entries .value")
+        browser.see(".history tbody tr:nth-child(1)", "bank.Transfer")
+        browser.see(".history tbody tr:nth-child(2)", "bank.Deposit")
+        browser.shot("history")
+
+        url = browser.driver.current_url
+        browser.driver.switch_to.new_window("tab")
+        browser.open(url)
+        browser.see(".history tbody tr:nth-child(2)", "bank.Deposit")
+        browser.driver.close()
+        browser.driver.switch_to.window(browser.driver.window_handles[0])
+        browser.go("/state?path=bank.Branch/4.balances")
+        browser.see(".notice.bad", "no field is named 'balances'")
+        browser.go("/journal?type=Withdraw")
+        browser.see(".empty", "No messages")
+        check_page()
+
+
+def children(node):
+    return [int(pid) for path in glob.glob(f"/proc/{node.process.pid}/task/*/children") for pid in Path(path).read_text().split()]
+
+
+def lists_are_paged_and_a_replay_can_be_cancelled():
+    with serve(kv, f"{work}/kv", *with_resp) as node:
+        redis = Redis(node.port("resp"))
+        redis.ask("SET", attack, attack)
+        for i in range(120):
+            redis.ask("SET", f"key{i}", i)
+            redis.ask("INCR", "counter")
+        browser.open(f"http://{node.addresses['admin']}/")
+        browser.submit("token", "wrong")
+        browser.see(".alarm", "rejected the token")
+        browser.shot("token")
+        browser.submit("token", Path(f"{work}/kv/admin.token").read_text())
+        browser.see(".members", "standalone")
+
+        def pages(rows, button):
+            seen = []
+            while True:
+                seen.append(browser.wait("a new page appears", lambda: (now := browser.texts(rows)) not in seen and now))
+                if not any(button in text for text in browser.texts(".pager a")):
+                    return seen
+                browser.click(".pager a", button)
+
+        browser.go("/journal?type=IncrBy")
+        backwards = pages(".records tbody td:first-child", "Older")
+        assert [len(page) for page in backwards] == [50, 50, 20] and len(set(sum(backwards, []))) == 120
+        assert sum(pages(".records tbody td:first-child", "Newer"), []) == sum(reversed(backwards), [])
+        browser.go("/history?path=" + quote('kv.Database/0.entries["counter"].value'))
+        assert sum(pages(".history .after", "Older"), []) == [f'"{i}"' for i in range(120, 0, -1)]
+        browser.go("/state?path=kv.Database/0.entries")
+        entries = sum(pages(".entries tbody tr", "Next"), [])
+        assert len(set(entries)) == 122 and sum(entry.count(attack) for entry in entries) == 2
+
+        # A stopped replay stands for a long one.
+        replay, = wait_until("only the paused replay remains", lambda: len(now := children(node)) == 1 and now)
+        os.kill(replay, signal.SIGSTOP)
+        browser.click(".pager a", "First")
+        browser.see(".loading progress")
+        assert redis.ask("GET", "counter") == b"120"
+        browser.click(".loading button", "Cancel")
+        wait_until("the cancelled replay is killed", lambda: replay not in children(node))
+        browser.click(".notice button", "Try again")
+        browser.see(".pager", "1–50 of 122")
+
+        replay, = wait_until("only the paused replay remains", lambda: len(now := children(node)) == 1 and now)
+        os.kill(replay, signal.SIGSTOP)
+        browser.click(".pager a", "Next")
+        browser.see(".loading progress")
+        check_page()
+        node.stop()
+        assert not Path(f"/proc/{replay}").exists()
+        browser.see(".notice.bad", "")
+
+
+def request(address, path, method="GET", **headers):
+    connection = http.client.HTTPConnection(address, timeout=120)
+    connection.request(method, path, headers=headers)
+    return connection.getresponse()
+
+
+def query(node, text):
+    """Polls a query, and returns the finished job."""
+    return wait_until("the job ends", lambda: not (job := json.loads(node.get(f"/ui/api/{text}&job=test")))["running"] and job)
+
+
+def queries_need_the_token_and_only_read():
+    with serve(bank, f"{work}/access") as node:
+        admin, token = node.addresses["admin"], {"Authorization": "Bearer " + Path(f"{work}/access/admin.token").read_text()}
+        assert "default-src 'self'" in request(admin, "/ui/").getheader("Content-Security-Policy")
+        for path in "/ui/api/info", "/ui/api/messages?job=1", "/ui/api%2Finfo", "/ui//api/info", "/bundle", "/bundle/evidence":
+            assert request(admin, path).status == 401, path
+        assert request(admin, "/ui/..").status == 404
+        assert request(admin, "/ui/api/info", Origin="http://other.example", **token).status == 403
+        assert request(admin, "/ui/api/info", Host="other.example", **token).status == 403
+        assert request(admin, "/ui/api/info", "POST", **token).status == 405
+        for text in "serve?job=1", "trace?job=1&at=1&perfetto=x", "messages?job=1&data=/", "bisect?job=1&other=127.0.0.1:1":
+            node.get(f"/ui/api/{text}", status=400)
+        load(node, 10)
+        job = query(node, f"trace?at=--perfetto={work}/written")
+        assert "is not a position" in job["output"] + job["errors"] and not os.path.exists(f"{work}/written"), job
+    fails(2, ["needs actor code"], lockstep, "ui", f"{work}/access")
+    fails(2, ["without TLS"], bank, "ui", f"{work}/access", "--listen", "0.0.0.0:0")
+
+
+def a_paused_replay_gives_the_results_of_the_command():
+    data = f"{work}/paused"
+    with serve(bank, data) as node:
+        load(node, 60_000)
+        run(lockstep, "snapshot", "take", node.addresses["admin"], "--timeout-ms", "100000")
+        load(node, 60_000)
+        snapshot = run_json(lockstep, "journal", "range", data)["snapshots"][0]["seq"]
+        for seq in 1000, 55_000, 54_999, 2000, snapshot, snapshot + 55_000, snapshot + 54_000, snapshot - 1:
+            shown = json.loads(query(node, f"state?path=bank.Branch/3&at={seq}")["output"])
+            expected = run_json(bank, "state", "show", "bank.Branch/3", "--at", str(seq), "--data", data)
+            assert shown["entries"] == expected["entries"] and shown["source"]["position"]["seq"] == seq, seq
+            assert shown["source"]["verification"]["verdict"] == "equal"
+        for arguments in ["--actor", "bank.Branch/3"], ["--type", "session_open"], ["start..70000"]:
+            dump = [lockstep, "journal", "dump", data, *arguments]
+            assert run(*dump, "--last", "3000").splitlines() == run(*dump).splitlines()[-3000:], arguments
+
+
+with tempfile.TemporaryDirectory() as work:
+    if "has no web console" in capture(bank, "ui", work).stderr:
+        skip("this build has no web console")
+    run_cases(queries_need_the_token_and_only_read, a_paused_replay_gives_the_results_of_the_command)
+    with Browser(work) as browser:
+        run_cases(a_message_leads_to_its_tree_state_and_history, lists_are_paged_and_a_replay_can_be_cancelled,
+                  cluster_shows_a_failover_and_a_divergence)

@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Serves the web console under /ui/ (docs/guides/console.md). Each query under /ui/api/ runs one read-only command of
+/// this executable and returns its JSON. The caller must check the token. Thread-safe.
+
+#include <string>
+#include <vector>
+
+#include "server/admin/http_server.hpp"
+#include "server/config.hpp"
+#include "tools/console/jobs.hpp"
+
+namespace lockstep::console {
+
+/// The data that a console shows.
+struct Subject {
+  std::string data;
+  /// The admin addresses of the cluster's members or, without a node, `data` and the directories to compare it with.
+  std::vector<std::string> replicas = {};
+  bool is_offline = false;
+  std::uint32_t node = 0;  ///< 0 unless the node is a cluster member.
+  std::string releases = {};
+  std::string token_file = {};
+  std::string ca_file = {};
+
+  [[nodiscard]] static Subject of(const NodeConfig& config);
+};
+
+/// Fails, and says how to rebuild, if this build has no web files.
+[[nodiscard]] Result<void> require_assets();
+
+class Console {
+ public:
+  explicit Console(Subject subject) : subject_(std::move(subject)) {}
+
+  /// `admin` is the node's own admin address.
+  [[nodiscard]] HttpResponse answer(const HttpRequest& request, const std::string& admin);
+
+ private:
+  [[nodiscard]] HttpResponse info() const;
+
+  const Subject subject_;
+  Jobs jobs_;
+};
+
+}  // namespace lockstep::console

@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Runs the console's commands in child processes, and limits their number, output and memory. A browser polls each of
+/// its jobs. A job that is no longer polled ends, so a closed tab leaves no replay running. Thread-safe.
+
+#include <chrono>
+#include <condition_variable>
+#include <list>
+#include <memory>
+#include <mutex>
+#include <optional>
+#include <string>
+#include <thread>
+#include <vector>
+
+#include "tools/console/command_process.hpp"
+
+namespace lockstep::console {
+
+struct JobCommand {
+  std::vector<std::string> arguments;
+  bool replays = false;  ///< The command holds a copy of the state.
+  /// If not empty, the command keeps running and receives this line. All such jobs must have the same arguments.
+  std::string request = {};
+};
+
+struct JobStatus {
+  std::optional<int> exit_status = {};  ///< Empty while the job waits or runs.
+  bool is_waiting = false;
+  std::string output = {};
+  std::string errors = {};  ///< The end of stderr, including the progress lines (tools/cli/progress.hpp).
+};
+
+class Jobs {
+ public:
+  Jobs() = default;
+  ~Jobs();
+  Jobs(const Jobs&) = delete;
+  Jobs& operator=(const Jobs&) = delete;
+
+  /// Starts the job `id` unless it exists, and waits a quarter of a second for its end. Returns nullopt if there are
+  /// too many jobs.
+  [[nodiscard]] std::optional<JobStatus> poll(const std::string& id, JobCommand command);
+  void cancel(const std::string& id);
+
+ private:
+  using Time = std::chrono::steady_clock::time_point;
+
+  struct Job {
+    std::string id;
+    JobCommand command;
+    Time expiry = {};
+    bool is_cancelled = false;
+    std::unique_ptr<CommandProcess> process = {};
+    JobStatus status = {};
+  };
+
+  void run();
+  void start(Job& job);
+  void advance(Job& job, Time now);
+  void enforce_memory_limit();
+  void abort(Job& job, const std::string& reason);
+
+  std::mutex mutex_;  // Guards all members.
+  std::condition_variable changed_;
+  std::list<Job> jobs_;                   // Oldest first.
+  std::unique_ptr<CommandProcess> idle_;  // The command that serves requests, between two jobs.
+  Time idle_expiry_;
+  std::vector<std::unique_ptr<CommandProcess>> ended_;  // Destroyed outside the lock, because that waits for the exit.
+  bool is_stopping_ = false;
+  std::thread thread_;  // Starts with the first job.
+};
+
+}  // namespace lockstep::console

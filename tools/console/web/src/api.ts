@@ -1,0 +1,100 @@
+// SPDX-License-Identifier: Apache-2.0
+// Runs the queries of tools/console/console.cpp. The server runs each query as a command, and the client polls it.
+import { useEffect, useState } from "preact/hooks";
+import { type Parameters, queryString } from "./route";
+import { token } from "./token";
+
+export class Unauthorized extends Error {}
+
+export interface Progress { verb: string; done: number; total: number }
+interface Job { running?: boolean; waiting?: boolean; progress?: Progress; status: number; output: string; errors: string }
+
+export async function get(path: string, signal?: AbortSignal): Promise<Response> {
+  if (/[^ -~]/.test(token())) throw new Unauthorized();
+  const response = await fetch(path, { headers: { Authorization: `Bearer ${token()}` }, signal }).catch(() => {
+    throw new Error(`cannot reach ${location.host}; check that the node is running`);
+  });
+  if (response.status === 401) throw new Unauthorized("the node rejected the token; reload the page to enter another");
+  if (!response.ok) throw new Error((await response.text()).trim() || `${path}: HTTP status ${response.status}`);
+  return response;
+}
+
+/** Keeps the digits of each number that a double would change. */
+export function parseExactly(text: string) {
+  const { rawJSON } = JSON as unknown as { rawJSON?: (source: string) => unknown };
+  if (!rawJSON) throw new Error("this browser rounds 64-bit integers; use a browser that supports JSON.rawJSON");
+  return JSON.parse(text, (_, value, context?: { source: string }) =>
+    typeof value === "number" && (!Number.isSafeInteger(value) || String(value) !== context!.source)
+      ? rawJSON(context!.source) : value);
+}
+
+/** A command reports a difference or an unhealthy cluster with a nonzero status, but still prints its result. */
+function resultOf(query: string, { status, output, errors }: Job) {
+  const failure = () => new Error(errors.trim().replace(/^lockstep: /gm, "") || `the command ended with status ${status}`);
+  if (query === "messages") {
+    if (status !== 0 && !output) throw failure();
+    return { records: output.split("\n").filter(Boolean).map(parseExactly), warning: status === 0 ? "" : errors };
+  }
+  if (!output.endsWith("}\n")) throw failure();
+  const result = parseExactly(output);
+  if (result.error) throw new Error(result.error);
+  return result;
+}
+
+export async function run<T>(query: string, parameters: Parameters, signal: AbortSignal, onPoll?: (job: Job) => void): Promise<T> {
+  const job = crypto.getRandomValues(new Uint32Array(2)).join("-");
+  const cancel = () => get(`api/cancel?job=${job}`).catch(() => {}); // The server also ends a job that is not polled.
+  signal.addEventListener("abort", cancel);
+  try {
+    for (;;) {
+      const polled: Job = await (await get(`api/${query}${queryString({ ...parameters, job })}`, signal)).json();
+      if (!polled.running) return resultOf(query, polled);
+      onPoll?.(polled);
+    }
+  } finally {
+    signal.removeEventListener("abort", cancel);
+  }
+}
+
+export interface Query<T> {
+  state: "loading" | "done" | "failed" | "cancelled";
+  /** While the query is loading, this is the result for its previous parameters. */
+  data?: T;
+  error?: string;
+  isWaiting?: boolean;
+  progress?: Progress;
+  /** The first progress report. A replay starts at a snapshot, not at 0. */
+  start?: number;
+  cancel(): void;
+  retry(): void;
+}
+
+/** Runs a query whenever its parameters change, and cancels the previous run. Null parameters defer the query. */
+export function useQuery<T>(query: string, parameters: Parameters | null): Query<T> {
+  const [attempt, setAttempt] = useState(0);
+  const key = JSON.stringify([query, parameters, attempt]);
+  const [current, set] = useState<Partial<Query<T>> & { key?: string }>({});
+  useEffect(() => {
+    if (!parameters) return;
+    const controller = new AbortController();
+    const update = (change: (old: typeof current) => typeof current) => controller.signal.aborted || set(change);
+    const cancel = () => {
+      update(() => ({ key, state: "cancelled" }));
+      controller.abort();
+    };
+    update(({ data }) => ({ key, data, cancel }));
+    run<T>(query, parameters, controller.signal, ({ progress, waiting }) =>
+      update((old) => ({ ...old, progress, isWaiting: waiting, start: old.start ?? progress?.done })),
+    ).then(
+      (data) => update(() => ({ key, state: "done", data })),
+      (error: Error) => update(() => ({ key, state: "failed", error: error.message })),
+    );
+    return () => controller.abort();
+  }, [key]);
+  return {
+    state: "loading",
+    cancel() {},
+    ...(current.key === key ? current : { data: current.data }),
+    retry: () => setAttempt(attempt + 1),
+  };
+}

@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+import "uplot/dist/uPlot.min.css";
+import "./app.css";
+import { type ComponentChildren, render } from "preact";
+import { useEffect, useErrorBoundary, useState } from "preact/hooks";
+import { Unauthorized, get } from "./api";
+import { Empty, Form, Notice, sentence } from "./components";
+import { link, useEvent, useRoute } from "./route";
+import { findToken, setToken, token } from "./token";
+import type { Info } from "./types";
+import { Cluster } from "./views/cluster";
+import { Divergence } from "./views/divergence";
+import { History } from "./views/history";
+import { Journal } from "./views/journal";
+import { State } from "./views/state";
+import { Trace } from "./views/trace";
+
+const views = new Map([
+  ["cluster", { tab: "cluster", View: Cluster }],
+  ["journal", { tab: "journal", View: Journal }],
+  ["trace", { tab: "journal", View: Trace }],
+  ["state", { tab: "state", View: State }],
+  ["history", { tab: "state", View: History }],
+  ["divergence", { tab: "divergence", View: Divergence }],
+] as const);
+
+function SignIn() {
+  return (
+    <Empty title="Enter the admin token">
+      {token() && <p class="alarm" role="alert">The node rejected the token. The token in the data directory changes when the node restarts.</p>}
+      <p>On the node's host, <code>lockstep ui --admin {location.host}</code> prints a link that includes the token.</p>
+      <Form submit={(values) => setToken(values.token)}>
+        <input name="token" type="password" aria-label="Admin token" size={48} autocomplete="off" autofocus />
+        <button class="primary">Sign in</button>
+      </Form>
+    </Empty>
+  );
+}
+
+function Boundary({ children }: { children: ComponentChildren }) {
+  const [error] = useErrorBoundary();
+  return <>{error ? <Notice kind="bad">The console cannot show this result: {String(error)}</Notice> : children}</>;
+}
+
+function App() {
+  const { view: name, given } = useRoute();
+  const view = views.get((name || "cluster") as "cluster");
+  const [info, setInfo] = useState<Info>();
+  const [error, setError] = useState<Error>();
+  useEffect(() => {
+    get("api/info").then(async (response) => { setInfo(await response.json()); setError(undefined); }).catch(setError);
+  }, [useEvent("token"), name]);
+  const title = (tab: string) => (tab === "cluster" && info?.mode === "offline" ? "Overview" : tab[0].toUpperCase() + tab.slice(1));
+  document.title = [view && title(view.tab), info?.program, "lockstep"].filter(Boolean).join(" · ");
+  return (
+    <>
+      <header class="top">
+        <a class="brand" href={link("cluster")}><img src="icon.svg" alt="" />lockstep</a>
+        <nav>{["cluster", "journal", "state", "divergence"].map((tab) => <a href={link(tab)} aria-current={view?.tab === tab}>{title(tab)}</a>)}</nav>
+        {info && <span class="note" title={info.data}><b>{info.program}</b> · {info.mode === "member" ? `node ${info.node}` : info.mode} · read-only</span>}
+      </header>
+      <main>
+        {error instanceof Unauthorized ? <SignIn />
+          : !info ? (error ? <Notice kind="bad">{sentence(error.message)}</Notice> : <div class="loading" role="status">Connecting <progress /></div>)
+          : !view ? <Empty title="No such page"><p><a href={link("cluster")}>Go to the start page</a></p></Empty>
+          : <Boundary key={name}><view.View info={info} given={given} /></Boundary>}
+      </main>
+    </>
+  );
+}
+
+findToken();
+render(<App />, document.body);

@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: Apache-2.0
+// Components that several views share. Messages and state are untrusted, so they are rendered only as text nodes.
+import type { ComponentChildren } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import type { Query } from "./api";
+import { link } from "./route";
+import type { Change, Exact, JournalRecord, Message, Verification } from "./types";
+
+export const count = (n: number | undefined) => (n === undefined ? "–" : Math.round(n).toLocaleString("en-US"));
+export const plural = (n: number, noun: string) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
+export const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1).replace(/(?<![.\n])$/, ".");
+export const timeText = (time: string) => time.replace("T", " ").replace(/(\.\d{6})\d*Z$/, "$1");
+
+/** Formats a value on one line, without quotes around field names. */
+export function valueText(value: Exact): string {
+  if (Array.isArray(value)) return `[${value.map(valueText).join(", ")}]`;
+  const text = JSON.stringify(value);
+  if (!text.startsWith("{")) return text;
+  const field = ([name, each]: [string, Exact]) => `${/^\w+$/.test(name) ? name : JSON.stringify(name)}: ${valueText(each)}`;
+  return `{${Object.entries(value as object).map(field).join(", ")}}`;
+}
+
+/** Shows the start of a long text, with a button for the rest. */
+export function Code({ text, limit = 200 }: { text: string; limit?: number }) {
+  const [isOpen, open] = useState(false);
+  if (isOpen || text.length <= limit) return <code>{text}</code>;
+  return <><code>{text.slice(0, limit)}</code> <button class="more" onClick={() => open(true)}>{count(text.length - limit)} more</button></>;
+}
+
+export const MessageText = ({ message }: { message: Message }) => (
+  <><code class="type">{message.type}</code> {message.fields !== undefined && <Code text={valueText(message.fields)} />}</>
+);
+
+export function ChangeText({ actor, at, change }: { actor: string; at: string; change: Change }) {
+  const side = (text: string | undefined) => (text === undefined ? <code><i>none</i></code> : <Code text={text} />);
+  const path = change.path === "" || change.path.startsWith("[") ? actor + change.path : `${actor}.${change.path}`;
+  return (
+    <>
+      <a href={link("history", { path, to: at })} title="What changed this value?"><code>{change.path}</code></a><code>: </code>
+      <span class="before">{side(change.before_text)}</span> → <span class="after">{side(change.after_text)}</span>
+    </>
+  );
+}
+
+export const Notice = ({ kind = "", children }: { kind?: "" | "good" | "warning" | "bad"; children: ComponentChildren }) => (
+  <div class={`notice ${kind}`} role={kind === "bad" ? "alert" : "status"}>{children}</div>
+);
+
+export const Empty = ({ title, children }: { title: string; children?: ComponentChildren }) => (
+  <div class="empty"><h3>{title}</h3>{children}</div>
+);
+
+export function Verified({ verification: { verdict, reason = "" } }: { verification: Verification }) {
+  if (verdict === "equal") return <p class="note"><span class="check">✓</span> This replay matches the hashes that the node recorded.</p>;
+  if (verdict === "incomplete") return <p class="note">This replay is not confirmed: {reason}.</p>;
+  return <Notice kind="bad"><b>This replay differs from what the node computed.</b> {sentence(reason)}</Notice>;
+}
+
+/** `target` is the sequence number at which a replay ends, if the view knows it. */
+function Loading({ query, target }: { query: Query<unknown>; target?: number }) {
+  const [tenths, setTenths] = useState(0);
+  useEffect(() => {
+    const timer = setInterval(() => setTenths((n) => n + 1), 100);
+    return () => clearInterval(timer);
+  }, []);
+  if (tenths < 3) return null;
+  const { progress, start = 0 } = query;
+  const end = target || progress?.total || 0;
+  const hasShare = progress && end > start && progress.done <= end;
+  return (
+    <div class="loading" role="status">
+      <span>
+        {query.isWaiting ? "Waiting for other replays" : !progress ? "Loading"
+          : `${sentence(progress.verb).slice(0, -1)}: ${count(progress.done)}${hasShare ? ` of ${count(end)}` : ""}`}
+      </span>
+      {hasShare ? <progress key="share" max={end - start} value={progress.done - start} /> : <progress key="unknown" />}
+      <span class="note">{Math.floor(tenths / 10)} s</span>
+      <button onClick={query.cancel}>Cancel</button>
+    </div>
+  );
+}
+
+/** Shows a query's progress, error or result. The previous result stays visible, but dimmed, while the next one loads. */
+export function Result<T>({ query, target, children }: { query: Query<T>; target?: number; children: (data: T) => ComponentChildren }) {
+  const retry = <button onClick={query.retry}>Try again</button>;
+  return (
+    <section aria-busy={query.state === "loading"}>
+      {query.state === "loading" && <Loading query={query} target={target} />}
+      {query.state === "failed" && <Notice kind="bad"><span class="error">{query.error}</span>{retry}</Notice>}
+      {query.state === "cancelled" && <Notice><span>Cancelled.</span>{retry}</Notice>}
+      {query.data !== undefined && <div class="result">{children(query.data)}</div>}
+    </section>
+  );
+}
+
+/** A link that looks like a button. It is disabled without `href`. */
+export const Step = ({ href, title, children }: { href: string | false | undefined; title?: string; children: ComponentChildren }) =>
+  href ? <a class="button" href={href} title={title}>{children}</a> : <span class="button" aria-disabled>{children}</span>;
+
+/** A form whose fields are named after the view's parameters. The `key` resets the fields when the address changes. */
+export function Form({ submit, children }: { submit: (values: Record<string, string>) => void; children: ComponentChildren }) {
+  const onSubmit = (event: SubmitEvent) => {
+    event.preventDefault();
+    submit(Object.fromEntries([...new FormData(event.target as HTMLFormElement)].map(([name, value]) => [name, String(value).trim()])));
+  };
+  return <form class="toolbar" key={location.hash} onSubmit={onSubmit}>{children}</form>;
+}
+
+export const Field = ({ label, value, ...rest }: { label: string; name: string; value?: string; placeholder?: string; list?: string; size?: number }) => (
+  <label>{label}<input defaultValue={value} autocomplete="off" spellcheck={false} {...rest} /></label>
+);
+
+export function RecordTable({ records, marked }: { records: JournalRecord[]; marked?: number }) {
+  const time = (ns: bigint) => new Date(Number(ns / 1000000n)).toISOString().replace("T", " ").replace("Z", "");
+  return (
+    <table class="records">
+      <thead><tr><th class="number">Seq</th><th>Time (UTC)</th><th>Actor</th><th>Type</th><th class="wide">Fields</th></tr></thead>
+      <tbody>
+        {records.map(({ seq, time_ns, actor_type, key, principal, type, body }) => {
+          const actor = actor_type && `${actor_type}/${valueText(key)}`;
+          return (
+            <tr key={seq} class={seq === marked ? "marked" : actor ? "" : "control"}>
+              <td class="number">{actor ? <a href={link("trace", { at: seq })} title="Show what this message caused">{count(seq)}</a> : count(seq)}</td>
+              <td class="note">{time(BigInt(valueText(time_ns)))}</td>
+              <td>{actor && <a href={link("state", { path: actor, at: seq })} title="Show the actor after this message"><code>{actor}</code></a>}</td>
+              <td>{actor ? <a href={link("trace", { at: seq })}><code class="type">{type}</code></a> : <code>{type}</code>}</td>
+              <td class="wide"><Code text={valueText(body)} />{principal !== 0 && <span class="badge">principal {valueText(principal)}</span>}</td>
+            </tr>
+          );
+        })}
+      </tbody>
+    </table>
+  );
+}

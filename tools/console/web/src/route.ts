@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+// The address holds the whole state of a view: #/VIEW?PARAMETERS.
+import { useEffect, useReducer } from "preact/hooks";
+
+export type Parameters = Record<string, string | number | undefined>;
+export type Given = Record<string, string | undefined>;
+
+export function queryString(parameters: Parameters): string {
+  const given = Object.entries(parameters).filter(([, value]) => value !== undefined && value !== "");
+  return given.length === 0 ? "" : "?" + new URLSearchParams(given.map(([name, value]) => [name, String(value)]));
+}
+
+export const link = (view: string, parameters: Parameters = {}) => `#/${view}${queryString(parameters)}`;
+
+export function go(view: string, parameters: Parameters) {
+  location.hash = link(view, parameters);
+}
+
+/** Renders the component again after each window event of this type. */
+export function useEvent(type: string): number {
+  const [count, increment] = useReducer<number, void>((n) => n + 1, 0);
+  useEffect(() => {
+    const listener = () => increment();
+    addEventListener(type, listener);
+    return () => removeEventListener(type, listener);
+  }, [type]);
+  return count;
+}
+
+export function useRoute(): { view: string; given: Given } {
+  useEvent("hashchange");
+  const [, view, query] = /^#?\/?([^?]*)(.*)/s.exec(location.hash)!;
+  return { view, given: Object.fromEntries(new URLSearchParams(query)) };
+}

@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: Apache-2.0
+// The parts of the commands' --json output that the console reads. See docs/reference/command-line.md.
+
+/** A value that JSON.stringify() prints exactly, even if it has 64-bit integers. */
+export type Exact = unknown;
+
+export interface Info {
+  program: string;
+  data: string;
+  mode: "member" | "standalone" | "offline";
+  node: number;
+  /** The admin addresses of the members, or the directories of an offline console. */
+  replicas: string[];
+  has_bundle: boolean;
+}
+
+export interface Position { batch: number; seq: number; time: string; ends_batch: boolean; invocation?: string }
+export interface Range { first: Position; last: Position; snapshots: Position[] }
+export interface Verification { verdict: "equal" | "diverged" | "incomplete"; reason?: string }
+
+export interface Member {
+  node: number;
+  admin: string;
+  role: string;
+  notes: string[];
+  error?: string;
+  term?: number;
+  lag?: number;
+  committed_batch?: number;
+  applied_batch?: number;
+  fenced_at?: number;
+  build?: string;
+  metrics?: string;
+}
+export interface ClusterStatus { healthy: boolean; reason: string; leader: number; members: Member[] }
+
+export interface Checkpoint { root: string; effects: string; chain: string; agreement: "equal" | "differs" | "alone" }
+export interface HashList {
+  first_different_batch?: number;
+  checkpoints: { batch: number; seq: number; follows_gap: boolean; hashes: (Checkpoint | null)[] }[];
+  sources: { name: string; error?: string }[];
+}
+
+export interface JournalRecord {
+  seq: number;
+  time_ns: Exact;
+  actor_type: string | null;
+  key: Exact;
+  principal: Exact;
+  type: string;
+  body: Exact;
+}
+
+export interface Message { type: string; fields?: Exact }
+export interface Change { path: string; before_text?: string; after_text?: string }
+export interface Timer { deadline: string; message: Message }
+export interface Invocation {
+  id: string;
+  kind: string;
+  time: string;
+  actor: string;
+  message: Message;
+  changes: Change[];
+  effects: { kind: string; target?: string; message: Message }[];
+  parent?: string;
+  request?: { seq: number };
+  cause?: { actor: string; message: Message };
+  call_failure?: string;
+  timers_set?: Timer[];
+  timers_cancelled?: Timer[];
+  log?: string[];
+  trap?: { kind: string; what: string };
+  created?: boolean;
+  stopped?: boolean;
+}
+export interface Trace {
+  trees: { invocations: Invocation[]; pending: number; truncated: boolean }[];
+  note?: string;
+  verification: Verification;
+}
+export interface Blame { invocations: Invocation[]; to: Position; verification: Verification }
+
+export interface StatePage {
+  source: { position: Position; pending_work: string; verification: Verification };
+  path: string;
+  type?: string;
+  text?: string;
+  actor_counts?: Record<string, number>;
+  offset: number;
+  total: number;
+  entries: { name: string; path: string | null; type: string; size: number; text: string }[];
+}
+
+export interface Difference {
+  kind: string;
+  name: string;
+  a: string;
+  b: string;
+  stores: { function: string; file: string; line: number }[];
+}
+export interface Replica { path: string; node: number; reproduced: boolean }
+export interface Bisection {
+  cause: "none" | "journal" | "handler" | "memory" | "unknown";
+  a: Replica;
+  b: Replica;
+  last_equal_batch: number;
+  first_different_batch?: number;
+  values_at_batch?: number;
+  actors: { actor: string }[];
+  actor?: string;
+  invocation?: { id: string; seq: number; type: string; message: string };
+  differences: Difference[];
+  hosts_differ_in: string[];
+  undetermined: string[];
+}

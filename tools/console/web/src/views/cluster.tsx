@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+import { useEffect } from "preact/hooks";
+import { useQuery } from "../api";
+import { Empty, Notice, Result, count, plural, sentence, timeText } from "../components";
+import { type Metrics, samples } from "../metrics";
+import { monitor, watch } from "../monitor";
+import { type Line, Plot } from "../plot";
+import { link, useEvent } from "../route";
+import type { ClusterStatus, HashList, Info, Member, Position, Range } from "../types";
+import { HashRows } from "./hashes";
+
+const colors = ["#2f6fde", "#d9822b", "#1f9d6b", "#9a5fd0", "#c94f7c", "#2aa5b8", "#8a8f2c"];
+const nodeName = ({ node, admin, role }: Member) => (node !== 0 ? `Node ${node}` : role === "standalone" ? "This node" : admin);
+
+function Members({ status, info }: { status: ClusterStatus; info: Info }) {
+  return (
+    <table class="members">
+      <thead>
+        <tr>
+          <th>Node</th><th>Role</th>
+          {["Term", "Committed batch", "Applied batch", "Lag in batches"].map((title) => <th class="number">{title}</th>)}
+          <th class="wide">Notes</th>
+        </tr>
+      </thead>
+      <tbody>
+        {status.members.map((member) => {
+          const { node, admin, error, fenced_at, notes } = member;
+          const role = error && admin ? "unreachable" : fenced_at ? "fenced" : member.role;
+          return (
+            <tr key={node || admin}>
+              <td>{admin && node !== info.node ? <a href={`${admin.includes("//") ? admin : "http://" + admin}/ui/`}>{nodeName(member)}</a> : <b>{nodeName(member)}</b>}</td>
+              <td><span class={`badge ${role}`}>{role}</span></td>
+              {[member.term, member.committed_batch, member.applied_batch, member.lag].map((n) => <td class="number">{count(n)}</td>)}
+              <td class="wide note">{[error, ...notes].map((text) => text && <div>{text}</div>)}</td>
+            </tr>
+          );
+        })}
+      </tbody>
+    </table>
+  );
+}
+
+function Actors({ metrics }: { metrics: Metrics | undefined }) {
+  const of = (name: string, type: string) => samples(metrics, name).get(type);
+  const traps = [...samples(metrics, "lockstep_traps_total")].filter(([, total]) => total > 0);
+  return (
+    <>
+      <table>
+        <thead><tr><th class="wide">Type</th>{["Actors", "Messages", "Traps", "Fullest arena"].map((title) => <th class="number">{title}</th>)}</tr></thead>
+        <tbody>
+          {[...samples(metrics, "lockstep_actors")].map(([type, actors]) => (
+            <tr>
+              <td class="wide"><a href={link("state", { path: type })}><code>{type}</code></a></td>
+              <td class="number">{count(actors)}</td>
+              <td class="number">{count(of("lockstep_actor_messages_total", type))}</td>
+              <td class={`number ${of("lockstep_actor_traps_total", type) ? "alarm" : ""}`}>{count(of("lockstep_actor_traps_total", type))}</td>
+              <td class="number">{count(100 * (of("lockstep_arena_fullest_ratio", type) ?? 0))} %</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      <p class="note traps">
+        {traps.length === 0 ? "No handler has trapped" : `Traps: ${traps.map(([kind, total]) => `${count(total)} ${kind}`).join(", ")}`} since
+        the node started.
+      </p>
+    </>
+  );
+}
+
+function LiveCluster({ info }: { info: Info }) {
+  useEvent("monitor");
+  useEffect(() => {
+    const controller = new AbortController();
+    watch(info, controller.signal);
+    return () => controller.abort();
+  }, []);
+  const { status, hashes, error, points, events, metrics } = monitor;
+  const failure = error && <Notice kind="bad">{sentence(error)} The console keeps trying.{status && " The values below are out of date."}</Notice>;
+  if (!status) return failure || <div class="loading" role="status">Contacting the nodes <progress /></div>;
+  const rates = status.members.filter(({ node, role }) => node !== 0 || role === "standalone").map((member, i): Line => (
+    { label: nodeName(member), color: colors[i % colors.length], value: (point) => point.rates.get(member.node) }));
+  const latencies: Line[] = [{ label: "p50", color: colors[5], value: ({ p50Ms }) => p50Ms }, { label: "p99", color: colors[4], value: ({ p99Ms }) => p99Ms }];
+  const nameOf = (source: string) => {
+    const member = status.members.find(({ admin, role }) => admin === source || role === "standalone");
+    return member ? nodeName(member) : source;
+  };
+  const missing = status.members.filter(({ admin, error }) => admin && error).length;
+  const isAlone = info.mode === "member" && info.replicas.length === 0;
+  return (
+    <>
+      {failure || (isAlone ? <Notice>To see every member, list their admin addresses in <code>[admin] members</code>.</Notice>
+        : !status.healthy ? <Notice kind="bad"><span><b>Unhealthy:</b> {status.reason}.</span></Notice>
+        : info.mode === "standalone" ? <Notice kind="good"><span><b>Ready.</b> This node has no replicas.</span></Notice>
+        : <Notice kind={missing ? "warning" : "good"}>
+            <span><b>{missing ? "Degraded." : "Healthy."}</b> Node {status.leader} leads and has a quorum.{missing > 0 && ` ${plural(missing, "member")} cannot be reached.`}</span>
+          </Notice>)}
+      <div class={error ? "stale" : ""}>
+        <Members status={status} info={info} />
+        <div class="columns">
+          <Plot title="Requests per second" lines={rates} points={points} />
+          <Plot title="Latency in the node, ms" lines={latencies} points={points} />
+        </div>
+        <h2>Checkpoint hashes</h2>
+        {hashes && <HashRows list={hashes} nameOf={nameOf} />}
+        <div class="columns">
+          <div><h2>Actors</h2><Actors metrics={metrics.get(status.leader) ?? metrics.get(info.node)} /></div>
+          <div>
+            <h2>Events</h2>
+            {events.length === 0 && <p class="note">No change of leader or member since this page opened.</p>}
+            <ul class="events">{events.map(({ time, text }) => <li><span class="note">{time.toISOString().slice(11, 19)} UTC</span> {text}</li>)}</ul>
+          </div>
+        </div>
+      </div>
+    </>
+  );
+}
+
+function Directories() {
+  const range = useQuery<Range>("range", {});
+  const hashes = useQuery<HashList>("hashes", {});
+  const row = (name: string, { seq, batch, time }: Position) => (
+    <tr>
+      <td>{name}</td><td class="number"><a href={link("state", { at: seq })}>{count(seq)}</a></td>
+      <td class="number">{count(batch)}</td><td class="wide note">{batch > 0 && timeText(time)}</td>
+    </tr>
+  );
+  return (
+    <>
+      <h2>Journal</h2>
+      <Result query={range}>
+        {({ first, last, snapshots }) => last.batch === 0 ? <Empty title="The journal is empty" /> : (
+          <table>
+            <thead><tr><th>Position</th><th class="number">Seq</th><th class="number">Batch</th><th class="wide">Time (UTC)</th></tr></thead>
+            <tbody>{row("Start", first)}{snapshots.map((each) => row("Snapshot", each))}{row("End", last)}</tbody>
+          </table>
+        )}
+      </Result>
+      <h2>Checkpoint hashes</h2>
+      <Result query={hashes}>{(list) => <HashRows list={list} nameOf={(path) => path.split("/").filter(Boolean).pop() ?? path} />}</Result>
+    </>
+  );
+}
+
+export const Cluster = ({ info }: { info: Info }) => (info.mode === "offline" ? <Directories /> : <LiveCluster info={info} />);

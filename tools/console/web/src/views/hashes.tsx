@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+import { Empty, Notice, count } from "../components";
+import { link } from "../route";
+import type { Checkpoint, HashList } from "../types";
+
+type Column = HashList["checkpoints"][number];
+
+/** Shows the state hash, unless only another hash distinguishes the replicas. */
+function shownHash(column: Column, hashes: Checkpoint) {
+  const kind = (["root", "effects", "chain"] as const).find((each) => column.hashes.some((other) => other && other[each] !== hashes[each]));
+  return hashes[kind ?? "root"].slice(0, 6);
+}
+
+/** Shows one row of checkpoint hashes for each replica. */
+export function HashRows({ list, nameOf }: { list: HashList; nameOf: (source: string) => string }) {
+  const { checkpoints, sources, first_different_batch: different } = list;
+  if (checkpoints.length === 0)
+    return <Empty title="No checkpoint yet"><p>By default, a node hashes its state after every 1,024 records.</p></Empty>;
+  const classOf = ({ batch, follows_gap }: Column) => `${batch === different ? "parted" : ""} ${follows_gap ? "gap" : ""}`;
+  return (
+    <>
+      {different && (
+        <Notice kind="bad">
+          <span>The replicas first differ at batch {count(different)}.</span>
+          <a class="button" href={link("divergence")}>Find the cause</a>
+        </Notice>
+      )}
+      <div class="scroll">
+        <table class="hashes">
+          <thead><tr><th>Batch</th>{checkpoints.map((column) => <th class={classOf(column)}>{count(column.batch)}</th>)}</tr></thead>
+          <tbody>
+            {sources.map(({ name, error }, row) => (
+              <tr>
+                <th>{nameOf(name)}</th>
+                {error ? <td class="note" colSpan={checkpoints.length}>Not compared: {error}</td> : checkpoints.map((column) => {
+                  const hashes = column.hashes[row];
+                  return (
+                    <td class={classOf(column)}>
+                      {!hashes ? <span class="hash" title="This replica lists no hash for the batch">·</span> : (
+                        <a class={`hash ${hashes.agreement}`} href={hashes.agreement === "differs" ? link("divergence") : link("state", { at: column.seq })}
+                          title={`seq ${count(column.seq)}\nstate ${hashes.root}\neffects ${hashes.effects}\njournal ${hashes.chain}`}>
+                          {shownHash(column, hashes)}
+                        </a>
+                      )}
+                    </td>
+                  );
+                })}
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      </div>
+      <p class="note legend">
+        <span class="hash equal">equal on a majority</span><span class="hash differs">differs</span><span class="hash alone">not compared</span>
+      </p>
+    </>
+  );
+}

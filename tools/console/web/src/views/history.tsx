@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+import { useQuery } from "../api";
+import { ChangeText, Empty, MessageText, Result, Step, Verified, count, timeText } from "../components";
+import { type Given, link } from "../route";
+import type { Blame, Invocation } from "../types";
+import { Breadcrumbs } from "./state";
+
+const pageSize = 25;
+const maxChanges = 10;
+
+function Row({ path, invocation: { id, time, actor, kind, message, changes, request, cause, created, stopped } }: { path: string; invocation: Invocation }) {
+  return (
+    <tr>
+      <td class="number"><a href={link("trace", { at: request?.seq ?? id })} title="Show the causal tree">{request ? count(request.seq) : "timer"}</a></td>
+      <td><a class="note" href={link("state", { path, at: id })} title="Show the value after this change">{timeText(time)}</a></td>
+      <td class="half">
+        {(created || stopped) && <div class="note">The actor is {stopped ? "deleted" : "new"}.</div>}
+        {changes.slice(0, maxChanges).map((change) => <div><ChangeText actor={actor} at={id} change={change} /></div>)}
+        {changes.length > maxChanges && <div class="note">and {count(changes.length - maxChanges)} more</div>}
+      </td>
+      <td class="half">
+        <MessageText message={message} />
+        {cause && kind !== "request" && kind !== "timer" && <div class="note">caused by <MessageText message={cause.message} /> to <code>{cause.actor}</code></div>}
+      </td>
+    </tr>
+  );
+}
+
+/** Lists the handler calls that changed a value, newest first. */
+export function History({ given: { path = "", to } }: { given: Given }) {
+  // The extra change starts the next page.
+  const query = useQuery<Blame>("blame", { path, to, last: pageSize + 1 });
+  return (
+    <>
+      <Breadcrumbs path={path} at={to} />
+      <Result query={query}>
+        {({ invocations, to: end, verification }) => {
+          const newestFirst = invocations.toReversed();
+          return (
+            <>
+              <nav class="toolbar pager">
+                <Step href={to && link("history", { path })}>Newest</Step>
+                <Step href={newestFirst.length > pageSize && link("history", { path, to: newestFirst[pageSize].id })}>Older →</Step>
+                <span class="note">Changes up to {end.invocation ? `invocation ${end.invocation}` : `message ${count(end.seq)}`}, newest first</span>
+              </nav>
+              {invocations.length === 0 ? <Empty title="No changes"><p>No handler changed this value in the part of the journal that the node has kept.</p></Empty> : (
+                <table class="history">
+                  <thead><tr><th class="number">Seq</th><th>Time (UTC)</th><th>Change</th><th>Message</th></tr></thead>
+                  <tbody>{newestFirst.slice(0, pageSize).map((invocation) => <Row key={invocation.id} path={path} invocation={invocation} />)}</tbody>
+                </table>
+              )}
+              <Verified verification={verification} />
+            </>
+          );
+        }}
+      </Result>
+    </>
+  );
+}

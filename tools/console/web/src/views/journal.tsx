@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+import { useQuery } from "../api";
+import { Empty, Field, Form, Notice, RecordTable, Result, Step } from "../components";
+import { type Given, go, link } from "../route";
+import type { JournalRecord } from "../types";
+
+const pageSize = 50;
+
+export interface Records { records: JournalRecord[]; warning: string }
+
+/** Lists the page that starts at `from`, or else the page that ends before `before` or at the end of the journal. */
+export function Journal({ given }: { given: Given }) {
+  const { type, actor, since, until, before } = given;
+  const from = given.from || (since && !before ? "start" : "");
+  const filter = { type, actor, since, until };
+  // The extra record shows whether there is another page.
+  const page = from ? { range: `${from}..end`, limit: pageSize + 1 } : { range: before && `start..${before}`, last: pageSize + 1 };
+  const query = useQuery<Records>("messages", { ...filter, ...page });
+  const names = Object.keys(useQuery<{ properties: object }>("manifest", {}).data?.properties ?? {});
+  const suggest = (id: string, pattern: RegExp) => (
+    <datalist id={id}>{[...new Set(names.map((name) => pattern.exec(name)?.[1]))].map((name) => name && <option value={name} />)}</datalist>
+  );
+  const isFiltered = Object.values(filter).some(Boolean);
+  return (
+    <>
+      <Form submit={(values) => { go("journal", values); query.retry(); }}>
+        <Field label="Message type" name="type" value={type} placeholder="any" list="types" />
+        <Field label="Actor" name="actor" value={actor} placeholder="TYPE or TYPE/KEY" list="actors" />
+        <Field label="Since (UTC)" name="since" value={since} placeholder="YYYY-MM-DD hh:mm" />
+        <Field label="Until (UTC)" name="until" value={until} placeholder="YYYY-MM-DD hh:mm" />
+        <Field label="From seq" name="from" value={given.from} size={10} />
+        <button class="primary">Filter</button>
+        {isFiltered && <a href={link("journal")}>Clear</a>}
+        {suggest("types", /: message (\S+)$/)}
+        {suggest("actors", /^actor ([^\s:]+)$/)}
+      </Form>
+      <Result query={query}>
+        {({ records, warning }) => {
+          const hasMore = records.length > pageSize;
+          const shown = from ? records.slice(0, pageSize) : records.slice(-pageSize);
+          const hasOlder = from ? from !== "start" && shown[0]?.seq > 1 : hasMore;
+          const hasNewer = from ? hasMore : before;
+          const to = (position: Given | { from: number } | { before: number }) => link("journal", { ...filter, ...position });
+          return (
+            <>
+              {warning && <Notice kind="bad"><span class="error">{warning}</span></Notice>}
+              <nav class="toolbar pager">
+                <Step href={from !== "start" && to({ from: "start" })}>Oldest</Step>
+                <Step href={shown.length > 0 && hasOlder && to({ before: shown[0].seq })}>← Older</Step>
+                <Step href={shown.length > 0 && hasNewer && to({ from: shown.at(-1)!.seq + 1 })}>Newer →</Step>
+                {from || before ? <Step href={to({ before: since && "end" })}>Newest</Step> : <button onClick={query.retry}>Refresh</button>}
+              </nav>
+              {shown.length > 0 ? <RecordTable records={shown} />
+                : <Empty title="No messages"><p>{isFiltered ? "No message in this part of the journal matches the filter." : "This part of the journal is empty."}</p></Empty>}
+            </>
+          );
+        }}
+      </Result>
+    </>
+  );
+}

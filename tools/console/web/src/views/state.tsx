@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+import { useEffect, useRef } from "preact/hooks";
+import { useQuery } from "../api";
+import { Code, Empty, Field, Form, Notice, Result, Step, Verified, count, plural, sentence, timeText } from "../components";
+import { type Given, go, link } from "../route";
+import type { Position, Range, StatePage } from "../types";
+
+const pageSize = 50;
+
+/** Returns text that selects the same position again, even after the journal has grown. */
+const positionText = (at: string | undefined, position: Position) => (at && at !== "end" ? at : position.time);
+
+/** Links to the actor type, the actor and each value on a path such as bank.Branch/3.accounts[19]. */
+export function Breadcrumbs({ path, at }: { path: string; at: string | undefined }) {
+  const steps = path.match(/^[^/]+|\/\d+|\.\w+|\[(?:"(?:\\.|[^"\\])*"|[^\]"])*\]|./gs) ?? [];
+  return (
+    <h1 class="path">
+      <a href={link("state", { at })}>Actors</a>{steps.length > 0 && " › "}
+      <code>{steps.map((step, i) => <a href={link("state", { path: steps.slice(0, i + 1).join(""), at })}>{step}</a>)}</code>
+    </h1>
+  );
+}
+
+/** `previous` is the same page at the position that the user came from. */
+function Entries({ page, previous, at }: { page: StatePage; previous?: StatePage; at: string }) {
+  const history = (path: string, text: string) => <a class="value" href={link("history", { path, to: at })} title="What changed this value?"><code>{text}</code></a>;
+  if (page.total === 0 && page.text !== undefined)
+    return <p class={previous && previous.text !== page.text ? "single changed" : "single"}>{history(page.path, page.text)} <span class="note">{page.type}</span></p>;
+  if (page.total === 0) return <Empty title="No actors"><p>No actor {page.path && "of this type "}exists at this position.</p></Empty>;
+  return (
+    <table class="entries">
+      <thead><tr><th>{page.actor_counts ? "Actor" : "Name"}</th><th class="wide">Value</th>{!page.actor_counts && <th>Type</th>}</tr></thead>
+      <tbody>
+        {page.entries.map(({ name, path, type, size, text }) => {
+          const old = previous?.entries.find((entry) => entry.name === name);
+          const hasChanged = previous && old?.text !== text;
+          return (
+            <tr key={name} class={hasChanged ? "changed" : ""}>
+              <td>{path ? <a href={link("state", { path, at })}><code>{name}</code></a> : <code>{name}</code>}</td>
+              <td class="wide">
+                {path ? history(path, text.length > 300 ? text.slice(0, 300) + " …" : text) : <Code text={text} />}
+                {hasChanged && old && size === 0 && <span class="note"> was <Code text={old.text} limit={60} /></span>}
+              </td>
+              {!page.actor_counts && <td class="note">{type.startsWith("struct") ? "struct" : size > 0 ? `${type}, ${plural(size, "element")}` : type}</td>}
+            </tr>
+          );
+        })}
+      </tbody>
+    </table>
+  );
+}
+
+function Pager({ page: { path, offset, total, entries, actor_counts }, at }: { page: StatePage; at: string }) {
+  const to = (start: number) => link("state", { path, at, offset: start || undefined });
+  const hasNext = offset + entries.length < total;
+  return (
+    <nav class="toolbar pager">
+      {(offset > 0 || hasNext) && (
+        <>
+          <Step href={offset > 0 && to(0)}>First</Step>
+          <Step href={offset > 0 && to(Math.max(0, offset - pageSize))}>← Previous</Step>
+          <Step href={hasNext && to(offset + pageSize)}>Next →</Step>
+          <Step href={hasNext && to(Math.floor((total - 1) / pageSize) * pageSize)}>Last</Step>
+          <span class="note">{count(offset + 1)}–{count(offset + entries.length)} of {count(total)}</span>
+        </>
+      )}
+      {Object.entries(actor_counts ?? {}).map(([type, actors]) => <a class="badge" href={link("state", { path: type, at })}>{type}: {plural(actors, "actor")}</a>)}
+    </nav>
+  );
+}
+
+export function State({ given: { path = "", at, offset } }: { given: Given }) {
+  const query = useQuery<StatePage>("state", { path, at, offset });
+  const range = useQuery<Range>("range", {});
+  const position = query.state === "done" ? query.data!.source.position : undefined;
+  // The next step is known before the page has loaded, so the user can hold a key.
+  const seq = at && /^\d+$/.test(at) ? Number(at) : position?.seq;
+  const first = range.data?.first.seq ?? 0, last = Math.max(range.data?.last.seq ?? 0, position?.seq ?? 0);
+  const to = (target: number | string | undefined) => link("state", { path, at: target, offset });
+  const back = seq !== undefined && seq > first && to(seq - 1), forward = seq !== undefined && seq < last && to(seq + 1);
+  useEffect(() => {
+    const step = ({ key, target, altKey, ctrlKey, metaKey }: KeyboardEvent) => {
+      const next = key === "ArrowLeft" ? back : key === "ArrowRight" && forward;
+      if (next && !altKey && !ctrlKey && !metaKey && !(target instanceof HTMLInputElement)) location.hash = next;
+    };
+    addEventListener("keydown", step);
+    return () => removeEventListener("keydown", step);
+  }, [back, forward]);
+  const pages = useRef<{ page: StatePage; at: string }[]>([]);
+  if (position && pages.current[0]?.page !== query.data) pages.current = [{ page: query.data!, at: positionText(at, position) }, ...pages.current.slice(0, 1)];
+  const [current, earlier] = pages.current;
+  const isSamePage = earlier?.page.path === current?.page.path && earlier?.page.offset === current?.page.offset;
+  return (
+    <>
+      <Form submit={(values) => go("state", values)}>
+        <Field label="Actor or value" name="path" value={path} placeholder="TYPE/KEY.field[key]" size={38} />
+        <Field label="Position" name="at" value={at} placeholder="end, seq, time or invocation" size={32} />
+        <button class="primary">Show</button>
+      </Form>
+      <div class="toolbar timeline">
+        <Step href={back} title="Left arrow key">← Back</Step>
+        <Step href={forward} title="Right arrow key">Forward →</Step>
+        <span class="note">{count(first)}</span>
+        <input type="range" aria-label="Sequence number" key={`${seq} ${last}`} min={first} max={last} defaultValue={String(seq ?? last)}
+          onChange={({ currentTarget }) => (location.hash = to(currentTarget.value))} />
+        <span class="note">{count(last)}</span>
+        <button onClick={() => { range.retry(); at ? (location.hash = to(undefined)) : query.retry(); }}>Latest</button>
+      </div>
+      <Breadcrumbs path={path} at={position ? current.at : at} />
+      <Result query={query} target={seq ?? last}>
+        {(page) => {
+          const { position: { seq, batch, time, invocation }, pending_work, verification } = page.source;
+          return (
+            <>
+              <p class="note position">
+                {batch === 0 ? "Before the first record" : (
+                  <>After {invocation ? <>invocation {invocation}</> : <a href={link("trace", { at: seq })}>message {count(seq)}</a>} · batch {count(batch)} · {timeText(time)} UTC</>
+                )}
+                {page.total > 0 && " · Click a name to open it, or a value to see what changed it."}
+              </p>
+              {pending_work && <Notice>{sentence(pending_work)}</Notice>}
+              {verification.verdict === "diverged" && <Verified verification={verification} />}
+              <Pager page={page} at={current.at} />
+              <Entries page={page} previous={isSamePage ? earlier?.page : undefined} at={current.at} />
+              {verification.verdict !== "diverged" && <Verified verification={verification} />}
+            </>
+          );
+        }}
+      </Result>
+    </>
+  );
+}

@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+import type { ComponentChildren } from "preact";
+import { useQuery } from "../api";
+import { ChangeText, Code, Empty, MessageText, Notice, Result, Step, Verified, count, plural, sentence, timeText } from "../components";
+import { type Given, link } from "../route";
+import type { Invocation, Timer, Trace as TraceResult } from "../types";
+
+const maxChanges = 100;
+const maxIndent = 8;
+
+function InvocationCard({ invocation }: { invocation: Invocation }) {
+  const { id, actor, kind, message, changes, effects, trap, call_failure } = invocation;
+  const row = (label: string, content: ComponentChildren) => <div class={`row ${label}`}><dt>{label}</dt><dd>{content}</dd></div>;
+  const timer = (label: string) => (each: Timer) => row(label, <><MessageText message={each.message} /> at {timeText(each.deadline)}</>);
+  return (
+    <article class="card">
+      <header>
+        <a href={link("state", { path: actor, at: id })} title="Show the actor after this handler"><code><b>{actor}</b></code></a>
+        <span class="badge">{kind}{call_failure && `: ${call_failure}`}</span>
+        <span class="wide"><MessageText message={message} /></span>
+        <code class="note" title="Invocation ID">{id}</code>
+      </header>
+      <dl>
+        {invocation.created && row("create", "The actor is new.")}
+        {invocation.log?.map((line) => row("log", <Code text={line} />))}
+        {changes.slice(0, maxChanges).map((change) => row("change", <ChangeText actor={actor} at={id} change={change} />))}
+        {changes.length > maxChanges && row("change", `and ${count(changes.length - maxChanges)} more`)}
+        {invocation.timers_cancelled?.map(timer("cancel timer"))}
+        {invocation.timers_set?.map(timer("set timer"))}
+        {trap && row("trap", <><b>{trap.kind}</b> <Code text={trap.what} /></>)}
+        {effects.map(({ kind, message, target }) => row(kind, kind === "failure" ? `The trap is reported to ${target ?? "the client"}.`
+          : <><MessageText message={message} />{target && <> to <code>{target}</code></>}</>))}
+        {invocation.stopped && row("stop", "The actor is deleted.")}
+      </dl>
+    </article>
+  );
+}
+
+function Subtree({ root, all, depth }: { root: Invocation; all: Invocation[]; depth: number }) {
+  const children = all.filter(({ parent }) => parent === root.id);
+  return (
+    <li>
+      <InvocationCard invocation={root} />
+      {children.length > 0 && (
+        <ul class={depth < maxIndent || children.length > 1 ? "tree branch" : "tree"}>
+          {children.map((child) => <Subtree key={child.id} root={child} all={all} depth={depth + 1} />)}
+        </ul>
+      )}
+    </li>
+  );
+}
+
+/** Shows the causal tree of a request or a timer. */
+export function Trace({ given: { at = "end", timers } }: { given: Given }) {
+  const query = useQuery<TraceResult>("trace", { at, timers });
+  const seq = /^\d+$/.test(at) ? Number(at) : undefined;
+  return (
+    <>
+      <div class="toolbar title">
+        <h1>{seq ? `Message ${count(seq)}` : `Invocation ${at}`}</h1>
+        {seq && (
+          <>
+            <Step href={seq > 1 && link("trace", { at: seq - 1 })}>← Previous</Step>
+            <Step href={link("trace", { at: seq + 1 })}>Next →</Step>
+            <Step href={link("journal", { from: seq })}>Show in the journal</Step>
+          </>
+        )}
+      </div>
+      <Result query={query} target={seq}>
+        {({ trees, note, verification }) => (
+          <>
+            {trees.length === 0 && verification.verdict !== "diverged" && <Empty title="No handler ran"><p>{note && sentence(note)}</p></Empty>}
+            {trees.map(({ invocations, pending, truncated }) => (
+              <>
+                <p class="note">{timeText(invocations[0].time)} UTC · {plural(invocations.length, "handler call")}</p>
+                <ul class="tree"><Subtree root={invocations[0]} all={invocations} depth={0} /></ul>
+                {truncated && <Notice>The tree has more handler calls. The command <code>replay trace</code> lists them all.</Notice>}
+                {!truncated && pending > 0 && <Notice>The journal ends with {plural(pending, "message")} pending.</Notice>}
+                {!timers && invocations.some(({ timers_set }) => timers_set) && <p><Step href={link("trace", { at, timers: 10 })}>Follow the timers</Step></p>}
+              </>
+            ))}
+            {trees.length > 0 && note && <Notice>{sentence(note)}</Notice>}
+            <Verified verification={verification} />
+          </>
+        )}
+      </Result>
+    </>
+  );
+}

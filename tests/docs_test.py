@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Checks that the links, paths, metrics, alerts and log messages in the documentation exist."""
+"""Checks that the links, paths, metrics, alerts and log messages in the documentation exist, and that the SDK
+reference is complete."""
 import re
 import sys
 import unittest
@@ -76,6 +77,18 @@ class DocsTest(unittest.TestCase):
         # The log messages are quoted in the first column of the two-column tables.
         self.check([ROOT / "docs/guides/troubleshooting.md"], r"(?m)^\| (`[^|]+`) \|[^|\n]+\|$",
                    lambda _, cell: all(quote in CODE for quote in re.findall(r"`(.+?)`", cell)))
+
+    def test_sdk_reference(self):
+        reference = read(ROOT / "docs/reference/sdk.md")
+        headers = [*(ROOT / "actors/lockstep").glob("*.hpp"), *(ROOT / "clients/cpp/include/lockstep").glob("*.hpp")]
+        wanted = [rf"[`/]{header.name}" for header in headers]
+        for header, name, variable in (("context", "Context", "cx"), ("query", "Query", "q"),
+                                       ("test_kit", "TestKitCore", "kit")):
+            public = re.search(rf"(?s)\nclass {name} {{(.*?)\n private:", read(ROOT / f"actors/lockstep/{header}.hpp"))[1]
+            functions = re.findall(r"(?m)^  (?![ /])[^(\n]* ([a-z_]+)\(", public)
+            self.assertIn("now", functions)
+            wanted += [rf"`{variable}\.{function}[(<]" for function in functions]
+        self.assertEqual([pattern for pattern in wanted if not re.search(pattern, reference)], [])
 
 
 if __name__ == "__main__":

@@ -24,7 +24,7 @@ unit_tests = {
   'replay': [replay_tests, [replay_dep, drawing_dep, fakes_dep]],
   'http': [http_tests, [replay_dep, drawing_dep, fakes_dep]],
   'server': [server_tests, [server_dep, fakes_dep]],
-  'tools': [tools_tests, [tools_dep, fakes_dep]],
+  'tools': [tools_tests, [tools_dep, fakes_dep, drawing_dep, kv_dep]],
   'bank': [bank_tests, [bank_dep, replay_dep]],
   'matching_engine': [matching_engine_tests, [matching_dep, replay_dep, fakes_dep]],
   # Concurrent code from all folders. ThreadSanitizer builds only this program.

@@ -1,4 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
+subdir('new')
 tools_sources = files(
   # The sources that use JSON are adjacent, so that one unit of a unity build instantiates its templates.
   'cli/blame_command.cpp',
@@ -47,6 +48,12 @@ tools_sources = files(
   'cli/progress.cpp',
   'cli/security_flags.cpp',
   'cli/state_command.cpp',
+  'cli/dev/child_process.cpp',
+  'cli/dev/example_request.cpp',
+  'cli/dev/reserved_port.cpp',
+  'cli/dev/dev_directory.cpp',
+  'cli/dev_command.cpp',
+  'cli/new_command.cpp',
 )
 
 subdir('console')
@@ -74,6 +81,7 @@ subdir('sim')
 
 tools_tests = files(
   'cli/cluster_status_test.cpp',
+  'cli/dev/example_request_test.cpp',
   'cli/doctor/host_report_test.cpp',
   'cli/doctor/host_tuning_test.cpp',
 )

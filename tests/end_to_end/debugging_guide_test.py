@@ -1,10 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the console blocks of docs/guides/debugging.md and compares their output.
-
-Each `$ command` runs in bash, with the given programs on PATH. The expected output includes stderr, and ends with
-`[exit N]` if the command fails. `...` matches any text within a line or, on its own line, any number of lines.
-"""
+"""Runs the console blocks of docs/guides/debugging.md, with the given programs on PATH. See transcript.py."""
 
 import argparse
 import os
@@ -17,11 +13,11 @@ from pathlib import Path
 
 from support import record_corpus
 from divergence_demo import make_bundles
+from transcript import COMMAND, check_output, shell_output
 
 GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/debugging.md"
 SECTION = re.compile(r"^(?=## )", re.MULTILINE)
 BLOCK = re.compile(r"(?<=^```console\n).*?(?=^```$)", re.MULTILINE | re.DOTALL)
-COMMAND = re.compile(r"^\$ ((?:.*\\\n)*.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)
 
 # Each function creates a file or directory in the working directory, before the first command that names it.
 FIXTURES = {
@@ -32,20 +28,11 @@ FIXTURES = {
 }
 
 
-def matches(expected, output):
-    pattern = "".join(r"(?:.*\n)*" if line.strip() == "..." else ".*".join(map(re.escape, line.split("..."))) + "\n"
-                      for line in expected.splitlines())
-    return re.fullmatch(pattern, output) is not None
-
-
 def output_of(command):
     for name in re.findall(r"[\w-]+", command):
         if name in FIXTURES and not os.path.exists(name):
             FIXTURES[name]()
-    done = subprocess.run(["bash", "-c", command], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                          stderr=subprocess.STDOUT, encoding="utf-8", timeout=240)
-    lines = done.stdout.splitlines() + ([f"[exit {done.returncode}]"] if done.returncode else [])
-    return "".join(line.rstrip() + "\n" for line in lines)
+    return shell_output(command)
 
 
 def check_section(section, results):
@@ -53,9 +40,7 @@ def check_section(section, results):
     def check_command(found):
         command, expected = found.groups()
         output = output_of(command)
-        results.append(matches(expected, output))
-        if not results[-1]:
-            print(f"$ {command}\n--- the guide shows\n{expected}--- the command printed\n{output}")
+        results.append(check_output(command, expected, output))
         return found[0] if results[-1] else f"$ {command}\n{output}"
 
     if "$ cards " in section and not shutil.which("cards"):  # A build without cluster support omits the program.

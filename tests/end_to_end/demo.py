@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Implements ./dev demo. Runs the bank on three nodes, kills the leader under load, compares state hashes and replays a
-journal. Checks every result that it prints, and removes its processes and files on exit.
-usage: demo.py BUILD [--requests N]"""
+journal. Uses only the programs' own commands and the Python client, and checks every result that it prints.
+usage: demo.py BUILD [--requests N] [--keep]"""
 
 import argparse
+import ctypes
+import json
 import os
 import re
 import signal
@@ -11,9 +13,11 @@ import subprocess
 import sys
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-from cluster import Cluster
-from node import ExactlyOnceClient, Process
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "clients/python"))
+import lockstep
 
 stop_signals = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -26,83 +30,135 @@ def heading(text):
     print("\n" + bold(text))
 
 
-def show(cluster, program, *arguments):
-    """Prints a command and runs it in the cluster's directory."""
-    print("$", os.path.basename(program), *arguments)
-    subprocess.run([program, *arguments], cwd=cluster.work, timeout=600, check=True)
+def wait_for(description, condition):
+    deadline = time.monotonic() + 120
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"timed out waiting for {description}"
+        time.sleep(0.02)
+    return result
 
 
-def start(cluster):
-    heading("1. Start a three-node cluster")
-    print("Each node runs the bank example. A request is acknowledged once two nodes have synced it to disk.")
-    cluster.start(0, 1, 2)
-    leader = cluster.leader()
-    for i in range(3):
-        print(f"  node {i + 1}: clients {cluster.address(i)}, peers {cluster.peers[i]}, admin {cluster.admin(i)}"
-              + (" (leader)" if i == leader else ""))
+def end_with_parent():
+    pr_set_pdeathsig = 1
+    ctypes.CDLL(None).prctl(pr_set_pdeathsig, signal.SIGTERM)
 
 
-def kill_leader(cluster, clients, requests):
-    """Kills the leader under load, restarts it and returns its host. `clients` is the directory of the bank clients."""
-    heading("2. Kill the leader while two clients send requests")
-    with (ExactlyOnceClient(f"{clients}/exactly_once_client", cluster.ports, requests) as client,
-          Process(f"{clients}/failover_probe", ",".join(map(str, cluster.ports))) as probe):
-        probe.wait("the probe gets a reply", probe.output)
-        client.wait_sent(requests // 2)
-        killed = cluster.leader()
-        term = cluster.status(killed)["term"]
-        killed_ns = cluster.kill(killed)
-        print(f"Sent SIGKILL to node {killed + 1}, the leader in term {term}.")
-        status = cluster.status(cluster.leader())
-        print(f"Node {status['node']} is the new leader in term {status['term']}.")
-        client.finish()
-        # The probe sends one request at a time, so only a new leader can acknowledge one sent after the kill.
-        probe.wait("the probe reaches the new leader", lambda: request_times(probe)[-1][0] > killed_ns)
-        restarted = time.monotonic()
-        cluster.start(killed)
-        probe.finish()
-    batch = cluster.wait_converged()
-    print(f"Restarted node {killed + 1}. It caught up to batch {batch:,} in {time.monotonic() - restarted:.1f} s.")
+class LocalBank:
+    """Runs `bank dev --nodes 3` in the background."""
 
-    times = request_times(probe)
-    assert times[0][1] < killed_ns, "no request was acknowledged before the kill"
-    failover_ns = next(replied for sent, replied in times if sent > killed_ns) - killed_ns
-    slowest_ns = max(replied - sent for sent, replied in times)
-    print(bold(f"Failover took {failover_ns / 1e6:.0f} ms") + ", from the kill until a new request was acknowledged. "
-          f"The slowest request took {slowest_ns / 1e6:.0f} ms.")
-    print(f"The clients checked the balances: none of their {requests + len(times):,} requests was lost or executed twice.")
-    return killed
+    def __init__(self, build, outlives_demo):
+        self.program, self._output, self._shown = f"{build}/examples/bank/bank", tempfile.TemporaryFile("a"), 0
+        print("$ bank dev --nodes 3")
+        # The data goes into the build directory because /tmp may be a tmpfs, where syncs cost nothing.
+        self.process = subprocess.Popen([self.program, "dev", "--nodes", "3"], env=os.environ | {"TMPDIR": build},
+                                        stdin=subprocess.DEVNULL, stdout=self._output, stderr=self._output,
+                                        start_new_session=True, preexec_fn=None if outlives_demo else end_with_parent)
+
+    def read_until(self, pattern):
+        """Returns the new output of `dev`, up to the end of the first line that matches."""
+        def find():
+            is_running = self.process.poll() is None
+            text = os.pread(self._output.fileno(), 1 << 20, self._shown).decode()
+            found = re.search(f"{pattern}.*\n", text)
+            assert found or is_running, f"`bank dev` has exited:\n{text}"
+            return found and text[:found.end()]
+        text = wait_for(f"'{pattern}' from `bank dev`", find)
+        self._shown += len(text.encode())
+        return text
+
+    def wait_ready(self):
+        self.summary = self.read_until("Ctrl-C").rpartition("\n\n")[0]
+        self.data = Path(re.search(r"data and logs +(.+) \(", self.summary)[1])
+        self.nodes = [json.loads((self.data / f"node{node}.json").read_text()) for node in (1, 2, 3)]
+
+    def addresses(self, port):
+        return [node[port] for node in self.nodes]
+
+    def show(self, *arguments):
+        """Prints a command and runs it in the cluster's directory."""
+        print("$ bank", *arguments)
+        subprocess.run([self.program, *arguments], cwd=self.data, timeout=600, check=True)
+
+    def wait_caught_up(self):
+        """Waits until all nodes have executed the same batches."""
+        def is_caught_up():
+            done = subprocess.run([self.program, "cluster", "status", "--strict", "--json", "--admin",
+                                   *self.addresses("admin")], capture_output=True)
+            page = done.returncode == 0 and json.loads(done.stdout)
+            return page and len({member["applied_batch"] for member in page["members"]}) == 1
+        wait_for("the nodes to catch up", is_caught_up)
+
+    def stop(self):
+        self.process.terminate()
+        return self.process.wait()
 
 
-def request_times(probe):
-    """Returns (sent_ns, replied_ns) for each complete line of the probe's output."""
-    return [tuple(map(int, line.split())) for line in probe.output().split("\n")[:-1]]
+def deposit_until(bank, account, times, is_done):
+    """Deposits 1 at a time and checks each new balance. Appends (sent, replied) to `times` for each request."""
+    with lockstep.Client([f"http://{address}" for address in bank.addresses("http")]) as client:
+        while not is_done():
+            sent = time.monotonic()
+            reply = client.request("bank.Branch", account % 16, "bank.Deposit", {"account": account, "amount": 1})
+            times.append((sent, time.monotonic()))
+            assert reply.body.get("amount") == str(len(times)), f"deposit {len(times)} to {account} returned {reply}"
 
 
-def measure(cluster, requests):
+def kill_leader(bank):
+    """Returns the ID of the killed node."""
+    heading("2. Kill the leader while four clients make deposits")
+    clients, is_done = [[] for _ in range(4)], False
+    with ThreadPoolExecutor(len(clients)) as pool:
+        # `bench` uses the accounts below 100,000.
+        running = [pool.submit(deposit_until, bank, 100_000 + i, times, lambda: is_done) for i, times in enumerate(clients)]
+
+        def wait_for_replies(after):
+            wait_for("replies", lambda: any(client.done() for client in running)
+                     or all(len(times) > 50 and times[-50][0] > after for times in clients))
+        try:
+            wait_for_replies(0)
+            pid = int((bank.data / "leader.pid").read_text())
+            print(f"$ kill -9 {pid}")
+            os.kill(pid, signal.SIGKILL)
+            killed_at = time.monotonic()
+            print(bank.read_until("is running again"), end="")
+            wait_for_replies(killed_at)
+        finally:
+            is_done = True
+        for client in running:
+            client.result()
+    times = sum(clients, [])
+    slowest = max(replied - sent for sent, replied in times)
+    print(bold(f"The slowest request took {slowest * 1000:.0f} ms") + ", including the election and the client's retries.")
+    print(f"The clients checked every balance: none of their {len(times):,} deposits was lost or executed twice.")
+    return [node["pid"] for node in bank.nodes].index(pid) + 1
+
+
+def measure(bank, requests):
     heading(f"3. Send {requests:,} deposits, withdrawals and cross-shard transfers")
-    bench = [cluster.program, "bench", "--connect", cluster.address(cluster.leader()), "--requests"]
+    bank.wait_caught_up()
+    bench = ["bench", "--connect", bank.addresses("listen")[0], "--requests"]
     print("Throughput at full speed:")
-    show(cluster, *bench, str(requests * 9 // 10))
+    bank.show(*bench, str(requests * 9 // 10))
     print("\nLatency at a fixed rate, measured from each request's scheduled send time:")
-    show(cluster, *bench, str(requests // 10), "--rate", "10000", "--depth", "1024")
+    bank.show(*bench, str(requests // 10), "--rate", "10000", "--depth", "1024")
 
 
-def compare(cluster):
+def compare(bank, killed):
     heading("4. Compare the running nodes")
     print("Each node independently hashes its state (root), its outputs (effects) and its journal (chain).")
-    show(cluster, cluster.tool, "hash", "compare", *cluster.admins())
+    print("A snapshot makes all nodes record these hashes at the end of the journal.")
+    bank.wait_caught_up()
+    bank.show("snapshot", "take", bank.addresses("admin")[killed - 1])
+    bank.wait_caught_up()
+    bank.show("hash", "compare", *bank.addresses("admin"))
 
 
-def replay(cluster, killed):
-    heading("5. Stop the cluster and replay the killed node's journal")
-    cluster.stop()
-    directories = [os.path.basename(cluster.data(i)) for i in range(3)]
-    show(cluster, cluster.tool, "hash", "compare", *directories)
-    show(cluster, cluster.tool, "journal", "info", directories[killed])
+def replay(bank, killed):
+    heading("5. Replay the journal of the node that was killed")
+    bank.show("journal", "info", f"node{killed}")
     print(f"\nThe hashes must not depend on the number of executor threads. This machine has {os.cpu_count()} cores.")
     for executors in ("1", "2", "4"):
-        show(cluster, cluster.program, "replay", "verify", "--data", directories[killed], "--executors", executors)
+        bank.show("replay", "verify", "--data", f"node{killed}", "--executors", executors)
 
 
 def exit_on_signal(number, _frame):
@@ -119,22 +175,32 @@ def request_count(text):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev demo", usage="./dev demo [--requests N]", add_help=False)
+    parser = argparse.ArgumentParser(prog="./dev demo", usage="./dev demo [--requests N] [--keep]", add_help=False)
     parser.add_argument("build", type=os.path.abspath)
     parser.add_argument("--requests", type=request_count, default=1_000_000)
+    parser.add_argument("--keep", action="store_true")
     options = parser.parse_args()
-    bank, lockstep = f"{options.build}/examples/bank/bank", f"{options.build}/tools/lockstep"
-    # The data goes into the build directory because /tmp may be a tmpfs, where syncs cost nothing.
-    with (tempfile.TemporaryDirectory(prefix="demo-", dir=options.build) as work,
-          Cluster(bank, work, tool=lockstep, start=False) as cluster):
-        start(cluster)
-        killed = kill_leader(cluster, f"{options.build}/tests/end_to_end/bank_clients", options.requests // 5)
-        measure(cluster, options.requests)
-        compare(cluster)
-        replay(cluster, killed)
+    heading("1. Start a three-node cluster")
+    print("Each node runs the bank example. A request is acknowledged once two nodes have synced it to disk.")
+    bank = LocalBank(options.build, options.keep)
+    try:
+        bank.wait_ready()
+        print(bank.summary)
+        killed = kill_leader(bank)
+        measure(bank, options.requests)
+        compare(bank, killed)
+        replay(bank, killed)
+    except BaseException:
+        bank.stop()
+        raise
+    assert options.keep or bank.stop() == 0, bank.read_until("while stopping")
     heading("Success: all three nodes and all three replays reached the same state.")
-    print(f"The programs are {os.path.relpath(bank)} and {os.path.relpath(lockstep)}.")
-    print("Next, write an actor (docs/guides/first-application.md) or run a cluster (docs/guides/operations.md).")
+    if options.keep:
+        print("The cluster is still running.\n" + bank.summary.partition("\n\n")[2])
+        print(f"stop it        kill {bank.process.pid}")
+    else:
+        print(f"To run the cluster yourself: {os.path.relpath(bank.program)} dev --nodes 3")
+    print("To write your own application, follow docs/guides/tutorial.md.")
 
 
 def run_demo(demo):
@@ -143,7 +209,7 @@ def run_demo(demo):
         signal.signal(each, exit_on_signal)
     try:
         demo()
-    except (AssertionError, subprocess.SubprocessError, OSError) as failure:
+    except (AssertionError, subprocess.SubprocessError, OSError, lockstep.Error) as failure:
         sys.exit(f"FAIL: {failure}")
 
 

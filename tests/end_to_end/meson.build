@@ -6,7 +6,7 @@ subdir('cards')
 subdir('echo')
 subdir('inspected')
 subdir('poison')
-alias_target('demo', lockstep, bank, exactly_once_client, failover_probe)
+alias_target('demo', lockstep, bank)
 alias_target('divergence_demo', cards)
 alias_target('upgrade_demo', ledgers, ledger_client)
 end_to_end = {
@@ -15,9 +15,10 @@ end_to_end = {
   'authentication': [bank, kv, get_option('cluster') ? 'cluster' : []],
   'changed_program': [poison, get_option('cluster') ? 'cluster' : []],
   'checked_replay': [poison],
-  'client_packages': [bank, kv, matching_engine, outbox, shelf, canvas],
+  'client_packages': [bank, kv, matching_engine, outbox, canvas],
   'command_line': [bank, kv, lockstep],
   'debugging_guide': [bank, corpus, corpus_second, inspected, lockstep, sample_journal, get_option('cluster') ? cards : []],
+  'dev': [bank, kv, get_option('cluster') ? 'cluster' : []],
   'full_disk': [poison, kv, lockstep],
   'gdb': [poison, inspected],
   'host': [poison],
@@ -101,3 +102,7 @@ endif
 
 test('sdk', python, suite: 'end_to_end', timeout: 400, depends: [installed_lib, lockstep],
   args: [files('sdk_test.py'), meson.project_build_root(), meson.project_source_root(), ' '.join(cpp.cmd_array())])
+if get_option('cluster')
+  test('tutorial', python, suite: 'end_to_end', timeout: 400, priority: 10, depends: [installed_lib, lockstep],
+    args: [files('tutorial_test.py'), meson.project_build_root(), ' '.join(cpp.cmd_array())])
+endif

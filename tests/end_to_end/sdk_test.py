@@ -1,16 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Installs the SDK and builds examples/standalone outside the tree, as docs/guides/first-application.md describes.
+"""Installs the SDK and builds the project template outside the tree, as docs/reference/sdk.md describes.
+tutorial_test.py covers Meson with an installed SDK.
 usage: sdk_test.py BUILD SOURCE COMPILER"""
 
+import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
 from node import Node
+from support import fails
 
 build, source, compiler = Path(sys.argv[1]), Path(sys.argv[2]), sys.argv[3]
 STRICT = "-std=c++23 -O0 -Wall -Wextra -Werror"
@@ -23,8 +25,19 @@ def run(*command, **variables):
     return done.stdout
 
 
-def copy_example(name):
-    return shutil.copytree(source / "examples/standalone", work / name)
+def new_project(path, *options):
+    """Returns the directory and the suggested commands."""
+    return work / path, json.loads(run(prefix / "bin/lockstep", "new", work / path, "--json", *options))["next"]
+
+
+def run_page(page, folder):
+    """Saves the files of a page and runs its first indented commands."""
+    text = (source / page).read_text()
+    for name, code in re.findall(r"```\w+\n// (\S+)\n(.*?)```", text, re.DOTALL):
+        (folder / name).write_text(code)
+    commands = re.search(r"(?m)(^    .+\n)+", re.sub(r"(?s)```.*?```", "", text))[0]
+    for command in commands.replace("g++", f"{compiler} {STRICT}").replace("-O2", "").splitlines():
+        run("env", "-C", folder, "sh", "-c", command, PKG_CONFIG_PATH=pkg_config_path)
 
 
 def check_installed_files():
@@ -36,39 +49,38 @@ def check_installed_files():
             assert path.encode() not in file.read_bytes(), f"{file} names {path}"
 
 
-def check_pkg_config():
-    folder = copy_example("make")
-    run("make", "-C", folder, f"CXX={compiler}", f"CXXFLAGS={STRICT}", "all", "test", PKG_CONFIG_PATH=pkg_config_path)
-    shelf, data = str(folder / "shelf"), str(folder / "data")
-    with Node(shelf, data) as node:
-        lines = run(folder / "shelf_client", str(node.port("listen"))).splitlines()
-        assert lines == ["add 5: 5 in stock", "take 2: 3 in stock", "take 9: rejected, 3 in stock",
-                         "how many: 3 in stock"], lines
-        node.stop()
-    run(shelf, "replay", "verify", "--data", data, "--executors", "4")
-    if os.uname().machine == "x86_64":
-        run(shelf, "lint")
-    stop = run(shelf, "replay", "gdb", "--data", data, "--", "-nx", "-batch")
-    assert "Shelf::on" in stop, stop
-    dump = run(shelf, "journal", "dump", data, "1..end")
-    assert "shelf.Take" in dump and "HowMany" not in dump, dump
+def check_project_names():
+    for name, reason in {"class": "keyword", "co-await": "keyword", "time": "uses that name", "test": "uses that name",
+                         "Shop": "lower-case", "2go": "lower-case", "a--b": "lower-case", "stage": "exists"}.items():
+        fails(2, [name, reason], str(prefix / "bin/lockstep"), "new", str(work / name))
+    assert os.listdir(work) == ["stage"]
 
 
 def check_cmake():
-    folder = copy_example("cmake")
-    run("cmake", "-S", folder, "-B", folder / "build", f"-DCMAKE_PREFIX_PATH={prefix}")
-    run("cmake", "--build", folder / "build", "--target", "shelf")
-    run(folder / "build/shelf", "replay", "verify", "--data", work / "make/data")
+    folder, (change_directory, configure, test, _) = new_project("shop", "--build", "cmake")
+    assert not (folder / "meson.build").exists()
+    run("sh", "-c", f"{change_directory} && {configure} -DCMAKE_BUILD_TYPE=Debug && {test}", CXXFLAGS=STRICT)
+
+
+def check_pkg_config_client():
+    folder = work / "shop"
+    run_page("docs/reference/sdk.md", folder)
+    shop, data = str(folder / "build/shop"), str(folder / "data")
+    with Node(shop, data) as node:
+        assert [run(folder / "client", str(node.port("listen"))) for _ in range(2)] == ["5\n", "10\n"]
+        node.stop()
+    stop = run(shop, "replay", "gdb", "--data", data, "--", "-nx", "-batch")
+    assert "Counter::on" in stop, stop
 
 
 def check_meson_subproject():
     """Compiles the application but does not link it, because that would build all of lockstep again."""
-    folder = copy_example("meson")
+    folder, _ = new_project("corner-shop")
     (folder / "subprojects").mkdir()
     (folder / "subprojects/lockstep").symlink_to(source)
     run("meson", "setup", folder / "build", folder, "--buildtype=plain", "--force-fallback-for=lockstep",
         "-Dlockstep:cluster=false")
-    run("ninja", "-C", folder / "build", "shelf.p/shelf.cpp.o")
+    run("ninja", "-C", folder / "build", "corner-shop.p/main.cpp.o")
 
 
 def check_readme_example():
@@ -80,16 +92,6 @@ def check_readme_example():
     run(*compiler.split(), *STRICT.split(), "-fsyntax-only", *flags, work / "bank.cpp")
 
 
-def check_actors_guide():
-    """Saves the guide's files and runs its first commands, which build and run its test."""
-    guide = (source / "docs/guides/actors.md").read_text()
-    for name, code in re.findall(r"```\w+\n// (\S+)\n(.*?)```", guide, re.DOTALL):
-        (work / name).write_text(code)
-    commands = re.search(r"(?m)(^    .+\n)+", guide)[0].replace("g++", f"{compiler} {STRICT}").replace("-O2", "")
-    for command in commands.splitlines():
-        run("env", "-C", work, "sh", "-c", command, PKG_CONFIG_PATH=pkg_config_path)
-
-
 with tempfile.TemporaryDirectory(prefix="lockstep-sdk-") as directory:
     work = Path(directory)
     # The staged files are not at their configured prefix, so this also checks that an installation can be moved.
@@ -97,8 +99,9 @@ with tempfile.TemporaryDirectory(prefix="lockstep-sdk-") as directory:
     prefix = next(work.rglob("bin/lockstep")).parent.parent
     pkg_config_path = next(prefix.rglob("lockstep.pc")).parent
     check_installed_files()
-    check_pkg_config()
+    check_project_names()
     check_cmake()
+    check_pkg_config_client()
     check_meson_subproject()
     check_readme_example()
-    check_actors_guide()
+    run_page("docs/guides/actors.md", work)

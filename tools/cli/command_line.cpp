@@ -14,12 +14,14 @@
 #include "tools/cli/clock_command.hpp"
 #include "tools/cli/cluster_command.hpp"
 #include "tools/cli/credentials_command.hpp"
+#include "tools/cli/dev_command.hpp"
 #include "tools/cli/doctor_command.hpp"
 #include "tools/cli/hash_command.hpp"
 #include "tools/cli/journal_command.hpp"
 #include "tools/cli/lint_command.hpp"
 #include "tools/cli/manifest_command.hpp"
 #include "tools/cli/message_command.hpp"
+#include "tools/cli/new_command.hpp"
 #include "tools/cli/openapi_command.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
@@ -45,7 +47,8 @@ int parse_and_run(const Application* application, const Program& program, int ar
   for (const ProgramCommand& own : program.commands) {
     if (argc > 1 && std::string_view(argv[1]) == own.name) return own.run(argc - 1, argv + 1);
   }
-  for (const std::string_view name : {"serve", "replay", "lint", "openapi", "send", "query", "subscribe", "bench"}) {
+  for (const std::string_view name :
+       {"dev", "serve", "replay", "lint", "openapi", "send", "query", "subscribe", "bench"}) {
     if (application != nullptr || argc < 2 || argv[1] != name) continue;
     return static_cast<int>(report(
         {ErrorCode::usage, fmt::format("'{}' needs actor code; run it with your application's executable", name)}));
@@ -55,7 +58,9 @@ int parse_and_run(const Application* application, const Program& program, int ar
   cli::Command root = parser.root();
   root.set_version("lockstep " LOCKSTEP_VERSION);
   root.set_footer(exit_codes);
+  if (application == nullptr) add_new(root);
   if (application != nullptr) {
+    add_dev(root, *application, program);
     add_serve(root, *application, program);
     add_replay(root, *application);
     add_lint(root, *application);

@@ -70,7 +70,7 @@ Result<void> send_and_print(const Application& application, const MessageOptions
   const auto decoder = LOCKSTEP_TRY(MessageDecoder::from_schema(application.schema()));
   if (decoder.name(type).empty())
     return fail(ErrorCode::usage, fmt::format("cannot encode {} from JSON without its schema; add `using Schema` to "
-                                              "the actor (see docs/guides/first-application.md)",
+                                              "the actor (see docs/guides/actors.md)",
                                               options.message));
   const auto payload =
       LOCKSTEP_TRY(decoder.encode(type, options.fields == "-" ? read_standard_input() : options.fields));

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # The SDK: one library and the headers under lockstep/. Applications find it as a Meson subproject, with pkg-config or
-# with CMake's find_package. examples/standalone shows all three.
+# with CMake's find_package. docs/reference/sdk.md shows all three.
 public_include_directories = ['../../actors', '../../base/include', '../../clients/cpp/include']
 # `lint`, `replay gdb` and crash reports need debug information for the application, in release builds too.
 public_args = ['-ffp-contract=off', '-g']

@@ -34,8 +34,8 @@ constexpr std::string_view common_parts = R"json({
     "idempotency": {"name": "Idempotency-Key", "in": "header",
       "schema": {"type": "string", "minLength": 1, "maxLength": 255},
       "description": "A retry with the same key gets the first reply, within idempotency_window_ms."},
-    "read": {"name": "Lockstep-Read", "in": "header", "schema": {"type": "string", "enum": ["stale"]},
-      "description": "Lets any member answer from its own state."},
+    "read": {"name": "Lockstep-Read", "in": "header", "schema": {"type": "string", "enum": ["linearizable", "stale"]},
+      "description": "The value stale lets any member answer from its own state."},
     "redirect": {"name": "Lockstep-Redirect", "in": "header", "schema": {"type": "string", "enum": ["no"]},
       "description": "Makes a follower answer with status 503 instead of 307."},
     "from": {"name": "from", "in": "query", "schema": {"type": "string", "default": "end"},
@@ -70,16 +70,6 @@ Json tagged_schema(const std::string& name) {
   return {{"type", "object"},
           {"required", Json::array({"type", "body"})},
           {"properties", {{"type", {{"type", "string"}, {"const", name}}}, {"body", fbs::schema_reference(name)}}}};
-}
-
-std::string escape_segment(std::string_view name) {
-  std::string escaped;
-  for (const char c : name) {
-    const auto byte = static_cast<unsigned char>(c);
-    escaped += std::isalnum(byte) != 0 || std::string_view("-._~").contains(c) ? std::string(1, c)
-                                                                               : fmt::format("%{:02X}", byte);
-  }
-  return escaped;
 }
 
 Json operation(const ActorType& actor, std::string_view verb, std::string_view name,
@@ -129,6 +119,16 @@ Json stream_path(const ActorType& actor, const StreamType& stream, const fbs::Me
 }
 
 }  // namespace
+
+std::string escape_segment(std::string_view name) {
+  std::string escaped;
+  for (const char c : name) {
+    const auto byte = static_cast<unsigned char>(c);
+    escaped += std::isalnum(byte) != 0 || std::string_view("-._~").contains(c) ? std::string(1, c)
+                                                                               : fmt::format("%{:02X}", byte);
+  }
+  return escaped;
+}
 
 std::string openapi_document(const Application& application) {
   const fbs::MessageTypes& types = application.message_types();

@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/dev/dev_directory.hpp"
+
+#include <fmt/format.h>
+
+#include <filesystem>
+#include <fstream>
+#include <random>
+
+#include "base/decimal.hpp"
+#include "base/join.hpp"
+#include "base/json_text.hpp"
+#include "replay/process_support.hpp"
+#include "server/admin/admin_token.hpp"
+#include "tools/cli/text_file.hpp"
+
+namespace lockstep {
+namespace {
+
+Result<void> write_dev_secret(const std::string& path) {
+  return write_text_file(path, LOCKSTEP_TRY(random_secret()) + "\n", 0600);
+}
+
+/// The journal stores the peer addresses. They must be free in later runs, so they are below the ephemeral ports.
+Result<ReservedPort> reserve_peer_port() {
+  std::random_device random;
+  for (int attempt = 0; attempt < 100; ++attempt)
+    if (auto port = ReservedPort::take(static_cast<std::uint16_t>(20'000 + random() % 12'000))) return std::move(*port);
+  return fail(ErrorCode::busy, "cannot find a free port on 127.0.0.1; check that the loopback interface is up");
+}
+
+}  // namespace
+
+DevDirectory::~DevDirectory() {
+  std::error_code ignored;
+  if (is_open_) (void)write_leader(0);
+  if (is_temporary_) std::filesystem::remove_all(path_, ignored);
+}
+
+Result<void> DevDirectory::open(const std::string& path, std::uint32_t nodes) {
+  path_ = path.empty() ? LOCKSTEP_TRY(make_temporary_directory("lockstep-dev")) : path;
+  is_temporary_ = path.empty();
+  while (path_.size() > 1 && path_.ends_with('/')) path_.pop_back();
+  std::error_code error;
+  std::filesystem::create_directories(path_, error);
+  if (error) return system_failure("create", path_, error.value());
+  lock_ = LOCKSTEP_TRY(DirectoryLock::take(disk_, path_));
+  if (std::filesystem::exists(path_ + "/dev.json", error)) {
+    LOCKSTEP_TRY(load(nodes));
+  } else if (std::filesystem::is_empty(path_, error)) {
+    LOCKSTEP_TRY(create(std::max(nodes, 1U)));
+  } else {
+    return fail(ErrorCode::usage,
+                fmt::format("{} has files that `dev` did not create; pass a new or empty directory to --data", path_));
+  }
+  for (const char* name : {"/cluster.key", "/operator.token"})
+    if (!std::filesystem::exists(path_ + name, error)) LOCKSTEP_TRY(write_dev_secret(path_ + name));
+  token_ = LOCKSTEP_TRY(read_admin_token(path_ + "/operator.token"));
+  is_open_ = true;
+  return write_leader(0);
+}
+
+Result<void> DevDirectory::create(std::uint32_t nodes) {
+  nodes_ = nodes;
+  while (nodes > 1 && peers_.size() < nodes) peers_.push_back(LOCKSTEP_TRY(reserve_peer_port()));
+  return write_text_file(path_ + "/dev.json",
+                         fmt::format("{{\"peer_ports\": [{}]}}\n", join(peers_, ", ", &ReservedPort::port)));
+}
+
+Result<void> DevDirectory::load(std::uint32_t nodes) {
+  std::array<char, 256> text{};
+  std::ifstream(path_ + "/dev.json").read(text.data(), text.size() - 1);
+  nlohmann::json page = parse_json(text.data());
+  const nlohmann::json ports = page.is_object() ? page["peer_ports"] : nlohmann::json();
+  const auto is_port = [](const nlohmann::json& port) { return port.is_number_unsigned() && port > 0 && port < 65536; };
+  if (!ports.is_array() || ports.size() > max_dev_nodes || !std::all_of(ports.begin(), ports.end(), is_port))
+    return fail(ErrorCode::corrupt, fmt::format("{0}/dev.json is invalid; delete {0} to start again", path_));
+  nodes_ = std::max(static_cast<std::uint32_t>(ports.size()), 1U);
+  if (nodes != 0 && nodes != nodes_)
+    return fail(ErrorCode::usage, fmt::format("{} has the data of {}; omit --nodes, or use another directory", path_,
+                                              pluralize(nodes_, "node")));
+  for (const nlohmann::json& number : ports) {
+    auto port = ReservedPort::take(number.get<std::uint16_t>());
+    if (!port)
+      return fail(ErrorCode::busy,
+                  fmt::format("the cluster in {} needs port {}, which is in use; stop the program that uses it", path_,
+                              number.get<int>()));
+    peers_.push_back(std::move(*port));
+  }
+  return {};
+}
+
+std::string DevDirectory::node_path(std::uint32_t node, const char* suffix) const {
+  return fmt::format("{}/node{}{}", path_, node, suffix);
+}
+
+Result<void> DevDirectory::write_config(std::uint32_t node, const std::string& admins) const {
+  std::string text = fmt::format(
+      "# `dev` overwrites this file. Use LOCKSTEP_SECTION_KEY variables to change settings.\n"
+      "admin.token_file = {}\nadmin.members = {}\nlog.actor_file = {}\n",
+      json_text(path_ + "/operator.token"), json_text(admins), json_text(node_path(node, "-actors.log")));
+  if (!peers_.empty()) {
+    int id = 0;
+    const auto member = [&](const ReservedPort& peer) { return fmt::format("{}={}", ++id, peer.address()); };
+    std::error_code ignored;
+    text += fmt::format("[cluster]\nname = \"dev\"\nnode = {}\nmembers = \"{}\"\nkey_file = {}\nbootstrap = {}\n", node,
+                        join(peers_, " ", member), json_text(path_ + "/cluster.key"),
+                        !std::filesystem::exists(node_path(node, "/hardstate"), ignored));
+  }
+  return write_text_file(node_path(node, ".toml"), text);
+}
+
+Result<void> DevDirectory::write_leader(int pid) const {
+  const std::string file = path_ + "/leader.pid";
+  if (pid != 0) return write_text_file(file, fmt::format("{}\n", pid));
+  ::unlink(file.c_str());
+  return {};
+}
+
+}  // namespace lockstep

@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// ReservedPort keeps a loopback port for a child process, also while that process restarts.
+
+#include <cstdint>
+#include <optional>
+#include <string>
+
+#include "base/descriptor.hpp"
+
+namespace lockstep {
+
+class ReservedPort {
+ public:
+  /// Returns nullopt if the port has a listener or is reserved. Port 0 picks a free port.
+  [[nodiscard]] static std::optional<ReservedPort> take(std::uint16_t port);
+
+  [[nodiscard]] std::uint16_t port() const { return port_; }
+  [[nodiscard]] std::string address() const { return "127.0.0.1:" + std::to_string(port_); }
+
+ private:
+  std::uint16_t port_ = 0;
+  /// Is bound, so the kernel does not assign the port. It does not listen, so a server can bind with SO_REUSEADDR.
+  Descriptor socket_;
+  Descriptor claim_;  ///< An abstract Unix socket named after the port, which excludes other reservations.
+};
+
+}  // namespace lockstep

@@ -1,0 +1,334 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/dev_command.hpp"
+
+#include <fmt/format.h>
+#include <sys/wait.h>
+
+#include <algorithm>
+#include <chrono>
+#include <cstdlib>
+#include <deque>
+#include <filesystem>
+#include <fstream>
+#include <memory>
+
+#include "base/decimal.hpp"
+#include "base/join.hpp"
+#include "base/json_text.hpp"
+#include "base/system_error.hpp"
+#include "replay/stored_manifest.hpp"
+#include "server/admin/admin_client.hpp"
+#include "tools/cli/dev/child_process.hpp"
+#include "tools/cli/dev/dev_directory.hpp"
+#include "tools/cli/dev/example_request.hpp"
+#include "tools/cli/history_output.hpp"
+#include "tools/cli/output.hpp"
+#include "tools/cli/stop_signals.hpp"
+
+namespace lockstep {
+namespace {
+
+using DevClock = std::chrono::steady_clock;
+
+struct DevOptions {
+  std::uint32_t nodes = 0;
+  std::string data;
+  std::string releases;
+  std::string exec;
+  bool free_ports = false;
+  bool json = false;
+};
+
+struct DevPort {
+  const char* name;
+  const char* flag;     ///< The option of `serve`.
+  std::uint16_t first;  ///< The default port of node 1.
+};
+constexpr DevPort dev_ports[] = {
+    {"native", "--listen", 7070}, {"http", "--http", 8080}, {"admin", "--admin", 9000}, {"resp", "--resp", 6379}};
+enum DevPortIndex : std::size_t { native_port, http_port, admin_port, resp_port };
+
+constexpr std::chrono::seconds first_restart_pause{3}, longest_restart_pause{48};
+
+struct DevNode {
+  std::uint32_t id = 0;
+  std::vector<ReservedPort> ports;  ///< Indexed by DevPortIndex.
+  DevChild process;
+  bool is_serving = false;
+  std::chrono::seconds restart_pause = first_restart_pause;
+  DevClock::time_point restart_at;
+  std::streamoff log_start = 0;  ///< Size of the log before the latest start.
+};
+
+std::string exit_text(int status) {
+  return WIFEXITED(status) ? fmt::format("exited with status {}", WEXITSTATUS(status))
+                           : fmt::format("was killed by signal {}", WTERMSIG(status));
+}
+
+/// Returns the executable of this process. Its real path gives the nodes their name, but a rebuild may replace it.
+std::string own_executable() {
+  std::error_code ignored;
+  const std::string path = std::filesystem::read_symlink("/proc/self/exe", ignored);
+  return std::filesystem::equivalent(path, "/proc/self/exe", ignored) ? path : "/proc/self/exe";
+}
+
+/// Returns true under `nohup`. Blocking the signal would then make it arrive.
+bool ignores_hangup() {
+  struct sigaction action{};
+  return ::sigaction(SIGHUP, nullptr, &action) == 0 && action.sa_handler == SIG_IGN;
+}
+
+/// Runs the nodes as child processes, reports their exits and leader changes, and restarts them.
+class DevCluster {
+ public:
+  DevCluster(const Application& application, const Program& program, const DevOptions& options)
+      : application_(application), options_(options), port_count_(program.resp != nullptr ? 4 : 3) {}
+
+  /// Returns after a signal, or when the --exec command has ended. Stops the nodes in any case.
+  Result<ExitCode> run();
+
+ private:
+  Result<ExitCode> supervise();
+  Result<void> reserve_ports(DevNode& node) const;
+  Result<void> start(DevNode& node);
+  Result<void> watch(DevNode& node);
+  Result<void> find_leader();
+  Result<void> announce();
+  Result<void> start_command();
+  Result<void> stop();
+  /// Prints `text`, or `fields` with --json.
+  Result<void> say(const char* event, nlohmann::json fields, const std::string& text) const;
+  ExitCode report_startup_failure(const DevNode& node, int status) const;
+  [[nodiscard]] std::string log_tail(const DevNode& node) const;
+  [[nodiscard]] std::string addresses(DevPortIndex port) const {
+    return join(nodes_, ",", [&](const DevNode& node) { return node.ports[port].address(); });
+  }
+
+  const Application& application_;
+  const DevOptions& options_;
+  const std::size_t port_count_;
+  const BlockedSignals signals_{SIGTERM, SIGINT, ignores_hangup() ? SIGTERM : SIGHUP};
+  DevDirectory directory_;  // Destroyed after the processes that use it.
+  std::deque<DevNode> nodes_;
+  DevChild command_;
+  std::uint32_t leader_ = 0;
+  bool is_announced_ = false;
+  std::optional<ExitCode> startup_failure_;
+};
+
+Result<ExitCode> DevCluster::run() {
+  LOCKSTEP_TRY(require_schemas(application_));
+  std::signal(SIGPIPE, SIG_IGN);
+  std::signal(SIGCHLD, SIG_DFL);
+  LOCKSTEP_TRY(directory_.open(options_.data, options_.nodes));
+  const Result<ExitCode> code = supervise();
+  const Result<void> stopped = stop();
+  if (!code || startup_failure_) return code;
+  LOCKSTEP_TRY(stopped);
+  LOCKSTEP_TRY(say("stopped", {},
+                   directory_.is_temporary() ? "stopped; the data is deleted"
+                                             : fmt::format("stopped; the data is in {}", directory_.path())));
+  return code;
+}
+
+Result<ExitCode> DevCluster::supervise() {
+  for (std::uint32_t id = 1; id <= directory_.nodes(); ++id) {
+    nodes_.emplace_back().id = id;
+    LOCKSTEP_TRY(reserve_ports(nodes_.back()));
+  }
+  for (DevNode& node : nodes_) LOCKSTEP_TRY(start(node));
+  // Halted members serve, but elect no leader that accepts requests.
+  const auto leader_deadline = DevClock::now() + std::chrono::seconds(30);
+  while (!signals_.wait(is_announced_ ? 100 : 20)) {
+    for (DevNode& node : nodes_) {
+      LOCKSTEP_TRY(watch(node));
+      if (startup_failure_) return *startup_failure_;
+    }
+    LOCKSTEP_TRY(find_leader());
+    if (!is_announced_ && std::ranges::all_of(nodes_, &DevNode::is_serving) &&
+        (leader_ != 0 || DevClock::now() > leader_deadline)) {
+      LOCKSTEP_TRY(announce());
+      if (!options_.exec.empty()) LOCKSTEP_TRY(start_command());
+    }
+    if (const auto status = command_.reap())
+      return static_cast<ExitCode>(WIFEXITED(*status) ? WEXITSTATUS(*status) : 128 + WTERMSIG(*status));
+  }
+  return options_.exec.empty() ? ExitCode::equal : ExitCode::incomplete;
+}
+
+Result<void> DevCluster::reserve_ports(DevNode& node) const {
+  for (const DevPort& kind : std::span(dev_ports, port_count_)) {
+    auto port = ReservedPort::take(options_.free_ports ? 0 : static_cast<std::uint16_t>(kind.first + node.id - 1));
+    if (!port) port = ReservedPort::take(0);
+    if (!port) return system_failure("bind", "a port on 127.0.0.1", errno);
+    node.ports.push_back(std::move(*port));
+  }
+  return {};
+}
+
+Result<void> DevCluster::start(DevNode& node) {
+  const auto path = [&](const char* suffix) { return directory_.node_path(node.id, suffix); };
+  LOCKSTEP_TRY(directory_.write_config(node.id, addresses(admin_port)));
+  ::unlink(path(".json").c_str());
+  std::vector<std::string> argv{program_invocation_name, "serve", "--config=" + path(".toml"), "--data=" + path(""),
+                                "--ready-file=" + path(".json")};
+  for (std::size_t i = 0; i < port_count_; ++i)
+    argv.push_back(fmt::format("{}={}", dev_ports[i].flag, node.ports[i].address()));
+  if (!options_.releases.empty()) argv.push_back("--releases=" + options_.releases);
+  node.log_start = std::max<std::streamoff>(std::ifstream(path(".log"), std::ios::ate).tellg(), 0);
+  return node.process.start(own_executable(), std::move(argv), path(".log"));
+}
+
+Result<void> DevCluster::watch(DevNode& node) {
+  if (node.process.pid() == 0) return DevClock::now() < node.restart_at ? Result<void>{} : start(node);
+  if (const auto status = node.process.reap()) {
+    if (!is_announced_) {
+      startup_failure_ = report_startup_failure(node, *status);
+      return {};
+    }
+    node.restart_pause = std::exchange(node.is_serving, false)
+                             ? first_restart_pause
+                             : std::min(2 * node.restart_pause, longest_restart_pause);
+    node.restart_at = DevClock::now() + node.restart_pause;
+    const bool is_expected = *status == 0 || (WIFSIGNALED(*status) && WTERMSIG(*status) == SIGKILL);
+    return say("exited", {{"node", node.id}, {"reason", exit_text(*status)}, {"restart_s", node.restart_pause.count()}},
+               fmt::format("node {} {}; restarting it in {} s{}", node.id, exit_text(*status),
+                           node.restart_pause.count(), is_expected ? "" : log_tail(node)));
+  }
+  if (node.is_serving || ::access(directory_.node_path(node.id, ".json").c_str(), F_OK) != 0) return {};
+  node.is_serving = true;
+  LOCKSTEP_TRY(directory_.write_config(node.id, addresses(admin_port)));  // An upgrade reads the file again.
+  if (!is_announced_) return {};
+  return say("restarted", {{"node", node.id}, {"pid", node.process.pid()}},
+             fmt::format("node {} is running again, with pid {}", node.id, node.process.pid()));
+}
+
+/// Quotes the node's log, which may be deleted with the directory. Returns the node's exit code.
+ExitCode DevCluster::report_startup_failure(const DevNode& node, int status) const {
+  const auto code = WIFEXITED(status) && status != 0 ? static_cast<ExitCode>(WEXITSTATUS(status)) : ExitCode::failed;
+  std::string text = fmt::format("node {} {} during startup:{}", node.id, exit_text(status), log_tail(node));
+  if (code == ExitCode::incompatible || code == ExitCode::different)
+    text += fmt::format("\nto discard the data instead, delete {}", directory_.path());
+  report({ErrorCode::io, text});
+  return code;
+}
+
+Result<void> DevCluster::find_leader() {
+  const auto leads = [&](const DevNode& node) {
+    if (!node.is_serving || nodes_.size() == 1) return node.is_serving;
+    const nlohmann::json page =
+        parse_json(admin_get(io::Endpoint{.port = node.ports[admin_port].port()}, "/status", 1000).value_or(""));
+    return page.is_object() && page.value(nlohmann::json::json_pointer("/cluster/accepts_requests"), false);
+  };
+  if (leader_ != 0 && leads(nodes_[leader_ - 1])) return {};
+  const auto found = std::ranges::find_if(nodes_, leads);
+  if (found == nodes_.end()) return std::exchange(leader_, 0) == 0 ? Result<void>{} : directory_.write_leader(0);
+  if (std::exchange(leader_, found->id) == found->id) return {};
+  LOCKSTEP_TRY(directory_.write_leader(found->process.pid()));
+  if (!is_announced_ || nodes_.size() == 1) return {};
+  return say("leader", {{"node", leader_}, {"pid", found->process.pid()}},
+             fmt::format("node {} is the leader, with pid {}", leader_, found->process.pid()));
+}
+
+Result<void> DevCluster::announce() {
+  is_announced_ = true;
+  const bool is_cluster = nodes_.size() > 1;
+  const std::string console =
+      console_url(io::Endpoint{.port = nodes_.front().ports[admin_port].port()}, directory_.token());
+  nlohmann::json page{
+      {"leader", leader_}, {"data", directory_.path()}, {"temporary", directory_.is_temporary()}, {"console", console}};
+  const auto row = [&](const auto& id, const auto& pid, const auto& cell, std::string_view note) {
+    std::string line = fmt::format("{:<6}{:<9}", id, pid);
+    for (std::size_t i = 0; i < port_count_; ++i) line += fmt::format("{:<17}", cell(i));
+    line += note;
+    return line.erase(line.find_last_not_of(' ') + 1) + "\n";
+  };
+  std::string text = row("node", "pid", [](std::size_t i) { return dev_ports[i].name; }, "");
+  for (const DevNode& node : nodes_) {
+    const auto address = [&](std::size_t i) { return node.ports[i].address(); };
+    text += row(node.id, node.process.pid(), address, is_cluster && node.id == leader_ ? "leader" : "");
+    nlohmann::json entry{{"node", node.id}, {"pid", node.process.pid()}, {"data", directory_.node_path(node.id)}};
+    for (std::size_t i = 0; i < port_count_; ++i) entry[dev_ports[i].name] = address(i);
+    page["nodes"].push_back(entry);
+  }
+  text += fmt::format("\ndata and logs  {} ({})\nconsole        {}\n", directory_.path(),
+                      directory_.is_temporary() ? "deleted on exit; use --data DIR to keep data" : "kept", console);
+  if (const auto request = example_request(application_)) {
+    const std::string curl =
+        fmt::format("curl {}{} -d {}", is_cluster ? "-L " : "",
+                    shell_word(nodes_.front().ports[http_port].address() + request->path), shell_word(request->body));
+    page["curl"] = curl;
+    text += fmt::format("try a request  {}\n", curl);
+  }
+  if (nodes_.size() >= 3)
+    text += fmt::format("try a failover kill -9 $(cat {})\n", shell_word(directory_.path() + "/leader.pid"));
+  text += leader_ == 0 ? "\nno node accepts requests yet; see the logs" : "\nready";
+  return say("ready", page, text + (options_.exec.empty() ? "; press Ctrl-C to stop" : ""));
+}
+
+Result<void> DevCluster::start_command() {
+  ::setenv("DEV_CONNECT", addresses(native_port).c_str(), 1);
+  ::setenv("DEV_ADMIN", addresses(admin_port).c_str(), 1);
+  ::setenv("DEV_URL", ("http://" + nodes_.front().ports[http_port].address()).c_str(), 1);
+  return command_.start("/bin/sh", {"sh", "-c", options_.exec}, "");
+}
+
+/// Stops the nodes one at a time, starting with the leader, which needs its followers to complete its requests.
+Result<void> DevCluster::stop() {
+  command_.signal(SIGTERM);
+  Result<void> result;
+  bool is_forced = false;
+  for (std::size_t i = 0; i < nodes_.size(); ++i) {
+    DevNode& node = nodes_[(std::max(leader_, 1U) - 1 + i) % nodes_.size()];
+    node.process.signal(SIGTERM);
+    node.process.signal(SIGCONT);
+    const auto deadline = DevClock::now() + std::chrono::seconds(60);
+    while (node.process.pid() != 0) {
+      is_forced = is_forced || signals_.wait(10) || DevClock::now() > deadline;
+      if (is_forced) node.process.signal(SIGKILL);
+      if (const auto status = node.process.reap(); status.value_or(0) != 0 && node.is_serving)
+        result = fail(ErrorCode::io,
+                      fmt::format("node {} {} while stopping:{}", node.id, exit_text(*status), log_tail(node)));
+    }
+  }
+  return result;
+}
+
+Result<void> DevCluster::say(const char* event, nlohmann::json fields, const std::string& text) const {
+  fields["schema"] = "lockstep.dev/1";
+  fields["event"] = event;
+  std::fputs(((options_.json ? json_text(fields) : text) + "\n").c_str(), stdout);
+  return flush_stdout();
+}
+
+/// Returns the last lines that the node logged since its latest start, each after a newline.
+std::string DevCluster::log_tail(const DevNode& node) const {
+  std::ifstream file(directory_.node_path(node.id, ".log"));
+  file.seekg(node.log_start);
+  std::deque<std::string> lines;
+  for (std::string line; std::getline(file, line);) {
+    lines.push_back("\n  " + line);
+    if (lines.size() > 20) lines.pop_front();
+  }
+  return join(lines, "");
+}
+
+}  // namespace
+
+void add_dev(cli::Command parent, const Application& application, const Program& program) {
+  auto options = std::make_shared<DevOptions>();
+  cli::Command command = parent.add("dev", "Run a local node or cluster for development", [&, options] {
+    const auto code = DevCluster(application, program, *options).run();
+    return code ? *code : report(code.error());
+  });
+  command.integer("--nodes", &options->nodes, "Number of nodes (default: 1, or the number in --data)", 1,
+                  max_dev_nodes);
+  command.text("--data", &options->data, "Keep the data and logs in this directory (default: delete them on exit)");
+  command.text("--releases", &options->releases, "Directory with an executable NAME-N for each release N");
+  command.flag("--free-ports", &options->free_ports, "Use any free ports instead of 7070, 8080, 9000 and so on");
+  command.text("--exec", &options->exec,
+               "Run this shell command with $DEV_CONNECT, $DEV_URL and $DEV_ADMIN set, then exit with its status");
+  command.flag("--json", &options->json, "Print each event as a line of JSON");
+}
+
+}  // namespace lockstep

@@ -1,0 +1,12 @@
+#include <lockstep/run.hpp>
+
+#include "counter.hpp"
+using namespace project_name;
+
+int main(int argc, char** argv) {
+  // The requests of `bench`. The replay test checks only the handlers that they reach.
+  const auto load = [](std::uint64_t index, lockstep::LoadCommand& command) {
+    command.ask<Add>(lockstep::ref<Counter>(index % 10), 1U);
+  };
+  return lockstep::run<Counter>(argc, argv, {.load = load, .release = 1});
+}

@@ -1,0 +1,10 @@
+#!/bin/sh
+# usage: replay_test.sh PROGRAM
+# Records the requests of `bench` on a real node. Replays them with another clock, heap, environment and so on.
+set -eu
+export program="$1"
+data=$(mktemp -d)
+trap 'rm -rf "$data"' EXIT
+"$program" dev --data "$data" --free-ports --exec '"$program" bench --connect "$DEV_CONNECT" --requests 200'
+"$program" replay verify --checked --data "$data/node1"
+"$program" replay verify --matrix --data "$data/node1"

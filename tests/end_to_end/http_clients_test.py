@@ -140,6 +140,7 @@ def real_node():
             assert call(url) == call(url, "subscribe", "postings", token="wrong") == ["unauthenticated"]
             assert call(url, token=token, fields={"amuont": 1}) == ["invalid_field"]
             assert call(url, token=token, fields=deposit) == [deposit]
+            assert call(url, "query", token=token, fields=deposit) == ["invalid_header"]
             assert call(url, "query", "bank.GetBalance", token=token, fields=account) == [deposit]
             items = call(url, "subscribe", "postings", token=token, start="1-1-1", count=2)
             assert items == ["reset", deposit | {"balance": "5"}], items

@@ -99,13 +99,14 @@ class _Call:
     def __init__(self, members, path, fields, key=None, *, is_query=False, stale=False):
         self._members, self._path, self._is_query = members, path, is_query
         self._body = json.dumps(fields or {}, default=_encode_bytes).encode()
-        # A query also has a key, in case the caller has named a message that changes state.
         self._key = str(uuid.uuid4()) if key is None else key
         if not re.fullmatch("[!-~]{1,255}", self._key):
             raise ValueError("an idempotency key must have 1 to 255 printable ASCII characters, without spaces")
-        self._headers = {"Content-Type": "application/json", "Idempotency-Key": self._key}
-        if stale:
-            self._headers["Lockstep-Read"] = "stale"
+        self._headers = {"Content-Type": "application/json"}
+        if is_query:
+            self._headers["Lockstep-Read"] = "stale" if stale else "linearizable"
+        else:
+            self._headers["Idempotency-Key"] = self._key
         self._in_doubt = None  # Measures the time since the first attempt that may have executed.
 
     def run(self, timeout, silence_timeout):

@@ -4,9 +4,8 @@ import type { Members } from "./members.js";
 import { retryPause, stopwatch, within } from "./time.js";
 
 export interface CallOptions {
-  /** A query also has a key, in case the caller has named a message that changes state. */
-  key: string;
-  isQuery?: boolean;
+  /** The idempotency key. A query has none. */
+  key?: string;
   stale?: boolean;
 }
 
@@ -16,7 +15,7 @@ export class Call {
   private inDoubtMs?: () => number;
 
   constructor(private members: Members, private path: string, private body: string, private options: CallOptions) {
-    if (!/^[!-~]{1,255}$/.test(options.key))
+    if (options.key !== undefined && !/^[!-~]{1,255}$/.test(options.key))
       throw new TypeError("an idempotency key must have 1 to 255 printable ASCII characters, without spaces");
   }
 
@@ -36,7 +35,7 @@ export class Call {
         if (error instanceof RequestFailed && isFinal(error)) {
           // Only an error from execution also describes the earlier attempts.
           const isCertain = !this.inDoubtMs || error.executed === "yes" || error.trap;
-          throw isCertain ? error : new OutcomeUnknown(reason, this.options.key);
+          throw isCertain ? error : new OutcomeUnknown(reason, this.options.key!);
         }
         if (controller.signal.aborted) silenceTimeoutMs *= 1.5; // A slow handler must eventually get enough time.
         this.members.failOver(url, error);
@@ -44,19 +43,23 @@ export class Call {
       await retryPause(elapsedMs());
     } while (elapsedMs() < timeoutMs);
     reason = `no reply within ${timeoutMs} ms; last error: ${reason}`;
-    throw this.inDoubtMs ? new OutcomeUnknown(reason, this.options.key) : new Unavailable(reason);
+    throw this.inDoubtMs ? new OutcomeUnknown(reason, this.options.key!) : new Unavailable(reason);
   }
 
   private async attempt(url: string, { signal }: AbortController): Promise<unknown> {
-    const { key, isQuery, stale } = this.options;
+    const { key, stale } = this.options;
     await this.members.refresh(url, signal);
     // The other half of the window allows for network delay and for clock differences between leaders.
     const earlier = this.inDoubtMs;
     if (earlier && earlier() >= this.members.idempotencyWindowMs / 2)
-      throw new OutcomeUnknown(`a retry of ${this.path} could arrive after the idempotency window`, key);
-    const headers: Record<string, string> = { "Content-Type": "application/json", "Idempotency-Key": key };
-    if (stale) headers["Lockstep-Read"] = "stale";
-    if (!isQuery) this.inDoubtMs ??= stopwatch();
+      throw new OutcomeUnknown(`a retry of ${this.path} could arrive after the idempotency window`, key!);
+    const headers: Record<string, string> = { "Content-Type": "application/json" };
+    if (key === undefined) {
+      headers["Lockstep-Read"] = stale ? "stale" : "linearizable";
+    } else {
+      headers["Idempotency-Key"] = key;
+      this.inDoubtMs ??= stopwatch();
+    }
     try {
       return await (await this.members.send(url + this.path, headers, signal, this.body)).json();
     } catch (error) {

@@ -43,7 +43,7 @@ export class Client<Paths = any> {
     { stale }: { stale?: boolean } = {},
   ): Promise<Reply<Paths, Actor, Name>> {
     const [path, body] = [pathOf(actor, key, message), encode(fields)];
-    return new Call(this.members, path, body, { key: await randomKey(), isQuery: true, stale }).run();
+    return new Call(this.members, path, body, { stale }).run();
   }
 
   /**

@@ -44,6 +44,17 @@ Checked<bool> read_switch(const Request& request, Header header, std::string_vie
   return refuse(problems::invalid_header, fmt::format("{} must be '{}' or absent", name, value), name);
 }
 
+/// Returns true for a stale read. A client that sends the header expects a query, so any other message is rejected.
+Checked<bool> read_staleness(const Request& request, bool is_query) {
+  if (!request.has(Header::read)) return false;
+  const std::string_view mode = request[Header::read];
+  if (is_query && (mode == "stale" || mode == "linearizable")) return mode == "stale";
+  return refuse(problems::invalid_header,
+                is_query ? "Lockstep-Read must be 'linearizable', 'stale' or absent"
+                         : "this message is not a query; send it as a request, without Lockstep-Read",
+                "Lockstep-Read");
+}
+
 std::string preflight_headers(const Request& request) {
   if (!request.has(Header::origin)) return "Allow: GET, HEAD, POST\r\n";
   return fmt::format(
@@ -152,7 +163,7 @@ Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource
   Exchange& exchange = *connection.http;
   Request& request = exchange.request;
   const bool is_query = resource.handler->is_query();
-  const bool is_stale = LOCKSTEP_TRY(read_switch(request, Header::read, "stale"));
+  const bool is_stale = LOCKSTEP_TRY(read_staleness(request, is_query));
   LOCKSTEP_TRY(read_switch(request, Header::redirect, "no"));
   if (std::exchange(exchange.stage, Stage::encoded) == Stage::reading) {
     const std::span<const std::byte> payload = LOCKSTEP_TRY(bodies_.read(request, resource));

@@ -3,8 +3,10 @@
 
 /// Functions for the commands that start another program.
 
+#include <sys/prctl.h>
 #include <unistd.h>
 #include <cerrno>
+#include <csignal>
 #include <cstdlib>
 #include <fstream>
 #include <string>
@@ -29,6 +31,12 @@ namespace lockstep {
   std::string word;
   for (std::getline(file, word, '\0'); std::getline(file, word, '\0');) words.push_back(word);
   return words;
+}
+
+/// Makes this process die with its parent thread, and makes the kernel kill it first if memory runs out.
+inline void become_expendable_child() {
+  ::prctl(PR_SET_PDEATHSIG, SIGKILL);
+  std::ofstream("/proc/self/oom_score_adj") << 1000;
 }
 
 /// Creates a private directory in $TMPDIR, /tmp or /dev/shm, and returns its path. The caller must remove it.

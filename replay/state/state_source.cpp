@@ -163,9 +163,10 @@ PausedReplay::~PausedReplay() = default;
 
 /// Also sets target_, if the result is true.
 bool PausedReplay::can_continue_to(const std::string& at) {
-  if (!state_ || at == "end") return false;
+  if (!state_ || at == "end" || at.starts_with('-')) return false;
   const DataDirectory& directory = state_->replayer().directory();
-  // The journal may have grown since the directory was opened.
+  // Since the directory was opened, a new leader may have replaced its last batches, and the journal may have grown.
+  if (directory.after_batch(directory.last().batch).value_or(Position{}) != directory.last()) return false;
   if (parse_timestamp(at).value_or(0) > directory.last().time_ns) return false;
   const auto target = directory.resolve(at);
   if (!target || target->completed_batch() < state_->position().batch) return false;

@@ -4,13 +4,11 @@
 #include <fmt/format.h>
 #include <sched.h>
 #include <spawn.h>
-#include <sys/prctl.h>
 #include <sys/wait.h>
 
 #include <csignal>
 #include <cstdlib>
 #include <cstring>
-#include <fstream>
 #include <sstream>
 #include <thread>
 
@@ -30,8 +28,7 @@ constexpr int migration_state_descriptor = 4;
 
 /// Prepares the child process and returns its task.
 MigrationTask begin_migration_process(const NodeConfig& config) {
-  ::prctl(PR_SET_PDEATHSIG, SIGKILL);
-  std::ofstream("/proc/self/oom_score_adj") << 1000;  // If memory runs out, the kernel kills this process first.
+  become_expendable_child();
   // The parent quotes stderr after a failure, and the log lines of a successful startup do not explain one.
   if (::ftruncate(STDERR_FILENO, 0) == 0) ::lseek(STDERR_FILENO, 0, SEEK_SET);
   MigrationTask task;

@@ -16,7 +16,7 @@ from browser import Browser
 from cluster import Cluster
 from divergence_demo import send_event, start, wait_bundle
 from node import Process, Redis, capture, run, wait_until
-from support import cluster_settings, fails, load, run_cases, run_json, serve, skip, with_resp
+from support import cluster_settings, fails, flip_bit, load, run_cases, run_json, serve, skip, with_resp
 
 cards, bank, kv, lockstep = map(os.path.abspath, sys.argv[1:])
 attack = "<script>window.attacked=1</script><img src=x onerror=window.attacked=1>"
@@ -64,7 +64,7 @@ def cluster_shows_a_failover_and_a_divergence():
         cluster.change("transfer", 2)
         open_console(cluster.nodes[0])
         browser.see(".members tr:nth-child(2) .leader")
-        browser.see(".empty", "No checkpoint yet")
+        browser.see(".empty", "No checkpoint hashes")
         load(cluster.nodes[cluster.leader()], 20_000)
         browser.see(".hashes tr:nth-child(3) .equal")
         browser.see(".notice.good", "Healthy")
@@ -87,7 +87,7 @@ def cluster_shows_a_failover_and_a_divergence():
         browser.click(".records .type")
         browser.see(".card header", attack)
         browser.click(".top a", "Divergence")
-        browser.see(".empty", "no divergence bundle")
+        browser.see(".empty", "recorded no divergence")
         fails(5, ["no divergence bundle"], cards, "replay", "bisect", cluster.data(0), cluster.admin(2))
 
         cluster.wait_converged()
@@ -268,6 +268,11 @@ def a_paused_replay_gives_the_results_of_the_command():
         for arguments in ["--actor", "bank.Branch/3"], ["--type", "session_open"], ["start..70000"]:
             dump = [lockstep, "journal", "dump", data, *arguments]
             assert run(*dump, "--last", "3000").splitlines() == run(*dump).splitlines()[-3000:], arguments
+        node.stop()
+    fails(2, ["listed twice"], lockstep, "hash", "list", data, data + "/")
+    segment = [each for each in run_json(lockstep, "journal", "info", data)["segments"] if each["batches"]][-1]
+    flip_bit(f"{data}/{os.path.basename(segment['file'])}", segment["used_bytes"] // 2)
+    fails(3, ["cannot be read"], lockstep, "journal", "dump", data, "--last", "5")
 
 
 with tempfile.TemporaryDirectory() as work:

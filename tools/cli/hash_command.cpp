@@ -251,21 +251,6 @@ std::string identity_of(const std::string& source) {
   return (path.has_filename() ? path : path.parent_path()).string();
 }
 
-/// Requires two or more sources and rejects duplicates, which would always compare equal.
-Result<void> check_sources(const std::vector<std::string>& sources) {
-  if (sources.size() < 2)
-    return fail(ErrorCode::usage, "specify at least two sources to compare, or use `hash show` for one");
-  std::map<std::string, std::string> named;  // Maps each canonical address or path to the argument that named it.
-  for (const std::string& source : sources) {
-    const auto [first, is_new] = named.emplace(identity_of(source), source);
-    if (!is_new)
-      return fail(ErrorCode::usage,
-                  fmt::format("{} is listed twice{}; sources must be distinct", first->second,
-                              source == first->second ? std::string() : fmt::format(", also as {}", source)));
-  }
-  return {};
-}
-
 /// Returns the checkpoint at `at_batch`, or the latest by default.
 Result<Checkpoint> choose_checkpoint(const HashSource& source, std::optional<std::uint64_t> at_batch) {
   if (!at_batch) return source.checkpoints.back();
@@ -277,7 +262,9 @@ Result<Checkpoint> choose_checkpoint(const HashSource& source, std::optional<std
 }
 
 ExitCode hash_compare_command(const HashCompareOptions& options) {
-  if (const auto two = check_sources(options.sources); !two) return report(two.error());
+  if (options.sources.size() < 2)
+    return report({ErrorCode::usage, "specify at least two sources to compare, or use `hash show` for one"});
+  if (const auto distinct = require_distinct_sources(options.sources); !distinct) return report(distinct.error());
   std::vector<HashSource> sources;
   sources.reserve(options.sources.size());
   for (const std::string& name : options.sources) sources.push_back(load_hash_source(name, options.timeout_ms));
@@ -322,6 +309,18 @@ ExitCode hash_show_command(const HashCompareOptions& options) {
 }
 
 }  // namespace
+
+Result<void> require_distinct_sources(const std::vector<std::string>& sources) {
+  std::map<std::string, std::string> named;  // Maps each canonical address or path to the argument that named it.
+  for (const std::string& source : sources) {
+    const auto [first, is_new] = named.emplace(identity_of(source), source);
+    if (!is_new)
+      return fail(ErrorCode::usage,
+                  fmt::format("{} is listed twice{}; sources must be distinct", first->second,
+                              source == first->second ? std::string() : fmt::format(", also as {}", source)));
+  }
+  return {};
+}
 
 HashSource load_hash_source(const std::string& name, int timeout_ms) {
   const auto admin = parse_admin_address(name);

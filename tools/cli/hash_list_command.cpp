@@ -57,7 +57,8 @@ std::vector<HashListRow> select_hash_rows(const std::vector<HashSource>& sources
   return listed;
 }
 
-void print_hash_rows(const std::vector<HashSource>& sources, const std::vector<HashListRow>& rows) {
+void print_hash_rows(const std::vector<HashSource>& sources, const std::vector<HashListRow>& rows,
+                     const HashVerdict& verdict) {
   const auto print_line = [&](const auto& batch, const auto& seq, const auto& cell_of) {
     std::string line = fmt::format("{:>10}  {:>12}", batch, seq);
     for (std::size_t i = 0; i < sources.size(); ++i)
@@ -74,9 +75,12 @@ void print_hash_rows(const std::vector<HashSource>& sources, const std::vector<H
   }
   for (const HashSource& source : sources)
     if (source.error) fmt::print("{}  not compared: {}\n", source.name, source.error->message);
+  if (verdict.first_different_batch != 0) return fmt::print("DIVERGED at batch {}\n", verdict.first_different_batch);
+  if (!verdict.reason.empty()) fmt::print("INCOMPLETE: {}\n", verdict.reason);
 }
 
-void print_hash_rows_as_json(const std::vector<HashSource>& sources, const std::vector<HashListRow>& rows) {
+void print_hash_rows_as_json(const std::vector<HashSource>& sources, const std::vector<HashListRow>& rows,
+                             const HashVerdict& verdict) {
   nlohmann::json out{{"schema", "lockstep.hash.list/1"}, {"checkpoints", nlohmann::json::array()}};
   for (const HashSource& source : sources) {
     nlohmann::json& entry = out["sources"].emplace_back(nlohmann::json{{"name", source.name}});
@@ -91,8 +95,9 @@ void print_hash_rows_as_json(const std::vector<HashSource>& sources, const std::
                                                                {"chain", at->chain.hex()},
                                                                {"agreement", row.agreement(at)}});
     out["checkpoints"].push_back(std::move(entry));
-    if (row.has_difference()) out.emplace("first_different_batch", row.any().batch);
   }
+  if (verdict.first_different_batch != 0) out["first_different_batch"] = verdict.first_different_batch;
+  if (!verdict.reason.empty()) out["reason"] = verdict.reason;
   print_json_line(out);
 }
 
@@ -103,16 +108,19 @@ struct HashListCommand {
   bool json = false;
 
   [[nodiscard]] ExitCode run() const {
+    if (const auto distinct = require_distinct_sources(names); !distinct) return report(distinct.error());
     std::vector<HashSource> sources;
     for (const std::string& name : names) sources.push_back(load_hash_source(name, timeout_ms));
-    const HashVerdict verdict = compare_hashes(sources, std::nullopt);
+    HashVerdict verdict = compare_hashes(sources, std::nullopt);
     if (verdict.kind == HashVerdict::Kind::incompatible) return report({ErrorCode::incompatible, verdict.reason});
     const std::vector<HashListRow> rows = select_hash_rows(sources, last);
-    json ? print_hash_rows_as_json(sources, rows) : print_hash_rows(sources, rows);
-    if (verdict.kind == HashVerdict::Kind::diverged || std::ranges::any_of(rows, &HashListRow::has_difference))
-      return ExitCode::different;
-    const bool is_complete = sources.size() == 1 ? !sources[0].error : verdict.kind == HashVerdict::Kind::equal;
-    return is_complete ? ExitCode::equal : ExitCode::incomplete;
+    // The verdict covers only the batches that all sources have. A row may compare just two of them.
+    if (const auto row = std::ranges::find_if(rows, &HashListRow::has_difference); row != rows.end())
+      verdict.first_different_batch = row->any().batch;
+    if (sources.size() == 1 && !sources[0].error) verdict.reason = sources[0].lost;
+    json ? print_hash_rows_as_json(sources, rows, verdict) : print_hash_rows(sources, rows, verdict);
+    if (verdict.first_different_batch != 0) return ExitCode::different;
+    return verdict.reason.empty() ? ExitCode::equal : ExitCode::incomplete;
   }
 };
 

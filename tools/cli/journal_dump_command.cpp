@@ -159,16 +159,17 @@ std::uint64_t first_batch_to_dump(Disk& disk, const std::string& data, const Seq
 }
 
 /// Returns the part of `range` that holds its last `options.newest` matching records. Searches backwards, in windows of
-/// growing size. Skips corruption silently, because the dump reports it later.
+/// growing size. The result includes any corrupt part after its start, so that the dump reports that part.
 Result<SeqRange> range_of_newest(Disk& disk, const JournalDumpOptions& options, const StateSelection& actors,
                                  SeqRange range) {
-  const std::uint64_t last_seq = LOCKSTEP_TRY(DataDirectory::open(disk, options.data)).last().seq;
+  const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.data));
+  const std::uint64_t last_seq = std::min(range.last, directory.last().seq);
   if (range.first > last_seq) return range;
-  range.last = std::min(range.last, last_seq);
+  bool is_intact = !directory.corruption();
   RecordPrinter filter(options.message_type, actors, false);
-  Progress progress("searching", "messages", range.last - range.first + 1);
+  Progress progress("searching", "messages", last_seq - range.first + 1);
   std::uint64_t missing = options.newest, searched = 0;
-  for (std::uint64_t last = range.last, size = 4096;; size *= 8) {
+  for (std::uint64_t last = last_seq, size = 4096;; size *= 8) {
     const SeqRange window{last - std::min(size, last - range.first), last};
     auto reader =
         LOCKSTEP_TRY(JournalReader::open(disk, options.data, first_batch_to_dump(disk, options.data, window)));
@@ -177,6 +178,7 @@ Result<SeqRange> range_of_newest(Disk& disk, const JournalDumpOptions& options, 
     while (reader.position().seq < window.last) {
       const auto batch = reader.next();
       if (!batch && batch.error().code != ErrorCode::corrupt) return std::unexpected(batch.error());
+      is_intact = is_intact && batch.has_value();
       if (!batch && LOCKSTEP_TRY(reader.skip_corruption())) continue;
       if (!batch || !*batch) break;
       filter.use_schema(reader, (*batch)->header->schema_id);
@@ -188,7 +190,7 @@ Result<SeqRange> range_of_newest(Disk& disk, const JournalDumpOptions& options, 
       }
       progress.update(searched);
     }
-    if (missing == options.newest && !found.empty()) range.last = found.back();
+    if (is_intact && missing == options.newest && !found.empty()) range.last = found.back();
     missing -= found.size();
     if (missing == 0) return SeqRange{found.front(), range.last};
     if (is_oldest) return range;

@@ -50,6 +50,7 @@ struct ServeOptions {
   Program program;
   NodeConfig config;
   std::string ready_file;  ///< File to which the node's addresses are written once it is serving.
+  std::shared_ptr<console::Console> console;
 };
 
 /// A file whose appearance signals that the node is serving. A temporary file is opened before startup, so that a bad
@@ -155,6 +156,7 @@ class NodeSupervisor {
 
 Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   LOCKSTEP_TRY(service_.begin_recovery(config_));
+  options_.console->set_suspended(false);
   // Reserve extra connections so that clients cannot crowd out peers.
   const io::ReactorOptions reactor_options{.max_connections =
                                                config_.max_connections + cluster::PeerMesh::max_peer_connections};
@@ -212,6 +214,7 @@ Result<void> NodeSupervisor::exec_release(std::uint32_t release) {
 /// Ends this release. Without a migrated state, recovery saves the old state and then asks for the next release.
 Result<void> NodeSupervisor::switch_release() {
   keep_addresses();
+  options_.console->set_suspended(true);  // A waiting console request would delay the switch.
   service_.detach();
   PendingSwitch next;
   LOCKSTEP_TRY(node_->stop_for_switch(next));
@@ -256,8 +259,6 @@ Result<void> prepare_to_serve(NodeConfig& config) {
   config.client_access = LOCKSTEP_TRY(open_client_access(config));
   if (!config.releases.empty())
     config.next_release = [directory = config.releases] { return std::make_shared<ReleaseProcess>(directory); };
-  config.console =
-      std::bind_front(&console::Console::answer, std::make_shared<console::Console>(console::Subject::of(config)));
   return fit_to_host(config, host_limits());
 }
 
@@ -293,6 +294,8 @@ ExitCode serve_command(const Application& application, ServeOptions& options) {
   if (const auto prepared = prepare_to_serve(options.config); !prepared)
     return report_fatal(options.config, prepared.error());
   install_crash_handler();
+  options.console = std::make_shared<console::Console>(console::Subject::of(options.config));
+  options.config.console = std::bind_front(&console::Console::answer, options.console);
   std::optional<ReadyFile> ready_file;
   if (!options.ready_file.empty()) {
     auto opened = ReadyFile::open(options.ready_file);

@@ -102,7 +102,7 @@ Result<ExitCode> print_state(StateSource& source, const StateOptions& options, P
   return report_verification(page.origin.verification, options.data);
 }
 
-/// Runs in a forked process. If `replay` is null, executes a separate command, which reports the error or runs the
+/// Runs in a forked process. `replay` is null if it failed. A plain `state show` then reports the reason, or runs the
 /// executable of another release.
 Result<ExitCode> answer_state_request(PausedReplay* replay, const StateOptions& options, Progress& progress) {
   if (replay == nullptr)

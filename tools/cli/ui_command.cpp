@@ -12,6 +12,7 @@
 #include "server/admin/admin_access.hpp"
 #include "server/admin/admin_token.hpp"
 #include "tools/cli/admin_options.hpp"
+#include "tools/cli/hash_command.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/stop_signals.hpp"
 #include "tools/console/console.hpp"
@@ -37,6 +38,7 @@ struct UiCommand {
       return fail(ErrorCode::usage, "'ui DIR' needs actor code; run it with your application's executable");
     if (directories.size() > 2) return fail(ErrorCode::usage, "'ui' takes at most two directories");
     LOCKSTEP_TRY(console::require_assets());
+    LOCKSTEP_TRY(require_distinct_sources(directories));
     PosixDisk disk;
     for (const std::string& directory : directories) LOCKSTEP_TRY(DataDirectory::open(disk, directory));
     const auto at = LOCKSTEP_TRY(parse_endpoint(listen));

@@ -2,15 +2,14 @@
 #include "tools/console/command_process.hpp"
 
 #include <fmt/format.h>
-#include <sched.h>
 #include <spawn.h>
-#include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
 
 #include <csignal>
+#include <filesystem>
 #include <fstream>
 
 #include "replay/process_support.hpp"
@@ -35,14 +34,14 @@ bool is_command_process() {
 
 void prepare_command_process() {
   if (!is_command_process()) return;
-  ::prctl(PR_SET_PDEATHSIG, SIGKILL);
+  become_expendable_child();
   ::setpriority(PRIO_PROCESS, 0, 10);
   const rlimit no_core_dump{};
   ::setrlimit(RLIMIT_CORE, &no_core_dump);
-  std::ofstream("/proc/self/oom_score_adj") << 1000;
 }
 
-Result<std::unique_ptr<CommandProcess>> CommandProcess::start(std::vector<std::string> arguments) {
+Result<std::unique_ptr<CommandProcess>> CommandProcess::start(std::vector<std::string> arguments,
+                                                              bool needs_directory) {
   std::unique_ptr<CommandProcess> process(new CommandProcess);
   process->output_ = LOCKSTEP_TRY(create_output_file("console output"));
   process->errors_ = LOCKSTEP_TRY(create_output_file("console errors"));
@@ -54,7 +53,9 @@ Result<std::unique_ptr<CommandProcess>> CommandProcess::start(std::vector<std::s
 
   arguments.insert(arguments.begin(), program_invocation_name);
   std::vector<std::string> variables{fmt::format("{}=1", command_variable)};
-  for (char** each = environ; *each != nullptr; ++each) variables.emplace_back(*each);
+  if (needs_directory) process->directory_ = make_temporary_directory("lockstep-console").value_or("");
+  if (!process->directory_.empty()) variables.push_back("TMPDIR=" + process->directory_);
+  for (char** each = environ; *each != nullptr; ++each) variables.emplace_back(*each);  // The first definition wins.
 
   posix_spawn_file_actions_t files;
   posix_spawn_file_actions_init(&files);
@@ -79,9 +80,11 @@ Result<std::unique_ptr<CommandProcess>> CommandProcess::start(std::vector<std::s
 }
 
 CommandProcess::~CommandProcess() {
-  if (pid_ == 0) return;
-  ::kill(-pid_, SIGKILL);
-  ::waitpid(pid_, nullptr, 0);
+  if (pid_ != 0) {
+    ::kill(-pid_, SIGKILL);
+    ::waitpid(pid_, nullptr, 0);
+  }
+  if (std::error_code ignored; !directory_.empty()) std::filesystem::remove_all(directory_, ignored);
 }
 
 void CommandProcess::send(const std::string& line) {

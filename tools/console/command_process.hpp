@@ -24,8 +24,10 @@ void prepare_command_process();
 
 class CommandProcess {
  public:
-  /// `arguments` exclude the program name.
-  [[nodiscard]] static Result<std::unique_ptr<CommandProcess>> start(std::vector<std::string> arguments);
+  /// `arguments` exclude the program name. With `needs_directory`, the command gets its own TMPDIR, which the
+  /// destructor deletes.
+  [[nodiscard]] static Result<std::unique_ptr<CommandProcess>> start(std::vector<std::string> arguments,
+                                                                     bool needs_directory);
   /// Kills the child and its descendants.
   ~CommandProcess();
   CommandProcess(const CommandProcess&) = delete;
@@ -49,6 +51,7 @@ class CommandProcess {
 
   pid_t pid_ = 0;
   bool has_exited_ = false;
+  std::string directory_;
   Descriptor socket_;
   Descriptor output_;
   Descriptor errors_;

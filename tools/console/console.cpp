@@ -85,7 +85,9 @@ class QueryCommand {
   void add_admin_command(std::vector<std::string> words) {
     command_ = {std::move(words)};
     command_.arguments.emplace_back("--json");
-    set("--token-file", subject_.token_file);
+    // Without TLS, another local user could receive the operator's token by binding a stopped member's port.
+    if (std::ranges::all_of(replicas_, [](const std::string& each) { return each.starts_with("https://"); }))
+      set("--token-file", subject_.token_file);
     set("--ca-file", subject_.ca_file);
   }
   void add_replay(std::vector<std::string> words) {
@@ -167,7 +169,8 @@ HttpResponse Console::answer(const HttpRequest& request, const std::string& admi
   auto command = QueryCommand(subject_, admin, std::move(parameters)).build(query);
   if (!command) return {400, command.error().message + '\n'};
   const auto status = jobs_.poll(job.mapped(), std::move(*command));
-  return status ? job_response(*status) : HttpResponse{503, "the console has too many queries; try again\n"};
+  return status ? job_response(*status)
+                : HttpResponse{503, "the console is busy, or the node is switching releases; try again\n"};
 }
 
 HttpResponse Console::info() const {

@@ -36,6 +36,8 @@ class Console {
 
   /// `admin` is the node's own admin address.
   [[nodiscard]] HttpResponse answer(const HttpRequest& request, const std::string& admin);
+  /// See Jobs::set_suspended().
+  void set_suspended(bool is_suspended) { jobs_.set_suspended(is_suspended); }
 
  private:
   [[nodiscard]] HttpResponse info() const;

@@ -4,23 +4,38 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <fstream>
+#include <new>
 #include <utility>
 
 #include "base/host_limits.hpp"
+#include "tools/cli/exit_code.hpp"
 
 namespace lockstep::console {
 namespace {
 
 using namespace std::chrono_literals;
 
-constexpr std::size_t max_jobs = 32;
+constexpr std::size_t max_jobs = 16;
 constexpr std::ptrdiff_t max_running_replays = 2;
 constexpr std::ptrdiff_t max_running_others = 4;
-constexpr std::uint64_t max_job_output_bytes = 32 << 20;
+constexpr std::uint64_t max_job_output_bytes = 8 << 20;
 constexpr auto job_poll_timeout = 10s;
 constexpr auto idle_command_timeout = 120s;
 /// A cancelled request gets this time to finish, because killing its command discards the paused replay.
 constexpr auto cancelled_request_timeout = 1s;
+
+/// Returns the memory that this process leaves free, or MemAvailable plus `used_bytes` if that is less. See proc(5).
+std::uint64_t spare_memory_bytes(std::uint64_t used_bytes) {
+  const std::uint64_t host_bytes = host_limits().memory_bytes;
+  const std::uint64_t spare_bytes = host_bytes - std::min(host_bytes, resident_bytes(::getpid()));
+  std::ifstream words("/proc/meminfo");
+  std::uint64_t available_kib = 0;
+  for (std::string word; words >> word;)
+    if (word == "MemAvailable:" && words >> available_kib)
+      return std::min(spare_bytes, available_kib * 1024 + used_bytes);
+  return spare_bytes;
+}
 
 }  // namespace
 
@@ -38,7 +53,7 @@ std::optional<JobStatus> Jobs::poll(const std::string& id, JobCommand command) {
   if (!thread_.joinable()) thread_ = std::thread(&Jobs::run, this);
   auto job = std::ranges::find(jobs_, id, &Job::id);
   if (job == jobs_.end()) {
-    if (jobs_.size() >= max_jobs) return std::nullopt;
+    if (jobs_.size() >= max_jobs || is_suspended_) return std::nullopt;
     job = jobs_.insert(jobs_.end(), {id, std::move(command)});
     changed_.notify_all();
   }
@@ -48,7 +63,8 @@ std::optional<JobStatus> Jobs::poll(const std::string& id, JobCommand command) {
     return job == jobs_.end() || job->status.exit_status;
   });
   if (!has_ended) return JobStatus{.is_waiting = !job->process, .errors = job->process ? job->process->errors() : ""};
-  if (job == jobs_.end()) return JobStatus{.exit_status = 5, .errors = "the command was cancelled"};
+  if (job == jobs_.end())
+    return JobStatus{.exit_status = static_cast<int>(ExitCode::incomplete), .errors = "the command was cancelled"};
   JobStatus status = std::move(job->status);
   jobs_.erase(job);
   return status;
@@ -62,13 +78,27 @@ void Jobs::cancel(const std::string& id) {
   job->expiry = std::chrono::steady_clock::now() + (is_request ? cancelled_request_timeout : 0s);
 }
 
+void Jobs::set_suspended(bool is_suspended) {
+  const std::lock_guard lock(mutex_);
+  is_suspended_ = is_suspended;
+  changed_.notify_all();
+}
+
+void Jobs::advance_all() {
+  const Time now = is_suspended_ ? Time::max() : std::chrono::steady_clock::now();
+  for (Job& job : jobs_) advance(job, now);
+  std::erase_if(jobs_, [&](const Job& job) { return now >= job.expiry; });
+  if (idle_ && (now >= idle_expiry_ || idle_->poll())) ended_.push_back(std::move(idle_));
+  enforce_memory_limit();
+}
+
 void Jobs::run() {
   for (std::unique_lock lock(mutex_); !is_stopping_;) {
-    const Time now = std::chrono::steady_clock::now();
-    for (Job& job : jobs_) advance(job, now);
-    std::erase_if(jobs_, [&](const Job& job) { return now >= job.expiry; });
-    if (idle_ && (now >= idle_expiry_ || idle_->poll())) ended_.push_back(std::move(idle_));
-    enforce_memory_limit();
+    try {
+      advance_all();
+    } catch (const std::bad_alloc&) {  // The node must survive a large result.
+      jobs_.clear();
+    }
     changed_.notify_all();
     if (auto ended = std::exchange(ended_, {}); !ended.empty()) {
       lock.unlock();
@@ -91,7 +121,7 @@ void Jobs::start(Job& job) {
     return;
   const bool is_request = !command.request.empty();
   if (is_request && running([](const JobCommand& each) { return !each.request.empty(); }) != 0) return;
-  auto process = is_request && idle_ ? std::move(idle_) : CommandProcess::start(command.arguments);
+  auto process = is_request && idle_ ? std::move(idle_) : CommandProcess::start(command.arguments, command.replays);
   if (!process) return abort(job, process.error().message);
   job.process = std::move(*process);
   if (is_request) job.process->send(command.request);
@@ -114,12 +144,10 @@ void Jobs::advance(Job& job, Time now) {
   idle_expiry_ = now + idle_command_timeout;
 }
 
-/// Keeps the commands within half of the memory that the node leaves free. In a container, exceeding the memory limit
+/// Keeps the commands within half of the spare memory. In a container, exceeding the memory limit
 /// can kill all processes.
 void Jobs::enforce_memory_limit() {
   if (jobs_.empty() && !idle_) return;
-  const std::uint64_t host_bytes = host_limits().memory_bytes;
-  const std::uint64_t limit_bytes = (host_bytes - std::min(host_bytes, resident_bytes(::getpid()))) / 2;
   std::uint64_t total_bytes = idle_ ? idle_->memory_bytes() : 0, largest_bytes = 0;
   Job* largest = nullptr;
   for (Job& job : jobs_) {
@@ -129,6 +157,7 @@ void Jobs::enforce_memory_limit() {
     largest_bytes = bytes;
     largest = &job;
   }
+  const std::uint64_t limit_bytes = spare_memory_bytes(total_bytes) / 2;
   if (total_bytes <= limit_bytes) return;
   if (idle_) return ended_.push_back(std::move(idle_));
   abort(*largest, fmt::format("the replay needs more than the {} MiB that this host can spare; copy the data with "
@@ -138,7 +167,7 @@ void Jobs::enforce_memory_limit() {
 
 void Jobs::abort(Job& job, const std::string& reason) {
   if (job.process) ended_.push_back(std::move(job.process));
-  job.status = {.exit_status = 7, .errors = reason};
+  job.status = {.exit_status = static_cast<int>(ExitCode::failed), .errors = reason};
 }
 
 }  // namespace lockstep::console

@@ -40,9 +40,11 @@ class Jobs {
   Jobs& operator=(const Jobs&) = delete;
 
   /// Starts the job `id` unless it exists, and waits a quarter of a second for its end. Returns nullopt if there are
-  /// too many jobs.
+  /// too many jobs, or while jobs are suspended.
   [[nodiscard]] std::optional<JobStatus> poll(const std::string& id, JobCommand command);
   void cancel(const std::string& id);
+  /// While jobs are suspended, all commands end and no poll() waits.
+  void set_suspended(bool is_suspended);
 
  private:
   using Time = std::chrono::steady_clock::time_point;
@@ -57,6 +59,7 @@ class Jobs {
   };
 
   void run();
+  void advance_all();
   void start(Job& job);
   void advance(Job& job, Time now);
   void enforce_memory_limit();
@@ -68,6 +71,7 @@ class Jobs {
   std::unique_ptr<CommandProcess> idle_;  // The command that serves requests, between two jobs.
   Time idle_expiry_;
   std::vector<std::unique_ptr<CommandProcess>> ended_;  // Destroyed outside the lock, because that waits for the exit.
+  bool is_suspended_ = false;
   bool is_stopping_ = false;
   std::thread thread_;  // Starts with the first job.
 };

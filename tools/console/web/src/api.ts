@@ -11,7 +11,9 @@ interface Job { running?: boolean; waiting?: boolean; progress?: Progress; statu
 
 export async function get(path: string, signal?: AbortSignal): Promise<Response> {
   if (/[^ -~]/.test(token())) throw new Unauthorized();
-  const response = await fetch(path, { headers: { Authorization: `Bearer ${token()}` }, signal }).catch(() => {
+  const timeout = AbortSignal.timeout(10_000); // A stopped node accepts the connection, but does not reply.
+  const options = { headers: { Authorization: `Bearer ${token()}` }, signal: signal ? AbortSignal.any([signal, timeout]) : timeout };
+  const response = await fetch(path, options).catch(() => {
     throw new Error(`cannot reach ${location.host}; check that the node is running`);
   });
   if (response.status === 401) throw new Unauthorized("the node rejected the token; reload the page to enter another");

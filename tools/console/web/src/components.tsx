@@ -52,7 +52,7 @@ export const Empty = ({ title, children }: { title: string; children?: Component
 
 export function Verified({ verification: { verdict, reason = "" } }: { verification: Verification }) {
   if (verdict === "equal") return <p class="note"><span class="check">✓</span> This replay matches the hashes that the node recorded.</p>;
-  if (verdict === "incomplete") return <p class="note">This replay is not confirmed: {reason}.</p>;
+  if (verdict === "incomplete") return <p class="note">This replay could not be checked against the node's hashes: {reason}.</p>;
   return <Notice kind="bad"><b>This replay differs from what the node computed.</b> {sentence(reason)}</Notice>;
 }
 

@@ -38,7 +38,7 @@ function noteEvents(status: ClusterStatus) {
     const before = monitor.status?.members.find(({ node }) => node === member.node);
     if (!before || member.node === 0) continue;
     if (!before.error !== !member.error) note(`Node ${member.node} is ${member.error ? "unreachable" : "reachable again"}.`);
-    if (!before.fenced_at && member.fenced_at) note(`Node ${member.node} diverged and is fenced.`);
+    if (!before.fenced_at && member.fenced_at) note(`Node ${member.node} diverged and has stopped executing.`);
   }
   const now = status.members.find(({ role, error }) => role === "leader" && !error);
   if (now && leader !== 0 && now.node !== leader) note(`Leadership moved from node ${leader} to node ${now.node} in term ${now.term}.`);
@@ -62,6 +62,7 @@ function addPoint(status: ClusterStatus) {
 
 /** Polls until `signal` aborts. Dispatches the window event "monitor" after each round. */
 export async function watch(info: Info, signal: AbortSignal) {
+  signal.addEventListener("abort", () => Object.assign(monitor, { status: undefined, hashes: undefined, error: "" }));
   while (!signal.aborted) {
     const pause = new Promise((resolve) => setTimeout(resolve, 1000));
     try {

@@ -36,6 +36,8 @@ export interface ClusterStatus { healthy: boolean; reason: string; leader: numbe
 
 export interface Checkpoint { root: string; effects: string; chain: string; agreement: "equal" | "differs" | "alone" }
 export interface HashList {
+  /** Why the replicas could not be compared completely. */
+  reason?: string;
   first_different_batch?: number;
   checkpoints: { batch: number; seq: number; follows_gap: boolean; hashes: (Checkpoint | null)[] }[];
   sources: { name: string; error?: string }[];

@@ -46,7 +46,7 @@ function Actors({ metrics }: { metrics: Metrics | undefined }) {
   return (
     <>
       <table>
-        <thead><tr><th class="wide">Type</th>{["Actors", "Messages", "Traps", "Fullest arena"].map((title) => <th class="number">{title}</th>)}</tr></thead>
+        <thead><tr><th class="wide">Type</th>{["Actors", "Messages", "Traps", "Highest memory use"].map((title) => <th class="number">{title}</th>)}</tr></thead>
         <tbody>
           {[...samples(metrics, "lockstep_actors")].map(([type, actors]) => (
             <tr>
@@ -60,7 +60,7 @@ function Actors({ metrics }: { metrics: Metrics | undefined }) {
         </tbody>
       </table>
       <p class="note traps">
-        {traps.length === 0 ? "No handler has trapped" : `Traps: ${traps.map(([kind, total]) => `${count(total)} ${kind}`).join(", ")}`} since
+        {traps.length === 0 ? "No handler has failed" : `Traps: ${traps.map(([kind, total]) => `${count(total)} ${kind}`).join(", ")}`} since
         the node started.
       </p>
     </>

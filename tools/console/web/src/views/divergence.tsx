@@ -9,7 +9,7 @@ const causes = {
   handler: "A handler computed different results from the same state and message.",
   memory: "The state changed without a write by a handler.",
   journal: "The two journals hold different records.",
-  unknown: "The evidence does not show the cause.",
+  unknown: "The recorded data does not show the cause.",
 };
 
 /** Marks the words of `value` between the prefix and the suffix that it shares with `otherValue`. */
@@ -106,6 +106,7 @@ function Members({ info, node }: { info: Info; node?: string }) {
               Compare node {info.node} with
               {others.map((each) => <a class="button" aria-current={each === other} href={link("divergence", { node: each.node })}>Node {each.node}</a>)}
             </nav>
+            {!members.some(({ fenced_at }) => fenced_at) && <Notice>This is the last divergence that the node recorded. No reachable member is fenced now.</Notice>}
             <Bisect other={other.admin} />
           </>
         );
@@ -120,7 +121,7 @@ export function Divergence({ info, given }: { info: Info; given: Given }) {
     return <Empty title="Nothing to compare"><p>To compare two data directories or bundles, run <code>{info.program} ui DIR OTHER</code>.</p></Empty>;
   if (info.has_bundle) return <Members info={info} node={given.node} />;
   return (
-    <Empty title="This node has no divergence bundle">
+    <Empty title="This node has recorded no divergence">
       <p>The members compare their hashes at every checkpoint. If the hashes differ, each member saves a bundle, and this page shows the cause.</p>
       <p><a href={link("cluster")}>Show the checkpoint hashes</a></p>
     </Empty>

@@ -15,16 +15,24 @@ function shownHash(column: Column, hashes: Checkpoint) {
 export function HashRows({ list, nameOf }: { list: HashList; nameOf: (source: string) => string }) {
   const { checkpoints, sources, first_different_batch: different } = list;
   if (checkpoints.length === 0)
-    return <Empty title="No checkpoint yet"><p>By default, a node hashes its state after every 1,024 records.</p></Empty>;
+    return (
+      <Empty title="No checkpoint hashes">
+        <p>By default, a node hashes its state after every 1,024 records.</p>
+        {sources.map(({ name, error }) => error && !error.startsWith("no checkpoint yet") && <p class="alarm">{nameOf(name)}: {error}</p>)}
+      </Empty>
+    );
+  // A node lists only its recent checkpoints, so the divergence may have begun earlier.
+  const isFirst = checkpoints.some(({ batch, hashes }) => batch < different! && hashes.every((each) => each?.agreement === "equal"));
   const classOf = ({ batch, follows_gap }: Column) => `${batch === different ? "parted" : ""} ${follows_gap ? "gap" : ""}`;
   return (
     <>
       {different && (
         <Notice kind="bad">
-          <span>The replicas first differ at batch {count(different)}.</span>
+          <span>The replicas {isFirst && "first "}differ at batch {count(different)}.</span>
           <a class="button" href={link("divergence")}>Find the cause</a>
         </Notice>
       )}
+      {!different && list.reason && sources.every(({ error }) => !error) && <Notice kind="warning">Not compared: {list.reason}.</Notice>}
       <div class="scroll">
         <table class="hashes">
           <thead><tr><th>Batch</th>{checkpoints.map((column) => <th class={classOf(column)}>{count(column.batch)}</th>)}</tr></thead>
@@ -51,7 +59,7 @@ export function HashRows({ list, nameOf }: { list: HashList; nameOf: (source: st
         </table>
       </div>
       <p class="note legend">
-        <span class="hash equal">equal on a majority</span><span class="hash differs">differs</span><span class="hash alone">not compared</span>
+        <span class="hash equal">equal on most replicas that list it</span><span class="hash differs">differs</span><span class="hash alone">not compared</span>
       </p>
     </>
   );

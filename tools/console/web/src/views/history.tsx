@@ -26,7 +26,7 @@ function Row({ path, invocation: { id, time, actor, kind, message, changes, requ
   );
 }
 
-/** Lists the handler calls that changed a value, newest first. */
+/** Lists the invocations that changed a value, newest first. */
 export function History({ given: { path = "", to } }: { given: Given }) {
   // The extra change starts the next page.
   const query = useQuery<Blame>("blame", { path, to, last: pageSize + 1 });
@@ -43,7 +43,7 @@ export function History({ given: { path = "", to } }: { given: Given }) {
                 <Step href={newestFirst.length > pageSize && link("history", { path, to: newestFirst[pageSize].id })}>Older →</Step>
                 <span class="note">Changes up to {end.invocation ? `invocation ${end.invocation}` : `message ${count(end.seq)}`}, newest first</span>
               </nav>
-              {invocations.length === 0 ? <Empty title="No changes"><p>No handler changed this value in the part of the journal that the node has kept.</p></Empty> : (
+              {invocations.length === 0 ? <Empty title="No changes found">{verification.verdict === "equal" && <p>No handler changed this value in the part of the journal that the node has kept.</p>}</Empty> : (
                 <table class="history">
                   <thead><tr><th class="number">Seq</th><th>Time (UTC)</th><th>Change</th><th>Message</th></tr></thead>
                   <tbody>{newestFirst.slice(0, pageSize).map((invocation) => <Row key={invocation.id} path={path} invocation={invocation} />)}</tbody>

@@ -57,7 +57,7 @@ export function Trace({ given: { at = "end", timers } }: { given: Given }) {
   return (
     <>
       <div class="toolbar title">
-        <h1>{seq ? `Message ${count(seq)}` : `Invocation ${at}`}</h1>
+        <h1>{seq ? `Message ${count(seq)}` : /^[\d.]+$/.test(at) ? `Invocation ${at}` : `Position ${at}`}</h1>
         {seq && (
           <>
             <Step href={seq > 1 && link("trace", { at: seq - 1 })}>← Previous</Step>
@@ -69,12 +69,12 @@ export function Trace({ given: { at = "end", timers } }: { given: Given }) {
       <Result query={query} target={seq}>
         {({ trees, note, verification }) => (
           <>
-            {trees.length === 0 && verification.verdict !== "diverged" && <Empty title="No handler ran"><p>{note && sentence(note)}</p></Empty>}
+            {trees.length === 0 && verification.verdict !== "diverged" && <Empty title="No invocation found"><p>{note && sentence(note)}</p></Empty>}
             {trees.map(({ invocations, pending, truncated }) => (
               <>
-                <p class="note">{timeText(invocations[0].time)} UTC · {plural(invocations.length, "handler call")}</p>
+                <p class="note">{timeText(invocations[0].time)} UTC · {plural(invocations.length, "invocation")}</p>
                 <ul class="tree"><Subtree root={invocations[0]} all={invocations} depth={0} /></ul>
-                {truncated && <Notice>The tree has more handler calls. The command <code>replay trace</code> lists them all.</Notice>}
+                {truncated && <Notice>The tree has more invocations. The command <code>replay trace</code> lists them all.</Notice>}
                 {!truncated && pending > 0 && <Notice>The journal ends with {plural(pending, "message")} pending.</Notice>}
                 {!timers && invocations.some(({ timers_set }) => timers_set) && <p><Step href={link("trace", { at, timers: 10 })}>Follow the timers</Step></p>}
               </>

@@ -6,6 +6,7 @@
 
 #include <cctype>
 #include <chrono>
+#include <csignal>
 #include <cstdlib>
 #include <memory>
 #include <string_view>
@@ -24,12 +25,35 @@ struct AdminCall {
   std::string token = {};
 };
 
+/// Discards the SIGPIPE of this thread while it exists. OpenSSL raises that signal when it writes to a connection that
+/// the node has reset, and commands keep the default action for the sake of stdout.
+class SuppressedSigpipe {
+ public:
+  SuppressedSigpipe() {
+    sigemptyset(&signals_);
+    sigaddset(&signals_, SIGPIPE);
+    pthread_sigmask(SIG_BLOCK, &signals_, &previous_);
+  }
+  SuppressedSigpipe(const SuppressedSigpipe&) = delete;
+  SuppressedSigpipe& operator=(const SuppressedSigpipe&) = delete;
+  ~SuppressedSigpipe() {
+    const timespec no_wait{};
+    sigtimedwait(&signals_, nullptr, &no_wait);
+    pthread_sigmask(SIG_SETMASK, &previous_, nullptr);
+  }
+
+ private:
+  sigset_t signals_{};
+  sigset_t previous_{};
+};
+
 std::string path_or_variable(const std::string& path, const char* variable) {
   const char* const value = std::getenv(variable);
   return path.empty() && value != nullptr ? value : path;
 }
 
 httplib::Result send_call(const AdminCall& call) {
+  const SuppressedSigpipe suppressed;  // The client also writes in its destructor.
   const io::Endpoint& to = call.at.endpoint;
   const std::unique_ptr<httplib::ClientImpl> client = call.at.uses_tls
                                                           ? std::make_unique<httplib::SSLClient>(to.host, to.port)

@@ -9,6 +9,7 @@ import http.server
 import os
 import socket
 import ssl
+import struct
 import sys
 import tempfile
 import threading
@@ -87,6 +88,20 @@ def issue_certificate(name):
     return write_secret(name, Path(work, "node.pem").read_text())
 
 
+def command_survives_a_reset_tls_connection():
+    """A node resets its connections when it executes the next release."""
+    ca, context = issue_certificate("resetting"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(work + "/node.pem", work + "/node.key")
+    with context.wrap_socket(socket.create_server(("127.0.0.1", 0)), server_side=True) as server:
+        def reset():
+            with server.accept()[0] as connection:
+                connection.recv(4096)
+                connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+        threading.Thread(target=reset, daemon=True).start()
+        fails(5, ["no reply"], program, "snapshot", "take", "https://%s:%d" % server.getsockname(), "--ca-file", ca)
+
+
 def check_other_host(node, ca, token):
     port = node.port("admin")
     assert status(port, "GET /status", source=other_host, Authorization="Bearer " + token) == 426
@@ -149,4 +164,5 @@ if is_isolated:
     run("ip", "link", "set", "lo", "up")
     run("ip", "address", "add", other_host[0], "dev", "lo")
 with tempfile.TemporaryDirectory() as work:
-    run_cases(local_requests, impostor_gets_no_token, remote_requests, remote_requests_on_both_families)
+    run_cases(local_requests, impostor_gets_no_token, command_survives_a_reset_tls_connection, remote_requests,
+              remote_requests_on_both_families)

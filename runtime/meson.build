@@ -214,6 +214,7 @@ runtime_tests = files(
   'sequencer/sequencer_test.cpp',
   'sequencer/session_directory_test.cpp',
   'storage/snapshot_test.cpp',
+  'upgrade/memory_snapshot_test.cpp',
 )
 http_tests = files(
   'executor/idempotency_table_test.cpp',

@@ -49,6 +49,7 @@ server_dep = declare_dependency(link_with: server_lib, dependencies: replay_dep)
 server_tests = files(
   'admin/admin_server_test.cpp',
   'admin/membership_endpoint_test.cpp',
+  'boot_record_test.cpp',
   'config_test.cpp',
   'host/resources_test.cpp',
   'offline_upgrade_test.cpp',

@@ -9,8 +9,8 @@ import unittest
 sys.dont_write_bytecode = True
 from layers_test import LAYERS, ROOT, is_test_code
 
-FOLDERS = " ".join(LAYERS[""]).split() + ["docs"]
-ALERTS = ROOT / "docs/guides/alerts.yml"
+FOLDERS = " ".join(LAYERS[""]).split() + ["deploy", "docs"]
+ALERTS = ROOT / "deploy/prometheus/alerts.yml"
 
 
 def files(*patterns):
@@ -61,7 +61,8 @@ class DocsTest(unittest.TestCase):
         self.check(PAGES, rf"`((?:{'|'.join(FOLDERS)})/[\w./-]*)`", path_exists)
 
     def test_references_from_sources(self):
-        sources = [ROOT / "dev", *files("*.[ch]pp", "*.py", "*.sh", "*.yml", "meson.build")]
+        sources = [ROOT / "dev", *files("*.[ch]pp", "*.py", "*.sh", "*.yml", "*.yaml", "*.toml", "*.service", "Containerfile",
+                                        "meson.build")]
         self.check(sources, r"(?<![\w/])docs/[\w/-]+\.\w+(?:#[\w-]+)?", path_exists)
 
     def test_metrics(self):

@@ -3,10 +3,8 @@
 with the same journal and state.
 usage: cluster_test.py BANK LOCKSTEP EXACTLY_ONCE_CLIENT"""
 
-import re
 import sys
 import tempfile
-from pathlib import Path
 
 from cluster import Cluster
 from node import ExactlyOnceClient, capture, run
@@ -54,7 +52,7 @@ def followers_serve_only_stale_queries(cluster):
                  in capture(*query, followers[0], "--no-discover", "--timeout-ms", "300", status=7).stderr)
 
 
-def metrics_agree_and_cover_alert_rules(cluster):
+def metrics_agree(cluster):
     leader = cluster.leader()
     for i, node in enumerate(cluster.nodes):
         for peer in range(3):
@@ -64,12 +62,6 @@ def metrics_agree_and_cover_alert_rules(cluster):
             metrics = node.metrics()
             assert ("lockstep_cluster_peer_lag_batches" + labels in metrics) == (i == leader and peer != i), metrics
         assert metrics["lockstep_cluster_accepts_requests"] == (i == leader), metrics
-    rules = (Path(__file__).resolve().parents[2] / "docs/guides/alerts.yml").read_text()
-    # The excluded metrics exist only with an actor log, during a repair, or with certificates or credentials.
-    required = set(re.findall(r"lockstep_\w+", rules)) - {"lockstep_actor_log_failed", "lockstep_repairing"}
-    required = {name for name in required if not re.search("certificate|credentials", name)}
-    exported = set(re.findall(r"# TYPE (\w+)", cluster.nodes[leader].get("/metrics")))
-    assert required and required <= exported, required - exported
 
 
 settings = cluster_settings | {"cluster.election_ms": 500}
@@ -88,5 +80,5 @@ with tempfile.TemporaryDirectory() as work, Cluster(bank, work, settings, tool=l
     cluster.wait_converged()
     status_reports_quorum(cluster)
     followers_serve_only_stale_queries(cluster)
-    metrics_agree_and_cover_alert_rules(cluster)
+    metrics_agree(cluster)
     cluster.stop_and_verify()

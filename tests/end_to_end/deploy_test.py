@@ -1,0 +1,214 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Runs real nodes from the files in deploy/, and follows the commands in deploy/README.md. The test plays the part of
+Kubernetes and systemd. It moves the files' paths into a temporary directory, and their addresses to loopback.
+
+usage: deploy_test.py BANK LOCKSTEP"""
+
+import contextlib
+import json
+import os
+import re
+import shlex
+import shutil
+import socket
+import sys
+import tempfile
+import urllib.request
+from pathlib import Path
+
+import yaml
+
+from cluster import Loopback
+from node import Process, capture, run, timeout_s, wait_until
+from support import run_cases
+
+bank, lockstep = map(os.path.abspath, sys.argv[1:])
+deploy = Path(__file__).resolve().parents[2] / "deploy"
+objects = {each["kind"]: each for each in yaml.safe_load_all((deploy / "kubernetes/bank.yaml").read_text())}
+stateful_set = objects["StatefulSet"]["spec"]
+pod = stateful_set["template"]["spec"]
+(container,) = pod["containers"]
+ports = {port["name"]: port["containerPort"] for port in container["ports"]}
+small_node = {"LOCKSTEP_JOURNAL_SEGMENT_BYTES": str(16 << 20)}
+
+
+def readme_commands(heading):
+    """Returns the commands in a section of deploy/README.md."""
+    section = (deploy / "README.md").read_text().partition(f"# {heading}\n")[2].partition("\n#")[0]
+    return re.findall(r"(?m)^    (\S.*)", section.replace("\\\n", ""))
+
+
+class Kubernetes(contextlib.ExitStack):
+    """Runs the container of each pod as a process, with its volumes below the directory work/ORDINAL."""
+
+    def __init__(self, work):
+        super().__init__()
+        self.work, self.network, self.pods = work, Loopback(), {}
+        self.stored = {("configmap", objects["ConfigMap"]["metadata"]["name"]): objects["ConfigMap"]["data"]}
+        self.ordinals = range(stateful_set["ordinals"]["start"], stateful_set["ordinals"]["start"] + stateful_set["replicas"])
+
+    def localize(self, text, ordinal):
+        mounts = {mount["mountPath"]: f"{self.work}/{ordinal}/{mount['name']}" for mount in container["volumeMounts"]}
+        text = re.sub(rf'(?<![^"])({"|".join(mounts)})\b', lambda found: mounts[found[1]], text)
+        text = re.sub(r"0\.0\.0\.0:(\d+)", lambda found: self.network.address(ordinal, int(found[1])), text)
+        return re.sub(rf"{objects['StatefulSet']['metadata']['name']}-(\d)\.{stateful_set['serviceName']}\.default\.svc:(\d+)",
+                      lambda found: self.network.address(int(found[1]), int(found[2])).replace("127.0.0.1", "localhost"), text)
+
+    def environment(self, ordinal):
+        fields = {"metadata.namespace": "default", "metadata.labels['apps.kubernetes.io/pod-index']": str(ordinal)}
+        variables = {}
+        for source in (each["configMapRef"] for each in container["envFrom"]):
+            assert source["optional"]
+            variables |= self.stored.get(("configmap", source["name"]), {})
+        for each in container["env"]:
+            value = each.get("value") or fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
+            variables[each["name"]] = re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], value)
+        return small_node | {name: self.localize(value, ordinal) for name, value in variables.items()}
+
+    def start(self, ordinal):
+        for volume in pod["volumes"]:
+            directory = Path(self.work, str(ordinal), volume["name"])
+            shutil.rmtree(directory, ignore_errors=True)
+            directory.mkdir(parents=True)
+            files = self.stored["secret", volume["secret"]["secretName"]] if "secret" in volume else \
+                self.stored["configmap", volume["configMap"]["name"]] if "configMap" in volume else {}
+            for name, text in files.items():
+                (directory / name).write_text(self.localize(text, ordinal))
+                # In a pod, root owns the file and the node reads it as a member of the group.
+                (directory / name).chmod(volume.get("secret", {}).get("defaultMode", 0o644) & ~0o040)
+        Path(self.work, str(ordinal), "data/lost+found").mkdir(parents=True, exist_ok=True)
+        command = [self.localize(word, ordinal) for word in container["command"]]
+        assert command[0] == "app"
+        self.pods[ordinal] = self.enter_context(Process(bank, *command[1:], env=self.environment(ordinal)))
+
+    def get(self, ordinal, path, port):
+        """Returns the page, or None if the request fails."""
+        with contextlib.suppress(OSError):
+            url = f"http://{self.network.address(ordinal, ports[port])}{path}"
+            with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=timeout_s) as response:
+                return response.read().decode() or "empty"
+
+    def wait_for_probe(self, ordinal, probe):
+        self.pods[ordinal].wait(f"{probe} succeeds", lambda: self.get(ordinal, **container[probe]["httpGet"]))
+
+    def kubectl(self, *words):
+        match words:
+            case "create", "secret", "generic", name, *sources:
+                files = (source.removeprefix("--from-file=").split("=") for source in sources)
+                self.stored["secret", name] = {file[0]: Path(self.work, file[-1]).read_text() for file in files}
+            case "create", "configmap", name, literal:
+                self.stored["configmap", name] = dict([literal.removeprefix("--from-literal=").split("=")])
+            case "delete", "configmap", name:
+                del self.stored["configmap", name]
+            case "apply", "-f", "deploy/kubernetes/bank.yaml":
+                for ordinal in self.ordinals:
+                    self.start(ordinal)
+            case "rollout", "status", "statefulset/bank":
+                for ordinal in self.ordinals:
+                    self.wait_for_probe(ordinal, "readinessProbe")
+            case "delete", claim, name if claim == f"pvc/data-{name.removeprefix('pod/')}":
+                self.pods[int(name[-1])].kill()
+                shutil.rmtree(f"{self.work}/{name[-1]}/data")
+                self.start(int(name[-1]))
+            case "exec", name, "--", "lockstep", *arguments:
+                variables = map("=".join, self.environment(int(name[-1])).items())
+                command = ["env", *variables, lockstep, *(self.localize(word, 0) for word in arguments)]
+                # Status 5 means that the command should be repeated, for example after an election.
+                wait_until(f"{arguments} succeeds", lambda: capture(*command).returncode == 0, lambda: f"{capture(*command)}"
+                           + "".join(each.log_text() for each in self.pods.values()))
+            case _:
+                raise AssertionError(f"the test does not know `kubectl {' '.join(words)}`")
+
+    def follow(self, heading):
+        (assignment,) = (line for line in readme_commands("Create the cluster") if line.startswith("all="))
+        commands = readme_commands(heading)
+        assert commands
+        for command in commands:
+            if command.startswith("kubectl "):
+                self.kubectl(*shlex.split(run("bash", "-c", f"{assignment}; echo {command}"))[1:])
+            else:
+                run("env", "-C", self.work, f"PATH={os.path.dirname(lockstep)}:{os.environ['PATH']}", "bash", "-ec", command)
+
+    def deposit(self, ordinal):
+        """Adds 50 to an account, and returns its balance."""
+        return json.loads(run(bank, "send", "bank.Branch/3", "bank.Deposit", '{"account": 3, "amount": 50}', "--json",
+                              "--connect", self.network.address(ordinal, ports["native"]), "--timeout-ms", "100000",
+                              "--token-file", f"{self.work}/client.token", "--tls-ca", f"{self.work}/tls.crt",
+                              "--tls-server-name", "localhost"))["body"]["amount"]
+
+
+def check_metrics(pages):
+    named = set(re.findall(r"lockstep_\w+", "".join((deploy / name).read_text() for name in (
+        "prometheus/alerts.yml", "grafana/dashboard.json"))))
+    # These exist only with an actor log, during a repair, or with TLS between members. docs_test.py finds them in the code.
+    named -= {"lockstep_actor_log_failed", "lockstep_repairing", "lockstep_certificate_expiry_timestamp_seconds"}
+    exported = set(re.findall(r"(?m)^lockstep_\w+", "".join(pages)))
+    assert named and named <= exported, named - exported
+
+
+def stateful_set_runs_a_cluster():
+    with tempfile.TemporaryDirectory() as work, Kubernetes(work) as cluster:
+        cluster.follow("Create the cluster")
+        for ordinal in cluster.ordinals:
+            cluster.wait_for_probe(ordinal, "livenessProbe")
+        assert int(cluster.deposit(1)) == 50
+        check_metrics(cluster.get(ordinal, "/metrics", "monitoring") for ordinal in cluster.ordinals)
+
+        cluster.pods[2].stop()
+        cluster.start(2)
+        cluster.wait_for_probe(2, "readinessProbe")
+        assert "bootstrap" not in cluster.pods[2].log_text()
+
+        cluster.pods[3].kill()
+        shutil.rmtree(f"{work}/3/data")
+        cluster.start(3)
+        cluster.pods[3].finish(2)
+        assert "the data directory is empty" in cluster.pods[3].log_text()
+        cluster.follow("Replace a member that lost its volume")
+        assert int(cluster.deposit(3)) == 100
+
+
+def unit_starts_reloads_and_stops_a_node():
+    unit = dict(re.findall(r"(?m)^(\w+)=(.*)", (deploy / "systemd/bank.service").read_text().replace("%N", "bank")))
+    with tempfile.TemporaryDirectory() as work, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        network = Loopback()
+
+        def localize(text):
+            text = text.replace("/etc/bank", work).replace(f"/var/lib/{unit['StateDirectory']}/", f"{work}/")
+            return re.sub(r"([\d.]+):(\d+)", lambda found: network.address(*found.groups()), text)
+
+        def wait_for(notification):
+            while notification not in manager.recv(4096).decode().split():
+                pass
+
+        command = localize(unit["ExecStart"]).replace("/usr/local/bin/bank", bank).split()
+        assert str(capture(*command).returncode) in unit["RestartPreventExitStatus"].split()  # The file is missing.
+        config = (deploy / "systemd/bank.toml").read_text()
+        Path(work, "bank.toml").write_text(localize(config))
+        run("env", "-C", work, "sh", "-ec", f"""umask 077
+            openssl rand -hex 32 >cluster.key; openssl rand -hex 32 >token; {lockstep} credentials add credentials --principal 1
+            for name in node admin; do
+                openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bank -keyout $name.key -out $name.pem
+            done""")
+        manager.bind(f"{work}/notify")
+        manager.settimeout(timeout_s)
+        variables = {"NOTIFY_SOCKET": f"{work}/notify", "WATCHDOG_USEC": f"{unit['WatchdogSec']}000000"}
+        with Process(*command, env=small_node | variables) as node:
+            wait_for("READY=1")  # The other members are not running, so `systemctl start` must not wait for them.
+            wait_for("WATCHDOG=1")
+            run("env", f"MAINPID={node.process.pid}", "sh", "-c", unit["ExecReload"])
+            wait_for("RELOADING=1")
+            wait_for("READY=1")
+            node.stop()
+
+
+def settings_are_valid_beyond_loopback():
+    """The other cases use loopback addresses, which need neither TLS nor credentials."""
+    with tempfile.NamedTemporaryFile("w") as file:
+        print(objects["ConfigMap"]["data"]["node.toml"], file=file, flush=True)
+        for config in file.name, str(deploy / "systemd/bank.toml"):
+            run(bank, "serve", "--config", config, "--dump-config")
+
+
+run_cases(settings_are_valid_beyond_loopback, unit_starts_reloads_and_stops_a_node, stateful_set_runs_a_cluster)

@@ -54,4 +54,5 @@ if not get_option('unit_only')
   subdir('divergence')
   subdir('end_to_end')
   subdir('faults')
+  subdir('golden')
 endif

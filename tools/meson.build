@@ -48,6 +48,7 @@ tools_sources = files(
   'cli/progress.cpp',
   'cli/security_flags.cpp',
   'cli/state_command.cpp',
+  'cli/version_report.cpp',
   'cli/dev/child_process.cpp',
   'cli/dev/example_request.cpp',
   'cli/dev/reserved_port.cpp',

@@ -5,6 +5,7 @@ usage: command_line_test.py BANK KV LOCKSTEP"""
 
 import json
 import os
+import re
 import shutil
 import struct
 import sys
@@ -35,9 +36,9 @@ def usage_and_help():
     fails(2, ["'sevre'", "serve, replay"], bank, "sevre")
     fails(2, ["'dmp'", "dump"], lockstep, "journal", "dmp", "x")
     fails(2, ["'--durabilty'", "serve --help"], bank, "serve", "--data", "x", "--durabilty", "none")
-    fails(2, ["unexpected option '--bogus'", "journal, hash"], lockstep, "--bogus")
-    fails(2, ["unexpected option '--bogus'", "info, verify"], lockstep, "journal", "--bogus", "info")
-    fails(2, ["missing command", "journal, hash"], lockstep)
+    fails(2, ["unexpected option '--bogus'", "hash, manifest"], lockstep, "--bogus")
+    fails(2, ["unexpected option '--bogus'", "verify, dump"], lockstep, "journal", "--bogus", "info")
+    fails(2, ["missing command", "hash, manifest"], lockstep)
     fails(2, ["--executors: ", "0 to 64"], bank, "serve", "--data", "x", "--executors", "1000")
     fails(2, ["--spin-us: "], bank, "serve", "--data", "x", "--spin-us", "abc")
     fails(2, ["Redis"], bank, "serve", "--data", work + "/never2", *with_resp)
@@ -48,6 +49,22 @@ def usage_and_help():
     fails(2, ["0..65535"], lockstep, "hash", "show", "127.0.0.1:99999")
     assert not os.path.exists(work + "/never3")
     assert "durability" in run(bank, "serve", "--data", "x", "--dump-config")
+
+
+def versions():
+    root = Path(__file__).resolve().parents[2]
+    report = run_json(bank, "--version")
+    numbers = (re.search(rf"VERSION_{part} (\d+)", (root / "actors/lockstep/version.hpp").read_text())[1]
+               for part in ("MAJOR", "MINOR", "PATCH"))
+    assert report["version"] == ".".join(numbers) and report["application_release"] == 1, report
+    assert run_json(lockstep, "--version").keys() == report.keys() - {"application_release"}
+    for name, line in {"CHANGELOG.md": "## {}\n", "deploy/debian/changelog": "lockstep ({})",
+                       "clients/python/pyproject.toml": 'version = "{}"',
+                       "clients/typescript/package.json": '"version": "{}"'}.items():
+        assert line.format(report["version"]) in (root / name).read_text(), f"{name} has another version"
+    page = (root / "docs/reference/compatibility.md").read_text()
+    for line in run(bank, "--version").splitlines():
+        assert line.startswith("build:") or f"    {line}\n" in page, f"compatibility.md lacks '{line}'"
 
 
 def numbers():
@@ -542,7 +559,7 @@ def doctor():
 
 
 with tempfile.TemporaryDirectory() as work:
-    run_cases(usage_and_help, numbers, config_file, genesis_is_immutable, compare_live_nodes,
+    run_cases(usage_and_help, versions, numbers, config_file, genesis_is_immutable, compare_live_nodes,
               unrelated_journals_are_incompatible, replay_and_dump, missing_hash_log_is_incomplete,
               corrupt_hash_log_is_incomplete, wrong_hash_log_is_divergence, lost_durable_tail_is_corruption,
               empty_hash_log_is_recreated, corrupt_journal_is_rejected, invalid_data_directories,

@@ -33,6 +33,7 @@
 #include "tools/cli/subscribe_command.hpp"
 #include "tools/cli/ui_command.hpp"
 #include "tools/cli/upgrade_command.hpp"
+#include "tools/cli/version_report.hpp"
 #include "tools/console/command_process.hpp"
 
 namespace lockstep {
@@ -43,6 +44,10 @@ constexpr const char* exit_codes =
     "incomplete comparison or operation; 7 system error.";
 
 int parse_and_run(const Application* application, const Program& program, int argc, char** argv) {
+  if (argc > 1 && std::string_view(argv[1]) == "--version") {
+    print_version_report(application, program, argc > 2 && std::string_view(argv[2]) == "--json");
+    return 0;
+  }
   // Custom commands parse their own arguments, including --help. They are registered below only for the help text.
   for (const ProgramCommand& own : program.commands) {
     if (argc > 1 && std::string_view(argv[1]) == own.name) return own.run(argc - 1, argv + 1);

@@ -1,0 +1,243 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Opens the data directories that each version of lockstep wrote. See docs/reference/compatibility.md.
+
+A version's folder holds `data.tar.gz`, with the directories of a standalone node and of three members, and
+`recorded.json`, with the values that their clients saw. The nodes run with a fake clock, so that sessions do not expire
+and timers fire only when a test wants them to."""
+
+import argparse
+import contextlib
+import http.client
+import json
+import re
+import socket
+import struct
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+HERE = Path(__file__).resolve().parent
+sys.path.insert(0, str(HERE.parent / "end_to_end"))
+from cluster import Cluster, write_config
+from node import run, timeout_s
+from support import cluster_settings, flip_bit, patched_build, run_json, serve, set_clock
+
+WRITTEN_AT, DAY = 1_767_225_600, 86_400  # 2026-01-01
+GENESIS = {"genesis.shards": 4, "genesis.seed": 1, "genesis.checkpoint_interval": 16,
+           "genesis.session_expiry_ms": 30 * DAY * 1000, "genesis.idempotency_window_ms": 30 * DAY * 1000}
+HTTP = {"http.listen": "127.0.0.1:0"}
+# Item N has the count N. Items 1 to 60 and the removal of item 7 precede the snapshot.
+BEFORE_SNAPSHOT, ITEMS, TAKEN = 60, 80, (7, 70)
+STORED = sum(range(1, ITEMS + 1))
+REPORT = {"items": ITEMS - 2, "total": STORED - sum(TAKEN), "crates": STORED - sum(TAKEN), "labels": STORED,
+          "history": STORED, "recent": 76 + 77 + 78 + 79 + 80, "fine": sum(range(1, ITEMS + 1, 2)), "worth": "810.00",
+          "last_label": "a label that is too long to be stored inline: 80", "receipts": STORED, "reminders": 0, "ticks": 0}
+
+
+def request(node, message, body, key=None, status=200):
+    with contextlib.closing(http.client.HTTPConnection(node.addresses["http"], timeout=timeout_s)) as connection:
+        connection.request("POST", f"/v1/Depot/1/{message}", json.dumps(body), {"Idempotency-Key": key} if key else {})
+        response = connection.getresponse()
+        reply = json.load(response)
+    assert response.status == status, reply
+    return reply.get("body")
+
+
+def store(node, item):
+    label = f"a label that is too long to be stored inline: {item}" if item % 4 == 0 else f"label {item % 9}"
+    return request(node, "Store", {"item": item, "count": item, "label": label, "grade": ["Plain", "Fine"][item % 2]},
+                   key=f"store-{item}")
+
+
+def audit(node):
+    return {"reminders": 0, "ticks": 0} | request(node, "Audit", {})
+
+
+def events(node, start, count):
+    lines = run(node.process.args[0], "subscribe", "depot.Depot/1", "arrivals", "--connect", node.addresses["listen"],
+                "--from", start, "--count", str(count), "--timeout-ms", "100000", "--json")
+    return [json.loads(line) for line in lines.splitlines()]
+
+
+def fnv1a(name):
+    value = 0x811C9DC5
+    for byte in name.encode():
+        value = (value ^ byte) * 0x01000193 % 2**32
+    return value
+
+
+def take_in_session(node, item, session=bytes(16)):
+    """Sends Take as request 1 of a session, as a client of protocol version 2 does. Leaves the session open.
+    Returns the session's ID and secret, and the reply."""
+    with socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s) as peer, peer.makefile("rb") as replies:
+        def exchange(kind, payload, number=0, message=0, actor=0, key=0):
+            peer.sendall(struct.pack("<IBxxxQIIQ", len(payload), kind, number, message, actor, key) + payload)
+            length, reply_kind = struct.unpack_from("<IB", replies.read(32))
+            reply = replies.read(length)
+            assert reply_kind != 6, f"the node replied with the error {reply}"
+            return reply
+
+        hello_ok = exchange(1, b"LOCKSTEP" + struct.pack("<HHI", 2, 2, 3) + session + bytes(16))
+        stock = exchange(3, struct.pack("<I", item), 1, fnv1a("depot.Take"), fnv1a("depot.Depot"), 1)
+    return hello_ok[16:32], list(struct.unpack("<ii", stock))
+
+
+def clock_at(work, seconds_after_writing):
+    return set_clock(work, f"{int(WRITTEN_AT + seconds_after_writing - time.time()):+d}")
+
+
+@contextlib.contextmanager
+def three_members(program, work, env, settings):
+    with Cluster(program, work, cluster_settings | HTTP | settings, start=False) as cluster:
+        cluster.env = dict.fromkeys(range(3), env)
+        cluster.start(0, 1, 2)
+        yield cluster
+
+
+# Writing.
+
+def fill(node, all_nodes):
+    """Sends the requests, and returns the values that the test cannot compute."""
+    sessions = {}
+    for items, taken in (range(1, BEFORE_SNAPSHOT + 1), TAKEN[0]), (range(BEFORE_SNAPSHOT + 1, ITEMS + 1), TAKEN[1]):
+        for item in items:
+            store(node, item)
+        request(node, "Fail", {}, status=500)
+        session, reply = take_in_session(node, taken)
+        sessions[taken] = {"session": session.hex(), "reply": reply}
+        if taken == TAKEN[0]:
+            for each in all_nodes:
+                run(tool, "snapshot", "take", each.addresses["admin"])
+    return {"sessions": sessions, "lottery": audit(node)["lottery"], "position": events(node, "oldest", 50)[-1]["position"]}
+
+
+def write(work):
+    folder = HERE / own["version"]
+    if folder.exists():
+        sys.exit(f"{folder} exists; raise the version first, because a published archive must never change")
+    # Another build ID makes every later start verify the hashes, even if the program is built from the same source.
+    build_id = re.search(r"Build ID: (\w+)", run("readelf", "-n", depot))[1]
+    program, env = patched_build(depot, build_id, f"{work}/depot"), clock_at(work, 0)
+    recorded = {"written_by": run_json(program, "--version")}
+    with serve(program, f"{work}/standalone", settings=GENESIS | HTTP, env=env) as node:
+        recorded["standalone"] = fill(node, [node])
+        node.stop()
+    with three_members(program, work, env, GENESIS) as cluster:
+        recorded["cluster"] = fill(cluster.nodes[cluster.leader()], cluster.nodes)
+        cluster.wait_converged()
+        cluster.stop()
+    with open(f"{work}/standalone/bootclock", "r+b") as file:  # Makes every host appear to have rebooted.
+        file.seek(12)
+        file.write(b"00000000-0000-0000-0000-000000000000")
+    folder.mkdir()
+    run("tar", "-C", work, "--sort=name", "--owner=0", "--group=0", "--numeric-owner", f"--mtime=@{WRITTEN_AT}",
+        "--exclude=admin.token", "-I", "gzip -9n", "-cf", str(folder / "data.tar.gz"), "standalone",
+        "data1", "data2", "data3")
+    (folder / "recorded.json").write_text(json.dumps(recorded, indent=2) + "\n")
+    print(f"wrote {folder}")
+
+
+# Checking.
+
+def check_files(data):
+    """Checks each file by itself, because a node would silently do without a corrupt snapshot."""
+    run(tool, "journal", "verify", data)
+    run(tool, "snapshot", "verify", data)
+
+
+def check_clients(node, recorded):
+    """Repeats old requests, which must return their first replies and change nothing. Then makes a new request."""
+    assert store(node, 3) == {"items": 3, "total": 6}
+    assert store(node, ITEMS) == {"items": ITEMS - 1, "total": STORED - TAKEN[0]}
+    for item, first in recorded["sessions"].items():
+        assert take_in_session(node, int(item), bytes.fromhex(first["session"]))[1] == first["reply"]
+    assert (report := audit(node)) == REPORT | {"lottery": recorded["lottery"]}, report
+    assert store(node, ITEMS + 1) == {"items": REPORT["items"] + 1, "total": REPORT["total"] + ITEMS + 1}
+    assert [event["body"]["item"] for event in events(node, recorded["position"], 31)] == list(range(51, ITEMS + 2))
+
+
+def replay_gives_the_recorded_hashes(work, _recorded):
+    data = f"{work}/standalone"
+    check_files(data)
+    run(depot, "replay", "verify", "--data", data, "--executors", "3")  # Starts at batch 1.
+    run(depot, "replay", "verify", "--data", data, "--from", "end")  # Starts at the snapshot.
+
+
+def node_serves(work, recorded):
+    with serve(depot, f"{work}/standalone", settings=HTTP, env=clock_at(work, 3600)) as node:
+        assert "checking that this build" in node.log_text(), node.log_text()
+        check_clients(node, recorded["standalone"])
+        node.stop()
+
+
+def cluster_serves(work, recorded):
+    for member in 1, 2, 3:
+        check_files(f"{work}/data{member}")
+    with three_members(depot, work, clock_at(work, 3600), GENESIS) as cluster:
+        check_clients(cluster.nodes[cluster.leader()], recorded["cluster"])
+        cluster.wait_converged()
+        cluster.tool = tool
+        cluster.stop_and_verify()
+
+
+def upgrade_keeps_state_and_timers(work, recorded):
+    data = f"{work}/standalone"
+    changed_limit = write_config(f"{work}/upgrade.toml", {"genesis.checkpoint_interval": 32})
+    env = clock_at(work, 3600)
+    run("env", *map("=".join, env.items()), depot, "upgrade", "--data", data, "--config", changed_limit)
+    with serve(depot, data, settings=HTTP, env=env) as node:
+        assert node.status()["release"] == 2
+        check_clients(node, recorded["standalone"])
+        node.stop()
+    Path(data, "bootclock").unlink()
+    with serve(depot, data, settings=HTTP, env=clock_at(work, 8 * DAY)) as node:
+        node.wait("the timers fire", lambda: audit(node).items() >= {"reminders": STORED + ITEMS + 1, "ticks": 1}.items())
+
+
+def damage_is_detected(work, recorded):
+    for pattern, offset in ("seg-*1.jnl", 5 * 4096 + 300), ("snap-*.snp", 4096 + 100), ("hashlog", 128 + 50):
+        (file,) = Path(work, "standalone").glob(pattern)
+        flip_bit(file, offset)
+        try:
+            replay_gives_the_recorded_hashes(work, recorded)
+        except AssertionError:
+            flip_bit(file, offset)
+        else:
+            raise AssertionError(f"a flipped bit in {file.name} was not detected")
+    replay_gives_the_recorded_hashes(work, recorded)
+
+
+def check(folder):
+    recorded = json.loads((folder / "recorded.json").read_text())
+    cases = [upgrade_keeps_state_and_timers]
+    # Only an upgrade can open the data of an earlier execution version.
+    if recorded["written_by"]["execution_version"] == own["execution_version"]:
+        cases += [replay_gives_the_recorded_hashes, damage_is_detected, node_serves]
+        cases += [] if options.no_cluster else [cluster_serves]
+    else:
+        assert not own["version"].startswith(folder.name.rpartition(".")[0] + "."), \
+            "a patch version must not change the execution version"
+    for case in cases:
+        with tempfile.TemporaryDirectory() as work:
+            run("tar", "-C", work, "-xzf", str(folder / "data.tar.gz"))
+            case(work, recorded)
+        print(f"{folder.name}: {case.__name__}: ok", flush=True)
+
+
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("depot", help="the executable built from depot.cpp")
+parser.add_argument("lockstep", help="the lockstep tool")
+parser.add_argument("--no-cluster", action="store_true", help="omit the members' directories")
+parser.add_argument("--write", action="store_true", help="first write the archive of this version")
+options = parser.parse_args()
+depot, tool = options.depot, options.lockstep
+own = run_json(depot, "--version")
+if options.write:
+    with tempfile.TemporaryDirectory() as scratch:
+        write(scratch)
+assert (HERE / own["version"]).is_dir(), f"version {own['version']} has no archive; run this script with --write"
+for version in sorted(HERE.glob("[0-9]*")):
+    check(version)

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Chooses which clients lose a resource that has run out. Clients may share a principal or an IP address,
-/// so the choice is also based on their behaviour. Both functions are pure, and ignore the order of their input. They
-/// choose several victims at once, which amortises the cost of listing all holders.
+/// Chooses which clients lose a resource that has run out. The choice also depends on each client's behaviour, because
+/// several clients may share a principal or an IP address. Both functions are pure, and ignore the order of their
+/// input. They choose several victims at once, which amortises the cost of listing all holders.
 
 #include <cstdint>
 #include <vector>

@@ -91,7 +91,8 @@ class ExecutorThreads {
     idle_polls_ = fed || runners_.empty() ? 0 : idle_polls_ + 1;
     if (idle_polls_ == 0) return;
     const std::uint64_t queued_records = (last.index - execution_.pool().executed_by_all()) * last.record_count;
-    // Small batches finish too soon for a sleep. After a long wait, the queued batches are likely to outlast one.
+    // Sleep only if the queued batches will probably keep the executors busy for the whole sleep: the batches are
+    // large, or this thread has already waited for many polls.
     if (idle_polls_ > polls_before_sleep || queued_records > records_per_sleep * runners_.size()) {
       std::this_thread::sleep_for(idle_sleep);
     } else {
@@ -108,7 +109,8 @@ class ExecutorThreads {
  private:
   static constexpr std::uint64_t polls_before_sleep = 64;
   static constexpr std::chrono::microseconds idle_sleep{200};
-  static constexpr std::uint64_t records_per_sleep = 1500;  // An executor needs longer than idle_sleep for these.
+  // An executor needs longer than idle_sleep to run this many records.
+  static constexpr std::uint64_t records_per_sleep = 1500;
 
   Execution& execution_;
   std::vector<std::unique_ptr<Runner>> runners_;

@@ -60,7 +60,8 @@ class ServingNode final : public Node {
   void start() override {
     started_ = true;
     state_->enable_hash_log_pruning();
-    if (!env_.is_member()) (void)env_.disk().remove(config_.data + "/" + shutdown_state_name);  // It may not exist.
+    // The file may not exist.
+    if (!env_.is_member()) (void)env_.disk().remove(config_.data + "/" + shutdown_state_name);
     for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) {
       state_->execution().traps(i).report_to(&trap_log_.sink(i));
       state_->execution().agent(i).hash_when_idle(*idle_hashes_);
@@ -150,7 +151,8 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
   const std::int64_t elected_by_ns = env_.clock.steady_ns() + std::int64_t{config_.election_ms} * 10 * 1'000'000;
   const bool has_led = handover.frozen_at_ns != 0;
   if (is_handover && !has_led && member_ != nullptr) member_->replicator()->defer_election(elected_by_ns);
-  // Inherited listeners have SO_REUSEPORT only if there were several perimeters.
+  // Drop the inherited sockets if the number of perimeters has changed. A listener of a single perimeter lacks
+  // SO_REUSEPORT, so other perimeters could not share its port.
   if (handover.clients.size() != config_.perimeters) handover.clients = std::vector<ClientSockets>(config_.perimeters);
   idle_hashes_ = LOCKSTEP_TRY(IdleHashes::open(env_.disk(), config_.data, state_->genesis().shards));
   if (!config_.advertise_resp.empty()) advertised_resp_ = LOCKSTEP_TRY(parse_endpoint(config_.advertise_resp));

@@ -61,7 +61,8 @@ const char* Application::message_name(std::uint32_t message_type) const {
     for (const Handler& handler : actor.handlers) {
       if (handler.message_type == message_type) return handler.message_name;
     }
-    if (actor.find_stream(message_type) != nullptr) return "may_read()";  // It runs as a query with the stream's id.
+    // may_read() runs as a query whose message type is the stream's id.
+    if (actor.find_stream(message_type) != nullptr) return "may_read()";
   }
   return "an unknown message type";
 }

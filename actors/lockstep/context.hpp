@@ -72,16 +72,17 @@ class Context {
   Context(const Context&) = delete;
   Context& operator=(const Context&) = delete;
 
-  /// Returns the timestamp of the request or timer that led to this call. It never decreases for a given actor.
+  /// Returns the timestamp of the request or timer that caused this handler to run. It never decreases for a given
+  /// actor.
   [[nodiscard]] Time now() const { return Time(Duration(header_.last_now_ns)); }
-  /// Returns the sequence number of the journal record that led to this call.
+  /// Returns the sequence number of the journal record that caused this handler to run.
   [[nodiscard]] std::uint64_t seq() const { return invocation_.effect.cause_seq; }
   [[nodiscard]] Address self() const { return header_.self; }
   /// Returns the message's sender. For a client request, the address's `type` is 0. For a timer, it equals self().
   /// In answered() and failed(), it is the callee.
   [[nodiscard]] Address sender() const { return invocation_.sender; }
-  /// Returns the client whose request led to this call, directly or through sends and calls. Returns `anonymous` if
-  /// that client presented no credential, or if a timer led to this call.
+  /// Returns the client whose request caused this handler to run, directly or through sends and calls. Returns
+  /// `anonymous` if that client presented no credential, or if the cause was a timer.
   [[nodiscard]] Principal principal() const { return invocation_.effect.principal; }
 
   /// Returns 64 deterministic random bits. They depend only on the cluster seed, the actor's address, the batch that
@@ -105,9 +106,9 @@ class Context {
     return value % bound;
   }
 
-  /// Replies to the client whose request led to this call, directly or through other actors. Pass one argument per
-  /// field of M, in schema order. Only the first reply to a request is delivered, from whichever actor. The reply is
-  /// discarded if a timer led to this call.
+  /// Replies to the client whose request caused this handler to run, directly or through other actors. Pass one
+  /// argument per field of M, in schema order. Only the first reply to a request is delivered, from whichever actor.
+  /// The reply is discarded if the cause was a timer.
   template <Message M, class... Args>
   void reply(const Args&... fields) {
     EffectHeader& effect = stage_.add<M>(invocation_.effect, fields...);
@@ -155,7 +156,8 @@ class Context {
   }
 
   /// Appends an E to one of this actor's streams, and returns the position after it. Subscribers get the event only if
-  /// the handler succeeds. Traps with TrapKind::stream_full if a HeldStream is full or the event exceeds the capacity.
+  /// the handler succeeds. Traps with TrapKind::stream_full if a HeldStream is full or the event exceeds the stream's
+  /// capacity.
   template <Message E, bool is_held, std::uint32_t capacity_bytes, class... Events, class... Args>
   StreamPosition publish(BasicStream<is_held, capacity_bytes, Events...>& stream, const Args&... fields) {
     static_assert(detail::is_one_of<E, Events...>,

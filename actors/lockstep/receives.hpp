@@ -73,8 +73,8 @@ struct Call {
 template <class... Cs>
 struct Calls : detail::MessageList<typename Cs::RequestType...> {};
 
-/// Lists the messages that create the actor if it does not exist. The others then fail with TrapKind::no_actor. Without
-/// this list, every message except a query creates the actor.
+/// Lists the messages that create the actor if it does not exist. Other messages to a missing actor fail with
+/// TrapKind::no_actor. Without this list, every message except a query creates the actor.
 template <class... Ms>
 struct Creates : detail::MessageList<Ms...> {};
 

@@ -18,7 +18,7 @@
 
 namespace lockstep {
 
-/// Use Stream or HeldStream.
+/// The implementation of Stream and HeldStream. Declare fields with one of those two names.
 template <bool is_held, std::uint32_t capacity_bytes, class... Events>
 class BasicStream {
   static_assert(capacity_bytes >= 256 && capacity_bytes <= 1U << 30U && capacity_bytes % 16 == 0,
@@ -29,7 +29,7 @@ class BasicStream {
   static constexpr detail::StreamRetention retention{capacity_bytes, is_held};
 
   BasicStream() = default;
-  // Replacing a stream would reuse event numbers.
+  // A stream cannot be copied or assigned, because an assignment could make it reuse event numbers.
   BasicStream(const BasicStream&) = delete;
   BasicStream& operator=(const BasicStream&) = delete;
 
@@ -79,7 +79,7 @@ using Stream = BasicStream<false, capacity_bytes, Events...>;
 template <std::uint32_t capacity_bytes, class... Events>
 using HeldStream = BasicStream<true, capacity_bytes, Events...>;
 
-/// Lists the streams that clients may subscribe to. The actor can restrict them further with either or both of:
+/// Lists the streams that clients may subscribe to. The actor can also check each subscriber with either or both of:
 ///
 ///     bool may_read(std::string_view stream, const Query&) const;  // False ends the subscription.
 ///     bool may_read(const Event&, const Query&) const;             // False hides one event.

@@ -15,9 +15,11 @@ namespace lockstep {
 
 /// The default value is the position before the first event that the actor ever publishes.
 struct StreamPosition {
-  std::uint64_t born = 0;    ///< Index of the batch that created the actor. A lower bound if !has_actor().
-  std::uint64_t number = 0;  ///< Number of the preceding event. Events are numbered from 1, without holes.
-  std::int64_t time_ns = 0;  ///< Context::now() of that event. If `number` is 0, it is 1 if the actor existed, or 0.
+  /// Index of the batch that created the actor. If !has_actor(), a lower bound on that index.
+  std::uint64_t born = 0;
+  std::uint64_t number = 0;  ///< Number of the preceding event. Events are numbered consecutively from 1.
+  /// Context::now() of the preceding event. If there is none, this field is 1 if the actor existed, and otherwise 0.
+  std::int64_t time_ns = 0;
 
   friend bool operator==(const StreamPosition&, const StreamPosition&) = default;
 
@@ -75,7 +77,9 @@ enum class StreamItemKind : std::uint32_t {
   event = 1,
   heartbeat = 2,  ///< Confirms a new subscription, and repeats about once a second while there is no event.
   gap = 3,        ///< Unread events were dropped. The subscription continues with the oldest remaining event.
-  reset = 4,      ///< The actor stopped, or the position is from another history. Continues with the oldest event.
+  /// The actor stopped, or the position does not match this stream, as after a restore from a backup. The subscription
+  /// continues with the oldest event.
+  reset = 4,
 };
 
 }  // namespace lockstep

@@ -78,7 +78,7 @@ struct Hello {
   std::uint64_t resume_session = 0;
   std::uint64_t resume_secret = 0;
   std::uint64_t schema_id = 0;    ///< XXH3-64 of the client's binary FlatBuffers schema, or 0 if unknown.
-  std::uint32_t token_bytes = 0;  ///< Length of the token, which forms the end of the frame.
+  std::uint32_t token_bytes = 0;  ///< Length of the token, which occupies the last bytes of the frame.
   std::uint32_t zero = 0;
 };
 static_assert(sizeof(Hello) == 48 && offsetof(Hello, token_bytes) == 40);

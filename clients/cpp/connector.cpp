@@ -26,7 +26,7 @@ Connector::Connector(HostResolver& host, std::uint16_t port, Deadline now, Deadl
 std::optional<Connector::Outcome> Connector::process(Deadline now) {
   if (addresses_.empty()) {
     const HostAddresses& found = host_.addresses();
-    wake_at_ = now + std::chrono::milliseconds(2);  // A lookup has no descriptor to wait for.
+    wake_at_ = now + std::chrono::milliseconds(2);  // Poll the lookup, because it has no descriptor to wait for.
     if (host_.is_refreshing() && now < resolve_by_) return std::nullopt;
     if (!found) return std::unexpected(found.error().message);
     addresses_ = *found;

@@ -126,7 +126,7 @@ void Link::watch(int descriptor, std::uint32_t events) {
   watched_events_ = events;
 }
 
-/// Closing the socket would not end its registration while a child process holds a copy.
+/// Removes the socket from the epoll set. Closing it would not do so while a child process holds a copy.
 void Link::unwatch() {
   if (watched_ >= 0) ::epoll_ctl(shared_.epoll.get(), EPOLL_CTL_DEL, std::exchange(watched_, -1), nullptr);
 }

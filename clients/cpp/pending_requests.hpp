@@ -86,7 +86,7 @@ class PendingRequests {
 
   /// Returns the index of the first entry that is not below `number`.
   [[nodiscard]] std::size_t index_of(std::uint64_t number) const {
-    const std::size_t guess = entries_.size() - (next_ - number);  // Right unless a later entry was discarded.
+    const std::size_t guess = entries_.size() - (next_ - number);  // Correct unless a later entry was discarded.
     if (guess < entries_.size() && entries_[guess].header.request == number) return guess;
     const auto found =
         std::ranges::lower_bound(entries_, number, {}, [](const Entry& each) { return each.header.request; });

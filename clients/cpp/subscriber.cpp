@@ -118,7 +118,8 @@ void Subscriber::on_item(Subscription& subscription, const Response& response) {
   wire::StreamItem item;
   std::memcpy(&item, response.payload.data(), sizeof item);
   const std::uint64_t id = response.request;
-  // A subscription from the position of the `start` item must report the same gap or reset.
+  // If the first item is a gap or a reset, `start` carries the position before that item. A subscription that resumes
+  // from `start` then reports the gap or reset too.
   if (!std::exchange(subscription.has_started, true))
     items_.push_back(
         {id, Kind::start, item.kind == StreamItemKind::heartbeat ? item.position : subscription.from.position});

@@ -2,9 +2,10 @@
 #pragma once
 
 /// Pacer spreads the I/O of one background task over time, so that a commit waits behind at most one small request.
-/// The task transfers 64 KiB and then pauses. It stops pausing while it has transferred less than three times as much
-/// as the journal has since the task began. A new segment is therefore ready before the current one is full.
-/// The task also stops pausing while the journal is idle.
+/// The task transfers 64 KiB and then pauses. It skips the pauses while it is behind schedule, which means that it has
+/// transferred less than three bytes for each byte that the journal has written since the task began. A new segment is
+/// therefore ready before the current one is full.
+/// The task also skips the pauses while the journal is idle.
 ///
 /// The journal's thread calls start(), set_journal_bytes() and set_mode(). The task's thread makes the other calls.
 

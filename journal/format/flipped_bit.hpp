@@ -13,7 +13,7 @@
 
 namespace lockstep {
 
-/// Returns true if `found` differs from the expected checksum `right` in at most 8 bits, and so is a damaged copy of
+/// Returns true if `found` differs from the expected checksum `right` in at most 8 bits, and so is a corrupt copy of
 /// it. An unrelated checksum passes this test with a probability below 1e-25.
 [[nodiscard]] inline bool is_corrupt_checksum(const Digest& found, const Digest& right) {
   constexpr int corrupt_bits = 8;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// On-disk snapshot format, version 2. A snapshot holds the whole state after one batch: an image of each arena (an
+/// On-disk snapshot format, version 3. A snapshot holds the whole state after one batch: an image of each arena (an
 /// actor's memory), grouped by shard (a partition of the actors). Replicas produce identical files. The file is named
 /// `snap-<batch, 16 hex digits>.snp`, with a `.tmp` suffix until it has been synced and verified.
 /// Layout, with byte offsets:

@@ -45,7 +45,7 @@ class BlockStream {
   /// Discards the buffer, so that examine() sees newly written data.
   void refresh();
   /// Like examine(), but rereads a block that seems invalid, because it may have been buffered before it was written.
-  /// This spares a reader that follows a writer from scanning the rest of the journal for corruption.
+  /// A reader that follows a writer then need not scan the rest of the journal for corruption.
   [[nodiscard]] BlockExamination examine_current();
 
   [[nodiscard]] std::uint64_t offset() const { return offset_; }

@@ -15,8 +15,8 @@ void PackingQueue::add(const SegmentUsage& segment) {
 bool PackingQueue::begin(const HardState& stored) {
   if (current_ || waiting_.empty()) return false;
   std::erase_if(waiting_, [&](const SegmentUsage& segment) { return segment.segment_id < stored.oldest_segment_id; });
-  // One packed page can hold both a batch and the blocks that prove it durable. The hard state must hold that proof
-  // first, or recovery could mistake the loss of the page for a torn write.
+  // Pack a segment only once the hard state records its batches as durable. One packed page can hold both a batch and
+  // the later blocks that prove it durable, so recovery could otherwise mistake a lost page for a torn write.
   for (auto segment = waiting_.end(); segment != waiting_.begin();) {
     if ((--segment)->last_index > stored.durable_index) continue;
     current_ = *segment;

@@ -45,7 +45,7 @@ Result<DataDirectory> DataDirectory::open(Disk& disk, const std::string& path, c
         each.genesis.release, view.first_.seq, view.last_.seq);
     return view;
   }
-  return whole.only(whole.release_);  // A Replayer then lists the differences.
+  return whole.only(whole.release_);  // No release matches. Replayer::open() reports how the programs differ.
 }
 
 DataDirectory DataDirectory::on_disk(Disk& other) const {

@@ -93,7 +93,8 @@ Result<FullReplay> replay_fully(const DataDirectory& directory, const Applicatio
   auto result = replay_once(directory, application, options, finding);
   if (!finding.write) return result;
   options.log_file.clear();
-  return replay_once(directory, application, options, finding);  // Identifies the exact invocation and field.
+  // This second replay finds the exact invocation and field.
+  return replay_once(directory, application, options, finding);
 }
 
 }  // namespace lockstep

@@ -82,7 +82,8 @@ Result<void> Replayer::load(std::uint64_t batch) {
   read_ = from.position;
   start_ = position_ = Position::after(read_);
   reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk, path, read_.index + 1)));
-  // A standalone node flags a skip in its hard state first, so a hard state that covers the journal needs no check.
+  // A standalone node sets a flag in its hard state before it appends a skip record. If the hard state is as new as the
+  // journal, the flag is reliable and the journal need not be scanned for skip records.
   const HardState& state = reader_->hard_state();
   const bool is_current =
       state.replica_id == 0 && state.durable_index >= directory_.last().batch && directory_.releases().size() == 1;

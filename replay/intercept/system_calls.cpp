@@ -70,7 +70,7 @@ LOCKSTEP_UNINSTRUMENTED bool is_harmless_system_call(long number, greg_t first_a
     case SYS_writev:
       return static_cast<int>(first_argument) == STDOUT_FILENO || static_cast<int>(first_argument) == STDERR_FILENO;
     case SYS_sigaltstack:
-      return first_argument == 0;  // AddressSanitizer reads the setting for each exception.
+      return first_argument == 0;  // AddressSanitizer queries the signal stack for each exception.
     default:
       return false;
   }

@@ -161,7 +161,7 @@ PausedReplay::PausedReplay(StateAccess access, std::string path) : access_(std::
 
 PausedReplay::~PausedReplay() = default;
 
-/// Also sets target_, if the result is true.
+/// Returns true if the paused replay can reach `at` without starting again, and then sets target_.
 bool PausedReplay::can_continue_to(const std::string& at) {
   if (!state_ || at == "end" || at.starts_with('-')) return false;
   const DataDirectory& directory = state_->replayer().directory();

@@ -40,7 +40,8 @@ Result<void> ReplayProcess::start(const std::string& program, const StreamSettin
   pipe_.reset(ends[0]);
   const Descriptor write_end(ends[1]);
   std::vector<std::string> arguments{program_, "replay", "stream", settings.encode()};
-  arguments.back().resize((arguments.back().size() / 1024 + 1) * 1024, ' ');  // The length affects stack addresses.
+  // Pad the argument, because its length affects the child's stack addresses.
+  arguments.back().resize((arguments.back().size() / 1024 + 1) * 1024, ' ');
   std::vector<std::string> environment = environment_for(settings.variation);
 
   posix_spawn_file_actions_t files;

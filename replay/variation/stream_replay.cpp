@@ -84,7 +84,8 @@ class BatchStreamer {
   InvocationRecorder recorder_;
   VariedConditions conditions_;
   std::set<std::tuple<std::uint32_t, std::uint32_t, InvocationKind>> reported_;  // Handlers with a forbidden call.
-  std::map<std::uint64_t, std::string> bodies_;  // Executors that exchange no messages can be in different batches.
+  // The unsent frame of each batch. Executors that exchange no messages can be in different batches.
+  std::map<std::uint64_t, std::string> bodies_;
 };
 
 /// Saves the state in a temporary directory and executes this program again. Returns only after an error.

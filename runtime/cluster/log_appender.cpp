@@ -31,7 +31,8 @@ LogAppender::LogAppender(const Parts& parts, const JournalPosition& committed, c
     : parts_(parts), committed_before_(committed.index), submitted_(parts.sequencer.end().index) {
   LOCKSTEP_ASSERT(parts_.pool.committed().read() == committed.index,
                   "the batch pool must start at the journal's commit index");
-  // A journal that lost its tail may have lost a truncation, and then holds other batches than those executed.
+  // Trust `executed` only if the journal is intact. A lost tail may have included a truncation, so the journal may hold
+  // older batches at the indexes that were executed.
   const bool is_intact = parts_.writer.hard_state().recovery_state == RecoveryState::normal;
   protected_index_ = is_intact ? std::clamp(executed, committed.index, submitted_) : committed.index;
   uncommitted_.push_back(committed);

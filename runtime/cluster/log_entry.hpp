@@ -27,7 +27,8 @@ namespace lockstep::cluster {
 [[nodiscard]] std::vector<std::byte> encode(const consensus::Membership& membership);
 [[nodiscard]] Result<consensus::Membership> decode_membership(std::span<const std::byte> payload);
 
-/// Returns true for a new leader's no-op entry: one `barrier` record alone in its batch. Several are only padding.
+/// Returns true for a new leader's no-op entry: one `barrier` record alone in its batch. A batch with several `barrier`
+/// records only advances the journal to a checkpoint.
 [[nodiscard]] bool is_barrier(const BatchView& batch);
 
 }  // namespace lockstep::cluster

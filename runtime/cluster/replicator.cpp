@@ -71,7 +71,8 @@ int Replicator::do_work(const Now& now) {
                                   .upgrades = &upgrades_});
   if (state_.is_working()) done += advance(now);
   parts_.peers.flush();
-  return done + (gate_.changes() != changes_before ? 1 : 0);  // Reporting work wakes the other perimeters.
+  // Count a change of leadership as work, so that the runner wakes the other perimeters.
+  return done + (gate_.changes() != changes_before ? 1 : 0);
 }
 
 /// Polls the journal writer, submits new batches to the Raft engine and reports those that became durable.
@@ -349,7 +350,8 @@ void Replicator::step_down() {
 
 bool Replicator::is_transferring_leadership() const {
   if (failed() || wants_reopening()) return false;
-  const bool is_requested = transfer_.is_requested();  // Read first: step_down() clears it after publishing status.
+  // Read the request before the status, because step_down() publishes the status and then clears the request.
+  const bool is_requested = transfer_.is_requested();
   const consensus::Status now = status();
   return now.role == Role::leader && (is_requested || now.transferring_to != 0);
 }

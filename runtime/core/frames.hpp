@@ -73,8 +73,8 @@ inline constexpr std::uint64_t ephemeral_bit = std::uint64_t{1} << 63;
 
 inline constexpr std::uint64_t keyed_bit = std::uint64_t{1} << 62;
 
-/// Returns true for a request that has an idempotency key. The low 62 bits of its session id and its request number are
-/// a hash of the key. The id counts as durable, but no record opens or closes it.
+/// Returns true for a request that has an idempotency key. A hash of the key fills the request number and the low 62
+/// bits of the session id. The session counts as durable, but no record opens or closes it.
 [[nodiscard]] constexpr bool is_keyed(std::uint64_t session) {
   return (session & (ephemeral_bit | keyed_bit)) == keyed_bit;
 }

@@ -4,8 +4,9 @@
 /// Carries ordered reads from the sequencer to the executors. An ordered read is a query that has a position in the log
 /// but no record. runtime/executor/read_server.hpp states when it runs.
 ///
-/// Each executor has two rings, so that a read that waits for its connection's writes delays no other connection. In
-/// each ring, `batch`, `seq`, `time_ns` and `round` never decrease within one generation.
+/// Each executor has a separate ring for the reads that wait for their connection's writes, so that they do not delay
+/// the other reads. In each ring, `batch`, `seq`, `time_ns` and `round` never decrease within one generation.
+/// cancel_all() starts a new generation.
 
 #include <algorithm>
 #include <array>

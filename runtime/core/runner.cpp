@@ -90,7 +90,7 @@ void Runner::loop() {
 
 /// Polls for up to `spin_ns`. Returns true as soon as there was work.
 bool Runner::spin() {
-  // poll() stores its start time in due_ns_, which saves a reading of the clock.
+  // poll() stores its start time in due_ns_, so this loop need not read the clock itself.
   for (const std::int64_t end_ns = due_ns() + options_.spin_ns; due_ns() < end_ns; cpu_relax())
     if (poll() > 0 || stop_.load(std::memory_order_relaxed)) return true;
   return false;

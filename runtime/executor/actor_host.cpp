@@ -103,7 +103,8 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
     shard.deselect();
     return TrapKind::none;
   }
-  // Every handler dirties the whole actor struct. The evidence must hold no hash of an actor after it has stopped.
+  // Hash the changes early, with two exceptions. A large actor struct would be hashed repeatedly, because every handler
+  // dirties all of it. An actor that has stopped must not be hashed, because the evidence would record that hash.
   if (actor->type->root_bytes <= page_bytes && stopped_.empty()) shard.memory().hash_while_cached(*actor->arena);
   if (!stage_.timers().empty()) index_timers(*actor);
   return TrapKind::none;

@@ -226,7 +226,7 @@ inline EvidenceRecord& EvidenceRecorder::open_record(const InvocationInfo& info)
     if (actor.header().stopped != 0) header.flags |= EvidenceRecord::stopped_actor;
   }
   top_ = parts.finish(header);
-  // The ring is larger than the caches, so each line of a later record would miss.
+  // Prefetch the space of later records. The ring is larger than the CPU caches, so each write would otherwise miss.
   for (std::size_t ahead = 1024; ahead < 1024 + 384; ahead += 64) prefetch_for_write(top_ + ahead);
 }
 

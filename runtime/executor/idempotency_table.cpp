@@ -75,7 +75,8 @@ void IdempotencyTable::list_running(std::vector<RequestKey>& ids) const {
     if (entry.verdict == Verdict::attached) ids.push_back(id);
 }
 
-/// Applies a dynamic threshold (Choudhury and Hahne, IEEE/ACM Transactions on Networking, 1998).
+/// Returns true if `principal` may use `bytes` more. Its limit is a dynamic threshold (Choudhury and Hahne, IEEE/ACM
+/// Transactions on Networking, 1998).
 bool IdempotencyTable::has_room(std::uint64_t principal, std::uint64_t bytes) const {
   const std::uint64_t free_bytes = max_bytes_ - std::min(max_bytes_, root().bytes + bytes);
   // Free blocks of other sizes cannot be reused, so the arena can be larger than its contents.

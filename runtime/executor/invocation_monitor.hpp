@@ -37,7 +37,8 @@ class InvocationMonitor {
   /// Returns the ID of the shard's next invocation.
   [[nodiscard]] InvocationId next_id(std::uint32_t shard) {
     InvocationId& last = last_ids_[shard];
-    last = {batch_, shard, last.ordinal * (last.batch == batch_) + 1};  // A branch would often be mispredicted.
+    // The multiplication restarts the count in a new batch. A branch would often be mispredicted.
+    last = {batch_, shard, last.ordinal * (last.batch == batch_) + 1};
     return last;
   }
   [[nodiscard]] bool is_skipped(const InvocationId& id) const {

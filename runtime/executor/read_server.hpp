@@ -66,7 +66,7 @@ class ReadServer {
   std::uint32_t shards_;
   ActorHost& host_;
   EffectRouter& router_;
-  std::uint64_t first_seq_ = 0;  // No read that the current batch overtakes has a lower `seq`.
+  std::uint64_t first_seq_ = 0;  // A lower bound on the `seq` of the queued reads. Reset for each batch.
   int cancelled_ = 0;            // Reads dropped since the last run_ready().
   std::map<std::uint32_t, DelayedShard> delayed_;
   Frames resumed_;

@@ -226,7 +226,7 @@ const SessionManager::Recipient* SessionManager::recipient(const EffectHeader& e
   if (recipient_) return &*recipient_;
   if (is_keyed(effect.session)) [[unlikely]] {
     if (!table(effect.origin).keys().reply({effect.session, effect.request}, reply_of(effect))) return nullptr;
-    // The result must not depend on the waiters, because a restart loses them.
+    // Return a recipient even if no connection waits. Waiters are lost in a restart, so they must not affect execution.
     return take_waiter(effect) ? &*recipient_ : &recipient_.emplace(0U, 0U);
   }
   const auto to = table(effect.origin).reply(effect.session, effect.request, reply_of(effect));

@@ -67,7 +67,7 @@ class SnapshotCapture {
     const std::uint64_t forced = control_.forced.load(std::memory_order_acquire);
     return is_forced() && forced_.exchange(forced, std::memory_order_relaxed) != forced;
   }
-  /// Returns true if take_forced() would. Thread-safe.
+  /// Returns true if a forced snapshot is pending, without taking it as take_forced() does. Thread-safe.
   [[nodiscard]] bool is_forced() const {
     return control_.forced.load(std::memory_order_relaxed) != forced_.load(std::memory_order_relaxed);
   }

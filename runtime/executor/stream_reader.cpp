@@ -47,7 +47,8 @@ void StreamReader::read_actor(const std::byte* root, const Query& query) {
   }
   if (request_.start != StreamStart::position)
     page_.header.start = log.position(request_.start == StreamStart::end ? log.stored().last : log.stored().dropped);
-  // A page that reports a gap also holds events. Otherwise a busy stream would overtake the subscriber again.
+  // A page that reports a gap also holds events. Otherwise a busy stream could drop them before the next read, and the
+  // subscriber would get only gaps.
   const bool has_reached = check_position(log) || page_.header.kind != StreamItemKind::heartbeat;
   page_.header.end = page_.header.start;
   if (has_reached && request_.max_bytes != 0) copy_events(root, query);
@@ -66,13 +67,15 @@ bool StreamReader::check_position(const detail::EventLog& log) {
   } else if (position.number <= log.stored().last) {
     if (position == log.position(position.number)) return true;
     page_.header = {oldest, StreamItemKind::reset};
-  } else if (position.time_ns < executed_.time_ns) {  // This history has passed the event's time without the event.
+  } else if (position.time_ns < executed_.time_ns) {
+    // This member has executed past the time of the position's event, but never published that event.
     page_.header = {oldest, StreamItemKind::reset};
   }
   return false;
 }
 
-/// Handles a position whose actor does not exist here. `oldest` is the start of the current or the next actor's stream.
+/// Handles a position from an earlier or later actor at the same address. `oldest` is the start of the current actor's
+/// stream or, if no actor exists, of the next one's.
 void StreamReader::check_other_actor(const StreamPosition& oldest) {
   const StreamPosition position = page_.header.start;
   const bool is_ahead =

@@ -5,7 +5,8 @@
 /// for at most stream_wait_ns.
 ///
 /// Reads are served in arrival order between batches, within a budget per turn. A perimeter gets its next turn only
-/// after it has taken the pages of the last one, so pages cannot fill the ring that replies need. Executor thread only.
+/// after it has consumed the pages of its previous turn, so pages cannot fill the ring that replies need. Executor
+/// thread only.
 
 #include <cstdint>
 #include <deque>

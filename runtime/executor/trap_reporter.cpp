@@ -71,7 +71,7 @@ void TrapReporter::note_exception(Code code) {
     throw;
   } catch (const TrapError& error) {
     detail::note_trap(row_of(error.kind) != 0 ? error.kind : TrapKind::misuse, error.what, error.limit);
-  } catch (const std::bad_array_new_length& error) {  // Unlike std::bad_alloc, this occurs on every replica.
+  } catch (const std::bad_array_new_length& error) {  // Unlike std::bad_alloc, this exception is deterministic.
     note_text(error.what());
   } catch (const std::bad_alloc& error) {
     LOCKSTEP_ASSERT(code == Code::query, "host ran out of memory in a handler");

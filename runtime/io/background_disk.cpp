@@ -18,7 +18,8 @@ namespace {
 constexpr std::chrono::microseconds pause_between_requests{500};
 
 /// Returns true if the file has no name and no other open descriptor in any process. Linux grants a write lease only to
-/// the sole user of a file. A broken lease raises a signal, and SIGURG is ignored by default.
+/// the sole user of a file. Opening the file during the lease raises a signal, so the lease uses SIGURG, which is
+/// ignored by default.
 bool is_last_reference(int fd) {
   struct stat status{};
   return ::fstat(fd, &status) == 0 && status.st_nlink == 0 && ::fcntl(fd, F_SETSIG, SIGURG) == 0 &&
@@ -60,7 +61,7 @@ Result<void> BackgroundDisk::write(FileId file, std::uint64_t offset, std::span<
 }
 
 void BackgroundDisk::free_gradually(FileId file) {
-  // An open() that found the file just before it lost its name gets 100 ms to complete.
+  // Wait 100 ms, because another process may still be inside an open() that began before the file was deleted.
   for (int i = 0; i < 20 && is_paced(); ++i) std::this_thread::sleep_for(std::chrono::milliseconds(5));
   if (!is_paced() || !is_last_reference(descriptor_of(file))) return;
   pacer_->forget_lag();

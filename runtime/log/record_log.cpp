@@ -169,7 +169,7 @@ Result<void> RecordLog::switch_file() {
   write_gathered();
   writer_->finish();
   if (writer_->error() != 0) return {};  // run() reports the error.
-  ::flock(file_.get(), LOCK_UN);         // The path may still name this file.
+  ::flock(file_.get(), LOCK_UN);         // Unlock first, because the path may still name this file.
   auto [file, end] = LOCKSTEP_TRY(open_file(options_.path));
   auto writer = LOCKSTEP_TRY(make_writer(options_, file.get(), end));
   if (const int error = writer->bind(); error != 0) return system_failure("bind the ring for", options_.path, error);

@@ -62,7 +62,8 @@ bool Authenticator::is_revoked(const Connection& connection) const {
 bool Authenticator::follow_credentials() {
   if (access_ == nullptr || access_->is_current(table_.get())) return false;
   table_ = access_->table();
-  // The requests continue after the last certificate is revoked, so that its client is not admitted as anonymous.
+  // Once started, the node keeps asking clients for certificates. Otherwise the client of the last revoked certificate
+  // would present none, and could be admitted as anonymous.
   if (tls_ && table_->has_certificates) tls_->request_certificates();
   return true;
 }

@@ -41,7 +41,7 @@ class ClientShares {
   void remove(Connection& connection, std::int64_t now_ns);
   /// Returns the number of connections, on all threads, that are not closing.
   [[nodiscard]] std::uint32_t node_count() const { return limits_.node_count->load(std::memory_order_relaxed); }
-  /// Returns the connections of this thread to close so that a new one fits. There are none if the thread has none.
+  /// Returns the connections to close so that a new one fits. The result is empty if this thread has no connections.
   [[nodiscard]] std::vector<Connection*> slot_victims();
 
   /// Updates the memory total after the connection's buffers have changed.
@@ -87,7 +87,8 @@ class ClientShares {
   Limits limits_;
   std::uint64_t last_serial_ = 0;
   std::size_t memory_bytes_ = 0;
-  /// Requests of closed connections that are still queued. Counting them denies a reconnecting client a new share.
+  /// Requests of closed connections that are still queued. They count towards the total, so that a client cannot queue
+  /// more requests by reconnecting.
   std::uint64_t abandoned_ = 0;
   std::int64_t abandoned_changed_ns_ = 0;
 };

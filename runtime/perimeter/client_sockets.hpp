@@ -2,7 +2,8 @@
 #pragma once
 
 /// The sockets that a perimeter passes to the next release in an upgrade. A Redis or HTTP client cannot always retry,
-/// and a new client does not retry at all, so their connections stay open. Other native clients resume their sessions.
+/// and a native client does not retry before its first handshake, so their connections stay open. Other native clients
+/// resume their sessions.
 /// A TLS connection is closed after its last reply, because OpenSSL cannot export its state.
 
 #include <cstdint>

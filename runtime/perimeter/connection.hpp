@@ -106,7 +106,8 @@ struct Connection {
 
   [[nodiscard]] std::size_t unsent_bytes() const { return outgoing.size() - sent_bytes + output.size(); }
   /// Returns true if `input_bytes` of commands should wait until the client reads its replies. Input is still received
-  /// meanwhile, because many clients send a whole pipeline first. Commands that are larger than the output do not wait.
+  /// meanwhile, because many clients send a whole pipeline first. The commands do not wait once they use more memory
+  /// than the unsent replies.
   [[nodiscard]] bool should_await_output(std::size_t input_bytes) const {
     constexpr std::size_t min_output_bytes = 256U << 10U;
     return unsent_bytes() > min_output_bytes && unsent_bytes() > input_bytes;

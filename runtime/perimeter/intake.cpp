@@ -189,7 +189,8 @@ Admission Intake::read(const InboundMessage& message, bool follows_write, std::i
   if (!handler->keys.contains(message.key)) return Admission::invalid_key;
   if (routes_.halted) return Admission::halted;
   if (!may_sequence() || !takes_queries()) return Admission::not_leader;
-  if (is_disk_full_) return Admission::disk_full;  // The read may depend on a timer, which cannot fire.
+  // The read may have to wait for a due timer, which cannot fire while the disk is full.
+  if (is_disk_full_) return Admission::disk_full;
   if (const Admission verdict = verify_query(*handler, message.payload); verdict != Admission::accepted) return verdict;
   const std::uint32_t executor = routes_.executor_of(routes_.context, {message.actor_type, 0, message.key});
   ReadFrame header{.query = {.route = message.session,

@@ -356,7 +356,7 @@ void Perimeter::end(Connection& connection) {
   hold(connection, Hold::ended);
   if (connection.close_when_flushed) return;
   connection.close_when_flushed = true;
-  // An HTTP client that uses a connection for one request needs the usual time to read a large response.
+  // Closing an HTTP connection after its response is routine, so that client gets the normal time to read the response.
   const bool is_routine = connection.codec == CodecKind::http && !connection.lingers && stop_ == Stop::no;
   connection.close_deadline_ns = now_.steady_ns + (is_routine ? options_.frame_timeout_ns : options_.linger_ns);
   ended_.push_back(&connection);

@@ -13,8 +13,8 @@
 /// A client must finish each frame, and read its replies, within a timeout. ClientShares bounds what all clients hold
 /// together. An idle connection stays open unless its slot is needed.
 ///
-/// Native clients use durable sessions; hello and goodbye complete when their journal records execute. RESP clients use
-/// ephemeral sessions (see frames.hpp).
+/// Native clients use durable sessions; hello and goodbye complete when their journal records execute. RESP and HTTP
+/// clients use ephemeral sessions (see frames.hpp).
 ///
 /// One thread calls do_work(), after listen() and add_replies(). request_stop(), stopped() and metrics() are
 /// thread-safe.

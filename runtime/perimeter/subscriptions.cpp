@@ -109,7 +109,8 @@ int Subscriptions::send_reads() {
   return sent;
 }
 
-/// Divides 4 to 32 MiB among all subscriptions. Only a subscriber that has already read a lot gets the larger share.
+/// Returns the size limit for the subscription's next page. Each subscription gets an equal share of 4 MiB, which grows
+/// up to eightfold as the subscriber reads.
 std::uint32_t Subscriptions::page_limit(const Subscription& subscription) const {
   const std::uint64_t share = (4U << 20U) / all_.size();
   const std::uint64_t earned = std::clamp(subscription.sent_bytes / 8, share, 8 * share);
@@ -125,7 +126,8 @@ bool Subscriptions::deliver(const ReplyFrame& reply, std::span<const std::byte> 
   const auto& page = frame_at<StreamPage>(payload);
   const bool is_closed = subscription.sink == nullptr || subscription.connection->hold == Hold::ended;
   auto error = page.error != wire::WireError{} ? wire::ErrorBody{page.error, reply.detail} : unavailability();
-  // A second hello can replace the connection's credential, after which the first one is not checked for revocation.
+  // End the subscription if a second hello has changed the connection's principal, because the credential that opened
+  // the subscription is no longer checked for revocation.
   if (!is_closed && subscription.connection->principal != subscription.read.principal)
     error = {wire::WireError::forbidden};
   if (is_closed || error) {

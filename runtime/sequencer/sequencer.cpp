@@ -81,7 +81,7 @@ bool Sequencer::take_read(ByteRing& ring, std::span<const std::byte> frame) {
   return true;
 }
 
-/// Call only after losing leadership, which also closes the connections that wait for the reads.
+/// Cancels the queued reads without replying. Call only after losing leadership, which closes their connections.
 void Sequencer::cancel_reads() {
   if (std::exchange(read_ns_, INT64_MIN) != INT64_MIN) reads_->cancel_all();
 }

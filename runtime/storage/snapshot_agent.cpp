@@ -219,7 +219,7 @@ Result<int> SnapshotAgent::verify(const Now& now) {
   return 1;
 }
 
-/// Decides how much of the journal before the new snapshot is kept. History is limited to the size of the spare space.
+/// Decides how much of the journal before the new snapshot is kept. That part never exceeds spare_bytes().
 void SnapshotAgent::plan_pruning(const Now& now) {
   measure_space(now.steady_ns);
   if (!has_room_for_previous()) {

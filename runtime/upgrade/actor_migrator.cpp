@@ -95,7 +95,7 @@ std::span<const std::byte> ActorMigrator::migrate_actor(OldActorType& type, Snap
   const bool must_rebuild = type.conversions.has_value();
   if (!must_rebuild && header.capacity_bytes == type.now->arena_bytes) return image;
 
-  // A new digest would hide earlier corruption.
+  // Verify the old image first, because the digest of the migrated image would hide any corruption.
   if (arena_digest(image) != entry.digest) throw StateError("its memory does not match the state hash");
   if (!must_rebuild && image.size() > type.now->arena_bytes)
     throw StateError(fmt::format("it uses {} bytes; raise arena_bytes from {}", image.size(), type.now->arena_bytes));

@@ -44,7 +44,7 @@ class ActorMigrator final : private ArenaOwner {
   void require_call(std::uint32_t actor_type, std::uint32_t request_type) const;
   [[nodiscard]] std::string old_name(std::uint32_t id) const;
 
-  // The scratch arena has its whole capacity and is hashed whole.
+  // The scratch arena is preallocated and hashed completely, so it never moves and needs no exact dirty lines.
   void mark_dirty(std::uint32_t, std::uint64_t page, std::uint64_t) override { pages_[page].dirty_lines = UINT64_MAX; }
   ArenaMemory grow(std::uint32_t, std::uint64_t) override { return {scratch_.bytes(), pages_.data()}; }
 

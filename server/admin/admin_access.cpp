@@ -20,7 +20,7 @@ bool is_address_or_localhost(const std::string& host_header) {
   return ::strcasecmp(host.c_str(), "localhost") == 0 || ::inet_pton(AF_INET, host.c_str(), &address) == 1;
 }
 
-/// Lists the exceptions, so that a new endpoint needs the token by default.
+/// Returns false only for the listed endpoints, so that a new endpoint needs the token by default.
 bool needs_token(const HttpRequest& request) {
   if (request.method != "GET" && request.method != "HEAD") return true;
   const std::string& path = request.path;

@@ -63,7 +63,8 @@ httplib::Result send_call(const AdminCall& call) {
   if (call.at.uses_tls)
     client->set_ca_cert_path(path_or_variable(admin_credentials().ca_file, "LOCKSTEP_ADMIN_CA_FILE"));
   else
-    client->set_default_headers({{"Host", "localhost"}});  // The server rejects other names of its host.
+    // Without TLS, the server accepts only localhost or an IP address as the Host.
+    client->set_default_headers({{"Host", "localhost"}});
   client->set_bearer_token_auth(call.token);
   return call.is_post ? client->Post(call.path) : client->Get(call.path);
 }

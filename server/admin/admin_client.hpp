@@ -38,7 +38,8 @@ struct AdminCredentials {
 /// Returns the web console's address for a node, including the token that the node accepts from this user.
 [[nodiscard]] Result<std::string> find_console_url(const AdminAddress& at, int timeout_ms);
 
-/// Returns the address that opens a web console with `token`. A browser does not send that part to any server.
+/// Returns the address that opens a web console with `token`. The token is in the URL's fragment, which a browser does
+/// not send to any server.
 [[nodiscard]] std::string console_url(const AdminAddress& at, std::string_view token);
 
 /// Parses "HOST:PORT", "http://HOST:PORT" or "https://HOST:PORT". A URL may end with a slash.

@@ -106,8 +106,9 @@ Result<void> AdminServer::load_token(const NodeConfig& config) {
 
 Result<void> AdminServer::load_certificate(const NodeConfig& config) {
   if (config.admin_certificate.empty()) return {};
-  // libmicrohttpd accepts an expired certificate, and does not say why it rejects an invalid one.
-  // Wrong dates do not prevent a start, because clients and peers do not need the admin port.
+  // Check the files here, because libmicrohttpd accepts an expired certificate, and does not say why it rejects an
+  // invalid one.
+  // An expired certificate does not prevent startup, because clients and peers do not need the admin port.
   const io::TlsFiles files{.certificate = config.admin_certificate,
                            .key = config.admin_certificate_key,
                            .authority = "",

@@ -77,7 +77,8 @@ Result<UpgradeMessage> ReleaseProcess::rehearse(const MigrationTask& task) const
 }
 
 Result<Digest> ReleaseProcess::run_trial(const std::string& snapshot_path, const Genesis& genesis) {
-  // The caller has the snapshot open. With `input`, that keeps the executable off descriptors 3 and 4.
+  // The child overwrites descriptors 3 and 4, so the executable must be opened on a higher one. That is certain here,
+  // because the caller's snapshot and `input` are opened first.
   const Descriptor input = LOCKSTEP_TRY(create_memory_file("genesis"));
   LOCKSTEP_TRY(write_memory_file(input.get(), encode(genesis)));
   ReleaseProcess process("");

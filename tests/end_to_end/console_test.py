@@ -202,7 +202,7 @@ def lists_are_paged_and_a_replay_can_be_cancelled():
         entries = sum(pages(".entries tbody tr", "Next"), [])
         assert len(set(entries)) == 122 and sum(entry.count(attack) for entry in entries) == 2
 
-        # A stopped replay stands for a long one.
+        # Stop the replay process to simulate a long replay.
         replay, = wait_until("only the paused replay remains", lambda: len(now := children(node)) == 1 and now)
         os.kill(replay, signal.SIGSTOP)
         browser.click(".pager a", "First")

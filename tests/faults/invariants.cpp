@@ -32,7 +32,7 @@ const char* name_of_code(ErrorCode code) {
   }
 }
 
-/// Names the most severe journal damage among `findings`, for example "torn".
+/// Names the most severe journal corruption among `findings`, for example "torn".
 std::string verdict_of(const std::vector<Finding>& findings, bool accepted) {
   TailClass worst = TailClass::clean;
   for (const Finding& finding : findings) worst = std::max(worst, finding.tail);
@@ -40,7 +40,7 @@ std::string verdict_of(const std::vector<Finding>& findings, bool accepted) {
 }
 
 /// Checks repair after a failed recovery. Repair must restore all acknowledged batches, or recovery must keep failing.
-/// If only the end of the journal is damaged, truncating it (accept_tail) must let recovery succeed.
+/// If only the end of the journal is corrupt, truncating it (accept_tail) must let recovery succeed.
 Result<std::string> check_repair(MemoryDisk& disk, const Expectations& expected) {
   const auto report = repair_journal(disk, data_directory, false);
   if (!report) return std::string();  // Repair cannot run: the hard state file is missing or files are incompatible.

@@ -3,7 +3,7 @@
 
 /// Checks the journal's invariants after a fault. Single-threaded.
 /// * Successful recovery returns all acknowledged batches unchanged, and no batch that was never appended.
-/// * Failed recovery names the damaged file and changes nothing.
+/// * Failed recovery names the corrupt file and changes nothing.
 /// * A second recovery gives the same result.
 /// * A repair that reports success lets recovery succeed.
 /// * A recovered journal accepts and keeps new batches.
@@ -26,7 +26,7 @@ struct Expectations {
   std::uint64_t first_index = 1;      ///< The journal must start at or before this index.
   std::uint64_t unknown_batches = 0;  ///< Number of batches the journal may hold beyond those in `history`.
   bool may_reject = false;            ///< If true, recovery is allowed to fail, because corruption was injected.
-  bool accept_tail = false;           ///< Lets recovery truncate a damaged tail that may have been acknowledged.
+  bool accept_tail = false;           ///< Lets recovery truncate a corrupt tail that may have been acknowledged.
   bool thorough = true;               ///< If true, also tests appends after recovery, or repair if recovery fails.
 };
 

@@ -65,14 +65,16 @@ std::string exit_text(int status) {
                            : fmt::format("was killed by signal {}", WTERMSIG(status));
 }
 
-/// Returns the executable of this process. Its real path gives the nodes their name, but a rebuild may replace it.
+/// Returns the executable of this process. Prefers the real path, which gives the node processes a readable name,
+/// unless a rebuild has replaced that file.
 std::string own_executable() {
   std::error_code ignored;
   const std::string path = std::filesystem::read_symlink("/proc/self/exe", ignored);
   return std::filesystem::equivalent(path, "/proc/self/exe", ignored) ? path : "/proc/self/exe";
 }
 
-/// Returns true under `nohup`. Blocking the signal would then make it arrive.
+/// Returns true under `nohup`. SIGHUP must then not be blocked, because Linux queues a blocked signal even if it is
+/// ignored.
 bool ignores_hangup() {
   struct sigaction action{};
   return ::sigaction(SIGHUP, nullptr, &action) == 0 && action.sa_handler == SIG_IGN;
@@ -137,7 +139,7 @@ Result<ExitCode> DevCluster::supervise() {
     LOCKSTEP_TRY(reserve_ports(nodes_.back()));
   }
   for (DevNode& node : nodes_) LOCKSTEP_TRY(start(node));
-  // Halted members serve, but elect no leader that accepts requests.
+  // Limit the wait for a leader, because a cluster of halted members never has one that accepts requests.
   const auto leader_deadline = DevClock::now() + std::chrono::seconds(30);
   while (!signals_.wait(is_announced_ ? 100 : 20)) {
     for (DevNode& node : nodes_) {

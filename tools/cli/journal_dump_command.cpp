@@ -199,7 +199,7 @@ Result<SeqRange> range_of_newest(Disk& disk, const JournalDumpOptions& options, 
 }
 
 Result<ExitCode> dump(const JournalDumpOptions& options) {
-  constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Replaces the real end, which takes a scan to find.
+  constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Stands for the journal's end, which would take a scan to find.
   PosixDisk disk;
   const bool counts_from_end = options.range.find('-') != std::string::npos;
   const auto last_seq = LOCKSTEP_TRY(counts_from_end ? last_readable_seq(disk, options.data) : unbounded);

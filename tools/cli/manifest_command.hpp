@@ -6,7 +6,7 @@
 
 namespace lockstep {
 
-/// Adds `manifest show` and `manifest diff`. `application` is null in the lockstep tool, which has no actor code.
+/// Adds the `manifest` commands. `application` is null in the lockstep tool, which has no actor code.
 void add_manifest(cli::Command parent, const Application* application);
 
 }  // namespace lockstep

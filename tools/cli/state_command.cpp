@@ -102,8 +102,8 @@ Result<ExitCode> print_state(StateSource& source, const StateOptions& options, P
   return report_verification(page.origin.verification, options.data);
 }
 
-/// Runs in a forked process. `replay` is null if it failed. A plain `state show` then reports the reason, or runs the
-/// executable of another release.
+/// Runs in a forked process. `replay` is null if the paused replay failed. A plain `state show` then reports the
+/// reason, or runs the executable of another release.
 Result<ExitCode> answer_state_request(PausedReplay* replay, const StateOptions& options, Progress& progress) {
   if (replay == nullptr)
     return std::unexpected(

@@ -77,7 +77,7 @@ struct UiCommand {
 
 void add_ui(cli::Command parent, const Application* application) {
   auto own = std::make_shared<UiCommand>(application != nullptr);
-  cli::Command command = parent.add("ui", "Serve the web console for a data directory, or find that of a node", [own] {
+  cli::Command command = parent.add("ui", "Serve the web console for a data directory, or print a node's URL", [own] {
     const auto done = own->run();
     return done ? ExitCode::equal : report(done.error());
   });

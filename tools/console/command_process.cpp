@@ -55,7 +55,8 @@ Result<std::unique_ptr<CommandProcess>> CommandProcess::start(std::vector<std::s
   std::vector<std::string> variables{fmt::format("{}=1", command_variable)};
   if (needs_directory) process->directory_ = make_temporary_directory("lockstep-console").value_or("");
   if (!process->directory_.empty()) variables.push_back("TMPDIR=" + process->directory_);
-  for (char** each = environ; *each != nullptr; ++each) variables.emplace_back(*each);  // The first definition wins.
+  // The variables above take precedence, because they come first.
+  for (char** each = environ; *each != nullptr; ++each) variables.emplace_back(*each);
 
   posix_spawn_file_actions_t files;
   posix_spawn_file_actions_init(&files);

@@ -19,7 +19,8 @@ namespace lockstep::console {
 
 /// Returns true in a process that a CommandProcess started.
 [[nodiscard]] bool is_command_process();
-/// In such a process, applies the priorities. Call it before the command runs.
+/// If is_command_process(), lowers the priority of this process and makes it the first to be killed if memory runs out.
+/// Call it before the command runs.
 void prepare_command_process();
 
 class CommandProcess {

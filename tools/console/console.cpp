@@ -108,7 +108,8 @@ HttpResponse job_response(const JobStatus& status) {
   std::string errors;
   std::istringstream lines(status.errors);
   for (std::string line; std::getline(lines, line);) {
-    // The first line may be the end of a progress line.
+    // Only the end of stderr is kept, so the first line may be a partial progress line. Match the suffix to drop it
+    // too.
     if (!line.ends_with(R"("type":"progress"})")) {
       errors += line + '\n';
     } else if (nlohmann::json progress = parse_json(line); progress.is_object()) {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Helpers that corrupt a journal segment file. Each returns a description of the damage for failure reports.
+/// Helpers that corrupt a journal segment file. Each returns a description of the change for failure reports.
 
 #include <random>
 #include <span>

@@ -162,8 +162,8 @@ void FaultInjector::start_corrupt(std::uint32_t member) {
   const std::vector<std::string> segments = used_segments(disk);
   if (segments.empty()) return static_cast<void>(members_.start(member));
   const std::string& path = segments[below(segments.size())];
-  // Do not delete a segment if it is the only one, or if the member is still recovering from earlier damage. That can
-  // lose the start of the journal, and repair then needs a manually taken snapshot.
+  // Do not delete a segment if it is the only one, or if the member is still recovering from earlier corruption. That
+  // can lose the start of the journal, and repair then needs a manually taken snapshot.
   const auto state = load_hard_state(disk, "/node");
   const bool is_whole = state && state->recovery_state == RecoveryState::normal;
   const std::uint64_t how = below(segments.size() > 1 && is_whole ? 3 : 2);

@@ -51,7 +51,7 @@ class FaultInjector {
   void inject_disk_fault(std::uint32_t member);
   void inject_clock_fault(std::uint32_t member);
 
-  /// Damages the stopped member's journal at random, then starts the member, which must repair it from peers.
+  /// Corrupts the stopped member's journal at random, then starts the member, which must repair it from peers.
   void start_corrupt(std::uint32_t member);
 
   SimulatedMembers& members_;

@@ -306,7 +306,7 @@ void SimulatedMembers::compare() {
       if (chains.emplace(header.index, header.chain).first->second != header.chain)
         report_violation(fmt::format("node {}: batch {} differs from other members", i + 1, header.index));
     }
-    // Also run the journal checks used at startup, which detect damage that JournalReader accepts.
+    // Also run the journal checks used at startup, which detect corruption that JournalReader accepts.
     const auto info = inspect_journal(at(i).disk(), "/node", InspectDepth::blocks);
     if (!info || !info->valid())
       report_violation(

@@ -74,7 +74,7 @@ static_assert(offsetof(ArenaHeader, blocks) == 4 && offsetof(ArenaHeader, anchor
 /// The record that an ArenaOwner keeps for one page. A write needs both fields, so they share a cache line.
 struct PageState {
   std::uint64_t dirty_lines = 0;  ///< Bit i is set if line i may have changed since the arena was last hashed.
-  std::uint64_t checksum = 0;     ///< Covers the other lines. Only the owner uses it.
+  std::uint64_t checksum = 0;     ///< Covers the lines that are not dirty. Only the ArenaOwner uses it.
 };
 
 /// The current location of an arena.
@@ -197,7 +197,8 @@ class Arena {
     if (!barrier_->is_saved(address, bytes)) save_for_undo(offset, bytes);
   }
 
-  /// Starts loading the PageState that a write to `link` would need, so that its cache miss overlaps that of the block.
+  /// Starts loading the PageState that a write to `link` would need, so that the CPU fetches the PageState and the
+  /// linked block in parallel.
   [[gnu::always_inline]] void prefetch_page_state(Link link) const {
     if (!in_query_) __builtin_prefetch(pages_ + offset_of(link) / page_bytes);
   }

@@ -8,7 +8,8 @@ namespace {
 
 constexpr std::uint32_t min_event_block_bytes = 256;
 
-/// Subtracts the index. Events take at least 32 bytes, so 4 KiB of them need at most 16 bytes of index.
+/// Returns the space for events in a block, which is what the index leaves. Events take at least 32 bytes, so 4 KiB of
+/// them need at most 16 bytes of index.
 constexpr std::uint32_t event_buffer_bytes(std::uint32_t block_bytes) {
   return (block_bytes / 16 - block_bytes / 4096 - 1) * 16;
 }

@@ -28,7 +28,8 @@ void Overflow::append(std::uint64_t offset, std::uint64_t bytes) {
 }
 
 void Overflow::add_extent(std::uint64_t bytes) {
-  constexpr std::uint64_t max_heap_bytes = 256U << 10U;  // calloc() may write zeros to all of the memory.
+  // Larger extents are mapped, because calloc() may touch every page.
+  constexpr std::uint64_t max_heap_bytes = 256U << 10U;
   const std::size_t size = bytes + arena_guard_bytes;
   const bool is_mapped = bytes > max_heap_bytes;
   void* const memory = is_mapped ? ::mmap(nullptr, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)

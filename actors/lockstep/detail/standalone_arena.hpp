@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// StandaloneArena lets tests use lockstep containers without an executor. It owns an arena's memory, dirty bitmap and
+/// StandaloneArena lets tests use lockstep containers without an executor. It owns an arena's memory, dirty marks and
 /// undo log. Containers on this thread allocate from the newest live instance. The arena never moves.
 /// Not thread-safe.
 

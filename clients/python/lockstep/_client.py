@@ -118,7 +118,7 @@ class _Call:
             except (RequestFailed, *TRANSPORT_ERRORS) as error:
                 reason = f"{url}{self._path}: {error}"
                 if is_final(error):
-                    # Only an error from execution also describes the earlier attempts.
+                    # A rejection of this attempt does not show whether an earlier attempt executed.
                     if self._in_doubt and error.executed != "yes" and not error.trap:
                         raise OutcomeUnknown(reason, self._key) from error
                     raise
@@ -133,7 +133,8 @@ class _Call:
         connection = self._members.connect(url, timeout)
         sent = _Stopwatch()
         try:
-            # The other half of the window allows for network delay and for clock differences between leaders.
+            # Retry only in the first half of the window, to allow for network delay and for clock differences between
+            # leaders.
             if self._in_doubt and self._in_doubt.elapsed() >= self._members.idempotency_window / 2:
                 raise OutcomeUnknown(f"a retry of {self._path} could arrive after the idempotency window", self._key)
             reply = json.load(self._members.send(connection, "POST", url + self._path, self._headers, self._body))

@@ -17,7 +17,7 @@ class StreamItem(NamedTuple):
     """An event, or a notice that events are missing. A subscription from `position` continues after this item.
 
     A "gap" means that the stream dropped unread events. A "reset" means that the actor stopped, or that the position is
-    from another history. Only an event has a type and a body."""
+    not from this stream, as after a restore from a backup. Only an event has a type and a body."""
 
     kind: Literal["event", "gap", "reset"]
     position: str

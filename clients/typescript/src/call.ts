@@ -33,7 +33,7 @@ export class Call {
         reason = `${url}${this.path}: ${causeOf(error).message}`;
         if (error instanceof OutcomeUnknown) throw error;
         if (error instanceof RequestFailed && isFinal(error)) {
-          // Only an error from execution also describes the earlier attempts.
+          // A rejection of this attempt does not show whether an earlier attempt executed.
           const isCertain = !this.inDoubtMs || error.executed === "yes" || error.trap;
           throw isCertain ? error : new OutcomeUnknown(reason, this.options.key!);
         }
@@ -49,7 +49,7 @@ export class Call {
   private async attempt(url: string, { signal }: AbortController): Promise<unknown> {
     const { key, stale } = this.options;
     await this.members.refresh(url, signal);
-    // The other half of the window allows for network delay and for clock differences between leaders.
+    // Retry only in the first half of the window, to allow for network delay and for clock differences between leaders.
     const earlier = this.inDoubtMs;
     if (earlier && earlier() >= this.members.idempotencyWindowMs / 2)
       throw new OutcomeUnknown(`a retry of ${this.path} could arrive after the idempotency window`, key!);

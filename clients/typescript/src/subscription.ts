@@ -9,7 +9,7 @@ import { retryPause, stopwatch, within } from "./time.js";
  * An event, or a notice that events are missing. A subscription from `position` continues after this item.
  *
  * A "gap" means that the stream dropped unread events. A "reset" means that the actor stopped, or that the position is
- * from another history.
+ * not from this stream, as after a restore from a backup.
  */
 export type StreamItem<Event> = { position: string } & (({ kind: "event" } & Event) | { kind: "gap" | "reset" });
 

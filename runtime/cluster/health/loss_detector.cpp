@@ -81,7 +81,7 @@ void LossDetector::check_own_log() {
 
 /// The indexes are normally written every 10 s. They are written at once for a disconnected peer, whose directory may
 /// be replaced, for a peer that has no stored index yet, and after this member has lost batches.
-/// Other writes are frequent after a peer has connected, and their interval then doubles up to 10 s.
+/// After a peer connects, the periodic writes start with a short interval, which doubles up to 10 s.
 void LossDetector::store() {
   const auto interval_ms = std::min<std::uint64_t>(parts_.state.now_ms() - connected_ms_, 10'000);
   const AcknowledgedIndexes& stored = parts_.writer.hard_state().acknowledged;

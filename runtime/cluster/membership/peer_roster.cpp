@@ -33,7 +33,8 @@ void PeerRoster::update() {
   const consensus::Status& status = parts_.engine.status();
   if (membership_.commit(std::min(status.commit_index, parts_.sequencer.end().index))) membership_changed_ = true;
   const consensus::NodeId self = parts_.agreement.self();
-  // A node that is not a voter never forgets its leader, and its log may not list the current leader yet.
+  // `status.leader` alone is unreliable: a non-voter keeps it after the leader has gone, and the non-voter's log may
+  // not list the new leader yet.
   const bool follows_leader = status.leader != 0 && parts_.peers.is_connected(status.leader) && has_recent_append();
   parts_.peers.set_local_state({.is_empty = parts_.sequencer.end().index == 0,
                                 .has_leader_contact = follows_leader,

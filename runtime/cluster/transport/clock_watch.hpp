@@ -43,7 +43,7 @@ class ClockWatch {
     ClockOffset wall;
     std::optional<ClockOffset> cluster;
   };
-  /// What the wall clocks of a majority of all voters show.
+  /// Bounds on the time, according to the wall clocks of a majority of all voters.
   struct Majority {
     ClockOffset median;   ///< A majority is at or after `low_ns`, and a majority is at or before `high_ns`.
     ClockOffset reached;  ///< Bounds on the latest time that a majority has reached.

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Disk implementation for hosts without io_uring. Two worker threads run writes and syncs, and two more run background
-/// work. Not thread-safe.
+/// Disk implementation for hosts without io_uring. Two worker threads run writes and syncs, and three more run
+/// background work. Not thread-safe.
 
 #include <vector>
 

@@ -191,7 +191,8 @@ void TlsNetwork::decrypt(ConnectionId id, Session& session, std::span<const std:
   }
   if (got != 0) events_.push_back({.kind = NetworkEventKind::received, .connection = id, .data = {into, got}});
   received_bytes_ += got;
-  if (session.output.size() > part_bytes) return close(id);  // The other side provokes responses without reading them.
+  // Close a connection whose other side causes TLS responses but never reads them.
+  if (session.output.size() > part_bytes) return close(id);
   if (state == SSL_ERROR_WANT_READ) return push(id, session);
   if (state == SSL_ERROR_ZERO_RETURN) return network_.close(id);
   fail(id, session, reason(ssl));
@@ -220,7 +221,8 @@ void TlsNetwork::push(ConnectionId id, Session& session) {
   if (session.sending) return;
   SSL* const ssl = session.ssl.get();
   if (!session.unsent.empty())
-    session.output.reserve(std::min(session.unsent.size(), part_bytes) + 512);  // With headers.
+    // 512 bytes allow for the headers of the TLS records.
+    session.output.reserve(std::min(session.unsent.size(), part_bytes) + 512);
   while (session.fault.empty() && !session.unsent.empty() && SSL_is_init_finished(ssl) != 0 &&
          session.output.size() < part_bytes) {
     ERR_clear_error();

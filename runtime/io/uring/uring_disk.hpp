@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// io_uring implementation of Disk. It submits separate syncs, which run on a kernel thread, because a busy-polling
-/// caller would delay RWF_DSYNC writes. Background jobs run on two worker threads. Buffers are not registered with
-/// io_uring, because that uses locked memory for no measurable gain. Not thread-safe.
+/// io_uring implementation of Disk. Syncs run on a kernel thread, and background jobs on three worker threads. Buffers
+/// are not registered with io_uring, because that uses locked memory for no measurable gain. Not thread-safe.
 
 #include <vector>
 

@@ -63,7 +63,7 @@ Checked<void> BrowserPolicy::check_origin(const Request& request) const {
         fmt::format("pages from {} may not call this node; add the origin to [http] origins", request[Header::origin]),
         "Origin");
   }
-  // Images, scripts and frames have no Origin header.
+  // Requests for images, scripts and frames have no Origin header, so check Sec-Fetch-Site instead.
   const std::string_view site = request[Header::fetch_site];
   if (site.empty() || site == "none" || site == "same-origin") return {};
   return refuse(problems::forbidden, "a page from another origin must use CORS to call this node", "Sec-Fetch-Site");

@@ -153,7 +153,8 @@ Checked<void> HttpCodec::authenticate(Connection& connection) {
     return deny(!token.empty() ? rejection_text(wire::WireError::unauthenticated)
                                : "the request has no valid credentials; send 'Authorization: Bearer TOKEN', also after "
                                  "a redirect (curl --location-trusted)");
-  // A page that uses DNS rebinding has no credentials, and its host name does not match the node's certificate.
+  // Only anonymous plaintext requests need the Host check against DNS rebinding. The attacking page has no credentials,
+  // and its host name does not match the node's certificate.
   if (connection.principal != anonymous || authenticator_.uses_tls()) return {};
   return options_.browsers.check_host(request);
 }

@@ -15,7 +15,7 @@ namespace {
 
 using Json = nlohmann::json;
 
-/// The parts that all applications share. A hyphen keeps the names apart from those of messages.
+/// The parts that all applications share. Their names contain a hyphen, so they cannot collide with message names.
 constexpr std::string_view common_parts = R"json({
 "openapi": "3.1.0",
 "servers": [{"url": "/"}],

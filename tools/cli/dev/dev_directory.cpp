@@ -21,7 +21,8 @@ Result<void> write_dev_secret(const std::string& path) {
   return write_text_file(path, LOCKSTEP_TRY(random_secret()) + "\n", 0600);
 }
 
-/// The journal stores the peer addresses. They must be free in later runs, so they are below the ephemeral ports.
+/// Picks a port below the ephemeral range. The journal stores the peer addresses, so the port must be free in later
+/// runs.
 Result<ReservedPort> reserve_peer_port() {
   std::random_device random;
   for (int attempt = 0; attempt < 100; ++attempt)

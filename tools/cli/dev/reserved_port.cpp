@@ -16,7 +16,8 @@ std::optional<ReservedPort> ReservedPort::take(std::uint16_t port) {
   at.sin_port = htons(port);
   at.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
   socklen_t bytes = sizeof at;
-  // Connections of the previous run may be in TIME_WAIT. With port 0, the option could select a port that is bound.
+  // SO_REUSEADDR allows a fixed port whose earlier connections are in TIME_WAIT. It is not set for port 0, because the
+  // kernel could then pick a port that is already bound.
   if (port != 0) ::setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
   if (::bind(fd, reinterpret_cast<sockaddr*>(&at), bytes) != 0 ||
       ::getsockname(fd, reinterpret_cast<sockaddr*>(&at), &bytes) != 0 ||

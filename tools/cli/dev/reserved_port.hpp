@@ -21,7 +21,8 @@ class ReservedPort {
 
  private:
   std::uint16_t port_ = 0;
-  /// Is bound, so the kernel does not assign the port. It does not listen, so a server can bind with SO_REUSEADDR.
+  /// Bound to the port, so that the kernel does not assign the port to another socket. It does not listen, so a server
+  /// can bind with SO_REUSEADDR.
   Descriptor socket_;
   Descriptor claim_;  ///< An abstract Unix socket named after the port, which excludes other reservations.
 };

@@ -4,7 +4,7 @@
 /// Blocking client for the native protocol (lockstep/wire.hpp). Not thread-safe: create one per thread. For an event
 /// loop, use AsyncClient (lockstep/async_client.hpp).
 ///
-///     auto client = lockstep::Client::connect({.port = 7000});
+///     auto client = lockstep::Client::connect({.port = 7070});
 ///     auto reply = client->request<Deposit>(lockstep::ref<Bank>(7), account, amount);
 ///     if (reply && reply->as<Balance>()) use(reply->as<Balance>()->amount());
 ///

@@ -105,8 +105,10 @@ struct SubscriptionItem {
   enum class Kind {
     start,  ///< A member has accepted the subscription. Client::subscribe() consumes this item.
     event,
-    gap,     ///< The stream dropped unread events. The subscription continues with the oldest remaining event.
-    reset,   ///< The actor stopped, or the position is from another history. Continues with the oldest event.
+    gap,  ///< The stream dropped unread events. The subscription continues with the oldest remaining event.
+    /// The actor stopped, or the position does not match this stream, as after a restore from a backup. The
+    /// subscription continues with the oldest event.
+    reset,
     failed,  ///< The subscription has ended. See `error`.
   };
   std::uint64_t subscription = 0;  ///< The result of subscribe().

@@ -28,7 +28,7 @@ function Row({ path, invocation: { id, time, actor, kind, message, changes, requ
 
 /** Lists the invocations that changed a value, newest first. */
 export function History({ given: { path = "", to } }: { given: Given }) {
-  // The extra change starts the next page.
+  // Fetch one extra change, at which the next page starts.
   const query = useQuery<Blame>("blame", { path, to, last: pageSize + 1 });
   return (
     <>

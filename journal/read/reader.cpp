@@ -91,8 +91,8 @@ Result<bool> JournalReader::open_segment(std::uint64_t id) {
     // Reread the hard state: a node restart may have removed this segment as unused, which is not data loss.
     auto hard_state = LOCKSTEP_TRY(load_hard_state(*disk_, directory_));
     if (id < hard_state.oldest_segment_id)
-      return fail(ErrorCode::incomplete, fmt::format("cannot read past batch {}: the node has pruned {}; run the "
-                                                     "command again, or on a copy of the data directory",
+      return fail(ErrorCode::incomplete, fmt::format("cannot read past batch {}: the running node pruned {} during "
+                                                     "the read; repeat the command, or use a copy of the directory",
                                                      position_.index, path));
     const bool expected = id <= hard_state.newest_segment_id ||
                           std::ranges::any_of(files.segments, [&](std::uint64_t other) { return other >= id; });

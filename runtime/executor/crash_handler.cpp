@@ -184,7 +184,7 @@ fmt::memory_buffer describe_invocation(const Application& application, const Inv
   fmt::memory_buffer text;
   const auto out = std::back_inserter(text);
   if (id.is_valid()) fmt::format_to(out, "invocation {}.{}.{} (", id.batch, id.shard, id.ordinal);
-  if (invocation.is_starting != 0) fmt::format_to(out, "the actor's constructor or start(), triggered by ");
+  if (invocation.is_starting != 0) fmt::format_to(out, "the new actor's constructor or start(), run before ");
   fmt::format_to(out, "{} {} to {}/{}", kind < kinds.size() ? kinds[kind] : "?",
                  application.message_name(invocation.message_type), actor != nullptr ? actor->name : "?",
                  invocation.key);

@@ -55,7 +55,7 @@ def every_handler_can_be_skipped(data):
     for case in (("request", "loop", SIGABRT, "(request poison.Fault to faulty/1, seq", "handler_timeout_ms"),
                  ("message", "recurse", SIGSEGV, "(actor message poison.Strike to faulty/2)", "stack overflow"),
                  ("timer", "divide", SIGFPE, "(timer poison.Strike to faulty/1)", "division by zero"),
-                 ("start", "exit", SIGABRT, "start(), triggered by actor message poison.Strike to faulty/13", "exit()"),
+                 ("start", "exit", SIGABRT, "start(), run before actor message poison.Strike to faulty/13", "exit()"),
                  ("call", "terminate", SIGABRT, "poison.Work to faulty/2", "std::terminate()"),
                  ("answered", "quick_exit", SIGABRT, "(answer for call poison.Work to faulty/1)", "exit()"),
                  ("failed", "jump", SIGSEGV, "(failure of call poison.Work to faulty/1)", "segmentation fault")):

@@ -21,7 +21,7 @@ constexpr std::string_view common_parts = R"json({
 "servers": [{"url": "/"}],
 "security": [{}, {"token": []}],
 "paths": {"/v1": {"get": {"operationId": "node", "summary": "Describe the node and its cluster", "responses": {
-  "200": {"description": "The node's view.", "content": {"application/json": {"schema": {
+  "200": {"description": "The node and the members that it knows.", "content": {"application/json": {"schema": {
     "type": "object", "required": ["release", "idempotency_window_ms", "leader", "members"], "properties": {
       "release": {"type": "integer"},
       "idempotency_window_ms": {"type": "integer"},

@@ -147,7 +147,6 @@ TEST_CASE("T07: complete blocks after a torn block are neither replayed nor repo
   stale.leave_in_flight({{100}, {100}, {100}});
   MemoryDisk after = stale.disk.after_power_cut([](std::size_t n) { return n >= 8; });  // Lose only the first batch.
   std::vector<BatchHeader> history = stale.history;
-  const auto with_stale = std::vector(after.bytes(segment_path(1)).begin(), after.bytes(segment_path(1)).end());
   for (std::uint64_t nth = 1; nth < 30; ++nth) {
     MemoryDisk cut = after.copy();
     std::vector<BatchHeader> seen = history;

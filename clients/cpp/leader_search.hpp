@@ -74,7 +74,6 @@ class LeaderSearch {
   void on_reply() { redirects_ = 0; }
 
   [[nodiscard]] bool is_active() const { return searching_; }
-  [[nodiscard]] std::size_t node() const { return node_; }
   [[nodiscard]] Instant silence_deadline(Instant silent_since) const {
     return options_.nodes == 1 ? Instant::max() : silent_since + options_.silence_timeout;
   }

@@ -130,7 +130,6 @@ class Session {
   [[nodiscard]] std::uint64_t id() const { return id_; }
   /// Returns the latest handshake reply.
   [[nodiscard]] const wire::HelloOk& node() const { return node_; }
-  [[nodiscard]] std::size_t node_index() const { return search_.node(); }
   [[nodiscard]] const PendingRequests& pending() const { return pending_; }
 
  private:

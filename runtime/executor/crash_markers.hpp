@@ -34,7 +34,7 @@ class CrashMarkers {
  public:
   static constexpr std::uint32_t executors_limit = 64;
   static constexpr std::uint64_t crashes_before_halt = 2;
-  static constexpr const char* file_name = "breadcrumbs";
+  static constexpr const char* file_name = "crashmarkers";
 
   struct Crashes {
     InvocationInfo invocation = {};

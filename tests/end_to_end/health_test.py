@@ -92,7 +92,7 @@ def frozen_disk():
 
 def saved_batch(member):
     """Returns the last batch that all executors have completed, according to the member's crash markers."""
-    markers = Path(cluster.data(member), "breadcrumbs").read_bytes()[3712:]
+    markers = Path(cluster.data(member), "crashmarkers").read_bytes()[3712:]
     return min(batch for batch, in struct.iter_unpack("<64xQ56x", markers) if batch) - 1
 
 

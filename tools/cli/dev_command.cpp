@@ -48,6 +48,11 @@ constexpr DevPort dev_ports[] = {
     {"native", "--listen", 7070}, {"http", "--http", 8080}, {"admin", "--admin", 9000}, {"resp", "--resp", 6379}};
 enum DevPortIndex : std::size_t { native_port, http_port, admin_port, resp_port };
 
+bool uses_client_tls() {
+  const char* const certificate = std::getenv("LOCKSTEP_CLIENTS_CERTIFICATE");
+  return certificate != nullptr && *certificate != '\0';
+}
+
 constexpr std::chrono::seconds first_restart_pause{3}, longest_restart_pause{48};
 
 struct DevNode {
@@ -124,6 +129,7 @@ Result<ExitCode> DevCluster::run() {
   std::signal(SIGCHLD, SIG_DFL);
   LOCKSTEP_TRY(directory_.open(options_.data, options_.nodes));
   const Result<ExitCode> code = supervise();
+  if (is_announced_ && !options_.json) std::fputs("stopping the nodes\n", stderr);
   const Result<void> stopped = stop();
   if (!code || startup_failure_) return code;
   LOCKSTEP_TRY(stopped);
@@ -256,9 +262,10 @@ Result<void> DevCluster::announce() {
   text += fmt::format("\ndata and logs  {} ({})\nconsole        {}\n", directory_.path(),
                       directory_.is_temporary() ? "deleted on exit; use --data DIR to keep data" : "kept", console);
   if (const auto request = example_request(application_)) {
-    const std::string curl =
-        fmt::format("curl {}{} -d {}", is_cluster ? "-L " : "",
-                    shell_word(nodes_.front().ports[http_port].address() + request->path), shell_word(request->body));
+    const std::string curl = fmt::format(
+        "curl {}{} -d {}", is_cluster ? "-L " : "",
+        shell_word((uses_client_tls() ? "https://" : "") + nodes_.front().ports[http_port].address() + request->path),
+        shell_word(request->body));
     page["curl"] = curl;
     text += fmt::format("try a request  {}\n", curl);
   }
@@ -271,7 +278,8 @@ Result<void> DevCluster::announce() {
 Result<void> DevCluster::start_command() {
   ::setenv("DEV_CONNECT", addresses(native_port).c_str(), 1);
   ::setenv("DEV_ADMIN", addresses(admin_port).c_str(), 1);
-  ::setenv("DEV_URL", ("http://" + nodes_.front().ports[http_port].address()).c_str(), 1);
+  ::setenv("DEV_URL",
+           ((uses_client_tls() ? "https://" : "http://") + nodes_.front().ports[http_port].address()).c_str(), 1);
   return command_.start("/bin/sh", {"sh", "-c", options_.exec}, "");
 }
 

@@ -22,6 +22,7 @@ tools_sources = files(
   'cli/message_command.cpp',
   'cli/openapi_command.cpp',
   'cli/output.cpp',
+  'cli/paused_replay_command.cpp',
   'cli/release_replay.cpp',
   'cli/replay_command.cpp',
   'cli/replay_compare_command.cpp',

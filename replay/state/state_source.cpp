@@ -161,29 +161,27 @@ PausedReplay::PausedReplay(StateAccess access, std::string path) : access_(std::
 
 PausedReplay::~PausedReplay() = default;
 
-/// Returns true if the paused replay can reach `at` without starting again, and then sets target_.
-bool PausedReplay::can_continue_to(const std::string& at) {
-  if (!state_ || at == "end" || at.starts_with('-')) return false;
-  const DataDirectory& directory = state_->replayer().directory();
-  // Since the directory was opened, a new leader may have replaced its last batches, and the journal may have grown.
-  if (directory.after_batch(directory.last().batch).value_or(Position{}) != directory.last()) return false;
-  if (parse_timestamp(at).value_or(0) > directory.last().time_ns) return false;
-  const auto target = directory.resolve(at);
-  if (!target || target->completed_batch() < state_->position().batch) return false;
-  target_ = *target;
-  return std::ranges::none_of(directory.snapshots(), [&](const Position& snapshot) {
-    return snapshot.batch > state_->position().batch && snapshot.batch <= target_.completed_batch();
+/// Returns true if the paused replay can reach target_, and no snapshot in `current` is nearer to it.
+bool PausedReplay::can_continue(const DataDirectory& current) {
+  if (!state_) return false;
+  const Position& last = state_->replayer().directory().last();
+  const std::uint64_t paused = state_->position().batch;
+  if (target_.completed_batch() < paused || target_.batch > last.batch) return false;
+  // Since the replay started, a new leader may have replaced the last batches.
+  if (current.last() != last && current.after_batch(last.batch).value_or(Position{}) != last) return false;
+  return std::ranges::none_of(current.snapshots(), [&](const Position& snapshot) {
+    return snapshot.batch > paused && snapshot.batch <= target_.completed_batch();
   });
 }
 
 Result<void> PausedReplay::approach(const std::string& at) {
   constexpr std::uint64_t margin_records = 20'000;
-  const bool continues = can_continue_to(at);
+  const auto directory = LOCKSTEP_TRY(DataDirectory::open(access_.disk, path_));
+  target_ = LOCKSTEP_TRY(directory.resolve(at));
+  const bool continues = can_continue(directory);
   std::unique_ptr<ReplayedState> state = std::move(state_);  // A replay is unusable after an error.
   if (!continues) {
     state.reset();
-    const auto directory = LOCKSTEP_TRY(DataDirectory::open(access_.disk, path_));
-    target_ = LOCKSTEP_TRY(directory.resolve(at));
     state = std::make_unique<ReplayedState>(LOCKSTEP_TRY(directory.only(directory.release_at(target_.batch))));
     LOCKSTEP_TRY(state->load(target_.completed_batch(), access_));
   }
@@ -193,6 +191,10 @@ Result<void> PausedReplay::approach(const std::string& at) {
   }
   state_ = std::move(state);
   return {};
+}
+
+Replayer* PausedReplay::replayer_before_target() {
+  return state_->position().batch < target_.batch ? &state_->replayer() : nullptr;
 }
 
 Result<std::unique_ptr<StateSource>> PausedReplay::take() {

@@ -18,6 +18,7 @@
 namespace lockstep {
 
 class ReplayedState;
+class Replayer;
 
 /// Describes where a state came from.
 struct StateOrigin {
@@ -73,9 +74,11 @@ class PausedReplay {
   [[nodiscard]] Result<void> approach(const std::string& at);
   /// Runs on to the position of the last approach(), which must have succeeded. Call this in the forked process.
   [[nodiscard]] Result<std::unique_ptr<StateSource>> take();
+  /// Returns the replay after a successful approach(), or null if it has already run the batch of that position.
+  [[nodiscard]] Replayer* replayer_before_target();
 
  private:
-  [[nodiscard]] bool can_continue_to(const std::string& at);
+  [[nodiscard]] bool can_continue(const DataDirectory& current);
 
   StateAccess access_;
   std::string path_;

@@ -176,8 +176,10 @@ Result<TraceSummary> trace(const DataDirectory& directory, const Application& ap
                            const std::function<void(const CausalTree&)>& receive) {
   const TraceRoots roots = LOCKSTEP_TRY(resolve_roots(directory, options));
   const Position start = LOCKSTEP_TRY(directory.after_batch(roots.after.completed_batch()));
-  const auto replayer =
-      LOCKSTEP_TRY(Replayer::open(directory, application, start.batch, {.on_progress = options.on_progress}));
+  std::unique_ptr<Replayer> own;
+  if (options.paused == nullptr)
+    own = LOCKSTEP_TRY(Replayer::open(directory, application, start.batch, {.on_progress = options.on_progress}));
+  Replayer* const replayer = own ? own.get() : options.paused;
   LOCKSTEP_TRY(replayer->run_to(start));
   TraceSummary summary;
   VerifiedQueue<CausalTree> trees(*replayer, options.ignore_mismatch, [&](const CausalTree& tree) {

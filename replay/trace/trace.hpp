@@ -13,6 +13,8 @@
 
 namespace lockstep {
 
+class Replayer;
+
 struct TraceOptions {
   /// A position, or a range A..B that excludes B. A range selects every request and timer firing in it.
   std::string target;
@@ -20,6 +22,8 @@ struct TraceOptions {
   std::uint64_t max_invocations = 10'000;  ///< Limits each tree.
   bool ignore_mismatch = false;            ///< Continues after the replay has diverged from the recorded hashes.
   std::function<void(std::uint64_t seq)> on_progress = {};
+  /// Continues this replay of the same directory, instead of loading a snapshot. It must precede the target's batch.
+  Replayer* paused = nullptr;
 };
 
 struct TraceSummary {

@@ -2,6 +2,7 @@
 """Uses the web console in Chromium, on a cluster, on a standalone node and offline.
 usage: console_test.py CARDS BANK KV LOCKSTEP"""
 
+import contextlib
 import glob
 import http.client
 import json
@@ -167,7 +168,12 @@ def a_message_leads_to_its_tree_state_and_history():
 
 
 def children(node):
-    return [int(pid) for path in glob.glob(f"/proc/{node.process.pid}/task/*/children") for pid in Path(path).read_text().split()]
+    found = []
+    for path in glob.glob("/proc/[0-9]*/status"):
+        with contextlib.suppress(OSError):  # The process has ended.
+            if f"\nPPid:\t{node.process.pid}\n".encode() in Path(path).read_bytes():
+                found.append(int(path.split("/")[2]))
+    return found
 
 
 def lists_are_paged_and_a_replay_can_be_cancelled():
@@ -265,6 +271,8 @@ def a_paused_replay_gives_the_results_of_the_command():
             expected = run_json(bank, "state", "show", "bank.Branch/3", "--at", str(seq), "--data", data)
             assert shown["entries"] == expected["entries"] and shown["source"]["position"]["seq"] == seq, seq
             assert shown["source"]["verification"]["verdict"] == "equal"
+            traced = json.loads(query(node, f"trace?at={seq}")["output"])
+            assert traced["trees"] == run_json(bank, "replay", "trace", str(seq), "--data", data)["trees"], seq
         for arguments in ["--actor", "bank.Branch/3"], ["--type", "session_open"], ["start..70000"]:
             dump = [lockstep, "journal", "dump", data, *arguments]
             assert run(*dump, "--last", "3000").splitlines() == run(*dump).splitlines()[-3000:], arguments

@@ -25,6 +25,7 @@
 #include "tools/cli/openapi_command.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
+#include "tools/cli/paused_replay_command.hpp"
 #include "tools/cli/replay_command.hpp"
 #include "tools/cli/serve_command.hpp"
 #include "tools/cli/skip_command.hpp"
@@ -68,6 +69,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
     add_dev(root, *application, program);
     add_serve(root, *application, program);
     add_replay(root, *application);
+    if (console::is_command_process()) add_paused_replay(root, *application);
     add_lint(root, *application);
     add_message_commands(root, *application);
     add_subscribe(root, *application);

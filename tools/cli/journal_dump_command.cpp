@@ -212,7 +212,7 @@ Result<ExitCode> dump(const JournalDumpOptions& options) {
   SkippingReader batches(reader);
   // On a terminal, a progress bar would mix with the records.
   std::optional<Progress> progress;
-  if (console::is_command_process()) progress.emplace("searching", "messages", 0);
+  if (console::is_command_process() && options.newest == 0) progress.emplace("searching", "messages", 0);
   for (;;) {
     const auto batch = LOCKSTEP_TRY(batches.next());
     if (!batch || !lines.print(reader, *batch)) break;

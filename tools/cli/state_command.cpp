@@ -2,24 +2,15 @@
 #include "tools/cli/state_command.hpp"
 
 #include <fmt/format.h>
-#include <sys/prctl.h>
-#include <sys/wait.h>
-#include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
-#include <csignal>
-#include <cstdlib>
 #include <filesystem>
-#include <iostream>
 #include <memory>
 
 #include "base/decimal.hpp"
-#include "base/json_text.hpp"
-#include "base/system_error.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/record_printer.hpp"
-#include "replay/release/executable.hpp"
 #include "replay/state/state_diff.hpp"
 #include "replay/state/state_page.hpp"
 #include "runtime/executor/crash_handler.hpp"
@@ -27,7 +18,6 @@
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/cli/release_replay.hpp"
-#include "tools/console/command_process.hpp"
 
 namespace lockstep {
 namespace {
@@ -41,7 +31,6 @@ struct StateOptions {
   ReleaseOptions installed;
   Paging paging;
   bool json = false;
-  bool reads_stdin = false;
 };
 
 /// Shortens a value for a list, without splitting a UTF-8 character.
@@ -91,8 +80,10 @@ void print_state_page(const StateOptions& options, const StatePage& page) {
   }
 }
 
-Result<ExitCode> print_state(StateSource& source, const StateOptions& options, Progress& progress) {
-  const StatePage page = LOCKSTEP_TRY(show_state(source, options.path, options.paging));
+Result<ExitCode> state_show(const StateAccess& access, const StateOptions& options, Progress& progress) {
+  LOCKSTEP_TRY(exec_release_at(options.installed.releases, options.data, options.at));
+  const auto source = LOCKSTEP_TRY(open_state(access, options.data, options.at));
+  const StatePage page = LOCKSTEP_TRY(show_state(*source, options.path, options.paging));
   progress.finish();
   if (options.json) {
     fmt::print("{}\n", page.json());
@@ -100,51 +91,6 @@ Result<ExitCode> print_state(StateSource& source, const StateOptions& options, P
     print_state_page(options, page);
   }
   return report_verification(page.origin.verification, options.data);
-}
-
-/// Runs in a forked process. `replay` is null if the paused replay failed. A plain `state show` then reports the
-/// reason, or runs the executable of another release.
-Result<ExitCode> answer_state_request(PausedReplay* replay, const StateOptions& options, Progress& progress) {
-  if (replay == nullptr)
-    return std::unexpected(
-        LOCKSTEP_TRY(ReleaseExecutable::own())
-            .exec({"state", "show", "--json", "--data", options.data, "--at", options.at, "--releases",
-                   options.installed.releases, "--offset", std::to_string(options.paging.offset), "--", options.path}));
-  const auto source = LOCKSTEP_TRY(replay->take());
-  const ExitCode code = LOCKSTEP_TRY(print_state(*source, options, progress));
-  LOCKSTEP_TRY(flush_stdout());
-  std::_Exit(static_cast<int>(code));  // Destroying a large state would take longer than the request.
-}
-
-/// Serves the web console. Each line on stdin is a JSON object with the strings `at`, `path` and `offset`. Ends each
-/// request by writing its exit status to stdin, which is a socket (tools/console/command_process.hpp).
-Result<ExitCode> serve_state_requests(const StateAccess& access, StateOptions options, Progress& progress) {
-  PausedReplay replay(access, options.data);
-  for (std::string line; std::getline(std::cin, line);) {
-    const nlohmann::json request = parse_json(line);
-    options.at = request.at("at").get<std::string>();
-    if (options.at.empty()) options.at = "end";
-    options.path = request.at("path").get<std::string>();
-    options.paging.offset = parse_decimal<std::uint64_t>(request.at("offset").get<std::string>()).value_or(0);
-    const bool is_near = replay.approach(options.at).has_value();
-    const pid_t child = ::fork();
-    if (child == 0) {
-      ::prctl(PR_SET_PDEATHSIG, SIGKILL);
-      return answer_state_request(is_near ? &replay : nullptr, options, progress);
-    }
-    int status = 0;
-    if (child < 0 || ::waitpid(child, &status, 0) < 0) return system_failure("run", "a forked replay", errno);
-    const auto code = static_cast<unsigned char>(WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status));
-    if (::write(STDIN_FILENO, &code, 1) != 1) return system_failure("write", "the socket on stdin", errno);
-  }
-  return ExitCode::equal;
-}
-
-Result<ExitCode> state_show(const StateAccess& access, const StateOptions& options, Progress& progress) {
-  if (options.reads_stdin) return serve_state_requests(access, options, progress);
-  LOCKSTEP_TRY(exec_release_at(options.installed.releases, options.data, options.at));
-  const auto source = LOCKSTEP_TRY(open_state(access, options.data, options.at));
-  return print_state(*source, options, progress);
 }
 
 void print_unconfirmed(const StateOptions& options, const StateDiff& diff) {
@@ -229,8 +175,6 @@ void add_state(cli::Command parent, const Application* application) {
   show.text("--at", &options->at,
             application != nullptr ? "Sequence number, timestamp or invocation (default: the end of the journal)"
                                    : "Sequence number of a snapshot (default: the newest)");
-  if (application != nullptr && console::is_command_process())
-    show.flag("--stdin", &options->reads_stdin, "Serve the requests of the web console");
   cli::Command diff = group.add("diff", "List the values that differ between two positions, replicas or snapshots",
                                 [=] { return run_state_action(state_diff, application, *options); });
   diff.text("A", &options->left, "Data directory or snapshot file; with --data, a position").required();

@@ -35,7 +35,7 @@ bool is_command_process() {
 void prepare_command_process() {
   if (!is_command_process()) return;
   become_expendable_child();
-  ::setpriority(PRIO_PROCESS, 0, 10);
+  ::setpriority(PRIO_PROCESS, 0, ::getpriority(PRIO_PROCESS, 0) + 10);
   const rlimit no_core_dump{};
   ::setrlimit(RLIMIT_CORE, &no_core_dump);
 }

@@ -45,17 +45,24 @@ class QueryCommand {
       for (const char* name : {"range", "type", "actor", "since", "until", "limit", "last"})
         set(std::string("--") + name, take(name));
     } else if (query == "trace") {
-      add_replay({"replay", "trace", "--max-invocations=500"});
-      set("--follow-timers", take("timers"));
-      add_operands({take("at")});
+      constexpr int max_invocations = 500;
+      const std::string at = take_position(), timers = take("timers");
+      add_replay({"replay", "trace", fmt::format("--max-invocations={}", max_invocations)});
+      set("--follow-timers", timers);
+      add_operands({at});
+      use_paused_replay({{"query", query}, {"at", at}, {"timers", timers}, {"max_invocations", max_invocations}});
     } else if (query == "blame") {
       add_replay({"replay", "blame"});
       set("--to", take("to"));
       set("--last", take("last"));
       add_operands({take("path")});
     } else if (query == "state") {
-      add_replay({"state", "show", "--stdin"});
-      command_.request = json_text({{"at", take("at")}, {"path", take("path")}, {"offset", take("offset")}});
+      const std::string at = take_position(), path = take("path"), offset = take("offset");
+      add_replay({"state", "show"});
+      set("--at", at);
+      set("--offset", offset);
+      add_operands({path});
+      use_paused_replay({{"query", query}, {"at", at}, {"path", path}, {"offset", offset}});
     } else if (query == "bisect") {
       const std::string other = take("other");
       if (std::ranges::count(replicas_, other) == 0)
@@ -74,6 +81,15 @@ class QueryCommand {
   std::string take(const std::string& name) {
     const auto parameter = parameters_.extract(name);
     return parameter ? parameter.mapped() : "";
+  }
+  std::string take_position() {
+    const std::string at = take("at");
+    return at.empty() ? "end" : at;
+  }
+  /// Turns the command into a request of tools/cli/paused_replay_command.hpp.
+  void use_paused_replay(nlohmann::json request) {
+    request["command"] = command_.arguments;
+    command_ = {{"paused-replay", "--data=" + subject_.data}, true, json_text(request)};
   }
   void set(const std::string& option, const std::string& value) {
     if (!value.empty()) command_.arguments.push_back(option + "=" + value);

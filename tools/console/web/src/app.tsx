@@ -42,6 +42,9 @@ function Boundary({ children }: { children: ComponentChildren }) {
   return <>{error ? <Notice kind="bad">The console cannot show this result: {String(error)}</Notice> : children}</>;
 }
 
+/** The State tab returns to its last position, because the paused replay reaches that position quickly. */
+let lastState = link("state");
+
 function App() {
   const { view: name, given } = useRoute();
   const view = views.get((name || "cluster") as "cluster");
@@ -50,13 +53,15 @@ function App() {
   useEffect(() => {
     get("api/info").then(async (response) => { setInfo(await response.json()); setError(undefined); }).catch(setError);
   }, [useEvent("token"), name]);
+  if (name === "state") lastState = location.hash;
+  const tabLink = (tab: string) => (tab === "state" && name !== "state" ? lastState : link(tab));
   const title = (tab: string) => (tab === "cluster" && info?.mode === "offline" ? "Overview" : tab[0].toUpperCase() + tab.slice(1));
   document.title = [view && title(view.tab), info?.program, "lockstep"].filter(Boolean).join(" · ");
   return (
     <>
       <header class="top">
         <a class="brand" href={link("cluster")}><img src="icon.svg" alt="" />lockstep</a>
-        <nav>{["cluster", "journal", "state", "divergence"].map((tab) => <a href={link(tab)} aria-current={view?.tab === tab}>{title(tab)}</a>)}</nav>
+        <nav>{["cluster", "journal", "state", "divergence"].map((tab) => <a href={tabLink(tab)} aria-current={view?.tab === tab}>{title(tab)}</a>)}</nav>
         {info && <span class="note" title={info.data}><b>{info.program}</b> · {info.mode === "member" ? `node ${info.node}` : info.mode} · read-only</span>}
       </header>
       <main>

@@ -70,7 +70,7 @@ function Loading({ query, target }: { query: Query<unknown>; target?: number }) 
   return (
     <div class="loading" role="status">
       <span>
-        {query.isWaiting ? "Waiting for other replays" : !progress ? "Loading"
+        {query.isWaiting ? "Waiting for other replays" : !progress ? (tenths < 20 ? "Loading" : "Reading the snapshot and the journal")
           : `${sentence(progress.verb).slice(0, -1)}: ${count(progress.done)}${hasShare ? ` of ${count(end)}` : ""}`}
       </span>
       {hasShare ? <progress key="share" max={end - start} value={progress.done - start} /> : <progress key="unknown" />}

@@ -18,7 +18,7 @@ function Members({ status, info }: { status: ClusterStatus; info: Info }) {
       <thead>
         <tr>
           <th>Node</th><th>Role</th>
-          {["Term", "Committed batch", "Applied batch", "Lag in batches"].map((title) => <th class="number">{title}</th>)}
+          {["Term", "Committed batch", "Applied batch", "Batches not yet stored"].map((title) => <th class="number">{title}</th>)}
           <th class="wide">Notes</th>
         </tr>
       </thead>

@@ -20,7 +20,7 @@ function Row({ path, invocation: { id, time, actor, kind, message, changes, requ
       </td>
       <td class="half">
         <MessageText message={message} />
-        {cause && kind !== "request" && kind !== "timer" && <div class="note">caused by <MessageText message={cause.message} /> to <code>{cause.actor}</code></div>}
+        {cause && kind !== "request" && kind !== "timer" && <div class="note">started when <code>{cause.actor}</code> received <MessageText message={cause.message} /></div>}
       </td>
     </tr>
   );
@@ -39,8 +39,8 @@ export function History({ given: { path = "", to } }: { given: Given }) {
           return (
             <>
               <nav class="toolbar pager">
+                <Step href={newestFirst.length > pageSize && link("history", { path, to: newestFirst[pageSize].id })}>← Older</Step>
                 <Step href={to && link("history", { path })}>Newest</Step>
-                <Step href={newestFirst.length > pageSize && link("history", { path, to: newestFirst[pageSize].id })}>Older →</Step>
                 <span class="note">Changes up to {end.invocation ? `invocation ${end.invocation}` : `message ${count(end.seq)}`}, newest first</span>
               </nav>
               {invocations.length === 0 ? <Empty title="No changes found">{verification.verdict === "equal" && <p>No handler changed this value in the part of the journal that the node has kept.</p>}</Empty> : (

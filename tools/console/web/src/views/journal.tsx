@@ -49,6 +49,7 @@ export function Journal({ given }: { given: Given }) {
                 <Step href={shown.length > 0 && hasOlder && to({ before: shown[0].seq })}>← Older</Step>
                 <Step href={shown.length > 0 && hasNewer && to({ from: shown.at(-1)!.seq + 1 })}>Newer →</Step>
                 {from || before ? <Step href={to({ before: since && "end" })}>Newest</Step> : <button onClick={query.retry}>Refresh</button>}
+                {actor && <span class="note">The journal holds only client requests. An actor's history also shows messages from other actors.</span>}
               </nav>
               {shown.length > 0 ? <RecordTable records={shown} />
                 : <Empty title="No messages"><p>{isFiltered ? "No message in this part of the journal matches the filter." : "This part of the journal is empty."}</p></Empty>}

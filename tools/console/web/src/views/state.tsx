@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 import { useEffect, useRef } from "preact/hooks";
 import { useQuery } from "../api";
-import { Code, Empty, Field, Form, Notice, Result, Step, Verified, count, plural, sentence, timeText } from "../components";
+import { Code, Empty, Field, Form, Result, Step, Verified, count, plural, timeText } from "../components";
 import { type Given, go, link } from "../route";
 import type { Position, Range, StatePage } from "../types";
 
@@ -118,7 +118,7 @@ export function State({ given: { path = "", at, offset } }: { given: Given }) {
                 )}
                 {page.total > 0 && " · Click a name to open it, or a value to see what changed it."}
               </p>
-              {pending_work && <Notice>{sentence(pending_work)}</Notice>}
+              {pending_work && <p class="note" title={pending_work}>This position is inside a batch, so messages between actors may be in transit.</p>}
               {verification.verdict === "diverged" && <Verified verification={verification} />}
               <Pager page={page} at={current.at} />
               <Entries page={page} previous={isSamePage ? earlier?.page : undefined} at={current.at} />

@@ -31,8 +31,8 @@ Options after -- are passed to each benchmark:
   --help        Describe the benchmark
 
 A successful run replaces build/bench-results/NAME with its results (.csv), histograms (.hgrm) and plots (.svg).
-On a shared machine, run "chrt -f 50 ./dev bench NAME" as root. Do not use chrt for node or cluster, because it
-starves the kernel threads that complete disk writes.
+On a shared machine, run "chrt -f 50 ./dev bench NAME" as root. Do not use chrt for a benchmark that starts
+servers, because it starves the kernel threads that complete disk writes.
 TXT
 }
 

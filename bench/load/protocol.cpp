@@ -17,9 +17,8 @@ namespace {
 
 class ProtocolAdapter final : public LoadAdapter {
  public:
-  ProtocolAdapter(client::ClientSocket socket, std::unique_ptr<Protocol> protocol, std::uint32_t depth,
-                  Pipelining pipelining)
-      : socket_(std::move(socket)), protocol_(std::move(protocol)), pipelining_(pipelining), planned_ns_(depth) {
+  ProtocolAdapter(client::ClientSocket socket, std::unique_ptr<Protocol> protocol, std::uint32_t depth)
+      : socket_(std::move(socket)), protocol_(std::move(protocol)), planned_ns_(depth) {
     for (std::uint32_t slot = depth; slot-- > 0;) free_.push_back(slot);
   }
 
@@ -33,7 +32,7 @@ class ProtocolAdapter final : public LoadAdapter {
     }
   }
 
-  bool can_send() const override { return !error_ && !draining_ && !free_.empty(); }
+  bool can_send() const override { return !error_ && !free_.empty(); }
 
   void send(std::uint64_t index, std::int64_t planned_ns) override {
     planned_ns_[free_.back()] = planned_ns;
@@ -69,7 +68,6 @@ class ProtocolAdapter final : public LoadAdapter {
     completed_.pop_back();
     if (slot >= planned_ns_.size() || !planned_ns_[slot]) fatal("received a reply without a matching request");
     free_.push_back(slot);
-    draining_ = pipelining_ == Pipelining::batched && in_flight() != 0;
     return LoadReply{*std::exchange(planned_ns_[slot], std::nullopt)};
   }
 
@@ -90,26 +88,24 @@ class ProtocolAdapter final : public LoadAdapter {
 
   client::ClientSocket socket_;
   std::unique_ptr<Protocol> protocol_;
-  Pipelining pipelining_;
   std::vector<std::optional<std::int64_t>> planned_ns_;  ///< Scheduled send time per request slot; empty if unused.
   Protocol::Slots free_;
   Protocol::Slots completed_;
   std::string input_;
   std::string output_;
-  bool draining_ = false;
   std::optional<std::string> error_;
 };
 
 }  // namespace
 
-LoadAdapters open_connections(const LoadOptions& options, const ProtocolFactory& protocol, Pipelining pipelining) {
+LoadAdapters open_connections(const LoadOptions& options, const ProtocolFactory& protocol) {
   const client::Deadline deadline =
       std::chrono::steady_clock::now() + std::chrono::nanoseconds(options.reply_timeout_ns);
   LoadAdapters connections;
   for (std::uint32_t i = 0; i != options.connections; ++i) {
     auto socket = client::ClientSocket::connect(options.host, options.port, deadline);
     if (!socket) fatal(socket.error());
-    auto adapter = std::make_unique<ProtocolAdapter>(std::move(*socket), protocol(i), options.depth, pipelining);
+    auto adapter = std::make_unique<ProtocolAdapter>(std::move(*socket), protocol(i), options.depth);
     adapter->handshake(deadline);
     connections.push_back(std::move(adapter));
   }

@@ -37,14 +37,8 @@ class Protocol {
 };
 using ProtocolFactory = std::function<std::unique_ptr<Protocol>(std::uint32_t connection)>;
 
-enum class Pipelining : std::uint8_t {
-  sliding,  ///< A new request can be sent as soon as any reply arrives.
-  batched,  ///< New requests wait until all earlier ones are answered, as in redis-benchmark.
-};
-
 /// Opens the connections for run_load_on() and completes their handshakes. Exits on failure.
-[[nodiscard]] LoadAdapters open_connections(const LoadOptions& options, const ProtocolFactory& protocol,
-                                            Pipelining pipelining = Pipelining::sliding);
+[[nodiscard]] LoadAdapters open_connections(const LoadOptions& options, const ProtocolFactory& protocol);
 
 /// Returns the result if every request succeeded. Exits otherwise.
 [[nodiscard]] LoadResult require_success(Result<LoadResult> run);

@@ -21,7 +21,6 @@ namespace {
 struct Arguments {
   std::string protocol;
   std::size_t value_bytes = 128 - key_bytes;
-  bool batched = false;
   LoadOptions load;
   std::string hgrm;
 };
@@ -47,11 +46,9 @@ Result<LoadResult> send_load(const Arguments& arguments) {
   if (arguments.protocol == "lockstep")
     return run_load(arguments.load, [&](std::uint32_t) { return std::make_unique<KvWorkload>(value); });
   const auto protocol = [&](std::uint32_t connection) {
-    if (arguments.protocol == "nats") return make_nats(connection, value);
-    return arguments.protocol == "etcd" ? make_etcd_grpc(value) : make_etcd_http(value);
+    return arguments.protocol == "nats" ? make_nats(connection, value) : make_etcd_grpc(value);
   };
-  const Pipelining pipelining = arguments.batched ? Pipelining::batched : Pipelining::sliding;
-  return run_load_on(open_connections(arguments.load, protocol, pipelining), arguments.load);
+  return run_load_on(open_connections(arguments.load, protocol), arguments.load);
 }
 
 Arguments parse(int argc, char** argv) {
@@ -60,12 +57,11 @@ Arguments parse(int argc, char** argv) {
   CLI::App app("Writes key-value pairs to a server on loopback, and prints throughput and latency as JSON.");
   app.add_option("protocol", arguments.protocol, "Server protocol")
       ->required()
-      ->check(CLI::IsMember({"lockstep", "nats", "etcd", "etcd-http"}));
+      ->check(CLI::IsMember({"lockstep", "nats", "etcd"}));
   app.add_option("--port", load.port, "Server port")->required();
   app.add_option("--rate", load.rate, "Requests per second, or 0 for a closed loop");
   app.add_option("--connections", load.connections, "Number of connections")->check(CLI::Range(1, 10'000));
   app.add_option("--depth", load.depth, "Maximum in-flight requests per connection")->check(CLI::Range(1, 4096));
-  app.add_flag("--batched", arguments.batched, "Drain each pipeline before refilling it (NATS and etcd only)");
   app.add_option("--requests", load.requests, "Total number of requests")->check(CLI::PositiveNumber);
   app.add_option("--value-bytes", arguments.value_bytes, "Size of each value")->check(CLI::Range(max_value_bytes));
   app.add_option("--hgrm", arguments.hgrm, "Write the latency histogram to this file")->type_name("FILE");

@@ -27,9 +27,6 @@ inline constexpr std::size_t max_value_bytes = 127;
 /// (https://docs.nats.io/reference/reference-protocols/nats-protocol).
 [[nodiscard]] std::unique_ptr<Protocol> make_nats(std::uint32_t connection, std::string_view value);
 
-/// Uses etcd's JSON gateway over HTTP/1.1 (https://etcd.io/docs/v3.4/dev-guide/api_grpc_gateway/).
-[[nodiscard]] std::unique_ptr<Protocol> make_etcd_http(std::string_view value);
-
 /// Uses etcd's gRPC API, with one HTTP/2 stream per request.
 [[nodiscard]] std::unique_ptr<Protocol> make_etcd_grpc(std::string_view value);
 

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs the compared servers as child processes on loopback, each with its own data directory.
 
-`tests` lists the operations that a server supports. `measure(test, pipeline, requests)` returns a Sample. `check()`
-exits if acknowledged writes are missing.
+`measure(test, pipeline, requests)` returns a Sample. `check()` exits if acknowledged writes are missing.
 """
 
 import collections
@@ -76,18 +75,12 @@ class Server:
     """The base class. A server is suspended with SIGSTOP while another is measured."""
 
     process = None
-    tests = ("set", "get")
 
     def pause(self):
         self.process.send_signal(signal.SIGSTOP)
 
     def resume(self):
         self.process.send_signal(signal.SIGCONT)
-
-    def end(self):
-        self.resume()
-        self.process.terminate()
-        self.process.wait(timeout=60)
 
     def kill(self):
         kill(self.process)
@@ -187,111 +180,3 @@ class LockstepServer(RespServer):
     def __init__(self, kv, work, durability):
         self.node = Node(kv, work, "--resp", "127.0.0.1:0", "--durability", durability)
         super().__init__(self.node.process, self.node.port("resp"))
-
-    def end(self):
-        self.resume()
-        self.node.stop()
-
-
-class PeerServer(Server):
-    """A server measured with the put_load program, which imitates redis-benchmark's pipelining."""
-
-    tests = ("set",)
-
-    def __init__(self, put_load, protocol, process, port, hgrm):
-        self.put_load, self.protocol, self.process, self.port, self.hgrm = put_load, protocol, process, port, hgrm
-        self.acknowledged = 0
-
-    def connections_for(self, _pipeline):
-        return CONNECTIONS
-
-    def pipeline_for(self, pipeline):
-        return pipeline
-
-    def requests_for(self, requests):
-        return requests
-
-    def load(self, _test, pipeline, requests):
-        requests = self.requests_for(requests)
-        figures = json.loads(run_load([
-            self.put_load, self.protocol, "--port", str(self.port), "--connections", str(self.connections_for(pipeline)),
-            "--depth", str(self.pipeline_for(pipeline)), "--requests", str(requests), "--batched",
-            "--value-bytes", str(VALUE_BYTES), "--hgrm", self.hgrm]))
-        self.acknowledged += figures["replied"]
-        return load_sample(figures, self.hgrm)
-
-
-class NatsServer(PeerServer):
-    """Publishes to a file-backed JetStream stream."""
-
-    def __init__(self, put_load, work):
-        port = free_ports(1)[0]
-        process = start(["nats-server", "-a", "127.0.0.1", "-p", str(port), "-js", "-sd", work], port)
-        super().__init__(put_load, "nats", process, port, f"{work}/load.hgrm")
-        try:
-            self.ask("$JS.API.STREAM.CREATE.BENCH",
-                     {"name": "BENCH", "subjects": ["bench.*"], "storage": "file", "retention": "limits", "num_replicas": 1})
-        except BaseException:
-            self.kill()
-            raise
-
-    def requests_for(self, requests):
-        return requests // 2
-
-    def ask(self, subject, body=None):
-        payload = json.dumps(body).encode() if body is not None else b""
-        with socket.create_connection(("127.0.0.1", self.port), timeout=30) as connection:
-            connection.sendall(b'CONNECT {"verbose":false,"pedantic":false}\r\nSUB _INBOX.ask 1\r\nPUB %s _INBOX.ask %d\r\n%s\r\n'
-                               % (subject.encode(), len(payload), payload))
-            with connection.makefile("rb") as lines:
-                for line in lines:
-                    if line.startswith(b"-ERR"):
-                        fatal(f"nats-server rejected {subject}: {line.decode()}")
-                    if line.startswith(b"MSG "):
-                        reply = json.loads(lines.read(int(line.split()[-1])))
-                        break
-                else:
-                    fatal(f"nats-server closed the connection at {subject}")
-        if "error" in reply:
-            fatal(f"nats-server rejected {subject}: {reply['error']}")
-        return reply
-
-    def check(self):
-        self.resume()
-        messages = self.ask("$JS.API.STREAM.INFO.BENCH")["state"]["messages"]
-        if messages != self.acknowledged:
-            fatal(f"nats-server acknowledged {self.acknowledged} messages but stores {messages}")
-
-
-class EtcdServer(PeerServer):
-    """Writes through the JSON gateway. Uses up to 800 connections instead of HTTP pipelining."""
-
-    def __init__(self, put_load, work):
-        port, peer_port = free_ports(2)
-        client_url, peer_url = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
-        process = start(["etcd", "--name", "bench", "--data-dir", f"{work}/data", "--log-level", "error",
-                         "--listen-client-urls", client_url, "--advertise-client-urls", client_url,
-                         "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url,
-                         "--initial-cluster", f"bench={peer_url}"], port)
-        super().__init__(put_load, "etcd-http", process, port, f"{work}/load.hgrm")
-
-    def connections_for(self, pipeline):
-        return min(CONNECTIONS * pipeline, 800)
-
-    def pipeline_for(self, _pipeline):
-        return 1
-
-    def requests_for(self, requests):
-        return max(requests // 20, 2000)
-
-    def check(self):
-        """Checks for lost writes using the etcd revision, which each put increments."""
-        self.resume()
-        body = json.dumps({"key": "AA==", "range_end": "AA==", "count_only": True}).encode()
-        with socket.create_connection(("127.0.0.1", self.port), timeout=30) as connection:
-            connection.sendall(b"POST /v3/kv/range HTTP/1.0\r\nHost: etcd\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
-            with connection.makefile("rb") as reply:
-                text = reply.read().split(b"\r\n\r\n", 1)[1]
-        revision = int(json.loads(text)["header"]["revision"])
-        if revision - 1 != self.acknowledged:
-            fatal(f"etcd acknowledged {self.acknowledged} puts and is at revision {revision}")

@@ -73,7 +73,7 @@ def subscribers(run, work):
                 for index in range(count):
                     stack.enter_context(stalled_subscriber(node.port("http"), index % 16))
                 sent = None  # A subscriber stalls only once its socket buffers are full.
-                while sent != (sent := node.metrics()["lockstep_stream_events_total"]):
+                while sent != (sent := node.metrics()["lockstep_stream_events_sent_total"]):
                     write(100_000)
                 wait_until("the earlier subscriptions end", lambda: node.metrics()["lockstep_subscriptions"] <= count)
                 result = write(REQUESTS)

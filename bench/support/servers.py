@@ -6,7 +6,6 @@
 
 import collections
 import json
-import os
 import re
 import signal
 import socket
@@ -20,10 +19,9 @@ from node import Node, Redis, free_ports
 CONNECTIONS = 50
 VALUE_BYTES = 64
 LOAD_TIMEOUT_S = 120
-TICKS = os.sysconf("SC_CLK_TCK")
 
 # Latencies are in microseconds. `distribution` is a list of (microseconds, quantile, cumulative count).
-Sample = collections.namedtuple("Sample", "requests rate p50 p99 p999 max cpu_s distribution")
+Sample = collections.namedtuple("Sample", "requests rate p50 p99 p999 max distribution")
 
 
 def fatal(message):
@@ -85,16 +83,9 @@ class Server:
     def kill(self):
         kill(self.process)
 
-    def cpu_seconds(self):
-        with open(f"/proc/{self.process.pid}/stat") as file:
-            fields = file.read().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / TICKS
-
     def measure(self, test, pipeline, requests):
         self.resume()
-        before = self.cpu_seconds()
-        sample = self.load(test, pipeline, requests)
-        return sample._replace(cpu_s=self.cpu_seconds() - before)
+        return self.load(test, pipeline, requests)
 
 
 def run_load(command):
@@ -113,7 +104,7 @@ def load_sample(figures, hgrm, hgrm_units_per_us=1):
         rows = [line.split() for line in file if line.strip() and line[0] != "#"][1:]
     curve = [(float(row[0]) / hgrm_units_per_us, float(row[1]), int(row[2])) for row in rows]
     latencies = (figures["latency_ns"][name] / 1000 for name in ("p50", "p99", "p99.9", "max"))
-    return Sample(figures["requests"], figures["rate"], *latencies, 0, curve)
+    return Sample(figures["requests"], figures["rate"], *latencies, curve)
 
 
 def native_load(program, address, requests, *arguments):
@@ -145,7 +136,7 @@ class RespServer(Server):
 
         def at(share):
             return next(us for us, reached, _ in curve if reached >= share)
-        return Sample(requests, float(rate.group(1)), at(0.5), at(0.99), at(0.999), curve[-1][0], 0, curve)
+        return Sample(requests, float(rate.group(1)), at(0.5), at(0.99), at(0.999), curve[-1][0], curve)
 
     def fill(self, keys):
         """Creates every key that redis-benchmark can choose."""

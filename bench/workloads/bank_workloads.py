@@ -4,6 +4,7 @@
 import contextlib
 import functools
 import json
+import os
 import re
 import tempfile
 import threading
@@ -12,14 +13,14 @@ from pathlib import Path
 
 from cluster import write_config
 from node import Node, free_ports, wait_until
-from servers import TICKS, fatal, native_load, run_load
+from servers import fatal, native_load, run_load
 
 ONE_IN_FLIGHT = ("--connections", 1, "--depth", 1)
 
 
 def stolen_s():
     """Returns the CPU time that a hypervisor has withheld from this machine. See proc_stat(5)."""
-    return int(Path("/proc/stat").read_text().split()[8]) / TICKS
+    return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")
 
 
 def tail_latency(run, work):

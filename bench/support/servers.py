@@ -21,7 +21,7 @@ VALUE_BYTES = 64
 LOAD_TIMEOUT_S = 120
 
 # Latencies are in microseconds. `distribution` is a list of (microseconds, quantile, cumulative count).
-Sample = collections.namedtuple("Sample", "requests rate p50 p99 p999 max distribution")
+Sample = collections.namedtuple("Sample", "requests rate p50 p99 max distribution")
 
 
 def fatal(message):
@@ -103,7 +103,7 @@ def load_sample(figures, hgrm, hgrm_units_per_us=1):
     with open(hgrm) as file:
         rows = [line.split() for line in file if line.strip() and line[0] != "#"][1:]
     curve = [(float(row[0]) / hgrm_units_per_us, float(row[1]), int(row[2])) for row in rows]
-    latencies = (figures["latency_ns"][name] / 1000 for name in ("p50", "p99", "p99.9", "max"))
+    latencies = (figures["latency_ns"][name] / 1000 for name in ("p50", "p99", "max"))
     return Sample(figures["requests"], figures["rate"], *latencies, curve)
 
 
@@ -128,15 +128,15 @@ class RespServer(Server):
                          "-c", str(CONNECTIONS), "-r", str(self.keys), "-d", str(VALUE_BYTES)]).replace("\r", "\n")
         rate = re.search(r"throughput summary: ([\d.]+) requests per second", text)
         lines = re.findall(r"^([\d.]+)% <= ([\d.]+) milliseconds \(cumulative count (\d+)\)", text, re.M)
-        if not rate or not lines:
+        summary = re.search(r"avg +min +p50 +p95 +p99 +max\n(.+)", text)
+        if not rate or not lines or not summary:
             fatal(f"redis-benchmark against port {self.port} printed no results:\n{text}")
-        curve = [(float(ms) * 1000, float(percent) / 100, int(count)) for percent, ms, count in lines]
+        # The report lists the distribution twice: by percentile and by latency.
+        curve = sorted((float(ms) * 1000, float(percent) / 100, int(count)) for percent, ms, count in lines)
         if curve[-1][2] != requests:
             fatal(f"port {self.port} replied to {curve[-1][2]} of {requests} requests")
-
-        def at(share):
-            return next(us for us, reached, _ in curve if reached >= share)
-        return Sample(requests, float(rate.group(1)), at(0.5), at(0.99), at(0.999), curve[-1][0], curve)
+        _, _, p50, _, p99, slowest = (float(ms) * 1000 for ms in summary[1].split())
+        return Sample(requests, float(rate[1]), p50, p99, slowest, curve)
 
     def fill(self, keys):
         """Creates every key that redis-benchmark can choose."""

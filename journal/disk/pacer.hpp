@@ -35,7 +35,7 @@ class Pacer {
   void set_mode(Mode mode) { mode_.store(mode, std::memory_order_relaxed); }
   [[nodiscard]] Mode mode() const { return mode_.load(std::memory_order_relaxed); }
 
-  /// Makes the task count as being on schedule.
+  /// Clears the task's backlog: treats every byte that is due so far as already transferred.
   void forget_lag() { done_bytes_ = due_bytes(); }
   /// Plans the next request of a transfer that has `remaining_bytes` left.
   [[nodiscard]] Step next(std::size_t remaining_bytes) {

@@ -27,7 +27,7 @@ struct ValueDifference {
   std::array<std::string, 2> values;
   std::uint64_t offset = 0;  ///< Position in the actor's image, or in the handler's output for an effect.
   std::uint64_t size = 0;
-  std::vector<SourceFrame> stores = {};  ///< The code that wrote the value during a replay, in order.
+  std::vector<SourceFrame> stores = {};  ///< The source lines that last wrote the value in a replay, earliest first.
 };
 using ValueDifferences = std::vector<ValueDifference>;
 

@@ -15,7 +15,7 @@
 namespace lockstep {
 namespace {
 
-constexpr const char* memory_snapshot_name = "the state in memory";
+constexpr const char* memory_snapshot_name = "the upgrade's in-memory snapshot";
 
 std::unexpected<Error> invalid_memory_snapshot() {
   return fail(ErrorCode::corrupt,

@@ -79,7 +79,7 @@ def check_meson_subproject():
     (folder / "subprojects").mkdir()
     (folder / "subprojects/lockstep").symlink_to(source)
     run("meson", "setup", folder / "build", folder, "--buildtype=plain", "--force-fallback-for=lockstep",
-        "-Dlockstep:cluster=false")
+        "-Dlockstep:cluster=false", "-Dlockstep:console=disabled")
     run("ninja", "-C", folder / "build", "corner-shop.p/main.cpp.o")
 
 

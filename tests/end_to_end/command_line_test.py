@@ -297,9 +297,13 @@ def lost_durable_tail_is_corruption():
     for durability, status, word in (("fsync", 3, "durable"), ("none", 5, "hashes are recorded up to batch")):
         killed = f"{work}/killed-{durability}"
         with serve(bank, killed, "--durability", durability) as node:
+            load(node, 1)
+            shutil.copy(killed + "/hardstate", killed + ".hardstate")
             load(node, 20000)
             node.wait("hashes are recorded", lambda: os.path.getsize(killed + "/hashlog") > 6 * 128)
             node.kill()
+        # The node updates its hard state at times. Restoring the early copy leaves the hash log as the only evidence.
+        shutil.copy(killed + ".hardstate", killed + "/hardstate")
         with open(killed + "/hashlog", "rb") as file:
             recorded = struct.unpack_from("<Q", file.read()[-128:], 24)[0]
         assert recorded > 4, recorded

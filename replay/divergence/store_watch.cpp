@@ -32,7 +32,7 @@ std::optional<SourceFrame> innermost_user_frame(const Backtrace& stack, Symboliz
   for (const std::uintptr_t address : stack.program_addresses()) {
     for (const SourceFrame& frame : symbolizer.frames(address)) {
       if (frame.function.contains("lockstep::ActorHost::")) return std::nullopt;
-      if (!frame.is_library()) return frame;
+      if (!frame.is_library() && !frame.file.ends_with("_generated.h")) return frame;
     }
   }
   return std::nullopt;

@@ -170,7 +170,8 @@ Result<Inspector::Json> Inspector::user_frame(const Json& request) {
   for (const Json& offset : request.at("stack")) {
     for (const SourceFrame& frame :
          symbolizer_.frames(reinterpret_cast<std::uintptr_t>(&lockstep_gdb_pause) + offset.get<std::uintptr_t>())) {
-      if (frame.line != 0 && !frame.is_library())
+      // An optimiser can attribute a store to the inlined accessor of the message field that it stores.
+      if (frame.line != 0 && !frame.is_library() && !frame.file.ends_with("_generated.h"))
         return Json{{"function", qualified_name(frame.function)}, {"file", frame.file}, {"line", frame.line}};
     }
   }

@@ -22,7 +22,7 @@ enum class ErrorCode {
   full,          ///< Out of space, or a limit was reached.
   unsupported,   ///< The host lacks a required feature.
   diverged,      ///< Replay produced different results from those recorded.
-  incomplete,    ///< A verification could not run, so it must not be treated as passed.
+  incomplete,    ///< A check could not be carried out. This must not be treated as success.
 };
 
 struct Error {
@@ -37,7 +37,8 @@ using Result = std::expected<T, Error>;
   return std::unexpected(Error{code, std::move(message)});
 }
 
-/// Moves the value out of `result`. Unlike operator*, it lets LOCKSTEP_TRY discard the value without a warning.
+/// Moves the value out of `result`. LOCKSTEP_TRY uses this function instead of operator*, so that its caller can ignore
+/// the value without a compiler warning.
 template <class T, class E>
 T take_value(std::expected<T, E>& result) {
   return *std::move(result);

@@ -42,7 +42,7 @@ std::vector<MemoryHolder> choose_memory_victims(std::vector<MemoryHolder> holder
   std::uint64_t total_bytes = 0;
   for (const MemoryHolder& holder : holders) total_bytes += holder.bytes;
   std::ranges::sort(holders, std::greater{}, [](const MemoryHolder& holder) {
-    // Stalls below 10 ms are normal. The upper bound prevents overflow.
+    // Stalls below 10 ms are normal, so they all count as 10 ms. The one-hour cap prevents overflow in the product.
     const auto stalled_ms = std::clamp<std::int64_t>(holder.stalled_ns / 1'000'000, 10, 3'600'000);
     return std::pair(holder.bytes * static_cast<std::uint64_t>(stalled_ms), holder.id);
   });

@@ -22,7 +22,8 @@ std::uint64_t cgroup_value(const std::string& path, int column = 0) {
   return parse_decimal<std::uint64_t>(word).value_or(HostLimits::unlimited);
 }
 
-/// Rounds down, because a process that exceeds its quota is suspended for the rest of the period.
+/// Limits `cores` to the cgroup's CPU quota. Rounds down, because the kernel suspends a process that exceeds its quota
+/// for the rest of the period.
 void apply_cpu_quota(std::uint64_t quota_us, std::uint64_t period_us, HostLimits& limits) {
   if (quota_us == HostLimits::unlimited || period_us == 0) return;
   limits.cores = static_cast<std::uint32_t>(std::clamp<std::uint64_t>(quota_us / period_us, 1, limits.cores));

@@ -18,7 +18,7 @@ struct HostLimits {
       unlimited;                         ///< The least of physical memory, the cgroup limit, RLIMIT_AS and RLIMIT_DATA.
   std::uint64_t open_files = unlimited;  ///< RLIMIT_NOFILE.
   std::uint64_t file_bytes = unlimited;  ///< RLIMIT_FSIZE.
-  std::uint64_t threads = unlimited;     ///< The lesser of pids.max and RLIMIT_NPROC. Other processes count too.
+  std::uint64_t threads = unlimited;     ///< The lesser of pids.max and RLIMIT_NPROC. Shared with other processes.
 };
 
 /// Returns the limits as they were at the first call.

@@ -79,7 +79,8 @@ Result<OutputQueue*> start_log_file(const std::string& path) {
   });
 }
 
-/// Returns a stream whose writes always succeed, so that a handler that prints behaves the same on every member.
+/// Returns a FILE that writes to `queue`. Writes report success even if the text is dropped, so that a handler that
+/// prints behaves the same on every replica.
 std::FILE* queued_stream(OutputQueue* queue, int buffering) {
   cookie_io_functions_t functions{};
   functions.write = [](void* to, const char* text, std::size_t bytes) {

@@ -49,7 +49,7 @@ struct Sample {
   std::string help;
   double value = 0;
   std::vector<std::pair<std::string, std::string>> labels;
-  std::vector<const LatencyHistogram*> histograms = {};  ///< For Kind::histogram, the sum of these replaces `value`.
+  std::vector<const LatencyHistogram*> histograms = {};  ///< For Kind::histogram, their sum is reported, not `value`.
 };
 
 }  // namespace lockstep

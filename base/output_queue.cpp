@@ -53,7 +53,8 @@ std::size_t OutputQueue::queued_bytes() const {
 }
 
 void OutputQueue::push(std::string_view text) {
-  // A nearly full pipe would accept part of a long line. The pages of a pipe may be only half used.
+  // Check for space first, because a nearly full pipe would accept only part of a long line. Count on only half of the
+  // capacity, because the kernel may leave each page of a pipe half empty.
   const bool fits = queued_bytes() + text.size() <= capacity_bytes_ / 2;
   if (!fits || ::write(descriptor(), text.data(), text.size()) != std::ssize(text))
     dropped_lines_.fetch_add(static_cast<std::uint64_t>(std::ranges::count(text, '\n')), std::memory_order_relaxed);

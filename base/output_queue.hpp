@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Passes text to a thread that writes it to a descriptor, so that a full pipe or a frozen file blocks only that
-/// thread. Text that does not fit in the queue, or cannot be written, is dropped and counted.
+/// OutputQueue passes text to a background thread, which writes it to a file descriptor. If the write blocks, as on a
+/// full pipe or a hung file system, only that thread waits. Text that does not fit in the queue, or cannot be written,
+/// is dropped and counted.
 ///
 /// The queue is a non-blocking pipe, so all member functions are thread-safe and async-signal-safe. A queue is never
 /// destroyed, because its thread may be blocked for ever.

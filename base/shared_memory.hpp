@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SharedMemory is a writable mapping of a whole memfd, with its own descriptor. Thread-safe.
+/// SharedMemory is a writable mapping of a whole memfd, and owns a duplicate of the memfd's descriptor. Thread-safe.
 
 #include <cstddef>
 #include <cstdint>
@@ -16,7 +16,7 @@ namespace lockstep {
 
 class SharedMemory {
  public:
-  /// Copying a smaller range is about as fast as mapping it separately.
+  /// The smallest range that is worth its own mmap(). A smaller range can be copied about as fast.
   static constexpr std::size_t min_mapped_bytes = std::size_t{64} << 10;
 
   /// `name` identifies the memory in errors.
@@ -26,7 +26,7 @@ class SharedMemory {
   [[nodiscard]] static std::size_t host_page_bytes();
   [[nodiscard]] int descriptor() const { return file_.get(); }
   [[nodiscard]] std::span<std::byte> bytes() const { return bytes_; }
-  /// Returns the whole pages between two offsets to the kernel. Their contents are lost.
+  /// Frees the physical memory of the pages that lie entirely within [begin, end). Their contents are lost.
   void discard(std::uint64_t begin, std::uint64_t end) const;
 
  private:

@@ -13,7 +13,8 @@ namespace {
 __extension__ using LineSum = unsigned __int128;
 using LineWord [[gnu::may_alias, gnu::aligned(1)]] = std::uint64_t;
 
-/// Computes NH over eight words. The keys are the initial hash values of SHA-512.
+/// Compresses a 64-byte line to 128 bits with the NH hash function (see state_digest.hpp). NH's key constants are the
+/// initial hash values of SHA-512.
 constexpr LineSum compress_line(const LineWord* words) {
   return LineSum{words[0] + 0x6A09E667F3BCC908U} * (words[1] + 0xBB67AE8584CAA73BU) +
          LineSum{words[2] + 0x3C6EF372FE94F82BU} * (words[3] + 0xA54FF53A5F1D36F1U) +

@@ -10,8 +10,9 @@
 ///     shard   Sum over its arenas of the XXH3-128 of the arena's digest, seeded with the arena's number.
 ///     state   XXH3-128 of the genesis digest followed by the shard digests.
 ///
-/// Each half of a sum is taken modulo 2^64. A change replaces one term, so its cost does not depend on the size of the
-/// state (AdHash: Bellare and Micciancio, Eurocrypt 1997). The hash detects faults, but not a deliberate collision.
+/// Digests are summed by adding their 64-bit halves separately, modulo 2^64. When a line changes, only its term of the
+/// sum is replaced, so the cost of an update does not depend on the size of the state (AdHash: Bellare and Micciancio,
+/// Eurocrypt 1997). The hash detects faults, but not a deliberate collision.
 ///
 /// shard_memory.hpp maintains the sums incrementally. StateDigest computes them in one pass and is not thread-safe.
 
@@ -24,7 +25,8 @@
 
 namespace lockstep {
 
-/// Identifies this definition and the layout of a shard's internal arenas. The genesis record stores it.
+/// Version of the hash definition above, and of the layout of each shard's internal data, such as its session table.
+/// The journal's first record stores this number.
 inline constexpr std::uint32_t state_hash_version = 2;
 inline constexpr std::size_t state_line_bytes = 64;
 inline constexpr std::size_t state_page_bytes = 64 * state_line_bytes;
@@ -36,7 +38,8 @@ inline void operator-=(Digest& sum, const Digest& term) {
   sum = {sum.low - term.low, sum.high - term.high};
 }
 
-/// Returns the sum of some lines of the page that has `offset` in its arena. Bit i of `lines` selects line i.
+/// Returns the sum of the hashes of selected 64-byte lines of `page`. Bit i of `lines` selects line i. `offset` is the
+/// position of the page in its arena.
 [[nodiscard]] Digest hash_lines(const std::byte* page, std::uint64_t offset, std::uint64_t lines);
 /// Returns the term that arena number `index` adds to the digest of its shard.
 [[nodiscard]] inline Digest shard_term(std::uint64_t index, const Digest& arena) {

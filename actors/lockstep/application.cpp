@@ -61,7 +61,7 @@ const char* Application::message_name(std::uint32_t message_type) const {
     for (const Handler& handler : actor.handlers) {
       if (handler.message_type == message_type) return handler.message_name;
     }
-    // may_read() runs as a query whose message type is the stream's id.
+    // The executor runs a stream's may_read() check as a query, with the stream's id as the message type.
     if (actor.find_stream(message_type) != nullptr) return "may_read()";
   }
   return "an unknown message type";

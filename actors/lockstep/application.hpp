@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Application holds a program's actor types, an O(1) handler lookup table and the manifest. application<A...>()
-/// builds it once. It is immutable and thread-safe.
+/// Application holds a program's actor types, an O(1) handler lookup table and the Manifest, which describes the
+/// program's state layouts and messages. application<A...>() builds the Application once. It is immutable and
+/// thread-safe.
 
 #include <array>
 #include <cstddef>
@@ -23,7 +24,7 @@ class Application {
   Application(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas,
               std::uint32_t release_number = 1, std::vector<std::string> retired = {});
 
-  /// Returns the same actor types with the given Program::release and Program::retired_actors.
+  /// Returns a copy of this Application with another release number and list of retired actor types (see Program).
   [[nodiscard]] Application as_release(std::uint32_t number, std::vector<std::string> retired = {}) const;
   [[nodiscard]] std::uint32_t release() const { return manifest_.release(); }
   [[nodiscard]] std::span<const std::string> retired_actors() const { return retired_actors_; }
@@ -55,7 +56,7 @@ class Application {
   [[nodiscard]] std::span<const std::byte> schema() const { return schema_; }
   /// Returns the value of BatchHeader::schema_id for this program's batches.
   [[nodiscard]] std::uint64_t schema_id() const { return digest_; }
-  /// Returns the XXH3-64 of the encoded manifest. It excludes handler code.
+  /// Returns the XXH3-64 of the encoded manifest. A change to handler code does not affect this hash.
   [[nodiscard]] std::uint64_t digest() const { return digest_; }
 
  private:

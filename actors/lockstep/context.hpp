@@ -72,8 +72,8 @@ class Context {
   Context(const Context&) = delete;
   Context& operator=(const Context&) = delete;
 
-  /// Returns the timestamp of the request or timer that caused this handler to run. It never decreases for a given
-  /// actor.
+  /// Returns the timestamp of the request or timer that caused this handler to run. The result never decreases for a
+  /// given actor.
   [[nodiscard]] Time now() const { return Time(Duration(header_.last_now_ns)); }
   /// Returns the sequence number of the journal record that caused this handler to run.
   [[nodiscard]] std::uint64_t seq() const { return invocation_.effect.cause_seq; }
@@ -107,8 +107,8 @@ class Context {
   }
 
   /// Replies to the client whose request caused this handler to run, directly or through other actors. Pass one
-  /// argument per field of M, in schema order. Only the first reply to a request is delivered, from whichever actor.
-  /// The reply is discarded if the cause was a timer.
+  /// argument per field of M, in schema order. If several handlers reply to one request, the client gets only the first
+  /// reply. The reply is discarded if the cause was a timer.
   template <Message M, class... Args>
   void reply(const Args&... fields) {
     EffectHeader& effect = stage_.add<M>(invocation_.effect, fields...);
@@ -117,7 +117,7 @@ class Context {
   }
 
   /// Sends an M to an actor, to be handled after this handler returns. Aborts this handler unless M is listed in Sends.
-  /// This actor is not told if the target's handler fails. Use call() if it needs to know.
+  /// This actor is not told if the target's handler fails. To learn of such a failure, use call().
   template <Message M, class To, class... Args>
   void send(Ref<To> to, const Args&... fields) {
     if constexpr (detail::check_received<To, M>()) {
@@ -134,18 +134,18 @@ class Context {
   ///     void answered(const M&, const Answer&, Context&);  // The callee's handler committed.
   ///     void failed(const M&, TrapKind, Context&);         // The callee changed nothing.
   ///
-  /// Both can call reply(). If answered() or failed() throws, it is retried after 10 ms, doubling up to one minute.
-  /// This actor handles other messages while it waits. call() aborts the running handler unless M is listed in Calls
-  /// and this actor's memory has room for the request and the answer.
+  /// Both handlers can call reply(). If either one throws, it is retried after a delay that starts at 10 ms and doubles
+  /// up to one minute. This actor handles other messages while it waits for the result. call() aborts the running
+  /// handler if M is not listed in Calls, or if this actor's memory has no room for the request and the answer.
   template <Message M, class To, class... Args>
   void call(Ref<To> to, const Args&... fields) {
     if constexpr (detail::check_received<To, M>())
       open_call(stage_.add<M>(invocation_.effect, fields...), to.address());
   }
 
-  /// Answers the call that this handler is handling. The handler fails with TrapKind::bad_answer unless it answers
-  /// exactly once, with the type and within the size that the caller's Call declares. If a client sent the message, the
-  /// answer is the reply. If the message came from send() or a timer, the answer is discarded.
+  /// Answers the Context::call() that invoked this handler. The handler must answer exactly once, with the type and
+  /// within the size that the caller's Call<> declares. Otherwise it fails with TrapKind::bad_answer. If a client sent
+  /// the message, answer() acts as reply(). If the message came from send() or a timer, the answer is discarded.
   template <Message M, class... Args>
   void answer(const Args&... fields) {
     if (invocation_.call != nullptr) {
@@ -169,8 +169,8 @@ class Context {
     return {header_.born, stream.log_.stored().last, header_.last_now_ns};
   }
 
-  /// Retries this actor's answered() and failed() handlers that an operator skipped because they crashed the node. They
-  /// are never retried automatically, so call this function once the bug is fixed.
+  /// Retries the answered() and failed() handlers of this actor that crashed the node and that an operator then marked
+  /// as skipped. Such handlers are never retried automatically, so call this function once the bug is fixed.
   void retry_skipped_calls();
 
   /// Sets a timer that delivers an M to this actor when the journal's timestamps reach `deadline`. A past deadline
@@ -186,8 +186,8 @@ class Context {
   }
   /// Sets a timer that delivers an M at now() + period, now() + 2 * period and so on, until it is cancelled. A late,
   /// failed or skipped firing does not change the later deadlines. If several deadlines have passed, as after downtime,
-  /// the timer fires once for all of them. If an operator skips two consecutive firings, the timer is cancelled. Aborts
-  /// this handler unless `period` is positive.
+  /// the timer fires once for all of them. If an operator marks two consecutive firings as skipped, the timer is
+  /// cancelled. Aborts this handler unless `period` is positive.
   template <Message M, class... Args>
   TimerId every(Duration period, const Args&... fields) {
     if (period <= Duration::zero()) detail::trap(TrapKind::misuse, "every() requires a positive period");
@@ -199,9 +199,9 @@ class Context {
 
   /// Deletes this actor, with its state, streams and timers, if the handler succeeds. The handler continues, and its
   /// replies and sends are delivered. Further messages to this address in the same batch trap with `no_actor`. A
-  /// message in a later batch can create a new actor at the address. The journal keeps the actor's past requests.
-  /// The handler traps with `open_calls` if a call of this actor is open when it returns, and with `held_events` if a
-  /// HeldStream is not empty.
+  /// message in a later batch can create a new actor at the address. The journal keeps the actor's past requests. When
+  /// the handler returns, it traps with `open_calls` if this actor still awaits the result of a call(), and with
+  /// `held_events` if a HeldStream is not empty.
   void stop() { header_.stopped = 1; }
 
   /// Writes a line, prefixed with the sequence number and actor, to the file set by `[log] actor_file` or replay's

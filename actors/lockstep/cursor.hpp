@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A Cursor records the progress of a sweep, which visits a large container over several handler calls. Store the
-/// cursor in the actor's state, and pass it to the sweep() function of a Map, HashMap, Pool or Ring.
+/// A sweep is an iteration over a large container that is spread over several handler calls. A Cursor records how far
+/// the sweep has got. Store the cursor in the actor's state, and pass it to the sweep() function of a Map, HashMap,
+/// Pool or Ring.
 ///
 ///     lockstep::Cursor<std::uint64_t> cursor;
 ///     const bool done = accounts.sweep(cursor, 1000, [](std::uint64_t id, std::int64_t& balance) { ++balance; });

@@ -3,8 +3,8 @@
 
 /// Fixed<D> is a fixed-point number with D decimal places, for money, prices and rates. It stores an int64 count of
 /// 10^-D units, so the range is about +-92 billion for D = 8. Each operation is exact or takes a rounding mode.
-/// Overflow throws std::overflow_error and division by zero throws std::domain_error. A handler can catch them to
-/// refuse a client's amount, and traps otherwise. Only to_string() allocates.
+/// Overflow throws std::overflow_error and division by zero throws std::domain_error. A handler can catch these
+/// exceptions, for example to reject a client's amount. If it does not, it traps. Only to_string() allocates.
 ///
 ///     using Money = lockstep::Fixed<2>;
 ///     const auto price = Money::parse("19.99");  // nullopt if invalid.

@@ -18,7 +18,7 @@ using lockstep::testing::Op;
 using lockstep::testing::TwinState;
 
 struct Numbers {
-  using Model = std::unordered_map<std::uint64_t, std::uint32_t>;  // Key and value sizes differ, to test slot padding.
+  using Model = std::unordered_map<std::uint64_t, std::uint32_t>;  // Different sizes give each entry padding bytes.
   HashMap<std::uint64_t, std::uint32_t> map;
   static std::uint64_t key(std::uint64_t n) { return n << 32; }
   static std::uint32_t value(std::uint64_t n) { return static_cast<std::uint32_t>(n); }

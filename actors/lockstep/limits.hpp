@@ -8,19 +8,19 @@
 
 namespace lockstep {
 
-/// A field whose default is 0 is derived from message_bytes and handler_effects unless it is set.
+/// A field that is left at 0 gets a value that is computed from message_bytes and handler_effects.
 struct Limits {
   std::uint32_t shards = 64;                 ///< Number of actor partitions. Affects message order.
-  std::uint32_t max_rounds = 64;             ///< Actor-to-actor hops per batch. Longer chains continue later.
+  std::uint32_t max_rounds = 64;             ///< Actor-to-actor hops per batch. Further hops run in a later batch.
   std::uint64_t checkpoint_interval = 1024;  ///< Number of journal records between state hashes.
 
   std::uint32_t message_bytes = 1U << 20U;  ///< Encoded size of one message of any kind.
   std::uint32_t handler_effects = 1024;     ///< Number of replies, sends and timers from one handler.
   std::uint32_t handler_effect_bytes = 0;   ///< Total size of one handler's replies and sends, including headers.
   std::uint32_t handler_write_bytes = 0;    ///< Size of one handler's undo log; a multiple of 16.
-  std::uint64_t cascade_bytes = 0;          ///< Total size of the waiting messages that one request or timer caused.
+  std::uint64_t cascade_bytes = 0;          ///< Total size of the undelivered messages caused by one request or timer.
 
-  std::uint64_t shard_send_bytes = 2U << 20U;       ///< Bytes that a shard sends before it waits for the receivers.
+  std::uint64_t shard_send_bytes = 2U << 20U;       ///< Bytes a shard may send before it pauses to let receivers run.
   std::uint64_t shard_memory_bytes = 64ULL << 30U;  ///< Total size of the actors of one shard.
 
   std::uint32_t max_sessions = 65'536;       ///< Number of open client sessions.

@@ -57,7 +57,8 @@ std::string actor_named_by(const std::string& key) {
   return key.starts_with(actor_key) && !key.contains(owner_end) ? key.substr(actor_key.size()) : "";
 }
 
-/// Lists the keys of `these` that `those` lacks. If a whole type is missing, its parts are not listed.
+/// Adds a line to `changes` for each key that is in `these` but not in `those`. If a whole actor or schema type is
+/// missing, lists only the type and not its members.
 void list_missing(const Manifest::Properties& these, const Manifest::Properties& those, std::string_view verb,
                   std::vector<std::string>& changes) {
   for (const auto& [key, value] : these) {

@@ -71,7 +71,7 @@ class Manifest {
 /// only if both have the same encoding.
 [[nodiscard]] std::vector<std::string> compare(const Manifest& before, const Manifest& after);
 
-/// Returns the first changes that compare() lists, as one line for an error message.
+/// Returns the first 12 changes that compare() lists, as one line for an error message.
 [[nodiscard]] std::string summarize_changes(const Manifest& before, const Manifest& after);
 
 }  // namespace lockstep

@@ -42,8 +42,9 @@ struct NameLiteral {
 
 }  // namespace detail
 
-/// Lists names of the previous release that an upgrade may drop: fields of this struct, enumerators of those fields
-/// and, in an actor struct, messages that clients can no longer send (such as "bank.Deposit").
+/// Lists the names from the previous release that an upgrade may drop. A name is a field of this struct or an
+/// enumerator of such a field. In an actor struct, it can also be a message type that the actor no longer accepts or
+/// publishes, such as "bank.Deposit".
 template <detail::NameLiteral... Names>
 struct Retires {
   static constexpr std::array<std::string_view, sizeof...(Names)> names{Names.text...};

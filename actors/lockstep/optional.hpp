@@ -29,7 +29,7 @@ class Optional {
     emplace(std::move(value));
     return *this;
   }
-  /// Makes `optional = {}` remove the value, as in std::optional. It would otherwise assign a zero.
+  /// Makes `optional = {}` remove the value, as in std::optional. Without this overload, `{}` would assign a zero T.
   Optional& operator=(std::initializer_list<std::nullopt_t>) noexcept {
     reset();
     return *this;
@@ -87,7 +87,7 @@ class Optional {
   }
 
   alignas(T) std::byte storage_[sizeof(T)] = {};
-  std::uint8_t engaged_[alignof(T)] = {};  // Nonzero if there is a value. An array, to avoid padding.
+  std::uint8_t engaged_[alignof(T)] = {};  // Byte 0 is nonzero if there is a value. The other bytes replace padding.
 };
 static_assert(sizeof(Optional<std::uint64_t>) == 16 && sizeof(Optional<std::uint8_t>) == 2);
 

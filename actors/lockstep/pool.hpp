@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Pool stores objects that refer to each other by Handle instead of by pointer. A handle includes a generation, so
-/// stale handles are detected until a slot has been reused 2^31 times. Objects never move, so inserts keep references
-/// valid. Use it only inside a handler. It is move-only; clone() returns a copy that accepts the same handles.
+/// Pool stores objects that refer to each other by Handle instead of by pointer. Each slot of the pool has a generation
+/// counter, which the handle includes. A handle to an erased object is therefore detected, unless the slot has since
+/// been reused 2^31 times. Objects never move, so inserts keep references valid. Use it only inside a handler. It is
+/// move-only; clone() returns a copy that accepts the same handles.
 ///
 ///     struct Order { lockstep::Handle<Order> next; std::int64_t price = 0; };
 ///     lockstep::Pool<Order> orders;
@@ -235,7 +236,7 @@ class alignas(8) Pool {
   std::uint32_t high_ = 0;  // Number of slots ever used.
   std::uint32_t free_ = 0;  // Index + 1 of the first free slot, or 0.
   std::uint32_t size_ = 0;
-  std::uint32_t base_generation_ = 0;  // Initial generation of new slots. Always even, which marks a slot as free.
+  std::uint32_t base_generation_ = 0;  // Initial generation of new slots. Always even, because even means free.
   [[maybe_unused]] std::uint32_t zero_ = 0;
 };
 static_assert(sizeof(Pool<std::uint64_t>) == 24);

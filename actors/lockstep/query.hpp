@@ -15,9 +15,9 @@ class Query {
   Query(const Query&) = delete;
   Query& operator=(const Query&) = delete;
 
-  /// Returns the latest journal timestamp that has been applied. For a Redis command, the result is at least the
-  /// command's arrival time. It is never later than the deadline of a timer that the journal's timestamps have not
-  /// reached.
+  /// Returns the latest journal timestamp that has been applied. For a Redis command, the result is advanced to the
+  /// command's arrival time, but not past the deadline of a timer that is not yet due according to the journal's
+  /// timestamps.
   [[nodiscard]] Time now() const { return now_; }
   [[nodiscard]] Address self() const { return self_; }
   /// Returns the client that is reading, or `anonymous` if it presented no credential.

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The declarations of an actor type's messages and keys (docs/guides/actors.md). A message with a handler is in
-/// exactly one of the first two lists. The other declarations are optional.
+/// The declarations of an actor type's messages and keys (docs/guides/actors.md). Each message that the actor handles
+/// must be listed in either Accepts or Receives, but not both. The other declarations are optional.
 ///
 ///     using Accepts = lockstep::Accepts<Deposit, Withdraw>;  // From clients, actors and timers.
 ///     using Receives = lockstep::Receives<Credit>;           // From actors and timers only.
@@ -61,8 +61,8 @@ struct Receives : detail::MessageList<Ms...> {};
 template <class... Ms>
 struct Sends : detail::MessageList<Ms...> {};
 
-/// Declares that a call with `Request` is answered with an `Answer` of at most `answer_bytes` when encoded. Each open
-/// call reserves that many bytes in the caller's arena.
+/// Declares that a call with `Request` is answered with an `Answer` of at most `answer_bytes` when encoded. A call
+/// reserves that many bytes in the caller's arena until the caller has handled its result.
 template <Message Request, Message Answer, std::uint32_t answer_bytes = StructMessage<Answer> ? sizeof(Answer) : 256>
 struct Call {
   static_assert(answer_bytes <= 1U << 30U, "lockstep: the answer of a Call is limited to 1 GiB");

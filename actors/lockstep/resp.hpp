@@ -146,7 +146,8 @@ class Command {
   ///
   /// If the actor handles `M` with a Query, the command is not journaled. It is still linearizable, and sees the
   /// earlier commands of its connection and none of the later ones. If the actor does not exist, the query reads a
-  /// default-constructed actor, or fails with `no_actor` if the type has start() or restricts Creates.
+  /// default-constructed actor. However, if the actor type has start() or a Creates list, the query fails with
+  /// `no_actor` instead.
   template <Message M, class Actor, class... Args>
   void ask(Ref<Actor> to, const Args&... fields) {
     static_assert(detail::check_accepted<Actor, M>());
@@ -203,7 +204,8 @@ struct Reply {
   std::uint32_t shape = 0;  ///< The value passed to Command::set_shape().
   std::uint32_t message_type = 0;
   const std::byte* payload = nullptr;
-  /// Set if this is the reply to a transaction: the index of the message whose result render() must write.
+  /// Set only in the reply to a MULTI/EXEC transaction. It is the index of the queued message whose result render()
+  /// must write.
   std::optional<std::uint32_t> step = std::nullopt;
 
   /// Returns the reply as an `M`, or null if it has another type.
@@ -224,8 +226,9 @@ struct Application {
   /// Converts an actor's reply to RESP. Must write exactly one RESP value.
   void (*render)(const Reply& reply, Writer& out) = nullptr;
   std::uint32_t databases = 16;  ///< Number of databases available to SELECT.
-  /// Enables MULTI and EXEC. Must call exec.ask() with one message that contains all of `messages`, so that one handler
-  /// runs them atomically. The messages have the same target, `actor`. render() is later called once for each message.
+  /// Enables MULTI and EXEC. The function must call exec.ask() with one message that contains all of `messages`, so
+  /// that one handler runs them atomically. The messages have the same target, `actor`. render() is later called once
+  /// for each message.
   void (*combine)(Command& exec, const Address& actor, std::span<const Queued> messages) = nullptr;
 };
 

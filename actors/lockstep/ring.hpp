@@ -143,7 +143,7 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
   }
 
   Link data_;
-  std::uint32_t head_ = 0;  // Position of the front, modulo 2^32. An element keeps its position until it is removed.
+  std::uint32_t head_ = 0;  // Counter of the front element, modulo 2^32. Element i is at (head_ + i) % capacity().
   std::uint32_t size_ = 0;
   std::uint8_t log2_capacity_ = 0;
   [[maybe_unused]] std::uint8_t zeros_[3] = {};

@@ -33,7 +33,8 @@ std::string encode_type(const StateType& type) {
   return line;
 }
 
-/// Ignores syntax errors. The caller detects them by encoding the result again.
+/// Parses one line of a descriptor without checking its syntax. The caller detects errors by encoding the result and
+/// comparing it with the input.
 StateType decode_type(std::string_view line) {
   const auto take_number = [&line](auto& number, char separator) {
     const std::string_view digits = take_until(line, separator);
@@ -52,7 +53,7 @@ StateType decode_type(std::string_view line) {
   return type;
 }
 
-/// Returns the kind without its layout version.
+/// Returns the type's kind without its layout version, such as "map" for "map/2".
 std::string_view family_of(const StateType& type) {
   return std::string_view(type.kind).substr(0, type.kind.find('/'));
 }
@@ -179,7 +180,8 @@ class LayoutComparison {
     }
   }
 
-  /// Reports a move only if the order of the fields changed, and not if another change shifted a field.
+  /// Compares the fields of two structs. A field is reported as moved only if the order of the fields changed, not if
+  /// its offset changed because another field was added, removed or resized.
   void compare_fields(const Pair& pair) {
     const std::string prefix = pair.path.empty() ? "" : pair.path + ".";
     std::vector<std::string_view> new_order;
@@ -251,7 +253,7 @@ std::expected<StateDescriptor, std::string> StateDescriptor::decode(std::string_
   }
   for (std::size_t i = 0; i < types.size(); ++i) {
     if (contains_itself(types[i], types))
-      return std::unexpected(fmt::format("type {} of the state descriptor is nested without end", i));
+      return std::unexpected(fmt::format("type {} of the state descriptor contains itself", i));
   }
   return result;
 }

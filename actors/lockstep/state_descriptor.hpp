@@ -64,7 +64,7 @@ class StateDescriptor {
 
   [[nodiscard]] const StateType& root() const { return types_.front(); }
   [[nodiscard]] const StateType& type(const StatePart& part) const { return types_[part.type]; }
-  /// Returns a name for messages, such as `vector<int64>`.
+  /// Returns the type's name for use in error messages, such as `vector<int64>`.
   [[nodiscard]] std::string name_of(const StateType& entry) const;
 
   /// Makes StateView print the events of streams with their fields, instead of in hexadecimal. Not thread-safe.
@@ -89,13 +89,14 @@ struct StateChange {
   [[nodiscard]] std::string text() const;
 };
 
-/// Lists the layout changes from `before` to `after`. The result is empty only if both read an image in the same way.
-/// A change inside a struct that occurs in several places is listed once.
+/// Lists the layout changes from `before` to `after`. The result is empty only if both descriptors interpret an actor's
+/// bytes in the same way. A change inside a struct that occurs in several places is listed once.
 [[nodiscard]] std::vector<StateChange> compare(const StateDescriptor& before, const StateDescriptor& after);
 
 namespace detail {
 
-/// Has one entry for each C++ type in an actor's state. Unlike a StateDescriptor, it includes their code.
+/// Has one entry for each C++ type in an actor's state. Unlike a StateDescriptor, it also holds each type's
+/// constructor, destructor and migrate() hooks (TypeCode).
 class StateTable {
  public:
   /// Adds T and the types in it, unless T is present. Returns the index of T.

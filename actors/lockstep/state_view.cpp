@@ -216,7 +216,7 @@ std::optional<StateView> StateView::find(std::string_view path) const {
 }
 
 StateView StateView::operator[](std::string_view path) const {
-  // A migrate() hook reads fields of millions of values, so a plain field name is not parsed.
+  // Fast path for a plain field name, which avoids the path parser. A migrate() hook may read millions of fields.
   for (const StatePart& field : type_->parts) {
     if (field.name != path || path.empty()) continue;
     StateView child = *this;
@@ -276,7 +276,7 @@ double StateView::real() const {
 }
 
 detail::WideInt StateView::integer(detail::WideInt min, detail::WideInt max) const {
-  // A migrate() hook reads millions of plain integers, which need no StateReader.
+  // Fast path for a plain integer, which avoids creating a StateReader. A migrate() hook may read millions of them.
   using namespace std::string_view_literals;
   if ((type_->kind == "int"sv || type_->kind == "uint"sv) && type_->bytes <= 8 &&
       offset_ + type_->bytes <= image_.size()) {

@@ -8,7 +8,8 @@
 ///     const auto cents = branch["accounts[19].cents"].as<std::int64_t>();
 ///
 /// A path consists of field names and subscripts. A subscript is an index, a Pool slot, or a key as text() prints it:
-/// `[19]`, `["alice"]`, `[{price: 1.50, id: 7}]`. A path passes through an Optional that has a value.
+/// `[19]`, `["alice"]`, `[{price: 1.50, id: 7}]`. An Optional needs no step in a path: the path continues into its
+/// value.
 ///
 /// The image is untrusted. Any function throws StateError if it meets a link that is out of bounds, a cycle, or more
 /// than `max_depth` levels of nesting. The descriptor and the image must outlive the view and stay unchanged. Views are
@@ -77,8 +78,8 @@ class StateView {
   /// Returns at most `limit` fields or elements, after skipping `first`. A HashMap is sorted by key on each call.
   [[nodiscard]] std::vector<StateEntry> entries(std::uint64_t first = 0, std::uint64_t limit = all) const;
 
-  /// Returns the value as an integer, bool, double or std::string_view. Throws StateError if it does not fit. The
-  /// integer of a Fixed is its scaled units, and that of a duration or time point is its ticks.
+  /// Returns the value as an integer, bool, double or std::string_view. Throws StateError if it does not fit. For a
+  /// Fixed, the integer is Fixed::units(). For a duration or time point, it is the number of ticks.
   template <class T>
   [[nodiscard]] T as() const {
     if constexpr (std::same_as<T, std::string_view>) {
@@ -96,8 +97,9 @@ class StateView {
   /// Returns the name of an enum's value, or "" if the value has no name.
   [[nodiscard]] std::string_view enumerator() const;
 
-  /// Stores the value in `target`, which may be any state type. Converts it as an upgrade converts a field, including
-  /// the hooks of the structs in `target`. Call only in a migrate() hook. An impossible conversion cancels the upgrade.
+  /// Stores the value in `target`, which may be any state type. The value is converted in the same way as a field in an
+  /// upgrade, which runs the migrate() hooks of any structs in `target`. Call only in a migrate() hook. An impossible
+  /// conversion cancels the upgrade.
   template <PersistentElement T>
   void copy_to(T& target) const {
     detail::copy_state(*this, detail::state_table<T>(), reinterpret_cast<std::byte*>(&target));
@@ -150,8 +152,9 @@ struct StateDifference {
   [[nodiscard]] std::string text() const;
 };
 
-/// Returns the first `limit` values that differ. Ignores capacities, the placement of blocks and timers, so images with
-/// different hashes can have no differences. Throws StateError if the two views have different types.
+/// Returns the first `limit` values that differ. Does not compare timers, container capacities or block offsets, so the
+/// result can be empty even if the two states have different hashes. Throws StateError if the two views have different
+/// types.
 [[nodiscard]] std::vector<StateDifference> diff(const StateView& left, const StateView& right,
                                                 std::uint64_t limit = StateView::all);
 

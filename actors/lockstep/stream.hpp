@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A stream is a bounded log of events that clients can subscribe to (docs/guides/streams.md). It takes its name from
-/// its field, which must not be inside a container. Use it only inside a handler or query.
+/// A stream is a bounded log of events that clients can subscribe to (docs/guides/streams.md). The stream's name is the
+/// name of its field in the actor. That field must not be inside a container. Use it only inside a handler or query.
 ///
 ///     lockstep::Stream<4 << 20, Trade, Quote> feed;  // Keeps the latest 4 MiB of events.
 ///     using PublicStreams = lockstep::PublicStreams<"feed">;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A StreamPosition is a place between two events of one stream. It means the same on every member, and stays valid
-/// across restarts and upgrades. A subscription from a position receives the events after it.
+/// A StreamPosition is a place between two events of one stream. It means the same on every node of the cluster, and
+/// stays valid across restarts and upgrades. A subscription from a position receives the events after it.
 
 #include <array>
 #include <charconv>
@@ -15,10 +15,12 @@ namespace lockstep {
 
 /// The default value is the position before the first event that the actor ever publishes.
 struct StreamPosition {
-  /// Index of the batch that created the actor. If !has_actor(), a lower bound on that index.
+  /// Index of the batch that created the actor. If the actor did not exist yet (see has_actor()), a lower bound on that
+  /// index.
   std::uint64_t born = 0;
   std::uint64_t number = 0;  ///< Number of the preceding event. Events are numbered consecutively from 1.
-  /// Context::now() of the preceding event. If there is none, this field is 1 if the actor existed, and otherwise 0.
+  /// Context::now() of the preceding event. If no event precedes the position, this field is a flag instead: 1 if the
+  /// actor existed when the position was taken, and 0 if not.
   std::int64_t time_ns = 0;
 
   friend bool operator==(const StreamPosition&, const StreamPosition&) = default;
@@ -69,7 +71,7 @@ static_assert(sizeof(StreamPosition) == 24);
 enum class StreamStart : std::uint32_t {
   position = 0,  ///< The event after a given position.
   oldest = 1,    ///< The oldest event that the stream still holds.
-  end = 2,       ///< The next event that the contacted member executes.
+  end = 2,       ///< The next event that is published on the node that serves the subscription.
 };
 
 /// The kinds of item that a subscriber receives. Every item carries the position from which to resume after it.

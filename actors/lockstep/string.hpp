@@ -2,8 +2,8 @@
 #pragma once
 
 /// String is a byte string for actor state, up to 4 GiB long. Strings of at most 12 bytes are always stored inline. It
-/// has no encoding and compares as unsigned bytes. Use it only inside a handler. To copy it, assign it or call
-/// clone(). Any modification invalidates its views.
+/// has no encoding and compares as unsigned bytes. Use it only inside a handler. To copy it, assign it or call clone().
+/// Any modification invalidates the results of view().
 ///
 ///     lockstep::String name;
 ///     name.assign(message.name()->string_view());

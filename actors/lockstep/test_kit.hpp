@@ -9,12 +9,12 @@
 ///     kit.expect<Balance>([](const Balance& b) { CHECK(b.amount() == 100); });
 ///     kit.advance(48h);
 ///
-/// Every test also checks determinism. The destructor replays all input at different addresses on three executors and
-/// checks that the hashes of the state and the output are the same.
+/// Every test also checks determinism. The destructor replays all input on three executors, with the actors at
+/// different memory addresses, and checks that the state and output hashes match the first run.
 ///
-/// Every handler and query runs in checked mode (docs/reference/checked-mode.md). A write that bypasses the write
-/// barrier fails the test, and the failure names the actor, the message and the field. A read of the clock, entropy,
-/// the environment or a file fails the test with a backtrace.
+/// Every handler and query runs in checked mode (docs/reference/checked-mode.md). A write to actor state that bypasses
+/// the undo log fails the test, and the failure names the actor, the message and the field. A read of the clock,
+/// entropy, the environment or a file fails the test with a backtrace.
 ///
 /// A failed expectation throws TestFailure. A replay mismatch prints the first difference and aborts. on_failure()
 /// overrides both. Not thread-safe.
@@ -46,20 +46,21 @@ struct TestKitOptions {
   std::uint64_t seed = 1;                                                     ///< Seed for Context::random().
   Time start = Time(std::chrono::sys_days{std::chrono::year{2026} / 1 / 1});  ///< Initial time.
   Limits limits = {};  ///< Invalid limits make the constructor throw TestFailure.
-  /// A data directory to replay, usually from `journal cut`. It replaces the three options above and is only read. The
-  /// test starts before its first batch. The handlers may have changed since the recording, but the manifest must be
-  /// the same.
+  /// A data directory to replay, usually from `journal cut`. If set, the three options above are ignored. The directory
+  /// is not modified. The test starts before the journal's first batch. The handlers may have changed since the
+  /// recording, but the manifest must be the same.
   std::string journal = {};
   bool run_skipped = false;  ///< Also runs the handler calls in `journal` that an operator marked as skipped.
   bool check_calls = true;   ///< If false, handlers may make system calls, for example to time themselves.
-  /// If true, send() and together() also deliver the messages that exceed `max_rounds`, and fail the test after 10,000
-  /// batches. If false, they run one batch, so that a test can send requests during a long chain of messages.
+  /// A chain of actor-to-actor messages that is longer than `max_rounds` continues in later batches. If this option is
+  /// true, send() and together() run batches until the chain ends, and fail the test after 10,000 batches. If false,
+  /// they run one batch, so that a test can send requests in the middle of a chain.
   bool run_deferred = true;
   std::uint32_t release = 1;                     ///< See Program::release.
   std::vector<std::string> retired_actors = {};  ///< See Program::retired_actors.
-  /// A snapshot file to start from, which replaces `seed` and `start`. Its limits apply unless `limits` is set. A
-  /// snapshot of the previous release is migrated in memory. The constructor throws TestFailure if the migration fails
-  /// or gives two different results.
+  /// A snapshot file to start from, which replaces `seed` and `start`. The snapshot's limits apply unless `limits` is
+  /// set. A snapshot of the previous release is migrated in memory. The constructor throws TestFailure if the migration
+  /// fails or if running the migration twice gives different results.
   std::string snapshot = {};
 };
 
@@ -129,7 +130,8 @@ class TestKitCore {
   /// Expects that the oldest unchecked request failed with `kind`. expect_no_reply() expects success without a reply.
   bool expect_trap(TrapKind kind);
   bool expect_no_reply();
-  /// Expects that the oldest unchecked request took effect in its own handler, but a later handler failed with `kind`.
+  /// Expects that the handler of the oldest unchecked request succeeded, but that a later handler caused by the same
+  /// request failed with `kind`.
   bool expect_incomplete(TrapKind kind);
   /// Expects that no replies are pending.
   bool expect_none();
@@ -164,15 +166,16 @@ class TestKitCore {
   // The following functions need TestKitOptions::journal, and must come before any send() or advance(). They run whole
   // batches, because the order of execution depends on the batch boundaries.
 
-  /// Stops before the batch that contains `seq`.
+  /// Replays the journal up to, but not including, the batch that contains `seq`.
   void replay_before(std::uint64_t seq);
-  /// Stops after the batch that contains `seq`. Keeps the reply to that request for expect(), and discards other
-  /// replies.
+  /// Replays the journal through the batch that contains `seq`. Keeps the reply to that request for expect(), and
+  /// discards other replies.
   void replay_through(std::uint64_t seq);
-  /// Stops after the last batch that started at or before `time`.
+  /// Replays the journal through the last batch that started at or before `time`.
   void replay_through(Time time);
   void replay_all();
-  /// Expects that the node recorded at least one hash for the replayed batches, and that all such hashes match.
+  /// Expects that the journal has at least one recorded hash for the replayed batches, and that the replay reproduced
+  /// every such hash.
   bool expect_recorded_hashes();
 
   /// Reports failures to `handler` instead of throwing or aborting.

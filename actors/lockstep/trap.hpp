@@ -21,7 +21,7 @@ enum class TrapKind : std::uint16_t {
   no_handler = 7,        ///< The actor type is unknown or does not receive this message.
   undeclared_send = 8,   ///< The actor sent a message that is not listed in its `Sends` or `Calls`.
   no_actor = 9,          ///< The actor does not exist, and the message does not create it.
-  skipped = 10,          ///< An operator skipped the message.
+  skipped = 10,          ///< An operator marked the message as skipped, so its handler did not run.
   misuse = 11,           ///< The handler violated a precondition of the SDK, as in random_below(0).
   shard_full = 12,       ///< The actors of the shard together reached shard_memory_bytes.
   bad_answer = 13,       ///< The answer to a call was missing, repeated, too large or of the wrong type.
@@ -30,7 +30,7 @@ enum class TrapKind : std::uint16_t {
   query_crashed = 17,    ///< The query handler raised a fatal signal or called exit().
   query_timeout = 18,    ///< The query handler exceeded its time limit.
   query_suspended = 19,  ///< The node refused the query, because its handler has crashed or timed out too often.
-  message_flood = 20,    ///< The messages that one request or timer caused exceeded cascade_bytes.
+  message_flood = 20,    ///< The undelivered messages caused by one request or timer exceeded cascade_bytes.
   stream_full = 21,      ///< A HeldStream is full, or one event is larger than its stream.
   held_events = 22,      ///< The actor called stop() while a HeldStream was not empty.
 };
@@ -91,7 +91,8 @@ struct TrapReport {
   const char* message = "";   ///< Fully qualified name of the message type.
   std::string what;           ///< The start of the exception's what(), or TrapError::what.
   std::uint64_t limit = 0;    ///< Value of the exceeded limit, or 0.
-  /// "answered" or "failed" if that handler trapped, and otherwise empty. `message` is then the request of the call.
+  /// If the trap was in an answered() or failed() handler, the name of that handler, and otherwise empty. If this field
+  /// is set, `message` names the request that was passed to call().
   std::string_view outcome_handler = {};
 };
 

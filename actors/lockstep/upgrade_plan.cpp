@@ -44,7 +44,8 @@ class UpgradePlanner {
         before_(old.properties()),
         after_(application.manifest().properties()),
         plan_{old.release(), application.release(), compare(old, application.manifest())} {
-    // A manifest omits deprecated fields at the end of a table, so these would appear to be removed.
+    // A manifest omits deprecated fields at the end of a table. Add them from the full schemas, so that they are not
+    // reported as removed.
     for (const auto& schema : application.message_schemas())
       after_.merge(detail::schema_properties(std::vector(schema.begin(), schema.end())));
   }
@@ -101,7 +102,8 @@ class UpgradePlanner {
       plan_.migrated_actors.push_back(name);
   }
 
-  /// Lists an action in place of the layout changes that it explains.
+  /// Adds an action, such as a rename, to the plan. Removes the "was removed" and "was added" lines that the action
+  /// accounts for.
   void add_action(const std::string& actor, const StateChange& action) {
     constexpr std::string_view renamed = "is renamed to ";
     const std::string prefix = fmt::format("actor {}: ", actor);
@@ -111,7 +113,8 @@ class UpgradePlanner {
     plan_.changes.push_back(prefix + action.text());
   }
 
-  /// Matches field names, because compare() may list a struct that occurs in several places under another path.
+  /// Removes the "was removed" and "was added" lines of a renamed field from the plan. Matches the field's name and not
+  /// its full path, because compare() lists a struct that occurs in several places under only one of its paths.
   void omit_renamed_field(const std::string& prefix, const std::string& old_name, const std::string& new_name) {
     for (const std::string& change : std::vector(plan_.changes)) {
       const std::string parent = change.substr(0, change.rfind(old_name + " was removed"));
@@ -148,7 +151,8 @@ class UpgradePlanner {
     }
   }
 
-  /// Returns true if open calls need more room for their answers.
+  /// Refuses changes to Calls that would break calls in progress. Returns true if the maximum size of an answer has
+  /// grown, so that calls in progress need more space.
   bool check_calls(const ActorType& actor) {
     bool has_grown = false;
     for (const auto& [request, answer] : properties_under(before_, fmt::format("actor {}: call ", actor.name))) {
@@ -157,13 +161,16 @@ class UpgradePlanner {
       const std::uint64_t old_bytes = number_after(answer, " at most ");
       has_grown = has_grown || call->answer_bytes > old_bytes;
       if (call->answer_bytes < old_bytes || !answer.starts_with(fmt::format("answer {} ", call->answer_name)))
-        refuse("actor {}: open calls of {} expect an {}; keep that answer, or call a new message", actor.name, request,
-               answer);
+        refuse(
+            "actor {}: calls of {} that are in progress expect an {}; keep that answer type and size in Calls, or use "
+            "a new request type",
+            actor.name, request, answer);
     }
     return has_grown;
   }
 
-  /// A message is identified by the hash of its name, so a renamed type never reads the bytes of the old one.
+  /// Returns the advice to give an incompatibly changed type a new name. Renaming is safe because a message type's id
+  /// is the hash of its name, so old messages are never read as the new type.
   [[nodiscard]] std::string replacement_advice(const std::string& type) const {
     std::string advice = fmt::format("rename the type in the schema, for example to {}V{}",
                                      type.substr(type.rfind('.') + 1), plan_.from + 1);
@@ -183,9 +190,10 @@ class UpgradePlanner {
     const auto has_definition = [](const Manifest::Properties& all, const std::string& value) {
       return std::ranges::count(all, value, &Manifest::Properties::value_type::second) != 0;
     };
-    // Names are not encoded, so a member may be renamed. Its old name may be reused only for an appended field of
-    // another type, because a member that was inserted or reordered by mistake looks like a rename. The old field must
-    // not be deprecated, or the handler would read the new field's default in place of an old value.
+    // FlatBuffers does not encode names, so a field or enum value may be renamed. Reusing the old name is restricted,
+    // because an accidental insertion or reordering would look the same. The name may be reused only by a newly
+    // appended table field of a different type. The renamed field must also not be deprecated, because the handler
+    // could then read only the new field, which has its default value in old messages.
     const Manifest::Properties declared = properties_under(after_, "type " + type + ": ");
     const auto is_replacement = [&](const std::string& was, const std::string& is) {
       return kind == "table" && has_definition(declared, was) && !has_definition(old_members, is) &&

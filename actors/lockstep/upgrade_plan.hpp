@@ -17,14 +17,15 @@ struct UpgradePlan {
   std::uint32_t to = 0;
   std::vector<std::string> changes = {};
   std::vector<std::string> problems = {};         ///< The reasons to refuse the upgrade, each with a remedy.
-  std::vector<std::string> migrated_actors = {};  ///< The actor types whose state is rebuilt. Others keep their bytes.
+  std::vector<std::string> migrated_actors = {};  ///< The actor types whose state is rebuilt. Others are unchanged.
 
   [[nodiscard]] bool is_compatible() const { return problems.empty(); }
   /// Returns the plan as lines that each end in a newline.
   [[nodiscard]] std::string text() const;
 };
 
-/// The new release must be the old one plus 1. It may also equal the old one, and no migrate() hook runs in that case.
+/// Plans the upgrade from the program that `old` describes to `application`. The release number must increase by 1 or
+/// stay the same. If it stays the same, no migrate() hook runs.
 [[nodiscard]] UpgradePlan plan_upgrade(const Manifest& old, const Application& application);
 
 }  // namespace lockstep

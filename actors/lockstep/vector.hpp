@@ -180,7 +180,8 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
     size_ += count;
     return gap;
   }
-  /// Removes the elements from index `size` onwards, or makes the slots up to `size` writable.
+  /// To shrink, removes the elements from index `size` onwards. To grow, reserves space for the new elements and saves
+  /// that space for undo.
   void prepare_resize(std::size_t size) {
     if (size <= size_) return static_cast<void>(erase(size, size_ - size));
     if (size > capacity_) reserve(std::max(size, std::size_t{size_} * 2));

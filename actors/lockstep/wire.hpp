@@ -59,7 +59,7 @@ inline constexpr std::uint16_t protocol_version = 2;
 /// Optional features. A feature is used only if both sides advertise it.
 enum Capability : std::uint32_t {
   capability_queries = 1U << 0,
-  /// Requests a new or resumed session. A client without a session can only send queries or another hello.
+  /// Asks the node to open or resume a session. A client without a session can only send queries or another hello.
   capability_sessions = 1U << 1,
   /// Requests `members` frames, which list the client addresses of a cluster.
   capability_members = 1U << 2,
@@ -88,7 +88,7 @@ static_assert(offsetof(Hello, resume_session) == 16 && offsetof(Hello, schema_id
 struct HelloOk {
   std::uint64_t magic = wire::protocol_magic;
   std::uint16_t version = wire::protocol_version;  ///< The negotiated version.
-  std::uint16_t release = 0;                       ///< Program::release of the node, or 65,535 if that is higher.
+  std::uint16_t release = 0;                       ///< Program::release of the node, capped at 65,535.
   std::uint32_t capabilities = 0;
   std::uint64_t session = 0;         ///< Session id, or 0 for a query-only connection.
   std::uint64_t session_secret = 0;  ///< Required to resume the session.
@@ -97,7 +97,7 @@ struct HelloOk {
   std::uint32_t max_in_flight = 0;      ///< The node stops reading the connection at this many unanswered requests.
   std::uint32_t reply_window = 0;       ///< Limit on unacknowledged replies: ack_distance must be below it.
   std::uint32_t session_expiry_ms = 0;  ///< Idle time after which the session expires.
-  std::uint64_t principal = 0;          ///< The principal of the credential, or 0 for an anonymous client.
+  std::uint64_t principal = 0;          ///< Id of the authenticated client, or 0 if it is anonymous.
 };
 static_assert(sizeof(HelloOk) == 64 && offsetof(HelloOk, principal) == 56);
 static_assert(offsetof(HelloOk, version) == 8 && offsetof(HelloOk, capabilities) == 12);
@@ -108,7 +108,8 @@ static_assert(offsetof(HelloOk, reply_window) == 48 && offsetof(HelloOk, session
 struct Subscribe {
   StreamPosition position = {};  ///< Used only with StreamStart::position.
   StreamStart start = StreamStart::position;
-  /// The node sends items while the credit is positive. Each event subtracts the `length` of its frame.
+  /// Initial flow-control credit. The node sends items while the credit is positive. Each event reduces the credit by
+  /// the `length` of its frame.
   std::uint32_t credit_bytes = 0;
 };
 static_assert(sizeof(Subscribe) == 32 && offsetof(Subscribe, start) == 24 && offsetof(Subscribe, credit_bytes) == 28);

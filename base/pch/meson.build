@@ -18,6 +18,6 @@ if get_option('precompiled')
   endforeach
 endif
 
-# Replaces pch_dep for actor code, which `lint`, `replay gdb` and backtraces map to source lines. The libraries need no
-# debug information. g++ cannot combine -g with a header that was precompiled without it.
+# Actor code uses this dependency instead of pch_dep. It needs -g, so that `lint`, `replay gdb` and backtraces can show
+# source lines, and g++ cannot combine -g with a header that was precompiled without it.
 debug_info_dep = declare_dependency(compile_args: '-g')

@@ -21,13 +21,13 @@ struct ActorHeader {
   Address self = {};
   std::int64_t last_now_ns = 0;      ///< Timestamp of the actor's last successful handler call.
   std::uint64_t invocations = 0;     ///< Number of successful handler calls; an input to Context::random().
-  std::uint64_t sends = 0;           ///< Number of sends and replies so far; used to order them.
+  std::uint64_t sends = 0;           ///< Number of sends and replies so far. Gives each one its serial number.
   std::uint64_t timers_created = 0;  ///< Number of timers ever set; used to make timer ids unique.
   Link timer_slots = {};             ///< Arena offset of the actor's TimerSlot array.
   std::uint32_t timer_capacity = 0;
   std::uint32_t free_timer_slot = 0;  ///< Index + 1 of the first free slot, or 0 if none.
   std::uint32_t timer_count = 0;
-  std::uint64_t born = 0;     ///< Index of the batch that created the actor. Distinguishes reuses of one address.
+  std::uint64_t born = 0;     ///< Index of the batch that created the actor. Differs if the address is reused.
   std::uint32_t stopped = 0;  ///< 1 from Context::stop() until the actor is removed at the end of the batch.
   std::uint32_t zero = 0;
 };

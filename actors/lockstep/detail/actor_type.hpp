@@ -59,9 +59,9 @@ struct ActorType {
   std::uint32_t id = 0;
   std::uint32_t root_bytes = 0;
   const char* name = nullptr;
-  const detail::StateTable& (*table)() = nullptr;      ///< Returns the types in the actor struct.
+  const detail::StateTable& (*table)() = nullptr;      ///< Returns the table of the actor's state types.
   std::uint64_t arena_bytes = 0;                       ///< Maximum size of one actor's state.
-  void (*construct)(std::byte* root) = nullptr;        ///< Constructs the actor at `root`. The caller zeroes it first.
+  void (*construct)(std::byte* root) = nullptr;        ///< Constructs the actor in the zeroed memory at `root`.
   void (*start)(std::byte* root, Context&) = nullptr;  ///< Calls the actor's start() method. Null if it has none.
   std::span<const Handler> handlers;
   std::span<const std::uint32_t> sends;  ///< Ids of the message types that this actor type may send.

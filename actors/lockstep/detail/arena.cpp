@@ -13,7 +13,8 @@ namespace {
 
 constexpr const char* query_wrote = "a query must not modify the actor's state";
 
-/// Undo log bytes needed to free a block, besides a copy of the block: a saved free-list link and two entry trailers.
+/// Freeing a block adds a copy of the block to the undo log, plus this many bytes: the old value of one free-list link,
+/// and the trailers of both log entries.
 constexpr std::uint64_t free_overhead_bytes = 48;
 
 /// Returns `bytes` in 16-byte units, rounded up and at least 1.
@@ -100,10 +101,10 @@ inline bool Arena::is_block(Link link, std::uint64_t bytes) const {
   return offset_of(link) >= sizeof(ArenaHeader) && offset_of(link) + bytes <= header().high_water_bytes;
 }
 
-/// Checks each FreeBlock that the allocator may read for a size class. Records a trap and returns false if one is
-/// corrupt. Does not throw, because destructors and the executor also use the allocator.
+/// Checks each free-list node that the allocator may read for size class `list`. If a node is corrupt, records a trap
+/// and returns false. Does not throw, because destructors and the executor also use the allocator.
 [[gnu::always_inline]] inline bool Arena::check_free_list(std::uint32_t list) const {
-  std::uint32_t least_class = 0;  // The classes in a chain increase, which rules out a cycle.
+  std::uint32_t least_class = 0;  // Size classes must increase along a chain. This check also detects a cycle.
   for (Link link = header().anchors[list % std::size(header().anchors)]; !link.is_null();) {
     if (!is_block(link, sizeof(FreeBlock))) return note_corrupt_free_list();
     const FreeBlock& anchor = free_block(link);
@@ -124,7 +125,8 @@ inline bool Arena::is_block(Link link, std::uint64_t bytes) const {
   return true;
 }
 
-/// Returns the link that refers to the anchor of a size class, or the link at which that anchor would be inserted.
+/// Returns the link to the oldest free block (the "anchor") of size class `list`. If that class has no free block,
+/// returns the link at which its first one would be inserted.
 inline Link& Arena::anchor_position(std::uint32_t list) const {
   Link* position = &header_->anchors[list % std::size(header_->anchors)];
   while (!position->is_null() && free_block(*position).size_class < list) position = &free_block(*position).next_anchor;
@@ -158,7 +160,8 @@ Link Arena::top_free_block(std::uint32_t list) const {
   Link& anchor = anchor_position(list);
   const bool is_anchor = anchor == link;
   Link& referrer = is_anchor ? anchor : free_block(anchor).next;
-  // A free block is zero except for its header. For a large block, log "restore to zero" instead of copying it.
+  // A free block is zero except for its header. For a large block, the undo log therefore stores only the header and an
+  // instruction to zero the remaining bytes.
   const bool is_large = bytes > large_block_bytes && offset_of(link) < undo_limit_;
   const std::size_t used_bytes = std::size_t{units(bytes)} << 4;
   if (!save(&referrer, sizeof referrer) || !save(at(link), is_large ? sizeof(FreeBlock) : used_bytes) ||
@@ -192,7 +195,7 @@ Link Arena::top_free_block(std::uint32_t list) const {
     contiguous_bytes_ = std::min(contiguous_bytes_, offset);
     overflow_.append(offset, bytes);
   } else if (bytes <= large_block_bytes) {
-    mark(base_ + offset, bytes);  // One call is cheaper than one for each part that the caller writes.
+    mark(base_ + offset, bytes);  // Marking the whole block dirty now is cheaper than marking it write by write.
   }
   mutable_header().high_water_bytes = offset + bytes;
   return link_at(offset);
@@ -203,7 +206,8 @@ void Arena::charge_quota(std::uint64_t bytes) {
   quota_->used_bytes += bytes;
 }
 
-/// Grows the arena's memory and moves into it the blocks that the handler allocated in overflow_, unless rolled back.
+/// Grows the arena's memory, and copies the blocks from overflow_ into the new space. If the handler was rolled back,
+/// only discards those blocks.
 void Arena::absorb_overflow() {
   if (header().high_water_bytes > contiguous_bytes_) {
     attach(owner_->grow(index_, header().high_water_bytes));
@@ -227,8 +231,8 @@ void Arena::free(Link link, std::uint32_t bytes) noexcept {
     inspect_free_list(list);
     notify(WriteEvent::inspect, at(link), class_bytes(list));
   }
-  // Freeing a large block now would copy it to the undo log, so free it at commit instead. The exception is an arena
-  // that is over half full and cannot fill the log, because the handler may need to reuse the space.
+  // Freeing a large block now would copy it to the undo log, so normally free it at commit instead. Free it now only if
+  // the arena is over half full, so that the handler may need the space, and is also too small to fill the undo log.
   const bool has_room = header().high_water_bytes <= capacity_bytes() / 2;
   if (!fresh && bytes > large_block_bytes && (has_room || can_fill_log())) {
     notify(WriteEvent::release, at(link), bytes);
@@ -266,7 +270,8 @@ void Arena::release(Outgrown& block) {
   block = {};
 }
 
-/// Frees the blocks of size class `list` that growing containers left behind, unless they are too small to matter.
+/// Frees the old blocks of grown containers that are in size class `list`, so that allocate() can reuse them. Does
+/// nothing if blocks of that class take at most 1/1024 of the arena's capacity.
 [[gnu::noinline]] void Arena::release_outgrown_for(std::uint32_t list) {
   if (class_bytes(list) <= capacity_bytes() / 1024) return;
   for (Outgrown& block : outgrown_) {
@@ -309,7 +314,8 @@ void Arena::undo_growth(std::uint64_t high_water_bytes) {
   const std::uint64_t end = image().size();
   if (quota_ != nullptr) quota_->used_bytes -= header().high_water_bytes - high_water_bytes;
   mutable_header().high_water_bytes = high_water_bytes;
-  // Zero the bytes that the handler added. Clean pages are still zero, so skip them to avoid page faults.
+  // Zero the bytes that the handler added to the arena. A page that is not dirty is still zero, so skip it to avoid a
+  // page fault.
   for (std::uint64_t from = high_water_bytes; from < end;) {
     const std::uint64_t to = std::min(end, (from / page_bytes + 1) * page_bytes);
     if (pages_[from / page_bytes].dirty_lines != 0) std::memset(base_ + from, 0, to - from);
@@ -344,8 +350,8 @@ inline bool Arena::save_units(std::uint64_t offset, std::size_t bytes) {
   return true;
 }
 
-/// Saves the part of a range that existed before the handler. join() must have succeeded first, and the caller must
-/// mark the range dirty. Returns false if the log is full.
+/// Copies a range to the undo log, except for any part that the running handler added to the arena. The caller must
+/// have called join(), and must mark the range dirty. Returns false if the log is full.
 [[gnu::always_inline]] inline bool Arena::save(const void* address, std::size_t bytes) {
   const std::uint64_t offset = distance_to(address);
   if (offset >= undo_limit_ || barrier_->reused_.contains(reinterpret_cast<std::uintptr_t>(address), bytes))
@@ -390,7 +396,8 @@ void Arena::save_for_undo(std::uint64_t offset, std::size_t bytes) {
   mark_lines(offset / page_bytes, line_mask(offset, 1));
 }
 
-/// Slow path for a handler's first write to this arena, or a write that crosses a 16-byte boundary or undo_limit_.
+/// The slow path of save_for_undo(). Handles a handler's first write to this arena, a write that crosses a 16-byte
+/// boundary or undo_limit_, and any write after the undo log has switched to saving whole chunks.
 void Arena::save_for_undo_slow(std::uint64_t offset, std::size_t bytes) {
   if (offset >= contiguous_bytes_ || bytes == 0) return;
   if (in_query_) detail::trap(TrapKind::misuse, query_wrote);

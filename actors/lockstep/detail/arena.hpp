@@ -5,11 +5,13 @@
 /// offset (Link). Unused memory is zero and the free lists are part of the image. The bytes therefore depend only on
 /// the messages that the actor has handled, not on the process or compiler.
 ///
-/// Containers call before_write() before every write. It saves the old bytes so that a failed handler can be rolled
-/// back, and marks 64-byte lines dirty for hashing and snapshots. Application code does not call it.
+/// Containers call before_write() before every write. That function saves the old bytes, so that a failed handler can
+/// be rolled back. It also marks the affected 64-byte lines of the arena as dirty, for hashing and snapshots.
+/// Application code does not call it.
 ///
-/// An arena occupies only the memory that it uses. Blocks that do not fit are placed in an Overflow until the handler
-/// ends. The arena then moves to larger memory, so a pointer into an arena is invalid after commit().
+/// An arena occupies only the memory that it uses. If a new block does not fit in that memory, the block is kept in
+/// temporary storage (Overflow) until the handler ends. The arena then moves to larger memory, so a pointer into an
+/// arena is invalid after commit().
 ///
 /// An Arena object is a non-owning handle, used only by the executor that owns the actor's shard. Capacity is 4 KiB to
 /// 64 GiB, in whole pages. A block is at most 4 GiB.
@@ -29,24 +31,26 @@ namespace lockstep {
 inline constexpr std::size_t dirty_line_bytes = 64;
 inline constexpr std::size_t page_bytes = 64 * dirty_line_bytes;
 
-/// Returns a mask of the lines that a range overlaps. The range must be non-empty and lie within one page.
+/// Returns a mask in which bit i is set if the range overlaps the i-th 64-byte line of its page. The range must be
+/// non-empty and lie within one page.
 [[nodiscard]] constexpr std::uint64_t line_mask(std::uint64_t offset, std::uint64_t bytes) {
   return (std::uint64_t{2} << ((offset + bytes - 1) / dirty_line_bytes % 64)) -
          (std::uint64_t{1} << (offset / dirty_line_bytes % 64));
 }
 
-/// An offset into an arena, in 16-byte units. 0 is null, because the header occupies that offset.
+/// An offset into an arena, in 16-byte units. 0 means null, because no block can start where the header is.
 struct Link {
   std::uint32_t units = 0;
   friend bool operator==(const Link&, const Link&) = default;
   [[nodiscard]] bool is_null() const { return units == 0; }
 };
 
-/// The first 16 bytes of a free block. The rest of the block is zero. The oldest free block of a size class is the
-/// anchor of that class. The other free blocks of the class form a stack that starts at the anchor's `next`.
+/// The first 16 bytes of a free block. The rest of the block is zero. The oldest free block of each size class is
+/// called the anchor of that class. The class's other free blocks form a stack that starts at the anchor's `next`. The
+/// anchors are linked in lists that start at ArenaHeader::anchors.
 struct FreeBlock {
   Link next = {};
-  Link next_anchor = {};         ///< In an anchor, the anchor of the next larger class in the same chain.
+  Link next_anchor = {};         ///< Set only in an anchor. Links to the next anchor, which has a larger size class.
   std::uint32_t size_class = 0;  ///< Set only in an anchor.
   std::uint32_t zero = 0;
 };
@@ -71,23 +75,25 @@ static_assert(sizeof(ArenaHeader) == 96 && offsetof(ArenaHeader, capacity_bytes)
 static_assert(offsetof(ArenaHeader, high_water_bytes) == 16 && offsetof(ArenaHeader, allocated_bytes) == 24);
 static_assert(offsetof(ArenaHeader, blocks) == 4 && offsetof(ArenaHeader, anchors) == 32);
 
-/// The record that an ArenaOwner keeps for one page. A write needs both fields, so they share a cache line.
+/// Change tracking for one 4 KiB page of an arena, kept by the ArenaOwner. A write to the page needs both fields, so
+/// they are stored together in one CPU cache line.
 struct PageState {
-  std::uint64_t dirty_lines = 0;  ///< Bit i is set if line i may have changed since the arena was last hashed.
-  std::uint64_t checksum = 0;     ///< Covers the lines that are not dirty. Only the ArenaOwner uses it.
+  std::uint64_t dirty_lines = 0;  ///< Bit i is set if the i-th 64-byte line may have changed since the last hashing.
+  std::uint64_t checksum = 0;     ///< Checksum of the lines that are not dirty. Only the ArenaOwner uses it.
 };
 
 /// The current location of an arena.
 struct ArenaMemory {
-  std::span<std::byte> bytes;        ///< 16-byte aligned. Holds the image, followed by zeros.
+  std::span<std::byte> bytes;        ///< 16-byte aligned. Holds the arena's used bytes, followed by zeros.
   const PageState* pages = nullptr;  ///< One element for each page of `bytes`.
   std::uint32_t index = 0;           ///< Identifies the arena to its ArenaOwner.
 };
 
-/// Provides the memory of arenas and records their dirty lines.
+/// Provides the memory of arenas, and records which of their 64-byte lines have changed.
 class ArenaOwner {
  public:
-  /// Adds `lines` to the page's dirty_lines. Called before those lines change, and only for clean lines.
+  /// Sets the bits `lines` in the page's dirty_lines. Called before those 64-byte lines change, and only for lines that
+  /// are not yet dirty.
   virtual void mark_dirty(std::uint32_t index, std::uint64_t page, std::uint64_t lines) = 0;
   /// Moves the arena to memory of at least `bytes`.
   [[nodiscard]] virtual ArenaMemory grow(std::uint32_t index, std::uint64_t bytes) = 0;
@@ -96,7 +102,7 @@ class ArenaOwner {
   ~ArenaOwner() = default;
 };
 
-/// A limit on the total image size of several arenas.
+/// A limit on the total number of bytes that several arenas use.
 struct MemoryQuota {
   std::uint64_t limit_bytes = 0;
   std::uint64_t used_bytes = 0;
@@ -140,9 +146,9 @@ class Arena {
 
   /// Allocates at least `bytes` of zeroed, 16-byte aligned memory. Traps with arena_exhausted or shard_full.
   [[nodiscard]] Link allocate(std::uint32_t bytes);
-  /// Zeroes and frees a block; ignores a null link. `bytes` must be the size passed to allocate(). To keep the undo log
-  /// small, freeing a block over 4096 bytes from an earlier handler call may be deferred until this handler succeeds.
-  /// If the undo log is full, WriteBarrier::raised() reports the failure.
+  /// Zeroes and frees a block; ignores a null link. `bytes` must be the size passed to allocate(). If the block is over
+  /// 4096 bytes and an earlier handler call allocated it, freeing may be postponed until this handler succeeds, which
+  /// keeps the undo log small. If the undo log is full, WriteBarrier::raised() reports the failure.
   void free(Link link, std::uint32_t bytes) noexcept;
 
   /// Frees the previous block of a container that has grown. The handler may still hold references into the block, so
@@ -154,7 +160,8 @@ class Arena {
       for (const Outgrown& block : outgrown_) check_unchanged(block);
   }
 
-  /// Returns true if `bytes` of elements should be freed at commit, because freeing them now could fill the undo log.
+  /// Returns true if a container should postpone destroying `bytes` of elements until commit, because destroying them
+  /// now could fill the undo log.
   [[nodiscard]] bool should_defer_disposal(std::uint64_t bytes) const {
     return (bytes > 1024 || barrier_->has_discarded_much()) && can_fill_log();
   }
@@ -185,8 +192,8 @@ class Arena {
   }
   [[nodiscard]] bool contains(const void* address) const { return offset_of(address) != UINT64_MAX; }
 
-  /// Saves a range in the undo log and marks its lines dirty. Call it before every write. Ignores addresses outside the
-  /// arena. Throws TrapError if the undo log is full, so destructors must not call it.
+  /// Saves a range in the undo log and marks it dirty. Call it before every write. Ignores addresses outside the arena.
+  /// Throws TrapError if the undo log is full, so destructors must not call it.
   void before_write(void* address, std::size_t bytes) {
     notify(WriteEvent::declare, address, bytes);
     const std::uint64_t offset = distance_to(address);
@@ -203,8 +210,9 @@ class Arena {
     if (!in_query_) __builtin_prefetch(pages_ + offset_of(link) / page_bytes);
   }
 
-  /// Saves a const range in the undo log, in case a `mutable` member in it changes. Unlike before_write(), this is
-  /// allowed in a query and does not declare a write to the WriteObserver. Throws TrapError if the log is full.
+  /// Saves a const range in the undo log, in case a `mutable` member in the range changes. Unlike before_write(), this
+  /// function is allowed in a query, and does not tell the WriteObserver that the range may be written. Throws
+  /// TrapError if the log is full.
   void preserve(const void* address, std::size_t bytes);
 
   /// Reports an event to the barrier's WriteObserver, if there is one. Ignores addresses outside the arena.
@@ -247,7 +255,7 @@ class Arena {
   struct Outgrown {
     Link link;  ///< Null in an unused slot.
     std::uint32_t bytes = 0;
-    std::uint64_t hash = 0;  ///< Hash of the block when its container moved out. Detects later writes.
+    std::uint64_t hash = 0;  ///< Hash of the block at the time of free_outgrown(). Used to detect later writes.
   };
 
   [[nodiscard]] std::uint64_t distance_to(const void* address) const {
@@ -261,7 +269,7 @@ class Arena {
     if (const std::uint64_t clean = lines & ~pages_[page].dirty_lines; clean != 0)
       owner_->mark_dirty(index_, page, clean);
   }
-  /// Marks the line that holds the counters of the arena header.
+  /// Marks the arena's first 64 bytes dirty. They hold the header's allocation counters.
   void mark_counters() {
     if (!in_query_) mark_lines(0, 1);
   }
@@ -357,7 +365,7 @@ class CurrentArena {
 };
 
 /// Disables undo logging for a scope. The executor uses it for its own writes between handlers, which are never rolled
-/// back. Writes still mark lines dirty. Also makes `arena` this thread's current arena.
+/// back. Written memory is still marked dirty. Also makes `arena` this thread's current arena.
 class FinalStep {
  public:
   explicit FinalStep(Arena& arena) : arena_(arena), current_(arena) {
@@ -377,12 +385,12 @@ class FinalStep {
   CurrentArena current_;
 };
 
-/// Makes `arena` read-only and current for the scope of a query. New blocks are temporary: they are not part of the
-/// image, and the end of the scope discards them. Writing or freeing an older block traps with `misuse`.
-/// Call WriteBarrier::undo_query() after the scope.
+/// Makes `arena` read-only and current for the scope of a query. Blocks that the query allocates are temporary: they
+/// are not part of the actor's state, and are discarded at the end of the scope. Writing or freeing an older block
+/// traps with `misuse`. Call WriteBarrier::undo_query() after the scope.
 class QueryStep {
  public:
-  /// A query may allocate up to the arena's capacity in temporary blocks. A smaller arena gets this limit instead.
+  /// A query's temporary blocks are limited to the arena's capacity or to this value, whichever is larger.
   static constexpr std::uint64_t min_temporary_bytes = 64U << 20U;
 
   explicit QueryStep(Arena& arena) : arena_(arena), current_(arena) {

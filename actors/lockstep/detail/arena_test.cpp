@@ -95,7 +95,6 @@ bool equal(std::span<const std::byte> one, std::span<const std::byte> other) {
   return one.size() == other.size() && std::memcmp(one.data(), other.data(), one.size()) == 0;
 }
 
-/// Returns one page of the arena contents. The last page may be short.
 constexpr std::uint64_t workload_capacity = 96 * page_bytes;  // Small enough that the arena sometimes fills up.
 constexpr std::size_t workload_budget = 24'000;
 
@@ -166,7 +165,7 @@ TEST_CASE("undo after random operations restores the arena's contents and leaves
       const auto before = fixture.copy_image();
       RandomWorkload uncommitted = workload;
       for (int more = 0; more < 3; ++more) {
-        // Roll back whether or not the operations exceed a limit.
+        // Ignore a trap from an exceeded limit, because the operations are rolled back in either case.
         try {
           uncommitted.operate_many();
         } catch (const TrapError&) {
@@ -251,7 +250,7 @@ TEST_CASE("when the undo log is full, a write throws, but free() records the fai
   const Link small = arena.allocate(4'000);
   fixture.commit();
   const auto before = fixture.copy_image();
-  arena.before_write(arena.at(block), 7'000);  // No further chunk fits in the undo log.
+  arena.before_write(arena.at(block), 7'000);  // Fill the undo log, so that the next write must overflow it.
   std::memset(arena.at(block), 1, 7'000);
   CHECK_THROWS_AS(arena.before_write(arena.at(block) + 9'000, 1), TrapError);
   arena.free(small, 4'000);

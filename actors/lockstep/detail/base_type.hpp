@@ -2,8 +2,8 @@
 #pragma once
 
 /// Reads the type codes of a binary schema that may be corrupt. The FlatBuffers verifier does not check enum values,
-/// and the generated accessors have undefined behaviour for a value outside the enum. These functions return
-/// MaxBaseType.
+/// and the generated accessors have undefined behaviour for a value outside the enum. For such a value, these functions
+/// return MaxBaseType.
 
 #include <flatbuffers/reflection.h>
 

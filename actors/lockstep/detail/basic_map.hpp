@@ -167,7 +167,8 @@ class alignas(8) BasicMap {
   template <class M>
   friend std::byte* insert_stored_key(std::byte* map, std::string_view stored);
 
-  /// Adds an entry during a migration, which usually adds keys in ascending order. Returns null if `key` exists.
+  /// Adds an entry while an upgrade converts the map. Has a fast path for keys in ascending order, which is the usual
+  /// case. Returns null if `key` exists.
   V* add_migrated(Key key) {
     if constexpr (Index::is_ordered) {
       if (index_.can_append(key)) {
@@ -183,7 +184,7 @@ class alignas(8) BasicMap {
   [[gnu::noinline]] Position add(Key key, Value&&... value) {
     return index_.insert(make_entry(key, std::forward<Value>(value)...));
   }
-  /// Constructs the key and value separately, so that padding stays zero.
+  /// Allocates an entry. The key and value are constructed separately, so that any padding between them stays zero.
   template <class... Value>
   [[gnu::always_inline]] static Link make_entry(Key key, Value&&... value) {
     const Link link = allocate_block(Index::block_bytes());

@@ -4,12 +4,13 @@
 /// ActorCalls stores an actor's open calls in its arena, so that they are hashed, snapshotted and rolled back with its
 /// state. A call is open from Context::call() until its answered() or failed() handler commits.
 ///
-/// A call occupies a timer slot, whose id is the id of the call. The slot has a deadline only while an outcome awaits a
-/// retry. Its payload includes room for the answer, so storing an outcome cannot fail:
+/// Each call is stored as an entry in the actor's timer table, and the timer's id is the call's id. The timer has a
+/// deadline only while a failed answered() or failed() handler is waiting to be retried. The timer's payload reserves
+/// room for the answer, so storing the result of the call cannot fail:
 ///
 ///     CallRecord (48 bytes) | request, zero-padded to a multiple of 16 bytes | room for the answer
 ///
-/// The thread rules of ActorTimers apply.
+/// Use it only on the thread that runs the actor, like ActorTimers.
 
 #include <cstddef>
 #include <cstdint>
@@ -31,7 +32,7 @@ struct CallRecord {
   std::uint32_t answer_bytes = 0;     ///< Size of the stored answer.
   TrapKind failure = TrapKind::none;  ///< Why the callee's handler failed, or `none` if it answered.
   std::uint16_t attempts = 0;         ///< Number of times that the caller's answered() or failed() handler has failed.
-  Principal principal = anonymous;    ///< The value of Context::principal() when the stored outcome is retried.
+  Principal principal = anonymous;    ///< What Context::principal() returns when answered() or failed() is retried.
   std::uint64_t zero = 0;
 
   [[nodiscard]] std::span<const std::byte> request() const {
@@ -55,7 +56,8 @@ class ActorCalls {
                              std::uint32_t answer_bytes);
   /// Returns null if `id` is not an open call.
   [[nodiscard]] const CallRecord* find(TimerId id) const;
-  /// Saves the result of a call for a retry, after the caller failed to handle it. Returns the failures so far.
+  /// Saves the result of a call after the caller's answered() or failed() handler has failed, so that the handler can
+  /// be retried. Returns the number of times that the handler has failed.
   std::uint16_t store_outcome(TimerId id, std::span<const std::byte> answer, TrapKind failure, Principal principal);
   void retry_at(TimerId id, std::int64_t deadline_ns) { timers_.reschedule(id, deadline_ns); }
   void close(TimerId id) { timers_.cancel(id); }

@@ -32,8 +32,8 @@ std::string_view definition_name(const reflection::Schema& schema, const reflect
   return refers_to_object(type) ? name_in(schema.objects()) : name_in(schema.enums());
 }
 
-/// Merges binary schemas into one. Builder calls are sequenced explicitly, because the output would otherwise depend on
-/// the order in which the compiler evaluates arguments.
+/// Merges binary schemas into one. Take care not to pass two builder calls as arguments of one function, because the
+/// output would then depend on the order in which the compiler evaluates arguments.
 class SchemaMerger {
  public:
   void add(const reflection::Schema& schema) {

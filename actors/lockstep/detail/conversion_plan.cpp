@@ -19,7 +19,7 @@ std::string hook_advice(std::uint32_t from) {
   return fmt::format("use From<{}> and `.release = {}` to run the hook in this upgrade", from, from + 1);
 }
 
-/// Returns the step that builds a container, or nullopt for other types and for unknown container formats.
+/// Returns the conversion step for a container of this kind. Returns nullopt if `kind` is not a known container format.
 std::optional<ConversionStep> container_step(std::string_view kind) {
   using enum Conversion::Step;
   static constexpr std::pair<std::string_view, ConversionStep> steps[] = {
@@ -39,7 +39,8 @@ bool holds_all_values(const StateType& was, TargetType is) {
   return was.kind == "uint" && is->kind == "int" && was.bytes < is->bytes;
 }
 
-/// Returns the number of new units in one old unit of a Fixed or a duration, or 0 if that is not a whole number.
+/// Returns the factor that converts a stored Fixed or duration to the new type's unit, such as 1000 from seconds to
+/// milliseconds. Returns 0 if the factor is not a whole number.
 WideInt unit_ratio(const StateType& was, TargetType is) {
   WideInt old_unit = 1;
   WideInt new_unit = 1;
@@ -59,8 +60,8 @@ std::int64_t all_flags(const Enumerators& names) {
   return mask;
 }
 
-/// Returns true for a mask of all flags, such as flatc's ANY, that grew because a flag was added. A stored value must
-/// not gain that flag.
+/// Returns true if an enumerator is the mask of all flags (such as flatc's ANY) and changed only because a flag was
+/// added. Such an enumerator is not renumbered, because stored values would then gain the new flag.
 bool is_grown_mask(const Enumerators& before, std::int64_t old_value, const Enumerators& after, std::int64_t value) {
   return std::popcount(static_cast<std::uint64_t>(old_value)) > 1 && old_value == all_flags(before) &&
          value == all_flags(after) && (value & old_value) == old_value &&
@@ -80,7 +81,7 @@ bool has_same_layout(const StateDescriptor& old, const StateType& was, TargetTyp
   return true;
 }
 
-/// Returns true if a struct or array keeps all its bytes.
+/// Returns true if a struct or array can be converted by copying its bytes unchanged.
 bool is_plain_copy(const Conversion& whole) {
   return whole.hook == nullptr && whole.was->bytes == whole.is->bytes && whole.parts.size() == whole.is->parts.size() &&
          std::ranges::all_of(whole.parts, [](const Conversion::Part& part) {
@@ -229,18 +230,20 @@ void ConversionPlan::plan_field(Conversion& structure, const StatePart& field, c
     return actions_.push_back({path, "is retired"});
   }
   const TargetType type{structure.is.table, target->type};
-  // A declaration that is left over from an earlier release must not reset or move a field again.
+  // A Retires or Renames entry may be left over from an earlier upgrade. The checks below keep such an entry from
+  // resetting or moving the field a second time.
   std::set<std::pair<const StateType*, std::uint32_t>> seen;
   const bool is_replaced = is_retired(&code, field.name) && !has_same_layout(old_, old_.type(field), type, seen);
   if (is_replaced && skips_hook) return refuse_skipped_hook();
   if (is_retired(&code, field.name) && structure.hook != nullptr) {
     if (!is_replaced) return refuse("is listed in Retires, but has not changed; remove it from the list");
-    return actions_.push_back({path, "is retired, and the new field of that name starts from its initialiser"});
+    return actions_.push_back({path, "is retired, and the new field of that name starts with its default value"});
   }
   if (name != field.name) {
     if (std::ranges::count(structure.was->parts, name, &StatePart::name) != 0 ||
         std::ranges::count(structure.parts, target->offset, &Conversion::Part::new_offset) != 0)
-      return refuse(fmt::format("cannot be renamed to {}, which another old field fills; correct Renames", name));
+      return refuse(fmt::format(
+          "cannot be renamed to {}, because another old field already maps to that name; correct Renames", name));
     actions_.push_back({path, fmt::format("is renamed to {}", name)});
   }
   structure.parts.push_back({&plan(old_.type(field), type, path, &code), field.offset, target->offset, field.name});

@@ -12,7 +12,7 @@
 
 namespace lockstep::detail {
 
-/// A type of this program.
+/// A state type of the running program, to which old values are converted.
 struct TargetType {
   const StateTable* table = nullptr;
   std::uint32_t index = 0;
@@ -22,7 +22,8 @@ struct TargetType {
   [[nodiscard]] TargetType part(std::size_t i) const { return {table, (*this)->parts[i].type}; }
 };
 
-/// Applies the Renames of the struct `owner`, which may be null.
+/// Returns the new name that the Renames list of the struct `owner` gives to `name`. Returns `name` if it is not
+/// renamed or `owner` is null.
 [[nodiscard]] std::string_view name_after_renames(const TypeCode* owner, std::string_view name);
 
 struct Conversion {
@@ -40,7 +41,7 @@ struct Conversion {
   Step step = Step::structure;
   std::vector<Part> parts = {};
   decltype(MigrateHook::run) hook = nullptr;
-  WideInt scale = 1;  ///< Factor for an integer whose unit has become smaller.
+  WideInt scale = 1;  ///< Multiplies a stored integer whose unit has become smaller, as from seconds to ms.
   /// Set if an enum's values changed. Maps each old value that is still valid to its new value.
   std::optional<std::map<std::int64_t, std::int64_t>> renumbered = {};
 };
@@ -55,11 +56,11 @@ class ConversionPlan {
   /// Returns the conversion of an old type to the root type of `table`. The result is unusable if there are problems().
   const Conversion& add(const StateType& was, const StateTable& table) { return plan(was, {&table}, "", nullptr); }
 
-  /// Returns the changes that would lose or misread data. Each states a remedy.
+  /// Returns the changes that would lose or misread data. Each entry says how to fix the problem.
   [[nodiscard]] const std::vector<StateChange>& problems() const { return problems_; }
-  /// Returns the hooks, renames and retirements that apply.
+  /// Returns what the upgrade will do: the migrate() hooks that it runs and the fields that it renames or drops.
   [[nodiscard]] const std::vector<StateChange>& actions() const { return actions_; }
-  /// Returns true if a map with this old key type may have another iteration order afterwards.
+  /// Returns true if a map with this old key type may iterate in a different order after the upgrade.
   [[nodiscard]] bool reorders(const StateType& key) const { return reordered_keys_.contains(&key); }
 
  private:

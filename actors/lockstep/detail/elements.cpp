@@ -7,7 +7,7 @@ namespace lockstep::detail {
 
 void trap_index(const char* container, std::size_t index, std::size_t size) {
   static constinit thread_local char text[96] = {};
-  // An earlier trap of this handler may refer to `text`.
+  // If this handler has already trapped, that trap's message may point to `text`, so do not overwrite the buffer.
   if (pending_trap() != TrapKind::none) trap(TrapKind::misuse, "index is out of range");
   *fmt::format_to_n(text, sizeof text - 1, FMT_COMPILE("{} index {} is out of range for size {}"), container, index,
                     size)

@@ -6,8 +6,9 @@
 /// * An all-zero container is valid and empty.
 /// * Unused memory is zero, so the same operations produce the same bytes.
 /// * Elements are moved with memcpy, so state must not depend on its own address.
-/// * A container undo-logs only the blocks it allocates. Its own fields belong to the enclosing object, which was saved
-///   for undo when the mutable reference was obtained. The executor saves the actor struct.
+/// * A container saves only its allocated blocks in the undo log, not its own fields. Those fields are part of the
+///   enclosing object, which is already saved: by the executor if it is the actor struct, and otherwise by the
+///   container that returned a mutable reference to it.
 /// * Destructors free memory but never write, so they cannot throw.
 
 #include <algorithm>
@@ -85,7 +86,8 @@ const T* readable(const T* first, [[maybe_unused]] std::size_t count = 1) {
   return first;
 }
 
-/// Saves two objects in the undo log, in the same order with every compiler, and swaps them.
+/// Saves two objects in the undo log and swaps them. `a` is saved in a separate statement, so that the order of the log
+/// entries does not depend on the compiler.
 template <class T>
 void swap_saved(const T& a, const T& b) {
   T& first = writable(a);

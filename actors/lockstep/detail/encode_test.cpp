@@ -81,7 +81,7 @@ TEST_CASE("re-encoding received fields produces identical bytes") {
 }
 
 TEST_CASE("strings are built in field order regardless of argument evaluation order") {
-  // g++ and clang must produce these bytes. FlatBuffers builds backwards, so the first field is stored last.
+  // The hash must be the same with g++ and clang. FlatBuffers builds backwards, so the first field is stored last.
   MessageBuilder builder(max_bytes);
   const Payload payload(builder.encode<Do>(1u, 2u, 3u, "text"));
   CHECK(xxh3_64(payload.span()) == 5828911491869535753ULL);

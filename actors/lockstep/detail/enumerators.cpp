@@ -9,7 +9,8 @@
 namespace lockstep::detail {
 namespace {
 
-/// Returns the last word of each item in a list. Commas inside brackets belong to the scope of an item.
+/// Returns the last word of each item in a comma-separated list. A comma inside brackets, as in `Table<A, B>::value`,
+/// does not end an item.
 std::vector<std::string_view> last_words(std::string_view list) {
   std::vector<std::string_view> words;
   std::size_t start = 0;

@@ -4,7 +4,8 @@
 /// Finds the names of an enum's values. g++ and clang print an enum template argument as its name if it has one, and as
 /// a number otherwise. One instantiation prints all candidate values, and the text is parsed at run time.
 ///
-/// The candidates are the values from -128 to 1023 and all powers of two. The first of several names for a value wins.
+/// The candidates are the values from -128 to 1023 and all powers of two. If a value has several names, only the first
+/// is found.
 
 #include <cstdint>
 #include <map>
@@ -15,7 +16,7 @@
 
 namespace lockstep::detail {
 
-/// Maps names to values. The highest bit of a 64-bit unsigned enum is negative here.
+/// Maps names to values. An unsigned 64-bit value with its highest bit set is stored as a negative number.
 using Enumerators = std::map<std::string, std::int64_t, std::less<>>;
 
 /// The values from `first` to `last`, followed by the next `powers` powers of two.
@@ -59,7 +60,8 @@ consteval const char* print_candidates(std::integer_sequence<std::int64_t, Index
 template <class E>
 [[nodiscard]] Enumerators enumerators_of() {
   using Integer = std::underlying_type_t<E>;
-  // The lookup makes the compiler instantiate the enumerators of an enum that is a member of a template.
+  // This assertion always holds. Looking up a name in E forces the compiler to instantiate E's enumerators, which is
+  // needed if E is a member of a template.
   static_assert(!requires { E::lockstep_absent_enumerator; });
   constexpr EnumCandidates candidates = enum_candidates<Integer>();
   return parse_enumerators(print_candidates<E, Integer>(std::make_integer_sequence<std::int64_t, candidates.size()>{}),

@@ -8,8 +8,8 @@ namespace {
 
 constexpr std::uint32_t min_event_block_bytes = 256;
 
-/// Returns the space for events in a block, which is what the index leaves. Events take at least 32 bytes, so 4 KiB of
-/// them need at most 16 bytes of index.
+/// Returns the number of bytes of a block that hold events. The remainder holds the index. An event takes at least 32
+/// bytes and every 32nd event has a 4-byte index entry, so 4 KiB of events need at most 16 bytes of index.
 constexpr std::uint32_t event_buffer_bytes(std::uint32_t block_bytes) {
   return (block_bytes / 16 - block_bytes / 4096 - 1) * 16;
 }
@@ -47,8 +47,8 @@ void EventLog::make_room(std::uint64_t bytes, StreamRetention retention) {
   if (!fits_at_tail(bytes)) stored_.wrap = std::exchange(stored_.tail, 0U);
 }
 
-/// Moves the events to a larger block. If the arena is too full for that, a stream that may drop events keeps its
-/// block.
+/// Moves the events to a larger block. If the arena has no room for that block and the stream may drop old events, the
+/// stream keeps its current block instead.
 void EventLog::grow(std::uint64_t bytes, StreamRetention retention) {
   std::uint32_t larger = retention.capacity_bytes;
   for (std::uint32_t smaller = larger / 64 * 16; smaller >= min_event_block_bytes && smaller > stored_.block_bytes &&

@@ -2,7 +2,8 @@
 #pragma once
 
 /// The storage of a stream: one arena block that holds a circular buffer of events, followed by a sparse index. An
-/// event is a StoredEvent and a message, zero-padded to 16 bytes. It never wraps around the end of the buffer.
+/// event is a StoredEvent and a message, zero-padded to 16 bytes. A single event never wraps around the end of the
+/// buffer.
 ///
 ///     wrap == 0:  |        head ... events ... tail              | index |
 ///     wrap != 0:  | events ... tail     head ... events ... wrap | index |
@@ -34,7 +35,7 @@ struct StoredEvent {
 };
 static_assert(sizeof(StoredEvent) == 16 && offsetof(StoredEvent, length) == 0 && offsetof(StoredEvent, time_ns) == 8);
 
-/// The bytes of a stream in the actor struct. The stream holds the events from `dropped + 1` to `last`.
+/// The part of a stream that is stored in the actor struct. The stream holds the events from `dropped + 1` to `last`.
 struct StoredStream {
   static constexpr std::uint32_t index_interval = 32;
 
@@ -71,7 +72,7 @@ static_assert(sizeof(StoredStream) == 48 && offsetof(StoredStream, head) == 12 &
 
 struct StreamRetention {
   std::uint32_t capacity_bytes = 0;
-  bool is_held = false;  ///< A full stream traps the publisher instead of dropping events.
+  bool is_held = false;  ///< If true, publishing to a full stream traps instead of dropping old events.
 };
 
 /// Reads and writes a stream in this thread's current arena.

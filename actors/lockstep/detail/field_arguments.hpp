@@ -154,7 +154,7 @@ template <class... Fields, class... Args>
 inline constexpr bool fields_accept<std::tuple<Fields...>, Args...> =
     (field_accepts<Fields, std::remove_cvref_t<Args>>() && ...);
 
-/// True if the only argument is an M, which is then copied.
+/// True if the only argument is a complete M. The encoder then copies that message.
 template <class M, class... Args>
 inline constexpr bool is_whole_message = sizeof...(Args) == 1 && (std::same_as<std::remove_cvref_t<Args>, M> && ...);
 

@@ -69,8 +69,9 @@ template <class T, std::size_t At, std::size_t Inside, std::size_t After>
 inline constexpr bool nested_fits = takes_nested<T>(std::make_index_sequence<At>{}, std::make_index_sequence<Inside>{},
                                                     std::make_index_sequence<After>{});
 
-/// Returns the number of initialisers consumed by the field at position `At`: the extent of a C array, otherwise 1.
-/// Nested aggregates also accept inner braces, so arrays are detected by how many initialisers can follow.
+/// Returns the number of initialisers consumed by the field at position `At`: the extent of a C array, otherwise 1. A
+/// nested struct accepts inner braces just as an array does. The two are told apart by counting how many more
+/// initialisers T accepts after the braces.
 template <class T, std::size_t Total, std::size_t At, std::size_t Extent = 2>
 consteval std::size_t initialisers_of_field() {
   if constexpr (At + Extent > Total || !nested_fits<T, At, Extent, 0>) {

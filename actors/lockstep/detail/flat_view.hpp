@@ -2,7 +2,7 @@
 #pragma once
 
 /// Reads the FlatBuffers binary format (https://flatbuffers.dev/internals/) without generated code. Nothing here checks
-/// bounds. Addresses need no alignment, because other builders align a nested buffer to only 4 bytes.
+/// bounds. Addresses may be unaligned, because other FlatBuffers implementations align a nested buffer to only 4 bytes.
 
 #include <cstddef>
 #include <cstdint>

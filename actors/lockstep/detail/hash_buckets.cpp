@@ -8,7 +8,7 @@ namespace {
 constexpr std::uint64_t min_buckets_per_node = 2;
 constexpr std::uint64_t max_buckets_per_node = 8;
 
-/// Moves the chain at `from` to the null link `to`.
+/// Makes `to`, which must be null, point to the chain that starts at `from`, and sets `from` to null.
 void move_chain(const Link& from, const Link& to) {
   if (!from.is_null()) swap_saved(from, to);
 }
@@ -55,7 +55,8 @@ void HashBuckets::free_all(void (*free_node)(Link)) const noexcept {
   free_block(directory_, max_segments * sizeof(Link));
 }
 
-/// Bucket `index` is split from a lower bucket. Returns the link in that bucket's chain at which to cut or rejoin.
+/// Each new bucket takes the tail of a lower bucket's chain. Returns the link in that lower chain at which the nodes of
+/// bucket `index` are cut off when the table grows, or reattached when it shrinks.
 const Link& HashBuckets::split_point(std::uint32_t index) const {
   const std::uint32_t bit = std::bit_floor(index);
   const Link* slot = &bucket(index - bit);

@@ -2,7 +2,7 @@
 #pragma once
 
 /// HashBuckets is a chained hash table that grows and shrinks one bucket at a time: linear hashing (Litwin, VLDB 1980).
-/// The buckets are stored in segments of 8, 16, 32 and so on, which never move.
+/// The buckets are stored in arrays ("segments") of 8, 16, 32 and so on, which never move.
 ///
 /// Chains are sorted by bit-reversed hash, the "split order" of Shalev and Shavit (JACM 2006). Splitting a bucket thus
 /// cuts its chain in two, and the order of all nodes is independent of the number of buckets.
@@ -40,7 +40,7 @@ class HashBuckets {
   [[nodiscard]] Link next(Link link) const {
     return node(link).next.is_null() ? next_chain(node(link).hash) : node(link).next;
   }
-  /// Returns the first node after the chain for `hash`, or null.
+  /// Returns the first node of the next non-empty bucket after the bucket for `hash`, or null.
   [[nodiscard]] Link next_chain(std::uint32_t hash) const;
 
   /// Grows the table, if necessary, so that it has enough buckets for one more node.

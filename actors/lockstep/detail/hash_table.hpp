@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// HashTable is the index of a HashMap. Each entry follows a HashNode in its own block and never moves. Entries with
-/// equal hashes are sorted by the bytes of their keys, so the iteration order depends only on the set of keys.
+/// HashTable is the index of a HashMap. Each entry is stored in its own block, after a HashNode, and never moves.
+/// Entries with equal hashes are sorted by the bytes of their keys, so the iteration order depends only on the set of
+/// keys.
 
 #include "lockstep/detail/hash_buckets.hpp"
 #include "lockstep/detail/key.hpp"

@@ -3,7 +3,8 @@
 
 /// The nodes of Map's B+tree. A node is an array of links, each with a label. Unused slots are zero.
 ///
-/// * A leaf links to entries, in key order. A label is one byte of the key's hash, so a lookup reads about one entry.
+/// * A leaf links to entries, in key order. A label is one byte of the key's hash. A lookup compares labels first, so
+/// it usually reads only one entry.
 ///   This is the fingerprint of FPTree (Oukid et al., SIGMOD 2016).
 /// * An inner node links to children. A label is a lower bound of the child's keys. Searches ignore the first label.
 
@@ -50,7 +51,7 @@ struct MapNode {
     zero(labels + count, 1);
     zero(links + count, 1);
   }
-  /// Moves the slots from index `first` onwards to the end of `to`.
+  /// Moves the labels and links from index `first` onwards to the end of `to`.
   void move_tail(std::uint32_t first, MapNode& to) {
     record_write(this, 1);
     record_write(&to, 1);
@@ -97,7 +98,8 @@ template <class K>
   };
   std::uint32_t at = 0;
   if constexpr (std::is_scalar_v<K>) {
-    // Two linear scans find a window and then the key in it, because independent comparisons pipeline well.
+    // The first scan finds the group of 8 keys that contains the result, and the second scans that group. Unlike in a
+    // binary search, the comparisons are independent, so the CPU can overlap them.
     constexpr std::uint32_t window = 8;
     if (count >= window) {
       for (std::uint32_t end = window; end < count; end += window) at += window * passes(end - 1);

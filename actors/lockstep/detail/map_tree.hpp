@@ -3,8 +3,8 @@
 
 /// MapTree is the index of a Map: a B+tree of links to entries. Each entry has its own block and never moves.
 ///
-/// No node is empty. A node that is less than a quarter full is merged with a sibling if both fit in one node. Slots
-/// are not redistributed, so erasing never allocates.
+/// No node is empty. A node that is less than a quarter full is merged with a sibling if both fit in one node. Entries
+/// are never redistributed between siblings, so erasing never allocates.
 
 #include <bit>
 
@@ -12,7 +12,8 @@
 
 namespace lockstep::detail {
 
-/// Incremented whenever a Map on this thread loses a leaf. An iterator's cached leaf pointer is valid until then.
+/// Incremented whenever a Map on this thread frees a leaf or is moved. An iterator's cached leaf pointer is valid only
+/// while this counter is unchanged.
 inline constinit thread_local std::uint64_t map_leaf_removals = 0;
 
 template <class K, class V>
@@ -190,8 +191,9 @@ class MapTree {
     (right.is_null() ? last_ : writable(leaf_at(right).prev)) = left;
   }
 
-  /// Inserts a slot. If `node` is full, splits it and returns the new right sibling. Appending to the last node of a
-  /// level leaves that node full, so that ascending inserts waste no space.
+  /// Inserts a label and a link into `node`. If `node` is full, splits it and returns the new right sibling. When
+  /// appending to the last node of a level, the split leaves `node` full instead of half full, so that ascending
+  /// inserts waste no space.
   template <class Node, class Label>
   static Link insert_or_split(Node& node, std::uint32_t index, Label label, Link link, bool is_last) {
     if (node.count < Node::capacity) {
@@ -216,7 +218,7 @@ class MapTree {
       if (right.is_null()) return;
       bound = std::move(inner_at(right).labels[0]);
     }
-    LOCKSTEP_ASSERT(level_of(root_) < std::size(path.steps), "tree height must fit in a Path");
+    LOCKSTEP_ASSERT(level_of(root_) < std::size(path.steps), "a Map's tree must not be deeper than Path::steps allows");
     const Link link = allocate_block(sizeof(Inner));
     Inner& root = inner_at(link);
     root.insert(0, K{}, root_);
@@ -263,7 +265,8 @@ class MapTree {
     destroy(inner_at(link).labels, inner_at(link).count);
     free_block(link, sizeof(Inner));
   }
-  /// Frees in descending key order, so that the free lists return the blocks in ascending order.
+  /// Frees the blocks in descending key order. Free lists are last in, first out, so later allocations get the blocks
+  /// back in ascending order.
   static void free_subtree(Link link, auto free_entry) noexcept {
     if (level_of(link) == 0) {
       for (std::uint32_t i = leaf_at(link).count; i-- > 0;) free_entry(leaf_at(link).links[i]);

@@ -46,7 +46,8 @@ inline constexpr std::uint32_t message_id = name_id(M::GetFullyQualifiedName());
 
 /// Maximum nesting depth of tables, counted across nested buffers.
 inline constexpr flatbuffers::uoffset_t max_message_depth = 64;
-/// Maximum factor by which a message may grow when each shared table, vector or string is counted once per reference.
+/// Several offsets in a message may refer to the same table, vector or string. With each such object counted once per
+/// reference, a message may be at most this many times its encoded size.
 inline constexpr std::size_t max_message_expansion = 64;
 
 namespace detail {

@@ -53,8 +53,8 @@ bool is_valid_table(const Object& object) {
   return true;
 }
 
-/// Returns true if `object` has only a few scalar, struct or string fields. Even if these fields share bytes, reading
-/// them all cannot visit more than max_message_expansion times the size of the message.
+/// Returns true if `object` has only a few fields, all of them scalars, structs or strings. Such a message cannot
+/// exceed max_message_expansion even if its fields overlap, so the generated verifier is sufficient for it.
 bool has_simple_fields(const Object& object) {
   return object.fields.size() <= max_message_expansion / 2 &&
          std::ranges::all_of(object.fields, [](const Field& field) {

@@ -62,7 +62,7 @@ struct Object {
   std::string name;  ///< Fully qualified.
   Type type;
   std::vector<Field> fields;  ///< Indexed by field id.
-  bool is_simple = false;  ///< The generated verifier is sufficient for this type. It is faster than verify_message().
+  bool is_simple = false;     ///< True if flatc's faster generated verifier can replace verify_message().
 };
 
 /// An enum or a union.

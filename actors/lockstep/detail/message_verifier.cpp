@@ -54,8 +54,8 @@ class FlexVerifier {
     const std::size_t width = read(type_at + 1, 1);
     if (!is_width(width) || !buffer_.visit(type_at - width, width, width)) return false;
     if (!value(type_at - width, width, read(type_at, 1), depth)) return false;
-    // The library's verifier runs if an actor forwards this field, so it must accept the buffer too. The checks above
-    // bound its running time.
+    // Also run the FlatBuffers library's own verifier, because it must accept this buffer if an actor forwards the
+    // field. The checks above limit how long that verifier can take.
     return flexbuffers::VerifyBuffer(reinterpret_cast<const std::uint8_t*>(buffer_.at(0)), buffer_.size());
   }
 
@@ -147,7 +147,8 @@ class FlatVerifier {
   }
 
   bool elements(const Type& type, std::size_t at, std::size_t count) {
-    // Other builders may misalign a nested buffer. Reject that only for 16-byte aligned structs, whose copy can fault.
+    // Other FlatBuffers implementations may misalign a nested buffer. Reject such a buffer only if it contains a
+    // 16-byte aligned struct, because copying that struct from a misaligned address can crash.
     if (type.alignment == max_alignment && start_ % max_alignment != 0) return false;
     return buffer_.visit(at, count * type.bytes, type.alignment);
   }
@@ -171,7 +172,8 @@ class FlatVerifier {
     const std::size_t at = table_at - static_cast<std::size_t>(load<std::int32_t>(buffer_.at(table_at)));
     if (!buffer_.contains(at, 2, 2)) return false;
     const std::size_t bytes = load<std::uint16_t>(buffer_.at(at));
-    // Many tables normally share one vtable, so charge only half of its size to the limit on visited bytes.
+    // A valid message often has many tables that share one vtable, which is counted once per table. Count only half of
+    // its size, so that such a message does not exceed the limit on visited bytes.
     return bytes % 2 == 0 && buffer_.contains(at, bytes, 2) && buffer_.charge(bytes / 2);
   }
 

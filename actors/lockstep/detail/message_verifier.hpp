@@ -3,7 +3,7 @@
 
 /// Verifies an untrusted message against its schema. The verifier that flatc generates is not sufficient for this:
 ///
-/// * It restarts its limits in each nested buffer, so a recursive schema lets a client overflow the stack.
+/// * It resets its depth limit in each nested buffer, so a recursive schema lets a client overflow the stack.
 /// * It does not limit the sharing of vectors and strings, so a small message can take very long to read.
 /// * It accepts a FlexBuffer with an unterminated key, or with fewer keys than values.
 /// * It skips deprecated fields, which lockstep prints and forwards.

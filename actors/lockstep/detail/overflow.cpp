@@ -16,7 +16,8 @@ void Overflow::append(std::uint64_t offset, std::uint64_t bytes) {
   constexpr std::uint64_t first_extent_bytes = 16U << 10U;
   const detail::Uninterruptible section;
   if (extents_.empty()) add_extent(first_extent_bytes);
-  // Give a large block its own extent, so that no later block follows its unwritten end.
+  // Give a large block its own allocation (extent). The block's unwritten tail is then at the end of the extent, where
+  // for_each_written() can skip it.
   if (bytes > std::max(first_extent_bytes, used_bytes_ / 8)) add_extent(bytes);
   if (bytes > extents_.back().size - extents_.back().used) add_extent(std::max(bytes, used_bytes_));
   Extent& last = extents_.back();
@@ -28,7 +29,7 @@ void Overflow::append(std::uint64_t offset, std::uint64_t bytes) {
 }
 
 void Overflow::add_extent(std::uint64_t bytes) {
-  // Larger extents are mapped, because calloc() may touch every page.
+  // Above this size, use mmap(), because calloc() may touch every page.
   constexpr std::uint64_t max_heap_bytes = 256U << 10U;
   const std::size_t size = bytes + arena_guard_bytes;
   const bool is_mapped = bytes > max_heap_bytes;
@@ -59,9 +60,9 @@ std::byte* Overflow::at(std::uint64_t offset) const noexcept {
 std::span<std::byte> Overflow::piece_at(std::uint64_t offset) const noexcept {
   const auto extent = std::find_if(extents_.rbegin(), extents_.rend(),
                                    [offset](const Extent& each) { return offset - each.offset < each.used; });
-  LOCKSTEP_ASSERT(
-      extent != extents_.rend(),
-      "a link must point into the running actor; `replay verify --checked` finds writes that corrupt links");
+  LOCKSTEP_ASSERT(extent != extents_.rend(),
+                  "an arena offset must lie inside the running actor's memory; "
+                  "run `replay verify --checked` to find the write that corrupted it");
   return std::span(extent->memory.get(), extent->used).subspan(offset - extent->offset);
 }
 

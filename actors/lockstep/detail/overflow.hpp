@@ -4,8 +4,8 @@
 /// Overflow holds the blocks that do not fit in an arena's memory while a handler runs. The arena cannot move at that
 /// time, because the handler holds references into it. Overflow also holds the temporary containers of a query.
 ///
-/// The blocks have consecutive arena offsets and are stored in extents of doubling size. A block never spans extents.
-/// Not thread-safe. Running out of host memory aborts the process.
+/// The blocks have consecutive arena offsets and are stored in separate allocations, called extents, of doubling size.
+/// A block never spans extents. Not thread-safe. Running out of host memory aborts the process.
 
 #include <cstddef>
 #include <cstdint>
@@ -32,7 +32,7 @@ class Overflow {
   /// Returns the arena offset of `address`, or UINT64_MAX if no block contains the address.
   [[nodiscard, gnu::pure]] std::uint64_t offset_of(const void* address) const noexcept;
 
-  /// Must precede each write to a block. Ignores other addresses.
+  /// Call this function before each write to a block. It ignores addresses outside the blocks.
   void note_write(const void* address, std::uint64_t bytes) {
     if (has_large_block_) [[unlikely]]
       extend_written(address, bytes);
@@ -53,7 +53,7 @@ class Overflow {
     std::uint64_t size = 0;
     std::uint64_t offset = 0;  ///< Arena offset of the first byte.
     std::uint64_t used = 0;
-    std::uint64_t written = 0;  ///< All later bytes are zero.
+    std::uint64_t written = 0;  ///< Number of leading bytes that may be nonzero.
   };
   void add_extent(std::uint64_t bytes);
   void extend_written(const void* address, std::uint64_t bytes) noexcept;

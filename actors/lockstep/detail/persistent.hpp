@@ -5,7 +5,8 @@
 /// be deterministic. Integers, enums, bool, fixed arrays, lockstep containers and unpadded aggregates of these qualify.
 /// `check_state<T>()` enforces the rules.
 ///
-/// The checks cannot detect an address stored in an integer. Replay at a different base address detects that.
+/// The checks cannot detect an address that is stored in an integer. That mistake shows up as a hash mismatch when the
+/// journal is replayed with the arenas at different addresses.
 
 #include <array>
 #include <chrono>
@@ -219,7 +220,7 @@ concept PersistentElement = detail::fault_of<T, true>() == StateFault::none;
 
 namespace detail {
 
-/// A string that compilers print when it is a template argument.
+/// Holds a field's name, so that the name appears in a compiler error as a template argument.
 template <std::size_t Size>
 struct FieldName {
   char text[Size + 1] = {};
@@ -253,7 +254,8 @@ consteval bool padding_after() {
   return false;
 }
 
-/// `T` makes the compiler report each faulty type, instead of only the first type with each fault.
+/// Fails to compile with the message for `Fault`. `T` is otherwise unused: it gives each faulty type its own
+/// instantiation, so that the compiler reports them all.
 template <class T, StateFault Fault>
 consteval bool explain() {
   static_assert(Fault != StateFault::floating_point,
@@ -333,7 +335,7 @@ consteval bool check_state() {
 template <class T>
 consteval bool check_element() {
   detail::check_part<T, 0, T, true>();
-  return true;  // check_part() has reported any fault. A failure of the caller's assertion would add no information.
+  return true;  // check_part() has already reported any fault, so avoid a second error in the caller.
 }
 
 }  // namespace lockstep

@@ -2,8 +2,8 @@
 #pragma once
 
 /// ScalarTable is a fast encoder for tables with only scalar fields. Defaults are always written, so all messages of
-/// such a type share one layout. FlatBufferBuilder builds a template once, and write() copies it and fills in the
-/// values. This takes about a tenth of the instructions. Immutable and thread-safe.
+/// such a type share one layout. FlatBufferBuilder builds one sample message, and write() copies that message and fills
+/// in the values. write() needs about a tenth of the instructions of FlatBufferBuilder. Immutable and thread-safe.
 
 #include <flatbuffers/flatbuffers.h>
 

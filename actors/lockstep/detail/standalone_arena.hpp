@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// StandaloneArena lets tests use lockstep containers without an executor. It owns an arena's memory, dirty marks and
-/// undo log. Containers on this thread allocate from the newest live instance. The arena never moves.
-/// Not thread-safe.
+/// StandaloneArena lets tests use lockstep containers without an executor. It owns an arena's memory, its dirty bits
+/// and its undo log. Containers on this thread allocate from the newest live instance. The arena never moves. Not
+/// thread-safe.
 
 #include <cstdlib>
 #include <cstring>
@@ -64,7 +64,7 @@ class StandaloneArena final : private ArenaOwner {
     return rest.empty() || (rest[0] == std::byte{0} && std::memcmp(&rest[0], &rest[0] + 1, rest.size() - 1) == 0);
   }
 
-  /// Returns true if the line that holds byte `offset` is dirty.
+  /// Returns true if the 64-byte line that holds byte `offset` is dirty.
   [[nodiscard]] bool is_marked(std::uint64_t offset) const {
     return (page_marks_[offset / page_bytes].dirty_lines & line_mask(offset, 1)) != 0;
   }

@@ -16,10 +16,11 @@ namespace {
 
 constexpr std::uint32_t max_nested_containers = 1000;
 
-/// The plan of the conversion that is running on this thread. StateView::copy_to() extends it.
+/// The plan of the conversion that is running on this thread. StateView::copy_to() adds its conversions to this plan.
 constinit thread_local ConversionPlan* running_plan = nullptr;
 
-/// Rethrows the exception that is being handled, and prefixes its path with a field name or subscript.
+/// Rethrows the current exception as a ConversionFailure, with `step` (a field name or subscript) prepended to its
+/// path.
 [[noreturn]] void rethrow_within(const std::string& step) {
   ConversionFailure failure = ConversionFailure::current();
   failure.path.insert(0, step);
@@ -128,7 +129,7 @@ void StateConverter::convert_integer(const Conversion& how, std::uint64_t at, st
   } else if (how.scale != 1) {
     const WideInt end = WideInt{1} << (std::min(how.is->bytes, 8U) * 8 - (how.is->kind == "int" ? 1 : 0));
     if (stored > (end - 1) / how.scale || stored < -end / how.scale)
-      throw StateError(fmt::format("the stored value {} overflows in the new unit", stored));
+      throw StateError(fmt::format("the stored value {} overflows when it is scaled to the new type's unit", stored));
     value *= how.scale;
   }
   std::memcpy(to, &value, how.is->bytes);
@@ -139,7 +140,8 @@ void StateConverter::convert_struct(const Conversion& how, std::uint64_t at, std
     const auto last = view(*how.parts[0].conversion, at).entries();
     if (!last.empty() && plan_.reorders(last[0].value.type()))
       throw StateError(
-          "a sweep is in progress, and this release changes the order of a map with the cursor's key type; "
+          "a sweep is in progress with this Cursor, but this release changes the iteration order of a map with the "
+          "same key type; "
           "upgrade after the sweep has finished");
   }
   for (const Conversion::Part& field : how.parts) {
@@ -153,7 +155,7 @@ void StateConverter::convert_struct(const Conversion& how, std::uint64_t at, std
 }
 
 void StateConverter::convert_container(const Conversion& how, std::uint64_t at, std::byte* to) {
-  if (const auto destroy_contents = how.is.code().destroy) {  // An initialiser may have filled the container.
+  if (const auto destroy_contents = how.is.code().destroy) {  // A default member initialiser may have added elements.
     destroy_contents(to);
     std::memset(to, 0, how.is->bytes);
   }
@@ -239,7 +241,7 @@ void StateConverter::convert_pool(const Conversion& how, const StateReader& old,
   std::memcpy(to, &pool, sizeof pool);
 }
 
-/// Keeps the numbers and times of the events, so that positions stay valid.
+/// Copies a stream's events with their numbers and times, so that subscribers' StreamPositions stay valid.
 void StateConverter::convert_stream(const Conversion& how, const StateReader& old, std::byte* to) {
   const StreamRetention retention{static_cast<std::uint32_t>(how.is->parameter), how.is->kind.starts_with("held")};
   auto& log = *::new (to) EventLog(old.stream().dropped, old.stream().dropped_time_ns);
@@ -250,7 +252,8 @@ void StateConverter::convert_stream(const Conversion& how, const StateReader& ol
     return true;
   });
   if (how.was->kind.starts_with("held") && log.size() != old.size())
-    throw StateError("unreleased events would be dropped; raise the stream's capacity, or release them first");
+    throw StateError(
+        "the HeldStream's events do not fit in the new stream; raise its capacity, or release() them before upgrading");
 }
 
 void StateConverter::convert_map(const Conversion& how, const StateReader& old, std::byte* to) {

@@ -1,18 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// StateConverter builds values in the current arena from the values in an old image, as a ConversionPlan directs. The
-/// arena must be in a FinalStep. The resulting bytes depend only on the old image and the new types.
+/// StateConverter migrates an actor's state during an upgrade. It reads the old arena's bytes (the old image) and
+/// builds the new values in the current arena, following a ConversionPlan. Undo logging must be disabled with a
+/// FinalStep. The resulting bytes depend only on the old image and the new types.
 ///
-/// Containers keep their capacity. A Pool keeps its slots and a Ring its positions, so handles and cursors stay valid.
-/// Not thread-safe.
+/// Containers keep their capacity. Each Pool object keeps its index and each Ring element its position, so handles and
+/// cursors stay valid. Not thread-safe.
 
 #include "lockstep/detail/conversion_plan.hpp"
 #include "lockstep/detail/state_reader.hpp"
 
 namespace lockstep::detail {
 
-/// Reports the value at which a conversion failed. It is not a std::exception, so a hook does not catch it by accident.
+/// Reports the value at which a conversion failed. This type does not derive from std::exception, so that a migrate()
+/// hook does not catch it by accident.
 struct ConversionFailure {
   std::string path;  ///< Such as `.accounts[19].cents`.
   std::string reason;

@@ -18,7 +18,8 @@ namespace {
 
 constexpr std::uint32_t max_tree_levels = 32;
 
-/// Rounds up to a power of two without a division, which would dominate the cost of visiting a map entry.
+/// Rounds `bytes` up to a multiple of `alignment`, a power of two. Avoids a division, which would dominate the cost of
+/// visiting a map entry.
 std::uint64_t align_up(std::uint64_t bytes, std::uint64_t alignment) {
   return (bytes + alignment - 1) & ~(alignment - 1);
 }
@@ -78,7 +79,7 @@ T StateReader::load(std::uint64_t offset) const {
 
 template <class Header>
 Header StateReader::header() const {
-  require(type_.bytes == sizeof(Header), "the descriptor has the wrong size");
+  require(type_.bytes == sizeof(Header), "the state descriptor gives the wrong size for this type");
   return load<Header>(view_.offset_);
 }
 
@@ -99,8 +100,8 @@ bool StateReader::skips(std::uint64_t link_at) const {
   return true;
 }
 
-/// Checks the block of `count` bytes that the link at `link_at` refers to, adds it to the traversal and returns its
-/// offset.
+/// Follows the link that is stored at offset `link_at` to a block of `count` bytes. Checks the block's bounds, records
+/// the block in walk_ and returns its offset.
 std::uint64_t StateReader::visit_block(std::uint64_t link_at, std::uint64_t count) const {
   if (count == 0) return 0;
   const std::uint64_t offset = follow(load<Link>(link_at));
@@ -133,7 +134,7 @@ void StateReader::visit_storage() const {
     visit_segments();
   } else if (kind_ == Kind::stream) {
     const StoredStream log = stream();
-    require(size() == 0 || log.buffer_bytes < log.block_bytes, "the index is missing");
+    require(size() == 0 || log.buffer_bytes < log.block_bytes, "the stream's block has no room for its event index");
     require(log.dropped <= log.last && size() <= log.buffer_bytes / StoredEvent::bytes_for(1),
             "the size exceeds the capacity");
     visit_block(view_.offset_, log.block_bytes);

@@ -20,15 +20,16 @@ struct StateBlock {
   friend auto operator<=>(const StateBlock&, const StateBlock&) = default;
 };
 
-/// Shared by the readers of one traversal, which visits each value at most once. The blocks of a valid image do not
-/// overlap, so a traversal that visits more bytes than the image has must have met a cycle or a shared block.
+/// The state of one traversal of an actor's memory (its image), shared by all StateReaders of that traversal. A
+/// traversal visits each value at most once, and valid blocks do not overlap. If visited_bytes exceeds the size of the
+/// image, the image must therefore contain a cycle or a shared block.
 struct StateWalk {
   std::uint64_t visited_bytes = 0;
   std::uint64_t target = UINT64_MAX;          ///< An image offset to search for.
   bool met_target = false;                    ///< Set when a visited block contains `target`.
   std::vector<StateBlock>* blocks = nullptr;  ///< If set, receives the visited blocks.
   const TouchedUnits* touched = nullptr;      ///< If set, map traversal follows only links stored in these ranges.
-  std::uint64_t skipped_links = 0;            ///< Sum of the hashed offsets of the links that were not followed.
+  std::uint64_t skipped_links = 0;            ///< Order-independent hash of the links that were not followed.
 };
 
 class StateReader {
@@ -70,7 +71,8 @@ class StateReader {
   [[nodiscard]] std::uint64_t slot_offset(std::uint64_t index) const;
   /// Returns the indexes of the elements, Pool slots or buckets that overlap `touched`, including unused slots.
   [[nodiscard]] std::vector<std::uint64_t> touched_indexes(const TouchedUnits& touched) const;
-  /// Returns the entries of a map that are reachable through the links in StateWalk::touched.
+  /// Returns the map entries that can be reached by following only links that lie in possibly changed memory
+  /// (StateWalk::touched).
   [[nodiscard]] std::vector<StateEntry> touched_entries() const;
 
   [[nodiscard]] static Kind kind_of(const StateType& type);

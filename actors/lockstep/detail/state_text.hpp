@@ -12,7 +12,7 @@
 
 namespace lockstep::detail {
 
-/// Returns the type that a duration or time point stores, or else `type`.
+/// Returns the underlying number type of a duration or time point. Returns any other `type` unchanged.
 [[nodiscard]] const StateType& stored_type(const StateDescriptor& descriptor, const StateType& type);
 /// Returns true for an integer, a bool or a Fixed.
 [[nodiscard]] bool is_integer(const StateType& type);

@@ -34,7 +34,8 @@ struct StreamType {
   [[nodiscard]] const detail::EventLog& log_in(const std::byte* root) const {
     return *reinterpret_cast<const detail::EventLog*>(root + offset);
   }
-  /// Returns null if the stream does not list the type, as for a stored event whose type an upgrade retired.
+  /// Returns null if the stream does not list this event type. A stored event can have such a type if an upgrade
+  /// removed the type from the list.
   [[nodiscard]] const EventType* find_event(std::uint32_t message_type) const {
     for (const EventType& event : events) {
       if (event.id == message_type) return &event;
@@ -49,7 +50,8 @@ template <class A, class Subject>
 concept ChecksRead = requires(const A& actor, const Subject& subject, const Query& query) {
   { actor.may_read(subject, query) } -> std::same_as<bool>;
 };
-/// A may_read() with a slightly wrong signature must not be ignored, because that would expose the stream.
+/// True if A has a may_read() with a slightly wrong signature, such as a missing const. That must be a compile error,
+/// because ignoring the function would let every client read the stream.
 template <class A, class Subject>
 concept MisdeclaresRead = !ChecksRead<A, Subject> &&
                           (requires(A& actor, Subject& subject, Query& query) { actor.may_read(subject, query); } ||
@@ -58,7 +60,8 @@ concept MisdeclaresRead = !ChecksRead<A, Subject> &&
 struct MayReadName {
   int may_read;
 };
-/// The name `may_read` is ambiguous in this struct if A declares that name in any form.
+/// Detects whether A has any member named `may_read`, even a private or overloaded one: the name is then ambiguous in
+/// this struct.
 template <class A>
 struct MayReadProbe : A, MayReadName {};
 template <class A>

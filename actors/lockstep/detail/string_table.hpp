@@ -5,8 +5,9 @@
 ///
 ///     | root offset, vtable, fields | last string | ... | first string |
 ///
-/// The layout of the first part depends only on whether the strings occupy a multiple of 8 bytes. TableEncoder builds
-/// both layouts once, and write() copies one and fills in the fields. Immutable and thread-safe.
+/// Because of alignment, the bytes before the strings have one of two layouts, depending on whether the strings occupy
+/// a multiple of 8 bytes. TableEncoder builds both layouts once. write() copies the right one and fills in the fields.
+/// Immutable and thread-safe.
 
 #include <algorithm>
 #include <array>

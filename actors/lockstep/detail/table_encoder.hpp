@@ -37,8 +37,8 @@ Field placeholder(fbs::Position any_object) {
   }
 }
 
-/// Returns the field id of each parameter of `create`. A deprecated field has an id but no parameter. It is found as a
-/// gap in the vtable of a table that is built with every parameter present.
+/// Returns the field id of each parameter of `create`. A deprecated field has an id but no parameter. To find such
+/// fields, this function builds a table with every parameter set, and looks for the gaps in its vtable.
 template <class Table, class... Fields>
 auto find_field_ids(Table (*create)(flatbuffers::FlatBufferBuilder&, Fields...), std::size_t declared_fields) {
   std::array<std::size_t, sizeof...(Fields)> ids{};
@@ -133,7 +133,8 @@ class TableEncoder {
     }
   }
 
-  /// Adds a field to the open table if the field is `width` bytes wide. A struct counts as wide as an offset.
+  /// Adds a field to the open table if the field is `width` bytes wide. A struct field is treated as 4 bytes wide, like
+  /// an offset.
   template <std::size_t width, class Field>
   void add(std::size_t id, const Field& field) {
     if constexpr (instance_of<Field, std::optional>) {
@@ -312,7 +313,8 @@ class TableEncoder {
     return reinterpret_cast<const T*>(writer_.address(position));
   }
 
-  /// Returns `position`, or traps if the table there is invalid. Only the generated verifier knows the required fields.
+  /// Returns `position`, or traps if the table there is invalid. Uses the generated verifier, because nothing else here
+  /// knows which fields are required.
   template <class T>
   Position checked(Position position) const {
     if (!needs_check_) return position;

@@ -12,21 +12,22 @@ namespace lockstep::detail {
 struct TouchedUnits {
   static constexpr std::uint64_t unit_bytes = 16;
 
-  /// An array of `count` slots that starts at byte `offset`. The slots are numbered from `first`.
+  /// An array of `count` elements of `slot_bytes` each, which starts at byte `offset`. The elements are numbered from
+  /// `first`.
   struct Slots {
     std::uint64_t offset, slot_bytes, first, count;
   };
 
   std::vector<std::uint64_t> units;  ///< Byte offsets divided by unit_bytes, in ascending order.
 
-  /// Returns the units that overlap a range of bytes.
+  /// Returns the elements of `units` that overlap a range of bytes.
   [[nodiscard]] std::span<const std::uint64_t> within(std::uint64_t offset, std::uint64_t bytes) const {
     if (bytes == 0) return {};
     return {std::ranges::lower_bound(units, offset / unit_bytes),
             std::ranges::upper_bound(units, (offset + bytes - 1) / unit_bytes)};
   }
 
-  /// Appends the number of each slot that overlaps a unit.
+  /// Appends to `numbers` the number of each array element that overlaps memory that may have changed.
   void add_slots(const Slots& slots, std::vector<std::uint64_t>& numbers) const {
     std::uint64_t next = 0;
     for (const std::uint64_t unit : within(slots.offset, slots.count * slots.slot_bytes)) {

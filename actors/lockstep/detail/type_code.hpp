@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// TypeCode holds the few functions of a state type that a migration cannot derive from a StateDescriptor. The rest of
-/// a migration is compiled once, in the library.
+/// TypeCode holds the few type-specific functions that an upgrade needs to build a value of a state type, such as its
+/// constructor and migrate() hooks. All other migration code works from a StateDescriptor, so it is not a template and
+/// is compiled only once.
 
 #include <cstring>
 #include <new>
@@ -25,13 +26,15 @@ struct MigrateHook {
   void (*run)(std::byte* object, const StateView& old) = nullptr;
 };
 
-/// C++ cannot list overloads, so overloaded hooks are found by trying each release up to this one.
+/// C++ cannot enumerate overloads, so overloaded migrate() hooks are found by trying From<1>, From<2> and so on, up to
+/// this release number.
 inline constexpr std::uint32_t max_overloaded_release = 1024;
 
 struct TypeCode {
   void (*construct)(std::byte* zeros) = nullptr;  ///< Set for a struct.
   void (*destroy)(std::byte* object) = nullptr;   ///< Set for a container that can own blocks.
-  /// Set for a map. Adds the key that has the stored bytes `key`. Returns its value, or null if the key exists.
+  /// Set for a map. Inserts a key, given as its stored bytes. Returns the address of the new entry's value, or null if
+  /// the key already exists.
   std::byte* (*insert)(std::byte* map, std::string_view key) = nullptr;
   std::vector<MigrateHook> hooks;
   std::span<const std::string_view> retires;
@@ -95,7 +98,8 @@ void add_overloaded_hooks(TypeCode& code) {
 struct MigrateName {
   int migrate;
 };
-/// The name `migrate` is ambiguous in this struct if T declares that name in any form.
+/// Detects whether T has any member named `migrate`, even a private or overloaded one: the name is then ambiguous in
+/// this struct.
 template <class T>
 struct MigrateNameProbe : T, MigrateName {};
 

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A query that exceeds its time limit can be abandoned at any instruction. Uninterruptible postpones that while the
-/// SDK updates a structure that outlives the query. Only this thread and its signal handlers use the flag.
+/// A query that exceeds its time limit can be abandoned at any instruction. While an Uninterruptible exists, the query
+/// is not abandoned. The SDK creates one while it updates a structure that outlives the query. Only this thread and its
+/// signal handlers use the flag.
 
 #include <atomic>
 

@@ -74,7 +74,7 @@ void WriteBarrier::commit() {
 }
 
 void WriteBarrier::undo() {
-  LOCKSTEP_ASSERT(arena_ == nullptr || !arena_->is_final(), "writes that bypass the undo log cannot be undone");
+  LOCKSTEP_ASSERT(arena_ == nullptr || !arena_->is_final(), "undo() must not be called while undo logging is disabled");
   Arena* arena = arena_;
   while (top_ != begin_) {
     const Trailer& entry = *std::launder(reinterpret_cast<const Trailer*>(top_ - sizeof(Trailer)));

@@ -7,11 +7,12 @@
 ///
 ///     | enter A | old bytes, trailer | trailer | old bytes, trailer | ...
 ///
-/// The first eighth of the log holds the exact ranges that were written, which is fastest for a short handler. The rest
-/// holds aligned chunks, each saved at most once. The log therefore cannot grow much larger than the arena.
+/// The first eighth of the log holds the exact ranges that were written, which is fastest for a short handler. After
+/// that, the log saves aligned 512-byte chunks, each at most once. The log therefore cannot grow much larger than the
+/// arena.
 ///
-/// Overflowing the log throws TrapError{write_budget}. Its usage depends only on the handler's writes, and its size
-/// must be the same on every replica.
+/// Overflowing the log throws TrapError{write_budget}. All replicas must agree on whether a handler overflows the log.
+/// The space used therefore depends only on the handler's writes, and the log must have the same size on every replica.
 ///
 /// Each executor owns one barrier. Not thread-safe.
 
@@ -44,7 +45,8 @@ class WriteBarrier {
   /// Restores the ranges that a query of `arena` passed to Arena::preserve(), and clears the undo log.
   void undo_query(Arena& arena);
 
-  /// Returns the handler's first trap, or `none`. Arena::free() runs in destructors, so it traps without throwing.
+  /// Returns the handler's first trap, or `none`. This includes traps that did not throw, such as those from
+  /// Arena::free(), which runs in destructors.
   [[nodiscard]] TrapKind raised() const { return detail::pending_trap(); }
   [[nodiscard]] std::size_t used_bytes() const { return static_cast<std::size_t>(top_ - begin_); }
   [[nodiscard]] std::size_t budget_bytes() const { return static_cast<std::size_t>(end_ - begin_); }
@@ -52,7 +54,7 @@ class WriteBarrier {
   void observe_writes(WriteObserver* observer) { observer_ = observer; }
 
   /// Calls visit(offset, bytes, old) for each range in the undo log, newest first. `old` is null if the range was zero.
-  /// This function and the next two require a step that has written to exactly one arena.
+  /// This function and the next two require that the handler has written to exactly one arena.
   template <class Visit>
   void for_each_saved(Visit&& visit) const {
     for (const std::byte* at = top_; at != reinterpret_cast<const std::byte*>(last_enter_);) {
@@ -62,13 +64,13 @@ class WriteBarrier {
       if (entry.kind == Kind::zero) visit(std::uint64_t{entry.at} << 4, std::size_t{entry.zeros} << 4, nullptr);
     }
   }
-  /// Returns the size of the arena's image before the step.
+  /// Returns the number of bytes that the arena used before the handler ran.
   [[nodiscard]] std::uint64_t old_image_bytes() const { return last_enter_->high_water_bytes; }
-  /// Returns the `old` of the oldest range, which Arena::begin_step() saves.
+  /// Returns the saved contents of the first range in the undo log, which is the range passed to Arena::begin_step().
   [[nodiscard]] const std::byte* oldest_saved() const {
     return begin_ + (sizeof(Enter) + 15) / 16 * 16 + sizeof(Trailer);
   }
-  /// Returns true if commit() will free blocks. The undo log does not list those writes.
+  /// Returns true if commit() will free blocks. The writes that free them do not appear in the undo log.
   [[nodiscard]] bool has_disposals() const { return last_disposal_ != nullptr; }
 
  private:
@@ -135,7 +137,8 @@ class WriteBarrier {
     return exact_end_ - top_ >= static_cast<std::ptrdiff_t>(bytes + sizeof(Trailer));
   }
   /// Returns true if the handler has freed or replaced more bytes than an eighth of the undo log. Allocation decisions
-  /// must use this and not used_bytes(), which depends on the compiler's evaluation order and can differ by replica.
+  /// must use this function and not used_bytes(). That value depends on the compiler's evaluation order, so it can
+  /// differ between replicas.
   [[nodiscard]] bool has_discarded_much() const { return discarded_bytes_ > budget_bytes() / 8; }
   /// Returns the slot of saved_chunks_ that holds `chunk`, or the empty slot for it. Returns null if the log is full.
   [[nodiscard]] const std::byte** chunk_slot(const std::byte* chunk);
@@ -150,7 +153,7 @@ class WriteBarrier {
   WriteObserver* observer_ = nullptr;
   Range first_;
   Range last_;
-  Range reused_;                 // The latest large block taken from a free list. Undo zeroes it, so it needs no copy.
+  Range reused_;                 // The latest large block from a free list. Not saved, because undo() zeroes it.
   Enter* last_enter_ = nullptr;  // The newest `enter` entry in the log. Each one links to the one before.
   Disposal* last_disposal_ = nullptr;
   std::uint64_t discarded_bytes_ = 0;  // Size of the old contents that the handler has freed or replaced.

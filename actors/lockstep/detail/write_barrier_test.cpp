@@ -123,7 +123,7 @@ TEST_SUITE("write_barrier") {
     TwinState<Everything> twins(8192 * kib, 256 * kib);
     twins.step(true, fill);
     twins.step(true, [](Everything& state) { state.ring[2] = std::string(5000, 'a'); });
-    std::size_t accesses = 2000;  // step() runs the lambda on two copies of the state. The first run counts down to 0.
+    std::size_t accesses = 2000;  // Only the first of the two copies of the state gets these extra accesses.
     twins.step(true, [&](Everything& state) {
       for (; accesses != 0; --accesses) static_cast<void>(state.ring[accesses % 2]);
       state.hash_map[0].clear();

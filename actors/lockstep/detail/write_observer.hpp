@@ -11,10 +11,10 @@ namespace lockstep {
 class Arena;
 
 enum class WriteEvent {
-  declare,   ///< The range may be written from now until it is released or the handler ends.
+  declare,   ///< The handler may write to the range until a `release` event or until the handler ends.
   inspect,   ///< The allocator is about to read or zero the range.
   preserve,  ///< The range must not change, but a rollback restores it if it does.
-  release,   ///< The range holds no element. Its current bytes must not change until it is declared again.
+  release,   ///< The range no longer holds an element. It must not change until the next `declare` event.
 };
 
 class WriteObserver {

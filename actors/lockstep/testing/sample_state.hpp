@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// An actor image that uses every container, for the tests and the fuzzer of StateView.
+/// A sample actor state that uses every container, for the tests and the fuzzer of StateView.
 
 #include <chrono>
 #include <string>
@@ -71,7 +71,7 @@ inline const StateDescriptor& sample_descriptor() {
   return descriptor;
 }
 
-/// Returns the image of a SampleState after `fill(state)`.
+/// Returns the bytes of an arena that holds a SampleState, after `fill(state)` has run.
 template <class Fill>
 std::vector<std::byte> sample_image(Fill&& fill) {
   StandaloneArena memory(std::uint64_t{4} << 20);
@@ -81,8 +81,9 @@ std::vector<std::byte> sample_image(Fill&& fill) {
   return memory.copy_image();
 }
 
-/// Corrupts a sample image and its descriptor, and reads the result in every way. Each 3 bytes of `edits` hold a
-/// position and a new byte. Returns the number of reads that failed.
+/// Corrupts the bytes of a sample state and its descriptor, then runs each kind of StateView read on the result. Each
+/// group of 3 bytes in `edits` is a 2-byte position and the byte to store there. Returns the number of reads that
+/// failed.
 inline int read_corrupt_sample(std::span<const std::uint8_t> edits) {
   static const std::vector<std::byte> original = sample_image([](SampleState& state) {
     for (std::int16_t n = 995; n < 1005; ++n) state.add(n);

@@ -3,8 +3,8 @@
 
 /// TwinState keeps two copies of an actor's state at different addresses, for randomised container tests. step()
 /// applies a change to both and checks that their bytes are identical. It also checks that undo restores the previous
-/// bytes, and that every changed line is marked dirty. Tests must not allocate in the arena outside step(). Not
-/// thread-safe.
+/// bytes, and that every changed 64-byte line of the arena is marked dirty. Tests must not allocate in the arena
+/// outside step(). Not thread-safe.
 
 #include <doctest/doctest.h>
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Digest is the 128-bit XXH3 hash used for journals, hash chains and state trees (hash_alg 1). It detects accidental
+/// Digest is the 128-bit XXH3 hash used for journal blocks, hash chains and actor state. It detects accidental
 /// corruption and is not cryptographic. It is stored little-endian, low half first. XXH3 is stable since xxHash 0.8.0:
 /// https://github.com/Cyan4973/xxHash/blob/v0.8.1/doc/xxhash_spec.md.
 

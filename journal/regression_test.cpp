@@ -299,7 +299,8 @@ TEST_CASE("T28: the segment creation timestamp does not affect recovery") {
     clock.kill();
     const auto segments = list_journal(clock.disk, directory)->segments;
     for (const std::uint64_t id : segments) {
-      if (!clock.blocks(id).empty()) continue;  // Edit only empty segments: blocks depend on the header checksum.
+      // Edit only empty segments: changing the header checksum would invalidate the segment's blocks.
+      if (!clock.blocks(id).empty()) continue;
       SegmentHeader header;
       std::memcpy(&header, clock.disk.bytes(segment_path(id)).data(), sizeof header);
       header.created_ns = created_ns;

@@ -11,7 +11,8 @@
 
 namespace lockstep {
 
-/// Replaces bytes that cannot be read. It is not zero, because zeros indicate a torn write.
+/// The byte value returned in place of unreadable data. It is not zero, because recovery would take zeros for a torn
+/// write rather than corruption.
 inline constexpr int unreadable_fill = 0x5A;
 
 /// Reads like Disk::read, but fills unreadable sectors with 0x5A, which cannot be mistaken for zeros or padding.

@@ -23,7 +23,8 @@ class [[nodiscard]] DirectoryLock {
   OwnedFile file_;
 };
 
-/// Locks an open file. Retries briefly, because a killed process keeps its lock until its last write completes.
+/// Locks an open file. Retries briefly if the lock is taken, because the holder may be a killed process, which keeps
+/// its locks until its last write completes.
 [[nodiscard]] Result<void> lock_with_retry(Disk& disk, FileId file, const std::string& busy_message);
 
 /// Returns the error message for a directory that another process has locked.

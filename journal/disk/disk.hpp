@@ -81,11 +81,12 @@ class Disk {
   /// Returns the free space that an unprivileged user may use in `directory`, or UINT64_MAX if it is unknown.
   [[nodiscard]] virtual std::uint64_t available_bytes(const std::string& /*directory*/) { return UINT64_MAX; }
 
-  // Hints from a background task. Only the Disk that a reactor passes to such a task acts on them.
-  /// Spreads the task's later reads and writes over time. They fail once `pacer` is cancelled.
+  // Optional I/O throttling for work passed to submit_background(). These calls do nothing, except on the Disk object
+  // that runtime/io passes to such work.
+  /// Throttles the calling background task's later reads and writes with `pacer`. They fail once `pacer` is cancelled.
   virtual void pace_with(Pacer& /*pacer*/) {}
-  /// Truncates a deleted file in small steps, unless it has another link or reader. Freeing a large file at once can
-  /// block the device for tens of milliseconds.
+  /// Truncates a deleted file in small steps, unless the file still has another hard link or a reader. Freeing a large
+  /// file at once can block the device for tens of milliseconds.
   virtual void free_gradually(FileId /*file*/) {}
 
   // Asynchronous calls.

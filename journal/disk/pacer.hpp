@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Pacer spreads the I/O of one background task over time, so that a commit waits behind at most one small request.
-/// The task transfers 64 KiB and then pauses. It skips the pauses while it is behind schedule, which means that it has
-/// transferred less than three bytes for each byte that the journal has written since the task began. A new segment is
-/// therefore ready before the current one is full.
-/// The task also skips the pauses while the journal is idle.
+/// Pacer spreads the I/O of one background task over time, so that a journal write waits behind at most one small disk
+/// request. The task transfers 64 KiB and then pauses. It skips the pauses while it is behind schedule, which means
+/// that it has transferred less than three bytes for each byte that the journal has written since the task began. At
+/// that rate, a task that preallocates the next segment finishes before the current segment is full. The task also
+/// skips the pauses while the journal is idle.
 ///
 /// The journal's thread calls start(), set_journal_bytes() and set_mode(). The task's thread makes the other calls.
 
@@ -35,9 +35,10 @@ class Pacer {
   void set_mode(Mode mode) { mode_.store(mode, std::memory_order_relaxed); }
   [[nodiscard]] Mode mode() const { return mode_.load(std::memory_order_relaxed); }
 
-  /// Clears the task's backlog: treats every byte that is due so far as already transferred.
+  /// Resets the pacer's byte count, so that the background task is no longer treated as behind schedule.
   void forget_lag() { done_bytes_ = due_bytes(); }
-  /// Plans the next request of a transfer that has `remaining_bytes` left.
+  /// Returns the size of the background task's next read or write, and whether to pause before it. `remaining_bytes` is
+  /// the amount still to transfer.
   [[nodiscard]] Step next(std::size_t remaining_bytes) {
     const std::uint64_t due = due_bytes();
     idle_steps_ = std::exchange(last_due_bytes_, due) == due ? idle_steps_ + 1 : 0;
@@ -61,7 +62,7 @@ class Pacer {
   std::atomic<Mode> mode_ = Mode::paced;
   std::uint64_t done_bytes_ = 0;
   std::uint64_t last_due_bytes_ = 0;
-  std::uint64_t idle_steps_ = 0;  ///< Requests since the journal last wrote.
+  std::uint64_t idle_steps_ = 0;  ///< Number of next() calls since the journal last wrote.
 };
 
 }  // namespace lockstep

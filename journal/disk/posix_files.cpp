@@ -59,8 +59,8 @@ auto retry_on_eintr(Attempt attempt) {
   return result;
 }
 
-/// Gives a file created by root (for example during a repair) to the owner of its directory, so that the node can open
-/// it. Changes the owner through `fd`, because `path` may have been replaced since creation.
+/// When running as root (for example during a repair), changes the owner of a new file to the owner of its directory,
+/// so that the node can open the file later. Uses `fd`, because `path` may refer to another file by now.
 void inherit_directory_owner(int fd, const std::string& path) {
   if (::geteuid() != 0) return;
   const std::string parent = std::filesystem::path(path).parent_path().string();
@@ -181,7 +181,7 @@ Result<std::vector<std::string>> PosixFiles::list(const std::string& path) {
   for (; !error && entry != std::filesystem::directory_iterator(); entry.increment(error))
     names.push_back(entry->path().filename().string());
   if (error) return system_failure("list", path, error.value());
-  std::erase(names, "lost+found");  // A freshly formatted volume counts as an empty directory.
+  std::erase(names, "lost+found");  // Lets a freshly formatted volume count as an empty directory.
   std::ranges::sort(names);
   return names;
 }

@@ -61,7 +61,8 @@ struct JournalPosition {
 /// Returns a placeholder header, with no records, for the batch that ends at `position`.
 [[nodiscard]] BatchHeader batch_at(const JournalPosition& position);
 
-/// Input to seal_batch(): consecutive records with timestamps from `first_time_ns` to `last_time_ns`.
+/// The records from which seal_batch() builds a batch header. Their timestamps range from `first_time_ns` to
+/// `last_time_ns`.
 struct BatchContent {
   std::span<const std::byte> payload;
   std::uint32_t record_count = 0;
@@ -81,7 +82,7 @@ struct BatchView {
 
 struct RecordView {
   const RecordHeader* header = nullptr;
-  std::span<const std::byte> payload;  ///< Excludes the prefix.
+  std::span<const std::byte> payload;  ///< The message bytes, without the optional RecordPrefix.
 
   [[nodiscard]] RecordPrefix prefix() const { return record_prefix(*header); }
   /// Returns the prefix and the payload, which the record's checksum covers.
@@ -129,8 +130,9 @@ class RecordCursor {
   return record && record->header->kind == kind;
 }
 
-/// Returns true for the barrier of a new leader and for the records of an upgrade. No timer or deferred message runs
-/// in such a batch. Its schema id is 0, because any release can write it.
+/// Returns true if a batch that holds only a record of this kind runs no actor code, not even timers or deferred
+/// messages. These kinds are a new leader's no-op (barrier) and the steps of an upgrade. Such a batch has schema id 0,
+/// because any release of the program can write it.
 [[nodiscard]] constexpr bool is_quiet(RecordKind only_record) {
   using enum RecordKind;
   return only_record == barrier || only_record == freeze || only_record == activate || only_record == abandon;
@@ -143,7 +145,8 @@ class RecordCursor {
 
 /// Returns true if the batch's only record is an operator's instruction to skip a message.
 [[nodiscard]] bool is_skip(const BatchView& batch);
-/// If the input is an operator's instruction to skip a message delivery, returns that delivery's ID, otherwise nullopt.
+/// If the record or batch is an operator's instruction to skip a message delivery, returns the ID of that delivery.
+/// Otherwise returns nullopt.
 [[nodiscard]] std::optional<InvocationId> skipped_by(const RecordView& record);
 [[nodiscard]] std::optional<InvocationId> skipped_by(const BatchView& batch);
 

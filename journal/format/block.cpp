@@ -79,7 +79,7 @@ bool lengths_fit(const BlockHeader& header, std::uint64_t offset, const SegmentH
          header.total_bytes == block_total_bytes(header.payload_bytes);
 }
 
-/// Validates only the header. A `valid` verdict means that the payload is safe to read.
+/// Validates only the block header. A `valid` verdict means that the lengths in the header can be trusted.
 BlockExamination examine_header(std::span<const std::byte> image, std::uint64_t offset, const SegmentHeader& segment) {
   if (image.size() < disk_block_bytes) return need_bytes(disk_block_bytes);
   const auto* header = reinterpret_cast<const BlockHeader*>(image.data());

@@ -30,7 +30,8 @@ void pad_for_journal(std::span<std::byte> buffer, std::size_t payload_bytes);
 
 /// Writes `header` into `block` and fills in the lengths, sector hashes, padding and checksum. The caller sets all
 /// other fields, including the payload digest. `block` must be 4096-aligned and hold block_header_bytes(). A payload
-/// that fits in the header's sector is copied. A larger payload is only hashed and must already be padded.
+/// that fits in the header's sector is copied into `block`. A larger payload is hashed but not copied, and must already
+/// be padded by pad_for_journal().
 void build_block(BlockHeader header, std::span<const std::byte> payload, std::span<std::byte> block);
 
 /// Extracts the batch header from a BATCH block.
@@ -49,7 +50,7 @@ enum class BlockVerdict {
 
 struct BlockExamination {
   BlockVerdict verdict = BlockVerdict::garbage;
-  /// The block's header, or null if the header is invalid. An invalid payload does not make it null.
+  /// The block's header, or null if the header is invalid. It is set even if the payload is invalid.
   const BlockHeader* header = nullptr;
   std::span<const std::byte> payload;  ///< The block's payload; empty unless the whole block is valid.
   std::size_t wanted_bytes = 0;

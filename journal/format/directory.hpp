@@ -34,8 +34,8 @@ struct JournalFiles {
 [[nodiscard]] Result<void> require_journal(Disk& disk, const std::string& directory);
 /// Durably creates the directory if it does not exist.
 [[nodiscard]] Result<void> make_data_directory(Disk& disk, const std::string& directory);
-/// A scope guard for creating a data directory. The constructor records which path components are missing. The
-/// destructor removes them if they are empty, unless keep() was called.
+/// A scope guard for creating a data directory. The constructor records which path components are missing. Unless
+/// keep() was called, the destructor removes those directories again if they are empty.
 class NewDirectoryGuard {
  public:
   NewDirectoryGuard(Disk& disk, const std::string& directory);
@@ -52,7 +52,7 @@ class NewDirectoryGuard {
   bool was_empty_ = false;
 };
 /// Empties a directory after a failed initialization (best effort). Removes the hard state first, so that a crash
-/// cannot leave a hard state without its data.
+/// cannot leave a hard state file that refers to deleted segments or snapshots.
 void clear_data_directory(Disk& disk, const std::string& directory);
 
 }  // namespace lockstep

@@ -13,8 +13,9 @@
 
 namespace lockstep {
 
-/// Returns true if `found` differs from the expected checksum `right` in at most 8 bits, and so is a corrupt copy of
-/// it. An unrelated checksum passes this test with a probability below 1e-25.
+/// Returns true if `found` differs from the expected checksum `right` in at most 8 bits. The caller can then assume
+/// that only the stored checksum is damaged, not the data. An unrelated checksum passes this test with a probability
+/// below 1e-25.
 [[nodiscard]] inline bool is_corrupt_checksum(const Digest& found, const Digest& right) {
   constexpr int corrupt_bits = 8;
   return std::popcount(found.low ^ right.low) + std::popcount(found.high ^ right.high) <= corrupt_bits;

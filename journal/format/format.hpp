@@ -3,8 +3,8 @@
 
 /// On-disk journal format, version 1. docs/reference/journal-format.md describes the whole data directory.
 ///
-/// A segment is a preallocated, zero-filled file that holds a header, blocks and a final SEAL. A block is a whole
-/// number of 4096-byte sectors. A sector that holds acknowledged data is never rewritten.
+/// A segment is a preallocated, zero-filled file that holds a header, data blocks and a final summary block (SEAL). A
+/// block is a whole number of 4096-byte sectors. A sector that holds acknowledged data is never rewritten.
 /// Segment layout, with byte offsets:
 ///     0           4096
 ///     +-----------+--------+-------+-------+-----+-------+------+---------------+
@@ -26,10 +26,10 @@
 ///     | header | sector hashes, 4 B  |0xA5| payload            | 0xA5 ...   |
 ///     +--------+---------------------+----+--------------------+------------+
 ///
-/// Padding is 0xA5, so a written block has no all-zero 512-byte piece outside its payload. In an invalid block, a zero
-/// piece indicates a torn write and anything else indicates corruption. A block is valid if its header checksum,
-/// payload digest and padding are correct and it continues from the previous block and batch. Sector hashes serve only
-/// to locate and classify errors.
+/// Padding is 0xA5, so a written block has no all-zero 512-byte piece outside its payload. In an invalid block, 512
+/// zero bytes therefore indicate a torn write, and any other damage indicates corruption. A block is valid if its
+/// header checksum, payload digest and padding are correct and it continues from the previous block and batch. Sector
+/// hashes serve only to locate and classify errors.
 ///
 /// Integers are little-endian and naturally aligned, without implicit padding. Readers reject nonzero reserved bytes,
 /// higher versions, unknown flags, and unknown block types without the ignorable bit.
@@ -203,7 +203,7 @@ struct SealSummary {
 struct SealEntry {
   std::uint64_t index = 0;   ///< Index of the batch at `sector`.
   std::uint32_t sector = 0;  ///< File offset of the batch's block, in 4096-byte sectors.
-  std::uint32_t count = 0;   ///< Number of batches from this SealEntry to the next.
+  std::uint32_t count = 0;   ///< Number of batches from this entry up to the next entry.
 };
 static_assert(sizeof(SealSummary) == 64 && offsetof(SealSummary, last_chain) == 40);
 static_assert(offsetof(SealSummary, entry_count) == 56);
@@ -238,7 +238,8 @@ static_assert(sizeof(TruncateTarget) == 48 && offsetof(TruncateTarget, last_chai
 static_assert(block_total_bytes(3840) == 4096 && block_total_bytes(3841) == 8192);
 static_assert(block_header_bytes(batch_bytes_limit) == 36864);
 
-/// Advice for data loss errors. A cluster member must not use a backup: it would forget votes and acknowledgements.
+/// Advice that is appended to errors about data loss. A cluster member must not be restored from a backup, because it
+/// would forget its later votes and acknowledgements.
 inline constexpr const char* restore_advice = "restore a standalone node from a backup, or replace a cluster member";
 
 }  // namespace lockstep

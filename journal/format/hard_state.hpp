@@ -18,7 +18,7 @@
 ///     +---------------+------+------------+-------------+-----------+------+------------+------------+------------+
 ///      200             201    208          216           224         228    232          2280         2312      2320
 ///
-/// The last 512 bytes hold the members' acknowledged indexes.
+/// The last 512 bytes hold the highest batch index that each cluster member is known to have stored.
 ///
 /// A running node locks this file as well as the data directory. Not thread-safe.
 
@@ -36,7 +36,7 @@ inline constexpr std::uint64_t hard_state_magic = magic("LKSTHARD");
 inline constexpr std::uint64_t hard_state_second_copy = 65536;
 inline constexpr std::uint64_t hard_state_file_bytes = hard_state_second_copy + disk_block_bytes;
 
-/// The journal contains an operator's instruction to skip a message (journal/repair/skips.hpp).
+/// Set if the journal contains an operator's instruction to skip a message (journal/repair/skips.hpp).
 inline constexpr std::uint32_t hard_state_has_skips = 1;
 /// Set if the journal might contain TRUNCATE blocks. Readers must then check whether a later block discards each batch.
 inline constexpr std::uint32_t hard_state_has_truncates = 2;
@@ -50,15 +50,18 @@ enum class RecoveryState : std::uint8_t {
   repairing = 2,   ///< Acknowledged batches are missing and must be fetched from peers.
 };
 
-/// The recovery_target_index of a new member, which cannot know what a previous node with the same id acknowledged.
+/// The value of recovery_target_index for a new member. Such a member cannot know which batches an earlier node with
+/// the same id acknowledged.
 inline constexpr std::uint64_t unknown_recovery_target = UINT64_MAX;
 
 /// The build of the program that last executed the journal.
 struct LastBuild {
   using Id = std::array<std::uint8_t, 16>;
-  Id id = {};                ///< Prefix of the GNU build ID, or zero if any build may execute the journal.
-  std::uint64_t halted = 0;  ///< 1 if the node has halted before a batch that crashes it, and has not served since.
-  std::uint64_t start_index = 0;  ///< Batch of the snapshot that this build took over from another build, or 0.
+  Id id = {};  ///< Prefix of the GNU build ID, or zero if any build may execute the journal.
+  /// 1 if the node stopped executing because the next batch crashes the program, and has not served since.
+  std::uint64_t halted = 0;
+  /// Batch index of the snapshot, written by another build, from which this build started; 0 if there is none.
+  std::uint64_t start_index = 0;
 };
 static_assert(sizeof(LastBuild) == 32);
 
@@ -95,7 +98,8 @@ struct HardState {
   std::uint32_t zero1 = 0;
   std::uint8_t config[2048] = {};
   LastBuild last_build;
-  std::uint64_t activation_index = 0;  ///< Batch of the newest upgrade that the node has reached, or 0.
+  /// Index of the batch that activated the newest upgrade that this node has reached, or 0.
+  std::uint64_t activation_index = 0;
   std::uint8_t zero2[3584 - 2320] = {};
   AcknowledgedIndexes acknowledged = {};
 };
@@ -116,7 +120,7 @@ static_assert(offsetof(HardState, config_index) == 216 && offsetof(HardState, co
 static_assert(offsetof(HardState, config) == 232 && offsetof(HardState, last_build) == 2280);
 static_assert(offsetof(HardState, activation_index) == 2312);
 
-/// An open hard state file. The destructor closes it, which releases its lock.
+/// An open hard state file. The destructor closes the file, which releases any lock on it.
 class HardStateFile {
  public:
   /// Creates the file atomically and durably, with the initial value `first`.

@@ -81,7 +81,8 @@ struct Beginning {
   bool empty = false;    ///< The file has no header and no entries.
 };
 
-/// Reads the header. A missing header means corruption if entries follow, and otherwise a crash during creation.
+/// Reads the header. If the header is missing but entries follow, the file is corrupt. If both are missing, a crash
+/// interrupted the file's creation.
 Result<Beginning> read_beginning(Disk& disk, FileId file, const std::string& path) {
   Beginning beginning;
   const auto bytes = std::as_writable_bytes(std::span(&beginning.header, 1));
@@ -136,7 +137,8 @@ Result<HashLog> HashLog::open(Disk& disk, const std::string& directory, const Cl
   return log;
 }
 
-/// Syncs the header before any entry is written, because entries without a header count as corruption.
+/// Writes and syncs the header. It must be durable before any entry is written, because entries without a header count
+/// as corruption.
 Result<void> HashLog::write_header(HashLogHeader header) {
   header.checksum = checksum_of(header);
   LOCKSTEP_TRY(disk_->truncate(file_.id(), 0));
@@ -320,7 +322,8 @@ Result<std::optional<HashEntry>> last_hash_entry(Disk& disk, const std::string& 
   HashLogHeader header;
   static_cast<void>(read_past_errors(disk, file.id(), 0, std::as_writable_bytes(std::span(&header, 1))));
   restore(header);
-  // Use the entries even if the header is corrupt, unless it names another cluster, replica or format version.
+  // Use the entries even if the header is corrupt. Ignore them only if an intact header names another cluster, replica
+  // or format version.
   const auto checked = check_header(header, path);
   const bool is_foreign =
       checked ? !check_owner(header, path, cluster_id, replica_id) : checked.error().code == ErrorCode::incompatible;

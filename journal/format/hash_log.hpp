@@ -98,8 +98,9 @@ class HashLog {
   [[nodiscard]] Result<void> sync();
 
   static constexpr std::uint64_t prune_interval = 8192;
-  /// Makes append() drop the entries before batch `first_needed()` once they fill half of the file. It checks after
-  /// every prune_interval entries. All later I/O uses `disk`, which must allow calls from the thread that appends.
+  /// Makes append() drop the entries before batch `first_needed()` once they fill half of the file. append() checks
+  /// this after every prune_interval entries. All later I/O uses `disk`, which must allow calls from the thread that
+  /// appends.
   [[nodiscard]] Result<void> enable_pruning(Disk& disk, std::function<std::uint64_t()> first_needed);
 
  private:
@@ -127,8 +128,8 @@ struct HashLogContent {
   /// Returns the entry for a batch, or null.
   [[nodiscard]] const HashEntry* find(std::uint64_t index) const;
 };
-/// Reads at most `limit` entries, after skipping `first`. Sets `torn_bytes` only if it finds fewer entries.
-/// Fails with ErrorCode::incomplete if a crash during creation left the file empty.
+/// Skips `first` entries and then reads at most `limit` entries. Sets `torn_bytes` only if fewer than `limit` were
+/// read. Fails with ErrorCode::incomplete if a crash during creation left the file empty.
 [[nodiscard]] Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory, std::uint64_t first = 0,
                                                    std::uint64_t limit = UINT64_MAX);
 [[nodiscard]] Result<bool> has_hash_log(Disk& disk, const std::string& directory);

@@ -159,7 +159,7 @@ TEST_CASE("a single flipped bit in the hash log header is corrected") {
     auto log = open_log(whole);
     for (std::uint64_t n = 1; n <= 5; ++n) REQUIRE(log->append(entry_at(n)));
   }
-  // Correction is slow, so test every 11th bit. This still covers every position within a word.
+  // Correcting a flipped bit is slow, so test only every 11th bit. This still covers every bit position within a word.
   for (std::uint64_t bit = 0; bit < sizeof(HashLogHeader) * 8; bit += 11) {
     MemoryDisk disk = whole.copy();
     disk.flip_bit(path, bit);

@@ -19,7 +19,8 @@ namespace lockstep {
 struct InvocationId {
   std::uint64_t batch = 0;
   std::uint32_t shard = 0;
-  std::uint32_t ordinal = 0;  ///< Counts the shard's invocations in this batch from 1, including skipped ones.
+  /// Position among the shard's message deliveries in this batch, from 1. Skipped deliveries count too.
+  std::uint32_t ordinal = 0;
 
   [[nodiscard]] bool is_valid() const { return batch != 0 && ordinal != 0; }
 

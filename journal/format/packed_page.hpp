@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A packed segment stores a sealed segment without its padding. The file holds the unchanged segment header and then
-/// pages of 4096 bytes. Each page can be decoded alone, so corruption affects only the blocks in that page.
+/// Packing saves disk space by rewriting a finished segment without its padding bytes. The file holds the unchanged
+/// segment header and then pages of 4096 bytes. Each page can be decoded alone, so corruption affects only the blocks
+/// in that page.
 ///
 ///     | PackedPageHeader | PackedRun ... | the data of each run ... | zeros |
 
@@ -14,14 +15,16 @@ inline constexpr std::uint64_t packed_page_magic = magic("LKSTPACK");
 inline constexpr std::uint16_t packed_page_version = 1;
 
 struct PackedPageHeader {
-  std::uint64_t checksum = 0;  ///< XXH3-64 from byte 8 to the last PackedRun. The blocks' checksums cover the data.
+  /// XXH3-64 from byte 8 to the end of the last PackedRun. It excludes the page's data, which the checksums of the
+  /// journal blocks already cover.
+  std::uint64_t checksum = 0;
   std::uint64_t magic = packed_page_magic;
   std::uint16_t version = packed_page_version;
   std::uint16_t run_count = 0;
   std::uint32_t file_offset = 0;   ///< The page's own offset; detects misdirected writes.
-  std::uint64_t nonce = 0;         ///< The segment's nonce.
-  std::uint32_t image_offset = 0;  ///< Offset of the first run in the unpacked segment.
-  std::uint32_t image_bytes = 0;   ///< Size of the unpacked segment, up to the end of its SEAL block.
+  std::uint64_t nonce = 0;         ///< The random id from the segment header.
+  std::uint32_t image_offset = 0;  ///< Offset in the unpacked segment of the first byte that this page stores.
+  std::uint32_t image_bytes = 0;   ///< Size of the unpacked segment, up to the end of its final (SEAL) block.
 };
 static_assert(sizeof(PackedPageHeader) == 40 && offsetof(PackedPageHeader, version) == 16);
 static_assert(offsetof(PackedPageHeader, nonce) == 24 && offsetof(PackedPageHeader, image_offset) == 32);

@@ -13,7 +13,8 @@
 ///      44       48               56                 64
 ///
 /// The checksum `check` protects the message from the client I/O thread to the actor. It excludes seq and timestamp,
-/// which continuity checks and the batch digest cover. Integers are little-endian. All functions are pure.
+/// which the sequencer assigns later. The batch digest and continuity checks protect those two fields. Integers are
+/// little-endian. All functions are pure.
 
 #include <cstddef>
 #include <cstdint>
@@ -34,17 +35,17 @@ enum class RecordKind : std::uint8_t {
   barrier = 6,        ///< A no-op. When alone in a batch, it starts a leader's term (payload: u64 term).
   membership = 7,     ///< The new cluster membership. Only record 1 (genesis) can share its batch.
   freeze = 8,         ///< An upgrade starts. See runtime/core/upgrade_record.hpp for this kind and the next two.
-  activate = 9,       ///< The next release takes over.
+  activate = 9,       ///< An upgrade completes: the new release executes all later batches.
   abandon = 10,       ///< The upgrade is cancelled.
 };
 
 /// Set if the payload starts with a RecordPrefix. The record's `length` and `check` then include the prefix.
 inline constexpr std::uint8_t record_flag_prefix = 1U << 0U;
 
-/// Describes the client that sent a record. A prefix of zeros is omitted.
+/// Describes the client that sent a record. The prefix is not stored if both fields are 0.
 struct RecordPrefix {
   std::uint64_t principal = 0;  ///< The authenticated client, or 0 if the client is anonymous.
-  std::uint64_t route = 0;      ///< The connection that receives the reply, or 0 if the session determines it.
+  std::uint64_t route = 0;      ///< The connection that receives the reply, or 0 to reply on the session's connection.
 
   /// Returns the number of bytes that this prefix adds to a record.
   [[nodiscard]] std::size_t stored_bytes() const { return (principal | route) != 0 ? sizeof(RecordPrefix) : 0; }
@@ -52,7 +53,7 @@ struct RecordPrefix {
 static_assert(sizeof(RecordPrefix) == record_alignment && offsetof(RecordPrefix, route) == 8);
 
 struct RecordHeader {
-  std::uint32_t length = 0;  ///< Payload size; may be 0.
+  std::uint32_t length = 0;  ///< Payload size in bytes; may be 0.
   RecordKind kind = RecordKind::message;
   std::uint8_t flags = 0;  ///< 0 or record_flag_prefix.
   std::uint16_t zero = 0;

@@ -16,9 +16,11 @@ Result<FileId> make_segment(Disk& disk, const std::string& directory, SegmentHea
   finish_segment_header(header);
   const std::string path = directory + "/" + segment_name(header.segment_id);
   if (reserved_bytes != 0 && disk.available_bytes(directory) < header.segment_bytes + reserved_bytes)
-    return fail(ErrorCode::full,
-                fmt::format("cannot create {}: the disk has no room for its {} MiB and {} MiB for the next snapshot",
-                            path, header.segment_bytes >> 20U, reserved_bytes >> 20U));
+    return fail(
+        ErrorCode::full,
+        fmt::format("cannot create {}: not enough disk space for this {} MiB segment plus the {} MiB reserved for "
+                    "the next snapshot; free disk space",
+                    path, header.segment_bytes >> 20U, reserved_bytes >> 20U));
   const std::string temporary = path + ".tmp";
   auto file = disk.open(temporary, OpenMode::create_direct);
   if (!file) return file;

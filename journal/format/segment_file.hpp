@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Creates segment files and builds the summary that ends each one. Keep the blocking file calls off the append path.
+/// Creates segment files and builds the summary that ends each one. The file functions block, so do not call them on
+/// the latency-critical path that appends batches.
 
 #include <string>
 
@@ -13,8 +14,8 @@ namespace lockstep {
 
 /// Sets the header's checksum and durably creates a zero-filled segment. Returns the file locked and open for direct
 /// I/O. If the process is killed, the lock persists until in-flight writes complete, so the next process can wait for
-/// them. Removes the temporary file on error.
-/// Fails with ErrorCode::full if the segment would leave less than `reserved_bytes` of free space.
+/// those writes by taking the lock. Removes the temporary file on error. Fails with ErrorCode::full if the segment
+/// would leave less than `reserved_bytes` of free space.
 [[nodiscard]] Result<FileId> make_segment(Disk& disk, const std::string& directory, SegmentHeader& header,
                                           std::uint64_t reserved_bytes = 0);
 

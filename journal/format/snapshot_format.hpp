@@ -14,8 +14,8 @@
 /// The program's manifest (lockstep/manifest.hpp) is stored between the table and the footer, padded to 4096.
 ///
 /// The state hash in the header (base/state_digest.hpp) serves as the checksum of the images. The footer holds the
-/// checksums of the header and table, and its own checksum identifies the snapshot. Integers are little-endian and
-/// naturally aligned. Readers reject nonzero padding or reserved bytes, other versions and unknown flags.
+/// checksums of the header and table, and the footer's own checksum identifies the snapshot. Integers are little-endian
+/// and naturally aligned. Readers reject nonzero padding or reserved bytes, other versions and unknown flags.
 
 #include <cstddef>
 #include <cstdint>
@@ -63,8 +63,9 @@ struct SnapshotHeader {
   std::uint32_t shard_count = 0;
   std::uint32_t genesis_bytes = 0;
   std::uint8_t genesis[snapshot_genesis_bytes] = {};  ///< Payload of record 1, the initial configuration.
-  std::uint64_t manifest_bytes = 0;                   ///< Size of the manifest, without padding.
-  std::uint64_t manifest_digest = 0;                  ///< XXH3-64 of the manifest, or 0 if it is empty.
+  /// Size of the manifest, which describes the program's actor and message types. Excludes padding.
+  std::uint64_t manifest_bytes = 0;
+  std::uint64_t manifest_digest = 0;  ///< XXH3-64 of the manifest, or 0 if it is empty.
   std::uint8_t zero[disk_block_bytes - 2232] = {};
 };
 static_assert(sizeof(SnapshotHeader) == 4096 && alignof(SnapshotHeader) == 8);

@@ -33,7 +33,8 @@ struct Anchor {
   }
 };
 
-/// The batches that the hard state, snapshot and hash log record as durable. The journal is validated against them.
+/// The batches that the hard state, the snapshot and the hash log record as durable. A journal that lacks one of these
+/// batches has lost data.
 struct DurabilityEvidence {
   HardState state;  ///< The hard state, with durable_index raised if the hash log records a later batch as durable.
   std::array<Anchor, 3> anchors;

@@ -34,7 +34,7 @@ class BlockStream {
   /// Returns true if the file is shorter than the size in its header.
   [[nodiscard]] bool is_short_file() const { return header_known() && file_bytes() < header_.segment_bytes; }
   [[nodiscard]] const std::string& path() const { return path_; }
-  /// Returns the size of the file when it is not packed.
+  /// Returns the segment's size in bytes. For a packed file (one stored without padding), this is the unpacked size.
   [[nodiscard]] std::uint64_t file_bytes() const { return image_.bytes(); }
   [[nodiscard]] const SegmentImage& image() const { return image_; }
 
@@ -45,7 +45,8 @@ class BlockStream {
   /// Discards the buffer, so that examine() sees newly written data.
   void refresh();
   /// Like examine(), but rereads a block that seems invalid, because it may have been buffered before it was written.
-  /// A reader that follows a writer then need not scan the rest of the journal for corruption.
+  /// This saves a reader of a live journal from starting a slow search for corruption each time its buffer is merely
+  /// stale.
   [[nodiscard]] BlockExamination examine_current();
 
   [[nodiscard]] std::uint64_t offset() const { return offset_; }

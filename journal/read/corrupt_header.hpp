@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Reconstructs corrupt segment headers. A header is restored exactly if its checksum, or the copy of it in block 1,
-/// confirms a correction. Otherwise a substitute is derived from the blocks and the adjacent segments, which is enough
-/// to read the blocks. Read-only, blocking and single-threaded.
+/// Reconstructs corrupt segment headers. A header is restored exactly if a corrected version matches the header's
+/// checksum, or the copy of that checksum in block 1. Otherwise a substitute header is derived from the blocks and the
+/// adjacent segments. The substitute is good enough to read the blocks. Read-only, blocking and single-threaded.
 
 #include <optional>
 #include <string>

@@ -24,7 +24,8 @@ class GapSearch {
   Result<void> check_origin(const std::vector<std::uint64_t>& ids);
   Result<void> search(std::uint64_t id, bool last);
   Result<void> walk(std::uint64_t id, bool last, std::size_t gaps_before);
-  /// Advances past a valid block, which ends any current range of missing batches. Returns false if out of sequence.
+  /// Advances past a valid block, and ends the current range of missing batches if there is one. Returns false if the
+  /// block is out of sequence.
   bool take(std::uint64_t id, const BlockExamination& block);
   [[nodiscard]] TailClass tail_from_here(const BlockExamination& bad);
   void note_committed(std::uint64_t id, const BlockHeader& header);
@@ -65,7 +66,8 @@ void GapSearch::close_gap(const JournalPosition& start) {
   open_->last_index = start.index;
   open_->chain = start.chain;
   gaps_.push_back(*std::exchange(open_, std::nullopt));
-  uncommitted_.clear();  // The gap might have contained a TRUNCATE block that discarded these batches.
+  // Never treat these batches as committed: the gap might have contained a TRUNCATE block that discarded them.
+  uncommitted_.clear();
 }
 
 /// Advances committed_ to the commit index recorded in the block. Committed batches are never truncated.

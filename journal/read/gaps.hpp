@@ -34,10 +34,11 @@ struct Gap {
   std::uint64_t committed_segment_id = 0;
   std::string cause;
   Header header = Header::valid;
-  /// True if this gap is invalid data at the end of the journal that might have been acknowledged. It is reported only
-  /// if the same segment has an earlier gap, whose repair would rewrite the segment and silently drop this data.
+  /// True if this gap is invalid data at the end of the journal that might have been acknowledged. Recovery normally
+  /// handles such a tail itself. The tail is reported as a gap if the same segment has an earlier gap, because
+  /// repairing that gap would rewrite the segment and silently drop the tail.
   bool is_uncertain = false;
-  /// True if the gap stands for the pruned batches, because no usable snapshot covers them. find_gaps() never sets it.
+  /// True if the missing batches were pruned and no usable snapshot covers them. find_gaps() never sets this flag.
   bool lacks_snapshot = false;
 
   [[nodiscard]] bool lacks_batches() const { return !chain || last_index > before.index; }

@@ -2,8 +2,8 @@
 #pragma once
 
 /// Determines whether a batch was later truncated. Truncation appends a TRUNCATE block instead of erasing batches, so
-/// this scans ahead (usually a few blocks) until a block discards the batch or records it as committed. A running node
-/// can still truncate an uncommitted batch afterwards. Single-threaded.
+/// LookAhead reads ahead (usually a few blocks) until a block discards the batch or records it as committed. A running
+/// node can still truncate an uncommitted batch afterwards. Single-threaded.
 
 #include <compare>
 #include <string>
@@ -51,7 +51,7 @@ class LookAhead {
   BlockStream segment_;
   std::uint64_t segment_id_;
   bool exhausted_ = true;  ///< The open segment has no more blocks to read, or no segment is open.
-  BlockLocation end_;      ///< Last known end of the journal; avoids rescanning the rest of the segment.
+  BlockLocation end_;      ///< Where the journal last ended. Cached to avoid rescanning the unused rest of the segment.
   std::uint64_t commit_index_ = 0;
   std::vector<Truncate> truncates_;
   std::vector<Corruption> corruptions_;

@@ -42,7 +42,7 @@ Finding check_preallocated_segment(const PreallocationDefect& flaw, const HardSt
   } else if (finding.tail == TailClass::torn) {
     finding.evidence += "; the segment was preallocated and never used, and startup recreates it";
   } else if (finding.tail == TailClass::ambiguous) {
-    finding.evidence += "; the previous segment is finished, so this one may have held batches";
+    finding.evidence += "; the previous segment is finished, so this segment may have held batches";
   }
   return finding;
 }

@@ -3,9 +3,10 @@
 
 /// Identifies preallocated segments and decides whether a corrupt or missing one implies data loss. Read-only.
 ///
-/// The writer uses a segment only after the hard state lists it and the previous segment's final (SEAL) block is
-/// durable. A segment that is unlisted or follows an unfinished one therefore holds no acknowledged data, and startup
-/// recreates it. If the previous segment is finished, only the file's contents can prove that it was unused.
+/// The writer starts using a segment only after the hard state lists it and the previous segment is finished, that is,
+/// ends in a durable SEAL block. A segment that is unlisted or follows an unfinished one therefore holds no
+/// acknowledged data, and startup recreates it. For a segment that follows a finished one, only its own contents can
+/// prove that it was unused.
 
 #include <cstdint>
 #include <optional>
@@ -23,13 +24,14 @@ struct PreallocationDefect {
   std::uint64_t segment_id = 0;
   std::string file;
   std::string cause;
-  /// Severity in case the writer could have reached this segment. `torn` means harmless: the file held no batches.
+  /// How to classify the defect if the writer might have started using this segment. `torn` means that the defect is
+  /// harmless, because the file held no batches.
   TailClass if_used = TailClass::corrupt;
 };
 
-/// Returns how many segments at the start of `ids` (ascending) were written to; the rest are only preallocated. The
-/// count runs through the last segment with a valid block. It includes one more segment if that file holds nonzero data
-/// and the writer could have advanced to it.
+/// Returns how many of the segments in `ids` (ascending) were written to. The remaining ones are only preallocated. All
+/// segments up to the last one with a valid block count as written to. So does the next segment, if it holds nonzero
+/// data and the writer could have advanced to it.
 [[nodiscard]] Result<std::size_t> count_used(Disk& disk, const std::string& directory,
                                              std::span<const std::uint64_t> ids, const HardState& state);
 

@@ -110,7 +110,8 @@ Result<bool> JournalReader::open_segment(std::uint64_t id) {
 }
 
 Result<bool> JournalReader::next_segment() {
-  // Do not enter a blank preallocated segment, because a restart may remove or recreate it.
+  // Do not advance to a preallocated segment that is still empty, because a node restart may remove or recreate that
+  // file.
   BlockStream peeked(*disk_);
   const std::uint64_t next = segment_id_ + 1;
   const bool blank = peeked.open(directory_ + "/" + segment_name(next)) && peeked.header_known() &&

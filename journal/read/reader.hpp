@@ -2,8 +2,9 @@
 #pragma once
 
 /// Reads the batches of a journal in order. Verifies checksums, digests, the hash chain and the continuity of indexes,
-/// sequence numbers and timestamps. Corruption of durable data is an error. A torn or ambiguous tail ends the journal
-/// and is reported by tail(). Truncated batches are omitted (journal/read/look_ahead.hpp).
+/// sequence numbers and timestamps. Corruption of durable data is an error. Invalid data that is not known to have been
+/// durable counts as the end of the journal, and tail() reports it. Truncated batches are omitted
+/// (journal/read/look_ahead.hpp).
 ///
 /// The reader never writes or locks, so it can follow a live journal: call next() again after it returns nullopt. On a
 /// live cluster member, a returned batch may be truncated later, and indexes then go backwards. Single-threaded.
@@ -35,9 +36,9 @@ class JournalReader {
   /// Returns the next batch, or nullopt at the end. The view is valid until the next call.
   [[nodiscard]] Result<std::optional<BatchView>> next();
 
-  /// Resumes at the next valid block after a corruption error, without checking that block's continuity. Returns false
-  /// if nothing follows. The lost batches are those between position() at the error and the next batch returned. None
-  /// are lost if only a segment header was corrupt and it can be reconstructed.
+  /// After a corruption error, resumes at the next valid block without checking that it continues from the previous
+  /// one. Returns false if no block follows. The lost batches are those between position() at the error and the next
+  /// batch returned. No batch is lost if only a segment header was corrupt and the header can be reconstructed.
   [[nodiscard]] Result<bool> skip_corruption();
 
   /// Returns the index of the batch that next() is expected to return.
@@ -89,8 +90,9 @@ class JournalReader {
   std::uint64_t from_index_;
   BlockStream segment_;
   std::uint64_t segment_id_ = 0;
-  bool sealed_ = true;                    ///< The open segment's final block has been read, or no segment is open.
-  std::uint64_t classified_offset_ = 0;   ///< Offset of the invalid block last examined; avoids rescanning from it.
+  bool sealed_ = true;  ///< The open segment's final block has been read, or no segment is open.
+  /// Offset of the invalid block that at_end() last classified. Cached to avoid rescanning the rest of the segment.
+  std::uint64_t classified_offset_ = 0;
   bool begins_journal_ = false;           ///< The reader is at the oldest remaining segment of a pruned journal.
   std::uint64_t reported_header_id_ = 0;  ///< Segment whose corrupt header was already reported.
   std::optional<Error> pending_error_;    ///< Corruption found while seeking; next() returns it.

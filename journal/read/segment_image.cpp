@@ -18,7 +18,8 @@ Result<void> SegmentImage::open(const std::string& path, OpenMode mode) {
   return detect_packing(path);
 }
 
-/// Looks for a valid page in three places, so that one corrupt range does not hide the format of the file.
+/// Determines whether the file is packed (stored without padding). Looks for a valid packed page at the start, middle
+/// and end of the file, so that one corrupt range cannot make a packed file look unpacked.
 Result<void> SegmentImage::detect_packing(const std::string& path) {
   const auto first = sector_at(0, disk_block_bytes);
   if (first.empty()) return {};

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Reads the bytes of a segment as the writer wrote them, whether or not the file was packed since
-/// (journal/format/packed_page.hpp). Unreadable sectors and corrupt pages read as `unreadable_fill`, so the blocks in
-/// them count as corrupt. Reading a packed file is fast only at ascending offsets. Single-threaded.
+/// Reads the bytes of a segment as the writer wrote them, even if the file has since been packed, that is, rewritten
+/// without its padding (journal/format/packed_page.hpp). Unreadable sectors and corrupt pages read as
+/// `unreadable_fill`, so the blocks in them count as corrupt. Reading a packed file is fast only at ascending offsets.
+/// Single-threaded.
 
 #include <optional>
 #include <string>
@@ -22,9 +23,9 @@ class SegmentImage {
   void close() { file_.close(); }
 
   [[nodiscard]] bool is_packed() const { return is_packed_; }
-  /// Returns the unpacked size.
+  /// Returns the size of the segment as it was written, including any padding that packing has removed.
   [[nodiscard]] std::uint64_t bytes() const { return bytes_; }
-  /// Returns the size of the file.
+  /// Returns the size of the file on disk.
   [[nodiscard]] std::uint64_t stored_bytes() const { return stored_bytes_; }
   /// Fills `into` and returns the number of bytes read, which is smaller only at the end of the segment.
   [[nodiscard]] std::size_t read(std::uint64_t offset, std::span<std::byte> into);
@@ -40,7 +41,7 @@ class SegmentImage {
   [[nodiscard]] Result<void> detect_packing(const std::string& path);
   /// Returns the sector at a file offset, or an empty span. On a buffer miss, reads `read_bytes` bytes.
   [[nodiscard]] std::span<const std::byte> sector_at(std::uint64_t file_offset, std::size_t read_bytes);
-  /// Returns the page at a file offset if it is valid. The result refers to the buffer.
+  /// Returns the packed page at a file offset, or nullopt if it is invalid. The result points into buffer_.
   [[nodiscard]] std::optional<Page> page_at(std::uint64_t file_offset, std::size_t read_bytes);
   /// Decodes the part of `page` that overlaps `into`, which starts at `offset` in the unpacked segment.
   static void decode(const Page& page, std::uint64_t offset, std::span<std::byte> into);

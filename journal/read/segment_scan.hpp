@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Scans a segment, summarizes its valid blocks and classifies the rest as clean, torn, ambiguous or corrupt
-/// (journal/read/tail_classification.hpp). Used by recovery and `journal verify`. Read-only.
+/// Scans a segment and summarizes its valid blocks. Classifies the bytes after the last valid block as clean, torn,
+/// ambiguous or corrupt (journal/read/tail_classification.hpp). Used by recovery and `journal verify`. Read-only.
 
 #include <optional>
 #include <span>
@@ -21,12 +21,16 @@ struct ScanContext {
   std::optional<JournalPosition> before;
   std::uint64_t durable_index = 0;  ///< Highest batch known to be durable.
   std::string_view durable_source = "the hard state";
-  bool begins_journal = false;  ///< This is the oldest segment left after pruning, so an invalid block 1 is corruption.
+  /// True for the oldest segment left after pruning. Its first block was once durable, so an invalid first block means
+  /// corruption.
+  bool begins_journal = false;
   bool later_segment_has_blocks = false;
-  bool from_middle = false;                     ///< The scan resumes after corruption, so its counts are partial.
-  bool check_records = false;                   ///< Also verify each record's checksum.
-  UncommittedPositions* uncommitted = nullptr;  ///< Valid log truncation targets. Null forbids any truncation.
-  std::span<Anchor> anchors;                    ///< Known durable batches. The scan notes the hash it finds for each.
+  bool from_middle = false;    ///< The scan resumes after corruption, so its counts are partial.
+  bool check_records = false;  ///< Also verify each record's checksum.
+  /// The positions to which a TRUNCATE block may rewind the log. If null, any TRUNCATE block is an error.
+  UncommittedPositions* uncommitted = nullptr;
+  /// Batches known to be durable. The scan stores the chain hash that it finds for each of them.
+  std::span<Anchor> anchors;
 };
 
 struct SegmentScan {

@@ -2,8 +2,9 @@
 #pragma once
 
 /// Decides whether a journal's first invalid block is a torn write or corruption. Truncating there is safe only if
-/// nothing from that block onwards was acknowledged. Later blocks can prove that it was durable: each records which
-/// blocks were already durable, and block n + max_inflight is written only after block n is durable.
+/// nothing from that block onwards was acknowledged. Later blocks can prove in two ways that the invalid block was once
+/// durable. Each block header records which blocks were already durable. Also, block n + max_inflight is written only
+/// after block n is durable.
 
 #include <cstdint>
 #include <string>
@@ -19,7 +20,7 @@ enum class TailClass {
 };
 [[nodiscard]] const char* name_of(TailClass tail);
 
-/// Evidence about a segment's first invalid block and the data after it.
+/// The facts from which classify_tail() decides whether a segment's first invalid block is a torn write or corruption.
 struct TailEvidence {
   std::uint64_t bad_block = 0;        ///< Number of the first invalid block.
   std::uint64_t max_inflight = 0;     ///< The writer's limit on in-flight blocks.

@@ -24,7 +24,8 @@ class UncommittedPositions {
 
  private:
   std::deque<JournalPosition> positions_;  // Valid truncation targets, ascending.
-  bool begins_open_ = false;  ///< Batches before the scan's start may be uncommitted, so they can be truncated.
+  /// True while batches before the start of the scan may be uncommitted. A truncation may then target them too.
+  bool begins_open_ = false;
 };
 
 }  // namespace lockstep

@@ -54,7 +54,7 @@ class Inspection {
   InspectDepth depth_;
   JournalInfo info_;
   std::vector<std::uint64_t> ids_;
-  std::size_t used_ = 0;  ///< Number of segments in ids_, excluding unused ones at the end.
+  std::size_t used_ = 0;  ///< Number of segments in ids_, excluding unused preallocated ones at the end.
   std::optional<JournalPosition> before_;
   bool intact_ = true;
   bool unsealed_ = false;  ///< The last used segment lacks its closing SEAL block.
@@ -66,7 +66,8 @@ class Inspection {
   UncommittedPositions uncommitted_;
 };
 
-/// Reads the state hash log. Must precede the segment scan, or a running node could log hashes for unscanned batches.
+/// Reads the log of state hashes. Call this before scanning the segments. Otherwise a running node could log hashes for
+/// batches that the scan did not see, and those batches would appear to be lost.
 Result<void> Inspection::scan_hash_log() {
   known_ = LOCKSTEP_TRY(load_durability_evidence(disk_, directory_, info_.hard_state));
   if (!LOCKSTEP_TRY(has_hash_log(disk_, directory_))) return {};
@@ -88,8 +89,8 @@ Result<void> Inspection::scan_hash_log() {
   return {};
 }
 
-/// Adds the hash log's defects to the report. State hashes for batches beyond the journal end count as a torn tail,
-/// unless corruption was already reported.
+/// Adds the hash log's defects to the report. Hashes for batches past the end of the journal are reported as a harmless
+/// (torn) tail of the hash log, unless corruption was already reported.
 void Inspection::add_hash_log_findings() {
   const auto corrupt = [](const Finding& finding) { return finding.tail == TailClass::corrupt; };
   if (recorded_index_ > info_.last.index && std::ranges::none_of(info_.findings, corrupt))

@@ -143,9 +143,9 @@ Result<void> GapFiller::collect_valid_blocks() {
   return {};
 }
 
-/// Returns the number of blocks in kept_ that precede the gap. Log truncation can make several blocks end at the gap's
-/// start position, so this looks for the first one that is followed by a break in the batch sequence. If the gap has no
-/// known end, it takes the first block that ends at that position.
+/// Returns the number of blocks in kept_ that precede the gap. After a log truncation, several blocks can end at the
+/// position where the gap starts. The gap follows the first such block whose successor does not continue from it. If
+/// the gap has no known end, it follows the first such block.
 std::size_t GapFiller::find_gap() const {
   if (gap_.header != Gap::Header::valid || (gap_.chain && !gap_.lacks_batches())) return kept_.size();
   for (std::size_t i = 1; i < kept_.size(); ++i)
@@ -156,7 +156,7 @@ std::size_t GapFiller::find_gap() const {
   return !kept_.empty() && kept_.back().after == gap_.before ? kept_.size() : 0;
 }
 
-/// Copies the SCHEMA block from another segment if this segment lost its own.
+/// If the segment being repaired has lost its SCHEMA block, copies a matching one from another segment.
 Result<void> GapFiller::add_schema(SegmentBuilder& file) {
   std::uint64_t wanted = 0;
   for (const KeptBlock& kept : kept_)
@@ -236,7 +236,7 @@ Result<std::size_t> GapFiller::run() {
 
 std::string range_text(const Gap& gap) {
   return gap.chain ? fmt::format("batches {} to {}", gap.before.index + 1, gap.last_index)
-                   : fmt::format("batches {} to {} at least", gap.before.index + 1, gap.last_index);
+                   : fmt::format("batches {} to {} (and possibly more)", gap.before.index + 1, gap.last_index);
 }
 
 /// Returns a one-line description of a completed repair.
@@ -290,8 +290,9 @@ Result<std::uint64_t> segment_bytes_of(Disk& disk, const std::string& directory,
 /// any step leaves either the gap or a journal that ends before it.
 Result<void> end_before_gap(Disk& disk, const std::string& directory, HardStateFile& state, const Gap& gap) {
   HardState next = state.value();
-  LOCKSTEP_ASSERT(gap.before.index >= next.snapshot_index && next.recovery_state == RecoveryState::recovering,
-                  "truncating at a gap requires a recovering member and a gap after the newest snapshot");
+  LOCKSTEP_ASSERT(
+      gap.before.index >= next.snapshot_index && next.recovery_state == RecoveryState::recovering,
+      "the journal may be truncated at a gap only on a recovering member, and only after the newest snapshot");
   next.newest_segment_id = gap.segment_id;
   LOCKSTEP_TRY(state.store(next));
   const auto files = LOCKSTEP_TRY(list_journal(disk, directory));

@@ -2,9 +2,9 @@
 #pragma once
 
 /// Repairs a corrupt journal one segment at a time. A replacement file is built from the segment's valid blocks and the
-/// missing batches, synced, and renamed over the original, which is first copied to *.bad. A crash leaves either the
-/// corrupt or the repaired segment, so a repair can be rerun. The supplied batches must continue the hash chain and
-/// link up with the block after the gap.
+/// missing batches, and is synced. The original is then copied to *.bad, and the replacement is renamed over it. A
+/// crash leaves either the corrupt or the repaired segment, so a repair can be rerun. The supplied batches must
+/// continue the hash chain and link up with the block after the gap.
 ///
 /// The caller must hold the directory lock, and no writer may be open. Single-threaded and blocking.
 
@@ -19,16 +19,18 @@
 namespace lockstep {
 
 /// Rewrites the segment that contains `gap`, inserting `batches`. They must start at the first missing index; pass none
-/// if only metadata was lost. Returns how many batches fit in the segment; find_gaps() reports the rest as a new gap.
-/// Fails with ErrorCode::diverged and changes nothing if a batch is inconsistent with the blocks around the gap.
+/// if only metadata was lost. Returns how many batches fit in the segment; find_gaps() reports those that did not fit
+/// as a new gap. Fails with ErrorCode::diverged and changes nothing if a batch is inconsistent with the blocks around
+/// the gap.
 [[nodiscard]] Result<std::size_t> fill_gap(Disk& disk, const std::string& directory, const Gap& gap,
                                            std::span<const StoredBatch> batches);
 
 /// Returns the capacity of the segment that fill_gap() would write. Fails if its header cannot be reconstructed.
 [[nodiscard]] Result<std::uint64_t> segment_bytes_of(Disk& disk, const std::string& directory, const Gap& gap);
 
-/// Truncates the journal where `gap` starts, which must not be before the newest snapshot. Keeps changed files as
-/// *.bad. The recorded durable index is unchanged, so the journal still counts as corrupt.
+/// Truncates the journal where `gap` starts, which must not be before the newest snapshot. Keeps a *.bad copy of
+/// each changed or removed segment. Does not lower the durable index in the hard state, so recovery still reports the
+/// batches up to that index as missing.
 ///
 /// This can discard acknowledged batches. The hard state (`state`) must therefore already mark the member as
 /// recovering, with a recovery_target_index that covers every batch it may have acknowledged.

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SegmentBuilder writes a complete segment file when a journal is repaired or partly copied. Each block records all
-/// earlier blocks as durable. This is safe because the file joins a journal only after finish() has synced it. The file
-/// is not padded to the segment size. Single-threaded and blocking.
+/// SegmentBuilder writes a complete segment file when a journal is repaired or partly copied. Each block header states
+/// that all earlier blocks are durable, although they are not synced yet. This is safe because the file becomes part of
+/// a journal only after finish() has synced it. The file is not padded to the segment size. Single-threaded and
+/// blocking.
 
 #include <span>
 #include <string>

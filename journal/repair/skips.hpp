@@ -26,11 +26,12 @@ namespace lockstep {
 struct Skips {
   std::vector<InvocationId> all = {};         ///< Every invocation to skip, sorted.
   std::vector<InvocationId> unrecorded = {};  ///< Skips stored as a `skip-*` file but not yet in the journal.
-  std::uint64_t first_batch = 1;              ///< Oldest retained batch. `skip-*` files for older ones are ignored.
+  std::uint64_t first_batch = 1;  ///< Oldest batch in the journal. `skip-*` files for older batches are ignored.
 };
 
 /// Returns the message deliveries that an operator has chosen to skip. `force_scan` scans the journal even if the hard
-/// state records no skips. Set it if recover() has not run, because a hard state from a backup may be stale.
+/// state records no skips. Set `force_scan` if recover() has not run, because a hard state restored from a backup may
+/// predate the skips.
 [[nodiscard]] Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_scan = false);
 
 /// Durably creates the empty file `skip-<id>`, which records that the cluster agreed not to execute invocation `id`.

@@ -37,7 +37,7 @@ TEST_CASE("skipped messages are recorded in the journal and read back") {
   CHECK(must(append_skip(disk, "/j", first_in(9), {first_in(9)}, history.back().last_time_ns + 5, small_journal)) ==
         21);
   CHECK(append_skip(disk, "/j", first_in(2), {first_in(2)}, 0, small_journal).value() ==
-        22);  // Time 0 is raised to the last timestamp.
+        22);  // The time argument of 0 is raised to the journal's last timestamp.
   CHECK(read_skips(disk, "/j").value().all == std::vector{first_in(2), first_in(9)});
 
   auto reader = must(JournalReader::open(disk, "/j", 12));

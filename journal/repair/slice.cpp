@@ -62,7 +62,8 @@ Result<void> SliceWriter::make_directory() {
   return {};
 }
 
-/// Selects the newest valid snapshot that the request allows.
+/// Selects the newest valid snapshot taken before request_.first_seq. With from_newest_snapshot, later snapshots
+/// qualify too.
 Result<void> SliceWriter::select_snapshot() {
   const auto found = LOCKSTEP_TRY(list_snapshots(disk_, request_.from));
   for (const std::uint64_t index : found) {
@@ -170,7 +171,8 @@ Result<void> SliceWriter::copy_roots() {
   return log.sync();
 }
 
-/// Stores the skips of the copied batches as files, because their journal records can come after the range.
+/// For each message in the copied batches that an operator chose to skip, creates a `skip-*` file in the copy. The
+/// files are needed because the journal record that orders a skip may come after the copied range.
 Result<void> SliceWriter::copy_skips() {
   const Skips skips = LOCKSTEP_TRY(read_skips(disk_, request_.from, has_skips_));
   for (const InvocationId& id : skips.all)
@@ -205,7 +207,8 @@ Result<void> SliceWriter::write_hard_state() {
 
 Result<void> SliceWriter::fill_directory() {
   LOCKSTEP_TRY(choose_start());
-  oldest_segment_id_ = reader_->position().index == 0 ? 1 : 2;  // Only an unpruned journal starts at segment 1.
+  // Readers assume that segment 1 starts at batch 1, so a copy that starts later must begin with segment 2.
+  oldest_segment_id_ = reader_->position().index == 0 ? 1 : 2;
   LOCKSTEP_TRY(write_batches());
   if (snapshot_ && !request_.write_snapshot) {
     const std::string name = snapshot_name(snapshot_->index);

@@ -2,8 +2,9 @@
 #pragma once
 
 /// A slice is a range of a journal copied into a new data directory, for replay or to start a standalone node. It
-/// contains the batches with their original chain hashes, the starting snapshot, the recorded state hashes and the
-/// skips. The source is only read and may be a running node or cluster member. Single-threaded and blocking.
+/// contains the batches with their original chain hashes, the starting snapshot, the recorded state hashes and any
+/// operator instructions to skip a message. The source is only read and may be a running node or cluster member.
+/// Single-threaded and blocking.
 
 #include <cstdint>
 #include <functional>
@@ -21,7 +22,8 @@ struct SliceRequest {
   std::string to;               ///< Destination directory. Must be empty or not exist yet.
   std::uint64_t first_seq = 1;  ///< First sequence number to copy. Only whole batches are copied.
   std::uint64_t last_seq = UINT64_MAX;
-  bool from_newest_snapshot = false;  ///< Start at the newest valid snapshot, even if it includes `first_seq`.
+  /// Start at the newest valid snapshot, even if it was taken at or after `first_seq`.
+  bool from_newest_snapshot = false;
   /// Optional. Writes the starting snapshot into `to`, which exists by then, and returns the snapshot's batch index.
   std::function<Result<std::uint64_t>()> write_snapshot = {};
 };

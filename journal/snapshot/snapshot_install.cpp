@@ -28,7 +28,9 @@ Result<InstallPage> read_page(Disk& disk, const std::string& path) {
   if (got != sizeof page || page.magic != install_magic || page.endian != endian_marker ||
       page.checksum != page_checksum(page))
     return fail(ErrorCode::corrupt,
-                fmt::format("{}: the snapshot install record is corrupt; replace this member", path));
+                fmt::format("{}: this file, which describes a pending snapshot installation, is corrupt; replace "
+                            "this member",
+                            path));
   return page;
 }
 
@@ -74,14 +76,15 @@ Result<SnapshotHeader> Install::publish_snapshot() {
   LOCKSTEP_TRY(disk_.sync_directory(directory_));
   const auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(disk_, named));
   if (snapshot.digest() != page_.digest || snapshot.header().chain != page_.chain)
-    return fail(ErrorCode::corrupt, fmt::format("{} does not match the snapshot install record", named));
+    return fail(ErrorCode::corrupt,
+                fmt::format("cannot install snapshot {}: its hashes differ from those in the `install` file", named));
   return snapshot.header();
 }
 
 /// Starts a new journal after the snapshot. Storing the hard state makes the old segments obsolete.
 Result<void> Install::begin_journal(HardStateFile& state, const SnapshotHeader& header) {
   const auto files = LOCKSTEP_TRY(list_journal(disk_, directory_));
-  for (const std::string& temporary_file : files.temporary)  // Left by a crash during segment creation.
+  for (const std::string& temporary_file : files.temporary)  // A crash during segment creation leaves such files.
     LOCKSTEP_TRY(disk_.remove(path(temporary_file)));
   HardState next = state.value();
   std::uint64_t last = std::max<std::uint64_t>(next.newest_segment_id, 1);

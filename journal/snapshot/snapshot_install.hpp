@@ -2,8 +2,8 @@
 #pragma once
 
 /// Replaces a lagging member's journal with a snapshot that was fetched and verified as `install.snp`. Writing the file
-/// `install` commits the operation. These steps then run before recovery, while no writer is open, and are repeated
-/// after a crash:
+/// `install` commits the operation. The following steps then run before recovery, while no writer is open, and are
+/// repeated after a crash:
 ///
 ///   1. Rename install.snp to snap-*.snp.
 ///   2. Create an empty, finished segment after all existing segments.

@@ -155,7 +155,7 @@ Result<void> SnapshotReader::check_table() {
 
 Result<std::span<const std::byte>> SnapshotReader::view(std::uint64_t offset, std::size_t bytes) {
   LOCKSTEP_ASSERT(bytes <= disk_block_bytes && offset <= header_.total_bytes - bytes,
-                  "a view must be inside the snapshot and at most 4096 bytes");
+                  "view() must read at most 4096 bytes, all inside the snapshot file");
   if (offset < buffered_offset_ || offset + bytes > buffered_offset_ + buffered_.size()) {
     buffered_ = {};
     buffered_offset_ = offset / disk_block_bytes * disk_block_bytes;

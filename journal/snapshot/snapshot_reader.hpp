@@ -19,7 +19,7 @@
 
 namespace lockstep {
 
-/// Everything in a snapshot except the images of the arenas.
+/// A snapshot's metadata: everything except the saved actor memory.
 struct SnapshotContents {
   SnapshotHeader header;
   std::vector<std::byte> manifest = {};
@@ -31,7 +31,8 @@ class SnapshotReader {
  public:
   /// Opens a snapshot. `mode` is `read`, or `write_direct` to bypass the page cache.
   [[nodiscard]] static Result<SnapshotReader> open(Disk& disk, const std::string& path, OpenMode mode = OpenMode::read);
-  /// Reads a snapshot whose images are in memory. Its digest() is zero, and a SnapshotVerifier cannot check it.
+  /// Creates a reader for a snapshot that is held in memory instead of a file. `images` holds the saved actor memory.
+  /// digest() is then zero, and a SnapshotVerifier cannot check the snapshot.
   SnapshotReader(std::string name, SnapshotContents parts, std::unique_ptr<SharedMemory> images);
 
   [[nodiscard]] const std::string& path() const { return path_; }
@@ -46,11 +47,11 @@ class SnapshotReader {
   [[nodiscard]] const std::vector<SnapshotShard>& shards() const { return shards_; }
   [[nodiscard]] const std::vector<SnapshotArena>& arenas() const { return arenas_; }
   [[nodiscard]] SnapshotContents contents() const { return {header_, manifest_, shards_, arenas_}; }
-  /// Returns null if the snapshot is a file.
+  /// Returns the shared memory that holds an in-memory snapshot, or null if the snapshot is a file.
   [[nodiscard]] const SharedMemory* memory() const { return memory_.get(); }
 
-  /// Copies the saved memory of `arena`, which may be any entry of arenas(). `into` must hold `arena.image_bytes`
-  /// zeroed bytes, because all-zero pages are skipped to save physical memory.
+  /// Copies the saved memory of `arena`, which may be any entry of arenas(). `into` must hold `arena.image_bytes` bytes
+  /// and must already be zeroed. All-zero pages are not copied, so that they use no physical memory.
   [[nodiscard]] Result<void> read_image(const SnapshotArena& arena, std::span<std::byte> into);
   /// Replaces `image` with the saved memory of `arena`, and checks its digest.
   [[nodiscard]] Result<void> read_verified_image(const SnapshotArena& arena, std::vector<std::byte>& image);

@@ -22,7 +22,8 @@ struct SnapshotRestore {
   std::optional<std::string> journal;  ///< Data directory of a stopped node to copy segments from.
 };
 
-/// Returns the restored snapshot's header. Fails if the snapshot is invalid or the journal does not continue from it.
+/// Creates the data directory and returns the snapshot's header. Fails if the snapshot is invalid or the source journal
+/// does not continue from it.
 [[nodiscard]] Result<SnapshotHeader> restore_directory(Disk& disk, const SnapshotRestore& restore);
 
 }  // namespace lockstep

@@ -7,7 +7,7 @@
 ///     begin_shard → (begin_arena → add_pages …) … → … → seal → verify until true → publish
 ///
 /// Each call except seal() does bounded I/O: at most the size of its input plus 1 MiB. The writer is unusable after an
-/// error. Destroying it before publish() removes the file. Blocking; not thread-safe.
+/// error. Destroying the writer before publish() removes the file. Blocking; not thread-safe.
 
 #include <deque>
 #include <optional>
@@ -45,7 +45,7 @@ class SnapshotWriter {
   /// Durably renames the file to `name`, by default snapshot_name().
   [[nodiscard]] Result<void> publish(const std::string& name = {});
 
-  /// Returns the snapshot's digest. Valid after seal().
+  /// Returns the snapshot's digest. It is valid once seal() has completed the file.
   [[nodiscard]] const Digest& digest() const { return digest_; }
   [[nodiscard]] std::uint64_t written_bytes() const { return offset_; }
 

@@ -69,8 +69,9 @@ Result<SnapshotReader> open_verified(Disk& disk, const std::string& path) {
   return SnapshotReader::open(disk, path);
 }
 
-/// On a cluster member, moves snapshots whose state hash no quorum has confirmed to the end of `snapshots`, or drops
-/// them if the journal starts at batch 1. Such a snapshot could hold state that differs from the other members'.
+/// On a cluster member, avoids snapshots whose state hash no quorum has confirmed, because their state could differ
+/// from the other members'. Drops them from `snapshots` if the journal can be replayed from batch 1. Otherwise moves
+/// them to the end, as a last resort.
 void put_unconfirmed_last(Disk& disk, const std::string& directory, bool has_first_batch,
                           std::vector<std::uint64_t>& snapshots) {
   const auto state = load_hard_state(disk, directory);

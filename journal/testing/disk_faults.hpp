@@ -21,7 +21,7 @@ enum class DiskFault {
   lost_write,        ///< The next write reports success but stores nothing.
   misdirected_write  ///< The next write reports success but goes to the wrong sectors.
 };
-/// Returns a display name, such as "lost write".
+/// Returns the fault's name for messages, such as "lost write".
 [[nodiscard]] const char* name_of(DiskFault fault);
 
 class DiskFaults {

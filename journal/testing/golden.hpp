@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Golden files pin a binary format as a hex dump: an offset and 16 bytes per line, with "*" for repeated lines.
-/// LOCKSTEP_WRITE_GOLDEN=1 regenerates them. Use it only when the format version changes.
+/// A golden file stores the expected bytes of a binary format as a hex dump: an offset and 16 bytes per line, with "*"
+/// for repeated lines. Setting LOCKSTEP_WRITE_GOLDEN=1 regenerates the files. Do that only when the format version
+/// changes.
 
 #include <fmt/format.h>
 

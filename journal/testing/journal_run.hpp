@@ -16,7 +16,7 @@ namespace lockstep {
 
 inline constexpr JournalOptions small_journal{
     .segment_bytes = min_segment_bytes, .max_inflight = 4, .max_batch_bytes = 16 << 10, .max_record_bytes = 8 << 10};
-/// Adds the options that a node uses by default.
+/// Like small_journal, but with synced writes and segment packing enabled, as they are by default on a real node.
 inline constexpr JournalOptions packed_journal = [] {
   JournalOptions options = small_journal;
   options.synced_writes = options.pack = true;
@@ -61,7 +61,7 @@ class JournalRun {
     return true;
   }
   bool append_random() { return wait_for_capacity() && append(maker_.make_random(6, 1500)); }
-  /// Appends a batch that leaves most of its block as padding.
+  /// Appends a batch so small that most of its 4096-byte block is padding.
   bool append_small() { return wait_for_capacity() && append(maker_.make_random(2, 600)); }
   /// Polls until all batches are durable. Returns false if the writer fails.
   bool settle() {

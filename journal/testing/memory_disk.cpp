@@ -234,7 +234,7 @@ Result<void> MemoryDisk::zero_fill(FileId file, std::uint64_t bytes) {
   LOCKSTEP_TRY(step_or_fail("zero-fill", handle->path));
   MemoryFile& target = *handle->file;
   if (!reserve(target, bytes)) {
-    target.zero_fill(free_bytes_);  // Use up the remaining space.
+    target.zero_fill(free_bytes_);  // The failed allocation still consumes all remaining free space.
     free_bytes_ = 0;
     return std::unexpected(system_error("reserve space for", handle->path, ENOSPC));
   }

@@ -4,8 +4,9 @@
 /// MemoryFile models a file's visible content, durable content and unsynced changes. Every 512 bytes of an unsynced
 /// write, and every size change, form one numbered piece. The caller chooses which pieces survive a power cut.
 ///
-/// A failed sync makes some of its pieces durable and loses the rest, even if later syncs succeed. With direct I/O,
-/// reads show the loss. With buffered I/O, they keep returning the lost data. Single-threaded.
+/// A failed sync makes some of the unsynced pieces durable and loses the others, even if later syncs succeed. With
+/// direct I/O, later reads show that the data is lost. With buffered I/O, reads still return the lost data, as the page
+/// cache would. Single-threaded.
 
 #include <cstddef>
 #include <cstdint>

@@ -73,7 +73,8 @@ TEST_CASE("the writer's append() and poll() allocate no memory until the segment
   for (const OwnedBatch& batch : batches) {
     while (!writer->can_append()) writer->poll(now_ns += 1000);
     writer->append(batch.view());
-    if (batch.header.index % 100 == 0) now_ns += 5'000'000;  // Let the writer's 1 ms idle timer expire.
+    // Idle long enough for the writer to append a durability marker (MARK block).
+    if (batch.header.index % 100 == 0) now_ns += 5'000'000;
     writer->poll(now_ns += 1000);
   }
   while (writer->durable_index() < batches.size()) writer->poll(now_ns += 1000);

@@ -18,7 +18,8 @@ namespace lockstep {
                                                 std::span<const std::byte> schema, const JournalOptions& options,
                                                 std::uint64_t term = 0);
 
-/// Returns the position at which append_record() with the same arguments leaves a journal that ends at `after`.
+/// Returns the journal position that would result from calling append_record() with these arguments on a journal that
+/// ends at `after`. Writes nothing.
 [[nodiscard]] JournalPosition position_after_record(const JournalPosition& after, RecordHeader record,
                                                     std::span<const std::byte> payload, std::int64_t now_ns,
                                                     std::span<const std::byte> schema);

@@ -84,7 +84,7 @@ Result<void> JournalMaintenance::run(Disk& disk) {
   if (state_.oldest_segment_id == next_.oldest_segment_id) return {};
   for (std::uint64_t id = state_.oldest_segment_id; id < next_.oldest_segment_id; ++id)
     if (auto removed = disk.remove(directory_ + "/" + segment_name(id)); !removed)
-      log(LogLevel::warning, "journal", "cannot prune the journal: {}; the next start removes the file",
+      log(LogLevel::warning, "journal", "cannot prune the journal: {}; the next startup removes the file",
           removed.error().message);
   auto synced = disk.sync_directory(directory_);
   if (!synced) fatal_ = synced.error();

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// JournalMaintenance updates the hard state and prunes segments for a JournalWriter. It owns the hard state file, so
-/// stores are serialised. Requests may arrive at any time. begin() combines the due requests into one task, run()
-/// executes it in the background, and finish() applies the result.
+/// JournalMaintenance updates the hard state and prunes segments for a JournalWriter. It is the only writer of the hard
+/// state file, so updates never overlap. Requests may arrive at any time. begin() combines the pending requests into
+/// one task, run() executes it in the background, and finish() applies the result.
 ///
 /// A segment is removed only after the hard state stops referencing it. A crash can therefore leave only obsolete
-/// files, which the next startup removes. Pruning keeps every batch after the previous snapshot, and at least one
-/// durable batch to record where the journal starts.
+/// files, which the next startup removes. Pruning keeps every batch after the second-newest snapshot. It also keeps at
+/// least one durable batch, because the oldest remaining block tells recovery where the journal starts.
 ///
 /// run() is called by the writer's background task. All other calls belong to the writer's thread.
 
@@ -63,7 +63,8 @@ class JournalMaintenance {
   void request_vote(std::uint64_t term, std::uint64_t voted_for) { pending_vote_ = Vote{term, voted_for}; }
   [[nodiscard]] bool due(std::uint64_t durable_index) const;
 
-  /// Returns a copy of the hard state, updated with the given values and with every pending request that is due.
+  /// Returns a copy of the hard state, updated with the given values and the pending requests. A requested snapshot is
+  /// included only once `durable_index` has reached its batch.
   [[nodiscard]] HardState next_state(std::uint64_t newest_segment_id, std::uint64_t durable_index,
                                      const Digest& durable_chain) const;
   [[nodiscard]] Result<void> store(const HardState& next) { return hard_state_.store(next); }
@@ -81,7 +82,7 @@ class JournalMaintenance {
     friend bool operator==(const Vote&, const Vote&) = default;
   };
 
-  /// Makes `next` the current hard state.
+  /// Records that `next` is now on disk: makes it the current hard state and clears the requests that it satisfies.
   void stored(const HardState& next);
   [[nodiscard]] std::uint64_t oldest_segment_to_keep(const HardState& next) const;
 

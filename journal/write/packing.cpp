@@ -25,7 +25,7 @@ std::size_t unpadded_bytes(std::span<const std::byte> sector) {
   return end;
 }
 
-/// Writes a packed file from the sectors of a segment.
+/// Writes a packed copy of a segment: takes the segment's sectors in order and stores them without their padding.
 class PageWriter {
  public:
   PageWriter(Disk& disk, FileId file, std::uint64_t image_bytes) : disk_(disk), file_(file) {
@@ -114,7 +114,8 @@ Result<void> write_packed_copy(Disk& disk, FileId source, std::uint64_t used_byt
   return pages.finish();
 }
 
-/// Checks that the device holds an unbroken sequence of valid blocks from the segment header to the SEAL block.
+/// Reads the packed copy back from the disk, bypassing the page cache. Checks that it holds an unbroken sequence of
+/// valid blocks from the segment header to the final (SEAL) block.
 Result<void> verify_packed_copy(Disk& disk, const std::string& path) {
   BlockStream copy(disk);
   LOCKSTEP_TRY(copy.open(path, OpenMode::write_direct));
@@ -125,7 +126,8 @@ Result<void> verify_packed_copy(Disk& disk, const std::string& path) {
     copy.accept(block);
   }
   return fail(ErrorCode::corrupt,
-              fmt::format("the copy is invalid at offset {}; run 'lockstep journal verify'", copy.offset()));
+              fmt::format("the packed copy of the segment is invalid at offset {}; run 'lockstep journal verify'",
+                          copy.offset()));
 }
 
 }  // namespace
@@ -135,7 +137,7 @@ Result<void> pack_segment(Disk& disk, const std::string& directory, std::uint64_
   const std::string path = directory + "/" + segment_name(segment_id);
   const std::string temporary = path + ".tmp";
   if (disk.available_bytes(directory) < used_bytes)
-    return fail(ErrorCode::full, "the disk has no room for a copy; free disk space");
+    return fail(ErrorCode::full, "the disk has no room for a packed copy of the segment; free disk space");
   const auto source = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::write_direct));
   Result<void> result = write_packed_copy(disk, source.id(), used_bytes, temporary);
   if (result) result = verify_packed_copy(disk, temporary);

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Converts sealed segments to and from the packed format (journal/format/packed_page.hpp). Both conversions sync a
-/// temporary file and rename it over the segment, so a crash leaves one complete version. A reader that has the old
-/// file open can finish reading it. The calls block, and the caller must hold the directory's lock.
+/// Converts finished segments to and from the packed format, which saves space by omitting padding
+/// (journal/format/packed_page.hpp). Both conversions sync a temporary file and rename it over the segment, so a crash
+/// leaves one complete version. A reader that has the old file open can finish reading it. The calls block, and the
+/// caller must hold the directory's lock.
 
 #include <string>
 
@@ -20,7 +21,8 @@ struct SegmentUsage {
   std::uint64_t records = 0;
   std::uint64_t last_index = 0;
 
-  /// Returns true if the segment is mostly padding. A busy node writes large batches, and so spends no I/O on packing.
+  /// Returns true if the segment is mostly padding, so that rewriting it without the padding would save enough space.
+  /// The large batches of a busy node need little padding, so such a node spends no I/O on this.
   [[nodiscard]] bool is_worth_packing() const {
     constexpr std::uint64_t tolerated_bytes_per_record = 640;
     const std::uint64_t overhead = used_bytes - payload_bytes;
@@ -28,12 +30,13 @@ struct SegmentUsage {
   }
 };
 
-/// Packs a sealed segment whose blocks end at `used_bytes`. Replaces the segment only after it has read the copy back
-/// and validated every block.
+/// Rewrites a finished segment without its padding. `used_bytes` is the offset after its last block. The copy replaces
+/// the segment only after every block in the copy has been read back and validated.
 [[nodiscard]] Result<void> pack_segment(Disk& disk, const std::string& directory, std::uint64_t segment_id,
                                         std::uint64_t used_bytes);
 
-/// Restores a packed segment to the layout in which blocks can be written. Does nothing if it is not packed.
+/// Rewrites a packed segment with its padding restored, so that blocks can be written to it again. Does nothing if the
+/// segment is not packed.
 [[nodiscard]] Result<void> unpack_segment(Disk& disk, const std::string& directory, std::uint64_t segment_id);
 
 }  // namespace lockstep

@@ -15,8 +15,9 @@ void PackingQueue::add(const SegmentUsage& segment) {
 bool PackingQueue::begin(const HardState& stored) {
   if (current_ || waiting_.empty()) return false;
   std::erase_if(waiting_, [&](const SegmentUsage& segment) { return segment.segment_id < stored.oldest_segment_id; });
-  // Pack a segment only once the hard state records its batches as durable. One packed page can hold both a batch and
-  // the later blocks that prove it durable, so recovery could otherwise mistake a lost page for a torn write.
+  // Pack a segment only once the hard state records its batches as durable. Recovery normally learns from later blocks
+  // that a batch was durable, but packing can put the batch and those blocks in the same page. Without the hard state's
+  // record, recovery could mistake the loss of that page for a torn write.
   for (auto segment = waiting_.end(); segment != waiting_.begin();) {
     if ((--segment)->last_index > stored.durable_index) continue;
     current_ = *segment;
@@ -33,11 +34,13 @@ void PackingQueue::run(Disk& disk) {
   is_interrupted_ = !packed && pacer_.mode() == Pacer::Mode::cancelled;
   if (is_interrupted_) return;
   const std::string path = directory_ + "/" + segment_name(current_->segment_id);
-  // If the segment was pruned meanwhile, renaming the copy may have created it again.
+  // If the segment was pruned while it was being packed, renaming the packed copy may have recreated the file. Remove
+  // it again.
   if (const auto state = load_hard_state(disk, directory_); state && current_->segment_id < state->oldest_segment_id)
     static_cast<void>(disk.remove(path));
   else if (!packed)
-    log(LogLevel::warning, "journal", "cannot pack {} until the next start: {}", path, packed.error().message);
+    log(LogLevel::warning, "journal", "cannot pack segment {} to save space: {}; the next startup tries again", path,
+        packed.error().message);
 }
 
 void PackingQueue::finish() {

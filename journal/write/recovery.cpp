@@ -128,8 +128,9 @@ Result<void> Recovery::sync_segments() {
   return disk_.sync_directory(options_.directory);
 }
 
-/// Counts the segments up to the last one whose first block is valid. A closed journal records its end in the hard
-/// state, so check_anchors() detects a count that is too low.
+/// A faster count_used() for a journal that was just closed cleanly. Counts the segments up to the last one whose first
+/// block is valid. Corruption can make this count too low. check_anchors() detects that, because closing the journal
+/// stored its last batch index in the hard state.
 Result<std::size_t> Recovery::count_started() {
   std::size_t count = files_.segments.size();
   for (; count > 0; --count) {
@@ -228,8 +229,8 @@ void Recovery::check_anchors() {
                     std::back_inserter(findings_));
 }
 
-/// If the hash log proves that batches were lost, returns instructions for starting without them. Because this discards
-/// acknowledged data, the operator must both move the hash log away and pass --accept-tail.
+/// If the hash log proves that batches were lost, returns instructions for starting without them. Because starting
+/// without them discards acknowledged data, the operator must both move the hash log away and pass --accept-tail.
 std::string Recovery::hash_log_advice(const Finding& corrupt) const {
   if (corrupt.evidence.find("the hash log") == std::string::npos) return {};
   return fmt::format(
@@ -289,9 +290,10 @@ Result<void> Recovery::keep_bad_copies() const {
   return {};
 }
 
-/// Removes the previous process's unused preallocated segments. Must run before seal_last(): once the last segment is
-/// closed, a corrupt preallocated segment looks like a used one. The hard state is updated first, and the files are
-/// then removed durably, highest id first, so that a crash leaves no gap in the segment ids.
+/// Removes the previous process's unused preallocated segments. Must run before seal_last() finishes the last used
+/// segment. Otherwise, after a crash, the next recovery would have to assume that a corrupt preallocated segment had
+/// held batches. The hard state is updated first, and the files are then removed durably, highest id first, so that a
+/// crash leaves no gap in the segment ids.
 Result<void> Recovery::drop_preallocated() {
   HardState next = hard_state_.value();
   ++next.incarnation;
@@ -299,7 +301,8 @@ Result<void> Recovery::drop_preallocated() {
   // The repair is complete once the journal again holds every batch that this member may have acknowledged.
   if (next.recovery_state == RecoveryState::repairing && position_.index >= next.recovery_target_index)
     next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
-  // A hard state restored from a backup may lack this flag, and replay would then run messages an operator skipped.
+  // Set the flag if the scan found a skip record. A hard state restored from a backup may lack the flag, and replay
+  // would then execute messages that an operator had skipped.
   if (has_skips_) next.flags |= hard_state_has_skips;
   LOCKSTEP_TRY(hard_state_.store(next));
   for (std::size_t i = files_.segments.size(); i > used_; --i) {
@@ -312,7 +315,9 @@ Result<void> Recovery::drop_preallocated() {
 Result<void> Recovery::seal_last() {
   if (used_ == 0 || last_.sealed) return {};
   const std::uint64_t id = files_.segments[used_ - 1];
-  LOCKSTEP_TRY(unpack_segment(disk_, options_.directory, id));  // A packed segment may have lost its SEAL block.
+  // A packed segment gets here if corruption destroyed its final (SEAL) block. Unpack the file, so that the block can
+  // be written again.
+  LOCKSTEP_TRY(unpack_segment(disk_, options_.directory, id));
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk_, path_of(id), OpenMode::write_direct));
   BlockHeader header = control_header(BlockType::seal, last_header_, position_);
   const auto payload = last_.seal.payload();
@@ -355,14 +360,16 @@ Result<void> Recovery::record_gaps() {
   return hard_state_.store(next);
 }
 
-/// Records that this member may have lost acknowledged batches. Must run before truncation erases the evidence.
+/// Records in the hard state that this member may have lost acknowledged batches. Must run before the corrupt tail is
+/// truncated, because afterwards the journal shows no sign of the loss.
 Result<void> Recovery::begin_recovering() {
   const auto is_ambiguous = [](const Finding& finding) { return finding.tail == TailClass::ambiguous; };
   const auto ambiguous = static_cast<std::uint64_t>(std::ranges::count_if(findings_, is_ambiguous));
   if (!options_.cluster || ambiguous == 0) return {};
   HardState next = hard_state_.value();
   next.recovery_state = RecoveryState::recovering;
-  // Bound the number of lost batches: max_inflight if only the tail is corrupt, otherwise a full segment per defect.
+  // Compute an upper bound on the number of lost batches. If only the tail is corrupt, at most max_inflight were lost.
+  // Otherwise assume a full segment of batches for each defect.
   const bool tail_only = ambiguous == 1 && last_.tail == TailClass::ambiguous;
   const std::uint64_t max_lost =
       tail_only ? last_header_.max_inflight : ambiguous * (max_segment_bytes / disk_block_bytes);
@@ -434,7 +441,7 @@ Result<Recovered> recover(Disk& disk, const RecoveryOptions& options, std::vecto
   if (findings != nullptr) *findings = recovery.findings();
   if (result && options.before_changes) {
     result = options.before_changes(recovery.is_corrupt());
-    // Remove the hard state that this call created.
+    // If the callback rejects a new journal, remove the hard state file that was created above.
     if (!result && created) static_cast<void>(disk.remove(options.directory + "/" + hard_state_name));
   }
   LOCKSTEP_TRY(result);

@@ -33,17 +33,21 @@ struct RecoveryOptions {
   std::optional<std::uint64_t> replica_id = std::nullopt;  ///< Expected replica id. If unset, a new journal gets 0.
   bool create = true;                                      ///< Create a missing journal instead of failing.
   bool accept_tail = false;                                ///< Drop a corrupt tail even if possibly acknowledged.
-  /// Set for a cluster member, which tolerates corruption because peers hold copies. A corrupt tail that may have been
-  /// acknowledged is backed up and truncated; the member is then `recovering` until JournalWriter::end_recovering().
-  /// Corrupt acknowledged data is left in place and reported in Recovered::gaps; the member is then `repairing` until a
-  /// later recovery finds the gaps filled.
+  /// Set for a cluster member, which can tolerate corruption because its peers hold copies. If a corrupt tail may have
+  /// been acknowledged, recovery backs it up and truncates it. The member then stays in RecoveryState::recovering until
+  /// JournalWriter::end_recovering(). If data known to be acknowledged is corrupt, recovery leaves it in place and
+  /// reports it in Recovered::gaps. The member then stays in RecoveryState::repairing until a later recovery finds the
+  /// gaps filled.
   bool cluster = false;
-  bool joins = false;  ///< Joining a running cluster: assume that a former node with this id acknowledged batches.
+  /// Set if this node joins a running cluster. Recovery then assumes that an earlier node with the same id acknowledged
+  /// batches, which this node lacks.
+  bool joins = false;
   /// Called after successful verification and before any change. An error aborts recovery.
   std::function<Result<void>(bool has_gaps)> before_changes = {};
   std::uint64_t seed = 0;  ///< Random seed. 0 uses std::random_device.
-  /// This process has just closed the journal, and clients are waiting for the next release. Only the last two used
-  /// segments are scanned, and the writer starts with a small segment.
+  /// Set during a live upgrade, when this process has just closed the journal and reopens it for the new release.
+  /// Clients are waiting, so recovery scans only the last two used segments, and the writer starts with a small segment
+  /// that is quick to preallocate.
   bool is_handover = false;
 };
 
@@ -60,7 +64,8 @@ struct Recovered {
   std::vector<Gap> gaps;               ///< Corrupt ranges. Call fill_gap() and recover() again before writing.
   std::uint64_t seed = 0;              ///< Seed for the random ids (nonces) of new segments.
   bool is_handover = false;
-  std::vector<SegmentUsage> unpacked = {};  ///< The scanned segments that are not packed.
+  /// Scanned segments that still contain their padding. The writer may pack them later to save space.
+  std::vector<SegmentUsage> unpacked = {};
 };
 
 /// Recovers the directory. `findings`, if given, receives every defect found, even if recovery fails.

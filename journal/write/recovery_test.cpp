@@ -31,7 +31,9 @@ std::string segment_path(std::uint64_t id) {
 struct Journal {
   explicit Journal(int batches, std::uint64_t seed = 1, bool marked = true) {
     auto run = must(JournalRun::start(disk, directory, history, seed));
-    for (int i = 0; i < 10; ++i) run->poll();  // Preallocate first, so that the hard state records no batch as durable.
+    // Let preallocation finish before appending. It updates the hard state, which must not record any batch as durable
+    // here.
+    for (int i = 0; i < 10; ++i) run->poll();
     REQUIRE(run->append_durable(batches));
     if (marked) run->advance(10'000'000);
     for (int i = 0; i < 10; ++i) run->poll();

@@ -16,7 +16,7 @@ Result<std::uint64_t> first_batch_to_keep(Disk& disk, const std::string& directo
   auto files = LOCKSTEP_TRY(list_journal(disk, directory));
   std::uint64_t bytes = 0;
   std::uint64_t keep_from = 0;
-  // Iterate from newest to oldest. A segment's first block gives the end position of the previous segment.
+  // Iterate from newest to oldest. A segment's first block tells at which batch and time the previous segment ended.
   for (const std::uint64_t id : std::ranges::reverse_view(files.segments)) {
     if (id < state.oldest_segment_id) break;
     BlockStream segment(disk);

@@ -223,7 +223,8 @@ TEST_CASE("a member must refetch its uncommitted batches if their chain hash dif
 }
 
 TEST_CASE("T33: truncation works when the block that records it is the first or the last of a segment") {
-  // Each batch takes one sector, so varying the batch count moves the truncation's block through the segment.
+  // Each batch takes one sector, so varying the number of batches places the TRUNCATE block at every position in a
+  // segment.
   bool was_first = false;
   bool was_last = false;
   for (int batches = 1; batches <= 32; ++batches) {

@@ -74,7 +74,7 @@ Result<std::unique_ptr<JournalWriter>> JournalWriter::open(Disk& disk, Recovered
 JournalWriter::~JournalWriter() {
   preallocation_pacer_.set_mode(Pacer::Mode::cancelled);
   packing_.pacer().set_mode(Pacer::Mode::cancelled);
-  // In-flight operations still use this object's memory.
+  // Wait for in-flight disk operations, because they still use this object's memory.
   while (outstanding_ > 0)
     if (reap(idle_since_ns_) == 0) std::this_thread::yield();
   if (segment_.file != FileId::none) disk_->close(segment_.file);
@@ -389,7 +389,8 @@ int JournalWriter::mark_when_idle(std::int64_t now_ns) {
 
 std::size_t JournalWriter::wanted_segments() const {
   if (closing_) return held_ || truncate_target_ ? 1 : 0;
-  // A preallocation slows other writes. After an upgrade, the election and the first replies go first.
+  // Right after a live upgrade, postpone preallocating segments until 128 KiB have been written. Preallocation would
+  // slow the writes that the leader election and the first client replies wait for.
   constexpr std::uint64_t first_writes_bytes = 128U << 10U;
   if (stage_ == Stage::open && segment_.header.segment_id == small_segment_id_ && offset_ < first_writes_bytes &&
       fits(block_total_bytes(options_.max_batch_bytes)))
@@ -443,15 +444,15 @@ void JournalWriter::finish_preallocation(std::int64_t now_ns) {
 
 Result<void> JournalWriter::truncate_to(const JournalPosition& target) {
   if (target.index < commit_index_ || target.index > appended_index() || truncate_target_)
-    return fail(ErrorCode::usage, fmt::format("cannot truncate the journal to batch {}: out of range or another "
-                                              "truncation is pending (commit index {}, last index {})",
+    return fail(ErrorCode::usage, fmt::format("cannot truncate the journal to batch {}: the batch is not between the "
+                                              "commit index {} and the last index {}, or another truncation is pending",
                                               target.index, commit_index_, appended_index()));
   truncate_target_ = target;
   return {};
 }
 
-/// Advances a pending truncation: drains in-flight writes, lowers the hard state's durable index, then writes the
-/// TRUNCATE block.
+/// Performs the next step of a pending log truncation. The steps are: wait for in-flight writes, lower the durable
+/// index in the hard state, and write the TRUNCATE block.
 int JournalWriter::truncate() {
   if (!truncate_target_ || held_ || !all_durable() || maintenance_running_) return 0;
   const JournalPosition& target = *truncate_target_;
@@ -497,7 +498,7 @@ void JournalWriter::finish_maintenance() {
   maintenance_running_ = false;
   auto fatal = maintenance_.finish();
   if (fatal && !failure_) failure_ = std::move(fatal);
-  preallocate_after_ns_ = INT64_MIN;  // Pruning may have freed space.
+  preallocate_after_ns_ = INT64_MIN;  // Pruning may have freed space, so allow preallocation to retry now.
   if (failure_ || preallocation_ != Preallocation::recording) return;
   preallocation_ = Preallocation::idle;
   out_of_space_.reset();
@@ -528,7 +529,8 @@ Result<void> JournalWriter::close(const std::function<void()>& poll_disk) {
 }
 
 Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
-  constexpr int max_packed_segments = 3;  // Bounds the shutdown time. The next start packs the others.
+  // Bounds the shutdown time. Any remaining segments are packed after the next startup.
+  constexpr int max_packed_segments = 3;
   LOCKSTEP_ASSERT(closing_ && all_durable(), "shrink() requires a successful close()");
   if (!options_.pack || segment_.file == FileId::none || !(packing_.was_used() || usage_.is_worth_packing())) return {};
   if (stage_ != Stage::between) {
@@ -536,7 +538,8 @@ Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
     roll();
     LOCKSTEP_TRY(close(poll_disk));
   }
-  // As in recovery, update the hard state and then remove the highest id first, so that a crash leaves no gap.
+  // Remove the unused preallocated segments. Update the hard state first and then remove the files from the highest id
+  // down, so that a crash leaves no gap in the segment ids.
   const HardState state = next_hard_state(segment_.header.segment_id);
   LOCKSTEP_TRY(maintenance_.store(state));
   for (std::uint64_t id = newest_header_.segment_id; id > state.newest_segment_id; --id) {
@@ -553,7 +556,7 @@ Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
 }
 
 void JournalWriter::fail_with(const std::string& what) {
-  failure_ = Error{ErrorCode::io, fmt::format("cannot {}; batches after {} are not durable and will not be "
+  failure_ = Error{ErrorCode::io, fmt::format("cannot {}; batches after batch {} are not durable and will not be "
                                               "acknowledged; the node is stopping; check the disk before restarting",
                                               what, durable_index_)};
 }

@@ -35,9 +35,10 @@ struct JournalOptions {
   std::int64_t mark_after_ns = 1'000'000;
   std::int64_t space_retry_ns = 1'000'000'000;  ///< Preallocation retry interval on a full disk.
   std::uint8_t build_id[32] = {};               ///< Program hash, for diagnostics only.
-  /// Write and sync a block in one operation if no other block is in flight. This delays written_index().
+  /// If true, a block is written and synced in one operation when no other block is in flight. written_index() then
+  /// advances only once that block is durable.
   bool synced_writes = false;
-  bool pack = false;  ///< Pack sealed segments that are mostly padding.
+  bool pack = false;  ///< Save space by removing the padding from finished segments that are mostly padding.
 };
 
 struct JournalCounters {
@@ -92,7 +93,7 @@ class JournalWriter {
   /// Returns the most recently stored hard state.
   [[nodiscard]] const HardState& hard_state() const { return maintenance_.state(); }
   [[nodiscard]] const JournalCounters& counters() const { return counters_; }
-  /// Returns the durations of the syncs. Thread-safe.
+  /// Returns the histogram of sync latencies. Thread-safe.
   [[nodiscard]] const LatencyHistogram& sync_latency() const { return sync_latency_; }
 
   /// Records the two newest snapshots in the hard state, in the background, once the journal is durable up to
@@ -102,21 +103,23 @@ class JournalWriter {
   /// Removes segments that hold only batches below `keep_from_index`, in the background. Always keeps the last durable
   /// batch and all batches after the second-newest snapshot.
   void prune(std::uint64_t keep_from_index) { maintenance_.request_prune(keep_from_index); }
-  /// Makes the disk count as full if a new segment would leave less than `reserved_bytes` free. On a full disk, the
-  /// writer prunes its oldest segments, provided that the snapshot of batch `verified_index` does not need them.
+  /// Reserves disk space for snapshots: the disk counts as full if a new segment would leave less than `reserved_bytes`
+  /// free. On a full disk, the writer prunes its oldest segments, but keeps those needed to replay from the snapshot of
+  /// batch `verified_index`.
   void share_disk(std::uint64_t reserved_bytes, std::uint64_t verified_index) {
     reserved_bytes_ = reserved_bytes;
     verified_index_ = verified_index;
   }
-  /// Stores the term and vote in the background, even during a preallocation. They are durable once hard_state() shows
-  /// them. A later call replaces a pending one.
+  /// Stores the Raft term and vote in the background, without waiting for a running segment preallocation. The values
+  /// are durable once hard_state() shows them. A later call replaces a pending one.
   void store_vote(std::uint64_t term, std::uint64_t voted_for) { maintenance_.request_vote(term, voted_for); }
-  /// Includes `indexes` in the next hard state update. If `is_urgent`, starts an update unless one is in progress.
+  /// Saves `indexes`, the highest batch that each member is known to have stored, with the next hard state update. If
+  /// `is_urgent`, also starts an update unless one is in progress.
   void store_acknowledged(const AcknowledgedIndexes& indexes, bool is_urgent) {
     maintenance_.request_acknowledged(indexes, is_urgent);
   }
-  /// Clears the recovering state in the background. Call only after the leader has confirmed that this member holds
-  /// every batch it may have acknowledged.
+  /// Resets the hard state's recovery_state to normal, in the background. Call only after the leader has confirmed that
+  /// this member holds every batch it may have acknowledged.
   void end_recovering() { maintenance_.request_normal_state(); }
   /// Returns the index of the oldest batch that was not pruned. If the journal is empty, returns the next index.
   [[nodiscard]] std::uint64_t first_index() const { return maintenance_.first_index(); }
@@ -125,9 +128,9 @@ class JournalWriter {
   /// follow. Call it even after a failure(): it then drains in-flight operations and returns the failure. `poll_disk`
   /// is called while waiting, to drive the disk's event loop if it has one.
   [[nodiscard]] Result<void> close(const std::function<void()>& poll_disk = {});
-  /// Frees disk space after a successful close(), if the journal has had segments worth packing: seals the last
-  /// segment, removes the preallocated ones and packs the newest ones. Blocks for the time it takes to read three
-  /// segments.
+  /// Frees disk space after a successful close(). Finishes the last segment, removes the preallocated ones, and packs
+  /// up to three of the newest segments (rewrites them without padding). Blocks until that is done. Does nothing unless
+  /// the writer has seen a segment that is mostly padding.
   [[nodiscard]] Result<void> shrink(const std::function<void()>& poll_disk = {});
 
  private:
@@ -154,9 +157,9 @@ class JournalWriter {
   };
   enum class Preallocation {
     idle,
-    creating,   ///< A background task fills the file with zeros. Votes can be stored meanwhile.
+    creating,   ///< A background task is filling the file with zeros. Hard state updates need not wait for it.
     created,    ///< The file is durable, but the hard state does not list it yet.
-    recording,  ///< The running maintenance task adds the segment to the hard state.
+    recording,  ///< A background hard state update is adding the segment to the hard state.
   };
 
   JournalWriter(Disk& disk, Recovered&& recovered, const JournalOptions& options, std::span<const std::byte> schema);
@@ -219,9 +222,10 @@ class JournalWriter {
   std::uint64_t segment_base_ = 0;  ///< Value of submitted_ when the segment was opened.
   Digest last_checksum_;
   bool schema_written_ = false;
-  bool tail_marked_ = true;  ///< False while the newest data still needs a later block to record it as durable.
+  bool tail_marked_ = true;  ///< False until a MARK or SEAL block follows the most recently submitted data.
 
-  // Counts of blocks submitted, contiguously written and durable. Block n uses slot (n - 1) % max_inflight.
+  // Numbers of blocks that were submitted, that were written with no unwritten block before them, and that are durable.
+  // Block n uses slots_[(n - 1) % max_inflight].
   std::uint64_t submitted_ = 0;
   std::uint64_t written_ = 0;
   std::uint64_t durable_ = 0;
@@ -233,11 +237,13 @@ class JournalWriter {
   LatencyHistogram sync_latency_;
 
   JournalPosition position_;
-  std::optional<BatchView> held_;  ///< Appended batch that waits for a new segment or a free write slot.
+  /// An appended batch that is waiting for a new segment, or for the number of in-flight blocks to drop.
+  std::optional<BatchView> held_;
   std::uint64_t held_term_ = 0;
   std::uint64_t commit_index_ = 0;
   std::optional<JournalPosition> truncate_target_;  ///< Target of a truncation that is not yet submitted to disk.
-  std::uint64_t truncate_block_ = 0;                ///< The latest truncation is durable once durable_ reaches this.
+  /// Value of submitted_ after the latest TRUNCATE block. The truncation is durable once durable_ reaches this value.
+  std::uint64_t truncate_block_ = 0;
   std::uint64_t written_index_ = 0;
   std::uint64_t durable_index_ = 0;
   Digest durable_chain_;
@@ -245,10 +251,13 @@ class JournalWriter {
   bool closing_ = false;
 
   std::vector<Segment> preallocated_;
-  SegmentHeader newest_header_;         ///< Header of the newest segment.
-  std::uint64_t small_segment_id_ = 0;  ///< The segment that is kept small because clients wait for its preallocation.
-  bool maintenance_running_ = false;    ///< A maintenance task is running (at most one).
-  Segment preallocation_result_;        ///< The new segment. Read only after the preallocation task completes.
+  SegmentHeader newest_header_;  ///< Header of the newest segment.
+  /// Id of the first segment after a live upgrade, or 0. That segment is small, because clients wait while it is
+  /// preallocated.
+  std::uint64_t small_segment_id_ = 0;
+  /// A background task is updating the hard state and pruning segments. At most one runs at a time.
+  bool maintenance_running_ = false;
+  Segment preallocation_result_;  ///< The new segment. Read only after the preallocation task completes.
   Preallocation preallocation_ = Preallocation::idle;
   std::optional<Error> preallocation_error_;  ///< Error from the preallocation task, if any.
   Pacer preallocation_pacer_;

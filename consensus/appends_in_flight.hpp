@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Tracks log appends that are not yet durable, and the last index that each will make durable. That index is lowered
-/// if a later append truncates the log. Not thread-safe.
+/// Tracks log appends that are not yet durable, and the last index that each will make durable. If a later append
+/// truncates the log, the last indexes of the pending appends are lowered to match. Not thread-safe.
 
 #include <algorithm>
 #include <deque>

@@ -4,8 +4,8 @@
 /// Consensus as a deterministic state machine with no I/O, clock or threads. The caller (the driver) feeds it events
 /// and performs the actions in the resulting Update. Not thread-safe. No call blocks.
 ///
-/// The driver owns the journal, batches, snapshots and connections. The engine keeps only log descriptors (104 bytes
-/// per entry), starting `trailing` entries before the last snapshot.
+/// The driver owns the journal, batches, snapshots and connections. The engine keeps only a summary of each log entry
+/// (104 bytes). It drops entries that are more than `trailing` before the last snapshot (see snapshot_taken()).
 ///
 /// The driver must:
 ///   * Process every field of an Update in declaration order, then clear it. Calls append to the Update.
@@ -75,7 +75,8 @@ struct StoredState {
   Index first_index = 1;  ///< Index of entries[0]. At most the snapshot index + 1.
   std::vector<Entry> entries;
   /// Highest index this node may have acknowledged and then lost, or 0. Until its log reaches this index, the node does
-  /// not campaign, and it votes as if its last entry had this index and the term `vote.term`.
+  /// not campaign. It also votes as if its log ended at this index in term `vote.term`, so that it rejects candidates
+  /// that may lack the lost entries.
   Index recovery_target_index = 0;
 };
 
@@ -113,8 +114,9 @@ class Engine {
  public:
   virtual ~Engine() = default;
 
-  /// Starts the engine. Call once, first. The applied index starts at the snapshot index, or 0. Later entries are
-  /// reapplied once known to be committed.
+  /// Starts the engine. Call once, before feeding it any event. The applied index starts at the snapshot's index, or at
+  /// 0 without a snapshot.
+  /// Later entries are reapplied once known to be committed.
   virtual Result<void> start(std::uint64_t now_ms, StoredState state, Update& update) = 0;
 
   /// Handles a message from an authenticated peer. For an AppendRequest, first verify each payload against its entry's
@@ -164,12 +166,12 @@ class Engine {
   /// does not make a current leader step down: use transfer().
   virtual void may_lead(bool allowed) = 0;
 
-  /// Reports that this node, which must not be the leader, has lost entries that it acknowledged. It then behaves as
-  /// if it had started with unknown_recovery_target.
+  /// Reports that this node, which must not be the leader, has lost entries that it acknowledged. The node then neither
+  /// votes nor campaigns until it has caught up, as if it had started with unknown_recovery_target.
   virtual void start_recovery() = 0;
   /// A node that lost log entries may not campaign until its log reaches a target index. This call lowers the target to
-  /// `last_index`, the end of the leader's log in `term`. Obtain `last_index` after start(), so that it covers every
-  /// committed entry that this node acknowledged earlier.
+  /// `last_index`, the end of the leader's log in `term`. Ask the leader for `last_index` only after start(): an older
+  /// value might not cover every committed entry that this node acknowledged.
   virtual void limit_recovery_target(Term term, Index last_index) = 0;
 
   [[nodiscard]] virtual const Status& status() const = 0;

@@ -44,7 +44,9 @@ struct AppendRequest {
 struct AppendReply {
   Term term = 0;
   Index rejected_index = 0;  ///< The rejected previous_index, or 0 on success.
-  Index last_index = 0;      ///< Last durable index that matches the leader. On rejection, a hint where to retry.
+  /// The follower's last durable index that matches the leader's log. In a rejection, it tells the leader where to
+  /// retry.
+  Index last_index = 0;
 
   friend bool operator==(const AppendReply&, const AppendReply&) = default;
 };

@@ -32,7 +32,8 @@ void lose_entries_of(EngineGroup& group, NodeId from) {
   });
 }
 
-/// Returns true if node `id` wins an election. Restarts `voter` first, or it would refuse to vote against its leader.
+/// Returns true if node `id` wins an election. Restarts `voter` first, because a node that still follows a leader
+/// refuses to vote.
 bool campaign(EngineGroup& group, NodeId id, NodeId voter) {
   group.restart(voter);
   return group.campaign(id);

@@ -50,7 +50,7 @@ Result<void> RaftCore::check_stored(const StoredState& state) const {
   };
   const Index snapshot_index = state.snapshot ? state.snapshot->mark.index : 0;
   if (state.first_index == 0 || state.first_index > snapshot_index + 1)
-    return bad("entries are missing after the snapshot");
+    return bad("there is a gap between the snapshot and the first log entry");
   if (state.snapshot) {
     const SnapshotMark& mark = state.snapshot->mark;
     if (mark.index == 0 || mark.term == 0 || mark.term > state.vote.term || mark.membership_index == 0 ||
@@ -66,7 +66,7 @@ Result<void> RaftCore::check_stored(const StoredState& state) const {
   }
   Term term = 1;
   for (const Entry& entry : state.entries) {
-    if (entry.term < term || entry.term > state.vote.term) return bad("invalid entry term");
+    if (entry.term < term || entry.term > state.vote.term) return bad("an entry's term is out of order");
     if (entry.kind == EntryKind::membership && !fault_of(entry.membership).empty())
       return bad(fault_of(entry.membership));
     term = entry.term;
@@ -124,7 +124,7 @@ Result<void> RaftCore::start_from(const StoredState& state, Update& update) {
   event.start.entries = entries.data();
   event.start.n_entries = entries.size();
   const auto started = step(event, "cannot load Raft state", update);
-  if (!started) entries.release_all();  // libraft frees the entries only on failure.
+  if (!started) entries.release_all();  // On failure, libraft has already freed the entries.
   return started;
 }
 
@@ -163,8 +163,9 @@ Result<void> RaftCore::installed(std::uint64_t now_ms, Update& update) {
 
 Result<void> RaftCore::timeout(std::uint64_t now_ms, Update& update) {
   LOCKSTEP_TRY(begin_call(now_ms));
-  // Give libraft the timeout even if this node may not campaign, or it would keep its old leader and refuse to vote.
-  // take_message() drops the resulting vote requests. The exception is a sole voter, which would elect itself at once.
+  // Pass the timeout to libraft even if this node may not campaign. Otherwise libraft would keep following its old
+  // leader and refuse to vote for others. take_message() drops the resulting vote requests. A sole voter that may not
+  // campaign gets no timeout, because it would elect itself without sending any request.
   if (may_campaign() || leads() || !is_sole_voter(membership_)) {
     if (options_.rules.pre_vote_each_term && raft_.pre_vote && state_of(raft_) == RAFT_CANDIDATE &&
         now_ms >= raft_timeout(&raft_)) {
@@ -227,10 +228,10 @@ Result<void> RaftCore::check_change(const Membership& next) const {
 
   if (!status_.settled) return reject(ErrorCode::busy, "this leader has not applied an entry of its own term yet");
   if (raft_.configuration_uncommitted_index != 0)
-    return reject(ErrorCode::busy, "the previous change is not applied yet");
+    return reject(ErrorCode::busy, "the previous membership change is not applied yet");
   const auto waited_for = find_member(next, promoted_) == nullptr ? std::nullopt : progress(promoted_);
   if (waited_for && waited_for->match_index < promoted_index_)
-    return reject(ErrorCode::busy, "the last promoted node has not stored its promotion yet");
+    return reject(ErrorCode::busy, "the last promoted node has not yet stored the entry that made it a voter");
   if (promoted != nullptr) {
     const auto behind = progress(promoted->id);
     if (!behind || (behind->match_index < commit_index_ && behind->catch_up != CatchUp::finished))
@@ -322,7 +323,7 @@ Result<void> RaftCore::catch_up(std::uint64_t now_ms, NodeId member, Update& upd
   const Member* const found = find_member(membership_, member);
   if (!leads()) return fail(ErrorCode::busy, "cannot start catch-up: this node is not the leader");
   if (found == nullptr || found->role == MemberRole::voter || member == options_.id)
-    return fail(ErrorCode::usage, fmt::format("cannot start catch-up: node {} is not a learner or spare peer", member));
+    return fail(ErrorCode::usage, fmt::format("cannot start catch-up: node {} is not a non-voting peer", member));
   if (raft_.leader_state.promotee_id != 0)
     return fail(ErrorCode::busy,
                 fmt::format("cannot start catch-up: node {} is already catching up", raft_.leader_state.promotee_id));
@@ -360,8 +361,9 @@ void RaftCore::start_recovery() {
   refresh();
 }
 
-/// Lowers the index that a node with lost log entries must reach before it campaigns. Does nothing if the loss happened
-/// before `term`, because storing any committed entry of a newer term already ends the node's recovery.
+/// Lowers the index that a node with lost log entries must reach before it campaigns. Does nothing if the current
+/// target was set in a term before `term`. In that case, recovery already ends when the node stores any committed entry
+/// of a newer term.
 void RaftCore::limit_recovery_target(Term term, Index last_index) {
   if (leads() || term != raft_current_term(&raft_) || last_index >= recovery_target_index_) return;
   if (recovery_target_index_ != unknown_recovery_target && recovery_target_term_ != term) return;

@@ -92,7 +92,8 @@ class RaftCore final : public Engine {
   /// Runs at the end of an Engine call. Appends a no-op entry if this node was just elected, and refreshes the status.
   Result<void> finish(Update& update);
   void refresh();
-  /// Sends `peer` the commit index in a heartbeat whose previous_index is the peer's match index.
+  /// Sends `peer` a heartbeat with the commit index. Uses the peer's match index as previous_index, so that the peer's
+  /// log consistency check passes.
   void hint_to(NodeId peer, Update& update);
   [[nodiscard]] Term term_of(Index index) const;
 
@@ -116,7 +117,8 @@ class RaftCore final : public Engine {
     ElectNow request;
     std::uint64_t until_ms = 0;
   };
-  std::optional<DeferredElection> deferred_election_;  ///< Leadership transfer waiting for our log to be durable.
+  /// A request to campaign (leadership transfer) that waits until the local log is durable.
+  std::optional<DeferredElection> deferred_election_;
 
   DescriptorLog log_;
   AppendsInFlight in_flight_;
@@ -124,7 +126,7 @@ class RaftCore final : public Engine {
   std::optional<Snapshot> installing_;
   std::map<NodeId, Index> offered_to_;                ///< Last snapshot index offered to each peer.
   std::map<NodeId, std::uint64_t> rejects_since_ms_;  ///< When each peer began rejecting entries it had acknowledged.
-  Snapshot offered_;                                  ///< Received snapshot, until libraft accepts it.
+  Snapshot offered_;                                  ///< The leader's snapshot, until libraft accepts it.
   std::vector<CommittedMembership> memberships_;      ///< Applied memberships since the snapshot.
   const raft_server* known_servers_ = nullptr;        ///< libraft's member array when membership_ was last copied.
   Index known_change_ = 0;

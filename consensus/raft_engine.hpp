@@ -3,8 +3,9 @@
 
 /// Raft engine built on the I/O-free raft_step() API of libraft 0.22 (cowsql/raft). Not thread-safe.
 ///
-/// The build rejects Debian 12's libraft 0.15, which commits old-term entries by counting replicas and acknowledges
-/// unmatched entries. Version 0.22.1 can lose writes or stall without the workarounds in RaftRules.
+/// The build rejects Debian 12's libraft 0.15, which violates Raft's safety rules: it commits old-term entries by
+/// counting replicas, and it acknowledges entries that may not match the leader's. Version 0.22.1 can lose writes or
+/// stall without the workarounds in RaftRules.
 
 #include <memory>
 
@@ -21,12 +22,14 @@ struct RaftRules {
   bool monotonic_commit = true;
   /// 3. Deliver vote replies only to candidates. In other roles libraft reads an inactive union member.
   bool votes_for_candidates_only = true;
-  /// 4. Split an AppendRequest so that each membership entry comes first in its part, as libraft assumes.
+  /// 4. Split an AppendRequest before each membership entry, because libraft assumes that such an entry is the first in
+  ///    its request.
   bool membership_first = true;
   /// 5. Reply to an old-term pre-vote with a rejection that carries our term. Otherwise elections can stall forever.
   bool reply_to_stale_pre_votes = true;
-  /// 6. Allow a membership change only after an entry of the current term and the previous change are applied, and the
-  /// last promoted node has stored its promotion. Otherwise quorums may not overlap.
+  /// 6. Allow a membership change only after the leader has applied both an entry of its own term and the previous
+  ///    change. The last node promoted to voter must also have stored that promotion. Otherwise the old and new quorums
+  ///    may not overlap.
   bool settled_changes_only = true;
   /// 7. A sole voter starts a new term on restart, because learners may hold entries that the voter lost in a crash.
   bool sole_voter_new_term = true;
@@ -35,9 +38,11 @@ struct RaftRules {
   bool snapshot_within_durable = true;
   /// 9. Skip received entries that the local snapshot covers. Rejecting them would make the leader resend everything.
   bool anchor_at_snapshot = true;
-  /// 10. Ignore a delayed rejection of entries that the follower has since acknowledged. It would stall replication.
+  /// 10. Ignore a delayed rejection of entries that the follower has since acknowledged. Passing it to libraft would
+  /// stall replication.
   bool drop_stale_rejections = true;
-  /// 11. Let a learner or spare vote, because an entry that it has not received yet may already have made it a voter.
+  /// 11. Let a non-voter answer vote requests, because an entry that it has not received yet may already have made it a
+  /// voter.
   bool vote_before_promotion = true;
   /// 12. Before a follower rejects a heartbeat because its log is too short, it acknowledges its committed entries.
   /// Otherwise a leader that is offering a snapshot would not learn how far the follower's log has advanced.
@@ -45,14 +50,14 @@ struct RaftRules {
   /// 13. Resend a snapshot as soon as an append rejection shows that the follower never received it. Otherwise, if the
   /// leader has taken a newer snapshot meanwhile, libraft waits for the lost InstallRequest to time out.
   bool rejections_of_newer_snapshots = true;
-  /// 14. Step down if a follower keeps rejecting entries it acknowledged. The follower has lost them, and libraft never
-  /// resends matched entries within a term.
+  /// 14. Step down if a follower keeps rejecting entries it acknowledged. The follower has lost them, and libraft
+  /// resends acknowledged entries only in a new term.
   bool step_down_on_lost_entries = true;
-  /// 15. The target of a leadership transfer delays ElectNow (Raft's TimeoutNow) until its log is durable. libraft
-  /// would ignore the message, and client requests would block for an election timeout.
+  /// 15. The target of a leadership transfer delays ElectNow (Raft's TimeoutNow) until its log is durable. Otherwise
+  /// libraft would ignore the message, and client requests would block for an election timeout.
   bool campaign_once_durable = true;
-  /// 16. On receiving a membership entry, mark the previous one committed, as leaders make one change at a time.
-  /// Otherwise libraft reverts both if the later one is truncated.
+  /// 16. On receiving a membership entry, tell libraft that the previous one is committed. This is safe because a
+  /// leader makes one change at a time. Otherwise libraft reverts both changes if the later one is truncated.
   bool settle_earlier_change = true;
   /// 17. Run a pre-vote before every term increment. libraft skips it when retrying an election, so a partitioned
   /// candidate keeps raising its term and disrupts the leader when it rejoins.
@@ -62,12 +67,14 @@ struct RaftRules {
 struct RaftOptions {
   NodeId id = 0;
   std::string address;
-  std::uint32_t seed = 1;                   ///< Election jitter seed. Must differ per node.
-  std::uint32_t election_timeout_ms = 150;  ///< Jitter adds up to 100%. Use at least 10 times a slow fsync's latency.
+  std::uint32_t seed = 1;  ///< Election jitter seed. Must differ per node.
+  /// Minimum election timeout. Random jitter can double it. Set it to at least 10 times the latency of a slow fsync.
+  std::uint32_t election_timeout_ms = 150;
   std::uint32_t heartbeat_ms = 15;
   std::uint32_t install_timeout_ms = 30'000;  ///< Time before the leader resends an unanswered InstallRequest.
   std::uint32_t in_flight_entries = 4096;     ///< Maximum unacknowledged entries per follower.
-  bool pre_vote = true;                       ///< Stops rejoining nodes from disrupting the leader.
+  /// Enables Raft's pre-vote, so that a rejoining node cannot depose the leader.
+  bool pre_vote = true;
   RaftRules rules{};
 };
 

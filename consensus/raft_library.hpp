@@ -3,13 +3,14 @@
 
 /// Version checks, type conversions and RAII wrappers for libraft. Include only from raft_*.cpp. Not thread-safe.
 ///
-/// RaftCore uses libraft's accessors where they exist. The following fields of struct raft have none. Their layout and
-/// meaning can change in any release, so they pin the version. Review each use, and RaftRules, before upgrading.
+/// RaftCore uses libraft's accessors where they exist. The following fields of struct raft have no accessor and are
+/// used directly. Any release can change their layout or meaning, so the build accepts only libraft 0.22.x. Review each
+/// use, and RaftRules, before upgrading.
 ///
 /// * Read: last_stored (the durable index), trail (the compaction point), configuration,
 ///   configuration_uncommitted_index, leader_state.promotee_id, election_timeout and pre_vote.
-/// * Written: voted_for (to vote before a promotion arrives), candidate_state (to repeat the pre-vote in each term)
-///   and tracer (to disable tracing).
+/// * Written: voted_for (to let a non-voter vote), candidate_state (to repeat the pre-vote in each term) and tracer (to
+///   disable tracing).
 
 #include <memory>
 #include <span>
@@ -40,11 +41,11 @@ static_assert(sizeof(::raft) == raft_bytes, "struct raft must have the libraft 0
 static_assert(RAFT_VERSION_NUMBER >= 2201 && RAFT_VERSION_NUMBER < 2300,
               "RaftRules requires libraft 0.22.x, at least 0.22.1");
 
-/// Checks that the loaded library's struct layout matches the header. Probes fields because raft_version_number() is
-/// not exported.
+/// Checks that the loaded library's struct layout matches the header. The library does not export
+/// raft_version_number(), so the check sets fields through the API and reads them back directly.
 [[nodiscard]] Result<void> check_raft_library();
 
-/// Wraps libraft's update flags, whose macros lack parentheses.
+/// libraft's update flags as constants. Its macros lack parentheses, so they are unsafe in expressions.
 enum RaftUpdateFlag : unsigned {
   raft_update_term = (RAFT_UPDATE_CURRENT_TERM),
   raft_update_vote = (RAFT_UPDATE_VOTED_FOR),

@@ -42,9 +42,10 @@ std::string_view fault_of(const AppendRequest& request) {
 }
 
 std::string_view fault_of(const AppendReply& reply) {
-  return reply.term == 0                                                         ? "term is 0"
-         : reply.rejected_index != 0 && reply.last_index >= reply.rejected_index ? "invalid retry index"
-                                                                                 : "";
+  return reply.term == 0 ? "term is 0"
+         : reply.rejected_index != 0 && reply.last_index >= reply.rejected_index
+             ? "retry index is not below the rejected index"
+             : "";
 }
 
 std::string_view fault_of(const InstallRequest& request) {
@@ -156,7 +157,7 @@ Result<void> RaftCore::on(NodeId peer, const VoteReply& reply, Update& update) {
 
 Result<void> RaftCore::on(NodeId peer, AppendRequest& request, Update& update) {
   if (request.term < raft_current_term(&raft_)) {
-    // Reply directly: libraft would send an uninitialised last index.
+    // Reject the old-term request here, because libraft's rejection would contain an uninitialised last index.
     const Index rejected = std::max<Index>(request.previous_index, 1);
     update.messages.push_back({peer, AppendReply{raft_current_term(&raft_), rejected, rejected - 1}});
     return {};
@@ -195,7 +196,9 @@ Result<void> RaftCore::settle_earlier_change(Index previous_index, Term previous
   return note_change(earlier, update);
 }
 
-/// Acknowledges the entries that are both committed and durable here. Raft guarantees that the leader has them too.
+/// Acknowledges the entries that are both committed and durable here. Does so only before rejecting a heartbeat that is
+/// past the end of the local log, so that the leader still learns this node's progress. Raft guarantees that the leader
+/// has all committed entries.
 void RaftCore::ack_committed_prefix(NodeId peer, const AppendRequest& request, Update& update) {
   const Index known = std::min<Index>(commit_index_, raft_.last_stored);
   if (!options_.rules.ack_before_rejection || installing_ || known == 0) return;
@@ -214,7 +217,8 @@ Result<void> RaftCore::deliver_entries(NodeId peer, const AppendRequest& request
   return deliver(peer, message, update);
 }
 
-/// Drops entries covered by the local snapshot. They are committed, so they match the leader's log.
+/// Removes from `request` the entries that the local snapshot covers. They are committed, so they match the leader's
+/// log.
 void RaftCore::anchor_at_snapshot(AppendRequest& request) const {
   const Index snapshot = raft_.trail.snapshot.index;
   if (installing_ || raft_.trail.offset == 0) return;
@@ -279,7 +283,7 @@ Result<void> RaftCore::on(NodeId peer, InstallRequest& request, Update& update) 
   if (request.term == raft_current_term(&raft_) && leads())
     return end(RAFT_SHUTDOWN, "detected two leaders in one term");
   leader_contact_ms_ = now_ms_;
-  const bool forgotten = installing_.has_value();  // libraft neither uses nor frees a request during an install.
+  const bool forgotten = installing_.has_value();  // During an install, libraft ignores and leaks the request.
   const SnapshotMark& mark = request.snapshot.mark;
   raft_message message{};
   message.type = RAFT_INSTALL_SNAPSHOT;
@@ -302,7 +306,8 @@ Result<void> RaftCore::on(NodeId peer, InstallRequest& request, Update& update) 
 Result<void> RaftCore::on(NodeId peer, const ElectNow& request, Update& update) {
   if (!may_campaign()) return {};
   if (options_.rules.campaign_once_durable && raft_.last_stored < request.last_index) {
-    // The request expires after an election timeout, when the leader abandons the leadership transfer.
+    // Postpone the election until the local log is durable. Give up after an election timeout, because the leader then
+    // abandons the leadership transfer.
     deferred_election_ = {peer, request, now_ms_ + raft_.election_timeout};
     return {};
   }

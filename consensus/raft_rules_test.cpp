@@ -31,7 +31,8 @@ StoredState stored(const Membership& members, std::size_t batches, Term term) {
   return state;
 }
 
-/// Overrides libraft's allocator to control the low 16 address bits of the first allocation after give_next().
+/// Replaces libraft's allocator, so that a test can choose the low 16 bits of the address that the first allocation
+/// after give_next() returns.
 class ChosenAddress {
  public:
   explicit ChosenAddress(std::size_t low_bits) : offset_(low_bits) {
@@ -104,7 +105,7 @@ TEST_CASE("votes_for_candidates_only: handling of a late vote reply does not dep
     for (const std::size_t offset : {std::size_t{0x0040}, std::size_t{0x0140}}) {
       ChosenAddress address(offset);
       LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::votes_for_candidates_only, enabled));
-      address.give_next();  // Next allocation: libraft's copy of the leader address.
+      address.give_next();  // The next allocation holds libraft's copy of the leader's network address.
       follower.receive(2, AppendRequest{2, 1, 1, 1, {}});
       REQUIRE(address.given());
       follower.receive(3, VoteReply{9, false, false});
@@ -261,7 +262,8 @@ TEST_CASE("drop_stale_rejections: a delayed rejection does not stall replication
     leader.persisted(begun.appends.at(0).ticket);
     const Term term = leader.status().term;
     for (const NodeId peer : ids({2, 3})) leader.receive(peer, AppendReply{term, 0, 6});
-    // Node 2 stops replying until the leader enters probe mode. Then a delayed rejection arrives.
+    // Node 2 stops replying until the leader falls back to probing for the end of its log. Then a delayed rejection
+    // arrives.
     for (const std::uint64_t until_ms = leader.now_ms() + 600; leader.now_ms() < until_ms; leader.timeout())
       leader.receive(3, AppendReply{term, 0, 6});
     leader.receive(2, AppendReply{term, 6, 1});

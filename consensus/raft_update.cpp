@@ -148,10 +148,10 @@ Result<void> RaftCore::finish(Update& update) {
   if (leads() && barrier_term_ != raft_current_term(&raft_)) {
     barrier_term_ = raft_current_term(&raft_);
     rejects_since_ms_.clear();
-    promoted_ = 0;  // Stop tracking the last node promoted to voter: the no-op entry commits its promotion.
+    promoted_ = 0;  // Committing the no-op entry also commits any earlier promotion to voter, so stop tracking it.
     if (log_.last_index() < log_.first_index() || log_.at(log_.last_index()).term != barrier_term_) {
       const Entry barrier = barrier_entry(barrier_term_);
-      LOCKSTEP_TRY(append({&barrier, 1}, "cannot append barrier entry", update));
+      LOCKSTEP_TRY(append({&barrier, 1}, "cannot append the new leader's no-op entry", update));
     }
   }
   refresh();

@@ -62,7 +62,8 @@ class AcknowledgesUnmatchedEntries final : public ForwardingEngine {
   }
 };
 
-/// Base for buggy engines that report too high a commit index. Hides the extra applied entries from the real engine.
+/// Base for buggy engines that report too high a commit index. Caps the applied index passed to the wrapped engine at
+/// the true commit index, which that engine asserts.
 class InflatesCommitIndex : public ForwardingEngine {
  protected:
   using ForwardingEngine::ForwardingEngine;

@@ -84,7 +84,7 @@ void SimulatedCluster::run_event(const Event& event) {
       return process_update(node, node.engine->receive(now_ms(), *event.message, node.update));
     case EventKind::disk:
       return disk_event(node);
-    case EventKind::operate_after_election:  // Exercises admin requests right after an election.
+    case EventKind::operate_after_election:  // Tests transfers and membership changes just after an election.
       return operate();
     case EventKind::snapshot:
       return snapshot_event(node);
@@ -265,7 +265,7 @@ std::string SimulatedCluster::run() {
              node->applied + 1000 > leading->applied && !node->engine->status().recovering;
     });
   };
-  // Require 50 more applied entries to show that the cluster makes progress.
+  // Wait until all nodes have caught up and the leader has applied 50 more entries, which shows continued progress.
   Index before = 0;
   while (now_us_ < end_us && violation_.empty()) {
     if (before == 0 && leader() != nullptr && leader()->engine->status().settled) before = leader()->applied + 50;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Durable state and ordered pending writes of a simulated node. A crash keeps a random prefix of the pending writes,
-/// possibly ending inside an append.
+/// Durable state and ordered pending writes of a simulated node. In a crash, a random number of the oldest pending
+/// writes become durable. The next append may be stored in part.
 
 #include <deque>
 #include <random>

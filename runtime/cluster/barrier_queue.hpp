@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// BarrierQueue holds the end of the log when that end consists of barriers (no-op entries of new leaders) for which
-/// the batch pool has no buffer. Buffers are freed only by a commit, and a new leader commits nothing before its own
-/// barrier. Any number of leaders in a row may fail, so no fixed reserve of buffers is enough.
+/// BarrierQueue holds barriers (the no-op entries of new leaders) at the end of the log when the batch pool has no free
+/// buffer for them. Waiting for a buffer would deadlock: only a commit frees buffers, and a new leader commits nothing
+/// until it has appended its barrier. Reserving buffers is not enough, because any number of leaders in a row may fail.
 ///
 /// A queued barrier is journaled and replicated from the queue, and later moves to the pool. Not thread-safe.
 
@@ -26,10 +26,10 @@ class BarrierQueue {
     [[nodiscard]] BatchView view() const { return {&header, buffer.span().first(header.payload_bytes)}; }
   };
 
-  /// Builds the barrier that the leader of `term` appends after `end`.
+  /// Builds the no-op batch (barrier) that the leader of `term` appends after `end`.
   [[nodiscard]] static Barrier build(const JournalPosition& end, consensus::Term term);
 
-  /// Copies `batch` to the end of the queue. Returns false if the batch is not a barrier.
+  /// Copies `batch` to the end of the queue. Returns false if the batch is not a leader's no-op entry (barrier).
   [[nodiscard]] bool push(const BatchView& batch);
   void pop() { barriers_.pop_front(); }
   void truncate_after(consensus::Index index);

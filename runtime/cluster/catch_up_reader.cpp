@@ -13,7 +13,8 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Bytes scanned per step when seeking a batch for a peer. A slow disk reads this well within an election timeout.
+/// Journal bytes scanned per step when searching for a batch that a peer needs. Small enough that even a slow disk
+/// reads it well within an election timeout.
 constexpr std::uint64_t seek_step_bytes = 1U << 20U;
 
 }  // namespace
@@ -46,7 +47,8 @@ Result<BatchView> CatchUpReader::batch(consensus::Index index, const consensus::
   return missing();
 }
 
-/// Returns the recipient's cursor. Starts a new seek unless the cursor holds batch `index` or is shortly before it.
+/// Returns the journal cursor of the peer being served. Reuses the existing cursor if it has a copy of batch `index` or
+/// will soon reach that batch. Otherwise opens a new one.
 Result<CatchUpReader::Cursor*> CatchUpReader::cursor_near(consensus::Index index) {
   if (const auto found = cursors_.find(serving_); found != cursors_.end()) {
     const consensus::Index next = found->second.reader.next_index();

@@ -4,8 +4,8 @@
 /// CatchUpReader supplies the batches of outgoing append requests. Recent batches come from memory. Older ones come
 /// from the journal, through one reader per lagging peer. Reads are blocking. Runs on the replicator's thread.
 ///
-/// A follower drops the batches for which it has no buffer, and Raft sends them again. Seeking back would reread the
-/// segment from its start, so each reader keeps copies of the batches that can be in flight.
+/// A follower drops the batches for which it has no buffer, and Raft sends them again. Moving a journal reader backward
+/// would reread the segment from its start. Each reader therefore keeps copies of the batches that it read last.
 
 #include <deque>
 #include <map>
@@ -40,7 +40,8 @@ class CatchUpReader final : private BatchSource {
     serving_ = peer;
     return *this;
   }
-  /// Continues seeking the batch that each lagging peer needs. Reads little per call, so that Raft is not stalled.
+  /// Moves each lagging peer's journal reader toward the batch that the peer needs. Reads only a small amount per call,
+  /// so that Raft is not stalled.
   int advance();
 
  private:
@@ -52,7 +53,7 @@ class CatchUpReader final : private BatchSource {
   struct Cursor {
     JournalReader reader;
     bool is_seeking = false;
-    std::deque<Copy> recent = {};  ///< The batches directly before reader.next_index().
+    std::deque<Copy> recent = {};  ///< Copies of the batches read last, kept for resending.
   };
 
   [[nodiscard]] Result<Cursor*> cursor_near(consensus::Index index);

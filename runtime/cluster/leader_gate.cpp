@@ -55,7 +55,8 @@ void LeaderGate::update() {
 }
 
 void LeaderGate::watch_clock(const Now& now) {
-  // A leader accepts no requests until it knows cluster time, so a member without it checks more often.
+  // Sample the peers' clocks more often while cluster time is unknown, because a leader cannot accept requests until it
+  // can timestamp them.
   constexpr std::int64_t startup_interval_ns = 20'000'000;
   const bool has_time = clock_watch_.has_time();
   if (now.steady_ns - clock_requested_ns_ >= (has_time ? ClusterClock::check_interval_ns : startup_interval_ns)) {

@@ -2,7 +2,8 @@
 #pragma once
 
 /// LeaderGate decides when this member may serve clients. Writes need a leader that has applied an entry of its term,
-/// is not transferring leadership and has no clock skew. Linearizable queries need a ReadIndex round.
+/// is not transferring leadership and has no clock skew. Linearizable queries wait until a quorum confirms the
+/// leadership (ReadIndex).
 ///
 /// Runs on the replicator's thread.
 
@@ -43,7 +44,8 @@ class LeaderGate final : public LeadershipHandler {
   void update();
   /// Returns how often this node has started or stopped accepting writes.
   [[nodiscard]] std::uint64_t changes() const { return changes_; }
-  /// Samples the peers' clocks and updates cluster time. A node with a skewed clock gives up leadership.
+  /// Samples the peers' clocks and updates cluster time, the shared clock used for timestamps. A node with a skewed
+  /// clock gives up leadership.
   void watch_clock(const Now& now);
   [[nodiscard]] bool is_clock_off() const { return is_clock_off_; }
   int poll_read_index(const Now& now);

@@ -31,8 +31,8 @@ LogAppender::LogAppender(const Parts& parts, const JournalPosition& committed, c
     : parts_(parts), committed_before_(committed.index), submitted_(parts.sequencer.end().index) {
   LOCKSTEP_ASSERT(parts_.pool.committed().read() == committed.index,
                   "the batch pool must start at the journal's commit index");
-  // Trust `executed` only if the journal is intact. A lost tail may have included a truncation, so the journal may hold
-  // older batches at the indexes that were executed.
+  // Executed batches are committed, so protect them from truncation, but only if the journal is intact. If its tail was
+  // lost, a truncation record may be lost too. The journal may then hold obsolete batches at the executed indexes.
   const bool is_intact = parts_.writer.hard_state().recovery_state == RecoveryState::normal;
   protected_index_ = is_intact ? std::clamp(executed, committed.index, submitted_) : committed.index;
   uncommitted_.push_back(committed);
@@ -149,7 +149,7 @@ bool LogAppender::extends_own_log(const AppendAction& action) const {
 int LogAppender::send_ahead() {
   if (!std::holds_alternative<AppendAction>(actions_.front())) return 0;
   int sent = 0;
-  bool has_batches = true;  // The batch pool matches the Raft log as of the current action.
+  bool has_batches = true;  // False once a skipped append has batches that are not yet in memory.
   for (auto each = actions_.begin(); each != actions_.end() && !parts_.state.has_ended();) {
     if (std::holds_alternative<InstallAction>(*each)) break;
     if (auto* const vote = std::get_if<VoteAction>(&*each); vote != nullptr && !run(*vote)) break;
@@ -179,7 +179,8 @@ bool LogAppender::run(AppendAction& action) {
   for (; action.placed < action.append.entries.size(); ++action.placed) {
     const consensus::Index index = action.append.first_index + action.placed;
     if (!place_entry(action, action.placed) || !parts_.writer.can_append()) return false;
-    // Store the latest commit index with the batch. This bounds the uncommitted batches that a restart must load.
+    // Store the latest commit index with the batch. A restart loads every batch after the stored commit index into
+    // memory, so that index must not lag far behind.
     parts_.writer.set_commit_index(committed_here());
     const auto queued = parts_.barriers.find(index);
     parts_.writer.append(queued ? *queued : parts_.pool.view(index), action.append.entries[action.placed].term);
@@ -220,7 +221,8 @@ bool LogAppender::truncate_conflicts(AppendAction& action) {
   return true;
 }
 
-/// Puts the entry's batch into the batch pool or the barrier queue. Returns false if the caller must retry later.
+/// Stores the entry's batch in the batch pool. If the pool is full, a leader's no-op goes to the barrier queue instead.
+/// Returns false if the caller must retry later.
 bool LogAppender::place_entry(const AppendAction& action, std::size_t entry) {
   const consensus::Index index = action.append.first_index + entry;
   if (index <= log_end().index) return true;
@@ -250,7 +252,8 @@ bool LogAppender::place_batch(const BatchView& batch) {
   return true;
 }
 
-/// Moves only durable barriers, because the journal writer reads the others from the queue.
+/// Moves queued no-op entries (barriers) into the batch pool as buffers become free. A barrier stays queued until it is
+/// durable, because the journal writer reads it from the queue's memory.
 int LogAppender::move_barriers_to_pool() {
   for (int moved = 0;; ++moved) {
     const consensus::Index index = parts_.sequencer.end().index + 1;
@@ -283,7 +286,8 @@ bool LogAppender::run(consensus::Message& message) {
 
 /// Returns the last index up to which the stored batches match the Raft log, excluding any that await truncation.
 consensus::Index LogAppender::agreed_end() const {
-  // Until a truncation is durable, a crash brings back the old batches. Their replacements must not have executed.
+  // Exclude batches that replace truncated ones until the truncation is durable. A crash before then would bring back
+  // the old batches, so the new ones must not be executed yet.
   consensus::Index end = parts_.writer.truncating() ? truncated_to_ : parts_.sequencer.end().index;
   for (const Action& each : actions_)
     if (const auto* const action = std::get_if<AppendAction>(&each); action != nullptr && !action->conflicts_truncated)

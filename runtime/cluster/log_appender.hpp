@@ -6,8 +6,8 @@
 /// * Actions run in the engine's order, except that votes and messages may overtake a blocked append.
 /// * A message is sent only after earlier votes are durable and the entries it carries are in memory. It does not wait
 ///   for earlier appends to reach the disk, so the leader writes and replicates in parallel.
-/// * Durable appends are reported to the engine in order. Conflicting entries are truncated only after that report. The
-///   journal then records the truncation, followed by the new entries.
+/// * Durable appends are reported to the engine in order. Conflicting entries are truncated only after all earlier
+///   appends have been reported. The journal then records the truncation, followed by the new entries.
 ///
 /// Runs on the replicator's thread.
 
@@ -54,7 +54,8 @@ class LogAppender {
   };
 
   /// All batches after `committed`, up to the sequencer's last batch, must already be loaded into the batch pool.
-  /// `executed` is the last batch that an earlier process executed. The journal may not record it as committed.
+  /// `executed` is the last batch that this node executed before it restarted. It can be past `committed`, because the
+  /// commit index on disk may lag.
   LogAppender(const Parts& parts, const JournalPosition& committed, consensus::Index executed);
 
   /// Writes the first batch of a new cluster. Returns true once all of `stored` is durable.
@@ -66,7 +67,7 @@ class LogAppender {
   /// Returns the appends that became durable since the last call. The caller must report them to the engine.
   [[nodiscard]] DurableAppends take_durable();
 
-  /// Removes the entries of `request` for which no batch buffer is free. The leader resends them.
+  /// Shortens `request` to the entries that fit in the free batch buffers. The leader resends the others later.
   void fit(consensus::AppendRequest& request, std::vector<BatchView>& batches) const;
   /// Moves the actions in `update` to the queue. `batches` came from the leader and start at index `first_batch`.
   void queue(consensus::Update& update, const std::vector<BatchView>& batches = {}, consensus::Index first_batch = 0);
@@ -77,7 +78,8 @@ class LogAppender {
 
   /// Returns the commit index, capped at the last batch that this node holds in memory or on disk.
   [[nodiscard]] consensus::Index committed_here() const;
-  /// Drops the journal positions before `index`. They serve only for truncation, which never affects committed batches.
+  /// Forgets the journal positions of the batches before the commit index `index`. Positions are kept only as
+  /// truncation points, and committed batches are never truncated.
   void note_committed(consensus::Index index);
 
   /// Schedules a broadcast of the commit index. It is cancelled if new entries carry the index to the peers first.
@@ -91,7 +93,7 @@ class LogAppender {
     consensus::Append append;
     std::size_t placed = 0;               ///< Number of entries already passed to the journal writer.
     bool conflicts_truncated = false;     ///< True once conflicting entries, if any, are being truncated.
-    std::vector<BatchView> batches = {};  ///< The batches from the leader; empty for local entries.
+    std::vector<BatchView> batches = {};  ///< Batches received from the leader; empty if this node leads.
     std::vector<std::byte> kept = {};     ///< Copy of the data of `batches` that outlives the receive buffer.
   };
   struct VoteAction {
@@ -130,7 +132,7 @@ class LogAppender {
   std::size_t kept_bytes_ = 0;  ///< Batch bytes buffered in actions_.
   std::deque<Placed> placed_;
   const consensus::Index committed_before_;  ///< The journal's commit index at startup.
-  consensus::Index protected_index_ = 0;     ///< Batches up to here were committed before startup.
+  consensus::Index protected_index_ = 0;     ///< Last batch committed before startup. It must never be truncated.
   consensus::Index truncated_to_ = 0;        ///< Last batch that the latest truncation kept.
   consensus::Index submitted_ = 0;           ///< Index of the last batch added to the Raft log.
   /// The journal position after each batch, starting at the last committed one.

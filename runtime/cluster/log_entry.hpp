@@ -28,7 +28,7 @@ namespace lockstep::cluster {
 [[nodiscard]] Result<consensus::Membership> decode_membership(std::span<const std::byte> payload);
 
 /// Returns true for a new leader's no-op entry: one `barrier` record alone in its batch. A batch with several `barrier`
-/// records only advances the journal to a checkpoint.
+/// records does not count: it is padding that advances the journal to the next checkpoint.
 [[nodiscard]] bool is_barrier(const BatchView& batch);
 
 }  // namespace lockstep::cluster

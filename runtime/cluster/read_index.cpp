@@ -7,7 +7,8 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Retry interval. Requests and replies are lost when a connection drops.
+/// How often a leadership check is resent to voters that have not answered. A dropped connection can lose a request or
+/// its reply.
 constexpr std::int64_t retry_interval_ns = 20'000'000;
 
 }  // namespace

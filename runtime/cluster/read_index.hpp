@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ReadIndex serves linearizable queries on the leader without writing them to the log. Each query waits for a round
-/// that starts after it arrives (ReadRounds). One round runs at a time and serves all waiting queries:
+/// ReadIndex serves linearizable queries on the leader without writing them to the log. Each query waits for a
+/// leadership check (a round; see ReadRounds) that starts after the query arrives. One round runs at a time and serves
+/// all waiting queries:
 ///
 ///     1. Record term T and commit index C, and ask each voter whether it is still in term T.
 ///     2. Wait until a quorum, including this node, confirms while this node is still the leader of T.
@@ -10,16 +11,17 @@
 ///
 /// Safety: if a client saw a result of batch B before the round started, then B <= C.
 /// * If B was committed in T or earlier, C covers it, because this leader has applied an entry of its own term.
-/// * B cannot have been committed in a later term. That term's election quorum would include a voter that has since
-///   confirmed T. But voters persist a term before voting in it, and a voter that lost its disk cannot rejoin as such.
+/// * B cannot have been committed in a later term. That term's election quorum would include a voter that later
+///   confirmed T, which is impossible. A voter persists a term before voting in it, and a voter that lost its disk
+///   cannot rejoin as a voter.
 ///
 /// The quorums also intersect during membership changes. A leader changes one voter at a time, and only after it has
 /// committed the previous change and an entry of its own term. An election won after the round starts is concurrent
 /// with the query, so the query may be ordered first. No clock or lease is used. Source: D. Ongaro, Consensus: Bridging
 /// Theory and Practice, 2014, section 6.4.
 ///
-/// Losing leadership abandons the round. Its queries wait for a later round or are rejected by the client I/O layer,
-/// which owns and bounds the queue. Runs on the replicator's thread.
+/// If this node loses leadership, the check in progress is abandoned. Its queries wait for a later check, or are
+/// rejected by the client I/O layer, which owns the queue of waiting queries. Runs on the replicator's thread.
 
 #include <cstdint>
 #include <functional>

@@ -71,7 +71,8 @@ int Replicator::do_work(const Now& now) {
                                   .upgrades = &upgrades_});
   if (state_.is_working()) done += advance(now);
   parts_.peers.flush();
-  // Count a change of leadership as work, so that the runner wakes the other perimeters.
+  // Report a change of leadership as work done. The caller then wakes the other perimeter threads, so that they notice
+  // the change.
   return done + (gate_.changes() != changes_before ? 1 : 0);
 }
 
@@ -218,14 +219,17 @@ int Replicator::publish_commit(const Now& now) {
   return moved;
 }
 
-/// No request waits for a follower's executors, and waking them for each batch delays the follower's next write.
+/// Returns true if a follower should wait before passing newly committed batches to its executors. Waking them for
+/// every batch would delay the follower's next journal write. The wait does not delay replies, which come from the
+/// leader.
 bool Replicator::defers_execution(consensus::Index committed, const Now& now) const {
   const std::uint64_t published = parts_.pool.committed().read();
   return parts_.engine.status().role == Role::follower && now.steady_ns < next_execution_ns_ && committed > published &&
          committed < published + parts_.pool.slabs() / 4;
 }
 
-/// Lets durable batches' buffers be reused. Does nothing during a truncation, when the durable index is out of date.
+/// Allows the buffers of durable batches to be reused. Does nothing during a truncation, when the durable index is out
+/// of date.
 int Replicator::release_slabs() {
   const std::uint64_t durable = std::min(parts_.writer.durable_index(), parts_.pool.sealed());
   if (parts_.writer.truncating() || durable <= parts_.pool.written().read()) return 0;
@@ -249,8 +253,9 @@ int Replicator::keep_snapshots() {
   return kept.value_or(0) + run_actions();
 }
 
-/// Trims the in-memory Raft log of a member that only stores the log and votes, and so takes no snapshots. Raft trims
-/// only after a snapshot, so it is given an empty one. That snapshot is never sent, because this member never leads.
+/// Trims the in-memory Raft log of a member that only stores the log and votes, and so takes no snapshots. The engine
+/// trims its log only after a snapshot, so this function reports an empty snapshot to it. That snapshot is never sent,
+/// because this member never leads.
 /// The trimmed entries stay on disk.
 int Replicator::compact_engine_log() {
   const consensus::Index remembered = consensus::Index{4} * parts_.pool.slabs();
@@ -263,7 +268,7 @@ int Replicator::compact_engine_log() {
   return 1 + run_actions();
 }
 
-/// Advances the download and passes the verified snapshot to the engine, which installs or ignores it.
+/// Advances the snapshot download and passes the verified snapshot to the engine, which installs or ignores it.
 int Replicator::fetch_snapshot() {
   if (state_.has_ended()) return 0;
   const int done = snapshots_.download();
@@ -291,7 +296,8 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   const consensus::Index index = sequencer.end().index + 1;
   if (!state_.is_working() || parts_.engine.status().last_index + 1 != index || !parts_.pool.can_open(index))
     return std::nullopt;
-  // Leave a quarter of the batch buffers for the barriers of future leaders, as the sequencer does.
+  // Keep a quarter of the batch buffers free for the no-op entries of future leaders. The sequencer applies the same
+  // limit to client batches.
   if (index > parts_.pool.committed().read() + parts_.pool.slabs() - parts_.pool.slabs() / 4) return std::nullopt;
   const auto given = parts_.engine.change_membership(state_.now_ms(), members, update_);
   if (!given) {
@@ -350,7 +356,8 @@ void Replicator::step_down() {
 
 bool Replicator::is_transferring_leadership() const {
   if (failed() || wants_reopening()) return false;
-  // Read the request before the status, because step_down() publishes the status and then clears the request.
+  // Read the request flag before the status. step_down() publishes the status before it clears the flag, so in this
+  // order at least one of the two shows a pending transfer.
   const bool is_requested = transfer_.is_requested();
   const consensus::Status now = status();
   return now.role == Role::leader && (is_requested || now.transferring_to != 0);

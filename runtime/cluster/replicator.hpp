@@ -9,13 +9,15 @@
 ///     journal ───durable──▶ persist ┤     │      (in order)  └─▶ message: to its peer, with the batches it refers to
 ///     clock ──────────────▶ timeout ┘     └─▶ commit index ──▶ pool.committed ──▶ executors ──▶ applied
 ///
-/// * Entry N is batch N (log_entry.hpp). On every member, `sequencer.end()` is the last batch in the pool.
+/// * Raft log entry N is batch N (log_entry.hpp). On every member, `sequencer.end()` is the last batch in the pool.
 /// * Executors run only committed batches. A quorum may commit a batch before it is durable locally.
 /// * A follower drops the entries of an append request for which it has no free batch buffer (slab).
-/// * A log-only member stores, acknowledges and votes, but never leads. It marks batches as executed on commit.
+/// * A log-only member stores the log and votes, but never executes batches or leads. It treats a batch as executed as
+///   soon as the batch commits.
 ///
-/// A failed write or sync, a conflict with committed data, or lack of a majority for any state hash is fatal. The node
-/// restarts as log-only if its state differs from the majority's, and restarts for repair if its journal is corrupt.
+/// The node stops if a write or sync fails, if the leader's log conflicts with committed data, or if no majority agrees
+/// on a state hash. The node restarts as log-only if its state differs from the majority's, and restarts for repair if
+/// its journal is corrupt.
 ///
 /// Runs on the thread that owns the Disk, the sequencer and the peer Network. failed() and status() are thread-safe.
 
@@ -73,8 +75,8 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   };
 
   /// `stored` is the Raft state read from disk; in a new cluster it includes batch 1, not yet written.
-  /// `parts.sequencer` must be at the log's end. `parts.pool` must have `committed` as its commit index and hold all
-  /// later batches, except those in `barriers`, which must outlive the replicator.
+  /// `parts.sequencer` must be at the log's end. `parts.pool` must have `committed` as its commit index. Every later
+  /// batch must be in that pool or in `barriers`. `barriers` must outlive the replicator.
   Replicator(Parts parts, consensus::StoredState stored, const JournalPosition& committed, BarrierQueue& barriers);
 
   [[nodiscard]] std::string_view name() const override { return "replicator"; }
@@ -153,7 +155,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   bool has_deferred_batches_ = false;
   std::uint64_t no_election_until_ms_ = 0;
 
-  // Each component refers only to those declared before it.
+  // Declaration order matters: each component holds references only to components declared before it.
   RunState state_;
   StatusPublisher publisher_;
   LossDetector losses_;

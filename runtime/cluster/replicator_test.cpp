@@ -81,7 +81,7 @@ class ScriptedEngine final : public Engine {
 
   Update next;
   Ticket ticket = 0;
-  std::vector<std::size_t> received;  ///< Entry count of each request.
+  std::vector<std::size_t> received;  ///< Number of entries in each AppendRequest received.
   std::vector<Ticket> persisted_tickets;
   std::vector<NodeId> transfer_targets;
   int hints = 0;
@@ -435,7 +435,7 @@ TEST_CASE("a member offers a snapshot for repair only if a majority confirmed it
     CHECK(fixture.snapshots.needed.load() == (is_log_only ? 0 : 1));  // A log-only member takes no snapshots.
     fixture.snapshots.needed.store(7);
     CHECK(offers() == 0);
-    CHECK(fixture.snapshots.needed.load() == 7);  // The request for a later snapshot remains.
+    CHECK(fixture.snapshots.needed.load() == 7);  // The pending request for a snapshot of batch 7 is unchanged.
     fixture.writer->store_snapshots({2, 1, {}, {}});
     CHECK(fixture.wait([&] { return fixture.writer->hard_state().snapshot_index == 2; }));
     CHECK(offers() == (is_log_only ? 0 : 1));

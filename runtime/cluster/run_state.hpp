@@ -5,7 +5,8 @@
 ///
 ///     starting ──▶ working ──▶ ended: failed, or waiting for the node to be reopened
 ///
-/// Ending is final and stops the admission of requests. Only failed(), failure() and wants_reopening() are thread-safe.
+/// The ended state is final, and the node accepts no client requests in it. Only failed(), failure() and
+/// wants_reopening() are thread-safe.
 
 #include <algorithm>
 #include <atomic>

@@ -13,7 +13,8 @@ namespace lockstep::cluster {
 namespace {
 
 constexpr std::uint64_t skip_answer_timeout_ms = 1000;
-/// Delays the node's restart after a skip is decided, so that the admin server can first reply to the operator.
+/// Delays the node's restart after the cluster agrees to skip a handler call, so that the admin server can first reply
+/// to the operator.
 constexpr std::uint64_t skip_reopen_delay_ms = 200;
 
 }  // namespace
@@ -23,7 +24,7 @@ std::future<Result<void>> SkipAgreement::request(const InvocationId& id, bool ig
   auto outcome = proposal.outcome.get_future();
   const std::lock_guard guard(mutex_);
   if (is_busy_.exchange(true, std::memory_order_relaxed)) {
-    proposal.outcome.set_value(fail(ErrorCode::incomplete, "another skip is in progress; try again"));
+    proposal.outcome.set_value(fail(ErrorCode::incomplete, "another skip request is in progress; try again"));
   } else {
     requested_ = std::move(proposal);
   }
@@ -133,7 +134,8 @@ Result<void> SkipAgreement::adopt(const InvocationId& id) {
   return {};
 }
 
-/// On the leader, appends a record for each decided skip that the log lacks, once per term. Duplicates are harmless.
+/// On the leader, appends a record for each skipped handler call that the log does not record yet. Does so once per
+/// term. Duplicates are harmless.
 int SkipAgreement::append_records() {
   const consensus::Term term = parts_.engine.status().term;
   if (term == appended_term_ || !parts_.leadership.sequencing.load(std::memory_order_relaxed)) return 0;

@@ -2,15 +2,17 @@
 #pragma once
 
 /// Lets a cluster agree to skip an invocation (one handler call) that keeps crashing the program. The decision cannot
-/// go through the Raft log, because members halt before such a call, and a halted member never becomes leader.
+/// go through the Raft log. After repeated crashes, a member halts (stops executing) just before the call, and a halted
+/// member never becomes leader.
 ///
 /// 1. The operator asks a halted member, which polls all others. If none has executed the call, the skip is decided.
 /// 2. Each member that learns of the skip stores it in a file, restarts and replays the journal without the call.
-///    Members send their skips after each handshake, so a lagging or new member has them before it receives any batch.
+///    Members send their list of skipped calls after each handshake, so a lagging or new member has the list before it
+///    receives any batch.
 /// 3. The next leader appends a skip record to the journal.
 ///
-/// A member that has executed the call performs step 2 only once that record commits. If the replay then contradicts a
-/// state hash that the member recorded earlier, the member stops applying the log.
+/// A member that has executed the call performs step 2 only after the skip record commits. If the replay then
+/// contradicts a state hash that the member recorded earlier, the member stops applying the log.
 ///
 /// Runs on the replicator's thread. Only request() is thread-safe.
 
@@ -48,13 +50,15 @@ class SkipAgreement final : public SkipHandler {
   SkipAgreement(const Parts& parts, Skips skips, const CrashHistory& history)
       : parts_(parts), skips_(std::move(skips)), history_(history) {}
 
-  /// Proposes to skip the handler call `id`; takes about a second. All members must confirm that they have not executed
-  /// it, or only a majority of the voters if `ignore_unreachable` is set.
+  /// Proposes to skip the handler call `id`. Waits up to a second for the peers to answer. All members must confirm
+  /// that they have not executed it, or only a majority of the voters if `ignore_unreachable` is set.
   [[nodiscard]] std::future<Result<void>> request(const InvocationId& id, bool ignore_unreachable);
 
-  /// Advances the pending request and appends decided skips to the log. Returns the number of batches appended.
+  /// Advances the operator's pending request. On the leader, also appends a record for each call that the cluster has
+  /// agreed to skip. Returns the number of batches appended.
   int poll();
-  /// Adopts the skips recorded in batches up to `committed`. Call before the executors may run those batches.
+  /// Looks for records that skip a handler call in the batches up to `committed`, and puts those skips into effect.
+  /// Call before the executors may run those batches.
   void note_committed(std::uint64_t committed);
 
   void on_connected(consensus::NodeId peer) override;
@@ -83,7 +87,7 @@ class SkipAgreement final : public SkipHandler {
   CrashHistory history_;
   std::optional<Proposal> proposal_;
   std::uint64_t reopen_at_ms_ = UINT64_MAX;
-  consensus::Term appended_term_ = 0;  // The last term in which this member, as leader, logged the decided skips.
+  consensus::Term appended_term_ = 0;  // Last term in which this leader appended the records of skipped calls.
 
   std::mutex mutex_;  // Guards `requested_`.
   std::optional<Proposal> requested_;

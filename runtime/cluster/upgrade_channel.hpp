@@ -32,8 +32,9 @@ class UpgradeChannel final : public UpgradeGroup, public UpgradeHandler {
 
   explicit UpgradeChannel(const Parts& parts) : parts_(parts) {}
 
-  /// Removes the entries of `request` from the first new batch of another release onward. An old member receives them
-  /// again after it has switched. A new member, which lacks the old executables, asks `leader` for a snapshot.
+  /// Truncates `request` at the first batch that this member has not committed and that another application release
+  /// wrote. An existing member receives those entries again after it switches to that release. A member with an empty
+  /// log cannot replay the batches of older releases, so it asks `leader` for a snapshot.
   void drop_other_releases(consensus::NodeId leader, consensus::AppendRequest& request,
                            std::vector<BatchView>& batches);
 

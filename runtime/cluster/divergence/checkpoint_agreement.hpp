@@ -43,7 +43,7 @@ struct AgreementVerdict {
 
 class CheckpointAgreement {
  public:
-  /// Number of checkpoints retained. Members that are further apart cannot be compared.
+  /// Number of recent checkpoints whose hashes are kept. A member that lags by more checkpoints is not compared.
   static constexpr std::size_t kept = 256;
 
   CheckpointAgreement(consensus::NodeId self, std::vector<consensus::NodeId> voters)
@@ -55,14 +55,16 @@ class CheckpointAgreement {
   /// Records whether a member is log-only. Such a member does not execute batches, so it reports no state hashes.
   void note_log_only(consensus::NodeId node, bool is_log_only);
   /// Records a member's state hashes and ignores duplicates. Learners are compared but do not count toward a majority.
-  /// Returns `pending` unless these hashes complete a majority, rule one out, or reveal another diverged member.
+  /// Returns `pending` unless this report changes the outcome: a majority now agrees, no majority is possible any more,
+  /// or another member is found to have diverged.
   [[nodiscard]] AgreementVerdict note(consensus::NodeId node, const Checkpoint& checkpoint);
 
   /// Returns the last batch at which this member's state hash matched the majority's, or 0.
   [[nodiscard]] std::uint64_t agreed_batch() const { return agreed_batch_; }
   /// Returns the peers whose state differs from the majority's, each with the batch index of its latest mismatch.
   [[nodiscard]] const std::map<consensus::NodeId, std::uint64_t>& differing() const { return differing_; }
-  /// Returns the peer with the most common hashes at `batch` among the peers that differ from this member, or 0.
+  /// Returns a peer whose hashes at `batch` differ from this member's, or 0 if there is none. Prefers the peer whose
+  /// hashes the most voters share.
   [[nodiscard]] consensus::NodeId differing_peer(std::uint64_t batch) const;
   /// Formats the checkpoints reported for `batch`, one line per member.
   [[nodiscard]] std::string describe(std::uint64_t batch) const;

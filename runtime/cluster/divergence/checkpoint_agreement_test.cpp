@@ -24,7 +24,7 @@ TEST_CASE("a state hash is agreed once two of three voters report it") {
   CHECK(agreement.agreed_batch() == 10);
   CHECK(agreement.note(3, at(10, 7)).kind == Agreement::pending);  // Agreement is reported only once.
   CHECK(agreement.note(2, at(20, 8)).kind == Agreement::pending);
-  CHECK(agreement.note(3, at(20, 8)).kind == Agreement::pending);  // Node 1 has not reported yet.
+  CHECK(agreement.note(3, at(20, 8)).kind == Agreement::pending);  // This node (1) has not reported yet.
   CHECK(agreement.note(1, at(20, 8)).kind == Agreement::agreed);
 }
 

@@ -15,7 +15,8 @@ void DivergenceMonitor::take_checkpoint(const Checkpoint& checkpoint) {
   handle_verdict(parts_.agreement.note(parts_.agreement.self(), checkpoint));
 }
 
-/// Resends the newest state hash to a reconnected peer, which may have missed it. An idle cluster produces no new hash.
+/// Resends the newest state hash to a reconnected peer, which may have missed it. In an idle cluster, the peer would
+/// otherwise wait indefinitely for the next hash.
 void DivergenceMonitor::on_handshake_done(consensus::NodeId peer, bool is_log_only) {
   parts_.agreement.note_log_only(peer, is_log_only);
   if (newest_checkpoint_)

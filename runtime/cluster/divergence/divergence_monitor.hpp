@@ -2,7 +2,8 @@
 #pragma once
 
 /// DivergenceMonitor exchanges state hashes with peers. If this member's state differs from the majority's, the member
-/// is fenced: it restarts, then stores the log and votes but applies nothing. If no state has a majority, it stops.
+/// is fenced: it restarts, then stores the log and votes but applies nothing. If no majority agrees on any state, the
+/// member stops.
 ///
 /// Runs on the replicator's thread.
 
@@ -67,7 +68,8 @@ class DivergenceMonitor final : public CheckpointHandler {
   std::optional<Checkpoint> newest_checkpoint_;  ///< This member's latest state hashes.
   bool fenced_ = false;
   DivergenceListener listener_;
-  std::set<consensus::NodeId> reported_;  ///< Peers that raised an alarm and have not matched the majority since.
+  /// Diverged peers already reported to the listener. A peer is removed when it matches the majority again.
+  std::set<consensus::NodeId> reported_;
 };
 
 }  // namespace lockstep::cluster

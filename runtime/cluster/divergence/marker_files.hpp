@@ -3,9 +3,10 @@
 
 /// Marker files that keep a diverged or removed member from restarting normally. A member that diverged from the
 /// majority is *fenced*: it stores the log and votes, but does not execute. A member does not start at all if it was
-/// removed or if no state had a majority (undecided).
+/// removed or if no majority agreed on any state (undecided).
 ///
-/// `diverged` is a text file. Its last complete header line gives the verdict and any majority checkpoint:
+/// `diverged` is a text file. Its last complete header line gives the verdict and, if known, the majority's hashes. A
+/// header line has one of these forms:
 ///
 ///     fenced at batch 64; the majority has seq 190, time 1700000000000000000, root 0f.., effects 3a.., chain 77..
 ///     undecided at batch 64
@@ -45,7 +46,8 @@ struct Fence {
 [[nodiscard]] Error note_removal(Disk& disk, const std::string& directory, std::uint64_t self, std::uint64_t index,
                                  std::uint64_t reported_by);
 
-/// The parsed `diverged` file. A torn header line is ignored, because the member will detect the divergence again.
+/// The parsed `diverged` file. A partly written line is ignored. This is safe because the member will detect the
+/// divergence again.
 struct Evidence {
   std::optional<Fence> fence;
   bool is_undecided = false;

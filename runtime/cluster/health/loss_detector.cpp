@@ -34,7 +34,8 @@ void LossDetector::update() {
                                  : parts_.engine.progress(member.id).value_or(consensus::PeerProgress{}).match_index;
     next[member.id] = std::max(acknowledged_[member.id], std::min(stored, status.commit_index));
   }
-  // After `cluster force-reconfigure`, the log of the only member is complete by definition.
+  // Disable the loss check for a sole member. After `cluster force-reconfigure`, its log is authoritative even if
+  // batches were lost.
   if (members.size() == 1 && members[0].id == parts_.self) next[parts_.self] = 0;
   acknowledged_ = next;
   check_own_log();
@@ -45,7 +46,8 @@ bool LossDetector::may_be_erased() const {
   return parts_.engine.status().last_index == 1 && (awaited_member() != 0 || std::ranges::max(acknowledged_) > 1);
 }
 
-/// Returns a member whose report is needed before the first election, or 0. A new cluster starts in term 1.
+/// Returns a member that has not yet reported its acknowledged indexes, or 0. The first election waits for all such
+/// reports. A term above 1 means that the first election has already begun, so the result is then 0.
 consensus::NodeId LossDetector::awaited_member() const {
   if (parts_.engine.status().term > 1) return 0;
   for (const consensus::Member& member : parts_.engine.membership())
@@ -67,7 +69,7 @@ void LossDetector::check_own_log() {
   const consensus::Status& status = parts_.engine.status();
   if (status.recovering) return;
   if (std::exchange(has_lost_batches_, false))
-    log(LogLevel::info, "cluster", "this member has recovered its batches and votes again");
+    log(LogLevel::info, "cluster", "this member has recovered its lost batches and can vote again");
   if (status.last_index >= acknowledged_[parts_.self]) return;
   const std::string loss = fmt::format(
       "this member has lost acknowledged batches: it had stored batch {}, but its log ends at batch {}; check whether "
@@ -79,16 +81,16 @@ void LossDetector::check_own_log() {
   parts_.engine.start_recovery();
 }
 
-/// The indexes are normally written every 10 s. They are written at once for a disconnected peer, whose directory may
-/// be replaced, for a peer that has no stored index yet, and after this member has lost batches.
-/// After a peer connects, the periodic writes start with a short interval, which doubles up to 10 s.
+/// Persists each member's acknowledged index, normally every 10 s. After a peer connects, the interval starts short and
+/// doubles up to 10 s. The write is immediate for a peer that has disconnected (its directory may be replaced next) or
+/// has no persisted index yet, and after this member has lost batches.
 void LossDetector::store() {
   const auto interval_ms = std::min<std::uint64_t>(parts_.state.now_ms() - connected_ms_, 10'000);
   const AcknowledgedIndexes& stored = parts_.writer.hard_state().acknowledged;
   bool is_urgent = has_lost_batches_ && stored[parts_.self] <= parts_.engine.status().last_index && lacks_batches();
   for (consensus::NodeId node = 1; node < stored.size(); ++node) {
     if (node == parts_.self || stored[node] == acknowledged_[node]) continue;
-    // A member that bootstraps with an empty directory creates batch 1 itself.
+    // A stored index of 1 cannot reveal a loss, because a member with an erased directory recreates batch 1 itself.
     is_urgent =
         is_urgent || stored[node] <= 1 || !parts_.peers.is_connected(node) || parts_.state.now_ms() >= next_store_ms_;
   }

@@ -3,13 +3,13 @@
 
 /// LossDetector notices that this member's data directory was erased or restored from an old copy.
 ///
-/// Each member keeps the highest committed index that every member has stored. Raft never removes a committed entry, so
-/// a shorter log proves a loss. Members exchange these indexes before any Raft message and keep them in the hard state.
-/// The proof therefore survives leader changes and restarts. After a loss, the member neither votes nor campaigns until
-/// a leader has sent it the missing entries.
+/// Each member records, for every member, the highest committed index that the latter has stored. Raft never removes a
+/// committed entry, so a log that ends before its recorded index has lost data. Members exchange these indexes before
+/// any Raft message. They also keep them in the hard state, so that a loss is detected even after leader changes and
+/// restarts. After a loss, the member neither votes nor campaigns until a leader has sent it the missing entries.
 ///
-/// A leader appends a batch whenever a peer connects. A copy of a stopped member is therefore out of date as soon as
-/// that member has run again, even in an idle cluster.
+/// A leader appends a batch whenever a peer connects. The peer's recorded index thus grows each time it runs, so that a
+/// restored backup is detected even in an idle cluster.
 ///
 /// Erased members that still have `bootstrap` set look like a new cluster to each other. A member therefore starts the
 /// first election only after every initial member has reported its indexes.
@@ -39,14 +39,16 @@ class LossDetector {
 
   explicit LossDetector(const Parts& parts) : parts_(parts), acknowledged_(parts.writer.hard_state().acknowledged) {}
 
-  /// Adds the indexes that a peer knows.
+  /// Merges a peer's report of how far each member has stored the log. Keeps the higher index for each member.
   void merge(consensus::NodeId peer, const AcknowledgedIndexes& reported);
-  /// Adds the indexes that the Raft engine knows, and checks this member's log. The engine must be started.
+  /// Updates each member's acknowledged index from the Raft engine. Then checks that this member's log still reaches
+  /// its own acknowledged index. The engine must be started.
   void update();
-  /// Passes the indexes to the journal writer. Call periodically.
+  /// Asks the journal writer to persist each member's acknowledged index. Call periodically.
   void store();
   void on_connected();
-  /// Returns true once after a peer has connected. A leader must then append a batch.
+  /// Returns true if a peer has connected since the last call. A leader must then append a batch, so that the peer's
+  /// acknowledged index grows past that of any backup of its data.
   [[nodiscard]] bool take_batch_request() { return std::exchange(wants_batch_, false); }
 
   [[nodiscard]] const AcknowledgedIndexes& acknowledged() const { return acknowledged_; }
@@ -56,8 +58,8 @@ class LossDetector {
   [[nodiscard]] bool lacks_batches() const {
     return has_lost_batches_ && parts_.engine.status().durable_index < acknowledged_[parts_.self];
   }
-  /// Returns true if the log has only the bootstrap batch and the cluster is not known to be new. The member must not
-  /// start an election.
+  /// Returns true if this member's data may have been erased: its log has only the first batch, and the cluster is not
+  /// known to be new. The member must then not start an election.
   [[nodiscard]] bool may_be_erased() const;
 
  private:

@@ -31,7 +31,7 @@ consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
 void ProgressMonitor::measure() {
   const consensus::Status& status = parts_.engine.status();
   const std::uint64_t now_ms = parts_.state.now_ms();
-  // A new cluster starts in term 1 without storing that term.
+  // Check whether a new term is waiting to be written to disk. Term 1, in which a new cluster starts, is never written.
   const bool stores_term = status.term > std::max<consensus::Term>(parts_.writer.hard_state().term, 1);
   disk_.update(now_ms, status.durable_index < status.last_index || stores_term, status.durable_index);
   execution_.update(now_ms, status.applied_index < status.commit_index, status.applied_index);
@@ -44,7 +44,7 @@ void ProgressMonitor::watch_executors() {
   if (std::exchange(local_work_, work) != work) local_work_until_ms_ = parts_.state.now_ms() + options_.local_work_ms;
 }
 
-/// Returns true if the flags of this member's report have changed.
+/// Re-evaluates this member's health. Returns true if the health flags that it reports to peers have changed.
 bool ProgressMonitor::update_verdict(bool is_clock_off) {
   const consensus::Status& status = parts_.engine.status();
   problem_ = find_problem();
@@ -100,7 +100,7 @@ std::vector<consensus::NodeId> ProgressMonitor::working_followers() const {
 }
 
 /// Returns the voters that can lead and are four times as fast as this leader, whose last sync or batch took `own_ms`.
-/// Returns none unless a quorum is that fast.
+/// Returns an empty list unless a quorum is that fast.
 std::vector<consensus::NodeId> ProgressMonitor::faster_candidates(std::uint64_t own_ms) const {
   if (parts_.engine.status().role != consensus::Role::leader || own_ms <= options_.election_ms / 4) return {};
   std::vector<consensus::NodeId> faster = working_followers();
@@ -123,15 +123,16 @@ consensus::NodeId ProgressMonitor::choose_successor() {
     step_down_at_ms_ = transfers_ = 0;
     return 0;
   }
-  // If the peers have only just completed a long step, allow this member about twice their time.
+  // Wait before stepping down. The peers may have just finished the same slow sync or batch, so give this member as
+  // long again as it has already taken, within limits.
   if (step_down_at_ms_ == 0)
     step_down_at_ms_ = now_ms + std::clamp(own_ms, 3 * options_.election_ms, 20 * options_.election_ms);
   if (now_ms < step_down_at_ms_ || parts_.engine.status().transferring_to != 0) return 0;
-  // Clients wait during a transfer, so pause longer after each one that fails.
+  // A leadership transfer blocks client requests, so back off further after each failed attempt.
   step_down_at_ms_ = now_ms + std::min<std::uint64_t>(++transfers_, 20) * options_.election_ms;
   const consensus::NodeId successor = candidates[transfers_ % candidates.size()];
   log(LogLevel::warning, "cluster",
-      "this leader's {} made no progress for {} ms while a quorum did; transferring leadership to node {}",
+      "this leader's {} made no progress for {} ms while a quorum of peers kept up; transferring leadership to node {}",
       disk_ms >= execution_ms ? "disk" : "executors", own_ms, successor);
   return successor;
 }
@@ -152,7 +153,8 @@ void ProgressMonitor::on_progress(consensus::NodeId peer, const ProgressBody& re
   known = {report, parts_.state.now_ms() + 2 * options_.election_ms};
   has_new_report_ = true;
   wrong_clocks_[peer] = report.has(ProgressBody::has_wrong_clock);
-  // A former member may know batches that `cluster force-reconfigure` discarded.
+  // Ignore a former member's report from an older term. It may count batches that `cluster force-reconfigure`
+  // discarded, which would look like data loss.
   if (report.term >= parts_.engine.status().term || consensus::find_member(parts_.engine.membership(), peer) != nullptr)
     parts_.losses.merge(peer, report.acknowledged);
 }

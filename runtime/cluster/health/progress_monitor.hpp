@@ -2,14 +2,15 @@
 #pragma once
 
 /// ProgressMonitor decides whether this member is healthy, and whether a leader should step down. Each member sends a
-/// report to all its peers four times per election timeout, and whenever its verdict or leader changes.
+/// report to all its peers four times per election timeout, and whenever its health or its leader changes.
 ///
 /// * A leader is *confirmed* while a quorum, including the leader, reports that it follows the leader and is not
 ///   stalled.
-/// * A leader is *slow* if its disk or its executors need more than a quarter of an election timeout for one step, and
-///   a quorum of other voters is four times as fast. A leader that stays slow for three election timeouts steps down.
-///   Members that are equally slow therefore keep their leader.
-/// * Executors that keep delivering the messages of a long batch are neither stalled nor slow.
+/// * A leader is *slow* if its disk or its executors need more than a quarter of an election timeout for one sync or
+///   batch, and a quorum of other voters is four times as fast. A leader that stays slow for three election timeouts
+///   steps down.
+///   If all members are equally slow, the leader stays.
+/// * During a long batch, executors count as neither stalled nor slow as long as they keep delivering messages.
 ///
 /// Runs on the replicator's thread. If that thread is stuck, heartbeats stop and the peers elect another leader.
 
@@ -30,7 +31,7 @@ struct ProgressOptions {
   std::uint64_t election_ms = 150;
   /// Returns a number that changes with each message that the executors deliver.
   std::function<std::uint64_t()> messages = [] { return std::uint64_t{0}; };
-  /// Returns a number that changes during executor work that other members do not share, such as queries.
+  /// Returns a number that changes whenever the executors do work that only this member does, such as queries.
   std::function<std::uint64_t()> local_work = [] { return std::uint64_t{0}; };
   /// The executors do not count as slow for this long after `local_work` has changed.
   std::uint64_t local_work_ms = 0;
@@ -40,7 +41,7 @@ struct MemberHealth {
   std::string_view problem = "it is starting";  ///< Why the member is unhealthy, or empty. A string literal.
   bool has_lost_batches = false;
   std::optional<std::uint64_t> expires_ms = {};  ///< Monotonic time after which the published status is out of date.
-  std::bitset<64> wrong_clocks = {};  ///< By node ID, the peers that report a clock that differs from the majority.
+  std::bitset<64> wrong_clocks = {};  ///< Bit N is set if node N reports that its clock differs from the majority's.
 
   [[nodiscard]] bool has_wrong_clock(consensus::NodeId peer) const {
     return peer < wrong_clocks.size() && wrong_clocks[peer];
@@ -98,20 +99,22 @@ class ProgressMonitor final : public ProgressHandler {
   Parts parts_;
   ProgressOptions options_;
   StallTimer disk_;
-  StallTimer execution_;  ///< Measures whole batches.
-  StallTimer delivery_;   ///< Measures single messages. Updated once per report, because executors write the counters.
+  StallTimer execution_;  ///< Measures how long the executors take to finish a batch.
+  /// Measures how long the executors take to deliver a message. Updated only once per report, to limit reads of
+  /// counters that the executor threads write.
+  StallTimer delivery_;
   std::uint64_t local_work_ = 0;
   std::uint64_t local_work_until_ms_ = 0;
   std::map<consensus::NodeId, PeerReport> reports_;
   std::bitset<64> wrong_clocks_;
   bool has_new_report_ = false;
   bool was_settled_ = false;
-  consensus::Term followed_term_ = 0;  ///< Last term whose leader was logged.
+  consensus::Term followed_term_ = 0;  ///< Last term for which "following node N" was logged.
   ProgressBody own_;
   std::string_view problem_ = MemberHealth{}.problem;
   std::uint64_t next_report_ms_ = 0;
-  std::uint64_t step_down_at_ms_ = 0;  ///< 0 unless this member is a slow leader.
-  std::size_t transfers_ = 0;          ///< Attempts since this leader became slow.
+  std::uint64_t step_down_at_ms_ = 0;  ///< When this slow leader next tries to transfer leadership, or 0.
+  std::size_t transfers_ = 0;          ///< Leadership transfers tried since this leader became slow.
 };
 
 }  // namespace lockstep::cluster

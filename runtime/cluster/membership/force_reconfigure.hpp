@@ -2,8 +2,9 @@
 #pragma once
 
 /// Forced reconfiguration after permanent quorum loss. Appends an entry to a stopped member's log that makes it the
-/// only member. It then elects itself, and new members can be added. Entries held only by the lost members are lost.
-/// The operator must ensure that those members are gone: if they keep running, the result is a split brain.
+/// only member. That member then elects itself, and new members can be added. Entries stored only on the other members
+/// are lost.
+/// The operator must ensure that those members never run again: otherwise the result is a split brain.
 ///
 /// Blocking. Single-threaded.
 

@@ -9,7 +9,8 @@ Result<void> LeadershipTransfer::start(std::uint64_t now_ms, consensus::NodeId n
   // Reject an unreachable target now, because the leader accepts no writes while it attempts a transfer.
   if (node != 0 && !parts_.peers.is_connected(node))
     return fail(ErrorCode::usage, fmt::format("cannot transfer leadership: node {} is not connected", node));
-  // The commit index frees batch buffers on the target, which needs one for the first entry of its term.
+  // Send the commit index first, so that the target can free batch buffers. As leader, it will need a free buffer for
+  // the first entry of its term.
   parts_.engine.hint(now_ms, update);
   return parts_.engine.transfer(now_ms, node == 0 ? next_target() : node, update);
 }

@@ -25,7 +25,8 @@ class LeadershipTransfer {
   explicit LeadershipTransfer(const Parts& parts) : parts_(parts) {}
 
   void request() { requested_.store(true, std::memory_order_relaxed); }
-  /// Clears the request. First publish a Raft status that shows the transfer, or other threads may think it has ended.
+  /// Clears the request. The caller must first publish a Raft status that shows the transfer in progress. Otherwise
+  /// another thread could see neither a request nor a transfer, and conclude that the transfer has ended.
   void clear_request() { requested_.store(false, std::memory_order_release); }
   [[nodiscard]] bool is_requested() const { return requested_.load(std::memory_order_acquire); }
 

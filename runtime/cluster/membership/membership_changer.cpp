@@ -211,7 +211,8 @@ void MembershipChanger::watch_transfer(const consensus::Status& status) {
                     fmt::format("node {} transferred leadership; send the request to node {}", self_, status.leader));
   }
   if (status.term == term_ && status.transferring_to != 0) return;
-  // Retry: a transfer expires after one election timeout, and a slow disk may need longer to persist a vote.
+  // The transfer failed, so try again. An attempt expires after one election timeout, which may be too short for a slow
+  // disk to persist a vote.
   if (leadership_transfers_ < options_.leadership_transfers) {
     stage_ = Stage::trying;
     return;

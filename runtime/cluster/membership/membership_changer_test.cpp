@@ -60,7 +60,7 @@ class StubEngine final : public Engine {
   static std::unexpected<Error> unexpected_call() { return fail(ErrorCode::unsupported, "unexpected engine call"); }
 };
 
-/// Records the changer's calls and injects failures.
+/// A fake MembershipLog that records the calls made by MembershipChanger and can make them fail.
 struct Log final : MembershipLog {
   Result<std::optional<Index>> change_members(const Membership& members) override {
     ++tries;
@@ -126,7 +126,7 @@ TEST_CASE("shrinking to two voters requires --force-below-three, and shrinking t
   CHECK_FALSE(plan_change(voters(2), {.kind = Kind::remove, .node = 2, .below_three = true}));
   Membership with_learner = voters(3);
   with_learner.push_back({4, "10.0.0.4:7100", MemberRole::learner});
-  CHECK(plan_change(with_learner, {Kind::remove, 4}));  // The voter count is unchanged.
+  CHECK(plan_change(with_learner, {Kind::remove, 4}));  // Allowed: removing a learner leaves three voters.
 }
 
 TEST_CASE("membership changes run one at a time and complete when applied") {

@@ -13,7 +13,8 @@ MembershipHistory::MembershipHistory(const consensus::StoredState& stored) {
 
 bool MembershipHistory::append(consensus::Index first_index, std::span<const consensus::Entry> entries) {
   bool changed = false;
-  // Drop the changes that the new entries overwrite. Keep committed ones, because those can never differ.
+  // Drop the uncommitted membership changes that the new entries overwrite. A committed change can be overwritten only
+  // by an identical entry, so it stays.
   for (; changes_.size() > committed_ && changes_.back().index >= first_index; changed = true) changes_.pop_back();
   for (std::size_t at = 0; at < entries.size(); ++at) {
     const consensus::Index index = first_index + at;

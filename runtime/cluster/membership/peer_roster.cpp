@@ -13,7 +13,8 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// For this long after an append request from a leader, this node admits only members and ignores removal notices.
+/// A leader counts as active for this long after its last append request. Meanwhile, this node accepts connections only
+/// from known members, and ignores reports that it was removed from the cluster.
 constexpr std::uint64_t recent_append_ms = 1000;
 constexpr std::uint64_t address_check_interval_ms = 250;
 
@@ -33,8 +34,8 @@ void PeerRoster::update() {
   const consensus::Status& status = parts_.engine.status();
   if (membership_.commit(std::min(status.commit_index, parts_.sequencer.end().index))) membership_changed_ = true;
   const consensus::NodeId self = parts_.agreement.self();
-  // `status.leader` alone is unreliable: a non-voter keeps it after the leader has gone, and the non-voter's log may
-  // not list the new leader yet.
+  // Require recent traffic from the leader, because a non-voter keeps `status.leader` set after that leader has gone.
+  // The node would then keep refusing connections from a new leader that its log does not list yet.
   const bool follows_leader = status.leader != 0 && parts_.peers.is_connected(status.leader) && has_recent_append();
   parts_.peers.set_local_state({.is_empty = parts_.sequencer.end().index == 0,
                                 .has_leader_contact = follows_leader,

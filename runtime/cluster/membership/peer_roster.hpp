@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// PeerRoster follows the memberships in the log to decide which peers to connect to and whose state hashes count. It
-/// also stops the replicator when a peer reports that this node was removed. Runs on the replicator's thread.
+/// PeerRoster follows the memberships in the log to decide which peers to connect to and whose state hashes count
+/// toward a majority. It also stops the replicator when a peer reports that this node was removed. Runs on the
+/// replicator's thread.
 
 #include <cstdint>
 #include <string>
@@ -37,7 +38,8 @@ class PeerRoster final : public RemovalHandler {
     if (membership_.append(append.first_index, append.entries)) membership_changed_ = true;
   }
   void note_append_request() { last_append_ms_ = parts_.state.now_ms(); }
-  /// Applies membership changes to the peer connections. Once a change commits, also updates whose state hashes count.
+  /// Applies membership changes to the peer connections. Once a change commits, also updates the set of voters used to
+  /// compare state hashes.
   void update();
   /// On the leader, appends a membership entry if a member advertises an address other than the one in the log.
   void record_addresses(MembershipLog& membership_log);

@@ -40,7 +40,8 @@ inline constexpr std::size_t batch_piece_bytes = 256U << 10U;
 inline constexpr std::uint32_t batch_fetch_snapshot = 1;
 /// The requester also accepts uncommitted batches, because it knows the chain hash of batch `last` and can verify them.
 inline constexpr std::uint32_t batch_fetch_proven = 2;
-/// The requester waits for a checkpoint to start a snapshot. An idle leader then appends empty records to reach one.
+/// The requester wants to take a snapshot, which can start only at a checkpoint. An idle leader responds by appending
+/// empty records until the log reaches the next checkpoint.
 inline constexpr std::uint32_t batch_fetch_checkpoint = 4;
 
 struct BatchFetch {

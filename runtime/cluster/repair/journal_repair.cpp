@@ -38,7 +38,8 @@ JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, C
   begin_gap();
 }
 
-/// Reports which batches the members have stored, because a peer may need the report to start an election.
+/// Sends the peer each member's last acknowledged index. The first election of a cluster waits for this report from
+/// every member, even one under repair.
 void JournalRepair::on_connected(consensus::NodeId peer) {
   ProgressBody report;
   report.acknowledged = state().acknowledged;
@@ -126,9 +127,9 @@ void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& r
   for (const StoredBatch& given : reply.batches) {
     if (is_filled()) break;
     const BatchView& batch = given.batch;
-    // Accept a committed batch if the sender's journal is intact, or if we know the hash that the missing range must
-    // end with. Accept an uncommitted batch only if this reply ends with that hash, because a sender with a corrupt
-    // journal may still serve batches that Raft has truncated.
+    // Decide whether to trust the batch. A committed batch is trusted if the sender's journal is intact, or if we know
+    // the hash that the missing range must end with. An uncommitted batch is trusted only if this reply ends with that
+    // hash, because a sender with a corrupt journal may still serve batches that Raft has truncated.
     const bool is_committed = batch.header->index <= reply.piece.committed;
     const bool is_proven = (is_committed ? has_end : reaches_end) && matches_chain(*batch.header);
     if (!(is_intact && is_committed) && !is_proven) return static_cast<void>(tried_peers_.insert(peer));
@@ -155,7 +156,7 @@ void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& r
 }
 
 /// Raises the stored term to `newest`, the highest term fetched from peers, because no log entry may be newer than the
-/// current term. Records a self-vote so that this node cannot vote for another in that term.
+/// current term. Also records a vote for itself, so that this node cannot vote a second time in that term.
 bool JournalRepair::note_term(consensus::Term newest) {
   if (newest <= state().term) return true;
   HardState next = state();
@@ -200,10 +201,12 @@ void JournalRepair::fill() {
   gathered_.erase(gathered_.begin(), gathered_.begin() + static_cast<std::ptrdiff_t>(*filled));
 }
 
-/// Handles missing batches that cannot be restored in place: plans to truncate before them, or else to get a snapshot.
+/// Handles missing batches that cannot be restored in place: plans to truncate the journal before them and refetch the
+/// rest from the leader. If truncation is not possible, plans to install a peer's snapshot.
 void JournalRepair::fall_back(std::string_view why) {
   const Gap& gap = gaps_.front();
-  // If the first batches are missing, truncation would also discard the only record of where the journal starts.
+  // Do not truncate if the missing range is at the very start of the journal. That could discard the only record of
+  // where the journal starts.
   const bool has_beginning = gap.before.index != 0 || (knows_segment_start() && !gap.chain);
   const bool may_end = segment_bytes_ != 0 && has_beginning && gap.before.index >= state().snapshot_index;
   if (!may_end) return switch_to_snapshot(why);
@@ -223,7 +226,8 @@ void JournalRepair::switch_to_snapshot(std::string_view why) {
 }
 
 /// Records on disk that this node may lack batches it acknowledged. Call before discarding any batch. If no vote is
-/// stored for the leader's term, records one for the leader: a restore from backup may have erased the real vote.
+/// stored for the leader's term, also records a vote for the leader. This prevents a second vote in that term, in case
+/// a restore from backup erased the first.
 bool JournalRepair::begin_recovering() {
   HardState next = state();
   next.recovery_state = RecoveryState::recovering;
@@ -272,7 +276,8 @@ void JournalRepair::refetch_from_gap(bool must_truncate) {
   publish_progress("requesting the journal tail");
 }
 
-/// Stores the repaired journal's end in the hard state, where the previous value may refer to a truncated batch.
+/// Records the repaired journal's last batch in the hard state. The batch recorded there before may have been
+/// truncated.
 bool JournalRepair::note_end() {
   HardState next = state();
   next.durable_index = end_->index;
@@ -298,7 +303,8 @@ void JournalRepair::install(const consensus::Snapshot& snapshot) {
   const SnapshotManifest manifest = decode_manifest(snapshot.manifest).value();
   const auto roots = HashLog::open(disk_, recovered_.directory, state().cluster_id, state().replica_id, manifest.index);
   if (!roots) return fail_with(roots.error());
-  // Clear the stored snapshot digest. If it equalled the new snapshot's, startup would skip the install as done.
+  // Clear the stored snapshot digest. The fetched snapshot may be identical to the local one, and startup would then
+  // assume that it is already installed.
   HardState next = state();
   next.snapshot_digest = {};
   if (auto stored = recovered_.hard_state.store(next); !stored) return fail_with(stored.error());
@@ -311,7 +317,7 @@ void JournalRepair::install(const consensus::Snapshot& snapshot) {
   wants_reopening_.store(true, std::memory_order_release);
 }
 
-/// Rescans the journal. Reopens the node if no gap remains, and otherwise repairs the next gap.
+/// Rescans the journal. Restarts the node if no batches are missing, and otherwise repairs the next missing range.
 void JournalRepair::finish() {
   if (end_ && !note_end()) return;
   auto left = find_gaps(disk_, recovered_.directory);
@@ -326,7 +332,8 @@ void JournalRepair::finish() {
         {ErrorCode::corrupt, fmt::format("{}/{}, even after repair; check the disk and replace this member with "
                                          "'lockstep cluster add' and 'lockstep cluster remove'",
                                          recovered_.directory, describe(next))});
-  // The fetch stopped at the leader's commit index, which can lag after an election. If it fell short, retry later.
+  // Batches were fetched only up to the leader's commit index, which can lag after an election. If later batches are
+  // still missing, wait and then ask the leader for its commit index again.
   if (end_ && next.before == *end_) leader_status_.reset(), backoff_until_ns_ = now_ns_ + backoff_ns;
   first_gap_ = next;
   gaps_.assign(left->begin(), left->end());

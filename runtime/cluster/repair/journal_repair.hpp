@@ -8,9 +8,10 @@
 ///     batches between two known chain hashes      fetch them from any peer, then fill_gap()
 ///     the tail is lost or conflicts with commits  wait for a leader, end_before_gap(), fetch committed batches
 ///     all peers have pruned the batches           replace the journal with a peer's snapshot
-///     a pruned journal has no usable snapshot     the same
+///     a pruned journal has no usable snapshot     replace the journal with a peer's snapshot
 ///
-/// * Each batch's chain hash covers all earlier batches, so the hash at a gap's end verifies a repair without a leader.
+/// * Each batch's chain hash covers all earlier batches, so fetched batches can be verified against the known hash at
+///   the gap's end. No leader is needed for that.
 /// * A member that lost its tail cannot know how much it had acknowledged. Its voting is restricted until its log
 ///   reaches the last index reported by the leader.
 /// * Each step is durable before the next starts. A crash leaves either the corrupt or the repaired journal.
@@ -70,7 +71,7 @@ class JournalRepair final : public Agent,
 
  private:
   enum class Strategy : std::uint8_t { fill, end, install };
-  /// Status from a leader with a nonzero commit index and a term at least as high as this node's.
+  /// What a leader last reported about its log. Reports with an older term or a commit index of 0 are ignored.
   struct LeaderStatus {
     consensus::NodeId node = 0;
     consensus::Term term = 0;
@@ -128,7 +129,8 @@ class JournalRepair final : public Agent,
   RepairSource repair_source_;
   SnapshotFetch fetch_;
   std::deque<Gap> gaps_;
-  Gap first_gap_;  ///< First gap found by the last scan. Repair fails if a rescan finds it again.
+  /// First missing range found by the last journal scan. The repair fails if the next scan finds the same range.
+  Gap first_gap_;
   Strategy strategy_ = Strategy::fill;
   bool up_to_snapshot_ = false;         ///< Fetch only up to the local snapshot, as later batches cannot be verified.
   std::optional<JournalPosition> end_;  ///< New end of the journal, if the tail was lost.
@@ -143,7 +145,7 @@ class JournalRepair final : public Agent,
   std::int64_t asked_ns_ = 0;
   std::int64_t backoff_until_ns_ = 0;
   int backoffs_ = 0;                ///< Consecutive times that every peer was asked and none sent a batch.
-  std::string_view logged_reason_;  ///< The last logged stall reason.
+  std::string_view logged_reason_;  ///< The reason last logged for why the repair is waiting.
   std::int64_t now_ns_ = 0;
   std::int64_t deadline_ns_ = 0;
   std::atomic<bool> wants_reopening_{false};  // Release stores pair with the acquire in wants_reopening().

@@ -38,7 +38,7 @@ void RepairResponder::on_batch_fetch(consensus::NodeId peer, const BatchFetch& w
 
 void RepairResponder::note_read_error(const Error& error) {
   if (error.code != ErrorCode::corrupt || is_corrupt_ || parts_.state.now_ms() < next_corruption_check_ms_) return;
-  log(LogLevel::error, "journal", "{}; reopening this node to repair its journal from peers", error.message);
+  log(LogLevel::error, "journal", "{}; restarting this node to repair its journal from peers", error.message);
   is_corrupt_ = true;
 }
 

@@ -2,7 +2,8 @@
 #pragma once
 
 /// RepairResponder sends batches to peers that are repairing corrupt journals. If a local read finds corruption, it
-/// restarts this node to run JournalRepair. Afterwards it restores normal voting once the log has caught up.
+/// restarts this node to run JournalRepair. After a repair that discarded entries, it lets the node vote normally again
+/// once the log has caught up.
 ///
 /// Runs on the replicator's thread.
 

@@ -120,7 +120,8 @@ Result<void> SnapshotFetch::verify() {
   return {};
 }
 
-/// Discards a complete download. If its contents are invalid, tells the sender, which then takes a new snapshot.
+/// Discards a downloaded file that could not be verified. If its contents are invalid, also tells the sender, which
+/// then takes a new snapshot.
 void SnapshotFetch::reject_file(const Error& error, const Ask& ask) {
   const SnapshotManifest& manifest = offer_->manifest;
   if (error.code == ErrorCode::corrupt || error.code == ErrorCode::incompatible)

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SnapshotFetch downloads an offered snapshot into install.snp, with a window of outstanding requests. It then
+/// SnapshotFetch downloads an offered snapshot into install.snp, keeping several chunk requests in flight. It then
 /// verifies the file and compares it with the offered manifest. Meanwhile the member keeps its log and votes. Stages:
 ///
 ///     idle ──offer──▶ fetching ──▶ verifying ──▶ whole ──take()──▶ idle
@@ -37,7 +37,7 @@ class SnapshotFetch {
  public:
   static constexpr std::uint64_t window_bytes = std::uint64_t{8} * snapshot_piece_bytes;
   static constexpr std::int64_t retry_ns = 500'000'000;      ///< Time without data before requests are resent.
-  static constexpr std::int64_t give_up_ns = 3'000'000'000;  ///< Stall time before switching to a newer offer.
+  static constexpr std::int64_t give_up_ns = 3'000'000'000;  ///< Time without data before trying a newer offer.
 
   SnapshotFetch(Disk& disk, std::string directory, const ClusterId& cluster)
       : disk_(disk), directory_(std::move(directory)), cluster_(cluster), buffer_(snapshot_piece_bytes) {}
@@ -53,7 +53,8 @@ class SnapshotFetch {
 
   /// Removes and returns the install request if its snapshot is downloaded and verified. The caller then owns the file.
   [[nodiscard]] std::optional<consensus::Message> take();
-  /// Drops offers and downloads of snapshots at or below `committed`.
+  /// Cancels offers and downloads of snapshots that end at or before the commit index `committed`. They are no longer
+  /// needed.
   void drop_through(consensus::Index committed);
   [[nodiscard]] std::optional<FetchProgress> progress() const;
 
@@ -94,8 +95,8 @@ class SnapshotFetch {
   std::optional<SnapshotVerifier> verifier_;
 };
 
-/// Builds a snapshot_piece body in `output` from a local snapshot. Returns false, with a piece of length 0, if the
-/// file cannot be read.
+/// Reads the `wanted` chunk of a local snapshot file into `output`, as the body of a snapshot_piece frame. If the file
+/// cannot be read, writes a chunk of length 0 and returns false.
 [[nodiscard]] bool read_piece_of(Disk& disk, const std::string& directory, const SnapshotPiece& wanted,
                                  std::string& output);
 

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Frame bodies for snapshot transfer (see peer_frames.hpp). The offer is a Raft message. The receiver then requests
-/// the file in pieces, outside the consensus engine. The diagrams show byte offsets.
+/// Frame bodies for snapshot transfer (see peer_frames.hpp). The leader offers a snapshot with Raft's InstallSnapshot
+/// message. The receiver then requests the file in pieces, outside the consensus engine. The diagrams show byte
+/// offsets.
 ///
 ///     install_request   InstallRequestBody, then the members as a control.Membership
 ///
@@ -53,7 +54,8 @@ struct SnapshotPiece {
   std::uint64_t index = 0;
   std::uint64_t offset = 0;
   std::uint32_t length = 0;
-  std::uint32_t rejected = 0;  ///< 1 in a snapshot_fetch that only reports that the downloaded file is corrupt.
+  /// If 1, this snapshot_fetch requests no data. It tells the snapshot's sender that the downloaded file was corrupt.
+  std::uint32_t rejected = 0;
   std::uint8_t zero[8] = {};
 };
 static_assert(sizeof(SnapshotPiece) == 48 && offsetof(SnapshotPiece, index) == 16);

@@ -24,8 +24,9 @@ class SnapshotRetention {
   /// A null `control` disables snapshots. `newest` is the snapshot the node started from.
   SnapshotRetention(SnapshotControl* control, JournalWriter& writer, const std::optional<consensus::Snapshot>& newest);
 
-  /// Records a newly written snapshot and prunes the journal. Waits until `agreed`, the last batch whose state a
-  /// majority confirmed, reaches the snapshot. Adds Raft actions to `update` and returns the amount of work done.
+  /// Records a newly written snapshot and prunes the journal. `agreed` is the last batch whose state hash a majority
+  /// has confirmed. Nothing is recorded until `agreed` reaches the snapshot's batch. Adds Raft actions to `update` and
+  /// returns the amount of work done.
   [[nodiscard]] Result<int> keep(consensus::Engine& engine, std::uint64_t agreed, std::uint64_t now_ms,
                                  consensus::Update& update);
   /// Returns the newest stored snapshot.

@@ -15,11 +15,12 @@ namespace {
 
 /// A peer's download counts as inactive after this long without progress.
 constexpr std::uint64_t fetch_pause_ms = 1'000;
-/// After its download, a peer verifies and loads the snapshot without showing progress. It is assumed to need at most
-/// install_ms, plus a millisecond for each install_bytes_per_ms.
+/// After its download, a peer verifies and loads the snapshot without showing progress. Pruning waits for that peer for
+/// install_ms + (file size / install_bytes_per_ms) milliseconds.
 constexpr std::uint64_t install_ms = 5'000;
 constexpr std::uint64_t install_bytes_per_ms = 20'000;
-/// A follower that waits for a checkpoint asks the leader for one at this interval.
+/// A snapshot can start only at a checkpoint. A follower that wants one asks the leader at this interval to advance the
+/// log to the next checkpoint.
 constexpr std::uint64_t checkpoint_request_ms = 250;
 
 /// Requests a snapshot of batch `index` or a later one. Returns false if an earlier request already covers it.
@@ -75,7 +76,8 @@ void SnapshotTransfer::ask_for_checkpoint() {
   const consensus::Status& status = parts_.engine.status();
   const std::uint64_t now_ms = parts_.state.now_ms();
   if (status.role != consensus::Role::follower || status.leader == 0 || now_ms < ask_at_ms_.value_or(0)) return;
-  // The first request is delayed too, because a busy leader soon reaches a checkpoint by itself.
+  // The first call only starts the timer and sends nothing, because a busy leader soon reaches a checkpoint without
+  // being asked.
   if (std::exchange(ask_at_ms_, now_ms + checkpoint_request_ms))
     parts_.peers.send(status.leader, PeerFrameKind::batch_fetch,
                       object_bytes(BatchFetch{.first = 1, .flags = batch_fetch_checkpoint}));
@@ -114,7 +116,8 @@ bool SnapshotTransfer::has_agreed_snapshot() const {
 void SnapshotTransfer::on_snapshot_fetch(consensus::NodeId peer, const SnapshotPiece& wanted) {
   if (!parts_.state.is_working()) return;
   if (wanted.rejected != 0) return replace(wanted.index, peer);
-  // Postpone pruning only when the peer makes progress. Otherwise a download that keeps restarting would block it.
+  // Postpone pruning only when the peer makes progress. Otherwise a download that keeps restarting would block pruning
+  // forever.
   if (Receiver& receiver = receivers_[peer]; std::pair(wanted.index, wanted.offset) > receiver.fetched) {
     const auto& newest = retention_.newest();
     const std::uint64_t end = wanted.offset + wanted.length;

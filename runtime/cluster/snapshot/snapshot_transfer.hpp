@@ -41,7 +41,8 @@ class SnapshotTransfer final : public SnapshotHandler {
   [[nodiscard]] Result<int> retain(bool lacks_space, consensus::Update& update);
   /// Offers `peer` the newest snapshot if a majority has confirmed its state. Otherwise schedules a new snapshot.
   void offer_to(consensus::NodeId peer);
-  /// Makes an idle leader reach the next checkpoint, at which a follower can start its snapshot.
+  /// Asks this leader to pad its log up to the next checkpoint if it is idle. A follower can start a snapshot only at a
+  /// checkpoint.
   void request_checkpoint();
 
   /// Holds back an InstallSnapshot message until the file that it names is downloaded. Returns false if the message
@@ -51,7 +52,7 @@ class SnapshotTransfer final : public SnapshotHandler {
   int download();
   /// Removes and returns the install request held back by take_offer(), once its snapshot is downloaded and verified.
   [[nodiscard]] std::optional<consensus::Message> take_downloaded() { return fetch_.take(); }
-  /// Persists the decision to install `snapshot` and stops the replicator. The node reopens from the snapshot.
+  /// Persists the decision to install `snapshot` and stops the replicator. The node then restarts from the snapshot.
   void install(const consensus::Snapshot& snapshot);
 
   [[nodiscard]] std::optional<FetchProgress> progress() const { return fetch_.progress(); }
@@ -77,7 +78,7 @@ class SnapshotTransfer final : public SnapshotHandler {
   SnapshotRetention retention_;
   SnapshotFetch fetch_;
   std::map<consensus::NodeId, Receiver> receivers_;
-  std::optional<std::uint64_t> ask_at_ms_;  ///< When to ask the leader for a checkpoint.
+  std::optional<std::uint64_t> ask_at_ms_;  ///< When to ask the leader to advance the log to a checkpoint.
 };
 
 }  // namespace lockstep::cluster

@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ClockWatch sets a member's ClusterClock from the clocks of its peers, so that a minority cannot move cluster time.
+/// ClockWatch sets a member's ClusterClock from the clocks of its peers, so that wrong clocks on a minority of members
+/// cannot change cluster time, the time used for timestamps.
 ///
 /// * A follower copies the leader's cluster time, so an election does not change it.
-/// * The leader moves cluster time only as far as a majority of all voters' wall clocks are ahead of or behind it.
+/// * The leader moves cluster time forward only to a time that the wall clocks of a majority of all voters have
+///   reached. The same rule applies in reverse to moving it back.
 /// * If no reachable voter knows cluster time, the leader starts from the latest time that a majority has reached.
-/// * Cluster time expires if the checks stop, because a pause looks the same as a jump of the boot clock.
+/// * Cluster time becomes unknown if check() is not called for a while. Cluster time is derived from the boot clock,
+///   and a member cannot tell a long pause from a jump of that clock.
 ///
-/// A peer's clock is sampled by request and reply (Cristian's algorithm). Delay therefore widens a sample's bounds but
-/// does not make them wrong. No I/O. Single-threaded.
+/// A peer's clock is sampled by request and reply (Cristian's algorithm). Each sample is a time interval that contains
+/// the true reading, and network delay only widens that interval. No I/O. Single-threaded.
 
 #include <cstdint>
 #include <map>
@@ -33,8 +36,9 @@ class ClockWatch {
 
   /// Returns true if cluster time was known at the last check().
   [[nodiscard]] bool has_time() const { return has_time_; }
-  /// Returns the local wall clock's skew (positive if ahead), or 0 unless it has persistently differed from a majority
-  /// of all voters. The skew is measured against the closest clock in that majority.
+  /// Returns how far the local wall clock is ahead of (positive) or behind (negative) a majority of all voters,
+  /// measured to the closest clock in that majority. Returns 0 if the difference is small or has not yet lasted for a
+  /// grace period.
   [[nodiscard]] std::int64_t skew_ns() const { return skew_ns_; }
 
  private:
@@ -43,9 +47,9 @@ class ClockWatch {
     ClockOffset wall;
     std::optional<ClockOffset> cluster;
   };
-  /// Bounds on the time, according to the wall clocks of a majority of all voters.
+  /// The earliest and latest possible current time, according to the wall clocks of a majority of all voters.
   struct Majority {
-    ClockOffset median;   ///< A majority is at or after `low_ns`, and a majority is at or before `high_ns`.
+    ClockOffset median;   ///< A majority of the clocks read at least `low_ns`, and a majority read at most `high_ns`.
     ClockOffset reached;  ///< Bounds on the latest time that a majority has reached.
     bool has_all_voters = false;
   };

@@ -27,7 +27,7 @@ class DialList {
   void set(const std::vector<io::Endpoint>& endpoints);
   /// Returns the next address to try, or the lookup error if no address is known.
   [[nodiscard]] Result<io::Endpoint> next(std::int64_t now_ns);
-  /// Makes next() repeat the address that it returned last. Call after a successful attempt.
+  /// Makes next() try the address that it returned last again. Call after a successful attempt.
   void repeat_last() {
     if (!tried_.empty()) tried_.pop_back();
   }
@@ -41,7 +41,8 @@ class DialList {
 
   HostResolver::StartLookup start_ = start_host_lookup;
   std::vector<Target> targets_;
-  /// Addresses tried in this round. A position in the list would not do, because name servers reorder their answers.
+  /// Addresses tried since the rotation last started over. They are stored by value, not as a list position, because
+  /// name servers reorder their answers.
   std::vector<std::string> tried_;
 };
 

@@ -33,7 +33,8 @@ consensus::Membership with_advertised_addresses(const consensus::Membership& mem
   for (consensus::Member& member : moved)
     if (const std::string_view address = peers.advertised_address(member.id); !address.empty())
       member.address = address;
-  // Restoring one old address can create another duplicate, at most once for each member.
+  // Give each member with a duplicate address its old address back. That can create another duplicate, so repeat. One
+  // pass per member is enough.
   for (std::size_t pass = 0; pass < moved.size(); ++pass)
     for (std::size_t i = 0; i < moved.size(); ++i)
       if (std::ranges::count(moved, moved[i].address, &consensus::Member::address) > 1)

@@ -17,8 +17,8 @@ struct PeerAddresses {
 
 [[nodiscard]] PeerAddresses peer_addresses(const MembershipHistory& history, consensus::NodeId self);
 
-/// Returns `members` with the addresses that they advertise to `peers`. Addresses must be unique, so a member keeps its
-/// old address while another member has the new one.
+/// Returns a copy of `members` in which each address is replaced by the one that the member currently advertises.
+/// Addresses must be unique, so a member keeps its old address while another member has the new one.
 [[nodiscard]] consensus::Membership with_advertised_addresses(const consensus::Membership& members,
                                                               const PeerMesh& peers);
 

@@ -106,8 +106,8 @@ struct PeerFrameHeader {
 static_assert(sizeof(PeerFrameHeader) == 16 && alignof(PeerFrameHeader) == 8);
 static_assert(offsetof(PeerFrameHeader, kind) == 4 && offsetof(PeerFrameHeader, check) == 8);
 
-/// The first handshake message. Both sides must have the same cluster. Within one release, they must also have the
-/// same application, schema, genesis record and batch sizes.
+/// The first handshake message. Both sides must belong to the same cluster. If they run the same release of the
+/// application, they must also have the same application, schema, genesis record and batch sizes.
 struct PeerHello {
   std::uint64_t magic = peer_magic;
   std::uint32_t version = peer_version;
@@ -124,7 +124,9 @@ struct PeerHello {
   std::uint8_t nonce[32] = {};  ///< Random challenge that the peer must include in its HMAC.
   std::uint32_t batch_slabs = 0;
   std::uint32_t max_batch_bytes = 0;
-  std::uint64_t frozen_batch = 0;  ///< Identifies the release: the batch that ended the previous one, or 0.
+  /// Identifies the sender's application release by the batch at which the previous release stopped. 0 if the
+  /// application was never upgraded.
+  std::uint64_t frozen_batch = 0;
 };
 static_assert(sizeof(PeerHello) == 136 && std::has_unique_object_representations_v<PeerHello>);
 static_assert(offsetof(PeerHello, version) == 8 && offsetof(PeerHello, is_empty) == 12);
@@ -137,7 +139,7 @@ static_assert(offsetof(PeerHello, build) == 72 && offsetof(PeerHello, nonce) == 
 struct ClockBody {
   static constexpr std::int64_t none = -1;
 
-  std::int64_t asked_ns = 0;       ///< The requester's boot clock; echoed in the reply.
+  std::int64_t asked_ns = 0;       ///< Send time on the requester's boot clock; echoed in the reply.
   std::int64_t wall_ns = none;     ///< The responder's wall clock; `none` in a request.
   std::int64_t cluster_ns = none;  ///< The responder's cluster time; `none` if it is not set.
 };

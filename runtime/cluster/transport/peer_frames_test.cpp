@@ -27,7 +27,7 @@ struct History final : BatchSource {
     if (index > batches.size()) return fail(ErrorCode::incomplete, "batch is not available");
     return batches[index - 1].view();
   }
-  /// Returns a request with the entries (previous, last].
+  /// Returns an AppendRequest with the entries from `previous + 1` to `last`.
   AppendRequest request(Index previous, Index last) {
     AppendRequest made{7, previous, previous == 0 ? Term{0} : Term{6}, 2, {}};
     for (Index index = previous + 1; index <= last; ++index)

@@ -13,7 +13,8 @@
 /// The handshake also rejects a voter with an empty log, which has lost its votes. It rejects a different build unless
 /// either side enables upgrades. Frame and buffer sizes stay small until the peer is authenticated.
 ///
-/// If the programs differ, the dialer sends its manifest after the proofs, and the acceptor reports the differences.
+/// If the programs differ, the dialer sends its manifest (a description of its types) after the proofs, and the
+/// acceptor reports the differences.
 ///
 /// After a protocol error, fault() returns the reason and the caller must close the connection. Single-threaded.
 
@@ -35,8 +36,9 @@ class PeerLink {
  public:
   /// The local identity and admission rules. Must outlive the link.
   struct Self {
-    PeerHello hello;                     ///< The handshake message to send. Each link adds its own nonce.
-    const Manifest* manifest = nullptr;  ///< This program's types, for reporting how a peer's differ; may be null.
+    PeerHello hello;  ///< The handshake message to send. Each link adds its own nonce.
+    /// Describes this program's types. Used to report how a peer's program differs. May be null.
+    const Manifest* manifest = nullptr;
     ClusterKey key;
     std::vector<consensus::NodeId> members;  ///< Nodes allowed to connect.
     std::vector<consensus::NodeId> voters;   ///< The voting subset of `members`.

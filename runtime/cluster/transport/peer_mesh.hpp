@@ -4,7 +4,7 @@
 /// PeerMesh maintains one connection to each other member. PeerLink implements the protocol.
 ///
 /// * The node with the lower ID dials, and retries until it connects.
-/// * A leader dials every peer, because a lagging peer may not know it yet.
+/// * A leader dials every peer, because a lagging peer's membership may not list the leader yet.
 /// * A node without a leader dials every peer and admits any node with the key, because its membership may be stale.
 /// * A peer is dialed at the address that it last advertised, and at those in the configuration and in the log.
 /// * A removed member receives only a removal notice, after authentication.
@@ -56,12 +56,15 @@ class PeerMesh {
   static constexpr std::uint32_t max_peer_connections = 192;
 
   struct Options {
-    PeerHello hello;                     ///< This node's handshake message. Each connection adds a nonce.
-    const Manifest* manifest = nullptr;  ///< This program's types, for reporting how a peer's differ; may be null.
+    PeerHello hello;  ///< This node's handshake message. Each connection adds a nonce.
+    /// Describes this program's types. Used to report how a peer's program differs. May be null.
+    const Manifest* manifest = nullptr;
     ClusterKey key;
-    std::vector<PeerAddress> peers;    ///< The other members.
-    consensus::Membership configured;  ///< Valid addresses from the configuration. This node advertises its own entry.
-    MemberDirectory* directory = nullptr;  ///< Has this node's client addresses and gets the peers'; may be null.
+    std::vector<PeerAddress> peers;  ///< The other members.
+    /// Member addresses from the configuration, already validated. This node advertises the address listed for itself.
+    consensus::Membership configured;
+    /// Supplies this node's client-facing addresses, and stores those that peers send. May be null.
+    MemberDirectory* directory = nullptr;
     std::size_t max_batch_bytes = 1 << 20;
     std::size_t max_output_bytes = 32 << 20;  ///< Per-peer backlog above which messages are dropped.
     std::int64_t handshake_timeout_ns = 2'000'000'000;
@@ -131,7 +134,7 @@ class PeerMesh {
     DialList dial_list;
     std::unique_ptr<Connection> connection;  ///< Null unless connected or connecting.
     std::int64_t dial_at_ns = 0;
-    std::int64_t first_failure_ns = 0;  ///< When a dial first could not start.
+    std::int64_t first_failure_ns = 0;  ///< When a connection attempt first failed to start, or 0.
     std::int64_t lost_ns = 0;           ///< Time of the last disconnect.
     bool is_non_member = false;         ///< Not a known member; erased on disconnect.
     LoggedFault logged;

@@ -197,7 +197,7 @@ TEST_CASE("unauthenticated connections are limited and do not lock out members")
     REQUIRE(outside.connect({.host = "10.0.0.1", .port = 1}));
     iterations(1);
   }
-  iterations(5'000);  // Shorter than the handshake timeout.
+  iterations(5'000);  // Stop before the handshake timeout, which would close the remaining connections.
   CHECK(closed == 200 - PeerMesh::max_unauthenticated);
   net.start(2);
   CHECK(net.wait([&] { return net.all_connected(); }));

@@ -12,7 +12,7 @@ namespace lockstep {
 
 /// Clock readings taken at the start of a poll iteration.
 struct Now {
-  std::int64_t real_ns = 0;    ///< Unix time for record timestamps. In a node, it comes from ClusterClock.
+  std::int64_t real_ns = 0;    ///< Unix time for record timestamps. A node reads it from ClusterClock.
   std::int64_t steady_ns = 0;  ///< Monotonic clock, used for deadlines and to measure idle time.
 };
 
@@ -24,8 +24,9 @@ class Agent {
   virtual int do_work(const Now& now) = 0;
   /// Returns the monotonic time by which do_work() must run even without input, or INT64_MAX for no deadline.
   [[nodiscard]] virtual std::int64_t deadline_ns() const { return INT64_MAX; }
-  /// Returns false if no other thread has given the agent work, so that its thread need not wake. Thread-safe. Loads
-  /// may be relaxed, because Runner's fences order the call after the last do_work() that returned work.
+  /// Returns false if no other thread has given the agent work, so that its thread need not wake. Thread-safe. An
+  /// override may use relaxed loads: Runner issues a memory fence between this call and the do_work() call that
+  /// produced the work.
   [[nodiscard]] virtual bool may_have_work() const { return true; }
 };
 

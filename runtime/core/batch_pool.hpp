@@ -12,12 +12,12 @@
 ///     ──┴────────┴────────┴────────┴────────┴────────┴──
 ///             sealed = N    written = N - 2   committed = N - 3   executed[i] = N - 4
 ///
-/// Invariants: written <= sealed and executed[i] <= committed <= sealed. `committed` does not gate slab reuse; with
-/// durability=none it runs ahead of `written`. Cursors only increase, except that truncate() lowers `sealed` and
-/// `written` in a cluster.
+/// A batch is "sealed" once the sequencer has finished filling it. Invariants: written <= sealed and executed[i] <=
+/// committed <= sealed. Slab reuse does not depend on `committed`, which runs ahead of `written` with durability=none.
+/// Cursors only increase, except that truncate() lowers `sealed` and `written` in a cluster.
 ///
-/// Only the sequencer thread calls can_open, payload, header, publish_sealed and truncate. Any thread may read batches
-/// up to the cursor it follows.
+/// Only the sequencer thread calls can_open, payload, header, publish_sealed and truncate. Any thread may read the
+/// batches up to a cursor value that it has loaded.
 
 #include <cstddef>
 #include <cstdint>
@@ -40,7 +40,7 @@ class BatchPool {
     std::uint32_t executors = 1;
     std::uint64_t last_index = 0;  ///< Last recovered batch; the initial value of every cursor.
     bool sparse = false;           ///< Only the used part of each buffer takes memory. Disables huge pages.
-    std::uint32_t shards = 1;      ///< Number of shards, which decides the executor of each record.
+    std::uint32_t shards = 1;      ///< Used to find the executor that handles each record.
   };
 
   /// Allocates all memory up front, on huge pages if available. Throws std::bad_alloc on failure.
@@ -83,7 +83,7 @@ class BatchPool {
   /// Returns published batch `index`. The caller must not have released it yet by advancing its cursor to `index`.
   [[nodiscard]] BatchView view(std::uint64_t index) const;
   /// Returns the payload offsets of the records of a published batch that `executor` must read, in order: the messages
-  /// for its shards and all control records. Returns nullopt if it is the only executor.
+  /// for its shards and all control records. Returns nullopt if there is only one executor, which reads every record.
   [[nodiscard]] std::optional<std::span<const std::uint32_t>> records_for(std::uint64_t index,
                                                                           std::uint32_t executor) const;
   /// Returns the payload padded to the journal's block size.

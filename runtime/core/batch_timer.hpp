@@ -46,7 +46,8 @@ class BatchTimer final : public Agent {
   }
 
   BatchPool& pool_;
-  std::vector<std::int64_t> since_ns_;  // When each unfinished batch was sealed or, once committed, when it committed.
+  // For each unexecuted batch, the time at which it entered its current stage: waiting for commit or for execution.
+  std::vector<std::int64_t> since_ns_;
   std::uint64_t sealed_;
   std::uint64_t committed_;
   std::uint64_t executed_;

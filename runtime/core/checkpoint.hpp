@@ -2,9 +2,9 @@
 #pragma once
 
 /// A checkpoint is a hash of the state of all shards. It is taken after the first batch whose last sequence number
-/// reaches the next multiple of the checkpoint interval. Each executor writes its shards' digests into a
-/// CheckpointCollector slot and continues. The polling thread combines a slot once all executors have filled it. An
-/// executor waits only if all slots are full.
+/// reaches the next multiple of the checkpoint interval. Each executor writes the digests of its shards into a slot of
+/// the CheckpointCollector's circular buffer, and continues. Once all executors have written to a slot, the thread that
+/// calls poll() combines the digests into a checkpoint. An executor waits only if all slots are full.
 
 #include <cstdint>
 #include <memory>

@@ -58,7 +58,7 @@ struct QueryFrame {
   std::uint32_t message_type = 0;
   std::uint32_t length = 0;
   std::uint32_t zero = 0;
-  std::uint64_t round = 0;  ///< ReadIndex round that must complete before execution, or 0.
+  std::uint64_t round = 0;  ///< The query runs after this Raft ReadIndex round completes. 0 means no wait.
   std::uint64_t principal = 0;
   std::uint64_t padding = 0;
 };
@@ -74,7 +74,8 @@ inline constexpr std::uint64_t ephemeral_bit = std::uint64_t{1} << 63;
 inline constexpr std::uint64_t keyed_bit = std::uint64_t{1} << 62;
 
 /// Returns true for a request that has an idempotency key. A hash of the key fills the request number and the low 62
-/// bits of the session id. The session counts as durable, but no record opens or closes it.
+/// bits of the session id. is_durable() is true for such an id, although no journal record opens or closes a session
+/// for it.
 [[nodiscard]] constexpr bool is_keyed(std::uint64_t session) {
   return (session & (ephemeral_bit | keyed_bit)) == keyed_bit;
 }

@@ -24,9 +24,10 @@ constexpr LimitField limit_field(const char* name, std::uint64_t lowest, std::ui
 }
 
 constexpr LimitField all_limit_fields[] = {
-    limit_field<&Limits::shards>("shards", 1, 4096, "Number of shards. Affects execution order."),
+    limit_field<&Limits::shards>("shards", 1, 4096, "Number of shards (groups of actors). Affects execution order."),
     limit_field<&Limits::max_rounds>(
-        "max_rounds", 1, 4096, "Rounds of actor messages per batch. Later batches deliver the remaining messages."),
+        "max_rounds", 1, 4096,
+        "Longest chain of actor messages that one batch runs. Later batches continue longer chains."),
     limit_field<&Limits::checkpoint_interval>("checkpoint_interval", 1, 1U << 30U,
                                               "Sequence numbers between checkpoints (state hashes)."),
     limit_field<&Limits::message_bytes>("message_bytes", 256, message_bytes_limit,
@@ -35,12 +36,12 @@ constexpr LimitField all_limit_fields[] = {
                                           "Maximum number of replies, sends and timers from one handler."),
     limit_field<&Limits::handler_effect_bytes>(
         "handler_effect_bytes", 512, 1U << 31U,
-        "Maximum total size of one handler's replies and sends. 0 derives the size."),
+        "Maximum total size of one handler's replies and sends. 0 selects a size automatically."),
     limit_field<&Limits::handler_write_bytes>("handler_write_bytes", WriteBarrier::min_log_bytes, 1U << 31U,
-                                              "Size of one handler's undo log. 0 derives the size."),
+                                              "Size of one handler's undo log. 0 selects a size automatically."),
     limit_field<&Limits::cascade_bytes>(
         "cascade_bytes", 4096, 1ULL << 36U,
-        "Maximum size of the waiting messages that one request or timer causes. 0 derives the size."),
+        "Maximum size of the waiting messages that one request or timer causes. 0 selects a size automatically."),
     limit_field<&Limits::shard_send_bytes>(
         "shard_send_bytes", 1, 1U << 30U,
         "Bytes of actor messages that a shard sends before it waits for the receivers."),
@@ -51,7 +52,7 @@ constexpr LimitField all_limit_fields[] = {
                                        "Maximum number of unacknowledged requests per session."),
     limit_field<&Limits::session_reply_bytes>(
         "session_reply_bytes", 256, 1U << 31U,
-        "Size of the replies that a shard caches for one session. 0 derives the size."),
+        "Size of the replies that a shard caches for one session. 0 selects a size automatically."),
     limit_field<&Limits::session_expiry_ms>("session_expiry_ms", 1000, UINT32_MAX,
                                             "Idle time after which a session expires."),
     limit_field<&Limits::idempotency_window_ms>("idempotency_window_ms", 1000, UINT32_MAX,

@@ -20,13 +20,14 @@ inline constexpr std::uint32_t message_bytes_limit = 32U << 20U;
 
 struct Genesis : Limits {
   Genesis() : Genesis(Limits{}, 0) {}
-  /// Copies `limits` and derives the fields that are 0.
+  /// Copies `limits`. Each size limit that is 0 gets a default computed from the other limits.
   Genesis(const Limits& limits, std::uint64_t application_digest, std::uint64_t seed = 1);
 
   std::uint64_t application = 0;   ///< Identifies the application; see Application::digest().
   std::uint64_t cluster_seed = 1;  ///< Seed for the actors' random numbers.
-  std::uint32_t release = 1;       ///< Rises with each upgrade of the data.
-  std::uint64_t frozen_batch = 0;  ///< The batch whose state was migrated to this release, or 0 without an upgrade.
+  std::uint32_t release = 1;       ///< Version number of the stored state. Each upgrade increases it.
+  /// The upgrade to this release migrated the state as of this batch. 0 if there has been no upgrade.
+  std::uint64_t frozen_batch = 0;
 
   friend bool operator==(const Genesis&, const Genesis&) = default;
 };

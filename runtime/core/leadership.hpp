@@ -11,8 +11,8 @@
 namespace lockstep {
 
 /// A linearizable query waits for a ReadIndex round that starts after its arrival (runtime/cluster/read_index.hpp).
-/// Round numbers keep increasing across leader changes. All accesses are sequentially consistent, so a round that
-/// join() has not seen starts after the query arrived.
+/// Round numbers keep increasing across leader changes. All accesses are sequentially consistent. So if join() reads N
+/// as the latest round to start, round N + 1 starts after the query arrived.
 class alignas(128) ReadRounds {
  public:
   /// Requests a new round and returns its number. A query that arrives now must wait for that round.
@@ -42,8 +42,9 @@ struct Leadership {
   std::atomic<bool> sequencing{false};
   std::atomic<std::uint64_t> leader{0};  ///< Id of the current leader, or 0 if unknown.
   /// Counts the times that this node stopped accepting requests. A perimeter that sees a new value disconnects its
-  /// clients, even if the node leads again. It puts the value in each record that it queues for the sequencer, which
-  /// discards records with an older value. No request therefore runs after an earlier one of its connection was lost.
+  /// clients, even if the node is the leader again. The perimeter also tags each record that it queues with this count,
+  /// and the sequencer discards records with an old tag. So if a step-down drops a request, no later request of the
+  /// same connection runs.
   std::atomic<std::uint64_t> step_downs{0};
   ReadRounds reads;
   MemberDirectory members;

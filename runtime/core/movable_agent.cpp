@@ -25,7 +25,7 @@ int MovableAgent::poll(const Now& now) {
   if (!moves) return done;
   has_moved_.store(true, std::memory_order_relaxed);
   active_.store(is_shared ? &own_ : &shared_, std::memory_order_release);
-  return done + 1;  // Makes the runner wake the other thread.
+  return done + 1;  // Report work, so that this thread wakes the agent's new thread.
 }
 
 }  // namespace lockstep

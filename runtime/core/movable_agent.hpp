@@ -4,8 +4,9 @@
 /// Moves an agent between a shared thread and a thread of its own. On the shared thread, a request needs no wakeup and
 /// stays in one core's cache. On its own thread, the agent runs in parallel and cannot delay the other agents.
 ///
-/// The agent moves to its own thread when it is busy for most of a measuring period, as after one slow call. It returns
-/// after a longer period of light use. Only the thread that has the agent polls it or gives it away.
+/// The agent moves to its own thread once it has been busy for half of a 100 ms period. One slow call can be enough.
+/// The agent moves back after a second of light use. Only the thread that currently owns the agent polls it or moves
+/// it.
 
 #include <atomic>
 #include <cstdint>
@@ -51,7 +52,8 @@ class MovableAgent {
   Proxy shared_{*this};
   Proxy own_{*this};
   std::atomic<const Proxy*> active_ = &shared_;
-  std::atomic<bool> has_moved_ = false;  // The new thread has not polled the agent yet. Published by active_.
+  // True from a move until the agent's next poll. The release store to active_ makes it visible to the new thread.
+  std::atomic<bool> has_moved_ = false;
   alignas(64) std::int64_t period_start_ns_ = 0;
   std::int64_t busy_ns_ = 0;
 };

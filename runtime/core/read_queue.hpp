@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Carries ordered reads from the sequencer to the executors. An ordered read is a query that has a position in the log
-/// but no record. runtime/executor/read_server.hpp states when it runs.
+/// Carries ordered reads from the sequencer to the executors. An ordered read is a query that is ordered between two
+/// journal records, but is not journaled itself. runtime/executor/read_server.hpp explains when such a read runs.
 ///
-/// Each executor has a separate ring for the reads that wait for their connection's writes, so that they do not delay
-/// the other reads. In each ring, `batch`, `seq`, `time_ns` and `round` never decrease within one generation.
-/// cancel_all() starts a new generation.
+/// Each executor has two rings. One holds the reads that must wait for an earlier write of their connection, so that
+/// they do not delay the reads in the other ring. In each ring, `batch`, `seq`, `time_ns` and `round` never decrease
+/// within one generation. cancel_all() starts a new generation.
 
 #include <algorithm>
 #include <array>
@@ -80,8 +80,11 @@ class ReadQueue {
 
   std::deque<ByteRing> rings_;
   ReadRounds* rounds_ = nullptr;
-  std::atomic<std::uint32_t> generation_ = 0;  // Relaxed: the commit index publishes it before any later batch runs.
-  std::array<std::atomic<std::uint64_t>, 4096> closed_{};  // Relaxed: publishes no other data.
+  // Incremented by cancel_all(). Relaxed: an executor reads the commit index before it runs a later batch, and that
+  // read makes the new value visible.
+  std::atomic<std::uint32_t> generation_ = 0;
+  // Ids of recently closed connections. Relaxed: publishes no other data.
+  std::array<std::atomic<std::uint64_t>, 4096> closed_{};
 };
 
 }  // namespace lockstep

@@ -56,7 +56,8 @@ class Runner {
   int poll();
   /// Like poll(), but omits the agents named `stuck`. Simulates a stuck thread.
   int poll_except(std::string_view stuck);
-  /// Returns the monotonic time since which the next poll iteration has been due, or INT64_MAX. Thread-safe.
+  /// Returns the monotonic time at which the latest poll began or, if the runner sleeps, at which it should wake
+  /// (INT64_MAX for no deadline). A time far in the past means that the thread is stuck. Thread-safe.
   [[nodiscard]] std::int64_t due_ns() const { return due_ns_.load(std::memory_order_relaxed); }
 
   /// Wakes the runner if it sleeps.

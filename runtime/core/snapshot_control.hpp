@@ -21,17 +21,19 @@ struct SnapshotControl {
   /// Requests a snapshot. The SnapshotAgent sets it, and the sequencer clears it after choosing the snapshot's batch.
   /// Release/acquire ordering ensures that a reader of `true` also sees `abandoned` cleared.
   alignas(128) std::atomic<bool> wanted{false};
-  /// Counts the snapshots that start after the last committed batch instead of at a checkpoint, because the journal is
-  /// stalled. The journal increments it while all executors are idle. Its release pairs with the executors' acquire.
+  /// Counts forced snapshots. A snapshot normally starts at a checkpoint, but a full disk can keep the journal from
+  /// reaching one. The journal then increments this counter while all executors are idle, and they snapshot the state
+  /// after the last committed batch. The release increment pairs with the executors' acquire load.
   std::atomic<std::uint64_t> forced{0};
 
   // The other atomics are relaxed, because they guard no data.
 
   /// Aborts the current snapshot. The SnapshotAgent clears it once all executors have stopped sending pages.
   std::atomic<bool> abandoned{false};
-  /// A follower waits for a checkpoint to start its own snapshot. The sequencer clears it at the next checkpoint.
+  /// Asks the leader's sequencer to reach a checkpoint soon, because a follower needs one to start its own snapshot.
+  /// The sequencer clears the flag at the next checkpoint.
   std::atomic<bool> checkpoint_wanted{false};
-  /// A standalone journal cannot grow until a new snapshot allows pruning.
+  /// True while the disk of a standalone node is full and a new snapshot would let it delete old journal segments.
   std::atomic<bool> journal_stalled{false};
   /// A peer needs a snapshot of this batch or a later one.
   std::atomic<std::uint64_t> needed{0};
@@ -50,8 +52,8 @@ struct SnapshotControl {
   BatchHeader batch;
   std::vector<ShardDigests> shards;
 
-  /// The agent advances `published` once the snapshot file is durable and the fields below describe it. The journal
-  /// advances `stored` once the hard state references the snapshot; the fields must not change until then.
+  /// The SnapshotAgent advances `published` once the snapshot file is durable and the fields below describe it. The
+  /// journal advances `stored` once the hard state references the snapshot; the fields must not change until then.
   /// `keep_from_index` is the first batch that the journal must retain.
   SharedCursor published;
   SharedCursor stored;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Measures how long a stage, such as the disk, has had work to do without completing any of it. The result does not
-/// depend on the length of the stage's queue, so a stage that is merely busy has short stalls. Not thread-safe.
+/// Measures how long a pipeline stage, such as the disk, has had pending work without completing any. This time is
+/// called a stall. A stage that has a long queue but keeps completing work has only short stalls. Not thread-safe.
 
 #include <algorithm>
 #include <cstdint>

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The frames in which a perimeter reads a stream. It sends a QueryFrame with a StreamRead, and gets exactly one
-/// ReplyFrame with a StreamPage. Executors keep no state between reads, so a page can be discarded and read again.
+/// The frames with which a perimeter reads an actor's event stream, one page of events at a time. The perimeter sends a
+/// QueryFrame with a StreamRead, and gets exactly one ReplyFrame with a StreamPage. Executors keep no state between
+/// reads, so a page can be discarded and read again.
 
 #include <cstdint>
 #include <span>
@@ -22,7 +23,8 @@ struct StreamRead {
   std::uint64_t principal = 0;
   std::uint32_t stream = 0;
   StreamStart start = StreamStart::position;
-  /// Limits the size of the events to examine, except the first. If 0, the read only resolves the position.
+  /// Limit on the total size of the events to examine. The first event may exceed it. If 0, the read returns only the
+  /// start position and no events.
   std::uint32_t max_bytes = 0;
   bool is_first = true;  ///< The first read of a subscription does not wait for events.
 };
@@ -40,10 +42,11 @@ struct PageEvent {
 };
 
 struct alignas(16) StreamPage {
-  StreamPosition start = {};                        ///< The position before the page's events.
-  StreamItemKind kind = StreamItemKind::heartbeat;  ///< A gap or reset that leads to `start`, or else `heartbeat`.
-  wire::WireError error = {};                       ///< Nonzero if the read failed. The detail is in the ReplyFrame.
-  StreamPosition end = {};                          ///< Where the next read starts.
+  StreamPosition start = {};  ///< The position before the page's events.
+  /// `gap` or `reset` if the read had to jump from the requested position to `start`. Otherwise `heartbeat`.
+  StreamItemKind kind = StreamItemKind::heartbeat;
+  wire::WireError error = {};  ///< Nonzero if the read failed. The detail is in the ReplyFrame.
+  StreamPosition end = {};     ///< Where the next read starts.
 };
 static_assert(sizeof(PageEvent) == 32 && sizeof(StreamPage) == 64, "messages must be 16-byte aligned");
 

@@ -6,9 +6,10 @@
 ///     ... | freeze | barriers of new leaders | activate | batches of the new release ...
 ///     ... | freeze | barriers of new leaders | abandon  | batches of the old release ...
 ///
-/// A freeze is always a checkpoint. No executor runs an activate record: the old release stops before it, and the new
-/// release starts from the migrated state after it. The upgrade of a stopped node needs no freeze. All functions are
-/// pure.
+/// A freeze record pauses requests so that the state can be migrated, and its batch is always a checkpoint. An activate
+/// record switches to the new release, and an abandon record resumes the old one. A barrier is a new leader's no-op. No
+/// executor runs an activate record: the old release stops before it, and the new release starts after it with the
+/// migrated state. The upgrade of a stopped node needs no freeze record. All functions are pure.
 
 #include <array>
 #include <string>
@@ -46,8 +47,8 @@ struct Activation : UpgradeRecord {
 /// Returns nullopt if `batch` is not an activate record.
 [[nodiscard]] Result<std::optional<Activation>> activation_in(const BatchView& batch);
 
-/// Returns the settings of the release that follows `current`. Its number is one higher, or `declared_release` if that
-/// is higher still. Fails if `limits` are invalid. plan_upgrade() decides whether the limits may change.
+/// Returns the settings of the release that follows `current`. The new release number is the larger of `current.release
+/// + 1` and `declared_release`. Fails if `limits` are invalid. plan_upgrade() decides whether the limits may change.
 [[nodiscard]] Result<Genesis> next_release(const Genesis& current, const Limits& limits, std::uint64_t application,
                                            std::uint32_t declared_release, std::uint64_t frozen_batch);
 

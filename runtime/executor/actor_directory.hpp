@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Maps the addresses of a shard's actors to numbers from 0 without gaps. It is derived from the state and not hashed.
+/// Maps the addresses of a shard's actors to numbers from 0 without gaps. The map can be rebuilt from the actors, so it
+/// is not part of the state hash.
 ///
 /// The table uses linear hashing (Litwin, 1980): an insertion splits at most one bucket, so the table is never rehashed
 /// as a whole. Not thread-safe.

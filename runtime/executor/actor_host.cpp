@@ -103,8 +103,9 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
     shard.deselect();
     return TrapKind::none;
   }
-  // Hash the changes early, with two exceptions. A large actor struct would be hashed repeatedly, because every handler
-  // dirties all of it. An actor that has stopped must not be hashed, because the evidence would record that hash.
+  // Hash the changes now, while they are in the CPU cache. Skip this for a large actor struct: every handler marks the
+  // whole struct dirty, so it would be hashed repeatedly. Also skip it while a stopped actor awaits removal, because
+  // the EvidenceRecorder would record a hash for that actor.
   if (actor->type->root_bytes <= page_bytes && stopped_.empty()) shard.memory().hash_while_cached(*actor->arena);
   if (!stage_.timers().empty()) index_timers(*actor);
   return TrapKind::none;
@@ -140,7 +141,8 @@ void ActorHost::stage_failure(const Delivery& delivery, const Home& home, TrapKi
   if (delivery.is_outcome()) postpone(delivery, home, trap);
 }
 
-/// Saves the result of a call and schedules its redelivery, after the caller's answered() or failed() handler failed.
+/// Called when an actor's answered() or failed() handler has failed. Saves the result of the call, and schedules a
+/// retry of that handler.
 void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind trap) {
   const Actor* const caller = shards_[home.shard]->find(outcome.target, home.hash);
   LOCKSTEP_ASSERT(caller != nullptr, "an actor must exist until its calls are closed");
@@ -247,7 +249,8 @@ TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const 
   return trap;
 }
 
-/// Runs a query on a temporary actor. The actor is built in the temporary blocks of one of the shard's own arenas.
+/// Runs a query for a nonexistent actor on a newly constructed temporary one. The temporary actor borrows scratch
+/// memory from one of the shard's internal arenas.
 TrapKind ActorHost::query_initial_state(Shard& shard, const Handler& handler, const Delivery& query) {
   const ActorType& type = *application_.actor(query.target.type);
   const auto needs_actor = [](const Handler& each) { return !each.is_query() && !each.creates; };
@@ -297,7 +300,8 @@ std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, st
   const std::optional<DueTimer> due = timers.find(entry.id);
   if (!due) return std::nullopt;
   if (const CallRecord* stuck = calls_of(*actor).find(entry.id)) return calls_.retry_of(entry.actor, entry.id, *stuck);
-  // Commit the firing now. Otherwise rolling back a failed handler would make the timer due again, forever.
+  // Remove or reschedule the timer, and commit that change before the handler runs. Otherwise the rollback of a failed
+  // handler would make the timer due again, forever.
   timer_payload_.assign(due->payload.begin(), due->payload.end());
   const std::uint32_t message_type = due->message_type;
   const ArenaUse use_before(*actor);

@@ -49,13 +49,15 @@ class ActorHost {
   /// timer whose previous firing was also rejected.
   [[nodiscard]] std::span<const std::byte> reject(const Delivery& delivery, const Home& home, TrapKind kind);
 
-  /// What a query does if its actor does not exist. An actor type with start() or Creates has no initial state.
+  /// What a query does if its actor does not exist: fail, or run on a temporary, newly constructed actor. The query
+  /// always fails if the actor type has start(), or if only some messages can create it (Creates).
   enum class IfMissing : bool { trap, use_initial_state };
   /// Runs a read-only query on the current state. Returns its replies, or one trap effect if the handler failed.
   [[nodiscard]] std::span<const std::byte> reply(const Delivery& query, const Home& home,
                                                  IfMissing if_missing = IfMissing::trap);
 
-  /// Runs a query handler that is not in the application's table, and reports its trap. Discards its replies.
+  /// Runs `handler`, which the framework supplies, as a query on `actor`. Returns the kind of failure, or
+  /// TrapKind::none. Discards any replies.
   [[nodiscard]] TrapKind inspect(const Actor& actor, const Handler& handler, const Delivery& query);
   [[nodiscard]] PublisherWatch& publishers() { return publishers_; }
 
@@ -64,8 +66,8 @@ class ActorHost {
   [[nodiscard]] EffectStage& begin_own_effects();
   [[nodiscard]] std::span<const std::byte> end_own_effects(std::uint32_t shard);
 
-  /// Removes a due timer, or reschedules it if it is periodic. Returns its message, backed by `timer_payload_`. Returns
-  /// nullopt if the timer was cancelled.
+  /// Removes a due timer, or reschedules it if it is periodic. Returns the timer's message, whose payload is valid
+  /// until the next call. Returns nullopt if the timer was cancelled.
   [[nodiscard]] std::optional<Delivery> take_timer(const TimerIndex::Entry& entry, std::int64_t now_ns);
   /// Returns the earliest deadline of any live timer, or INT64_MAX.
   [[nodiscard]] std::int64_t earliest_deadline_ns();
@@ -83,7 +85,8 @@ class ActorHost {
   }
   [[nodiscard]] InvocationObserver* invocation_observer() const { return observer_; }
 
-  /// Sets the recorder of all invocations, which may be null. Call only between batches.
+  /// Sets the object that records each handler's writes and output for diagnosing divergence. May be null. Call only
+  /// between batches.
   void record_to(EvidenceRecorder* evidence) { recorder_ = evidence; }
   [[nodiscard]] EvidenceRecorder* recorder() const { return recorder_; }
   /// Returns the invocation that is running.

@@ -6,8 +6,9 @@
 /// Each executor thread has a ring buffer to every other executor. It carries actor messages, PassReports, and
 /// replies or failures returning to the shard that received the client's request.
 ///
-/// A Mailbox buffers one pass of an executor's incoming messages and sorts them by (shard, originating journal record,
-/// sender, order of sending). That order is independent of the number of executors. A Mailbox is single-threaded.
+/// A Mailbox buffers the messages that an executor receives in one exchange with the others (a "pass"). It sorts them
+/// by (shard, originating journal record, sender, order of sending). That order is independent of the number of
+/// executors. A Mailbox is single-threaded.
 
 #include <algorithm>
 #include <cstddef>
@@ -41,11 +42,12 @@ struct CascadeSize {
 
 /// Sent to every other executor thread to end a pass, which is one exchange of actor messages (see backlog.hpp).
 struct PassReport {
-  CascadeSize largest;               ///< The request or timer with the most queued message bytes in one shard.
-  std::uint64_t measured_bytes = 0;  ///< Message bytes now queued for the previous pass's `largest`.
-  bool sent = false;                 ///< A shard sent a message. Always true while a shard has a backlog.
-  bool out_of_order = false;         ///< A shard sent messages out of the order of the records that caused them.
-  bool round_unfinished = false;     ///< Backpressure held back some work, so another pass is needed.
+  CascadeSize largest;  ///< The request or timer with the most queued message bytes in one shard.
+  /// Bytes of queued messages caused by the request or timer that was `largest` in the previous pass.
+  std::uint64_t measured_bytes = 0;
+  bool sent = false;              ///< Some shard sent a message. Always true if backpressure delays work.
+  bool out_of_order = false;      ///< A shard sent messages out of the order of the records that caused them.
+  bool round_unfinished = false;  ///< Backpressure delayed some work, so another pass is needed.
 
   void merge(const PassReport& other) {
     largest = std::max(largest, other.largest);

@@ -10,8 +10,9 @@ namespace {
 
 constexpr std::uint64_t warning_percents[] = {50, 80, 95};
 
-/// Estimates the size of the largest container, which the arena does not record. A container that has grown by doubling
-/// has freed about its own size. In an arena with few blocks, one reserved container may hold all the data.
+/// Estimates the size of the largest container, which the arena does not record. A container that grew by doubling has
+/// freed about as many bytes as it now holds, so the freed bytes are the estimate. If the arena has few blocks, one
+/// container may have been presized with reserve(), so all live bytes are the estimate.
 std::uint64_t largest_container_bytes(const Actor& actor, const ArenaUse& use) {
   constexpr std::uint32_t few_blocks = 16;
   const std::uint64_t bytes = use.live_bytes - std::min<std::uint64_t>(use.live_bytes, actor.type->root_bytes);
@@ -21,7 +22,7 @@ std::uint64_t largest_container_bytes(const Actor& actor, const ArenaUse& use) {
 /// Returns the percentage of `arena_bytes` that the actor will have used after its largest container doubles.
 std::uint64_t percent_of_arena(const Actor& actor, const ArenaUse& use) {
   const std::uint64_t bytes = use.used_bytes + 2 * largest_container_bytes(actor, use);
-  if (bytes * 100 < actor.type->arena_bytes) return 0;  // Most actors need no division.
+  if (bytes * 100 < actor.type->arena_bytes) return 0;  // Fast path: most actors use less than 1%.
   return std::min<std::uint64_t>(bytes * 100 / actor.type->arena_bytes, 100);
 }
 

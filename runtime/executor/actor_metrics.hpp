@@ -2,7 +2,8 @@
 #pragma once
 
 /// Counts the messages, traps, actors and memory of each actor type on one executor, and logs a warning before an arena
-/// fills. The counters are updated as actors change, so reading them visits no actor. They affect no hash.
+/// fills. The counters are updated as actors change, so reading them does not scan the actors. They are not part of the
+/// state hash.
 ///
 /// Executor thread only, except that any thread may read the counters.
 
@@ -23,9 +24,10 @@ struct alignas(64) ActorTypeMetrics {
   Counter actors;
   Counter used_bytes;  ///< Total size of the arenas, including freed blocks.
   Counter live_bytes;  ///< Total size of the blocks in use.
-  /// The number of actors by the percentage of `arena_bytes` that they need for their next growth, rounded down.
+  /// Histogram of arena fullness. Element p counts the actors that would use p% of `arena_bytes` (rounded down) if
+  /// their largest container doubled.
   std::array<Counter, 101> by_percent;
-  std::uint64_t warned_percent = 100;  ///< The highest percentage that needs no further warning. Executor thread only.
+  std::uint64_t warned_percent = 100;  ///< No warning is logged at or below this fullness. Executor thread only.
 
   [[nodiscard]] std::uint64_t fullest_percent() const;
 };
@@ -62,7 +64,8 @@ class ActorMetrics {
   /// Returns the number of messages delivered to actors of all types.
   [[nodiscard]] std::uint64_t messages() const;
 
-  /// The size of the executor's part of a snapshot, and the actor memory of its fullest shard, at the last state hash.
+  /// The size of this executor's part of a snapshot, and the memory used by the actors of its fullest shard. Both are
+  /// updated whenever the state is hashed.
   Counter state_bytes;
   Counter fullest_shard_bytes;
 

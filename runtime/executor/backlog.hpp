@@ -4,13 +4,14 @@
 /// Applies backpressure to the shards of one executor, so that actor messages are not sent faster than they are
 /// handled.
 ///
-/// Executors exchange messages after each *pass*, and a round normally takes one pass. Once a shard has sent
-/// shard_send_bytes in a pass, its remaining timers, requests and messages wait here, and the round takes more passes.
-/// Work caused by the oldest record runs first, except that messages from one actor to another keep their order.
+/// A batch runs in *rounds*, each of which delivers the messages sent in the round before. A round consists of one or
+/// more *passes*, and executors exchange messages after each pass. Once a shard has sent shard_send_bytes in a pass,
+/// its remaining timers, requests and messages wait here for another pass. Work caused by the oldest record runs first,
+/// except that messages from one actor to another keep their order.
 ///
 /// A *cascade* is the set of messages that one request or timer causes. Backpressure cannot bound a cascade that grows
-/// without end. In each pass, the executors therefore measure the cascade that was largest in the pass before. If its
-/// waiting messages exceed cascade_bytes, is_runaway() reports the cascade for the rest of the batch.
+/// without end. In each pass, the executors therefore measure the cascade that was largest in the pass before. If that
+/// cascade's waiting messages exceed cascade_bytes, is_runaway() reports the cascade for the rest of the batch.
 ///
 /// Results do not depend on the number of executors. No state outlives a batch. Executor thread only.
 
@@ -45,8 +46,8 @@ class Backlog {
   void note_sent(std::uint32_t shard, const EffectHeader& effect) {
     Usage& usage = usage_[shard];
     if (usage.pass != pass_) usage = {.pass = pass_};
-    // Failure reports do not count towards the limit. A message flood is stopped by failing its handlers, and pausing
-    // the shard would let some of the flood reach the next batch and grow again.
+    // Failure reports do not count towards the limit. The executor stops a runaway flood of messages by failing their
+    // handlers. If those failures paused the shard, part of the flood would survive into the next batch and grow again.
     if (effect.trap == TrapKind::none) usage.sent_bytes += effect_bytes(effect.length);
     report_.sent = true;
     report_.out_of_order |= effect.cause_seq < std::exchange(usage.cause_seq, effect.cause_seq);
@@ -64,7 +65,8 @@ class Backlog {
   void add(std::uint32_t shard, std::uint64_t seq, Work work);
   /// Adds a copy of an actor message.
   void add_message(std::uint32_t shard, std::span<const std::byte> frame, std::int64_t stamp_ns);
-  /// Removes the next work that may run in this pass. Call after all of the pass's new work has run or been added.
+  /// Removes and returns the next item that may run in this pass. Call only after every timer, request and message that
+  /// arrived for this pass has either run or been added to the backlog.
   [[nodiscard]] std::optional<Work> take();
 
   /// Returns the status to send to the other executors. It is complete once take() has returned nullopt.
@@ -95,9 +97,10 @@ class Backlog {
     friend auto operator<=>(const Rank&, const Rank&) = default;
   };
   struct Queue {
-    std::map<Rank, Work> this_round;                         ///< The round ends when this map is empty in all shards.
-    std::map<Rank, Work> next_round;                         ///< Messages that arrived after the round's first pass.
-    std::map<std::pair<Address, Address>, Rank> last_ranks;  ///< Rank of the newest message per (sender, target).
+    std::map<Rank, Work> this_round;  ///< The round ends when this map is empty in all shards.
+    std::map<Rank, Work> next_round;  ///< Messages that arrived after the round's first pass.
+    /// Sort key of the newest message for each (sender, target). Keeps each pair's messages in order.
+    std::map<std::pair<Address, Address>, Rank> last_ranks;
     std::map<CascadeId, std::uint64_t> cascade_bytes;
     std::uint64_t advanced_pass = 0;  ///< The last pass that ran work from `this_round`.
     bool is_starved = false;          ///< The previous pass ran no work from `this_round`, so this pass prefers it.
@@ -110,7 +113,7 @@ class Backlog {
   Limits limits_;
   std::vector<Usage> usage_;               // Indexed by shard.
   std::map<std::uint32_t, Queue> queues_;  // One per shard that has waiting work or has reached shard_send_bytes.
-  std::uint32_t next_shard_ = 0;           // take() has finished all lower shards in this pass.
+  std::uint32_t next_shard_ = 0;           // take() resumes at this shard. Lower shards are done for this pass.
   std::uint64_t pass_ = 1;
   bool is_first_pass_ = true;
   std::uint64_t arrivals_ = 0;

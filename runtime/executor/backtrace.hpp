@@ -21,8 +21,9 @@ class Backtrace {
   /// Records the frames of the code that the running signal handler interrupted. Does not allocate. A corrupt stack
   /// can raise SIGSEGV here; the frames recorded until then remain valid.
   void capture();
-  /// Captures again from the caller if the interrupted address has no unwind information. That happens in linker stubs
-  /// and after a call through an invalid pointer. Modifies `registers`, the ucontext_t of the signal.
+  /// If capture() found no caller, captures the stack again, starting at the return address on top of the stack. This
+  /// is needed if the interrupted address has no unwind information, as in a linker stub or after a call through an
+  /// invalid pointer. Modifies `registers`, the ucontext_t of the signal.
   void retry_from_caller(ucontext_t& registers);
 
   /// Returns true if the thread was inside malloc(), free() or a related function, and so may hold their locks.
@@ -36,7 +37,8 @@ class Backtrace {
   /// Returns the frames, each on a new line: the function, and the source position if there is debug information.
   /// Allocates memory and reads files.
   [[nodiscard]] std::string text() const;
-  /// Returns an address within the current instruction of each frame of the executable, innermost first.
+  /// Returns one code address per frame, innermost first, omitting shared libraries. Each address lies within the
+  /// instruction that the frame was executing.
   [[nodiscard]] std::vector<std::uintptr_t> program_addresses() const;
   /// Writes the frames to stderr as addresses, without allocating.
   void print_addresses() const;

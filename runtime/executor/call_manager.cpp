@@ -11,7 +11,7 @@ namespace {
 std::int64_t outcome_retry_delay_ns(std::uint16_t attempts) {
   constexpr std::int64_t first_ns = 10'000'000;
   constexpr std::int64_t longest_ns = 60'000'000'000;
-  constexpr int max_doublings = 16;  // Enough to pass longest_ns.
+  constexpr int max_doublings = 16;  // Enough for the delay to reach longest_ns.
   return std::min(first_ns << std::min(attempts - 1, max_doublings), longest_ns);
 }
 
@@ -40,7 +40,7 @@ void CallManager::run(const Handler& handler, const Delivery& delivery, ActorCal
     return;
   }
   const CallRecord* const record = calls.find(TimerId{delivery.call});
-  LOCKSTEP_ASSERT(record != nullptr, "an outcome must belong to an open call");
+  LOCKSTEP_ASSERT(record != nullptr, "an answer or failure must belong to a call that is still open");
   request_.assign(record->request().begin(), record->request().end());
   calls.close(TimerId{delivery.call});
   const CallOutcome outcome{request_.data(), delivery.payload.data(), delivery.failure};

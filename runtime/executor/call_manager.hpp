@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Gives every call between actors exactly one outcome, for one executor.
+/// Ensures that each call from one actor to another ends with exactly one outcome: an answer or a failure. Each
+/// executor has one CallManager.
 ///
 /// The request and the outcome travel as actor messages, which are never dropped. The callee either commits with an
-/// answer, or is rolled back and its trap becomes the outcome. The caller closes the call in the same atomic step that
-/// runs answered() or failed(). If that step fails, the outcome is stored in the caller's arena and retried by a timer.
-/// Such a call is *stuck*.
+/// answer, or fails and is rolled back, in which case the failure is the outcome. The caller closes the call in the
+/// same atomic step that runs answered() or failed(). If that step fails, the outcome is stored in the caller's arena
+/// and retried by a timer. Such a call is *stuck*.
 ///
 /// Executor thread only, except for stuck().
 
@@ -43,7 +44,7 @@ class CallManager {
   [[nodiscard]] Delivery retry_of(const Address& caller, TimerId id, const CallRecord& record);
   /// Records that a retried answered() or failed() handler succeeded.
   void retry_committed() { stuck_.set(stuck() - 1); }
-  /// Adds to stuck() the calls that await a retry in an actor that was loaded from a snapshot.
+  /// Adds an actor's pending retries to the stuck() count. Call for each actor that is loaded from a snapshot.
   void restore(const ActorCalls& calls);
 
   /// Returns the number of calls whose answered() or failed() handler has failed and awaits a retry.
@@ -54,7 +55,8 @@ class CallManager {
 
   const Application& application_;
   IncomingCall incoming_;
-  std::vector<std::byte> request_;  // Copy for answered() or failed(), which run after the stored request is freed.
+  // Copy of the request for answered() or failed(). The original is freed before they run.
+  std::vector<std::byte> request_;
   std::vector<std::byte> answer_;
   Counter stuck_;
 };

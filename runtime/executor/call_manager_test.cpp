@@ -100,7 +100,8 @@ TEST_CASE_FIXTURE(TwoPurses, "an outcome whose handler traps is retried with bac
   CHECK(line.ends_with("; the call is stuck, and this handler will be retried until it succeeds\n"));
   kit.advance(599s);
   expect_state(1, 200, 0, 800);
-  CHECK(kit.traps().size() == 1 + 2 * (1 + 13 + 8));  // Per payment: 1 try, 13 doubling retries, 8 a minute apart.
+  // Per payment: the first attempt, 13 retries with a doubling delay, and 8 retries at one-minute intervals.
+  CHECK(kit.traps().size() == 1 + 2 * (1 + 13 + 8));
   kit.advance(61s);
   expect_state(1, 600, 2);
   kit.advance(1h);
@@ -203,7 +204,8 @@ MemoryJournal random_payments(const Genesis& genesis, std::mt19937_64& random) {
     add.operator()<Bump>(1 + random() % purses, 0);
     add.operator()<Deposit>(1 + random() % purses, 1U, 0);
   }
-  for (int audit = 0; audit < 2; ++audit) {  // An Alarm retries skipped handlers, so only the second audit is final.
+  // Send Alarm twice. The first also retries skipped handlers, so only the second logs the final balance.
+  for (int audit = 0; audit < 2; ++audit) {
     for (int tick = 0; tick < 4; ++tick) seal(1min);
     for (std::uint64_t key = 1; key <= purses; ++key) add.operator()<Alarm>(key, 0U);
   }

@@ -114,7 +114,8 @@ void handle_failure(CrashContext& context, int signal, const siginfo_t& info, uc
   siglongjmp(*context.recovery, 1);
 }
 
-/// Returns false if the overdue handler has since finished, or is in a section that should not be interrupted yet.
+/// Returns false if a timeout signal should be ignored, because the slow handler has since finished or is in an
+/// Uninterruptible section.
 bool should_time_out(CrashContext& context) {
   constexpr int max_postponements = 8;  // Bounded, because an Uninterruptible section can loop forever in user code.
   const CrashMarker& marker = *context.marker;
@@ -195,8 +196,9 @@ fmt::memory_buffer describe_invocation(const Application& application, const Inv
 
 }  // namespace lockstep
 
-// This definition takes precedence over that of the C library. An atexit() handler would run too late to abandon a
-// query, because exit() first destroys the thread's objects. Sanitizers intercept _exit(), which is left unchanged.
+// Overrides the C library's exit(), so that a call from user code is treated as a crash. An atexit() handler would run
+// too late to recover from a query, because exit() first destroys the thread-local objects. _exit() is not overridden,
+// because sanitizers intercept it.
 extern "C" void exit(int status) noexcept {
   lockstep::crash_if_in_user_code();
   reinterpret_cast<void (*)(int)>(dlsym(RTLD_NEXT, "exit"))(status);

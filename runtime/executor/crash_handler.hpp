@@ -4,11 +4,11 @@
 /// Handles fatal signals, calls to exit() and watchdog timeouts in user code.
 ///
 /// A failed query is abandoned with siglongjmp(), because it has changed no state. Any other failure is recorded in the
-/// crash marker and logged with a backtrace, and then ends the process. Only the failing thread's invocation is blamed.
-/// A signal from another process blames no invocation.
+/// crash marker and logged with a backtrace, and then ends the process. The crash is attributed only to the handler
+/// call on the failing thread. A signal from another process is not attributed to any handler call.
 ///
 /// Neither the jump nor the log message is safe while the thread holds a lock of the C library. If a timeout or a stack
-/// overflow interrupts a library call, the handler therefore lets that call return first.
+/// overflow interrupts a library call, the signal handler therefore lets that call return first.
 
 #include <fmt/format.h>
 #include <setjmp.h>
@@ -22,7 +22,7 @@
 
 namespace lockstep {
 
-/// The watchdog sends this signal to an overdue thread. Debuggers do not stop for it.
+/// The watchdog sends this signal to a thread that has exceeded its time limit. Debuggers do not stop for it.
 inline constexpr int timeout_signal = SIGURG;
 
 /// The state that an executor shares with the signal handlers on its thread.

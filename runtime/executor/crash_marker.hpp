@@ -35,7 +35,7 @@ static_assert(sizeof(InvocationInfo) == 48 && offsetof(InvocationInfo, actor_typ
 /// Selects the time limit that the watchdog applies.
 enum class TimeLimit : std::uint32_t { handler, query, reduced_query };
 
-/// Writes markers that are in ordinary memory to their file.
+/// Saves the in-memory crash markers to their file.
 class CrashMarkerStore {
  public:
   /// May block on the disk. Thread-safe, and safe in an executor's signal handler.
@@ -50,13 +50,14 @@ class CrashMarkerStore {
 struct alignas(128) CrashMarker {
   InvocationInfo invocation;
   std::atomic<std::uint64_t> steps{0};         ///< Incremented before and after user code, so odd while it runs.
-  std::atomic<std::uint64_t> overdue_step{0};  ///< The value of `steps` that the watchdog last found overdue.
+  std::atomic<std::uint64_t> overdue_step{0};  ///< Value of `steps` when the watchdog last detected a timeout.
   std::uint64_t next_batch = 0;                ///< The executor has completed all earlier batches. 0 if unused.
   std::atomic<TimeLimit> limit{TimeLimit::handler};
   std::atomic<std::int32_t> thread{0};  ///< Kernel ID of the executor's thread.
   std::uint32_t has_crashed = 0;        ///< 1 if `invocation` itself ended the process.
   std::uint32_t zero0 = 0;
-  CrashMarkerStore* store = nullptr;  ///< Null if the marker needs no saving. Always null in the file.
+  /// Saves this marker to the file. Null if the marker is mapped from the file or has no file. Always null on disk.
+  CrashMarkerStore* store = nullptr;
   std::uint64_t zero1[4] = {};
 
   void step() { steps.store(steps.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed); }

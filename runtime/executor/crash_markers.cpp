@@ -17,7 +17,8 @@ namespace {
 
 constexpr std::uint64_t crash_markers_magic = 0x4d555243'4b434f4c;  // ASCII "LOCKCRUM"
 constexpr std::uint32_t crash_markers_version = 2;
-/// A handler counts as hanging after this many saves, about one second. A briefly delayed handler may still reply.
+/// A handler is considered hung once it has been running for this many consecutive saves, about one second. Before
+/// that, it may only be slow, and may still finish and reply.
 constexpr std::uint64_t saves_before_hang = 100;
 
 }  // namespace
@@ -48,7 +49,8 @@ class CrashMarkers::Store final : public CrashMarkerStore {
 
   void save() override {
     while (is_saving_.test_and_set(std::memory_order_acquire)) std::this_thread::yield();  // Pairs with clear().
-    bool is_stopped = !executes_;  // An invocation that crashed or hangs keeps its batch from completing.
+    // True if execution cannot advance, so the file stays current. A crashed or hung handler stops execution.
+    bool is_stopped = !executes_;
     for (std::uint32_t i = 0; i < executors_limit; ++i) {
       CrashMarker& saved = saved_.slots()[i];
       const std::uint64_t steps = saved.steps.load(std::memory_order_relaxed);
@@ -63,8 +65,9 @@ class CrashMarkers::Store final : public CrashMarkerStore {
   }
 
  private:
-  /// Copies the words that changed, so that an idle node dirties no page. The copy of a running executor's marker may
-  /// mix two invocations. Such a copy is only logged, because the marker of a crashed executor no longer changes.
+  /// Copies the words that changed, so that an idle node dirties no page. If the executor is running, the copy may mix
+  /// the fields of two invocations. That is harmless, because such a copy is only logged. Crashes are counted from the
+  /// markers of crashed executors, which no longer change.
   __attribute__((no_sanitize("thread"))) static void copy_marker(const CrashMarker& from, CrashMarker& to) {
     using Word [[gnu::may_alias]] = std::uint64_t;
     const auto* const source = reinterpret_cast<const volatile Word*>(&from);

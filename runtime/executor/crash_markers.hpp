@@ -1,15 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Counts crashes per invocation. Recovery replays the journal, so an invocation that crashes would crash every
-/// restart. After `crashes_before_halt` crashes, the node halts before the batch of that invocation.
+/// Counts the crashes caused by each handler call (invocation). Recovery replays the journal, so an invocation that
+/// crashes would crash every restart. After `crashes_before_halt` crashes, the node halts before the batch of that
+/// invocation.
 ///
-/// The markers are in a memory-mapped file in the data directory. The file survives a process crash but may be stale
-/// after a power failure. A file that is invalid or has another version is reset.
+/// Each executor records its running invocation in a CrashMarker. The markers are in a memory-mapped file in the data
+/// directory. The file survives a process crash but may be stale after a power failure. A file that is invalid or has
+/// another version is reset.
 ///
 /// A store to a mapped page blocks while the file system is stalled. A node therefore moves the markers to ordinary
-/// memory before it serves clients, and saves them periodically and on a crash. The field `lags` is 1 while the
-/// executors may be ahead of the file.
+/// memory before it serves clients, and saves them periodically and on a crash. The file's `lags` field is 1 if the
+/// executors may have run more batches than the file records.
 ///
 ///      0       8         12     16         24                   3712       3840
 ///     +-------+---------+------+----------+--------------------+----------+----------+--
@@ -61,15 +63,16 @@ class CrashMarkers {
   /// Returns an array of executors_limit markers, valid for the lifetime of this object.
   [[nodiscard]] CrashMarker* slots();
 
-  /// Moves slots() to ordinary memory at the same address. The caller must then call save() periodically. `executes`
-  /// is false if only queries will run. `disk` must be a real disk, and no executor may be running.
+  /// Replaces the file mapping with ordinary memory at the same address, so that a write to a marker cannot block on
+  /// the disk. The caller must then call save() periodically. Pass false for `executes` if only queries will run.
+  /// `disk` must be a real disk, and no executor may be running.
   [[nodiscard]] Result<void> detach(Disk& disk, const std::string& directory, bool executes);
-  /// Copies detached markers to the file, as the destructor does. May block on the disk. Thread-safe.
+  /// After detach(), copies the markers to the file. The destructor also does this. May block on the disk. Thread-safe.
   void save() {
     if (store_) store_->save();
   }
-  /// Raises executed_batch() to `committed_batch` if the previous process was killed while the file lagged. That
-  /// process may have replied to any committed request.
+  /// Raises executed_batch() to `committed_batch` if the previous process was killed while the file may have been out
+  /// of date. That process may have executed and answered any committed request.
   void assume_executed(std::uint64_t committed_batch);
 
  private:

@@ -98,14 +98,15 @@ TEST_CASE("after a kill, committed batches count as executed unless an invocatio
   };
   CrashMarker& marker = live->slots()[0];
   marker.next_batch = 7;
-  CHECK(CrashMarkers::inspect(disk, scratch.path())->executed_batch() == 0);  // The store did not touch the file.
+  // The write to the marker has not reached the file.
+  CHECK(CrashMarkers::inspect(disk, scratch.path())->executed_batch() == 0);
   marker.invocation.id = {7, 0, 1};
   marker.step();
   live->save();
   CHECK(executed_after_kill() == 9);
   SUBCASE("a hang") {
     live->save();
-    CHECK(executed_after_kill() == 9);  // The handler may only be delayed.
+    CHECK(executed_after_kill() == 9);  // Two saves are too few for the handler to count as hung.
     for (int i = 0; i < 100; ++i) live->save();
   }
   SUBCASE("a crash") {

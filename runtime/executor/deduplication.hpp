@@ -17,7 +17,7 @@ struct RequestKey {
   friend auto operator<=>(const RequestKey&, const RequestKey&) = default;
 };
 
-/// Only fresh requests are executed.
+/// Result of the duplicate check for a request. The handler runs only for `fresh`.
 enum class Verdict : std::uint8_t {
   fresh,        ///< New request, now recorded.
   replied,      ///< Duplicate with a cached reply.
@@ -26,11 +26,11 @@ enum class Verdict : std::uint8_t {
   stale,        ///< Already acknowledged by the client.
   no_session,   ///< Unknown session.
   no_capacity,  ///< No memory to record the request.
-  keys_full,    ///< The principal has used its share of idempotency_bytes.
+  keys_full,    ///< The client identity has used up its share of idempotency_bytes.
   mismatch,     ///< The idempotency key belongs to a different message.
 };
 
-/// `payload` is valid until the table is next modified.
+/// A stored reply, which is sent again on a retry. `payload` is valid until the table is next modified.
 struct CachedReply {
   EffectKind kind = EffectKind::nothing;
   TrapKind trap = TrapKind::none;

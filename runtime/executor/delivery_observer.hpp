@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A DeliveryObserver is called around each invocation of an Executor, including those that run no handler because they
-/// are skipped or have no target. Only offline tools set one. All calls are made on the executor thread.
+/// A DeliveryObserver is called before and after an Executor delivers each message, even if no handler runs because the
+/// message is skipped or its actor does not exist. Only offline tools set one. All calls are made on the executor
+/// thread.
 
 #include "runtime/executor/crash_marker.hpp"
 #include "runtime/executor/delivery.hpp"

@@ -4,9 +4,9 @@
 /// Routes the output of one executor's handlers: replies go to the client I/O threads, and actor messages go to the
 /// executor that owns the target actor. It also receives the other executors' messages.
 ///
-/// Messages are delivered in passes (see backlog.hpp). At the end of a pass, each executor sends a PassReport to all
-/// others and waits for theirs, so all agree on whether another pass is needed. Applications that send no actor
-/// messages skip this barrier.
+/// Executors exchange messages in synchronized steps, called passes (see backlog.hpp). At the end of a pass, each
+/// executor sends a PassReport to all others and waits for theirs, so all agree on whether another pass is needed.
+/// Applications that send no actor messages skip this barrier.
 ///
 /// No call blocks. Executor thread only.
 
@@ -64,7 +64,7 @@ class EffectRouter {
   [[nodiscard]] std::uint64_t progress() const { return progress_; }
 
  private:
-  /// The rings to and from another executor, and the number of passes that it has finished.
+  /// The rings to and from another executor, and the number of message exchanges (passes) that it has finished.
   struct Peer {
     ByteRing* inbound = nullptr;
     ByteRing* outbound = nullptr;

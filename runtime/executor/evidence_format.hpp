@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Evidence records what the handlers of one node wrote and sent. A replay cannot recover this if a handler was
-/// nondeterministic. The file `evidence` of a bundle has this layout, with little-endian integers:
+/// "Evidence" is a log of what the handlers of one node wrote and sent. It is used to diagnose divergence, because a
+/// replay cannot reproduce what a nondeterministic handler did. The `evidence` file, which a node saves with its other
+/// divergence diagnostics, has this layout, with little-endian integers:
 ///
 ///     file     EvidenceHeader | host description, padded with newlines | records of executor 0 | of executor 1 | ...
 ///     record   EvidenceRecord | parts
@@ -22,7 +23,8 @@
 
 namespace lockstep {
 
-/// Evidence omits the changes to this many bytes at the start of an image, which hold counters and the actor's clock.
+/// Changes to this many bytes at the start of an actor's arena are not recorded. They hold counters and the actor's
+/// clock.
 inline constexpr std::uint64_t unrecorded_prefix_bytes = sizeof(ArenaHeader) + offsetof(ActorHeader, timer_slots);
 
 struct EvidenceHeader {
@@ -38,17 +40,19 @@ static_assert(sizeof(EvidenceHeader) == 56 && offsetof(EvidenceHeader, node) == 
 
 struct EvidencePart {
   enum class Kind : std::uint8_t {
-    write,            ///< Old bytes, then as many new bytes. If writes overlap, the last part has the oldest bytes.
+    /// The old bytes, then the new bytes. If several parts of a record cover the same range, the last of them has the
+    /// original bytes.
+    write,
     fill,             ///< New bytes of a range that was zero.
     effect,           ///< An EvidenceEffect, then the payload. A payload that does not fit is omitted.
     omitted_effects,  ///< XXH3-64 of the effects that did not fit in the record.
     omitted_writes,   ///< XXH3-64 of the new bytes that did not fit in the record.
     page_hash,        ///< Low 64 bits of the hash of a page.
-    actor_hash,       ///< Low 64 bits of the hash of the actor's image.
-    page,             ///< Contents of a page at the time when the evidence was saved.
+    actor_hash,       ///< Low 64 bits of the hash of the actor's whole arena.
+    page,             ///< Contents of a page when the evidence file was saved.
     corrupt_page,     ///< No data. The page did not match its checksum.
   };
-  std::uint32_t at = 0;              ///< Offset in the actor's image, in 16-byte units.
+  std::uint32_t at = 0;              ///< Offset in the actor's arena, in 16-byte units.
   std::uint32_t bytes_and_kind = 0;  ///< The size of the data times 256, plus the kind.
 
   [[nodiscard]] Kind kind() const { return static_cast<Kind>(bytes_and_kind & 255U); }
@@ -92,7 +96,8 @@ struct EvidenceRecord {
   std::uint32_t bytes = 0;  ///< Includes this header.
   std::uint16_t flags = 0;
   TrapKind trap = TrapKind::none;
-  InvocationInfo info = {};  ///< A record of hashes or pages sets only the batch and the actor.
+  /// The handler call. In a record that holds hashes or page contents instead, only the batch and actor are set.
+  InvocationInfo info = {};
 
   [[nodiscard]] bool is_invocation() const { return info.id.ordinal != 0; }
   [[nodiscard]] std::uint64_t batch() const { return info.id.batch; }

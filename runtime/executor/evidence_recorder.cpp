@@ -75,19 +75,22 @@ class PartWriter {
   }
 
  private:
-  /// Adds the 16-byte units that changed in the arena's first block, which holds the actor struct.
+  /// Compares the arena's first block, which holds the actor struct, with its old contents 16 bytes at a time, and
+  /// records the differences.
   void add_struct(const std::byte* old, const std::byte* now, std::size_t bytes) {
     end_ += record_share_bytes;
     for (std::size_t at = unrecorded_prefix_bytes - sizeof(ArenaHeader); at < bytes; at += 16)
       if (std::memcmp(old + at, now + at, 16) != 0) add_write(sizeof(ArenaHeader) + at, old + at, now + at, 16);
   }
 
-  /// Adds the new blocks from `offset` on. The last unit comes first, so that the record always gives the new size.
+  /// Records the bytes by which the arena grew, starting at `offset`. The last 16 bytes are recorded first, so that the
+  /// record shows the arena's new size even if it runs out of room.
   void add_growth(const Arena& arena, std::uint64_t offset) {
     constexpr std::uint64_t part_bytes = 1024;
     const std::uint64_t end = arena.header().high_water_bytes - 16;
     add_write(end, nullptr, arena.at_offset(end), 16);
-    // The parts must be equal on all nodes, although each process divides the image into different pieces.
+    // Copy the data into fixed-size parts, so that all nodes produce the same record. The new blocks may not be
+    // contiguous in memory, and their layout differs between processes.
     std::byte joined[part_bytes];
     while (offset < end) {
       const std::uint64_t bytes = std::min(part_bytes, end - offset);
@@ -118,7 +121,7 @@ class PartWriter {
   std::uint64_t omitted_ = 0;
 };
 
-/// Copies the pages that may hold a difference which no handler wrote.
+/// Copies arena pages into the recorded data, to reveal differences between replicas that no recorded write explains.
 class PageCopier {
  public:
   PageCopier(ActorHost& host, RecordedEvidence& evidence, std::size_t limit_bytes)
@@ -138,7 +141,8 @@ class PageCopier {
   }
 
  private:
-  /// A handler may have read a corrupt page without writing to it. Such a page differs from its stored hash.
+  /// Copies the actor's pages that differ from their stored hashes. A handler may have read a corrupt page without
+  /// writing to it, in which case no record mentions that page.
   void copy_unhashed(const Address& address) {
     const Actor* const actor = host_.find(address);
     if (actor == nullptr) return;

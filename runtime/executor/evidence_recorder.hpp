@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Keeps the newest evidence of one executor (evidence_format.hpp) in a ring of fixed-size chunks. The evidence
-/// consists of the writes and effects of each invocation, and of each page hash and actor hash that the executor
-/// computes. Recording does not allocate. Executor thread only, except for request().
+/// Records an executor's recent activity, for diagnosing divergence between replicas: the writes and output of each
+/// handler call, and each page hash and actor hash that the executor computes. This data ("evidence", see
+/// evidence_format.hpp) is kept in a ring of fixed-size chunks. Recording does not allocate. Executor thread only,
+/// except for request().
 
 #include <atomic>
 #include <cstddef>
@@ -21,11 +22,11 @@ namespace lockstep {
 
 class ActorHost;
 
-/// The contents of a ring.
+/// The records taken from an EvidenceRecorder's ring buffer.
 struct RecordedEvidence {
   std::unique_ptr<std::byte[]> memory = {};
   std::vector<std::span<const std::byte>> chunks = {};  ///< Records in `memory`, oldest first.
-  std::vector<std::byte> pages = {};                    ///< Records that hold pages.
+  std::vector<std::byte> pages = {};                    ///< Records that hold copies of arena pages.
   std::uint64_t first_batch = 0;  ///< The records of batches first_batch to last_batch are complete.
   std::uint64_t last_batch = 0;
 };
@@ -78,9 +79,9 @@ class EvidenceRecorder final : private HashObserver {
   std::uint64_t batch_;
   std::size_t chunk_ = 0;
   std::vector<std::uint64_t> newest_batch_;  // The last batch that wrote to each chunk.
-  RecordedEvidence ring_;                    // Its chunks are in the order of their addresses.
+  RecordedEvidence ring_;                    // Here `chunks` is in address order, not oldest first.
 
-  std::atomic<bool> requested_{false};  // Publishes the next two fields.
+  std::atomic<bool> requested_{false};  // Set (release) after request() writes the next two fields.
   std::optional<std::uint64_t> pages_after_;
   std::promise<RecordedEvidence> result_;
 };

@@ -41,8 +41,8 @@ class Execution {
     bool sparse_slabs = false;     ///< See BatchPool::Options::sparse.
   };
 
-  /// Checks that the host has enough memory, because the constructor aborts otherwise. The error
-  /// states the required amount and the settings to reduce.
+  /// Checks that the host has enough memory, because the constructor aborts if an allocation fails. The error states
+  /// the required amount and the settings to reduce.
   [[nodiscard]] static Result<void> require_capacity(const Application& application, const Genesis& genesis,
                                                      const Options& options);
 

@@ -41,7 +41,8 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
     take_snapshot_ = take_snapshot;
     begin(batch);
   }
-  monitor_.begin_batch(batch_.index);  // On every step, because the executor may have moved to another thread.
+  // Repeat this on every step, because it records the current thread, and the executor can change threads.
+  monitor_.begin_batch(batch_.index);
   while (!is_paused_ && router_.flush() && advance()) {
     ++progress_;
     if (phase_ != Phase::idle) continue;
@@ -63,7 +64,8 @@ void Executor::begin(const BatchView& batch) {
     phase_ = Phase::checkpoint;
     return;
   }
-  const bool reads_all = options_.pool == nullptr || pause_seq_ != 0;  // A pause may follow another executor's record.
+  // Read every record if a pause is set, because record pause_seq_ may belong to another executor.
+  const bool reads_all = options_.pool == nullptr || pause_seq_ != 0;
   records_ = {batch.payload, reads_all ? std::nullopt : options_.pool->records_for(batch_.index, options_.index)};
   batch_round_ = 0;
   due_.clear();
@@ -132,7 +134,8 @@ void Executor::run_timer(const TimerIndex::Entry& entry) {
   timer->cause_seq = batch_.first_seq;
   timer->stamp_ns = batch_.first_time_ns;
   const Home home = home_of(timer->target, options_.genesis.shards);
-  // Message limits apply per (cause_seq, request). A batch's timers share cause_seq, so give each its own `request`.
+  // The cascade_bytes limit is counted per (cause_seq, request). All timers of a batch have the same cause_seq, so give
+  // each timer a distinct `request`.
   if (timer->session == 0) timer->request = home.hash + static_cast<std::uint64_t>(entry.id);
   router_.post({deliver(*timer, home), home.shard});
 }
@@ -167,7 +170,8 @@ bool Executor::run_records() {
   return true;
 }
 
-/// Runs the reads that must not see the batch's last record, which may belong to another executor.
+/// Runs the queued reads that are ordered before the batch's last record. run_records() may not have run them, because
+/// it skips the records of other executors.
 bool Executor::run_overtaken_reads() {
   return reads_.run_before(batch_.first_seq - 1 + batch_.record_count, batch_.last_time_ns);
 }
@@ -281,7 +285,8 @@ void Executor::settle() {
 }
 
 bool Executor::checkpoint() {
-  if (!run_overtaken_reads()) return false;  // A batch that runs no handlers skips run_records().
+  // Needed for a batch that runs no handlers, because such a batch skips run_records().
+  if (!run_overtaken_reads()) return false;
   host_.remove_stopped();
   if (options_.collector != nullptr && is_checkpoint_) {
     const std::optional<CheckpointCollector::Slot> slot = options_.collector->open(options_.index);

@@ -55,7 +55,8 @@ class Executor {
     std::vector<ByteRing*> replies = {};    ///< Outgoing replies; one ring per client I/O thread.
     std::vector<ByteRing*> queries = {};    ///< Incoming queries; one ring per client I/O thread.
     ReadQueue* reads = nullptr;
-    const BatchPool* pool = nullptr;        ///< Holds the batches. Without it, the executor reads every record.
+    /// Lists the records that each executor must read. If null, this executor reads every record.
+    const BatchPool* pool = nullptr;
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
     SnapshotCapture* capture = nullptr;
@@ -67,8 +68,8 @@ class Executor {
   Executor& operator=(const Executor&) = delete;
 
   /// Executes `batch` as far as possible and returns true when it is complete. Until then, keep the batch readable and
-  /// call again. Pass batches in order. Set `take_snapshot` only for a batch after which the state is hashed.
-  /// Never starts a batch that activates the next release.
+  /// call again. Pass batches in order. Set `take_snapshot` only for a batch after which the state is hashed. Always
+  /// returns false for the batch that completes an upgrade, because only the new release may continue past it.
   [[nodiscard]] bool step(const BatchView& batch, bool take_snapshot = false);
 
   /// These three functions load a snapshot into a new executor. Restore every shard first, then call resume().
@@ -84,7 +85,8 @@ class Executor {
 
   /// Sets the observer of all invocations, which may be null. Call only between handlers.
   void observe_deliveries(DeliveryObserver* observer);
-  /// Ends the current pause, and makes step() pause after record `seq` or after `invocation`. Zeros mean no pause.
+  /// Resumes a paused executor and sets the next breakpoint: step() will pause after record `seq` or after
+  /// `invocation`. A zero value disables that breakpoint.
   void pause_after(std::uint64_t seq, const InvocationId& invocation);
   [[nodiscard]] bool is_paused() const { return is_paused_; }
   [[nodiscard]] bool has_backlog() const { return !backlog_.empty(); }
@@ -94,17 +96,18 @@ class Executor {
   /// Answers some of the stream reads that serve_queries() has queued, and returns their count. `now_ns` is monotonic.
   int serve_streams(std::int64_t now_ns);
   [[nodiscard]] const StreamServer& streams() const { return streams_; }
-  /// Returns true if another thread has queued a query or has made a request other than a batch. Thread-safe.
+  /// Returns true if another thread has queued a query, asked for queries to stop, or forced a snapshot. New batches do
+  /// not count. Thread-safe.
   [[nodiscard]] bool has_input() const;
   /// Returns true if the executor has work that can continue only after another thread empties a ring.
   [[nodiscard]] bool has_blocked_output() const;
-  /// Leaves queries in their rings while `hold` is true. Thread-safe.
+  /// Stops running queries while `hold` is true. They stay queued. Thread-safe.
   void hold_queries(bool hold) { queries_.store(hold ? Queries::stopping : Queries::served); }
   /// Returns true once the executor has seen hold_queries(true), so that no query is running. Thread-safe.
   [[nodiscard]] bool has_stopped_queries() const { return queries_.load() == Queries::stopped; }
 
-  /// Advances the current snapshot capture and returns the amount of work done. This also works during a batch, in
-  /// which this executor may be waiting for another one that waits for the snapshot.
+  /// Advances the current snapshot capture and returns the amount of work done. May be called during a batch. That
+  /// avoids a deadlock when this executor waits for another executor, which in turn waits for the snapshot to advance.
   int capture();
   /// Returns true if the next batch must wait for the current snapshot.
   [[nodiscard]] bool waits_for_snapshot() const {

@@ -27,7 +27,9 @@ int ExecutorAgent::execute(const Now& now) {
   int done = executor_.serve_queries();
   done += executor_.serve_streams(now.steady_ns);
   const std::uint64_t committed = pool_.committed().read();
-  done += executor_.capture();  // After reading `committed`, so that a forced snapshot starts before any later batch.
+  // Call capture() after reading `committed`. A forced snapshot then starts before any batch that was committed after
+  // the snapshot was requested.
+  done += executor_.capture();
   for (int batches = 0; batches < batches_per_poll && executed_ < committed; ++batches) {
     if (executor_.waits_for_snapshot()) [[unlikely]] {
       if (std::exchange(delayed_, executed_) != executed_) delayed_batches_.add();

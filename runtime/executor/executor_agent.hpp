@@ -35,7 +35,7 @@ class ExecutorAgent final : public Agent {
  private:
   /// Limits the batches executed per poll, so that other components on the same thread are not starved.
   static constexpr int batches_per_poll = 4;
-  /// An idle executor hashes its state once per interval at most on average, with bursts of up to hash_burst.
+  /// Rate limit for hashing the state when idle: one hash per interval on average, in bursts of up to hash_burst.
   static constexpr std::int64_t hash_interval_ns = 100'000'000;
   static constexpr std::int64_t hash_burst = 64;
 
@@ -43,7 +43,8 @@ class ExecutorAgent final : public Agent {
     return idle_hashes_ != nullptr && hashed_ != executed_ && executed_ == pool_.committed().read();
   }
   int execute(const Now& now);
-  /// Another thread may hash the state while queries are stopped, so the scrubber stops too.
+  /// Returns the time of the next check for memory corruption. The checks pause while queries are stopped, because
+  /// another thread may then be hashing the state.
   [[nodiscard]] std::int64_t next_scrub_ns() const {
     return executor_.has_stopped_queries() ? INT64_MAX : executor_.scrubber().deadline_ns();
   }

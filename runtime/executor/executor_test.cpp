@@ -28,7 +28,7 @@ struct Reply {
   friend auto operator<=>(const Reply&, const Reply&) = default;
 };
 
-/// A replica whose replies are collected.
+/// Runs a replica and collects its replies.
 struct Run {
   explicit Run(std::uint32_t executors, const Genesis& genesis = workload_genesis(),
                std::size_t actor_message_bytes = tiny_ring_bytes)

@@ -8,7 +8,8 @@
 namespace lockstep {
 namespace {
 
-/// A new key needs room for a reply of this size, so a small reply is always cached.
+/// A new key is accepted only if there is room for a reply of this size. A reply up to this size is therefore always
+/// cached.
 constexpr std::uint32_t assured_reply_bytes = 4096;
 
 }  // namespace
@@ -75,11 +76,12 @@ void IdempotencyTable::list_running(std::vector<RequestKey>& ids) const {
     if (entry.verdict == Verdict::attached) ids.push_back(id);
 }
 
-/// Returns true if `principal` may use `bytes` more. Its limit is a dynamic threshold (Choudhury and Hahne, IEEE/ACM
-/// Transactions on Networking, 1998).
+/// Returns true if `principal` may use `bytes` more. A principal may use up to four times the remaining free space, a
+/// "dynamic threshold" (Choudhury and Hahne, IEEE/ACM Transactions on Networking, 1998).
 bool IdempotencyTable::has_room(std::uint64_t principal, std::uint64_t bytes) const {
   const std::uint64_t free_bytes = max_bytes_ - std::min(max_bytes_, root().bytes + bytes);
-  // Free blocks of other sizes cannot be reused, so the arena can be larger than its contents.
+  // For a large reply, also check the size of the arena. Fragmentation can make it much larger than root().bytes,
+  // because a freed block is reused only for the same size class.
   return root().bytes_by_principal.get(principal, 0) + bytes <= 4 * free_bytes &&
          (bytes <= key_bytes + assured_reply_bytes || arena_.header().high_water_bytes < arena_.capacity_bytes() / 2);
 }

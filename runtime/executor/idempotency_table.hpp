@@ -5,8 +5,9 @@
 /// SessionTable, so it is hashed, snapshotted and identical on all replicas.
 ///
 /// A key is kept for idempotency_window_ms of journal time after its first use, and for as long as its request runs. It
-/// is never evicted earlier. Instead, a principal's new keys are rejected once it holds four times the memory that is
-/// still free, which leaves room for other principals. Later requests remove the expired keys.
+/// is never evicted earlier. To bound memory, a client identity (principal) cannot add keys once its entries use four
+/// times the table's remaining free space. That leaves room for other principals. Later requests remove the expired
+/// keys.
 ///
 /// The owning executor calls the table between handlers.
 
@@ -36,18 +37,21 @@ class IdempotencyTable {
     std::uint64_t route = 0;
   };
 
-  /// Uses root_bytes at `root_offset` in the arena's first block. They are zero in a new table.
+  /// The table's Root struct occupies root_bytes at `root_offset` in the arena's first block. Those bytes must be zero
+  /// for a new table.
   IdempotencyTable(Arena& arena, std::uint32_t root_offset, const Genesis& genesis)
       : arena_(arena),
         root_offset_(root_offset),
         window_ns_(std::int64_t{genesis.idempotency_window_ms} * 1'000'000),
         max_bytes_(genesis.idempotency_bytes) {}
 
-  /// Checks whether a request is a duplicate. The connection of a fresh or attached request becomes a waiter.
+  /// Checks whether a request is a duplicate. If the request is new or still running, also remembers its connection for
+  /// take_waiter().
   [[nodiscard]] RequestAdmission admit(const Attempt& attempt);
   /// Caches the reply to a running request. Returns false if the request is not running.
   [[nodiscard]] bool reply(const RequestKey& id, const CachedReply& reply);
-  /// Removes and returns a connection that waits for a completed request.
+  /// Removes and returns one connection that awaits the reply to `id`. Returns nullopt if there is none, or if the
+  /// request is still running.
   [[nodiscard]] std::optional<std::uint64_t> take_waiter(const RequestKey& id);
 
   [[nodiscard]] bool is_running(const RequestKey& id) const;
@@ -66,11 +70,11 @@ class IdempotencyTable {
     std::uint32_t message_type = 0;
     TrapKind trap = TrapKind::none;
     EffectKind kind = EffectKind::nothing;
-    Verdict verdict = Verdict::attached;  ///< What a retry gets: attached, replied or lost.
+    Verdict verdict = Verdict::attached;  ///< Result of admit() for a retry: attached, replied or lost.
   };
   struct Root {
     HashMap<RequestKey, Entry> entries;
-    Map<std::uint64_t, RequestKey> completed;  ///< By sequence number, and thus by age.
+    Map<std::uint64_t, RequestKey> completed;  ///< Keyed by sequence number, so the oldest comes first.
     Map<std::uint64_t, std::uint64_t> bytes_by_principal;
     std::uint64_t bytes = 0;
     std::uint64_t running = 0;

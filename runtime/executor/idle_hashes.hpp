@@ -2,8 +2,8 @@
 #pragma once
 
 /// The file `idlehashes` holds a hash of each shard from the last time that its executor was idle. If the process is
-/// killed, a new build can use these hashes to verify the batches after the last checkpoint. The file is memory-mapped
-/// and never synced. Deleting the file loses no data.
+/// killed, a new build of the program can use these hashes to check that it replays the batches after the last
+/// checkpoint to the same state. The file is memory-mapped and never synced. Deleting the file loses no data.
 ///
 /// Executors may call record() concurrently while one other thread calls save(). All other calls are for startup.
 
@@ -30,9 +30,9 @@ class IdleHashes {
   void record(std::uint32_t shard, std::uint64_t batch, const ShardDigests& digests);
   /// Copies the recorded hashes to the file. May block on the disk.
   void save();
-  /// Returns the batches after which the shards were hashed. A shard without a hash contributes 0.
+  /// Returns the batch indexes at which the stored hashes were taken. Includes 0 if some shard has no hash.
   [[nodiscard]] std::set<std::uint64_t> batches() const;
-  /// Returns a shard that was hashed after `batch` with a different result than in `shards`, if there is one.
+  /// Compares `shards` with the stored hashes that were taken at `batch`. Returns the first shard that differs, if any.
   [[nodiscard]] std::optional<std::uint32_t> find_difference(std::uint64_t batch,
                                                              std::span<const ShardDigests> shards) const;
 

@@ -37,7 +37,8 @@ class InvocationMonitor {
   /// Returns the ID of the shard's next invocation.
   [[nodiscard]] InvocationId next_id(std::uint32_t shard) {
     InvocationId& last = last_ids_[shard];
-    // The multiplication restarts the count in a new batch. A branch would often be mispredicted.
+    // Multiplying by the comparison resets the ordinal in a new batch. This avoids a branch that would often be
+    // mispredicted.
     last = {batch_, shard, last.ordinal * (last.batch == batch_) + 1};
     return last;
   }
@@ -69,8 +70,8 @@ class InvocationMonitor {
     const std::byte* payload;
     Query& context;
   };
-  /// Runs a query handler. Traps if the handler crashes, times out or is suspended. After a crash or timeout, the
-  /// destructors of the handler's local variables do not run.
+  /// Runs a query handler. Traps if the handler crashes, times out or has been suspended after earlier failures. After
+  /// a crash or timeout, the destructors of the handler's local variables do not run.
   void run_query(const QueryCall& call, std::uint64_t connection);
 
  private:

@@ -16,8 +16,8 @@ namespace lockstep {
 
 class InvocationObserver : public WriteObserver {
  public:
-  /// Called before user code runs. The arguments stay valid until settled() returns. The image of a new actor consists
-  /// only of an ArenaHeader.
+  /// Called before user code runs. The arguments stay valid until settled() returns. The arena of a new actor holds
+  /// only an ArenaHeader at this point.
   virtual void before(const Actor& actor, const Handler& handler, const Delivery& delivery) = 0;
   /// Called for a new actor, after its constructor and start() and before the handler.
   virtual void started() = 0;

@@ -12,7 +12,8 @@ namespace lockstep::principal_test {
 using namespace testing;
 using namespace std::chrono_literals;
 
-/// Forwards a Pass to the next key until its hops run out. The last actor makes a call and sets a timer.
+/// Forwards a Pass message to the actor with the next key until the hop count reaches 0. The last actor makes a call
+/// and sets a timer.
 struct Witness {
   static constexpr auto name = "witness";
   using Accepts = lockstep::Accepts<Pass, Look>;

@@ -2,7 +2,8 @@
 #pragma once
 
 /// Reports which watched actors have published an event or stopped. Actors are grouped into buckets by the hash of
-/// their address, so that a handler costs one bit test however many subscribers wait. Executor thread only.
+/// their address, so that the check after each handler is a single bit test, regardless of the number of subscribers.
+/// Executor thread only.
 
 #include <bitset>
 #include <cstdint>
@@ -14,7 +15,7 @@ class PublisherWatch {
  public:
   using Bucket = std::uint16_t;
 
-  /// Watches a bucket until its next change, and returns it.
+  /// Watches the bucket of the actor whose address hash is `hash`, until that bucket next changes. Returns the bucket.
   Bucket watch(std::uint64_t hash) {
     changed_.reserve(watched_.size());
     watched_[bucket_of(hash)] = true;

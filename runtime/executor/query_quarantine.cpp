@@ -6,9 +6,11 @@
 namespace lockstep {
 namespace {
 
-/// A failed query adds this multiple of its running time to its handler's penalty, which then drains in real time.
+/// A failed query adds this multiple of its running time to its handler's penalty, which then decreases by one second
+/// per second.
 constexpr std::int64_t penalty_factor = 10;
-/// Above this penalty, a handler refuses connections whose queries failed. Above twice this, it refuses all queries.
+/// While a handler's penalty exceeds this value, it refuses queries from connections that recently caused a failure.
+/// Above twice this value, it refuses all queries.
 constexpr std::int64_t tolerated_penalty_ns = 2'500'000'000;
 constexpr std::int64_t backtrace_interval_ns = 60'000'000'000;
 

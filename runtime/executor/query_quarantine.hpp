@@ -20,7 +20,8 @@ namespace lockstep {
 class QueryQuarantine {
  public:
   static constexpr std::int64_t leak_limit_bytes = 256 << 20;
-  /// After a query times out, its handler gets a shorter time limit for this multiple of the query's running time.
+  /// After a query times out, its handler runs under a shorter time limit for a while. That period lasts this many
+  /// times as long as the query ran.
   static constexpr std::int64_t probation_factor = 30;
 
   struct Source {
@@ -46,14 +47,16 @@ class QueryQuarantine {
  private:
   struct History {
     std::int64_t probation_end_ns = 0;
-    std::int64_t penalty_end_ns = 0;  ///< Each failure moves this time forward by a multiple of its duration.
+    /// The handler is suspended while this time is too far in the future. A failure adds a multiple of its duration.
+    std::int64_t penalty_end_ns = 0;
     std::int64_t next_report_ns = 0;
     std::int64_t leaked_bytes = 0;
-    std::array<std::uint64_t, 64> connections{};  ///< The sources of the latest failures, as a circular buffer.
+    std::array<std::uint64_t, 64> connections{};  ///< Circular buffer of the connections whose queries last failed.
     std::uint64_t failures = 0;
   };
 
-  std::atomic<std::uint64_t> failed_bits_{0};  // Relaxed: it is only a filter for `handlers_`, which the mutex guards.
+  // Bit (handler % 64) is set once a handler has failed. Relaxed, because the mutex guards the data in `handlers_`.
+  std::atomic<std::uint64_t> failed_bits_{0};
   std::mutex mutex_;
   std::map<std::uint32_t, History> handlers_;
 };

@@ -76,7 +76,8 @@ void ReadServer::run(std::span<const std::byte> frame, std::int64_t time_ns) {
   router_.post({object_bytes(empty_reply_)});
 }
 
-/// Keeps a copy of the read and returns true if its shard has a delayed request.
+/// If backpressure is delaying a request in the read's shard, queues a copy of the read behind that request and returns
+/// true.
 bool ReadServer::delay(std::span<const std::byte> frame) {
   const QueryFrame& query = frame_at<ReadFrame>(frame).query;
   const auto shard = delayed_.find(home_of({query.actor_type, 0, query.key}, shards_).shard);

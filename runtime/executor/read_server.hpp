@@ -3,12 +3,12 @@
 
 /// Runs the ordered reads (runtime/core/read_queue.hpp) of one executor. A read runs at the earlier of two points:
 ///
-/// 1. Between batches, once its `batch` has run, its ReadIndex round has passed, and no timer is due at its arrival
-/// time.
-///    It then sees the arrival time. A read therefore never sees a deadline pass before the journal records that time.
-/// 2. Just before the first record after its `seq`, with the time of that record. This needs no ReadIndex round: this
-///    node appended the record after the read arrived, so the record's commit proves that no other leader committed
-///    first.
+/// 1. Between batches, once its `batch` has run, its ReadIndex round is complete, and no timer is due at its arrival
+///    time. The read sees its arrival time as now(). The timer condition ensures that a read never sees a time past the
+///    deadline of a timer that has not fired yet.
+/// 2. Just before the first record after its `seq`. The read sees that record's timestamp as now(). No ReadIndex round
+///    is needed: this node appended the record after the read arrived, so the record's commit proves that no other
+///    leader committed first.
 ///
 /// Batches never wait for a read to become ready, and reads change no state. Executor thread only.
 
@@ -43,7 +43,8 @@ class ReadServer {
   void note_delayed(std::uint32_t shard, std::uint64_t seq);
   /// Notes that a delayed request has run. Call run_resumed() before the next handler.
   void note_resumed(std::uint32_t shard, const RecordHeader& request);
-  /// Runs the reads that waited for that request. Returns false, and must be called again, if a reply ring is full.
+  /// Runs the reads that waited for the request last passed to note_resumed(). Returns false, and must be called again,
+  /// if a reply ring is full.
   [[nodiscard]] bool run_resumed();
 
   /// Returns true if a read is queued. Thread-safe.
@@ -53,7 +54,7 @@ class ReadServer {
   using Frames = std::deque<std::vector<std::byte>>;
   struct DelayedShard {
     std::uint64_t last_seq = 0;             ///< The shard's newest delayed request.
-    std::map<std::uint64_t, Frames> reads;  ///< Keyed by the request that the reads follow.
+    std::map<std::uint64_t, Frames> reads;  ///< Waiting reads, keyed by the seq of the request they wait for.
   };
 
   [[nodiscard]] std::span<const std::byte> peek(ByteRing& ring);

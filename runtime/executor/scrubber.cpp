@@ -19,7 +19,8 @@ void Scrubber::step(std::int64_t now_ns) {
   constexpr std::int64_t step_interval_ns = 10'000'000;
   constexpr std::int64_t rest_ns = 1'000'000'000;
   constexpr std::uint64_t step_bytes = 256U << 10U;
-  constexpr std::uint64_t min_cost_bytes = 1024;  // A small arena costs a few cache misses, whatever its size.
+  // Minimum charge per page, because even a tiny arena costs a few cache misses.
+  constexpr std::uint64_t min_cost_bytes = 1024;
   next_step_ns_ = now_ns + step_interval_ns;
   for (std::uint64_t bytes = 0; bytes < step_bytes; ++next_.page) {
     if (!find_next_page()) {
@@ -39,7 +40,7 @@ bool Scrubber::exists(const Place& place) const {
   return place.arena < memory.arena_count() && place.page < page_count(memory.image(place.arena).size());
 }
 
-/// Advances next_ until it names a page. Returns false at the end of the pass.
+/// Advances next_ to the next page that exists. Returns false once all shards have been scanned.
 bool Scrubber::find_next_page() {
   while (next_.shard < host_.owned().size()) {
     if (exists(next_)) return true;
@@ -70,7 +71,7 @@ void Scrubber::report() {
 
 void Scrubber::before_checkpoint() {
   const std::optional<Place> place = std::exchange(finding_, std::nullopt);
-  // If the arena has been renumbered, the next pass finds the page again.
+  // The arena may have been renumbered since the corrupt page was found. If so, the next scan finds the page again.
   if (!place || !exists(*place)) return;
   Shard& shard = shard_at(*place);
   if (shard.memory().is_intact(place->arena, place->page)) return;

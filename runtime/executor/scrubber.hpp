@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Finds changes to the state of one executor that bypassed the write barrier, such as a flipped bit. It compares every
-/// page with its checksum in turn, at up to 25 MiB/s, and rests for a second after each pass.
+/// Detects corruption of one executor's actor memory: any change that bypassed write tracking (the write barrier), such
+/// as a flipped bit. It compares each page with its checksum, at up to 25 MiB/s, and pauses for a second after each
+/// full scan.
 ///
-/// A corrupt page is logged and counted. On a cluster member, the page also enters the next checkpoint, so that the
-/// member diverges from its peers. A standalone node keeps its hashes, so that a restart restores the correct state.
-/// The scrubber never changes the state, or the hash of an intact page.
+/// A corrupt page is logged and counted. A cluster member also includes the corrupt contents in its next state hash, so
+/// that the comparison with its peers detects the fault. A standalone node leaves its hashes unchanged, so that they
+/// still match the correct state that a restart rebuilds. The scrubber never changes the state, or the hash of an
+/// intact page.
 ///
 /// Executor thread only, between handlers, except for corrupt_pages().
 
@@ -22,16 +24,17 @@ class Scrubber {
  public:
   Scrubber(const Application& application, ActorHost& host) : application_(application), host_(host) {}
 
-  /// Starts the first pass. Without this call, the scrubber does nothing.
+  /// Starts scanning. `is_member` is true in a cluster. Without this call, the scrubber does nothing.
   void start(bool is_member);
   /// Returns the monotonic time at which step() is due, or INT64_MAX.
   [[nodiscard]] std::int64_t deadline_ns() const { return next_step_ns_; }
   /// Verifies the next few pages.
   void step(std::int64_t now_ns);
-  /// Adds the corrupt page that a member has found, if any, to the state hash. Call before hashing a checkpoint.
+  /// On a cluster member, makes the state hash reflect the last corrupt page found, if any. Call before hashing a
+  /// checkpoint.
   void before_checkpoint();
 
-  /// Returns the highest number of corrupt pages that one pass has found. Thread-safe.
+  /// Returns the highest number of corrupt pages that one full scan has found. Thread-safe.
   [[nodiscard]] std::uint64_t corrupt_pages() const { return corrupt_pages_.value(); }
 
  private:

@@ -226,7 +226,8 @@ const SessionManager::Recipient* SessionManager::recipient(const EffectHeader& e
   if (recipient_) return &*recipient_;
   if (is_keyed(effect.session)) [[unlikely]] {
     if (!table(effect.origin).keys().reply({effect.session, effect.request}, reply_of(effect))) return nullptr;
-    // Return a recipient even if no connection waits. Waiters are lost in a restart, so they must not affect execution.
+    // Return a dummy recipient if no connection is waiting. The list of waiting connections is lost in a restart, so
+    // the result must not be null on one replica and non-null on another.
     return take_waiter(effect) ? &*recipient_ : &recipient_.emplace(0U, 0U);
   }
   const auto to = table(effect.origin).reply(effect.session, effect.request, reply_of(effect));

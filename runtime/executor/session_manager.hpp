@@ -10,8 +10,8 @@
 /// A request without a durable session, such as a Redis command, is not deduplicated. Its replies take the same path,
 /// and the client I/O thread uses the first one.
 ///
-/// Output for a durable session is already in the shard's output hash. All output is valid until the next ActorHost
-/// call. Executor thread only.
+/// The functions that return output for a durable session have already added it to the shard's output hash. All
+/// returned output is valid until the next ActorHost call. Executor thread only.
 
 #include <cstdint>
 #include <optional>

@@ -295,8 +295,9 @@ Session* SessionTable::session_of(std::uint64_t number) {
 }
 
 void SessionTable::add_slot(const Slot& slot) {
-  // Every shard holds the same sessions. The load limit varies by table, so that they do not all grow in one batch.
-  // The size of the index affects no result.
+  // Every shard holds the same sessions, so with a fixed load factor all shards would rehash in the same batch. To
+  // spread that work, derive the load factor from the table's address. This is safe for determinism, because the size
+  // of the hash table affects no result.
   const std::size_t load_in_256ths = 128 + xxh3_64(object_bytes(reinterpret_cast<std::uintptr_t>(this))) % 64;
   if (256 * (size() + 1) > load_in_256ths * slots_.size()) grow_slots();
   std::size_t at = home_of(slot.number);

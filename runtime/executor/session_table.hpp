@@ -9,11 +9,12 @@
 /// Journal records open and close them identically in every shard.
 ///
 /// The table is stored in a shard arena, so it is hashed, snapshotted and identical on all replicas. Changes are never
-/// rolled back. Each session may cache session_reply_bytes. A reply that does not fit is marked as lost. So are the
-/// replies of the largest idle sessions, once all sessions together exceed the shard's limit.
+/// rolled back. Each session may cache session_reply_bytes. A reply that does not fit is marked as lost. If all
+/// sessions together exceed the shard's limit, the replies of the largest idle sessions are also marked as lost.
 ///
-/// Replies may grow the arena to half of its capacity and request entries to three quarters, so that
-/// opening a session cannot fail in one shard only. The session index and the waiting list are derived from the arena.
+/// Cached replies may fill half of the arena, and request entries may fill it to three quarters. The last quarter is
+/// kept for new sessions, because opening a session must succeed in all shards or in none. The session index and the
+/// waiting list are stored outside the arena and rebuilt from it.
 ///
 /// The owning executor calls the table between handlers.
 
@@ -75,7 +76,8 @@ class SessionTable {
   SessionTable& operator=(const SessionTable&) = delete;
 
   [[nodiscard]] std::size_t size() const { return sessions().size(); }
-  /// Returns the table for requests that have an idempotency key instead of a session. wait() covers both kinds.
+  /// Returns the table for requests that have an idempotency key instead of a session. Such requests also use this
+  /// class's wait().
   [[nodiscard]] IdempotencyTable& keys() { return keys_; }
 
   /// Opens a session. Returns false if max_sessions are already open.
@@ -95,7 +97,8 @@ class SessionTable {
   [[nodiscard]] Admission admit(std::uint64_t session, std::uint64_t request, std::uint32_t ack_distance,
                                 std::int64_t stamp_ns);
 
-  /// The connection that receives a reply, and how many times the request was sent on it (0 if only on an earlier one).
+  /// The connection that receives a reply, and the number of times that the request arrived on that connection. The
+  /// number is 0 if the client has reconnected and has not resent the request.
   struct Recipient {
     std::uint64_t route = 0;
     std::uint32_t replies = 0;
@@ -124,7 +127,7 @@ class SessionTable {
   struct Slot {
     std::uint64_t number = 0;  ///< Session id, or 0 if the slot is free.
     Handle<Session> handle;
-    std::uint64_t offset = 0;  ///< Arena offset of the Session. Its address changes when the arena grows.
+    std::uint64_t offset = 0;  ///< Arena offset of the Session. A pointer would dangle when the arena grows.
   };
 
   [[nodiscard]] const Sessions& sessions() const;

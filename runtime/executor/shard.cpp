@@ -53,7 +53,7 @@ Actor* Shard::create(const Address& address, std::uint64_t hash, const ActorType
 
 void Shard::remove(const Address& address, std::uint64_t hash) {
   const std::optional<std::uint32_t> found = directory_.find(address, hash);
-  LOCKSTEP_ASSERT(found, "a removed actor must exist");
+  LOCKSTEP_ASSERT(found, "the actor to remove must exist in this shard");
   directory_.remove(*found);
   memory_.remove(own_arenas + *found);
   deselect();

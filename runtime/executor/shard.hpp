@@ -2,8 +2,8 @@
 #pragma once
 
 /// A set of actors whose messages are totally ordered (docs/reference/determinism.md, "Order"). A shard also holds a
-/// running hash of their output, client sessions and messages postponed to the next batch.
-/// The last two are stored and hashed like actor state.
+/// running hash of the actors' output, the client sessions, and the messages deferred to the next batch. Sessions and
+/// deferred messages are stored and hashed like actor state.
 ///
 /// Executor thread only. Running out of host memory or address space aborts the process, not just the handler.
 

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Lets a thread handle its own stack overflow. Provides a separate stack for signal handlers, and protects a reserve
-/// at the end of the thread's stack. If the stack overflows inside malloc(), opening the reserve lets that call return.
+/// Lets a thread handle its own stack overflow. Provides a separate stack for signal handlers, and makes the last 64
+/// KiB of the thread's stack (the reserve) inaccessible. If the stack overflows inside malloc(), open_reserve() gives
+/// that call enough stack to return.
 ///
 /// Construct, use and destroy the object on one thread.
 

@@ -16,7 +16,7 @@ SnapshotCapture::Part::Part(Shard& shard, CopyPool& pool)
 SnapshotCapture::SnapshotCapture(SnapshotControl& control, const Options& options)
     : control_(control), options_(options), ring_(options.ring_bytes) {
   LOCKSTEP_ASSERT(ring_.max_frame_bytes() >= 2 * (sizeof(CaptureFrame) + pages_per_frame * page_bytes),
-                  "snapshot ring is too small for page frames");
+                  "the snapshot ring must hold at least four full frames of pages");
 }
 
 void SnapshotCapture::begin(const BatchHeader& batch, ActorHost& host) {
@@ -35,8 +35,9 @@ void SnapshotCapture::begin(const BatchHeader& batch, ActorHost& host) {
   step_ = Step::begin;
 }
 
-/// Returns a limit that rises from a quarter of the quota to all of it as the snapshot is written. With a fixed limit,
-/// changes to the pages that are written last would stop all batches until the snapshot ends.
+/// Returns the memory that page copies may use before batches must wait. The limit rises from a quarter of the quota to
+/// the full quota as the snapshot is written. A copy is freed only once its page is sent. So with a fixed limit, copies
+/// of pages near the end of the snapshot could block all batches until the snapshot ends.
 std::uint64_t SnapshotCapture::allowed_bytes() const {
   const std::uint64_t written = control_.written_bytes.load(std::memory_order_relaxed);
   const std::uint64_t total = std::max(control_.total_bytes.load(std::memory_order_relaxed), written + 1);

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Snapshots an executor's state using copy-on-write, while execution continues. begin() creates a FrozenMemory
-/// for each shard. Between handlers, capture() queues a few of their pages for the SnapshotAgent to write.
+/// Snapshots an executor's state using copy-on-write, while execution continues. begin() creates a point-in-time view
+/// (FrozenMemory) of each shard. Between handlers, capture() queues a few of their pages for the SnapshotAgent to
+/// write.
 ///
-/// The next batch waits while the page copies use too much memory. A running batch never waits, so the copies can
-/// exceed their quota by the pages that one batch changes.
+/// A page that changes before it is sent must be copied. While these copies use too much memory, the next batch waits.
+/// A running batch never waits, so the copies can exceed their quota by the pages that one batch changes.
 ///
 /// The output order is: begin, (shard, (arena, pages*)*)*, end. Shards are in ascending order. An abandoned capture
 /// sends `end` early.
@@ -62,12 +63,13 @@ class SnapshotCapture {
   [[nodiscard]] bool active() const { return step_ != Step::idle; }
   /// Returns true if the next batch must wait until more of the snapshot is written.
   [[nodiscard]] bool is_behind() const { return active() && pool_.used_bytes > allowed_bytes(); }
-  /// Returns true once for each forced snapshot. See SnapshotControl::forced.
+  /// Returns true if the journal has requested an immediate snapshot, and consumes that request. See
+  /// SnapshotControl::forced.
   [[nodiscard]] bool take_forced() {
     const std::uint64_t forced = control_.forced.load(std::memory_order_acquire);
     return is_forced() && forced_.exchange(forced, std::memory_order_relaxed) != forced;
   }
-  /// Returns true if a forced snapshot is pending, without taking it as take_forced() does. Thread-safe.
+  /// Like take_forced(), but does not consume the request. Thread-safe.
   [[nodiscard]] bool is_forced() const {
     return control_.forced.load(std::memory_order_relaxed) != forced_.load(std::memory_order_relaxed);
   }

@@ -9,14 +9,16 @@
 namespace lockstep {
 namespace {
 
-/// Returns true if an image in memory should be mapped instead of copied.
+/// Returns true if an arena of an in-memory snapshot should be mapped instead of copied.
 bool is_worth_mapping(const SnapshotReader& snapshot, const SnapshotArena& arena) {
-  constexpr std::uint64_t max_images = 16'384;  // Each needs up to two mappings, and vm.max_map_count is 65,530.
+  // Each arena needs up to two mappings, and vm.max_map_count is 65,530 by default.
+  constexpr std::uint64_t max_images = 16'384;
   return snapshot.memory() != nullptr &&
          arena.image_bytes >= std::max(SharedMemory::min_mapped_bytes, snapshot.header().image_bytes / max_images);
 }
 
-/// Frees the pages between the mapped images. The mappings would otherwise keep all of the snapshot's memory allocated.
+/// Frees all of the snapshot's memory except the arenas that were mapped. Otherwise those mappings would keep the whole
+/// snapshot allocated.
 void discard_copied_images(const SnapshotReader& snapshot) {
   std::map<std::uint64_t, std::uint64_t> mapped;
   for (const SnapshotArena& arena : snapshot.arenas()) {

@@ -47,15 +47,16 @@ void StreamReader::read_actor(const std::byte* root, const Query& query) {
   }
   if (request_.start != StreamStart::position)
     page_.header.start = log.position(request_.start == StreamStart::end ? log.stored().last : log.stored().dropped);
-  // A page that reports a gap also holds events. Otherwise a busy stream could drop them before the next read, and the
-  // subscriber would get only gaps.
+  // After a gap or reset, return events in the same page. Otherwise a busy stream could drop those events before the
+  // next read, and the subscriber would get only gaps.
   const bool has_reached = check_position(log) || page_.header.kind != StreamItemKind::heartbeat;
   page_.header.end = page_.header.start;
   if (has_reached && request_.max_bytes != 0) copy_events(root, query);
 }
 
-/// Returns true if the log continues at the page's position. Otherwise the page reports a gap or a reset, or it stays
-/// empty because this member has not yet reached the position.
+/// Returns true if the requested position is valid in the actor's event log. Otherwise sets the page to report a gap
+/// (events were dropped) or a reset (the position is not from this log). If this node has not yet reached the position,
+/// the page stays empty.
 bool StreamReader::check_position(const detail::EventLog& log) {
   StreamPosition& position = page_.header.start;
   const StreamPosition oldest = log.position(log.stored().dropped);
@@ -68,14 +69,15 @@ bool StreamReader::check_position(const detail::EventLog& log) {
     if (position == log.position(position.number)) return true;
     page_.header = {oldest, StreamItemKind::reset};
   } else if (position.time_ns < executed_.time_ns) {
-    // This member has executed past the time of the position's event, but never published that event.
+    // The position names an event that this node never published, although the node has executed past that event's
+    // timestamp.
     page_.header = {oldest, StreamItemKind::reset};
   }
   return false;
 }
 
-/// Handles a position from an earlier or later actor at the same address. `oldest` is the start of the current actor's
-/// stream or, if no actor exists, of the next one's.
+/// Handles a position that belongs to an earlier or later incarnation of the actor. `oldest` is the start of the
+/// current incarnation's stream. If the actor does not exist, it is the start of the next incarnation's stream.
 void StreamReader::check_other_actor(const StreamPosition& oldest) {
   const StreamPosition position = page_.header.start;
   const bool is_ahead =
@@ -94,7 +96,7 @@ void StreamReader::copy_events(const std::byte* root, const Query& query) {
     const EventType* const type = stream_->find_event(stored.message_type);
     if (type == nullptr || (type->may_read != nullptr && !type->may_read(root, message, query))) return true;
 
-    const detail::Uninterruptible section;  // A query timeout must not abandon the vector while it grows.
+    const detail::Uninterruptible section;  // A query timeout must not interrupt the vector's reallocation.
     const std::size_t at = page_.events.size();
     page_.events.resize(at + event.bytes());
     std::memcpy(&page_.events[at], &event, sizeof event);

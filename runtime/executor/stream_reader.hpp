@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Reads one page of a stream: checks the subscriber's position, applies the actor's may_read() and copies the events.
-/// A read runs as a query, so a may_read() that throws, crashes or loops fails only that read.
+/// Reads one page of events from an actor's event stream: checks the subscriber's position, applies the actor's
+/// may_read() and copies the events. A read runs as a query, so a may_read() that throws, crashes or loops fails only
+/// that read.
 ///
 /// Executor thread only, between batches.
 
@@ -28,12 +29,13 @@ class StreamReader {
     StreamPage header = {};
     TrapKind trap = TrapKind::none;
     std::vector<std::byte> events = {};
-    std::size_t examined_bytes = 0;  ///< Includes the events that may_read() hid.
+    std::size_t examined_bytes = 0;  ///< Size of the events read, including those that may_read() rejected.
   };
 
   explicit StreamReader(ActorHost& host) : host_(host) {}
 
-  /// The actor type must have the stream. `route` identifies the connection. The result is valid until the next call.
+  /// Reads the next page of `request.stream`, which the actor's type must declare. `route` identifies the connection.
+  /// The result is valid until the next call.
   [[nodiscard]] const Page& read(const Address& address, const StreamRead& request, const ExecutedPoint& executed,
                                  std::uint64_t route);
 

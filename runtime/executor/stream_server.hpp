@@ -4,9 +4,9 @@
 /// Answers the stream reads of one executor. A read that finds no event waits until its actor publishes or stops, or
 /// for at most stream_wait_ns.
 ///
-/// Reads are served in arrival order between batches, within a budget per turn. A perimeter gets its next turn only
-/// after it has consumed the pages of its previous turn, so pages cannot fill the ring that replies need. Executor
-/// thread only.
+/// Reads are served in arrival order between batches. Each perimeter is served in turns of a limited number of bytes.
+/// It gets its next turn only after it has consumed the events from its previous turn. Stream events therefore cannot
+/// fill the ring that they share with replies. Executor thread only.
 
 #include <cstdint>
 #include <deque>
@@ -27,17 +27,19 @@ class StreamServer {
   /// Queues a QueryFrame that holds a StreamRead.
   void add(std::span<const std::byte> frame);
   [[nodiscard]] bool has_reads() const { return reads_ != 0; }
-  /// Returns true if a read waits only for its turn.
+  /// Returns true if a read is ready for serve(), as opposed to waiting for an event.
   [[nodiscard]] bool has_ready_reads() const;
-  /// Ends the waits that are due. Unlike serve(), it may be called during a batch.
+  /// Makes the reads whose wait for events has timed out ready for serve(). Unlike serve(), this function may be called
+  /// during a batch.
   void expire(std::int64_t now_ns);
-  /// Runs one turn and returns the number of reads that it handled.
+  /// Serves a limited amount of the ready reads of each perimeter. Returns the number of reads handled.
   int serve(const ExecutedPoint& executed);
   /// Returns the monotonic time at which to call expire().
   [[nodiscard]] std::int64_t deadline_ns() const { return has_reads() ? next_expiry_ns_ : INT64_MAX; }
 
  private:
-  /// A turn ends once it has examined this many bytes of events. Each read counts as at least `min_read_bytes`.
+  /// One serve() call stops serving a perimeter once it has examined this many bytes of events. Each read counts as at
+  /// least `min_read_bytes`.
   static constexpr std::size_t turn_bytes = 64U << 10U;
   static constexpr std::size_t min_read_bytes = 2U << 10U;
 
@@ -50,7 +52,7 @@ class StreamServer {
   };
   struct Queue {
     ByteRing* ring = nullptr;
-    std::uint64_t turn_end = 0;  // Position in the ring after the last turn.
+    std::uint64_t turn_end = 0;  // Ring position after the last page that was sent.
     std::deque<Read> ready = {};
   };
 

@@ -32,8 +32,8 @@ const char* text_attribute(Dwarf_Die& entry, unsigned name) {
   return dwarf_formstring(dwarf_attr_integrate(&entry, name, &attribute));
 }
 
-/// Returns the names before the first template argument of a mangled symbol. The demangler of libstdc++ 12 rejects the
-/// constraints that clang 19 encodes.
+/// Extracts the qualified name from a mangled symbol, up to the first template argument. This is a fallback for symbols
+/// with C++20 constraints from clang 19, which the demangler of libstdc++ 12 rejects.
 std::string leading_names(std::string_view symbol) {
   symbol.remove_prefix(std::min(symbol.find_first_not_of("_ZNKL"), symbol.size()));
   std::string name = symbol.starts_with("St") ? "std" : "";
@@ -123,7 +123,7 @@ class UnitIndex {
     Dwarf_Op* steps = nullptr;
     std::size_t count = 0;
     if (dwarf_getlocation(dwarf_attr(&entry, DW_AT_location, &location), &steps, &count) != 0 || count == 0) return;
-    if (count > 1 && steps[1].atom == DW_OP_stack_value) return;  // A pointer to a static variable.
+    if (count > 1 && steps[1].atom == DW_OP_stack_value) return;  // The location is a pointer's value, not its address.
     Dwarf_Attribute indexed;
     Dwarf_Addr address = steps->atom == DW_OP_addr ? steps->number : 0;
     if (steps->atom == DW_OP_addrx && dwarf_getlocation_attr(&location, steps, &indexed) == 0)
@@ -148,7 +148,8 @@ class UnitIndex {
     return next == innermost_.begin() ? Dwarf_Die{} : std::prev(next)->second;
   }
 
-  /// Builds the name from the enclosing scopes if there is no symbol name, which g++ omits for internal linkage.
+  /// Returns a function's name. g++ omits the mangled name of a function with internal linkage, so that name is built
+  /// from the enclosing scopes.
   const std::string& name_of(Dwarf_Die entry) {
     const char* const symbol = text_attribute(entry, DW_AT_linkage_name);
     const char* const own_name = dwarf_diename(&entry);
@@ -207,7 +208,8 @@ class UnitIndex {
   }
 
   Dwarf_Die unit_;
-  std::map<Dwarf_Addr, Dwarf_Die> innermost_;  // The function from each address up to the next; zero in a gap.
+  // Maps the start of each address range to its innermost function, or to a zeroed entry if the range has none.
+  std::map<Dwarf_Addr, Dwarf_Die> innermost_;
   std::map<Dwarf_Addr, Dwarf_Die> variables_;
   std::unordered_map<const void*, Dwarf_Die> parents_;
   std::unordered_map<const void*, std::string> names_;
@@ -273,7 +275,8 @@ struct Symbolizer::Index {
   std::unique_ptr<Dwfl, void (*)(Dwfl*)> session{dwfl_begin(&process_callbacks), dwfl_end};
   std::map<Dwfl_Module*, std::map<const void*, UnitIndex>> units;
 
-  /// Returns the unit with the code at `address`, or null. Sets `bias` to the load address of the unit's object file.
+  /// Returns the compilation unit with the code at `address`, or null. Sets `bias` to the load address of the unit's
+  /// object file.
   UnitIndex* unit_at(Dwarf_Addr address, Dwarf_Addr& bias) {
     Dwfl_Module* const object = dwfl_addrmodule(session.get(), address);
     Dwarf_Die* unit = dwfl_module_nextcu(object, nullptr, &bias);

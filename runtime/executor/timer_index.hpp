@@ -22,7 +22,8 @@ class TimerIndex {
     std::int64_t deadline_ns = 0;
     Address actor;
     TimerId id = TimerId::none;
-    std::uint64_t born = 0;  ///< ActorHeader::born of the owner. A new actor at the same address reuses timer ids.
+    /// Batch that created the actor. Needed because an actor that is recreated at the same address reuses timer ids.
+    std::uint64_t born = 0;
     friend auto operator<=>(const Entry&, const Entry&) = default;
   };
 

@@ -3,8 +3,8 @@
 
 /// Writes traps to the node's log at a bounded rate. The first trap of a group is logged in full. Later traps of the
 /// group are counted, and the count is logged when the group expires. Two traps are in the same group if they have the
-/// same site (kind, actor type and message type) and their texts differ only in digits. A site has a bounded number of
-/// groups, so a site whose text varies cannot hide another site.
+/// same site (kind, actor type and message type) and their texts differ only in digits. The number of groups per site
+/// is limited, so that one site with many different texts cannot use all groups and suppress the traps of other sites.
 ///
 /// Each executor uses its own sink, which never blocks or allocates. One other thread writes the lines.
 

@@ -43,7 +43,8 @@ class TrapReporter {
   explicit TrapReporter(const Application& application);
 
   /// Runs `user_code` and returns its first trap, even if it caught the TrapError. Aborts the process if a handler
-  /// throws std::bad_alloc, because other replicas may have enough memory.
+  /// throws std::bad_alloc. Treating that as a trap would make this replica diverge from replicas that have enough
+  /// memory.
   template <class UserCode>
   [[nodiscard]] TrapKind guard(UserCode&& user_code, Code code = Code::handler) {
     detail::clear_trap();
@@ -58,7 +59,7 @@ class TrapReporter {
   /// Counts a trap and passes it to the sink and to `actor_log`, which may be null. Takes the details from the
   /// thread's pending trap, and clears that trap.
   [[gnu::cold]] void report(const Source& source, TrapKind kind, LogSink* actor_log);
-  /// Sets the sink. May be null.
+  /// Sets the receiver of trap reports, which may be null.
   void report_to(TrapSink* sink) { sink_ = sink; }
   void reset_counts() {
     for (Counter& counter : counts_) counter.set(0);

@@ -42,7 +42,9 @@ void Watchdog::watch() {
   };
   pthread_setname_np(pthread_self(), "watchdog");
   std::vector<Seen> seen(executors_.size());
-  Interval probation{0};  // Time left in which to check more often, because a timeout shortens the limit for queries.
+  // After a timeout, queries get a shorter time limit for a while. This is the remaining time for which the watchdog
+  // checks more often to enforce that limit.
+  Interval probation{0};
   std::unique_lock guard(mutex_);
   for (;;) {
     const Interval pause =

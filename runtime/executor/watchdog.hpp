@@ -4,8 +4,9 @@
 /// Interrupts user code that exceeds its time limit. The crash handler then treats the hang like a crash. Has no
 /// effect without install_crash_handler().
 ///
-/// A dedicated thread samples each executor's CrashMarker, which must outlive the watchdog. The watchdog counts its own
-/// pauses instead of reading a clock, so the time that a process spends suspended does not count.
+/// A dedicated thread samples each executor's CrashMarker, which must outlive the watchdog. The watchdog measures time
+/// by adding up its sleep intervals instead of reading a clock, so time during which the process is suspended does not
+/// count.
 
 #include <chrono>
 #include <condition_variable>

@@ -17,9 +17,9 @@ namespace {
 
 constexpr std::chrono::microseconds pause_between_requests{500};
 
-/// Returns true if the file has no name and no other open descriptor in any process. Linux grants a write lease only to
-/// the sole user of a file. Opening the file during the lease raises a signal, so the lease uses SIGURG, which is
-/// ignored by default.
+/// Returns true if the file is deleted and no other descriptor in any process refers to it. The test takes a write
+/// lease, which Linux grants only to the sole user of a file. If another process opens the file meanwhile, Linux
+/// signals the lease holder. That signal is set to SIGURG, which is ignored by default.
 bool is_last_reference(int fd) {
   struct stat status{};
   return ::fstat(fd, &status) == 0 && status.st_nlink == 0 && ::fcntl(fd, F_SETSIG, SIGURG) == 0 &&
@@ -61,13 +61,14 @@ Result<void> BackgroundDisk::write(FileId file, std::uint64_t offset, std::span<
 }
 
 void BackgroundDisk::free_gradually(FileId file) {
-  // Wait 100 ms, because another process may still be inside an open() that began before the file was deleted.
+  // Wait 100 ms before checking for other users of the file. Another process may still be inside an open() that began
+  // before the file was deleted.
   for (int i = 0; i < 20 && is_paced(); ++i) std::this_thread::sleep_for(std::chrono::milliseconds(5));
   if (!is_paced() || !is_last_reference(descriptor_of(file))) return;
   pacer_->forget_lag();
   for (std::uint64_t left = size(file).value_or(0); left > 0 && is_paced();) {
     left -= next_request(left).value_or(left);
-    if (!truncate(file, left)) return;  // Closing the file frees the rest.
+    if (!truncate(file, left)) return;  // Closing the file will free its remaining blocks.
   }
 }
 

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The Disk that one background task uses. It shares no state with the reactor's Disk, and has only the blocking calls.
+/// The Disk given to one background task. It supports only blocking calls, and shares no state with the event loop's
+/// Disk.
 
 #include "journal/disk/pacer.hpp"
 #include "journal/disk/posix_files.hpp"
@@ -23,7 +24,8 @@ class BackgroundDisk final : public PosixFiles {
 
  private:
   [[noreturn]] static void reject();
-  /// Waits until the next request is due and returns its size. Fails if the task was cancelled.
+  /// Sleeps if the rate limiter (Pacer) requires it, then returns how many bytes the next I/O call may transfer. Fails
+  /// if the background task was cancelled.
   [[nodiscard]] Result<std::size_t> next_request(std::size_t remaining_bytes);
   [[nodiscard]] bool is_paced() const { return pacer_ != nullptr && pacer_->mode() == Pacer::Mode::paced; }
 

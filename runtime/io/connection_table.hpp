@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Slot table for the connections of one Network. A ConnectionId combines slot and generation. Releasing a slot
-/// increments its generation, which invalidates old ids. A slot is retired when its generations run out. Only add()
-/// invalidates pointers to connections. Not thread-safe.
+/// Table of the connections of one Network. A ConnectionId combines a slot (an index into the table) with that slot's
+/// generation. Releasing a slot increments its generation, which invalidates old ids. A slot whose generation counter
+/// is exhausted is never reused. Only add() invalidates pointers to connections. Not thread-safe.
 ///
 /// `Connection` is the backend's subclass of ConnectionBase.
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Slot table for the in-flight operations of one Disk. Closing a file is deferred until its operations complete, so
-/// that its descriptor is not reused too early. Not thread-safe.
+/// Table of the in-flight operations of one Disk. A slot is an index into the table. Closing a file is deferred until
+/// its operations complete, so that its descriptor is not reused too early. Not thread-safe.
 
 #include <unistd.h>
 
@@ -27,7 +27,8 @@ class DiskOperations {
 
   [[nodiscard]] std::uint32_t in_flight() const { return in_flight_; }
 
-  /// Allocates a slot. Copies the iovec list, which the kernel or a worker thread reads later.
+  /// Registers an operation and returns its index in the table. Copies the iovec list, because the kernel or a worker
+  /// thread reads it later.
   [[nodiscard]] std::uint32_t begin(FileId file, std::span<const iovec> pieces, std::uint64_t token) {
     if (free_.empty()) {
       free_.push_back(static_cast<std::uint32_t>(operations_.size()));

@@ -20,8 +20,9 @@ struct Capability {
   std::string remedy;   ///< Suggested fix, if any.
 };
 
-/// Explains an io_uring_setup errno. EPERM, ENOSYS and EINVAL map to ErrorCode::unsupported, which allows a fallback to
-/// epoll. Other errors indicate resource exhaustion, which would affect epoll too.
+/// Converts an io_uring_setup errno to an error that explains the cause. EPERM, ENOSYS and EINVAL map to
+/// ErrorCode::unsupported, which allows a fallback to epoll. Other errors indicate resource exhaustion, which would
+/// affect epoll too.
 [[nodiscard]] Error ring_unavailable(int error);
 
 /// Host settings that can explain why io_uring is unavailable. `io_uring_disabled` is the sysctl's value, or negative
@@ -36,7 +37,7 @@ struct RingEnvironment {
 /// Tests multishot receive support: one request on a socket pair must deliver two separate sends.
 [[nodiscard]] Result<void> try_multishot_receive();
 
-/// Returns one row per io_uring feature.
+/// Probes each io_uring feature, and returns one line of the `lockstep doctor` report for each.
 [[nodiscard]] std::vector<Capability> probe_io_uring();
 
 }  // namespace lockstep::io

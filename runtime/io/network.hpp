@@ -28,7 +28,7 @@ struct Endpoint {
   std::uint16_t port = 0;  ///< TCP port. Pass 0 to listen() to let the kernel choose one.
   bool shared = false;     ///< Use SO_REUSEPORT. Every listener on the port must set this.
   int inherited = -1;      ///< A socket that already listens at this address. listen() duplicates it.
-  bool is_first = false;   ///< With `shared`: fail if the port already has a listener, such as another node.
+  bool is_first = false;   ///< With `shared`: fail if another process already listens on the port.
   /// Returns HOST:PORT, with an IPv6 host in brackets.
   [[nodiscard]] std::string text() const {
     const bool brackets = host.find(':') != std::string::npos;
@@ -72,8 +72,9 @@ class Network {
   [[nodiscard]] virtual std::span<const NetworkEvent> poll() = 0;
   /// Sends all of `bytes`, then reports `sent`. Must not be called while a send of this connection is in flight.
   virtual void send(ConnectionId connection, std::span<const std::byte> bytes) = 0;
-  /// Stops reading. Undelivered data, and an end of stream that follows it, is held until resume(). Events that poll()
-  /// has already returned stay valid. If paused connections hold too many receive buffers, data is delivered anyway.
+  /// Stops reading. Data that was received but not yet reported is kept until resume(), and so is an EOF that follows
+  /// it. Events that poll() has already returned stay valid. If paused connections occupy too many receive buffers,
+  /// their data is reported despite the pause.
   virtual void pause(ConnectionId connection) = 0;
   virtual void resume(ConnectionId connection) = 0;
   /// Closes a connection. Its only further event is `closed`, delivered once all its operations have finished.
@@ -81,13 +82,15 @@ class Network {
   /// Returns a connection's addresses, or default values if they are unknown. Makes system calls.
   [[nodiscard]] virtual Endpoints endpoints(ConnectionId) { return {}; }
 
-  // These functions pass sockets to another executable. A release function returns nullopt while operations on the
-  // socket are in flight; call it again after the next poll(). A closed Descriptor means that there is no socket.
+  // These functions hand sockets over to the new executable during an upgrade. A release function returns nullopt while
+  // operations on the socket are in flight; call it again after the next poll(). It returns a closed Descriptor if
+  // there is no socket to hand over.
 
-  /// Stops accepting on a listener, whose queue keeps filling. All its `accepted` events have then been delivered.
+  /// Stops accepting on a listener and returns its socket, once all its `accepted` events have been delivered. The
+  /// socket stays open, so new connections wait in the kernel's listen queue.
   [[nodiscard]] virtual std::optional<Descriptor> release_listener(std::uint32_t /*index*/) { return Descriptor(); }
-  /// Takes the socket of a paused connection with no send in flight, and appends its undelivered data to `input`. The
-  /// connection's last event is `closed`.
+  /// Returns the socket of a connection, and appends its undelivered data to `input`. The connection must be paused and
+  /// have no send in flight. It still gets a `closed` event.
   [[nodiscard]] virtual std::optional<Descriptor> release(ConnectionId, std::string& /*input*/) { return Descriptor(); }
   /// Starts reading from a connected socket. Returns ConnectionId::none at the connection limit.
   [[nodiscard]] virtual ConnectionId adopt(Descriptor) { return ConnectionId::none; }

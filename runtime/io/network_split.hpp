@@ -40,7 +40,7 @@ class NetworkSplit {
     std::optional<Descriptor> release(ConnectionId id, std::string& input) override {
       return split_.network_.release(id, input);
     }
-    /// The connection belongs to first().
+    /// An adopted connection always belongs to first(), regardless of which side adopts it.
     ConnectionId adopt(Descriptor socket) override { return split_.network_.adopt(std::move(socket)); }
 
    private:

@@ -272,7 +272,7 @@ TEST_CASE("a paused connection cannot hold all receive buffers") {
     server.network().pause(paused);
     server.settle(2);
     send_all(flooding.get(), bytes);
-    for (int i = 0; i != 50; ++i) {  // io_uring reads some data before it cancels each receive.
+    for (int i = 0; i != 50; ++i) {  // With io_uring, each resume() lets some data in before pause() takes effect.
       server.network().resume(paused);
       server.network().pause(paused);
       server.step();

@@ -20,7 +20,8 @@ Result<std::string> read_private_file(std::string_view what, const std::string& 
   const Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
   struct stat about{};
   if (!file.is_open() || ::fstat(file.get(), &about) != 0) return reject(errno);
-  // Kubernetes and systemd grant a service access to a secret of root through the group permissions.
+  // Allow group read access to a file that root owns, because Kubernetes and systemd pass secrets to a service that
+  // way.
   const mode_t granted = about.st_uid == 0 && ::geteuid() != 0 ? S_IRGRP : 0;
   if ((about.st_mode & (S_IRWXG | S_IRWXO) & ~granted) != 0)
     return fail(ErrorCode::usage, fmt::format("{} {} is accessible to other users; run `chmod 600` on it", what, path));

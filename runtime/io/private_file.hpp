@@ -10,8 +10,8 @@
 
 namespace lockstep::io {
 
-/// Returns the file's contents. Fails if the file has group or world permissions or exceeds 64 KiB. `what` describes
-/// the file in error messages. A process other than root also accepts a group-readable file that root owns.
+/// Returns the file's contents. Fails if the file has group or world permissions or exceeds 64 KiB. As an exception, a
+/// file owned by root may be group-readable if this process is not root. `what` describes the file in error messages.
 [[nodiscard]] Result<std::string> read_private_file(std::string_view what, const std::string& path);
 
 }  // namespace lockstep::io

@@ -23,7 +23,7 @@ struct ReactorCounters {
   std::uint64_t completions = 0;           ///< Completions or readiness events.
   std::uint64_t queue_overflows = 0;       ///< Polls that detected a completion queue overflow.
   std::uint64_t buffer_shortages = 0;      ///< Times a connection waited for a receive buffer.
-  std::uint64_t receives_rearmed = 0;      ///< Multishot receives restarted after the kernel ended them.
+  std::uint64_t receives_rearmed = 0;      ///< io_uring multishot receives resubmitted after they ended.
   std::uint64_t partial_sends = 0;         ///< Sends that transferred only part of their data.
   std::uint64_t accept_pauses = 0;         ///< Accept backoffs caused by a lack of descriptors or memory.
   std::uint64_t rejected_connections = 0;  ///< Connections closed because max_connections was reached.

@@ -31,7 +31,7 @@ class ReceiveBuffers {
   [[nodiscard]] Result<void> map(std::uint32_t count, std::uint32_t bytes);
 
   [[nodiscard]] std::uint32_t count() const { return count_; }
-  /// Returns the number of buffers that paused connections hold.
+  /// Returns the number of buffers that contain undelivered data of paused connections.
   [[nodiscard]] std::uint32_t held() const { return held_; }
   [[nodiscard]] std::span<std::byte> buffer(std::uint32_t index) {
     return {memory_ + std::size_t{index} * bytes_, bytes_};

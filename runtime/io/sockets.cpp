@@ -64,8 +64,8 @@ Endpoint read_endpoint(int socket, int (*get)(int, sockaddr*, socklen_t*)) {
   return {host + (text.starts_with(mapped) && text.contains('.') ? mapped.size() : 0), port_of(storage)};
 }
 
-/// Makes the kernel close an accepted connection whose remote host has been gone for two minutes. Also limits the data
-/// that the kernel queues for a client that does not read.
+/// Sets options that accepted sockets inherit. TCP keepalive closes a connection whose remote host has been unreachable
+/// for two minutes. TCP_NOTSENT_LOWAT limits the data that the kernel queues for a client that does not read.
 void limit_accepted_sockets(int listener) {
   const auto set = [&](int level, int name, int value) { ::setsockopt(listener, level, name, &value, sizeof value); };
   set(SOL_SOCKET, SO_KEEPALIVE, 1);
@@ -86,7 +86,8 @@ Result<ListeningSocket> listen_on_address(const Endpoint& at, const std::string&
   ::setsockopt(listener.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
   const int off = 0;  // [::] accepts IPv4 too, regardless of net.ipv6.bindv6only.
   if (address.ai_family == AF_INET6) ::setsockopt(listener.get(), IPPROTO_IPV6, IPV6_V6ONLY, &off, sizeof off);
-  // The first listener sets this option only after bind(), so that it cannot join the listeners of another process.
+  // The node's first listener on a port sets SO_REUSEPORT only after bind(). bind() then fails if another process uses
+  // the port, instead of silently sharing the port with that process.
   if (at.shared && !at.is_first) ::setsockopt(listener.get(), SOL_SOCKET, SO_REUSEPORT, &on, sizeof on);
   // Accepted sockets inherit this option, which saves a system call per connection.
   ::setsockopt(listener.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);

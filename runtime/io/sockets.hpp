@@ -15,9 +15,9 @@ struct ListeningSocket {
   Endpoint bound;  ///< The bound address, including the kernel's choice of port if port 0 was requested.
 };
 
-/// Opens a TCP listener with SO_REUSEADDR and TCP_NODELAY on the first local address of `at.host`. Fails with `usage`
-/// if there is none. Retries for one second if the port is in use. The socket is blocking, because io_uring would
-/// otherwise return EAGAIN.
+/// Opens a TCP listener with SO_REUSEADDR and TCP_NODELAY on the first address of `at.host` that belongs to this
+/// machine. Fails with ErrorCode::usage if there is none. Retries for one second if the port is in use. The socket is
+/// in blocking mode, because io_uring returns EAGAIN for a non-blocking socket instead of waiting.
 [[nodiscard]] Result<ListeningSocket> open_listener(const Endpoint& at);
 
 /// An unconnected socket and its destination address.
@@ -37,8 +37,8 @@ struct DialingSocket {
 [[nodiscard]] bool is_accept_retryable(int error);
 
 inline constexpr std::int64_t accept_pause_ns = 100'000'000;
-/// Connections that one listener accepts per poll. The owner closes surplus connections between polls, so a flood on
-/// one port cannot use up the descriptors of the other ports.
+/// The most connections that one listener accepts per poll. The caller closes excess connections between polls, so a
+/// flood on one port cannot use up the file descriptors that other ports need.
 inline constexpr int accepts_per_poll = 16;
 
 }  // namespace lockstep::io

@@ -50,7 +50,7 @@ class Waker {
     if (state_.exchange(woken, std::memory_order_acq_rel) != asleep) return;
     wakes_.fetch_add(1, std::memory_order_relaxed);
     const std::uint64_t one = 1;
-    // The write cannot overflow the eventfd's counter, because the woken thread resets it. So ignore the result.
+    // Ignore the result. The write could fail only if the eventfd's counter overflowed, and the woken thread resets it.
     [[maybe_unused]] const ssize_t written = ::write(event_.get(), &one, sizeof one);
   }
 

@@ -18,8 +18,9 @@ std::string member_path(const std::string& parent, std::string_view name) {
   return fmt::format("{}{}{}", parent, parent.empty() ? "" : ".", name.substr(0, max_name_bytes));
 }
 
-/// Avoids two faults of the parser: it takes a NUL byte for the end of the text, and after an error it formats
-/// each preceding line break separately, which is slow.
+/// Works around two problems in nlohmann::json's parser. It treats a NUL byte as the end of the text, so NUL becomes
+/// another invalid character. It is slow to report an error that follows many line breaks, so line breaks and tabs
+/// outside strings become spaces.
 void replace_control_characters(std::string& text) {
   bool in_string = false;
   bool is_escaped = false;
@@ -125,7 +126,8 @@ class JsonDocument::Builder {
   }
 
   bool open(Is kind) {
-    // Each table adds at most two levels of JSON. The rest is for structs.
+    // Each nested FlatBuffers table takes at most two JSON levels: an array and an object. The factor 3 leaves
+    // additional levels for nested structs.
     if (depth_ == 3 * max_message_depth) return reject("is nested too deeply");
     if (!add(kind)) return false;
     open_ = values_.size() - 1;

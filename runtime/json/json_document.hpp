@@ -16,23 +16,24 @@ namespace lockstep::fbs {
 
 struct JsonError {
   std::string field;    ///< The location, such as "lines[0].count". Empty for the outermost value.
-  std::string problem;  ///< A predicate, such as "is required".
+  std::string problem;  ///< What is wrong, worded to follow the field's name, such as "is required".
 
-  /// Returns a sentence that calls the outermost value `root`.
+  /// Returns the full message, such as "Order.lines[0].count is required". `root` is the name of the outermost value.
   [[nodiscard]] std::string text(std::string_view root) const;
 };
 
 template <class T>
 using JsonResult = std::expected<T, JsonError>;
 
-/// An element of a JsonDocument. Never copy it: a value finds its parent and children by their distance.
+/// A value in a JsonDocument's array. Never copy it, because it locates its parent and children relative to its own
+/// address.
 struct JsonValue {
   enum class Kind : std::uint8_t { null, boolean, natural, negative, real, string, array, object };
 
   Kind kind = Kind::null;
   std::uint32_t size = 0;      ///< Number of children.
-  std::uint32_t extent = 1;    ///< Distance to the next sibling.
-  std::uint32_t parent = 0;    ///< Distance back to the parent, or 0 for the outermost value.
+  std::uint32_t extent = 1;    ///< Array entries used by this value and its descendants.
+  std::uint32_t parent = 0;    ///< Array entries back to the parent, or 0 for the outermost value.
   std::uint64_t bits = 0;      ///< A bool, a 64-bit integer or a double.
   std::string_view name = {};  ///< Set for a member of an object.
   std::string_view text = {};  ///< Set for a string.

@@ -17,7 +17,7 @@ namespace {
 
 using JsonKind = JsonValue::Kind;
 
-/// A FlexBuffer value takes about ten times as long to encode as other values.
+/// FlexBuffer values have their own limit per message, because they take about ten times as long to encode as others.
 constexpr unsigned max_flex_values = 32'768;
 
 bool is_absent(const JsonValue* value) {
@@ -87,7 +87,7 @@ JsonResult<std::span<const std::byte>> JsonEncoder::encode(const Object& object,
   return std::as_bytes(std::span(writer_.GetBufferPointer(), writer_.GetSize()));
 }
 
-/// Pushes one slot for each field. Returns the index of the first slot.
+/// Appends one entry per schema field to slots_, with the field's JSON value, if any. Returns the first entry's index.
 JsonResult<std::size_t> JsonEncoder::push_members(const Object& object, const JsonValue& in) {
   if (in.kind != JsonKind::object) return in.error("must be a JSON object" + expected_fields(object));
   const std::size_t first = slots_.size();
@@ -101,7 +101,8 @@ JsonResult<std::size_t> JsonEncoder::push_members(const Object& object, const Js
   return first;
 }
 
-/// Pushes one slot for each element, sorted by the `key` field if there is one. Returns the index of the first slot.
+/// Appends one entry per array element to slots_, sorted by the schema's `key` field if there is one. Returns the first
+/// entry's index.
 JsonResult<std::size_t> JsonEncoder::push_elements(const Type& type, const JsonValue& in) {
   const std::size_t first = slots_.size();
   const auto fields = type.object == nullptr ? std::span<const Field>() : std::span(type.object->fields);
@@ -188,7 +189,7 @@ JsonResult<Position> JsonEncoder::write_object(const Type& type, const JsonValue
   return writer_.write_inline(bytes_.data(), bytes_.size(), type.alignment);
 }
 
-/// Returns null if the tag is NONE or unknown.
+/// Returns the type of the union member that `tag` selects, or null if the tag is NONE or unknown.
 JsonResult<const Type*> JsonEncoder::union_member(const Type& type, const JsonValue& tag) const {
   const Type tag_type{.kind = Kind::unsigned_integer, .bytes = 1, .enumeration = type.enumeration};
   return type.enumeration->member(LOCKSTEP_TRY(parse_integer(tag_type, tag, style_)));
@@ -241,7 +242,7 @@ JsonResult<Position> JsonEncoder::write_child(const Object& object, std::size_t 
   const Field& field = object.fields[id];
   const JsonValue* const in = slots_[first + id].value;
   const JsonValue* const tag = field.type.kind == Kind::union_value ? slots_[first + id - 1].value : nullptr;
-  // In a FlexBuffer, null is a value.
+  // JSON null normally means that the field is absent. A FlexBuffer field stores null as a value instead.
   if (field.type.kind == Kind::flexbuffer ? in == nullptr : is_absent(in)) {
     const bool has_tag = style_ == JsonStyle::web && !is_absent(tag) &&
                          (field.is_vector || LOCKSTEP_TRY(union_member(field.type, *tag)) != nullptr);
@@ -279,7 +280,8 @@ JsonResult<Position> JsonEncoder::write_table(const Object& object, const JsonVa
   return end_table(start);
 }
 
-/// FlatBufferBuilder compares each vtable with all earlier ones, so sharing stops before that takes quadratic time.
+/// Finishes a table. Stops deduplicating vtables once there are many, because FlatBufferBuilder compares each new
+/// vtable with all earlier ones, which takes quadratic time.
 Position JsonEncoder::end_table(Position start) {
   constexpr unsigned max_shared_vtables = 128;
   if (vtables_ > max_shared_vtables) writer_.DedupVtables(false);

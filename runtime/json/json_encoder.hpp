@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// JsonEncoder builds messages from parsed JSON and reuses its buffers. The result does not depend on the order of the
-/// members or on how a value is spelled. Not thread-safe.
+/// JsonEncoder builds FlatBuffers messages from parsed JSON and reuses its buffers. The result does not depend on the
+/// order of object members or on the notation of a value, such as 5 or "5". Not thread-safe.
 
 #include <cstddef>
 #include <span>
@@ -48,8 +48,8 @@ class JsonEncoder {
 
   JsonStyle style_;
   FlatWriter writer_;
-  std::vector<Slot> slots_;        ///< A stack with the slots of each unfinished object.
-  std::vector<Position> offsets_;  ///< A stack with the written elements of each unfinished vector.
+  std::vector<Slot> slots_;        ///< Stack of the fields or elements of the objects being built.
+  std::vector<Position> offsets_;  ///< Stack of the positions of finished elements of the vectors being built.
   std::string bytes_;              ///< The scalars, structs or binary data that are written next.
   unsigned depth_ = 0;
   unsigned vtables_ = 0;

@@ -85,7 +85,7 @@ JsonResult<double> parse_real(const Type& type, const JsonValue& in, JsonStyle s
 }
 
 JsonResult<std::string_view> parse_base64(const JsonValue& in, std::string& buffer) {
-  // OpenSSL would skip white space and '-' at the ends of the text.
+  // Reject white space and '-' here, because OpenSSL's decoder would silently skip them at the ends of the text.
   if (in.kind != JsonValue::Kind::string || std::ranges::any_of(in.text, [](char c) { return c <= ' ' || c == '-'; }))
     return in.error("must be a base64 string");
   if (in.text.empty()) return in.text;

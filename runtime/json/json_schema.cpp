@@ -69,7 +69,7 @@ Json json_schema(const Field& field) {
   if (field.is_vector || field.array_length != 0) schema = {{"type", "array"}, {"items", schema}};
   if (field.array_length != 0) schema["minItems"] = schema["maxItems"] = field.array_length;
   if (!field.has_default) return schema;
-  // A default such as NaN does not conform to the schema.
+  // Omit a default whose JSON type differs from the field's. For example, NaN is printed as a string, not as a number.
   const Json value = parse_json(default_to_json(field));
   if (value.is_string() == (schema["type"] == "string")) schema["default"] = value;
   return schema;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Describes the web style of message_json.hpp in JSON Schema 2020-12. References point into the components of an
-/// OpenAPI document. Thread-safe.
+/// Generates JSON Schema 2020-12 for messages as the HTTP interface encodes them (JsonStyle::web). Each "$ref" points
+/// into the `components` section of an OpenAPI document. Thread-safe.
 
 #include <nlohmann/json.hpp>
 #include <string>

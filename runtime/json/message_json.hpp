@@ -21,7 +21,7 @@ enum class JsonStyle : std::uint8_t {
   web,    ///< For HTTP: prints 64-bit integers as strings, and accepts only values that the schema declares.
 };
 
-/// Returns true if the web style prints a vector of this type in base64.
+/// Returns true for a plain unsigned byte. JsonStyle::web prints a vector of such elements as a base64 string.
 [[nodiscard]] inline bool is_plain_byte(const Type& element) {
   return element.kind == Kind::unsigned_integer && element.bytes == 1 && element.enumeration == nullptr;
 }
@@ -31,12 +31,13 @@ enum class JsonStyle : std::uint8_t {
                                           JsonStyle style = JsonStyle::exact);
 /// Like message_to_json(), but appends to `out`.
 void append_json(std::string& out, const Object& type, std::span<const std::byte> payload, JsonStyle style);
-/// Returns the default of a scalar table field in the web style.
+/// Returns the default value of a scalar table field, printed in JsonStyle::web.
 [[nodiscard]] std::string default_to_json(const Field& field);
 /// Returns true if `text` is valid UTF-8. A NUL byte must follow `text`.
 [[nodiscard]] bool is_utf8(std::string_view text);
 
-/// Returns a payload that passes verify_message(), or a `usage` error that names the invalid field.
+/// Encodes JSON text as a message that passes verify_message(). Fails with ErrorCode::usage and names the invalid
+/// field.
 [[nodiscard]] Result<std::vector<std::byte>> message_from_json(const Object& type, std::string_view text,
                                                                JsonStyle style = JsonStyle::exact);
 

@@ -117,7 +117,8 @@ class JsonPrinter {
       string(text);
       return;
     }
-    // JSON parsers read a float as a double first. Rounding twice changes a few values, such as 7.038531e-26.
+    // A JSON parser reads the text as a double, which is then rounded to a float. Rounding twice changes a few values,
+    // such as 7.038531e-26. Print those with double precision.
     double parsed = 0;
     std::from_chars(text.data(), text.data() + text.size(), parsed);
     if (static_cast<Real>(parsed) != number) text = fmt::format("{}", static_cast<double>(number));
@@ -197,7 +198,8 @@ class JsonPrinter {
     out_ += '}';
   }
 
-  /// Prints what the generated accessors would return.
+  /// Prints a table as application code sees it: absent fields get their defaults, and deprecated or unknown fields are
+  /// omitted.
   void web_table(const Object& object, const TableView& view) {
     out_ += '{';
     for (std::size_t id = 0; id < object.fields.size(); ++id) {
@@ -233,7 +235,8 @@ class JsonPrinter {
     if (node.IsVector()) return elements(node.AsVector());
     if (node.IsTypedVector()) return elements(node.AsTypedVector());
     if (node.IsFixedTypedVector()) return elements(node.AsFixedTypedVector());
-    // A FlexBuffer has no schema, so base64 and "nan" cannot be told from a map and a string.
+    // A blob prints as {"base64": ...} and NaN as "nan". A FlexBuffer has no schema, so these would be parsed back as a
+    // map and a string. Such a message therefore needs the "$raw" copy of its bytes.
     if (node.IsBlob()) {
       needs_raw_ = true;
       binary(node.AsBlob().data(), node.AsBlob().size());
@@ -264,7 +267,7 @@ class JsonPrinter {
 
   std::string& out_;
   bool is_web_;
-  bool needs_raw_ = false;  ///< The message holds data that the printed fields do not capture.
+  bool needs_raw_ = false;  ///< The printed fields lose data, so the exact style adds all bytes as "$raw".
 };
 
 }  // namespace

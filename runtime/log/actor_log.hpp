@@ -20,7 +20,8 @@ namespace lockstep {
 
 class ActorLog {
  public:
-  /// Opens the log for `executors` threads. A live node passes WhenFull::drop to never block; replay passes `block`.
+  /// Opens the log for `executors` threads. A running node passes WhenFull::drop, so that logging never blocks an
+  /// actor. Journal replay passes WhenFull::block, so that no line is lost.
   [[nodiscard]] static Result<std::unique_ptr<ActorLog>> open(const std::string& path, std::uint32_t executors,
                                                               RecordLogOptions::WhenFull when_full);
 
@@ -30,8 +31,8 @@ class ActorLog {
   void reopen() { log_->reopen(); }
   /// Flushes and closes the log. All threads that run actors must have stopped.
   [[nodiscard]] Result<void> close() { return log_->close(); }
-  /// Like close(), but only logs errors. If the file is still blocked after `limit`, closing continues in the
-  /// background.
+  /// Like close(), but logs errors instead of returning them. If writing to the file still blocks after `limit`, this
+  /// call returns and a background thread finishes closing.
   void close_within(std::chrono::milliseconds limit);
 
  private:

@@ -223,7 +223,7 @@ TEST_CASE("flush reports a failed sync") {
   disk.running = true;
   Descriptor file(::open(directory.file("log").c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0644));
   auto writer = std::make_unique<FaultyWriter>(disk, file.get(), 1000);
-  // fdatasync() fails on a pipe.
+  // Give the log a pipe as its file, so that fdatasync() fails.
   RecordLog log({.path = "a pipe", .sync = true}, Descriptor(ends[1]), 0, std::move(writer));
   append_records(log, 0, 1);
   const auto flushed = log.flush();

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Output backend of a RecordLog. The caller fills buffer() and appends it to the file with write(). Short writes are
-/// continued. The first error is permanent and stops all further writes.
+/// Output backend of a RecordLog. The caller fills buffer() and appends it to the file with write(). After a short
+/// write, the writer writes the remaining bytes. The first error is permanent and stops all further writes.
 ///
 /// Only the thread that called bind() may use the writer. The caller opens, syncs and closes the file.
 

@@ -136,7 +136,7 @@ RecordLogCounters RecordLog::counters() const {
 // The following functions run on the writer thread.
 
 void RecordLog::run() {
-  if (const int error = writer_->bind(); error != 0) return fail_with("bind the ring for", error);
+  if (const int error = writer_->bind(); error != 0) return fail_with("enable io_uring for", error);
   std::uint64_t flushed = 0;
   while (!stop_.load(std::memory_order_acquire)) {
     if (must_reopen_.load(std::memory_order_relaxed))
@@ -172,8 +172,9 @@ Result<void> RecordLog::switch_file() {
   ::flock(file_.get(), LOCK_UN);         // Unlock first, because the path may still name this file.
   auto [file, end] = LOCKSTEP_TRY(open_file(options_.path));
   auto writer = LOCKSTEP_TRY(make_writer(options_, file.get(), end));
-  if (const int error = writer->bind(); error != 0) return system_failure("bind the ring for", options_.path, error);
-  start_ += end - writer_->written_end();  // The count of written bytes continues. The sum may wrap.
+  if (const int error = writer->bind(); error != 0) return system_failure("enable io_uring for", options_.path, error);
+  // Adjust start_, so that written_bytes_ keeps counting across files. Unsigned wraparound is harmless here.
+  start_ += end - writer_->written_end();
   writer_ = std::move(writer);
   file_ = std::move(file);
   return {};

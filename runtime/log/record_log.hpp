@@ -7,9 +7,9 @@
 ///     thread A ─▶ Producer 0: ring ─┐
 ///     thread B ─▶ Producer 1: ring ─┴─▶ writer thread: batch ─▶ pwrite(2), or io_uring ─▶ file
 ///
-/// Records are written without framing and are ordered only per producer. They are guaranteed to be in the file only
-/// after flush(), and durable only with `sync`. Dropped records are counted. A disk error is logged once and fails all
-/// later append(), flush() and close() calls. The file then holds a prefix of the data.
+/// Records are written back to back, without separators, and are ordered only per producer. They are guaranteed to be
+/// in the file only after flush(), and durable only with the `sync` option. Dropped records are counted. A disk error
+/// is logged once and fails all later append(), flush() and close() calls. The file then holds a prefix of the data.
 ///
 /// Call append() only on the producer's thread. flush() is thread-safe. Close or destroy the log only after other
 /// threads have stopped using it.
@@ -53,7 +53,7 @@ struct RecordLogOptions {
   Writer writer = Writer::blocking;
   int sqpoll_cpu = -1;                ///< CPU for the io_uring SQPOLL thread, or -1 to disable it.
   std::uint32_t sqpoll_idle_ms = 10;  ///< Idle time before the SQPOLL thread sleeps.
-  bool sqpoll_forced = false;         ///< Allow SQPOLL without a dedicated core.
+  bool sqpoll_forced = false;         ///< Allow SQPOLL even if its thread must share a CPU.
 };
 
 /// Sums over all producers, since open().

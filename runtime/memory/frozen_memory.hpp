@@ -4,11 +4,12 @@
 /// FrozenMemory reads the arenas of a ShardMemory as they were at a checkpoint, while handlers continue to run. It
 /// returns each page once, in order of arena and page.
 ///
-/// An unread page is copied before its first change. Only the used bytes are copied.
-/// An unread arena that is removed is kept without a copy. Unchanged arenas need no bookkeeping.
+/// This is copy-on-write: if a page is about to change and has not been read yet, its used bytes are copied first. If
+/// an arena is deleted before it has been read, this object takes over its buffer. Unchanged arenas need no
+/// bookkeeping.
 ///
-/// Removal renumbers arenas. In this class, `index` is an arena's current number and `rank` is its number at the
-/// checkpoint. Executor thread only.
+/// Deleting an arena changes the number of another. In this class, `index` is an arena's current number and `rank` is
+/// its number at the checkpoint. Executor thread only.
 
 #include <cstddef>
 #include <cstdint>

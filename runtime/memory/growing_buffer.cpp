@@ -23,11 +23,13 @@ constinit thread_local std::size_t idle_heap_bytes = 0;
 /// The number of buffers that are mappings. Relaxed: it publishes no other data.
 constinit std::atomic<std::size_t> mapped_buffers = 0;
 
-/// Huge pages avoid most TLB misses in a large arena. From this size, the last one wastes at most an eighth.
+/// Huge pages avoid most TLB misses in a large arena. They are used from this buffer size on, where a partly used huge
+/// page wastes at most an eighth of the buffer.
 constexpr std::size_t min_huge_buffer_bytes = std::size_t{16} << 20;
 constexpr std::size_t huge_buffer_alignment = std::size_t{2} << 20;
 
-/// Growing a mapping neither copies nor clears memory, but vm.max_map_count allows only 65,530 mappings by default.
+/// Returns true if a buffer should have its own mapping. A mapping grows without copying or clearing memory, but their
+/// number must be limited: vm.max_map_count is 65,530 by default.
 bool should_map(std::size_t size) {
   return size >= GrowingBuffer::mapped_bytes ||
          (size >= 128U << 10U && mapped_buffers.load(std::memory_order_relaxed) < 8192);
@@ -46,7 +48,7 @@ void free_to_heap(std::span<std::byte> bytes) {
   idle_heap_bytes += bytes.size();
   if (idle_heap_bytes < trim_bytes) return;
   idle_heap_bytes = 0;
-  ::malloc_trim(0);  // free() returns only the end of the heap to the kernel.
+  ::malloc_trim(0);  // free() alone releases memory to the kernel only from the end of the heap.
 }
 
 /// Extends the heap ahead of demand. glibc would otherwise call mprotect(2) for each new page of a thread's heap.
@@ -75,7 +77,8 @@ std::byte* map_zeros(std::size_t size) {
   return memory;
 }
 
-/// Moves the shared pages and the private pages of `old` separately, because mremap(2) handles only one mapping.
+/// Grows a buffer whose first `shared` bytes come from a SharedMemory. The shared and private parts are moved
+/// separately, because mremap(2) handles only one mapping at a time.
 std::byte* grow_after_shared_pages(std::span<std::byte> old, std::size_t shared, std::size_t size) {
   constexpr int flags = MREMAP_MAYMOVE | MREMAP_FIXED;
   std::byte* const memory = map_zeros(size);
@@ -89,11 +92,15 @@ std::byte* grow_mapping(std::span<std::byte> old, std::size_t size) {
   return require_memory(::mremap(old.data(), old.size(), size, MREMAP_MAYMOVE), size);
 }
 
-/// Moves a mapping to an aligned address. Between such addresses, the kernel moves 2 MiB with one page table entry.
+/// Grows a mapping and moves it to a 2 MiB boundary. If the old address is also aligned, the kernel moves each 2 MiB by
+/// updating a single page table entry.
 std::byte* grow_aligned(std::span<std::byte> old, std::size_t size) {
-  const std::size_t spare = huge_buffer_alignment + size - old.size();  // mremap(2) counts the growth separately.
+  // Reserve room for the alignment and for the growth. mremap(2) counts the growth against the address space limit on
+  // top of this reservation.
+  const std::size_t spare = huge_buffer_alignment + size - old.size();
   void* const space = ::mmap(nullptr, size + spare, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-  if (space == MAP_FAILED) return grow_mapping(old, size);  // `ulimit -v` does not allow both ranges at once.
+  // Grow without alignment if `ulimit -v` leaves no room for the old and new ranges together.
+  if (space == MAP_FAILED) return grow_mapping(old, size);
   const std::size_t before = -reinterpret_cast<std::uintptr_t>(space) % huge_buffer_alignment;
   std::byte* const memory = static_cast<std::byte*>(space) + before;
   if (before != 0) ::munmap(space, before);

@@ -21,7 +21,8 @@ class SharedMemory;
 
 class GrowingBuffer {
  public:
-  /// A buffer of this size is always a mapping. Smaller buffers are mappings while the process has few of them.
+  /// A buffer of at least this size always has its own mmap(2) mapping. A smaller one may also get a mapping, if the
+  /// process does not have many yet.
   static constexpr std::size_t mapped_bytes = std::size_t{4} << 20;
 
   GrowingBuffer() = default;
@@ -39,7 +40,7 @@ class GrowingBuffer {
   }
   ~GrowingBuffer();
 
-  /// Makes the size at least `size`. The buffer grows by an eighth or more, so the cost per byte is constant.
+  /// Makes the size at least `size`. The buffer grows by an eighth or more, so the amortized cost per byte is constant.
   void reserve(std::size_t size) {
     if (size > bytes_.size()) grow(size);
   }

@@ -8,7 +8,7 @@
 namespace lockstep {
 namespace {
 
-/// Returns a mask of the lines of `page` that hold any of the first `bytes` of an arena.
+/// Returns a bit mask of the 64-byte lines of `page` that hold any of the first `bytes` of an arena.
 std::uint64_t lines_below(std::uint64_t bytes, std::uint64_t page) {
   return line_mask(0, std::min(page_bytes, bytes - page * page_bytes));
 }
@@ -29,7 +29,8 @@ void LineHashes::reserve(std::uint64_t bytes) {
 }
 
 std::span<const std::uint32_t> LineHashes::update(const std::byte* memory) {
-  constexpr std::size_t lookahead = 8;  // Many lines have left the nearest caches since they were written.
+  // Prefetch distance in pages. Much of the changed data has left the CPU cache since it was written.
+  constexpr std::size_t lookahead = 8;
   const std::span<const std::uint32_t> dirty(dirty_pages_.data(), std::exchange(dirty_count_, 0));
   for (std::size_t i = 0; i < dirty.size(); ++i) {
     if (i + 2 * lookahead < dirty.size()) __builtin_prefetch(&pages_[dirty[i + 2 * lookahead]]);

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Maintains the sum of the line hashes of one arena (base/state_digest.hpp). A line's hash is subtracted before the
-/// line first changes, and update() adds its new hash. The work is therefore proportional to the changed lines.
+/// Hashes one arena incrementally. The arena's hash is the sum of the hashes of its 64-byte lines
+/// (base/state_digest.hpp). Before a line first changes, its hash is subtracted and the line becomes dirty. update()
+/// adds the new hashes of the dirty lines, which makes them clean. The work is therefore proportional to the changed
+/// lines.
 ///
-/// The sum misses a change that bypassed the write barrier. Each page has a checksum with which checksum_error() finds
-/// such a change.
+/// The sum does not reflect a change for which mark() was not called, such as a flipped bit. To detect such changes,
+/// each page also has a checksum, which checksum_error() verifies.
 ///
 /// `memory` is the arena's current buffer, which must consist of whole lines. Not thread-safe.
 
@@ -27,7 +29,7 @@ static_assert(dirty_line_bytes == state_line_bytes && page_bytes == state_page_b
 
 class LineHashes {
  public:
-  /// Starts with the first `used_bytes` dirty. All later bytes must be zero.
+  /// Initially, the first `used_bytes` of the arena count as dirty. All later bytes must be zero.
   explicit LineHashes(std::uint64_t used_bytes);
 
   /// Makes room for a buffer of `bytes`. Invalidates the result of pages().
@@ -35,28 +37,35 @@ class LineHashes {
   [[nodiscard]] const PageState* pages() const { return pages_.data(); }
   [[nodiscard]] std::size_t dirty_count() const { return dirty_count_; }
 
-  /// Marks clean lines as dirty. Call before they change.
+  /// Marks 64-byte lines of `page` as dirty. `lines` is a bit mask of lines that are still clean. Call before they
+  /// change.
   void mark(const std::byte* memory, std::uint64_t page, std::uint64_t lines) {
     PageState& state = pages_[page];
     if (state.dirty_lines == 0) dirty_pages_[dirty_count_++] = static_cast<std::uint32_t>(page);
     state.dirty_lines |= lines;
-    if (state.checksum == 0) return;  // The clean lines are zero. Reading them could cause an extra page fault.
+    // A zero checksum means that the unchanged bytes are all zero, so there is no hash to subtract. Reading them could
+    // cause an extra page fault.
+    if (state.checksum == 0) return;
     const Digest old = hash_lines(memory + page * page_bytes, page * page_bytes, lines);
     state.checksum -= old.low;
     sum_ -= old;
   }
-  /// Hashes the dirty lines and returns the numbers of their pages. The result is valid until the next change.
+  /// Hashes the changed 64-byte lines and returns the numbers of their pages. The result is valid until the next
+  /// change.
   std::span<const std::uint32_t> update(const std::byte* memory);
-  /// Returns the sum over the clean lines.
+  /// Returns the sum of the hashes of all lines that are not dirty. After update(), this is the hash of the whole
+  /// arena.
   [[nodiscard]] const Digest& sum() const { return sum_; }
 
-  /// Hashes the clean lines of a page again, and returns the difference from its checksum: 0 if the page is intact.
+  /// Recomputes the checksum of a page, excluding its dirty lines. Returns the difference from the stored checksum,
+  /// which is 0 if the page is intact.
   [[nodiscard]] std::uint64_t checksum_error(std::span<const std::byte> memory, std::uint64_t page) const;
-  /// Adds checksum_error() to the page's checksum and to the sum.
+  /// Makes the page's checksum and the arena's hash reflect a corrupt page, by adding checksum_error() to both.
   void absorb_error(std::span<const std::byte> memory, std::uint64_t page);
 
  private:
-  GrowingArray<PageState> pages_;  // A checksum is the low half of the sum over the page's clean lines.
+  // For each page, its dirty lines and its checksum: the low 64 bits of the sum of its clean lines' hashes.
+  GrowingArray<PageState> pages_;
   GrowingArray<std::uint32_t> dirty_pages_;
   std::size_t dirty_count_ = 0;
   Digest sum_;

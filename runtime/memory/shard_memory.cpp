@@ -72,7 +72,8 @@ Result<void> ShardMemory::restore(std::uint32_t index, std::uint64_t image_bytes
   return {};
 }
 
-/// Grows a slot whose header is dirty. The end of the image may still be in an Overflow.
+/// Grows an arena's buffer and hash state to hold `bytes`. The arena's header must already be marked dirty. The size in
+/// the header may exceed the buffer, because the newest blocks may still be in temporary storage (Overflow).
 void ShardMemory::reserve(Slot& slot, std::uint64_t bytes) {
   const std::uint64_t used_bytes = std::min(image_at(slot.buffer.data()).size(), slot.buffer.bytes().size());
   slot.buffer.reserve(bytes);
@@ -86,7 +87,7 @@ ArenaMemory ShardMemory::grow(std::uint32_t index, std::uint64_t bytes) {
   return memory_of(index);
 }
 
-/// Removes an arena's term from the sum until the next digest().
+/// Subtracts an arena's hash from the shard's hash, and queues the arena for the next digest() to hash again.
 inline void ShardMemory::invalidate(std::uint32_t index) {
   if (digests_[index].is_zero()) return;
   sum_ -= shard_term(index, std::exchange(digests_[index], {}));

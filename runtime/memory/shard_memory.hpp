@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Holds the arenas of one shard and their hashes. Each arena has a GrowingBuffer of about the size of its image,
-/// whatever its capacity. Addresses and buffer sizes never affect a digest.
+/// Holds the arenas of one shard and their hashes. The used part of an arena is called its image. Each arena's buffer
+/// is about as large as its image, regardless of the arena's capacity. Addresses and buffer sizes never affect a
+/// digest.
 ///
 /// Arenas are numbered from 0 without gaps. The shard's internal arenas come first, and each has its own Arena handle.
 /// The arenas of actors follow. They share one handle and one MemoryQuota.
@@ -66,7 +67,8 @@ class ShardMemory final : private ArenaOwner {
 
   /// Appends an internal arena and returns its handle. Call before the first create().
   Arena& create_internal(std::uint64_t capacity_bytes);
-  /// Appends an empty arena for an actor, with room for a first block. Returns false if the quota is too small.
+  /// Appends an empty arena for an actor, with room for an initial allocation of `first_block_bytes`. Returns false if
+  /// the quota is too small.
   [[nodiscard]] bool create(std::uint64_t capacity_bytes, std::uint32_t first_block_bytes);
   /// Removes an actor's arena. The last arena is renumbered to fill the gap.
   void remove(std::uint32_t index);
@@ -98,7 +100,8 @@ class ShardMemory final : private ArenaOwner {
   /// Updates and returns the root hash over all arenas. Call only between handlers. Appends to `changed`, if given, the
   /// arenas that were created, written or renumbered since the previous call.
   [[nodiscard]] Digest digest(std::vector<std::uint32_t>* changed = nullptr);
-  /// Calls digest() if a large arena has many dirty pages, which would leave the CPU caches before the next checkpoint.
+  /// Updates the hashes early if `written` is large and has many changed pages. Those pages are probably still in the
+  /// CPU cache now, but would not be at the next checkpoint.
   void hash_while_cached(const Arena& written) {
     if (written.header().high_water_bytes > 16U << 20U && slots_[written.index()].lines->dirty_count() >= 64)
       static_cast<void>(digest());
@@ -112,7 +115,7 @@ class ShardMemory final : private ArenaOwner {
   }
   /// Hashes a page again, and returns false if a change to the page has bypassed the write barrier.
   [[nodiscard]] bool is_intact(std::uint32_t index, std::uint64_t page) const;
-  /// Makes the next digest() depend on the contents of a page that is not intact.
+  /// Makes the next digest() reflect the current contents of a page for which is_intact() is false.
   void rehash(std::uint32_t index, std::uint64_t page);
 
   /// These functions set an observer, which may be null.
@@ -122,8 +125,9 @@ class ShardMemory final : private ArenaOwner {
  private:
   struct Slot {
     GrowingBuffer buffer;
-    std::unique_ptr<LineHashes> lines;  ///< Null while the buffer is at most one page.
-    PageState only_page{UINT64_MAX};    ///< Used while `lines` is null. All of its lines become dirty together.
+    std::unique_ptr<LineHashes> lines;  ///< Incremental hash state. Null while the buffer is at most one page.
+    /// Replaces `lines` for a one-page buffer, which is marked dirty and hashed as a whole.
+    PageState only_page{UINT64_MAX};
   };
 
   void mark_dirty(std::uint32_t index, std::uint64_t page, std::uint64_t lines) override;
@@ -143,7 +147,7 @@ class ShardMemory final : private ArenaOwner {
   Arena shared_;
   std::vector<std::unique_ptr<Arena>> internal_;
   std::deque<Slot> slots_;
-  Digest sum_;                         // Sum of the terms of the arenas that are not in stale_.
+  Digest sum_;                         // Sum of shard_term() over the arenas that are not in stale_.
   GrowingArray<Digest> digests_;       // Indexed by arena. Zero for the numbers in stale_.
   GrowingArray<std::uint32_t> stale_;  // The arena numbers whose contents changed since the last digest().
   std::uint32_t stale_count_ = 0;

@@ -32,7 +32,8 @@ bool Authenticator::authenticate(Connection& connection, std::string_view token)
       (token.empty() ? connection.credential == connection.certificate
                      : CRYPTO_memcmp(token.data(), connection.token.data(), token.size()) == 0))
     return true;
-  // The subscriptions of a native connection must not outlive the credential that opened them.
+  // A native-protocol connection may not change its credential after the handshake. Otherwise its subscriptions would
+  // survive the revocation of the credential that opened them.
   if (connection.codec == CodecKind::native && connection.handshake_done) return false;
   if (!identify(connection, token.empty() ? connection.certificate : token_id(token))) return false;
   connection.token = token;
@@ -62,8 +63,8 @@ bool Authenticator::is_revoked(const Connection& connection) const {
 bool Authenticator::follow_credentials() {
   if (access_ == nullptr || access_->is_current(table_.get())) return false;
   table_ = access_->table();
-  // Once started, the node keeps asking clients for certificates. Otherwise the client of the last revoked certificate
-  // would present none, and could be admitted as anonymous.
+  // Certificate requests are never turned off again, even if the file no longer lists any certificate. Otherwise a
+  // client with a revoked certificate would not be asked for it, and could be admitted as anonymous.
   if (tls_ && table_->has_certificates) tls_->request_certificates();
   return true;
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Determines the principal of each client connection, and adds TLS to the client ports. Tokens are looked up by hash,
-/// so the time of a lookup reveals nothing about valid tokens. Client I/O thread only.
+/// Determines the principal (the authenticated identity) of each client connection, and adds TLS to the client ports.
+/// Tokens are looked up by hash, so the time of a lookup reveals nothing about valid tokens. Client I/O thread only.
 
 #include <cstdint>
 #include <memory>
@@ -21,7 +21,7 @@ class Authenticator {
   /// If `access` is null, all clients are anonymous and use plaintext. Both arguments must outlive this object.
   Authenticator(io::Network& sockets, const ClientAccess* access);
 
-  /// Returns the network that carries the clients' plaintext.
+  /// Returns the network to use for client I/O: the TLS layer if TLS is enabled, otherwise the plain sockets.
   [[nodiscard]] io::Network& network() { return tls_ ? *tls_ : sockets_; }
   [[nodiscard]] bool uses_tls() const { return tls_.has_value(); }
   [[nodiscard]] bool has_credentials() const { return table_ != nullptr; }
@@ -35,10 +35,12 @@ class Authenticator {
   /// Sets the connection's principal from `token`, or from its certificate if `token` is empty. A client with neither
   /// is anonymous, if that is allowed. On failure, returns false and leaves the connection unchanged.
   [[nodiscard]] bool authenticate(Connection& connection, std::string_view token);
-  /// Like authenticate(), but takes a Credential::id that the client has already proved, or "" for no credential.
+  /// Like authenticate(), but takes the id of a credential that the client has already presented (Credential::id), or
+  /// "" for none.
   bool identify(Connection& connection, const std::string& credential);
 
-  /// Returns true if the credentials have changed. The caller must then close each connection that is_revoked().
+  /// Switches to the latest version of the credentials file, and returns true if it has changed. The caller must then
+  /// close each connection for which is_revoked() is true.
   bool follow_credentials();
   /// Returns the monotonic time by which an idle thread must call follow_credentials() again.
   [[nodiscard]] std::int64_t deadline_ns(std::int64_t now_ns) const {
@@ -52,11 +54,13 @@ class Authenticator {
   io::Network& sockets_;
   const ClientAccess* access_;
   std::optional<io::TlsNetwork> tls_;
-  std::shared_ptr<const CredentialTable> table_;  ///< The version against which all connections have been checked.
+  /// The credentials against which all open connections were last checked.
+  std::shared_ptr<const CredentialTable> table_;
 };
 
-/// Returns the value that the journal stores instead of a session's secret. The value is a one-way hash that includes
-/// the principal, so neither a reader of the journal nor another principal can resume the session.
+/// Returns the value that the journal stores instead of a session's secret. The value is a one-way hash, so a reader of
+/// the journal cannot resume the session. The hash includes the principal (the client's identity), so another principal
+/// cannot resume the session either.
 [[nodiscard]] std::uint64_t session_verifier(Principal principal, std::uint64_t secret);
 
 }  // namespace lockstep

@@ -59,7 +59,8 @@ std::shared_ptr<const CredentialTable> ClientAccess::table() const {
   return table_;
 }
 
-/// Reloads a changed file once it has been stable for one interval, because a half-written file would revoke clients.
+/// Reloads the credentials file once it has changed and then stayed the same for one check interval. Loading a
+/// half-written file would revoke the credentials that are still missing from it.
 void ClientAccess::watch_file() {
   const std::string version = file_version(options_.credentials);
   if (std::exchange(seen_version_, version) != version) return;

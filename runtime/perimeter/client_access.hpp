@@ -31,7 +31,7 @@ class ClientAccess {
   struct Options {
     io::TlsFiles tls = {};          ///< An empty `certificate` disables TLS.
     std::string credentials = {};   ///< Path of the credentials file. If empty, all clients are anonymous.
-    bool allows_anonymous = false;  ///< Admits clients without a credential although there is a credentials file.
+    bool allows_anonymous = false;  ///< Admit clients without credentials even if there is a credentials file.
   };
   [[nodiscard]] static Result<std::shared_ptr<ClientAccess>> open(const Options& options);
 
@@ -61,7 +61,7 @@ class ClientAccess {
   std::shared_ptr<const CredentialTable> table_;
   std::atomic<const CredentialTable*> current_ = nullptr;  // Relaxed, because it is only compared.
   std::atomic<bool> is_stale_ = false;                     // Relaxed, because it publishes no other data.
-  std::string loaded_version_;                             // Only the watcher uses this field and the next.
+  std::string loaded_version_;                             // Only the watcher_ thread uses this field and the next.
   std::string seen_version_;
   std::optional<PeriodicThread> watcher_;
 };

@@ -33,7 +33,8 @@ std::vector<Connection*> ClientShares::slot_victims() {
     if (!connection.authenticated) unauthenticated.push_back(holders.back());
   }
   if (holders.empty()) return {};
-  // A few unauthenticated connections are spared, so that new clients have time to authenticate.
+  // If more than 1/16 of the connections are unauthenticated, evict only from those. A smaller number is normal,
+  // because new clients need time to authenticate.
   holders = choose_slot_victims(unauthenticated.size() > holders.size() / 16 ? unauthenticated : holders);
   std::ranges::sort(holders, {}, &SlotHolder::id);
   std::vector<Connection*> victims;
@@ -53,7 +54,8 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
     holders.push_back({connection.session, connection.usage.memory_bytes, stalled_ns(connection)});
     totals[connection.principal] += connection.usage.memory_bytes;
   }
-  // A principal that uses no more than an equal share keeps its connections, however many the other clients have.
+  // Never evict an authenticated client (principal) whose connections together use at most an equal share of the memory
+  // limit. The share is per principal, so opening more connections does not increase it.
   std::size_t limit_bytes = limits_.memory_bytes;
   std::erase_if(holders, [&](const MemoryHolder& holder) {
     const Principal principal = connections_.find_session(holder.id)->principal;
@@ -68,7 +70,8 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
 }
 
 std::uint32_t ClientShares::allowance(const Connection& connection, std::uint64_t total, std::int64_t now_ns) {
-  // Some abandoned requests are never answered, for example after a change of leader.
+  // Forget the requests of closed connections after one second without a change. Some of them are never answered, for
+  // example after a change of leader.
   if (now_ns - abandoned_changed_ns_ > 1'000'000'000) abandoned_ = 0;
   const auto used = static_cast<std::uint32_t>(std::min<std::uint64_t>(total + abandoned_, limits_.shared_in_flight));
   return std::clamp(connection.in_flight + limits_.shared_in_flight - used, connection.usage.window,

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Divides one client I/O thread's connection slots, buffer memory and request queue among its clients. The class keeps
-/// the totals and chooses the connections to close. Perimeter closes them. docs/reference/limits.md states the rules.
+/// Shares one client I/O thread's limited resources among its clients: connections, buffer memory and in-flight
+/// requests. This class tracks their use and chooses which connections to evict. Perimeter closes them.
+/// docs/reference/limits.md states the rules.
 ///
 /// Client I/O thread only.
 
@@ -27,7 +28,8 @@ class ClientShares {
  public:
   struct Limits {
     std::size_t memory_bytes = 256U << 20;  ///< Total size of the buffers of all connections.
-    /// Once this many requests are in flight in total, each connection is limited to its own window.
+    /// Once this many requests are in flight in total, the node counts as busy. Each connection may then have only its
+    /// guaranteed number of requests in flight (ConnectionUsage::window).
     std::uint32_t shared_in_flight = 1024;
     std::uint32_t max_reply_bytes = 0;  ///< The reply size that is assumed for a new connection.
     /// Counts the connections of all client I/O threads of the node. Relaxed, because it guards no data.
@@ -37,7 +39,7 @@ class ClientShares {
   ClientShares(ConnectionTable& connections, const Limits& limits) : connections_(connections), limits_(limits) {}
 
   void add(Connection& connection, const std::string& remote_host, std::int64_t now_ns);
-  /// Releases the shares of a connection that is closing. Call once for each add().
+  /// Stops counting the resources of a connection that is closing. Call once for each add().
   void remove(Connection& connection, std::int64_t now_ns);
   /// Returns the number of connections, on all threads, that are not closing.
   [[nodiscard]] std::uint32_t node_count() const { return limits_.node_count->load(std::memory_order_relaxed); }
@@ -55,12 +57,14 @@ class ClientShares {
   }
   [[nodiscard]] std::size_t memory_bytes() const { return memory_bytes_; }
   [[nodiscard]] bool exceeds_memory() const { return memory_bytes_ > limits_.memory_bytes; }
-  /// Frees unused memory, and returns the connections to close so that the rest fits.
+  /// Frees unused buffers, then returns the connections to close so that total memory use is within the limit.
   [[nodiscard]] std::vector<Connection*> memory_victims(const std::function<std::int64_t(Connection&)>& stalled_ns);
 
-  /// Returns how many requests the connection may have in flight now. `total` counts those of all open connections.
+  /// Returns how many requests the connection may have in flight now. `total` is the number of requests in flight on
+  /// all open connections.
   [[nodiscard]] std::uint32_t allowance(const Connection& connection, std::uint64_t total, std::int64_t now_ns);
-  /// Widens the connection's window and burst, or narrows them to `window_bytes` of replies of this size.
+  /// Raises the connection's in-flight limits (`window` and `burst`) after a reply of `bytes`. Both are capped, so that
+  /// the replies to all in-flight requests would fit in `window_bytes` if they had this size.
   static void note_reply(Connection& connection, std::uint32_t bytes) {
     ConnectionUsage& usage = connection.usage;
     usage.burst += burst_step;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The sockets that a perimeter passes to the next release in an upgrade. A Redis or HTTP client cannot always retry,
-/// and a native client does not retry before its first handshake, so their connections stay open. Other native clients
-/// resume their sessions.
-/// A TLS connection is closed after its last reply, because OpenSSL cannot export its state.
+/// The client sockets that a node hands over to the new executable during an upgrade. Connections stay open if their
+/// clients cannot always retry: Redis clients, HTTP clients, and native-protocol clients before their first handshake.
+/// Other native-protocol clients reconnect and resume their sessions. A TLS connection is closed after its last reply,
+/// because OpenSSL cannot export its state.
 
 #include <cstdint>
 #include <string>
@@ -14,7 +14,7 @@
 
 namespace lockstep {
 
-/// A connection on which every decoded command has been answered.
+/// A connection that stays open across an upgrade. Every command that was decoded from it has been answered.
 struct KeptConnection {
   Descriptor socket;
   std::string input;               ///< Bytes that were received but not yet decoded.

@@ -61,7 +61,7 @@ std::string_view rejection_text(wire::WireError error) {
     case wire::WireError::stopping:
       return "the node is shutting down";
     case wire::WireError::halted:
-      return "the node has halted before a message that crashes it; operator action is required";
+      return "the node has halted because the next message in its journal crashes it; operator action is required";
     case wire::WireError::window:
       return "too many unacknowledged requests: the limit is reply_window; acknowledge earlier replies first";
     case wire::WireError::stale:

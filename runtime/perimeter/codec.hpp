@@ -24,7 +24,9 @@ struct Consumed {
     wait_output,    ///< Retry the remaining bytes after the client has read some replies.
     drain,          ///< Complete in-flight requests, then close.
     close,          ///< Flush the output, then close.
-    linger,         ///< Like close, but keep reading for a while. Closing with unread input could destroy the output.
+    /// Like close, but first discard input for a while. Closing with unread input sends a TCP reset, which can make the
+    /// client lose the response.
+    linger,
   };
   std::size_t bytes = 0;
   Then then = Then::more;

@@ -4,7 +4,8 @@
 /// Connection holds one client's session, buffers and protocol state. An idle connection holds no buffers.
 ///
 /// ConnectionTable looks up connections by network id or session id without hashing. The low bits of a session id index
-/// a table of twice the connection limit. Ids whose slot is occupied are skipped.
+/// an array with at least twice as many entries as the connection limit. When a new session id is assigned, ids that
+/// map to an occupied entry are skipped.
 ///
 /// Client I/O thread only.
 
@@ -34,8 +35,8 @@ enum class CodecKind : std::uint8_t { native, resp, http };
 enum class Hold : std::uint8_t {
   none,
   capacity,  ///< The node's request or query queue is full.
-  replies,   ///< `allowance` requests are outstanding.
-  handover,  ///< The input is kept for the next release.
+  replies,   ///< The connection has reached its limit of in-flight requests.
+  handover,  ///< The node is upgrading, and the new executable will process the input.
   ended,     ///< The connection is closing; input is ignored.
 };
 
@@ -80,13 +81,13 @@ struct Connection {
   bool lingers = false;                ///< Input is discarded until the client closes or close_deadline_ns passes.
   bool closing = false;                ///< close() was called.
   std::int64_t close_deadline_ns = 0;  ///< Monotonic time at which a closing connection stops waiting to flush.
-  DeadlineLink frame_deadline;         ///< For receiving the rest of a frame or handshake.
-  DeadlineLink send_deadline;          ///< For completing the send in flight.
+  DeadlineLink frame_deadline;         ///< Deadline for receiving the rest of a frame or handshake.
+  DeadlineLink send_deadline;          ///< Deadline for completing the send in flight.
   ConnectionUsage usage;
   std::size_t sent_bytes = 0;            ///< Bytes at the start of `outgoing` that have been sent.
   std::string input;                     ///< A partial frame, or input buffered while paused.
   std::string outgoing;                  ///< Bytes being sent.
-  std::string output;                    ///< Bytes for the next send.
+  std::string output;                    ///< Bytes queued for the next send.
   std::unique_ptr<RespSession> resp;     ///< Redis protocol state, created on the first input.
   std::unique_ptr<http::Exchange> http;  ///< HTTP state, created on the first input.
   RequestTimer timer;
@@ -105,9 +106,9 @@ struct Connection {
   Connection& operator=(Connection&&) noexcept;
 
   [[nodiscard]] std::size_t unsent_bytes() const { return outgoing.size() - sent_bytes + output.size(); }
-  /// Returns true if `input_bytes` of commands should wait until the client reads its replies. Input is still received
-  /// meanwhile, because many clients send a whole pipeline first. The commands do not wait once they use more memory
-  /// than the unsent replies.
+  /// Returns true if the node should postpone `input_bytes` of received commands until the client has read more
+  /// replies. The node keeps receiving meanwhile, because many clients send a whole pipeline before they read. Once the
+  /// postponed commands are larger than the unsent replies, postponing no longer saves memory, so the commands run.
   [[nodiscard]] bool should_await_output(std::size_t input_bytes) const {
     constexpr std::size_t min_output_bytes = 256U << 10U;
     return unsent_bytes() > min_output_bytes && unsent_bytes() > input_bytes;

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The credentials file maps tokens and client certificates to principals. It contains SHA-256 hashes and no secrets:
+/// The credentials file maps tokens and client certificates to principals, which are numeric client identities. It
+/// contains SHA-256 hashes and no secrets:
 ///
 ///     # PRINCIPAL KIND:HASH LABEL
 ///     7 token:9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08 web shop

@@ -38,14 +38,14 @@ Intake::Intake(const Application& application, Routes routes, std::size_t max_pa
                   "exactly one of Routes::sequencer and Routes::records must be set");
   if (routes_.sequencer != nullptr)
     LOCKSTEP_ASSERT(sizeof(RecordPrefix) + max_payload_bytes <= routes_.sequencer->max_payload_bytes(),
-                    "max_payload_bytes must fit a batch");
+                    "a message of max_payload_bytes must fit in a batch");
   else
     LOCKSTEP_ASSERT(
         sizeof(RecordHeader) + sizeof(RecordPrefix) + max_payload_bytes <= routes_.records->max_frame_bytes(),
-        "max_payload_bytes must fit the sequencer ring");
+        "a message of max_payload_bytes must fit in the sequencer's input ring");
   for (const ByteRing* ring : routes_.queries)
     LOCKSTEP_ASSERT(sizeof(QueryFrame) + max_payload_bytes <= ring->max_frame_bytes(),
-                    "max_payload_bytes must fit a query ring");
+                    "a message of max_payload_bytes must fit in each query ring");
   if (routes_.leadership != nullptr && takes_queries())
     waiting_ =
         std::make_unique<ByteRing>(routes_.queries.front()->capacity_bytes(), sizeof(QueryFrame) + max_payload_bytes);
@@ -189,7 +189,8 @@ Admission Intake::read(const InboundMessage& message, bool follows_write, std::i
   if (!handler->keys.contains(message.key)) return Admission::invalid_key;
   if (routes_.halted) return Admission::halted;
   if (!may_sequence() || !takes_queries()) return Admission::not_leader;
-  // The read may have to wait for a due timer, which cannot fire while the disk is full.
+  // Reject even a read while the disk is full. The read may have to wait for a due timer, and firing a timer requires a
+  // journal write.
   if (is_disk_full_) return Admission::disk_full;
   if (const Admission verdict = verify_query(*handler, message.payload); verdict != Admission::accepted) return verdict;
   const std::uint32_t executor = routes_.executor_of(routes_.context, {message.actor_type, 0, message.key});

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Validates decoded client messages and forwards them. A request is copied once and verified in place: in the batch
-/// being built if the sequencer shares this thread, otherwise in the sequencer's input queue. A read-only query goes to
-/// the executor that owns the actor. Rejected messages are never journaled.
+/// Validates decoded client messages and forwards them. A request is copied once and then verified in place. If the
+/// sequencer runs on this thread, the copy goes into the batch being built; otherwise it goes into the sequencer's
+/// input queue. A read-only query goes to the executor that owns the actor. Rejected messages are never journaled.
 ///
 /// In a cluster, linearizable queries wait here for a ReadIndex round (see ReadRounds). Queries that allow stale reads,
 /// and all queries on a standalone node, are forwarded immediately.
@@ -35,7 +35,7 @@ struct InboundMessage {
   std::uint32_t ack_distance = 0;
   std::span<const std::byte> payload;
   Principal principal = anonymous;
-  std::uint64_t route = 0;  ///< See RecordPrefix::route.
+  std::uint64_t route = 0;  ///< The connection that gets the reply, or 0 if `session` identifies it.
 };
 
 enum class Admission {
@@ -59,7 +59,7 @@ class Intake {
     ByteRing* records = nullptr;
     /// Queues for read-only queries, one per executor; empty if the node does not serve queries.
     std::vector<ByteRing*> queries;
-    ReadQueue* reads = nullptr;  ///< Null if the node does not serve ordered reads.
+    ReadQueue* reads = nullptr;  ///< Queue for the queries of Intake::read(), or null if the node does not serve them.
     /// Returns the executor that owns an actor. Receives `context` as its first argument.
     std::uint32_t (*executor_of)(const void* context, const Address& actor) = nullptr;
     const void* context = nullptr;
@@ -67,7 +67,8 @@ class Intake {
     bool halted = false;
     /// Current leadership state, or null on a standalone node. Followers accept only queries that allow stale reads.
     Leadership* leadership = nullptr;
-    const std::atomic<std::uint64_t>* pause_number = nullptr;  ///< See Sequencer::pause_number().
+    /// Odd while the sequencer asks the client I/O threads to pause. See Sequencer::pause_number().
+    const std::atomic<std::uint64_t>* pause_number = nullptr;
     /// True while a full disk blocks the journal. Relaxed, because it guards no data. May be null.
     const std::atomic<bool>* disk_full = nullptr;
   };
@@ -78,11 +79,12 @@ class Intake {
   [[nodiscard]] Admission submit(const InboundMessage& message, std::int64_t arrival_ns);
   /// Submits a query. If `stale` is set, any member may serve it from its local state.
   [[nodiscard]] Admission query(const InboundMessage& message, bool stale = false);
-  /// Sends a read to the actor's executor. Returns false if its ring is full.
+  /// Asks the actor's executor for the next events of a stream. Returns false if the executor's queue is full.
   [[nodiscard]] bool read_stream(std::uint64_t route, std::uint64_t id, const Address& actor, const StreamRead& read);
-  /// Submits a query that runs in order with the connection's requests. See ReadFrame for `follows_write`.
+  /// Submits a query that must run in order with the connection's requests, as Redis commands do. `follows_write` is
+  /// true if the query must wait for an earlier write of the same connection.
   [[nodiscard]] Admission read(const InboundMessage& message, bool follows_write, std::int64_t arrival_ns);
-  /// Cancels the ordered reads of a connection that has closed.
+  /// Cancels the queries that a closed connection submitted with read().
   void cancel_reads(std::uint64_t route) const {
     if (routes_.reads != nullptr) routes_.reads->cancel(route);
   }
@@ -95,7 +97,7 @@ class Intake {
                                          std::span<const std::byte> payload, std::int64_t arrival_ns,
                                          Principal principal = anonymous);
 
-  /// Pauses or resumes as the sequencer asks. Call once per poll.
+  /// Stops or resumes submitting requests when the sequencer asks, which it does for an upgrade. Call once per poll.
   void follow_pause();
   /// Starts or stops rejecting requests because of a full disk. Returns true when it starts. Call once per poll.
   [[nodiscard]] bool follow_disk();
@@ -103,7 +105,8 @@ class Intake {
   void flush();
   /// Returns a number that changes when the node pauses, resumes, steps down, or finds or loses a leader. Thread-safe.
   [[nodiscard]] std::uint64_t node_version() const;
-  /// Returns true if a query or the confirmation of a pause has not been forwarded yet.
+  /// Returns true if a query still waits to be forwarded, or if the sequencer's request to pause or resume has not been
+  /// handled yet.
   [[nodiscard]] bool is_blocked() const;
 
   [[nodiscard]] std::uint32_t release() const { return application_.release(); }

@@ -5,7 +5,8 @@
 /// flight; further output collects in a second buffer. Buffers are pooled, so memory scales with traffic rather than
 /// connection count.
 ///
-/// Large output is sent in pieces, each with its own deadline, so only a client that stops reading times out.
+/// Large output is sent in pieces, each with its own deadline. A client that reads steadily therefore does not time
+/// out, however large the output is.
 ///
 /// Client I/O thread only.
 
@@ -42,7 +43,7 @@ class Outbox {
   /// Returns an empty buffer, from the pool if possible.
   [[nodiscard]] std::string take_buffer();
   void release_buffer(std::string& buffer);
-  /// Reclaims the buffers of a closing connection, except the one that the network may still read.
+  /// Reclaims the buffers of a closing connection, except `outgoing`, which a send in flight may still be reading.
   void discard(Connection& connection);
   /// Reclaims the buffers of a connection that is about to be released.
   void forget(Connection& connection);

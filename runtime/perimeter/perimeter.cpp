@@ -13,7 +13,8 @@
 namespace lockstep {
 namespace {
 
-/// Extra table slots for evicted connections, which keep their slot until the network reports them closed.
+/// Connection table entries beyond max_connections. An evicted connection keeps its entry until the network reports it
+/// closed.
 constexpr std::uint32_t closing_slots = 128;
 
 std::span<const std::byte> bytes_of(const std::string& text) {
@@ -109,7 +110,8 @@ bool Perimeter::may_have_work() const {
          std::ranges::any_of(replies_, &ByteRing::has_frames);
 }
 
-/// Takes a bounded amount from each ring, so that large replies cannot delay the journal and the peers on this thread.
+/// Delivers the replies that the executors have queued. Reads a limited number of bytes from each queue, so that large
+/// replies cannot delay journal writes and Raft traffic on this thread.
 int Perimeter::drain_replies() {
   int done = 0;
   for (ByteRing* const ring : replies_) {
@@ -170,7 +172,7 @@ int Perimeter::retry_held() {
     if (connection.hold == Hold::capacity && connection.input.size() == bytes_before) break;
     ++tried;
     if (connection.hold != Hold::capacity) continue;
-    held_.push_back(&connection);  // The connection has had its turn.
+    held_.push_back(&connection);  // It made progress but is blocked again, so move it to the back.
     break;
   }
   held_.erase(held_.begin(), held_.begin() + static_cast<std::ptrdiff_t>(tried));
@@ -304,8 +306,8 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
   limit_memory(connection);
 }
 
-/// Starts or stops the timeout for receiving a complete frame. `restart` indicates a new frame. A paused connection has
-/// no timeout, because the rest of its frame may be unread in the socket buffer.
+/// Starts or stops the timeout for receiving a complete frame. `restart` is true if a new frame has begun. A paused
+/// connection has no timeout, because the rest of its frame may be unread in the socket buffer.
 void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
   const bool unfinished = !connection.input.empty() || !connection.authenticated ||
                           (connection.codec == CodecKind::native && !connection.handshake_done) ||
@@ -356,7 +358,8 @@ void Perimeter::end(Connection& connection) {
   hold(connection, Hold::ended);
   if (connection.close_when_flushed) return;
   connection.close_when_flushed = true;
-  // Closing an HTTP connection after its response is routine, so that client gets the normal time to read the response.
+  // An HTTP connection is often closed after a normal response, so allow the full send timeout for reading that
+  // response. In all other cases, allow only the shorter linger_ns.
   const bool is_routine = connection.codec == CodecKind::http && !connection.lingers && stop_ == Stop::no;
   connection.close_deadline_ns = now_.steady_ns + (is_routine ? options_.frame_timeout_ns : options_.linger_ns);
   ended_.push_back(&connection);
@@ -368,7 +371,7 @@ void Perimeter::close(Connection& connection) {
   network_.close(connection.id);
 }
 
-/// Releases everything that the connection holds, except its table slot and a send in flight.
+/// Releases the connection's resources, except its entry in the connection table and the buffer of a send in flight.
 void Perimeter::retire(Connection& connection) {
   connection.closing = true;
   connection.hold = Hold::ended;
@@ -436,7 +439,8 @@ void Perimeter::follow_leadership() {
   }
 }
 
-/// Sends an error to the clients that wait for the journal. Their requests remain queued.
+/// Reports a full disk to the clients whose requests wait for a journal write. Those requests remain queued and may
+/// still execute.
 [[gnu::cold]] void Perimeter::report_full_disk() {
   for (Connection& connection : connections_.all()) {
     if (connection.id == io::ConnectionId::none || connection.in_flight == 0 || connection.close_when_flushed) continue;
@@ -466,7 +470,8 @@ void Perimeter::follow_leadership() {
   }
 }
 
-/// Returns true once the listeners, and the connections that ClientSockets describes, are in kept_.
+/// Moves the listeners, and the connections that stay open across an upgrade, into kept_. Returns false if some are
+/// still busy; call it again on the next poll.
 bool Perimeter::release_sockets() {
   while (kept_.listeners.size() != listeners_.size()) {
     auto socket = network_.release_listener(static_cast<std::uint32_t>(kept_.listeners.size()));

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The client-facing agent. It decodes and validates requests, submits them to the sequencer and routes replies back to
-/// their connections.
+/// The component that serves client connections. It decodes and validates requests, submits them to the sequencer and
+/// routes replies back to their connections.
 ///
 ///     requests:  Network ──▶ codec ──▶ Intake ──▶ sequencer
 ///     replies:   executors ──▶ codec ──▶ Outbox ──▶ Network
@@ -10,11 +10,11 @@
 /// When the sequencer or an executor is full, connections are paused and later resumed in turn. Backpressure
 /// never drops a sequenced request. Reply rings are always drained, so executors never wait for clients.
 ///
-/// A client must finish each frame, and read its replies, within a timeout. ClientShares bounds what all clients hold
-/// together. An idle connection stays open unless its slot is needed.
+/// A client must finish each frame, and read its replies, within a timeout. ClientShares limits the total resources of
+/// all clients. An idle connection stays open unless it is evicted at the connection limit.
 ///
-/// Native clients use durable sessions; hello and goodbye complete when their journal records execute. RESP and HTTP
-/// clients use ephemeral sessions (see frames.hpp).
+/// Native-protocol clients use sessions that are stored in the journal, so hello and goodbye complete only when their
+/// journal records execute. The session of a RESP or HTTP client lasts only as long as its connection (see frames.hpp).
 ///
 /// One thread calls do_work(), after listen() and add_replies(). request_stop(), stopped() and metrics() are
 /// thread-safe.
@@ -77,11 +77,12 @@ class Perimeter final : public Agent {
   /// Starts a graceful shutdown: stops accepting and reading, waits for in-flight requests until `deadline_ns` (steady
   /// time), then sends goodbye and closes all connections.
   void request_stop(std::int64_t deadline_ns);
-  /// Like request_stop(), but keeps sockets open for the next release. Call take_sockets() after the thread has ended.
+  /// Like request_stop(), but keeps sockets open, so that an upgrade can hand them to the new executable. Call
+  /// take_sockets() after the thread has ended.
   void request_handover(std::int64_t deadline_ns);
   [[nodiscard]] ClientSockets take_sockets() { return std::move(kept_); }
-  /// Takes over connections from the previous release. Redis commands then wait until this node leads, at most until
-  /// the monotonic time `leader_by_ns`. Call before do_work().
+  /// Takes over the connections of the previous executable after an upgrade. Redis and HTTP requests then wait until
+  /// this node is the leader, but not beyond the monotonic time `leader_by_ns`. Call before do_work().
   void inherit(std::vector<KeptConnection> connections, std::int64_t leader_by_ns);
   /// Returns true once shutdown has closed all connections.
   [[nodiscard]] bool stopped() const { return stopped_.load(std::memory_order_acquire); }
@@ -144,7 +145,7 @@ class Perimeter final : public Agent {
   std::uint64_t in_flight_ = 0;  ///< Requests awaiting a reply, across all connections.
   std::int64_t deadline_ns_ = INT64_MAX;
 
-  // For may_have_work(). Relaxed, because Runner orders the accesses.
+  // may_have_work() reads these fields, possibly on another thread. Relaxed, because Runner orders the accesses.
   std::atomic<std::uint64_t> seen_version_{0};  ///< Intake::node_version() at the start of the last poll.
   std::atomic<bool> is_blocked_{false};         ///< Input waits for queue space, an election or a ReadIndex round.
 
@@ -156,7 +157,8 @@ class Perimeter final : public Agent {
   bool hands_over_ = false;
   ClientSockets kept_;
   std::vector<KeptConnection> inherited_;
-  std::int64_t leader_by_ns_ = INT64_MAX;  ///< INT64_MAX unless Redis commands are waiting for an election.
+  /// After an upgrade, Redis and HTTP requests wait until this time for the node to become leader. Otherwise INT64_MAX.
+  std::int64_t leader_by_ns_ = INT64_MAX;
 };
 
 }  // namespace lockstep

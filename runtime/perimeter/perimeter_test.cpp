@@ -217,7 +217,7 @@ TEST_CASE("a protocol violation gets an error and closes only that connection") 
 }
 
 TEST_CASE("a FlatBuffer with exponential verification cost is rejected quickly") {
-  // Each of 40 nodes points at the next twice: 2^40 paths in 600 bytes.
+  // Build a chain of 40 tables in which each refers to the next twice. That gives 2^40 paths to verify in 600 bytes.
   flatbuffers::FlatBufferBuilder builder;
   auto node = CreateNode(builder);
   for (int i = 0; i != 40; ++i) node = CreateNode(builder, node, node);

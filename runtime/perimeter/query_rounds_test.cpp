@@ -18,7 +18,7 @@ std::string query_frame(std::uint64_t request, std::uint8_t flags = 0) {
   return message_frame<GetBalance>(FrameKind::query, request, 6, payload_of<GetBalance>(std::uint64_t{6}), flags);
 }
 
-/// Lets a few new clients fill the query queue.
+/// Raises the shared limit on in-flight requests, so that a few new clients can fill the query queue.
 Perimeter::Options without_windows() {
   Perimeter::Options options;
   options.shares.shared_in_flight = 4096;

@@ -15,7 +15,7 @@ namespace lockstep {
 
 class RequestTimer {
  public:
-  /// Notes when input arrived. Its requests may start later, if the connection is paused.
+  /// Records when input arrived. Latency is measured from this time, even if a pause delays submitting the requests.
   void receive(std::int64_t now_ns) { received_ns_ = now_ns; }
 
   void start(std::uint32_t requests) {

@@ -13,7 +13,8 @@
 namespace lockstep {
 namespace {
 
-/// Commands such as PING never wait for the journal, so only this limit keeps them from occupying the thread.
+/// Limits the commands per poll that are answered without an actor, such as PING. Backpressure does not apply to them,
+/// so they could otherwise occupy the thread indefinitely.
 constexpr std::uint32_t local_commands_per_poll = 4096;
 
 constexpr std::string_view oversized_transaction =
@@ -27,7 +28,7 @@ RespLimits limits_for(std::size_t max_payload_bytes) {
   return limits;
 }
 
-/// Returns the end of a trap's error message, which names the setting that was exceeded, if any.
+/// Returns a suffix for a trap's error message that names the exceeded limit, or "" if the trap is not about a limit.
 std::string_view exceeded_limit(TrapKind kind) {
   switch (kind) {
     case TrapKind::effect_bytes:
@@ -72,7 +73,8 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
   Consumed consumed;
   while (consumed.bytes != text.size()) {
     if (connection.should_await_output(text.size() - consumed.bytes)) return {consumed.bytes, Then::wait_output};
-    // Stop reading once out-of-order replies fill half the output limit, because a client over it is disconnected.
+    // Stop reading at the in-flight limits. Also stop once buffered out-of-order replies fill half the output limit,
+    // because a client that exceeds the output limit is disconnected.
     if (connection.in_flight >= connection.allowance || session.count >= limits_.max_in_flight ||
         session.early_bytes >= outbox_.max_output_bytes() / 2) {
       consumed.then = Then::wait_replies;
@@ -113,7 +115,7 @@ void RespCodec::restore(Connection& connection, const KeptConnection& kept, cons
     begin_poll();
     bytes = consume(connection, rest, now).bytes;
   }
-  connection.output.clear();  // The client already has these replies.
+  connection.output.clear();  // Discard the replies to the replayed commands; the client already has them.
 }
 
 /// Returns false, with an error in reply_, if `call` throws.
@@ -139,7 +141,8 @@ Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
   resp::Command command(uppercase_name(arguments[0]), arguments, session.database, builder_, reply_, session.protocol);
   if (session.transaction != nullptr && name_ != "QUIT") return run_in_transaction(connection, command, now);
   if (!connection.authenticated || (authenticator_.has_credentials() && (name_ == "AUTH" || name_ == "HELLO"))) {
-    (void)run_built_in(connection, command, now);  // The application must never see a token.
+    // Bypass translate(), so that the application never sees a token or an unauthenticated command.
+    (void)run_built_in(connection, command, now);
   } else if (call_application([&] { application_.translate(command); })) {
     if (command.is_forwarded()) return ask(connection, command, now);
     if (!command.has_reply()) (void)run_built_in(connection, command, now);
@@ -200,7 +203,7 @@ bool RespCodec::enqueue(Connection& connection, resp::Command& command, const No
     reply_ = error;
     return false;
   };
-  // These commands change the connection at once, which DISCARD could not undo.
+  // Reject commands that change the connection's state immediately, because DISCARD could not undo them.
   if (name_ == "SELECT" || name_ == "HELLO" || name_ == "CLIENT" || name_ == "AUTH")
     return reject("-ERR Command not allowed inside a transaction\r\n");
   if (!call_application([&] { application_.translate(command); })) return false;
@@ -210,7 +213,8 @@ bool RespCodec::enqueue(Connection& connection, resp::Command& command, const No
     if ((!command.has_reply() && !run_built_in(connection, command, now)) || command.is_malformed()) return false;
     transaction.add_reply(reply_);
   }
-  // The factor allows for padding and spare capacity. exec() checks the exact size.
+  // This is only a rough bound: the factor 4 allows for padding and unused vector capacity. exec() checks the exact
+  // size.
   return transaction.memory_bytes() <= 4 * intake_.max_payload_bytes() || reject(oversized_transaction);
 }
 

@@ -43,7 +43,7 @@ class RespCodec {
   [[nodiscard]] bool send_reply(Connection& connection, const ReplyFrame& reply, const std::byte* payload);
   /// Answers every pending command with an error. Later replies to those commands are ignored.
   void report_full_disk(Connection& connection);
-  /// Restores the protocol state that a connection had in the previous release.
+  /// Restores the protocol state of a connection that the previous executable handed over during an upgrade.
   void restore(Connection& connection, const KeptConnection& kept, const Now& now);
 
  private:

@@ -130,7 +130,8 @@ void reply_to_info(Command& command, const RespServerInfo& info) {
   command.reply().bulk(text);
 }
 
-/// Replies with an error and returns false if the password is not a valid token. The token alone selects the principal.
+/// Authenticates with the password as the token. If the node has credentials, the user name is ignored. Replies with an
+/// error and returns false on failure.
 bool log_in(Command& command, const RespServerInfo& info, std::string_view user, std::string_view password) {
   // Like a Redis server without a password, a node without credentials accepts any password for the default user.
   if (info.has_credentials ? info.authenticate(password) : user == "default") return true;
@@ -202,8 +203,8 @@ void reply_to_role(resp::Writer out, const RespServerInfo& info) {
   out.integer(-1);
 }
 
-/// Implements service discovery (https://redis.io/docs/latest/develop/reference/sentinel-clients/). The leader names
-/// itself. A follower names no master, so the client asks the next member.
+/// Implements Redis Sentinel discovery (https://redis.io/docs/latest/develop/reference/sentinel-clients/). The leader
+/// reports itself as the master. A follower reports no master, so the client asks the next member.
 void reply_to_sentinel(Command& command, const RespServerInfo& info) {
   if (!command.has_arguments(1, 2)) return;
   const auto is = [&](std::string_view verb) { return is_keyword(command.argument(0), verb); };
@@ -224,7 +225,8 @@ void reply_to_sentinel(Command& command, const RespServerInfo& info) {
       out, {"name", sentinel_service, "ip", address.host, "port", port, "flags", "master", "num-other-sentinels", "0"});
 }
 
-/// Handles MULTI, and the errors of EXEC and DISCARD. RespCodec runs an open transaction.
+/// Handles MULTI, and rejects an EXEC or DISCARD that is malformed or has no MULTI. RespCodec handles the commands
+/// inside a transaction.
 void reply_to_transaction_command(Command& command, RespSession& session, const RespServerInfo& info) {
   if (command.name() == "EXEC" && !command.arguments().empty())
     return command.reply().error(
@@ -233,7 +235,9 @@ void reply_to_transaction_command(Command& command, RespSession& session, const 
   if (command.name() != "MULTI") return command.reply().error(fmt::format("ERR {} without MULTI", command.name()));
   session.transaction = std::make_unique<RespTransaction>();
   if (info.has_transactions) return command.reply().simple("OK");
-  session.transaction->abort();  // The client may already have sent the commands, which must not run one by one.
+  // Keep the transaction open but aborted. The client may already have sent its commands, and they must not execute
+  // individually.
+  session.transaction->abort();
   command.reply().error("ERR this application does not support transactions; send DISCARD to continue");
 }
 

@@ -66,7 +66,8 @@ char escaped(char c) {
   }
 }
 
-// A web page can make a browser send HTTP or TLS to this port. The lines of such a request must not run as commands.
+// Detect TLS and HTTP traffic, which a malicious web page can make a browser send to this port. The lines of such a
+// request must not run as Redis commands.
 constexpr char tls_handshake = 0x16;
 
 bool is_http(const std::vector<std::string_view>& words) {

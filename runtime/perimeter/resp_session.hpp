@@ -34,7 +34,7 @@ struct RespSession {
     slot.protocol = protocol;
     return slot;
   }
-  /// Moves the open transaction to the pending EXEC command in `slot`.
+  /// Attaches the open transaction to its pending EXEC command, `slot`.
   void submit_transaction(Pending& slot) {
     slot_bytes += transaction->memory_bytes();
     slot.transaction = std::move(transaction);
@@ -67,11 +67,11 @@ struct RespSession {
   [[nodiscard]] std::size_t memory_bytes() const {
     return slot_bytes + (transaction != nullptr ? transaction->memory_bytes() + transcript.capacity() : 0);
   }
-  /// Returns true if the open transaction is too large to keep without a timeout.
+  /// Returns true if the open transaction uses so much memory that the client must finish it within a timeout.
   [[nodiscard]] bool has_large_transaction() const {
     return transaction != nullptr && transaction->memory_bytes() > largest_kept_bytes;
   }
-  /// Frees the slots if no command is pending.
+  /// Frees the ring buffer of pending commands if it is empty.
   void shrink() {
     if (count != 0) return;
     slots = std::vector<Pending>();
@@ -80,12 +80,13 @@ struct RespSession {
 
   std::unique_ptr<RespTransaction> transaction;  ///< Set between MULTI and EXEC.
   resp::Protocol protocol = resp::Protocol::resp2;
-  std::string transcript;  ///< The commands of `transaction` as received, so that the next release can repeat them.
+  /// The commands of `transaction` as received. After an upgrade, the new executable replays them.
+  std::string transcript;
   RespScan scan;
   std::uint32_t database = 0;
   std::string name;                ///< Set by CLIENT SETNAME.
   std::uint64_t first = 1;         ///< Request number of the oldest pending command.
-  std::uint64_t last_ordered = 0;  ///< Request number of the newest write, or of the newest read that waits for one.
+  std::uint64_t last_ordered = 0;  ///< Request number of the newest write, or of the newest read queued behind a write.
   std::size_t count = 0;           ///< Number of pending commands.
   std::size_t early_bytes = 0;     ///< Total size of buffered replies.
 

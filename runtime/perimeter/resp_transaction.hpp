@@ -16,7 +16,7 @@ namespace lockstep {
 
 class RespTransaction {
  public:
-  /// Stores the command's actor message. Returns false if an earlier message has another target.
+  /// Stores the command's actor message. Returns false if an earlier command addressed a different actor.
   [[nodiscard]] bool add_message(const resp::Command& command);
   void add_reply(std::string_view encoded);
   /// Frees the commands, and makes EXEC fail.

@@ -6,9 +6,9 @@
 namespace lockstep {
 namespace {
 
-/// With this much unsent output, a connection's subscriptions wait for a send to complete.
+/// If a connection has this much unsent output, its subscriptions read no more events until a send completes.
 constexpr std::size_t subscriber_pause_bytes = 16U << 10U;
-/// With this much unsent output, arriving pages are discarded and later read again.
+/// If a connection has this much unsent output, events that arrive from executors are discarded and read again later.
 constexpr std::size_t subscriber_discard_bytes = 1U << 20U;
 
 }  // namespace
@@ -63,7 +63,8 @@ void Subscriptions::close_all(const Connection& connection) {
   }
 }
 
-/// A subscription counts towards the limits until its outstanding read returns, because an executor holds that read.
+/// Ends a subscription. If a read is outstanding, the entry stays until that read returns. It counts towards the limits
+/// meanwhile, because the read still uses an executor's resources.
 void Subscriptions::remove(Entry entry) {
   Subscription& subscription = entry->second;
   subscription.sink = nullptr;
@@ -109,8 +110,8 @@ int Subscriptions::send_reads() {
   return sent;
 }
 
-/// Returns the size limit for the subscription's next page. Each subscription gets an equal share of 4 MiB, which grows
-/// up to eightfold as the subscriber reads.
+/// Returns how many bytes of events the subscription's next read may return. The subscriptions share 4 MiB equally. A
+/// subscription's limit grows with the bytes that it has already received, up to eight times its share.
 std::uint32_t Subscriptions::page_limit(const Subscription& subscription) const {
   const std::uint64_t share = (4U << 20U) / all_.size();
   const std::uint64_t earned = std::clamp(subscription.sent_bytes / 8, share, 8 * share);
@@ -126,8 +127,8 @@ bool Subscriptions::deliver(const ReplyFrame& reply, std::span<const std::byte> 
   const auto& page = frame_at<StreamPage>(payload);
   const bool is_closed = subscription.sink == nullptr || subscription.connection->hold == Hold::ended;
   auto error = page.error != wire::WireError{} ? wire::ErrorBody{page.error, reply.detail} : unavailability();
-  // End the subscription if a second hello has changed the connection's principal, because the credential that opened
-  // the subscription is no longer checked for revocation.
+  // End the subscription if the connection has since authenticated as another client (principal). Revoking the
+  // credential that opened the subscription would otherwise no longer end it.
   if (!is_closed && subscription.connection->principal != subscription.read.principal)
     error = {wire::WireError::forbidden};
   if (is_closed || error) {
@@ -151,7 +152,7 @@ void Subscriptions::write_page(Entry entry, const StreamPage& page, std::span<co
   if (!has_notice && events.empty() && now_ns_ < subscription.heartbeat_ns) return;
   subscription.heartbeat_ns = now_ns_ + stream_wait_ns / 2;
   subscription.sent_bytes += events.size();
-  // A subscriber sends little, but must not look idle when a connection is chosen for eviction.
+  // Count output as activity. A subscriber rarely sends anything, and would otherwise be evicted as idle.
   ++connection.usage.uses;
   connection.usage.last_use_ns = now_ns_;
   if (page.kind == StreamItemKind::gap) metrics_.stream_gaps_total.add();

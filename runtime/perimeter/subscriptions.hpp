@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Keeps the stream subscriptions of one client I/O thread, for all protocols. A subscription is a position and a
-/// credit. It has at most one read outstanding at an executor, and starts the next read only when it has credit and its
-/// connection is sending its output. A stalled subscriber therefore causes no work.
+/// Keeps the stream subscriptions of one client I/O thread, for all protocols. Each subscription has a position in its
+/// stream and a credit: the number of bytes that the subscriber is still willing to receive. It has at most one read
+/// outstanding at an executor. The next read starts only if credit remains and the connection has little unsent output.
+/// A stalled subscriber therefore causes no work.
 ///
 /// Client I/O thread only.
 
@@ -23,7 +24,7 @@
 
 namespace lockstep {
 
-/// Encodes the output of subscriptions in one protocol. The functions must not call Subscriptions.
+/// Encodes the output of subscriptions in one protocol. Implementations must not call back into Subscriptions.
 class StreamSink {
  public:
   /// `message` is 16-byte aligned. It is empty unless the item is an event.
@@ -39,10 +40,10 @@ class StreamSink {
 class Subscriptions {
  public:
   static constexpr std::uint32_t max_per_connection = 4096;
-  /// Beyond this total, a connection can still have `min_per_connection` subscriptions.
+  /// Once the thread has this many subscriptions, the limit per connection drops to `min_per_connection`.
   static constexpr std::size_t max_total = 65'536;
   static constexpr std::uint32_t min_per_connection = 4;
-  /// Subscriptions end once the member has known no leader for this long.
+  /// Subscriptions end once this node has not known a leader for this long, so that subscribers move to another node.
   static constexpr std::int64_t leaderless_limit_ns = 3'000'000'000;
   /// The credit for a protocol that relies on TCP flow control alone.
   static constexpr std::int64_t unlimited_credit = INT64_MAX / 2;
@@ -63,8 +64,8 @@ class Subscriptions {
   /// Call at the start of each poll, with the monotonic time.
   void begin_poll(std::int64_t now_ns);
 
-  /// Starts a subscription, or returns the reason for refusing it. In a later poll, `sink` gets either write_end(), or
-  /// a first item that is not an event.
+  /// Starts a subscription, or returns the reason for refusing it. A later poll calls `sink` with either an error
+  /// (write_end()) or a first item. The first item is a heartbeat, gap or reset, never an event.
   [[nodiscard]] std::optional<wire::ErrorBody> open(Connection& connection, const Request& request, StreamSink& sink);
   void add_credit(const Connection& connection, std::uint64_t id, std::uint32_t bytes);
   void close(const Connection& connection, std::uint64_t id);
@@ -72,7 +73,7 @@ class Subscriptions {
 
   /// Continues the connection's subscriptions after a send has completed.
   void resume(const Connection& connection);
-  /// Passes the result of a read to its sink. Returns true if the connection must close.
+  /// Encodes the events that an executor returned for a subscription. Returns true if the connection must close.
   [[nodiscard]] bool deliver(const ReplyFrame& reply, std::span<const std::byte> payload);
   /// Sends the pending reads to the executors and returns their count. Call once per poll.
   int send_reads();
@@ -91,7 +92,8 @@ class Subscriptions {
     bool is_reading = false;        // The subscription is in `ready_`, or an executor has its read.
   };
   using Entry = std::map<Key, Subscription>::iterator;
-  /// Orders a connection's subscriptions by their last output, so that they take turns on a saturated connection.
+  /// Sort key that puts a connection's least recently served subscription first, so that subscriptions take turns on a
+  /// saturated connection.
   struct BlockedKey {
     std::uint64_t route;
     std::int64_t heartbeat_ns;

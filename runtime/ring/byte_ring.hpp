@@ -13,7 +13,8 @@
 /// frame occupies at most half the capacity, so it always fits in an empty ring.
 ///
 /// The constructor can allow larger payloads. They are stored outside the ring, in two buffers allocated on first use.
-/// Two suffice, because the frame that points to such a payload occupies half the ring.
+/// Each such payload also takes a frame of half the ring's capacity, which holds its address. At most two can therefore
+/// be queued at once.
 ///
 /// The producer calls claim() for each frame, then publish(). The consumer calls peek() and release() for each frame,
 /// then flush(). The ring does not wake threads or validate headers.

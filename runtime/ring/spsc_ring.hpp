@@ -4,8 +4,8 @@
 /// Bounded, wait-free, single-producer single-consumer queue of trivially copyable items. Only tests and benchmarks use
 /// this class. The runtime uses ByteRing.
 ///
-/// Only the constructor allocates, and the ring never wakes a thread. Moving either role to another thread requires
-/// external synchronization.
+/// Only the constructor allocates, and the ring never wakes a thread. Moving the producer or the consumer to another
+/// thread requires external synchronization.
 ///
 /// Publishing moves a cache line between cores, so batching is faster. From slowest to fastest:
 ///

@@ -21,21 +21,22 @@
 
 namespace lockstep {
 
-/// Bounds on another clock's reading minus the local boot clock. Their distance is the time that the reading took.
+/// Lower and upper bounds on the offset of another clock from the local boot clock. The bounds differ by the time that
+/// it took to read the other clock.
 struct ClockOffset {
   std::int64_t low_ns = 0;
   std::int64_t high_ns = 0;
 };
 
-/// The jumps that cluster time follows without an operator.
+/// Decides which jumps of the reference clock are accepted without an operator's approval.
 struct JumpPolicy {
-  std::int64_t delay_ns = 0;  ///< How long the reference must run steadily after the jump.
+  std::int64_t delay_ns = 0;  ///< How long a jump must persist before it is accepted.
   std::int64_t max_ns = INT64_MAX;
 };
 
 struct ClockStatus {
   std::int64_t ahead_ns = 0;  ///< The local wall clock minus cluster time.
-  bool alarm = false;         ///< The difference exceeds the tolerance.
+  bool alarm = false;         ///< `ahead_ns` exceeds tolerance_ns in either direction.
   std::uint64_t alarms_total = 0;
   bool is_accepting = false;  ///< The periodic check has not yet handled request_accept().
 };
@@ -47,7 +48,7 @@ class ClusterClock final : public Clock {
   /// Limit on clock readings, in the year 2223. It keeps the arithmetic on offsets from overflowing.
   static constexpr std::int64_t max_time_ns = 8'000'000'000'000'000'000;
 
-  /// `policy` applies to jumps that no peer can confirm.
+  /// `policy` applies when cluster time follows the local wall clock, in steer_to_wall().
   explicit ClusterClock(Clock& host, const JumpPolicy& policy = {}) : host_(host), policy_(policy) {}
 
   /// Returns cluster time, at the cost of one reading of the host's clock. Returns 0 before set().
@@ -61,11 +62,12 @@ class ClusterClock final : public Clock {
   [[nodiscard]] bool is_set() { return is_set_ && boot_ns() <= expiry_ns_.load(std::memory_order_relaxed); }
   /// Moves cluster time into `range` at once. An unset clock takes the value nearest to the wall clock.
   void set(const ClockOffset& range);
-  /// Makes cluster time stop `after_ns` from now, until the next set(). A later call replaces the limit.
+  /// Makes cluster time stop advancing `after_ns` from now. The next set() restarts it. Calling this function again
+  /// replaces the deadline, and nullopt removes it.
   void expire_after(std::optional<std::int64_t> after_ns);
-  /// Moves cluster time forward to `time_ns`, the journal's last timestamp, if it is earlier.
+  /// Ensures that cluster time is at least `time_ns`, the journal's last timestamp.
   void raise_to(std::int64_t time_ns);
-  /// Moves cluster time towards `reference`, and carries out request_accept().
+  /// Moves cluster time towards `reference`, or to the local wall clock if request_accept() is pending.
   void steer(const ClockOffset& reference, const JumpPolicy& policy);
   void steer_to_wall() { steer(wall_offset(), policy_); }
   /// Compares the wall clock with cluster time, and raises or clears the alarm.

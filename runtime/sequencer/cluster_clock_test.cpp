@@ -13,7 +13,7 @@ constexpr std::int64_t year_s = 31'536'000;
 
 struct Standalone {
   explicit Standalone(std::int64_t downtime_s = 0) : agent(clock, truth.real_ns() - downtime_s * second_ns) {}
-  /// Restarts within one boot, after the wall clock has jumped by `jump_s`.
+  /// Simulates a restart of the node without a reboot of the host, after the wall clock has jumped by `jump_s`.
   Standalone(std::int64_t journal_ns, std::int64_t jump_s)
       : agent((host.step(jump_s * second_ns), clock), journal_ns, truth.real_ns()) {}
   /// Steps the wall clock, runs for `seconds`, and returns cluster time minus the true time, in seconds.
@@ -77,7 +77,7 @@ TEST_CASE("a jump while the node was down is followed only if it lasts") {
     Standalone node(0, year_s);
     node.after(0, wrong_s);
     node.after(-year_s, 1);
-    return node.after(2 * year_s, 100);  // A later jump is subject to the ordinary limit.
+    return node.after(2 * year_s, 100);  // A jump after startup follows the normal jump policy.
   };
   CHECK(error_s(9) == 0);
   CHECK(error_s(11) == year_s);

@@ -168,7 +168,7 @@ bool Sequencer::seal_skip(const InvocationId& id) {
 
 void Sequencer::seal_padding() {
   if (!sequencing_ || is_frozen_ || (base_ == nullptr && !open_batch())) return;
-  // A single barrier record would be read as a new leader's no-op entry.
+  // Append two no-op records, because a batch with only one would be mistaken for a new leader's no-op entry.
   if (record_count_ == 0)
     for (int i = 0; i < 2; ++i) append_control(RecordKind::barrier, {}, time_ns_);
   seal();
@@ -190,7 +190,8 @@ void Sequencer::unfreeze() {
 }
 
 bool Sequencer::seal_upgrade(RecordKind kind, std::span<const std::byte> payload) {
-  LOCKSTEP_ASSERT(is_frozen_ && sequencing_, "an upgrade record requires a frozen leader");
+  LOCKSTEP_ASSERT(is_frozen_ && sequencing_,
+                  "only a leader that has paused requests with freeze() may append an upgrade record");
   is_frozen_ = false;
   const bool is_open = open_batch();
   is_frozen_ = true;
@@ -309,7 +310,8 @@ int Sequencer::do_work(const Now& now) {
   if (record_count_ != 0) {
     if (index_ - pool_.committed().read() < options_.seal_depth) {
       seal();
-      done += 1 + expire_sessions(now);  // Requests may have left no room for expiries in the sealed batch.
+      // Try again, because the previous batch may have had no room for the records that expire sessions.
+      done += 1 + expire_sessions(now);
     }
     return done;
   }
@@ -325,8 +327,9 @@ void Sequencer::watch_clock(const Now& now) {
   clock_lead_ns_ = lead_ns;
 }
 
-/// Returns the ring that fills the next batch first, or the number of rings if it is this thread's turn. Without turns,
-/// one client I/O thread could take every buffer that a full pool frees.
+/// Returns the index of the inbound ring that gets to fill the next batch first. A result of inbound_.size() means the
+/// client I/O code on the sequencer's own thread. The priority rotates, because otherwise one client I/O thread could
+/// take every buffer that becomes free in a full pool.
 std::size_t Sequencer::first_source() const {
   return index_ % (inbound_.size() + 1);
 }
@@ -336,7 +339,8 @@ int Sequencer::merge_inbound() {
   has_blocked_ring_ = false;
   int total = 0;
   const std::uint64_t sealed = index_;
-  // Stop at a full batch, or after a bounded number of frames, so that the journal and the peers are served.
+  // Stop at a full batch, or after a bounded number of frames, so that the journal and replication code on this thread
+  // get to run.
   for (int round = -1; round != 0 && index_ == sealed && total < frames_per_poll;) {
     round = 0;
     for (std::size_t first = first_source(), next = first; next != first + inbound_.size(); ++next) {
@@ -379,8 +383,8 @@ std::int64_t Sequencer::earliest_due_ns() const {
   return earliest;
 }
 
-/// Closes few sessions per batch. Each one costs work in every shard, and all abandoned sessions expire at the same
-/// time after a leader change.
+/// Closes expired sessions, but only a limited number per batch. Each close costs work in every shard, and after a
+/// leader change all abandoned sessions expire at the same time.
 int Sequencer::expire_sessions(const Now& now) {
   constexpr std::uint32_t max_batch_records = 128;
   int closed = 0;
@@ -396,7 +400,7 @@ int Sequencer::expire_sessions(const Now& now) {
 bool Sequencer::make_room_for(const RecordHeader& next) {
   if (next.kind != RecordKind::session_open || next.session != 0) return true;
   while (sessions_.size() >= options_.session_limit) {
-    if (claim(0) == nullptr) return false;  // Avoids a search whose result could not be used.
+    if (claim(0) == nullptr) return false;  // If the pool is full, no session can be closed, so skip the search.
     for (const SessionDirectory::Expired& victim : sessions_.choose_victims())
       if (!close_session(victim, next.timestamp_ns)) return false;
   }

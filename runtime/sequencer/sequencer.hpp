@@ -8,13 +8,14 @@
 ///
 /// A timestamp is max(arrival time, previous timestamp), so time is monotonic even across restarts. If all batches have
 /// executed but a timer is due or actor messages are undelivered, the sequencer emits an empty batch (a tick) to run
-/// them. It also writes records that expire idle sessions or pad the journal to the next possible snapshot position.
+/// them. The sequencer also writes records that expire idle sessions. If a snapshot is waiting, it writes no-op records
+/// to reach the next checkpoint, where the snapshot can start.
 ///
 /// Client I/O code on the sequencer's thread calls claim() and commit() directly. Other client I/O threads each send
 /// records through a ring buffer; these are read round-robin.
 ///
 /// In a cluster, the sequencer tracks the end of the local log in every role, including replicated batches and
-/// truncation. It accepts new records only while the node is the leader and has all acknowledged batches.
+/// truncation. It accepts new records only while the node is the leader and its log holds every committed batch.
 ///
 /// Single-threaded. Callers must validate records.
 
@@ -44,7 +45,8 @@ inline constexpr RecordKind read_record{255};
 class Sequencer final : public Agent {
  public:
   struct Options {
-    std::uint32_t seal_depth = 2;              ///< With this many batches uncommitted, only full ones are published.
+    /// While this many batches are uncommitted, the open batch is published only once it is full.
+    std::uint32_t seal_depth = 2;
     std::uint32_t spare_slabs = 0;             ///< Batch buffers reserved for Raft records, such as a leader's no-op.
     std::uint64_t schema_id = 0;               ///< Application schema id, written to every batch.
     std::int64_t session_expiry_ns = 0;        ///< Idle time after which a session expires; 0 disables expiry.
@@ -94,17 +96,19 @@ class Sequencer final : public Agent {
   void set_sequencing(bool sequencing);
   /// Closes and publishes the batch being filled, regardless of how many batches are uncommitted.
   void seal_open();
-  /// Publishes a cluster control record, such as a membership, as its own batch with the latest timestamp. Sequencing
-  /// must be disabled, except in a new journal, where the record joins the first batch. Returns false if the pool is
-  /// full.
+  /// Publishes a cluster control record, such as a membership change, in a batch of its own. The record reuses the
+  /// log's last timestamp. Sequencing must be disabled, except in a new journal, where the record joins the first
+  /// batch. Returns false if the pool is full.
   [[nodiscard]] bool seal_control(RecordKind kind, std::span<const std::byte> payload);
-  /// Publishes a batch even if no request is waiting. Does nothing unless requests can be sequenced now.
+  /// Publishes the open batch, or a batch of no-op records if no request is waiting. Does nothing if sequencing is
+  /// disabled, an upgrade has paused requests, or the pool is full.
   void seal_padding();
   /// Logs the decision to skip handler call `id`. Sequencing must be enabled. Returns false if the batch pool is full.
   [[nodiscard]] bool seal_skip(const InvocationId& id);
   /// Copies a complete batch, such as one from the leader, to the end of the log. The pool must have room for it.
   void follow(const BatchView& next);
-  /// Discards every record in the rings whose `seq` field differs from `step_downs`. See Leadership::step_downs.
+  /// Sets the number of times that this node has lost leadership. Client I/O threads put that number in the `seq` field
+  /// of each record that they queue. The sequencer discards records with any other value (see Leadership::step_downs).
   void set_step_downs(std::uint64_t step_downs) { step_downs_ = step_downs; }
   /// Truncates the uncommitted batches after `end`.
   void rewind_to(const JournalPosition& end);
@@ -113,19 +117,19 @@ class Sequencer final : public Agent {
 
   // Called during an upgrade, on the sequencer's thread.
 
-  /// Stops accepting requests and creating ticks. Returns false, and must be called again, until the other client I/O
-  /// threads have paused and their rings are empty.
+  /// Stops accepting requests and creating empty batches for timers. Returns false, and must be called again, until the
+  /// other client I/O threads have paused and their rings are empty.
   [[nodiscard]] bool freeze();
   void unfreeze();
   [[nodiscard]] bool is_frozen() const { return is_frozen_; }
-  /// Returns a counter that is odd while client I/O threads must pause. A thread confirms with a void record whose
-  /// `seq` is that value. Loads may be relaxed.
+  /// Returns a counter that is odd while client I/O threads must pause. A thread confirms its pause by queuing a record
+  /// of kind void_record, with the counter's value in `seq`. Loads may be relaxed.
   [[nodiscard]] const std::atomic<std::uint64_t>& pause_number() const { return pause_number_; }
   /// Publishes an upgrade record as its own batch. Requires is_frozen(). Returns false if the batch pool is full.
   [[nodiscard]] bool seal_upgrade(RecordKind kind, std::span<const std::byte> payload);
-  /// Returns the activate record that ends this release, if the log has one. It may be uncommitted.
+  /// Returns the log record that switches to the next release in an upgrade, if there is one. It may be uncommitted.
   [[nodiscard]] const std::optional<Activation>& activation() const { return activation_; }
-  /// Returns true once that record is committed and durable, and all batches before it have run.
+  /// Returns true once the activation() record is committed and durable, and all batches before it have run.
   [[nodiscard]] bool has_reached_activation() const;
 
   [[nodiscard]] std::size_t max_payload_bytes() const { return pool_.max_batch_bytes() - sizeof(RecordHeader); }
@@ -185,7 +189,7 @@ class Sequencer final : public Agent {
 
   std::vector<ByteRing*> inbound_;
   std::uint64_t step_downs_ = 0;
-  bool has_blocked_ring_ = false;  ///< A record in a ring waits for a batch buffer.
+  bool has_blocked_ring_ = false;  ///< A record is stuck in an inbound ring until a batch buffer is free.
   std::vector<const NextDue*> due_;
   std::atomic<bool> timers_stopped_ = false;
   SessionDirectory sessions_;

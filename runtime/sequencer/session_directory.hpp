@@ -57,7 +57,8 @@ class SessionDirectory {
     std::uint64_t uses = 0;  ///< Number of records, including the one that opened the session.
     std::uint64_t principal = 0;
   };
-  /// Each session has one heap entry. Its deadline is recomputed when the entry reaches the top.
+  /// An entry of the expiry heap, one per session. Activity does not update the entry. Instead, its deadline is
+  /// recomputed when it reaches the top of the heap.
   struct Due {
     std::int64_t due_ns = 0;
     std::uint64_t session = 0;

@@ -17,7 +17,7 @@ StandaloneClock::StandaloneClock(ClusterClock& clock, std::int64_t journal_time_
     const std::int64_t offset_ns = *expected_ns - clock_.boot_ns();
     clock_.set({offset_ns, offset_ns});
     log(LogLevel::warning, "clock",
-        "this node's clock has jumped forward by {} s since the previous run; cluster time follows in {} s; if the "
+        "this node's clock has jumped forward by {} s since the previous run; timestamps will use it in {} s; if the "
         "clock is wrong, stop the node or correct the clock now",
         ahead_ns / 1'000'000'000, startup_policy.delay_ns / 1'000'000'000);
   } else {

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// StandaloneClock steers the cluster time of a node without peers towards its wall clock. At startup it follows a wall
-/// clock that is ahead by any amount, because a long downtime must not need an operator. If the clock is known to have
-/// jumped, it first waits for a correction. Runs on the sequencer's thread.
+/// StandaloneClock steers the cluster time of a node without peers towards its wall clock. At startup, it accepts a
+/// wall clock that is any distance ahead of the journal, so that a node can restart after a long downtime without an
+/// operator. If the wall clock is known to have jumped since the previous run, it first waits 10 seconds for the clock
+/// to be corrected. Runs on the sequencer's thread.
 
 #include <cstdint>
 #include <optional>

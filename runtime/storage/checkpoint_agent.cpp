@@ -34,7 +34,8 @@ int CheckpointAgent::do_work(const Now&) {
     ++taken;
     remember(*checkpoint);
     append(*checkpoint);
-    if (listener_) listener_(*checkpoint);  // May start a divergence bundle, which copies the hash log.
+    // Call the listener last. If it detects divergence, it saves diagnostics that include the hash log.
+    if (listener_) listener_(*checkpoint);
   }
   return taken;
 }

@@ -27,8 +27,8 @@ int JournalAgent::do_work(const Now& now) {
   return done + store_snapshots() + force_snapshot();
 }
 
-/// Starts a requested snapshot after the last durable batch if a full disk keeps the journal from reaching a
-/// checkpoint.
+/// A snapshot normally starts at a checkpoint. If a full disk keeps the journal from reaching one, this function starts
+/// the requested snapshot at the last durable batch instead.
 int JournalAgent::force_snapshot() {
   if (snapshots_ == nullptr) return 0;
   const bool stalled = lacks_space() && !writer_.can_append() && appended_ != 0 &&
@@ -38,7 +38,8 @@ int JournalAgent::force_snapshot() {
   if (would_free_space != snapshots_->journal_stalled.load(std::memory_order_relaxed))
     snapshots_->journal_stalled.store(would_free_space, std::memory_order_relaxed);
   if (!stalled) return 0;
-  // Pairs with the release store in SnapshotAgent::begin(). The sequencer may already have chosen an unwritten batch.
+  // Pairs with the release store in SnapshotAgent::begin(). The sequencer may already have assigned the request to a
+  // batch that cannot be written, so also take the request back from those batches.
   bool wanted = snapshots_->wanted.exchange(false, std::memory_order_acquire);
   for (std::uint64_t index = appended_ + 1; index <= pool_.sealed(); ++index)
     wanted |= std::exchange(pool_.snapshot_wanted(index), false);

@@ -66,7 +66,8 @@ Result<int> SnapshotAgent::work(const Now& now) {
   return 0;
 }
 
-/// Reads the free disk space, and reserves the unwritten part of the next snapshot plus a quarter for state growth.
+/// Measures the free disk space, and tells the journal how much to leave free. That amount covers the unwritten part of
+/// the next snapshot, plus 25% of the snapshot's size in case the state grows.
 void SnapshotAgent::measure_space(std::int64_t now_ns) {
   measure_at_ns_ = now_ns + idle_ns;
   metrics_.available_bytes.set(disk_.available_bytes(options_.directory));
@@ -84,7 +85,8 @@ std::uint64_t SnapshotAgent::spare_bytes() const {
   return available - std::min(available, control_.reserved_bytes.load(std::memory_order_relaxed));
 }
 
-/// Returns true if the journal can grow while the previous snapshot is kept. Call after publishing the new snapshot.
+/// Returns true if the disk has room to keep the previous snapshot and still add a journal segment. Call after the new
+/// snapshot file is complete.
 bool SnapshotAgent::has_room_for_previous() const {
   const auto snapshots = list_snapshots(disk_, options_.directory);
   const std::uint64_t to_be_freed = snapshots && snapshots->size() > options_.keep ? expected_bytes_ : 0;
@@ -92,7 +94,7 @@ bool SnapshotAgent::has_room_for_previous() const {
   return metrics_.available_bytes.value() >= needed - to_be_freed;
 }
 
-/// Returns the size of the journal after the snapshot that was restored at startup.
+/// Returns the bytes journaled since the snapshot that was restored at startup.
 std::uint64_t SnapshotAgent::journal_bytes() const {
   return options_.journaled_bytes + control_.sealed_bytes.load(std::memory_order_relaxed);
 }
@@ -139,7 +141,8 @@ Result<int> SnapshotAgent::take() {
   return taken;
 }
 
-/// Writes one frame of an executor's state to the snapshot. A frame past the current shard stays in the ring for later.
+/// Writes one frame of an executor's state to the snapshot. A frame that marks the end of the current shard stays in
+/// the ring, and is read again later.
 Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte> bytes) {
   const CaptureFrame& frame = frame_at<CaptureFrame>(bytes);
   switch (frame.kind) {
@@ -147,7 +150,8 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
       if (stage_ == Stage::requested) {
         index_ = frame.key;
         stage_ = Stage::taking;
-        // A snapshot that cannot fit would take the last free space from the hash log.
+        // Fail early if the snapshot cannot fit. Writing it would fill the disk, and appends to the hash log would
+        // fail.
         if (const std::uint64_t available = disk_.available_bytes(options_.directory); available < expected_bytes_)
           return fail(ErrorCode::full,
                       fmt::format("the snapshot needs {} bytes, but {} has {} bytes free; free disk space",
@@ -219,7 +223,8 @@ Result<int> SnapshotAgent::verify(const Now& now) {
   return 1;
 }
 
-/// Decides how much of the journal before the new snapshot is kept. That part never exceeds spare_bytes().
+/// Decides how much of the journal before the new snapshot is kept. The amount kept never exceeds the disk space that
+/// is free and not reserved.
 void SnapshotAgent::plan_pruning(const Now& now) {
   measure_space(now.steady_ns);
   if (!has_room_for_previous()) {

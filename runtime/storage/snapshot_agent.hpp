@@ -2,8 +2,9 @@
 #pragma once
 
 /// Takes a snapshot on request or after `every_bytes` of journal growth. At the next periodic state hash, the executors
-/// start streaming their state to this agent. It writes the file, verifies it against that hash and has it recorded in
-/// the hard state. Only then are old snapshots and journal segments removed. The stages of one snapshot:
+/// start streaming their state to this agent. The agent writes the file and verifies it against that hash. The journal
+/// then records the snapshot in its durable metadata (the hard state). Only then are old snapshots and journal segments
+/// removed. The stages of one snapshot:
 ///
 ///     idle ─▶ requested ─▶ taking ─▶ waiting ─▶ verifying ─▶ storing ─▶ idle
 ///                            └──────────┴───────────┴─▶ draining (abandoned) ─▶ idle
@@ -13,8 +14,8 @@
 /// The agent reserves disk space for the next snapshot. As the disk fills, it takes snapshots more often and retains
 /// less journal. As a last resort, it keeps only the new snapshot and the journal after it.
 ///
-/// The agent may share its thread: each poll reads or writes about 1 MiB. Requesting a snapshot, reply() and metrics()
-/// are thread-safe.
+/// Each poll reads or writes only about 1 MiB, so the agent can share a thread with others. Requesting a snapshot,
+/// reply() and metrics() are thread-safe.
 
 #include <atomic>
 #include <cstdint>
@@ -131,7 +132,7 @@ class SnapshotAgent final : public Agent {
   Reply reply_;
 };
 
-/// Builds the header for SnapshotWriter::seal(). `genesis` is the payload of the genesis record.
+/// Builds the header of a snapshot file. `genesis` is the payload of the journal's first record.
 [[nodiscard]] SnapshotHeader snapshot_header_of(const Checkpoint& checkpoint, const ClusterId& cluster_id,
                                                 std::span<const std::byte> genesis);
 

@@ -47,7 +47,7 @@ class FakeNetwork final : public io::Network {
   [[nodiscard]] bool is_listening() const { return listening_; }
   [[nodiscard]] std::size_t open_count() const { return sockets_.size(); }
 
-  /// Adds a socket in the first free slot at or after `slot`.
+  /// Adds a socket. The low 32 bits of its connection id are the first unused number at or after `slot`.
   std::shared_ptr<FakeSocket> open_socket(std::uint32_t slot);
 
   [[nodiscard]] Result<io::Endpoint> listen(const io::Endpoint& at) override { return at; }
@@ -71,7 +71,7 @@ class FakeNetwork final : public io::Network {
 
   PeerFabric* fabric_ = nullptr;
   std::uint32_t node_ = 0;
-  std::vector<std::shared_ptr<FakeSocket>> sockets_;  ///< Ordered by slot.
+  std::vector<std::shared_ptr<FakeSocket>> sockets_;  ///< Ordered by the low 32 bits of the connection id.
   std::map<io::ConnectionId, std::string> to_client_;
   std::vector<io::NetworkEvent> accepted_;  ///< New connections that the next poll() will report.
   std::vector<io::NetworkEvent> events_;
@@ -112,7 +112,7 @@ class PeerFabric {
 
   [[nodiscard]] io::ConnectionId connect(Node from, const io::Endpoint& to);
   void transmit(FakeSocket& to, std::string_view data);
-  /// Draws the arrival time of a packet that is sent now.
+  /// Returns a random arrival time for a packet that is sent now.
   [[nodiscard]] std::int64_t arrival_ns();
   [[nodiscard]] std::int64_t now_ns() const { return clock_.steady_ns(); }
   [[nodiscard]] std::size_t window_bytes() const { return window_bytes_; }

@@ -39,8 +39,9 @@ struct HttpFixture : PerimeterFixture {
     return output;
   }
 
-  /// Aborts if `input` causes invalid JSON, a leaked connection, or a journal record for a refused request. The low two
-  /// bits of the first byte select how the rest is used, and the other bits set the size of the fragments.
+  /// Aborts if `input` causes invalid JSON, a leaked connection, or a journal record for a refused request. The first
+  /// byte of `input` controls the test. Its low two bits select how hostile_request() uses the remaining bytes. Its
+  /// other bits set the size of the pieces in which the request arrives.
   void attack(std::string_view input) {
     if (input.empty()) return;
     const auto control = static_cast<unsigned char>(input[0]);
@@ -51,7 +52,7 @@ struct HttpFixture : PerimeterFixture {
     for (const auto part : std::views::split(output, '\n')) {
       const std::string_view line(part.begin(), part.end());
       if (line == "HTTP/1.1 200 OK\r") ++allowed_records;
-      LOCKSTEP_ASSERT(!line.starts_with("HTTP/1.1 500"), "an echoed message must be valid");
+      LOCKSTEP_ASSERT(!line.starts_with("HTTP/1.1 500"), "echoing an accepted request must not cause an HTTP 500");
       LOCKSTEP_ASSERT(line.empty() || line.ends_with('\r') || parse_json(line).is_object(), "a body must be JSON");
     }
     LOCKSTEP_ASSERT(stamped() <= allowed_records, "a refused request must not be journaled");
@@ -77,7 +78,8 @@ struct HttpFixture : PerimeterFixture {
     }
   }
 
-  /// Uses `data` as a request, a body, a query string, or (16-bit offset, byte) edits to valid requests.
+  /// Builds HTTP input from fuzzer data. Depending on `use`, `data` is the whole request (0), a body (1), a query
+  /// string (2), or a list of (16-bit offset, new byte) edits to apply to valid requests (3).
   static std::string hostile_request(unsigned use, const std::string& data) {
     if (use == 0) return data;
     if (use == 1) return http_request("POST /v1/Canvas/1/Drawing", data);

@@ -2,7 +2,8 @@
 #pragma once
 
 /// NodeFixture combines a real perimeter, sequencer and batch pool with a fake journal and executor. On demand, it
-/// commits sealed batches, opens sessions and echoes requests and queries. PerimeterFixture runs it on a FakeNetwork.
+/// commits the finished batches, opens sessions and echoes requests and queries. PerimeterFixture runs it on a
+/// FakeNetwork.
 
 #include <cstring>
 #include <map>
@@ -77,11 +78,11 @@ inline std::vector<ReadFrame> frames_of(std::string_view bytes) {
   while (bytes.size() >= sizeof(wire::FrameHeader)) {
     ReadFrame& read = frames.emplace_back();
     std::memcpy(&read.header, bytes.data(), sizeof read.header);
-    LOCKSTEP_ASSERT(bytes.size() >= sizeof read.header + read.header.length, "the node sent a partial frame");
+    LOCKSTEP_ASSERT(bytes.size() >= sizeof read.header + read.header.length, "the node must send only complete frames");
     read.payload = bytes.substr(sizeof read.header, read.header.length);
     bytes.remove_prefix(sizeof read.header + read.header.length);
   }
-  LOCKSTEP_ASSERT(bytes.empty(), "the node sent a partial header");
+  LOCKSTEP_ASSERT(bytes.empty(), "the node must send only complete frame headers");
   return frames;
 }
 
@@ -184,7 +185,7 @@ struct NodeFixture {
   }
   void push_reply(const ReplyFrame& reply, std::span<const std::byte> payload) {
     const std::span<std::byte> to = replies.claim(sizeof reply + payload.size());
-    LOCKSTEP_ASSERT(!to.empty(), "reply ring is full");
+    LOCKSTEP_ASSERT(!to.empty(), "the reply ring must have room for the reply");
     std::memcpy(to.data(), &reply, sizeof reply);
     if (!payload.empty()) std::memcpy(to.data() + sizeof reply, payload.data(), payload.size());
     replies.publish();

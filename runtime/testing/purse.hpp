@@ -30,9 +30,9 @@ enum class PayFault : std::uint32_t {
   count,
 };
 
-/// Reuses generic test messages. A client requests a payment with Do{fault, payee, amount}, which the purse forwards to
-/// the payee as a Pass. The client gets Done{payee's TrapKind, payee, balance}. The query Look returns Done{finished
-/// payments, money in transit, balance}.
+/// The actor reuses generic test message types. A client requests a payment with Do{fault, payee, amount}, which the
+/// purse forwards to the payee as a Pass. The client gets Done{payee's TrapKind, payee, balance}. The query Look
+/// returns Done{finished payments, money in transit, balance}.
 struct Purse {
   static constexpr auto name = "purse";
   static constexpr std::uint64_t arena_bytes = 16384;

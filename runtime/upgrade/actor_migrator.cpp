@@ -15,11 +15,12 @@
 namespace lockstep {
 namespace {
 
-/// Returns `count` objects from the start of a block of an old image.
+/// Returns the first `count` objects of the block at `link` in an arena of the old release. Checks the bounds.
 template <class T>
 std::span<const T> old_block(std::span<const std::byte> image, Link link, std::uint64_t count = 1) {
   const std::uint64_t offset = std::uint64_t{link.units} << 4;
-  if (offset + count * sizeof(T) > image.size()) throw StateError("a block is outside the arena");
+  if (offset + count * sizeof(T) > image.size())
+    throw StateError("the old state is corrupt: it refers to a block outside the arena");
   return {reinterpret_cast<const T*>(image.data() + offset), count};
 }
 
@@ -28,7 +29,8 @@ std::span<const TimerSlot> old_timer_slots(std::span<const std::byte> image) {
   return old_block<TimerSlot>(image, header.timer_slots, header.timer_capacity);
 }
 
-/// Copies the timers and open calls to the current arena. Each keeps its slot, which is part of its id.
+/// Copies the timers and open calls to the current arena. Each keeps its index in the timer array, because the index is
+/// part of its id.
 Link copy_timers(const ActorType& type, std::span<const std::byte> image) {
   const std::span<const TimerSlot> old = old_timer_slots(image);
   if (old.empty()) return {};
@@ -128,7 +130,8 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const Snap
     actor.construct(block + sizeof(ActorHeader));
     detail::StateConverter::run(*type.conversions, {*type.state, image}, actor.table(), block + sizeof(ActorHeader));
   });
-  if (detail::pending_trap() != TrapKind::none) throw TrapError(detail::first_trap);  // A hook caught the trap.
+  // Fail even if the user's migration code caught the trap.
+  if (detail::pending_trap() != TrapKind::none) throw TrapError(detail::first_trap);
   scratch_used_bytes_ = arena_.image().size();
   return arena_.image();
 }
@@ -144,7 +147,7 @@ void ActorMigrator::check_timers(std::uint32_t actor_type, std::span<const std::
   }
 }
 
-/// Checks the messages that Shard::defer() stored.
+/// Checks that the new release can handle the undelivered actor messages that Shard::defer() stored.
 void ActorMigrator::check_deferred(std::span<const std::byte> image) const {
   std::uint64_t visited_bytes = 0;
   for (Link link = old_block<Link>(image, Arena::first_block)[0]; !link.is_null();) {

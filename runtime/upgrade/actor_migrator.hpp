@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ActorMigrator converts the arenas of a snapshot to a new release, one at a time. Each result depends only on that
-/// arena. Not thread-safe; use one migrator per thread.
+/// ActorMigrator converts the arenas of a snapshot to a new release, one at a time. The conversion of an arena does not
+/// depend on any other arena. Not thread-safe; use one migrator per thread.
 
 #include <map>
 #include <optional>
@@ -22,20 +22,21 @@ class ActorMigrator final : private ArenaOwner {
   /// `plan` must be compatible. `old` and `application` must outlive the migrator.
   ActorMigrator(const Manifest& old, const Application& application, const UpgradePlan& plan);
 
-  /// Returns the new image of an arena, and updates the size and digest in `entry`. The result is `image` itself, which
-  /// may be modified, or memory that is valid until the next call. It is empty if the actor type is retired. Fails if a
-  /// stored timer, call or deferred message has no handler. The migrator is unusable after an error.
+  /// Converts `image`, the used bytes of one arena, and updates the size and digest in `entry`. Returns either `image`,
+  /// possibly modified in place, or a buffer that is valid until the next call. The result is empty if the new release
+  /// has removed the actor type. Fails if a stored timer, call or deferred message has no handler. The migrator is
+  /// unusable after an error.
   [[nodiscard]] Result<std::span<const std::byte>> migrate(SnapshotArena& entry, std::span<std::byte> image);
 
  private:
   struct OldActorType {
     std::string_view name;
     const StateDescriptor* state = nullptr;
-    const ActorType* now = nullptr;                     ///< Null if the type is retired.
+    const ActorType* now = nullptr;                     ///< The type in the new release, or null if it was removed.
     std::optional<detail::ConversionPlan> conversions;  ///< Set if the actors must be rebuilt.
   };
 
-  // These functions throw; see ConversionFailure::current().
+  // These functions throw on failure. migrate() catches the exception and returns it as an error.
   std::span<const std::byte> migrate_actor(OldActorType& type, SnapshotArena& entry, std::span<std::byte> image);
   std::span<const std::byte> rebuild(OldActorType& type, const SnapshotArena& entry, std::span<const std::byte> image);
   void check_timers(std::uint32_t actor_type, std::span<const std::byte> image) const;
@@ -44,7 +45,8 @@ class ActorMigrator final : private ArenaOwner {
   void require_call(std::uint32_t actor_type, std::uint32_t request_type) const;
   [[nodiscard]] std::string old_name(std::uint32_t id) const;
 
-  // The scratch arena is preallocated and hashed completely, so it never moves and needs no exact dirty lines.
+  // The scratch arena is preallocated, so grow() has nothing to do. It is always hashed in full, so mark_dirty() simply
+  // marks the whole page.
   void mark_dirty(std::uint32_t, std::uint64_t page, std::uint64_t) override { pages_[page].dirty_lines = UINT64_MAX; }
   ArenaMemory grow(std::uint32_t, std::uint64_t) override { return {scratch_.bytes(), pages_.data()}; }
 

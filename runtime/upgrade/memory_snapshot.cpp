@@ -46,7 +46,7 @@ bool has_valid_entries(const SnapshotContents& contents) {
 Result<MemorySnapshot> MemorySnapshot::create(std::uint64_t reserve_bytes) {
   MemorySnapshot snapshot{Descriptor(::memfd_create("lockstep-state", MFD_CLOEXEC))};
   if (!snapshot.file_.is_open()) return system_failure("create", memory_snapshot_name, errno);
-  // Write the pages, because a virtual machine's host provides memory only on the first access.
+  // Write zeros to fault the pages in now. In a virtual machine, the host provides memory only on first access.
   const std::vector<std::byte> zeros(std::min<std::uint64_t>(reserve_bytes, 1U << 20U));
   for (std::uint64_t at = 0; at < reserve_bytes; at += zeros.size()) LOCKSTEP_TRY(snapshot.write_at(at, zeros));
   return snapshot;
@@ -72,7 +72,8 @@ Result<void> MemorySnapshot::capture(Execution& execution, const SnapshotHeader&
   for (std::uint32_t number = 0; number < genesis.shards; ++number) {
     Shard& shard = execution.host(executor_of(number, execution.executors())).shard(number);
     const ShardMemory& memory = shard.memory();
-    LOCKSTEP_ASSERT(memory.arena_digests().size() == memory.arena_count(), "captured state must have been hashed");
+    LOCKSTEP_ASSERT(memory.arena_digests().size() == memory.arena_count(),
+                    "a shard's state must be hashed before it is copied to a snapshot");
     contents.shards.push_back({shard.effects, memory.arena_count(), 0});
     for (std::uint32_t i = 0; i < memory.arena_count(); ++i) {
       const Address owner = i < Shard::own_arenas ? Address{.key = i} : shard.owner_of(i);
@@ -144,7 +145,8 @@ Result<void> MemorySnapshot::seal(const SnapshotContents& contents) {
   return write_header(header);
 }
 
-/// Returns the header with the magic number of a file, so that a SnapshotWriter accepts it.
+/// Reads and validates the header. Replaces its magic number with that of a snapshot file, so that a SnapshotWriter
+/// accepts the header.
 Result<SnapshotHeader> MemorySnapshot::read_header() const {
   SnapshotHeader header;
   const ssize_t got = ::pread(file_.get(), &header, sizeof header, 0);

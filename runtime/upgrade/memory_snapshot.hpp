@@ -6,9 +6,9 @@
 ///
 ///     SnapshotHeader (4096 bytes) | images | SnapshotShard entries | SnapshotArena entries | manifest
 ///
-/// The structs and the version are those of a snapshot file, but the magic number differs. Images may be in any order,
-/// with gaps. An image of at least SharedMemory::min_mapped_bytes has its own pages. The header is written last, so an
-/// interrupted update leaves an invalid snapshot. Blocking; not thread-safe.
+/// The structs and the version are those of a snapshot file, but the magic number differs. An image is the used part of
+/// one arena. Images may be in any order, with gaps. An image of at least SharedMemory::min_mapped_bytes has its own
+/// pages. The header is written last, so an interrupted update leaves an invalid snapshot. Blocking; not thread-safe.
 
 #include "base/descriptor.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
@@ -35,16 +35,17 @@ class MemorySnapshot {
   /// thread may call this function while the executors run no handler, query or checkpoint.
   [[nodiscard]] Result<void> capture(Execution& execution, const SnapshotHeader& header,
                                      std::span<const std::byte> manifest);
-  /// Declares that the state is also the state after a later batch.
+  /// Changes the snapshot's journal position to a later batch. The batches in between must not have changed the state.
   [[nodiscard]] Result<void> set_position(const JournalPosition& position);
 
-  /// Returns a reader, which may outlive this object. Execution::restore() takes over the images, so the snapshot is
-  /// unusable afterwards.
+  /// Returns a reader, which may outlive this object. Execution::restore() takes ownership of the arenas' memory, so
+  /// the snapshot is unusable afterwards.
   [[nodiscard]] Result<SnapshotReader> reader() const;
 
-  /// Makes the snapshot invalid until seal(). Keeps the images that the `current` header describes.
+  /// Starts an update, which leaves the snapshot invalid until seal() completes it. Keeps the existing arenas, which
+  /// the `current` header describes.
   [[nodiscard]] Result<void> begin_update(const SnapshotHeader& current);
-  /// Adds an image and returns its offset.
+  /// Appends the bytes of one arena and returns their offset in the snapshot.
   [[nodiscard]] Result<std::uint64_t> append(std::span<const std::byte> image);
   /// Writes the table of contents, the manifest and the header.
   [[nodiscard]] Result<void> seal(const SnapshotContents& contents);
@@ -60,7 +61,7 @@ class MemorySnapshot {
 
   Descriptor file_;
   std::uint64_t end_ = sizeof(SnapshotHeader);  // Offset at which buffer_ will be written.
-  std::vector<std::byte> buffer_;               // Collects small images, to save system calls.
+  std::vector<std::byte> buffer_;               // Collects small arenas, to save system calls.
 };
 
 }  // namespace lockstep

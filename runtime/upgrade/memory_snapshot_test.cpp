@@ -11,7 +11,7 @@
 
 namespace lockstep::memory_snapshot_test {
 
-/// Two small images that share a page, and one that has its own pages.
+/// Returns the bytes of three arenas: two small ones that share a page, and a large one that gets its own pages.
 std::vector<std::vector<std::byte>> example_images() {
   return {std::vector(32, std::byte{0xA1}), std::vector(48, std::byte{0xB2}),
           std::vector(SharedMemory::min_mapped_bytes + 16, std::byte{0xC3})};

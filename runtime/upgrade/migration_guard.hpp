@@ -20,7 +20,8 @@ class MigrationGuard {
   /// whole process; call it before any migration.
   static void set_timeout(std::uint32_t timeout_ms) { timeout_ms_ = timeout_ms; }
 
-  /// Throws StateError if `code` fails. Its destructors do not run in that case, so the process should exit soon.
+  /// Throws StateError if `code` fails. After a crash or timeout, the destructors of the local variables in `code` do
+  /// not run, so the process should exit soon.
   void run(const SnapshotArena& actor, const std::function<void()>& code);
 
  private:
@@ -30,7 +31,7 @@ class MigrationGuard {
   static inline std::uint32_t timeout_ms_ = 0;
   CrashMarker marker_;
   CrashContext context_;
-  std::atomic<std::uint64_t> limit_ms_{0};  // Relaxed: the watchdog reads it again in each round.
+  std::atomic<std::uint64_t> limit_ms_{0};  // Relaxed: the watchdog rereads the value at every check.
   std::uint64_t watched_step_ = 0;          // Only the watchdog uses this field and the next.
   std::uint64_t watched_ms_ = 0;
   std::optional<PeriodicThread> watchdog_;

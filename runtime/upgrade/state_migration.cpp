@@ -15,7 +15,7 @@
 namespace lockstep {
 namespace {
 
-/// The inputs of a migration whose plan is compatible.
+/// The old release's manifest, and an upgrade plan that has passed the compatibility checks.
 struct CheckedMigration {
   Manifest old;
   UpgradePlan plan;
@@ -46,7 +46,8 @@ Result<CheckedMigration> check_migration(const SnapshotReader& snapshot, const S
   return fail(ErrorCode::incompatible, text);
 }
 
-/// Removes the entries of retired actors, whose size is 0, and sets the new genesis, manifest and root.
+/// Removes the actors whose type no longer exists, which the migration left with size 0. Then sets the snapshot's new
+/// settings, manifest and state hash.
 Result<void> finish_contents(SnapshotContents& contents, const Application& application, const Genesis& genesis) {
   auto next = contents.arenas.begin();
   for (SnapshotShard& shard : contents.shards) {

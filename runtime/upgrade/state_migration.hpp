@@ -2,7 +2,8 @@
 #pragma once
 
 /// Migrates a whole snapshot to a new release. The result depends only on the snapshot, the application and the new
-/// genesis. Timers, open calls, deferred messages and client sessions are kept. All functions block.
+/// release's settings (`genesis`). Timers, open calls, deferred messages and client sessions are kept. All functions
+/// block.
 
 #include "journal/snapshot/snapshot_writer.hpp"
 #include "lockstep/upgrade_plan.hpp"
@@ -18,18 +19,18 @@ using MigrationProgress = std::function<void(std::uint64_t read_bytes, std::uint
                                        const Limits& limits);
 
 /// Verifies and migrates one arena at a time, and adds the results to `out` unless it is null. Returns the old header
-/// with the new root and genesis, which the caller passes to SnapshotWriter::seal(). Fails with
+/// updated with the new state hash and settings, which the caller passes to SnapshotWriter::seal(). Fails with
 /// ErrorCode::incompatible if the plan or a stored value does not allow the upgrade.
 [[nodiscard]] Result<SnapshotHeader> migrate_snapshot(SnapshotReader& old, const Application& application,
                                                       const Genesis& genesis, SnapshotWriter* out,
                                                       const MigrationProgress& progress = {});
 
-/// Computes the same state in place, on several threads if the state is large. An unchanged actor is neither copied nor
-/// hashed. The snapshot is unusable after an error.
+/// Like the overload above, but migrates an in-memory snapshot in place, on several threads if the state is large. An
+/// unchanged actor is neither copied nor hashed. The snapshot is unusable after an error.
 [[nodiscard]] Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Application& application,
                                                       const Genesis& genesis);
 
-/// Fails with ErrorCode::incompatible unless two migrations of one snapshot gave the same root.
+/// Fails with ErrorCode::incompatible unless two migrations of one snapshot gave the same state hash.
 [[nodiscard]] Result<void> require_same_migration(const Digest& first_root, const Digest& second_root);
 
 }  // namespace lockstep

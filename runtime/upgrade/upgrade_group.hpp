@@ -37,7 +37,7 @@ class UpgradeGroup {
   [[nodiscard]] bool has_received() const { return !inbox_.empty(); }
   [[nodiscard]] std::vector<Received> take_received() { return std::exchange(inbox_, {}); }
 
-  /// While another thread copies the state, the executors must receive no further batch.
+  /// Set while another thread copies the state for an upgrade. The executors must not be given a new batch meanwhile.
   void set_copying(bool copying) { is_copying_ = copying; }
   [[nodiscard]] bool is_copying() const { return is_copying_; }
 

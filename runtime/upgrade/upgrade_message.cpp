@@ -33,7 +33,7 @@ std::vector<std::byte> encode(const UpgradeMessage& message) {
 Result<UpgradeMessage> decode_upgrade_message(std::span<const std::byte> bytes) {
   UpgradeMessage message;
   UpgradeMessageHeader& header = message.header;
-  if (bytes.size() < sizeof header) return fail(ErrorCode::corrupt, "an upgrade message is too short");
+  if (bytes.size() < sizeof header) return fail(ErrorCode::corrupt, "an upgrade message is shorter than its header");
   std::memcpy(&header, bytes.data(), sizeof header);
   if (header.version != UpgradeMessageHeader{}.version || header.step < UpgradeStep::rehearse ||
       header.step > UpgradeStep::snapshot_needed)

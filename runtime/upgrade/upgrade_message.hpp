@@ -19,19 +19,21 @@ enum class UpgradeStep : std::uint32_t {
   migrate = 2,
   cancel = 3,
   // Reports to the leader.
-  rehearsed = 4,        ///< The payload is an UpgradeRecord, whose `reason` holds the plan.
-  migrated = 5,         ///< The payload is an UpgradeRecord with both roots.
+  rehearsed = 4,        ///< The payload is an UpgradeRecord, whose `reason` holds the upgrade plan as text.
+  migrated = 5,         ///< The payload is an UpgradeRecord with the state hashes before and after migration.
   failed = 6,           ///< The payload is the text of the error.
-  snapshot_needed = 7,  ///< A new member cannot execute the start of the log, which belongs to another release.
+  snapshot_needed = 7,  ///< A new member needs a snapshot, because the start of the log belongs to another release.
 };
 
 struct UpgradeMessageHeader {
   std::uint32_t version = 1;
   UpgradeStep step = UpgradeStep::failed;
-  std::uint64_t attempt = 0;       ///< Identifies one run of the `upgrade` command.
-  std::uint64_t frozen_batch = 0;  ///< Index of the freeze record, or 0 during the rehearsal.
-  std::uint32_t release = 0;       ///< The number of the next release.
-  std::uint32_t pause_ms = 0;      ///< In an order, the longest pause allowed. In a report, the expected pause.
+  std::uint64_t attempt = 0;  ///< Identifies one run of the `upgrade` command.
+  /// Batch at which requests were paused for the migration, or 0 during the trial run (rehearsal).
+  std::uint64_t frozen_batch = 0;
+  std::uint32_t release = 0;  ///< The number of the next release.
+  /// In a message from the leader, the longest allowed pause of requests. In a report, the expected pause.
+  std::uint32_t pause_ms = 0;
 };
 static_assert(sizeof(UpgradeMessageHeader) == 32 && offsetof(UpgradeMessageHeader, attempt) == 8);
 static_assert(offsetof(UpgradeMessageHeader, frozen_batch) == 16 && offsetof(UpgradeMessageHeader, pause_ms) == 28);
@@ -46,7 +48,7 @@ struct UpgradeMessage {
 /// Returns a `failed` report.
 [[nodiscard]] UpgradeMessage upgrade_failure(std::string reason);
 
-/// Truncates a text of more than 32 KiB.
+/// Encodes a message. Truncates `record.reason` to 32 KiB.
 [[nodiscard]] std::vector<std::byte> encode(const UpgradeMessage& message);
 /// Reads and validates untrusted, 16-byte aligned bytes.
 [[nodiscard]] Result<UpgradeMessage> decode_upgrade_message(std::span<const std::byte> bytes);

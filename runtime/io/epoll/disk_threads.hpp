@@ -18,12 +18,13 @@
 
 namespace lockstep::io {
 
-/// One thread each for preallocation, packing and the hard state, so that storing a vote never waits for a thread.
+/// Allows one thread each for preallocating segments, removing their padding and writing Raft's term and vote. Storing
+/// a vote therefore never waits for a free thread.
 inline constexpr unsigned background_disk_threads = 3;
 
 class DiskThreads {
  public:
-  /// Starts all threads, so that a host that lacks threads fails at startup and not during a write.
+  /// Starts all threads now, so that reaching the host's thread limit causes a failure at startup, not during a write.
   /// `notify` runs on a worker thread after each job.
   DiskThreads(const std::string& name, unsigned threads, std::function<void()> notify);
   ~DiskThreads();

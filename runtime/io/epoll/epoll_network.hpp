@@ -42,7 +42,7 @@ class EpollNetwork final : public Network {
 
   // Called by the reactor.
   void on_ready(Tag tag, std::uint32_t readiness);
-  /// Resumes paused listeners once their backoff has expired.
+  /// Starts accepting again once the backoff after a failed accept has expired.
   void resume_listeners(std::int64_t steady_ns);
   /// Returns the steady-clock time at which the accept backoff expires, or INT64_MAX.
   [[nodiscard]] std::int64_t deadline_ns() const { return backoff_until_ns_; }

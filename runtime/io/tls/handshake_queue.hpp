@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Connections that wait for a step of their TLS handshake. Hosts take turns, so that a host that opens many
-/// connections mostly delays itself. Not thread-safe.
+/// Connections whose TLS handshake input waits to be processed. Remote hosts are served round-robin, so a host that
+/// opens many connections delays mainly its own handshakes. Not thread-safe.
 
 #include <deque>
 #include <map>

@@ -3,9 +3,9 @@
 
 /// This node's certificate, private key and trusted CAs. Connections use TLS 1.3 without session tickets.
 ///
-/// A member certificate is signed by a trusted CA and allows both client and server authentication. The peer port
-/// accepts only such certificates, and the client ports accept only other certificates. Names are not checked, so the
-/// caller must identify the other side.
+/// A certificate identifies a cluster member if it is signed by a trusted CA and allows both client and server
+/// authentication. The port for other members accepts only such certificates, and the client ports reject them. Host
+/// names are not checked, so the caller must establish who the other side is.
 ///
 /// Copies share their state, so reload() affects the new connections of all copies. Thread-safe.
 
@@ -24,9 +24,11 @@ struct TlsFiles {
   std::string key;          ///< Private key. Must be accessible only to the file's owner.
   /// CA certificates. Include the old and the new CA during rotation. If empty, no peer is trusted.
   std::string authority;
-  /// Only logs an error if the certificate is expired or not yet valid. Requires an empty `authority`.
+  /// If set, a certificate that is expired or not yet valid is logged as an error but still loaded. Requires an empty
+  /// `authority`.
   bool allows_wrong_dates = false;
-  /// Set for the client ports. `authority` then only identifies member certificates, and need not sign `certificate`.
+  /// True if these credentials are for the client ports. `authority` is then used only to recognize and reject the
+  /// certificates of cluster members, and need not have signed `certificate`.
   bool serves_clients = false;
 };
 

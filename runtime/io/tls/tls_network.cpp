@@ -16,12 +16,13 @@ namespace lockstep::io {
 
 namespace {
 
-/// Handshake input above this size is processed at once, because a client may send requests directly after it.
+/// A connection with more queued handshake input than this is processed at once, without waiting for its turn. Such
+/// input can be legitimate, because a client may send requests right after its last handshake message.
 constexpr std::size_t max_queued_bytes = 32U << 10U;
-/// An idle client connection frees a send buffer above this size.
+/// After a send completes, a client connection frees its send buffer if the buffer is larger than this.
 constexpr std::size_t idle_buffer_bytes = 4096;
 constexpr std::size_t record_bytes = SSL3_RT_MAX_PLAIN_LENGTH;
-/// TLS records sent between key updates. They hold at most 1 GiB, well below the AES-GCM limit (RFC 8446, 5.5).
+/// The TLS key is updated after this many records (at most 1 GiB), well below the AES-GCM usage limit (RFC 8446, 5.5).
 constexpr std::uint32_t records_per_key = 1U << 16U;
 
 /// Fatal protocol_version alert (RFC 8446). Sent to a plaintext peer so that it can diagnose the mismatch.
@@ -113,7 +114,8 @@ std::span<const NetworkEvent> TlsNetwork::poll() {
   events_.clear();
   ended_.clear();
   const std::span<const NetworkEvent> arrived = network_.poll();
-  // Reserve space for one extra TLS record per event, because new data may complete a partially received record.
+  // Size the plaintext buffer now, because events will point into it. Allow one extra TLS record per event, because new
+  // data may complete a partially received record.
   const std::size_t extra_bytes = record_bytes + (handshakes_.empty() ? 0 : max_queued_bytes);
   std::size_t max_bytes = record_bytes + max_queued_bytes;  // For step_handshake().
   for (const NetworkEvent& event : arrived)
@@ -191,7 +193,8 @@ void TlsNetwork::decrypt(ConnectionId id, Session& session, std::span<const std:
   }
   if (got != 0) events_.push_back({.kind = NetworkEventKind::received, .connection = id, .data = {into, got}});
   received_bytes_ += got;
-  // Close a connection whose other side causes TLS responses but never reads them.
+  // Bound the output buffer: close the connection if the other side keeps triggering TLS responses without reading
+  // them.
   if (session.output.size() > part_bytes) return close(id);
   if (state == SSL_ERROR_WANT_READ) return push(id, session);
   if (state == SSL_ERROR_ZERO_RETURN) return network_.close(id);
@@ -221,7 +224,7 @@ void TlsNetwork::push(ConnectionId id, Session& session) {
   if (session.sending) return;
   SSL* const ssl = session.ssl.get();
   if (!session.unsent.empty())
-    // 512 bytes allow for the headers of the TLS records.
+    // The extra 512 bytes are for the headers and tags of the TLS records.
     session.output.reserve(std::min(session.unsent.size(), part_bytes) + 512);
   while (session.fault.empty() && !session.unsent.empty() && SSL_is_init_finished(ssl) != 0 &&
          session.output.size() < part_bytes) {

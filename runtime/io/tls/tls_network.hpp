@@ -10,8 +10,9 @@
 /// * Sends are encrypted one chunk at a time to bound memory use.
 /// * Pausing a connection during the handshake also blocks its sends.
 ///
-/// With credentials that serve clients, each poll() runs one queued handshake step, so that a flood of handshakes
-/// cannot stall the thread. An accepted connection then reports `connected` when its handshake is complete.
+/// On client ports, handshake input is queued and each poll() processes the input of one connection, so that a flood of
+/// handshakes cannot stall the thread. On those ports, an accepted connection also reports `connected` when its
+/// handshake is complete.
 ///
 /// Use only on the thread that owns the underlying network.
 
@@ -47,7 +48,7 @@ class TlsNetwork final : public Network {
   void close(ConnectionId id) override;
   std::optional<Descriptor> release_listener(std::uint32_t index) override { return network_.release_listener(index); }
 
-  /// Starts asking new clients for a certificate, which is optional. A browser may then prompt its user.
+  /// Makes future handshakes ask the client for a certificate. The client may decline. A browser may prompt its user.
   void request_certificates() { requests_certificates_ = true; }
   /// Returns the other side's certificate in DER format, or "" if it presented none.
   [[nodiscard]] std::string peer_certificate(ConnectionId id);
@@ -83,7 +84,8 @@ class TlsNetwork final : public Network {
   bool requests_certificates_ = false;
   HandshakeQueue handshakes_;
   std::unordered_map<ConnectionId, std::unique_ptr<Session>> sessions_;
-  std::vector<std::unique_ptr<Session>> ended_;  ///< Closed sessions, kept until the next poll() for their error text.
+  /// Closed TLS sessions. Kept until the next poll(), because their `closed` events point to their error text.
+  std::vector<std::unique_ptr<Session>> ended_;
   std::vector<NetworkEvent> events_;
   std::vector<std::byte> received_;  ///< Plaintext for the events of the last poll().
   std::size_t received_bytes_ = 0;

@@ -174,7 +174,7 @@ void IoUring::check(const char* operation, int result) {
   enters_.add();
   // The errors below are transient. Unsubmitted entries stay queued for the next call.
   if (result >= 0 || result == -EINTR || result == -ETIME || result == -EAGAIN || result == -EBUSY) return;
-  log(LogLevel::error, "io", "{}", system_error(operation, "on a ring", -result).message);
+  log(LogLevel::error, "io", "{}", system_error(operation, "on an io_uring", -result).message);
   LOCKSTEP_ASSERT(false,
                   "io_uring_enter failed: the kernel dropped a completion, or this thread does not own the io_uring");
 }

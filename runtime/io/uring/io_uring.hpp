@@ -4,8 +4,8 @@
 /// An io_uring owned by one thread. Prefers SINGLE_ISSUER | DEFER_TASKRUN and falls back to fewer flags on older
 /// kernels. See io_uring_setup_flags(7).
 ///
-/// The ring starts disabled, so another thread may create it and queue submissions. After bind_to_this_thread(), the
-/// kernel rejects other threads with EEXIST.
+/// The ring starts disabled, so one thread may create it and queue submissions before another thread takes ownership
+/// with bind_to_this_thread(). After that call, the kernel rejects all other threads with EEXIST.
 ///
 /// open_polled() uses SQPOLL. The polling thread spins and needs a dedicated core.
 ///

@@ -32,7 +32,7 @@ void UringDisk::submit_background(std::function<Result<void>(Disk&)> work, std::
 
 void UringDisk::on_completion(const RingCompletion& completion) {
   const Tag tag = completion.tag;
-  LOCKSTEP_ASSERT(tag.matches(operations_.generation(tag.slot)), "a disk operation completed twice");
+  LOCKSTEP_ASSERT(tag.matches(operations_.generation(tag.slot)), "a disk operation must complete only once");
   gathered_.push_back(operations_.end(tag.slot, completion.result));
 }
 

@@ -16,7 +16,8 @@ namespace lockstep::io {
 namespace {
 
 constexpr std::uint16_t buffer_group = 1;
-// Paused clients must leave receive buffers for the peers, whose acknowledgements end the pause.
+// Paused connections may keep at most this many receive buffers. Other buffers must stay free for Raft traffic, because
+// paused clients resume only after followers acknowledge entries.
 constexpr std::uint32_t max_held_buffers = ReactorOptions{}.receive_buffers / 2;
 // The result of a send must fit in a signed 32-bit integer.
 constexpr std::size_t send_limit_bytes = std::size_t{1} << 30;
@@ -100,7 +101,8 @@ void UringNetwork::stop_listening() {
   }
 }
 
-/// Uses single-shot requests, because a multishot accept would take the whole listen queue at once.
+/// Submits accept requests until accepts_per_poll are in flight. A multishot accept is not used, because it would
+/// accept the whole listen queue at once.
 void UringNetwork::arm_accept(std::uint32_t listener) {
   if (listeners_[listener].releasing) return;
   for (int& accepting = listeners_[listener].accepting; accepting < accepts_per_poll; ++accepting) {

@@ -85,13 +85,15 @@ class UringNetwork final : public Network {
   void on_connect(const RingCompletion& completion);
   void on_receive(const RingCompletion& completion);
   void on_send(const RingCompletion& completion);
-  /// Queues received data as an event, or holds it if the connection is paused. Recycles the buffer if it is unneeded.
+  /// Queues received data as an event, or keeps it for resume() if the connection is paused. Recycles the receive
+  /// buffer if it is empty or the connection is closing.
   void take_data(std::uint32_t slot, const RingCompletion& completion);
   void deliver_held(std::uint32_t slot);
   void add_connection(int fd, std::uint32_t listener);
   void peer_ended(std::uint32_t slot, int error);
   void end(std::uint32_t slot, int error);
-  /// Counts one operation as finished. Returns true if the connection is closing; its slot may then have been released.
+  /// Records that one of the connection's operations has finished. Returns true if the connection is closing. If this
+  /// was its last operation, the connection has then been removed from the table.
   bool settle(std::uint32_t slot);
 
   IoUring& ring_;

@@ -27,7 +27,8 @@ UringReactor::UringReactor(const ReactorOptions& options)
     : network_(ring_, options, counts_), disk_(ring_, [this] { waker_.wake(); }) {}
 
 UringReactor::~UringReactor() {
-  // Wait for disk I/O, which only the ring's owning thread can do. If that thread has exited, its I/O is finished.
+  // Wait for in-flight disk I/O. Only the thread that owns the ring can wait for it. Another thread destroys the
+  // reactor only after the owner has exited, and the owner's I/O has ended by then.
   while (owner_ == std::this_thread::get_id() && disk_.in_flight() > 0) {
     ring_.submit_and_sleep(-1);
     ring_.reap([this](const RingCompletion& completion) { dispatch(completion); });

@@ -11,7 +11,7 @@
 
 namespace lockstep::io {
 
-/// Sends over loopback and waits for the buffer release notification. Returns 0 or an errno.
+/// Tries a zero-copy send over loopback, and waits until the kernel releases the buffer. Returns 0 or an errno.
 [[nodiscard]] int try_zero_copy_send();
 
 struct ZeroCopyReceiveTrial {

@@ -50,7 +50,8 @@ const fbs::Object& type_of() {
   return *types.find(message_id<M>);
 }
 
-/// Returns false if `payload` is rejected. Aborts if it is accepted but changes when printed and parsed, or forwarded.
+/// Returns false if `payload` fails verification. Otherwise checks that the message survives a JSON round trip and a
+/// copy through MessageBuilder, and aborts if it does not.
 inline bool check_round_trip(const std::vector<std::byte>& payload) {
   const fbs::Object& type = type_of<Drawing>();
   if (!fbs::verify_message(type, payload)) return false;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// BrowserPolicy keeps web pages from using a visitor's access to the node. A browser sends some cross-origin requests
-/// without a CORS preflight, so the node rejects the request itself. The Host check defeats DNS rebinding, in which a
-/// page's own host name resolves to the node. Thread-safe.
+/// BrowserPolicy stops a malicious web page from calling the node through a visitor's browser. Browsers send some
+/// cross-origin requests without a CORS preflight, so the node must check the origin itself. The node also checks the
+/// Host header to prevent DNS rebinding, in which the page's own host name resolves to the node. Thread-safe.
 
 #include <string>
 #include <string_view>
@@ -18,7 +18,7 @@ struct BrowserPolicy {
   std::string origins;  ///< Such as "https://shop.example".
   std::string hosts;    ///< Names of this node. IP addresses and localhost are always accepted.
 
-  /// Fails if an entry could never match.
+  /// Fails if an entry of `origins` or `hosts` is malformed.
   [[nodiscard]] Result<void> validate() const;
   [[nodiscard]] Checked<void> check_origin(const Request& request) const;
   [[nodiscard]] Checked<void> check_host(const Request& request) const;

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// EventStream serves subscriptions as server-sent events (https://html.spec.whatwg.org/#server-sent-events). Each id
-/// is a stream position. The response ends with the connection. Client I/O thread only.
+/// EventStream serves subscriptions as server-sent events (https://html.spec.whatwg.org/#server-sent-events). Each
+/// event's `id` field is its position in the stream. The response lasts until the connection closes. Client I/O thread
+/// only.
 
 #include "runtime/perimeter/http/message_bodies.hpp"
 #include "runtime/perimeter/outbox.hpp"
@@ -15,7 +16,7 @@ class EventStream final : public StreamSink {
   EventStream(Subscriptions& subscriptions, Outbox& outbox, MessageBodies& bodies)
       : subscriptions_(subscriptions), outbox_(outbox), bodies_(bodies) {}
 
-  /// Subscribes the connection at the position that its request gives.
+  /// Starts a subscription at the position in the request's Last-Event-ID header or `from` parameter.
   [[nodiscard]] Checked<void> open(Connection& connection, const Resource& resource);
 
   void write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item, std::uint32_t message_type,

@@ -18,9 +18,9 @@ namespace lockstep::http {
 struct Exchange {
   enum class Stage : std::uint8_t {
     reading,
-    encoded,      ///< `request.body` now holds the message, which waits for capacity.
-    running,      ///< The message was submitted.
-    subscribing,  ///< The response starts with the stream's first item.
+    encoded,      ///< `request.body` holds the encoded message, which waits for room in the node's queue.
+    running,      ///< The message was submitted and awaits its reply.
+    subscribing,  ///< The subscription is open. The response headers will be sent with its first item.
     streaming,
     finished,  ///< The connection's last response was written.
   };

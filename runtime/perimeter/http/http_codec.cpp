@@ -20,8 +20,9 @@ using Then = Consumed::Then;
 
 constexpr std::size_t max_polled_bytes = 512U << 10U;
 
-/// Replaces the message's session and request number with a hash of its principal, actor and idempotency key. The hash
-/// is cryptographic, so that no client can choose a key that collides with another principal's.
+/// Derives the message's session id and request number from a hash of the client's identity (principal), the actor and
+/// the idempotency key. A retry thus gets the same ids and is recognized as a duplicate. The hash is cryptographic, so
+/// that no client can choose a key that collides with another client's.
 Checked<void> apply_idempotency_key(std::string_view key, InboundMessage& message) {
   struct {
     std::uint64_t principal, actor_type, actor_key, key_bytes;
@@ -44,7 +45,8 @@ Checked<bool> read_switch(const Request& request, Header header, std::string_vie
   return refuse(problems::invalid_header, fmt::format("{} must be '{}' or absent", name, value), name);
 }
 
-/// Returns true for a stale read. A client that sends the header expects a query, so any other message is rejected.
+/// Returns true if the Lockstep-Read header asks for a stale read. Rejects the header on a message that is not a query,
+/// because the client evidently expects a read-only operation.
 Checked<bool> read_staleness(const Request& request, bool is_query) {
   if (!request.has(Header::read)) return false;
   const std::string_view mode = request[Header::read];
@@ -153,13 +155,14 @@ Checked<void> HttpCodec::authenticate(Connection& connection) {
     return deny(!token.empty() ? rejection_text(wire::WireError::unauthenticated)
                                : "the request has no valid credentials; send 'Authorization: Bearer TOKEN', also after "
                                  "a redirect (curl --location-trusted)");
-  // Only anonymous plaintext requests need the Host check against DNS rebinding. The attacking page has no credentials,
-  // and its host name does not match the node's certificate.
+  // Only anonymous plaintext requests need the Host check against DNS rebinding. An attacking web page cannot present
+  // credentials, and with TLS its host name would not match the node's certificate.
   if (connection.principal != anonymous || authenticator_.uses_tls()) return {};
   return options_.browsers.check_host(request);
 }
 
-/// Leaves the exchange in Stage::encoded if the node has no capacity for the message.
+/// Encodes and submits the request's message. If the node's queue is full, the exchange stays in Stage::encoded, and a
+/// later poll retries.
 Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource, std::int64_t arrival_ns) {
   Exchange& exchange = *connection.http;
   Request& request = exchange.request;
@@ -200,7 +203,8 @@ Problem HttpCodec::refusal(const Request& request, Admission admission) const {
   Problem problem{.kind = problems::not_leader,
                   .message = "this node is not the leader; send the request to " + url,
                   .leader = url};
-  // Most clients drop the token on a redirect. The leader could then run the request as anonymous.
+  // Return an error instead of a redirect if the client asked for that, or if the leader might run the request as
+  // anonymous. The latter can happen because most clients drop the Authorization header on a redirect.
   if (request.has(Header::redirect) || (request.has(Header::authorization) && authenticator_.allows_anonymous()))
     return problem;
   problem.kind = problems::redirect;

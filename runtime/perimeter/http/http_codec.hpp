@@ -3,8 +3,9 @@
 
 /// Serves an application's requests, queries and streams over HTTP, as described in docs/guides/http.md.
 ///
-/// The bytes of a request are consumed only when it is submitted or refused. An unfinished request thus stays in
-/// Connection::input, where the frame timeout applies and from where an upgrade passes it to the next release.
+/// The bytes of a request are consumed only when it is submitted or refused. Until then, they stay in
+/// Connection::input. The timeout for incomplete input therefore covers them, and an upgrade hands them to the new
+/// executable.
 ///
 /// Client I/O thread only.
 
@@ -32,10 +33,12 @@ class HttpCodec {
   HttpCodec(const Application& application, Intake& intake, Outbox& outbox, Authenticator& authenticator,
             Subscriptions& subscriptions, PerimeterMetrics& metrics, Options options);
 
-  /// Renews the limit on the work of one poll, which keeps large requests from delaying heartbeats.
+  /// Resets the count of bytes processed in this poll. The count is limited, so that large requests cannot delay Raft
+  /// heartbeats on the same thread.
   void begin_poll() { polled_bytes_ = 0; }
   [[nodiscard]] Consumed consume(Connection& connection, std::span<const std::byte> bytes, std::int64_t arrival_ns);
-  /// Returns false if the connection does not await this reply, as when a request causes several replies.
+  /// Writes the HTTP response for `reply`. Returns false if the connection is not waiting for this reply, for example
+  /// because its request has already been answered.
   [[nodiscard]] bool send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload);
   /// Tells the client that the outcome of its running request, if any, is unknown. The caller closes the connection.
   void interrupt(Connection& connection, std::string_view reason);

@@ -56,7 +56,8 @@ fbs::JsonResult<void> MessageBodies::parse(const Request& request, const Resourc
 Checked<std::string_view> MessageBodies::print(std::uint32_t message_type, std::span<const std::byte> payload) {
   const fbs::Object* const type = types_.find(message_type);
   if (type == nullptr)
-    return refuse(problems::invalid_reply, "the actor produced a message of a type that is in no actor's Schema");
+    return refuse(problems::invalid_reply,
+                  "the actor produced a message whose type is not listed in any actor's Schema");
   if (!fbs::verify_message(*type, payload))
     return refuse(problems::invalid_reply, fmt::format("the actor produced an invalid {}", type->name));
   text_.clear();

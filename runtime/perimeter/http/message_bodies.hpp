@@ -15,18 +15,19 @@
 
 namespace lockstep::http {
 
-/// Returns true if a query string gives the field as JSON. The other fields are given as text without quotes.
+/// Returns true if the field's value is written as JSON in a URL query string. Other fields are written as plain text.
 [[nodiscard]] bool is_json_parameter(const fbs::Field& field);
 
 class MessageBodies {
  public:
   MessageBodies(const fbs::MessageTypes& types, std::size_t max_payload_bytes);
 
-  /// This limit and the one on JSON values keep the time for one request below the default election timeout.
+  /// Returns the size limit for a request body. Together with the limit on the number of JSON values, it keeps the time
+  /// to parse one request below Raft's default election timeout.
   [[nodiscard]] std::size_t max_body_bytes() const { return 2 * max_payload_bytes_ + 4096; }
   /// Builds the message from the body of a POST, or from the query string of a GET.
   [[nodiscard]] Checked<std::span<const std::byte>> read(const Request& request, const Resource& resource);
-  /// Returns {"type":NAME,"body":FIELDS}.
+  /// Converts a reply or event to JSON of the form {"type":NAME,"body":FIELDS}.
   [[nodiscard]] Checked<std::string_view> print(std::uint32_t message_type, std::span<const std::byte> payload);
 
  private:

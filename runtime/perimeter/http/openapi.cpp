@@ -15,7 +15,8 @@ namespace {
 
 using Json = nlohmann::json;
 
-/// The parts that all applications share. Their names contain a hyphen, so they cannot collide with message names.
+/// The parts of the OpenAPI document that are the same for all applications. The schema names defined here contain a
+/// hyphen, so they cannot collide with message names.
 constexpr std::string_view common_parts = R"json({
 "openapi": "3.1.0",
 "servers": [{"url": "/"}],

@@ -34,7 +34,8 @@ Problem problem_of(const wire::ErrorBody& error) {
       return {problems::malformed, text};
     case WireError::forbidden:
       return {problems::forbidden, text};
-    case WireError::too_large:  // Only a subscription gets this error. No member can send the event.
+    // Here this error always means that a subscription's next event is too large for any node to send.
+    case WireError::too_large:
       return {problems::too_large,
               "the next event exceeds [genesis] message_bytes; raise that limit, or subscribe from a later position"};
     case WireError::reply_lost:

@@ -15,7 +15,7 @@ namespace lockstep::http {
 struct ProblemKind {
   std::string_view status;
   std::string_view code;
-  wire::WireError counted_as;        ///< The label in the error metric.
+  wire::WireError counted_as;        ///< The error code under which the metrics count this response.
   std::string_view executed = "no";  ///< Whether the request took effect: "no", "yes" or "unknown".
 };
 
@@ -64,7 +64,7 @@ using Checked = std::expected<T, Problem>;
   return std::unexpected(Problem{kind, std::move(message), std::move(field)});
 }
 
-/// Translates an error of the native protocol.
+/// Converts an error of the native protocol to an HTTP error response.
 [[nodiscard]] Problem problem_of(const wire::ErrorBody& error);
 
 }  // namespace lockstep::http

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/perimeter/http/request_parser.hpp"
 
-// Beast has an assertion that fails for a valid, empty chunked body that arrives in pieces.
+// Disable Boost's assertions, because one in Beast fails for a valid, empty chunked body that arrives in pieces.
 #define BOOST_DISABLE_ASSERTS
 
 #include <fmt/format.h>
@@ -94,7 +94,8 @@ Checked<std::size_t> RequestParser::parse(std::string_view input) {
     const bool in_header = !beast_->is_header_done();
     beast::error_code code;
     parsed_bytes_ += beast_->put(boost::asio::const_buffer(&input[parsed_bytes_], input.size() - parsed_bytes_), code);
-    // Beast's own limits apply to each call, and exclude chunk extensions and trailers.
+    // Enforce the size limits here. Beast's own limits apply only to each put() call, and exclude chunk extensions and
+    // trailers.
     const std::size_t seen_bytes = code == error::need_more ? input.size() : parsed_bytes_;
     if (code == error::header_limit || (in_header && seen_bytes > max_header_bytes))
       return refuse(problems::large_header, fmt::format("the request's header exceeds {} bytes", max_header_bytes));
@@ -120,7 +121,7 @@ void RequestParser::reset() {
   request_.expects_continue = false;
   request_.present = 0;
   parsed_bytes_ = 0;
-  // A Beast parser handles one message.
+  // Recreate the Beast parser, because it can parse only one message.
   std::destroy_at(beast_.get());
   std::construct_at(beast_.get(), request_);
 }

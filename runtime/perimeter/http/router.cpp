@@ -20,7 +20,8 @@ std::string_view take_until(std::string_view& text, char separator) {
   return taken;
 }
 
-/// Finds a visible item by its full or unqualified name. The error lists the visible names.
+/// Finds an actor type, message or stream by its full or unqualified name, among those that clients may use
+/// (`is_visible`). The error lists the available names.
 template <class Item>
 Checked<const Item*> find_named(std::span<const Item> items, std::string_view wanted, std::string_view noun,
                                 auto name_of, auto is_visible) {

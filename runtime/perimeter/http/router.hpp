@@ -8,7 +8,7 @@
 ///     /v1/ACTOR/KEY/MESSAGE         a request or a query
 ///     /v1/ACTOR/KEY/streams/NAME
 ///
-/// ACTOR and MESSAGE may omit their namespace if the rest is unambiguous. Not thread-safe.
+/// ACTOR and MESSAGE may omit their namespace if the short name is unambiguous. Not thread-safe.
 
 #include <cstdint>
 #include <span>
@@ -36,7 +36,7 @@ class Router {
  public:
   explicit Router(const Application& application) : application_(application) {}
 
-  /// Also checks that the resource allows the request's method.
+  /// Finds the resource that the request's URL names, and checks that the resource allows the request's method.
   [[nodiscard]] Checked<Resource> resolve(const Request& request);
 
  private:

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// Tests that heavy senders wait instead of failing. TestKit repeats each test on three executors and compares hashes.
+/// Tests that actors which send many messages are delayed instead of failing. TestKit repeats each test on three
+/// executors and compares hashes.
 
 #include <doctest/doctest.h>
 

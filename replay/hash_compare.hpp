@@ -31,10 +31,11 @@ struct HashVerdict {
   Kind kind = Kind::incomplete;
   std::uint64_t batch = 0;                    ///< The batch compared.
   std::vector<std::optional<Checkpoint>> at;  ///< Each source's checkpoint at `batch`.
-  std::vector<std::size_t> group;             ///< Per readable source. Equal hashes share a number; 0 is most common.
-  std::uint64_t last_equal_batch = 0;         ///< If the states differ: the last batch with equal hashes, or 0.
-  std::uint64_t first_different_batch = 0;    ///< If the states differ: the first batch with different hashes.
-  std::string reason;                         ///< Why the result is incomplete or incompatible.
+  /// One number per readable source. Sources with equal hashes share a number, and the largest group has number 0.
+  std::vector<std::size_t> group;
+  std::uint64_t last_equal_batch = 0;       ///< If the states differ: the last batch with equal hashes, or 0.
+  std::uint64_t first_different_batch = 0;  ///< If the states differ: the first batch with different hashes.
+  std::string reason;                       ///< Why the result is incomplete or incompatible.
 };
 
 /// Compares up to `at_batch`, or up to the latest common checkpoint by default.

@@ -43,7 +43,7 @@ Result<std::uint64_t> last_seq_before(const DataDirectory& directory, const std:
     return fail(ErrorCode::usage, fmt::format("'{}' is not a timestamp such as 2026-01-07T10:36:02Z", text));
   if (*time_ns > directory.last().time_ns && !directory.corruption()) return directory.last().seq;
   if (const auto position = directory.resolve(time_text(*time_ns - 1))) return position->seq;
-  // A journal can have records before its oldest snapshot, and those have no Position.
+  // resolve() fails for records before the oldest snapshot of a pruned journal, so scan for the timestamp instead.
   auto reader = LOCKSTEP_TRY(JournalReader::open(directory.disk(), directory.path(), 0));
   for (;;) {
     const auto batch = LOCKSTEP_TRY(reader.next());

@@ -47,7 +47,7 @@ class MemoryJournal {
   [[nodiscard]] std::size_t size() const { return batches_.size(); }
   /// Returns batch `i` (zero-based). The view stays valid as the journal grows.
   [[nodiscard]] BatchView batch(std::size_t i) const;
-  /// Returns the position after the last sealed batch.
+  /// Returns the position after the last finished batch.
   [[nodiscard]] const JournalPosition& end() const { return end_; }
   [[nodiscard]] std::uint64_t last_seq() const { return seq_; }
   [[nodiscard]] const Genesis& genesis() const { return genesis_; }

@@ -41,7 +41,8 @@ class MessageDecoder {
   fbs::MessageTypes types_;
 };
 
-/// Creates the decoder of a manifest's messages, and makes the manifest's descriptors use it for the events of streams.
+/// Creates a decoder for the message types in `manifest`. Also registers the decoder with the manifest, so that stream
+/// events in an actor's state can be printed with their fields.
 [[nodiscard]] Result<std::shared_ptr<const MessageDecoder>> attach_decoder(Manifest& manifest);
 
 }  // namespace lockstep

@@ -54,7 +54,7 @@ using Old = Meter<std::int32_t>;
 using New = Meter<std::int64_t>;
 using Small = Meter<std::int32_t, 4096>;
 
-/// Has lost the handlers for timers and calls, and has a hook that is not deterministic.
+/// A faulty new release of Meter. It lacks the handlers for timers and calls, and its migrate() is nondeterministic.
 struct Broken {
   static constexpr auto name = "meter";
   using Accepts = lockstep::Accepts<Pass>;

@@ -25,7 +25,8 @@ Result<RecordedRoots> RecordedRoots::open(Disk& disk, const std::string& directo
   return roots;
 }
 
-/// Moves to the next entry. Consecutive windows overlap by one entry, so that the order of all entries is checked.
+/// Moves to the next entry. The log is read in chunks of window_ entries. Consecutive chunks overlap by one entry, so
+/// that the order of entries is also checked between chunks.
 Result<void> RecordedRoots::advance() {
   if (++next_ != window_) return {};
   window_start_ += window_ - 1;
@@ -57,7 +58,7 @@ Result<void> RecordedRoots::compare(const Checkpoint& now) {
     return {};
   }
   return fail(ErrorCode::diverged,
-              fmt::format("replay diverged: batch {} is a checkpoint now but was not in the recorded run; {}",
+              fmt::format("replay diverged: batch {} is a checkpoint in this replay but not in the recorded run; {}",
                           now.batch, last_equal()));
 }
 
@@ -72,16 +73,18 @@ Result<void> RecordedRoots::pass(std::uint64_t batch) {
   while (next_ < content_.entries.size() && content_.entries[next_].index < batch) {
     const HashEntry& then = content_.entries[next_];
     if (then.kind == HashKind::checkpoint && then.index > last_equal_batch_)
-      return fail(ErrorCode::diverged,
-                  fmt::format("replay diverged: batch {} was a checkpoint in the recorded run but is not now; {}",
-                              then.index, last_equal()));
+      return fail(
+          ErrorCode::diverged,
+          fmt::format("replay diverged: batch {} is a checkpoint in the recorded run but not in this replay; {}",
+                      then.index, last_equal()));
     LOCKSTEP_TRY(advance());
   }
   return {};
 }
 
 Result<void> RecordedRoots::compare_entry(const HashEntry& then, const Checkpoint& now) {
-  if (now.batch != last_equal_batch_) ++compared_;  // The final state can also be a checkpoint.
+  // Count a batch once, even if it is both a checkpoint and the final state.
+  if (now.batch != last_equal_batch_) ++compared_;
   if (then.state_root == now.root && then.effects == now.effects && then.chain == now.chain) {
     last_equal_batch_ = now.batch;
     return {};

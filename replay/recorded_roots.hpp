@@ -23,7 +23,8 @@ class RecordedRoots {
   [[nodiscard]] static Result<RecordedRoots> open(Disk& disk, const std::string& directory,
                                                   std::uint64_t window = 4096);
 
-  /// Sets a function that explains a mismatch at a batch. An empty result selects the advice to use checked mode.
+  /// Sets a function that returns advice for the error message about a mismatch at a batch. If the function returns "",
+  /// the message recommends `replay verify --checked`.
   void explain_with(std::function<std::string(std::uint64_t batch)> explain) { explain_ = std::move(explain); }
 
   /// Checks the state loaded from a snapshot against the hash log. Call first when replay starts from a snapshot.
@@ -38,7 +39,8 @@ class RecordedRoots {
   [[nodiscard]] std::uint64_t not_recorded() const { return not_recorded_; }
   /// Returns the last matching batch. The hashes are cumulative, so all earlier batches match too.
   [[nodiscard]] std::uint64_t last_equal_batch() const { return last_equal_batch_; }
-  /// Returns the first batch, from the one last compared on, that has a recorded hash. Returns 0 if there is none.
+  /// Returns the batch of the next hash log entry to compare, which can be the entry compared last. Returns 0 at the
+  /// end of the log.
   [[nodiscard]] std::uint64_t next_batch() const {
     return next_ == content_.entries.size() ? 0 : content_.entries[next_].index;
   }

@@ -83,7 +83,8 @@ class ExecutorThreads {
   ExecutorThreads(const ExecutorThreads&) = delete;
   ExecutorThreads& operator=(const ExecutorThreads&) = delete;
 
-  /// Polls the executors, or wakes their threads. `last` is the newest batch in the pool.
+  /// Polls the executors, or wakes their threads. `fed` is true if batches were just added to the pool. `last` is the
+  /// newest batch in the pool.
   void poll_once(bool fed, const BatchHeader& last) {
     if (runners_.empty())
       for (std::uint32_t i = 0; i < execution_.executors(); ++i) execution_.agent(i).do_work({});
@@ -165,7 +166,7 @@ Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution,
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     run.handlers += execution.executor(i).handlers_run();
     run.traps += execution.traps(i).total();
-    execution.traps(i).reset_counts();  // A restart must not add old traps to the node's metrics.
+    execution.traps(i).reset_counts();  // Keeps the traps that a restart replays out of the node's metrics.
   }
   return run;
 }

@@ -28,8 +28,8 @@ struct ReplaySettings {
   std::function<Result<void>(const Checkpoint&)> on_checkpoint;
   /// Optional. Called periodically with the current seq. Returning false aborts with ErrorCode::incomplete.
   std::function<bool(std::uint64_t)> on_progress;
-  /// Optional. Called before each batch. Once it returns true, the replay ends after the batches that were already
-  /// read.
+  /// Optional. Called before each batch. If it returns true, the replay reads no more batches and ends once those
+  /// already read have run.
   std::function<bool()> is_done;
 };
 

@@ -92,7 +92,7 @@ void ShadowImage::copy(const Arena& arena, Range range) {
   std::memcpy(&expected_[range.offset], arena.at_offset(range.offset), end - range.offset);
 }
 
-/// Returns the first offset in [begin, end) whose flag equals `declared`, or `end`.
+/// Returns the first offset in [begin, end) whose entry in declared_ equals `declared`, or `end` if there is none.
 std::uint64_t ShadowImage::find_flag(std::uint64_t begin, std::uint64_t end, bool declared) const {
   const auto* const flag =
       static_cast<const std::uint8_t*>(std::memchr(&declared_[begin], declared ? 1 : 0, end - begin));

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A ShadowImage holds the bytes that an actor's image must have if every write passed the write barrier. A byte that
-/// the running handler has declared may have any value. Not thread-safe.
+/// A ShadowImage is a copy of an actor's memory, used to detect writes that bypass the write barrier. A handler
+/// "declares" a range to the write barrier before writing it. Declared bytes may have any value, and all other bytes
+/// must equal the copy. Not thread-safe.
 
 #include <cstdint>
 #include <optional>
@@ -16,19 +17,21 @@ class ShadowImage {
  public:
   /// Copies the whole image. Call only between handlers.
   void assign(const Arena& arena);
-  /// Notes that the runtime changes a range between handlers.
+  /// Records that the runtime changes a range between handlers, so that refresh() copies the range again.
   void invalidate(std::uint64_t offset, std::uint64_t bytes) { stale_.push_back({offset, bytes}); }
-  /// Copies the invalidated ranges and those that the last handler touched, and ends that handler's declarations.
+  /// Brings the copy up to date before the next handler. Copies the invalidated ranges and those that the last handler
+  /// touched. Afterwards, no range is declared as writable.
   void refresh(const Arena& arena);
 
   void declare(std::uint64_t offset, std::uint64_t bytes);
-  /// Ends the declaration of a range that is contiguous in memory, and copies its bytes.
+  /// Marks a range as no longer writable, and copies its current bytes. The range must be contiguous in memory.
   void release(const Arena& arena, std::uint64_t offset, std::uint64_t bytes);
   [[nodiscard]] bool is_declared(std::uint64_t offset) const {
     return offset < declared_.size() && declared_[offset] != 0;
   }
 
-  /// Reverts the undeclared changes to a range of the arena. Returns the offset of the first changed byte.
+  /// Compares a range of the arena with the copy, and restores the bytes that changed without being declared as
+  /// writable. Returns the offset of the first such byte, if any.
   [[nodiscard]] std::optional<std::uint64_t> revert(const Arena& arena, std::uint64_t offset, std::uint64_t bytes);
   /// Like revert(), for the memory in and around the ranges that the running handler has declared or released.
   [[nodiscard]] std::optional<std::uint64_t> revert_nearby(const Arena& arena);
@@ -47,9 +50,9 @@ class ShadowImage {
   void copy(const Arena& arena, Range range);
   [[nodiscard]] std::uint64_t find_flag(std::uint64_t begin, std::uint64_t end, bool declared) const;
 
-  std::vector<std::byte> expected_;     // A whole number of lines. Zero after the end of the image.
-  std::vector<std::uint8_t> declared_;  // 0 or 1 for each byte.
-  std::vector<bool> is_touched_;        // For each line: whether it is in touched_lines_.
+  std::vector<std::byte> expected_;     // The copy, padded with zeros to a multiple of line_bytes.
+  std::vector<std::uint8_t> declared_;  // For each byte, 1 if the handler may write it, and otherwise 0.
+  std::vector<bool> is_touched_;        // For each chunk of line_bytes: whether touched_lines_ lists it.
   std::vector<std::uint64_t> touched_lines_;
   std::vector<Range> stale_;
 };

@@ -40,7 +40,8 @@ Result<Manifest> manifest_of_file(Disk& disk, const std::string& path) {
   return decode_manifest(bytes, path);
 }
 
-/// Returns the manifest of the first segment from batch `first_index` on whose digest `is_wanted`.
+/// Reads the journal from batch `first_index`, and returns the first stored manifest whose digest satisfies
+/// `is_wanted`.
 Result<Manifest> manifest_of_journal(Disk& disk, const std::string& directory, std::uint64_t first_index,
                                      const auto& is_wanted) {
   auto reader = JournalReader::open(disk, directory, first_index);

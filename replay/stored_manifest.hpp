@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Reads the manifest that is stored with a program's data, and checks that the running program matches it. Blocking
-/// and read-only.
+/// Reads the manifest (the description of actor state and message types) that is stored with a program's data, and
+/// checks that the running program matches it. Blocking and read-only.
 
 #include <string>
 
@@ -19,8 +19,8 @@ namespace lockstep {
 /// Reads the manifest of one release in a data directory.
 [[nodiscard]] Result<Manifest> read_manifest(Disk& disk, const std::string& directory, const Genesis& release);
 
-/// Fails with ErrorCode::incompatible, and lists the differences, unless `application` has the manifest that the
-/// directory's `genesis` names.
+/// Checks that `application` has the manifest whose digest is recorded in `genesis`. Otherwise fails with
+/// ErrorCode::incompatible and lists the differences.
 [[nodiscard]] Result<void> check_application(const Application& application, const Genesis& genesis, Disk& disk,
                                              const std::string& directory);
 

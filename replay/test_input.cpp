@@ -26,12 +26,13 @@ T or_fail_test(Result<T> result) {
 Genesis genesis_of(const Application& application, const TestKitOptions& options) {
   Genesis genesis(options.limits, application.digest(), options.seed);
   or_fail_test(validate(genesis));
-  // Tests are short, so they need more frequent checkpoints than a node to compare intermediate states.
+  // Use more frequent checkpoints than a node does, so that even a short test compares some intermediate states.
   if (genesis.checkpoint_interval == Limits{}.checkpoint_interval) genesis.checkpoint_interval = 16;
   return genesis;
 }
 
-/// Fills the stack of each handler, so that an uninitialised variable differs from that of an ordinary run.
+/// Fills each handler's stack with garbage, so that reading an uninitialised variable gives a different result than in
+/// the first run.
 std::deque<StackFiller> fill_stacks(InlineReplayer& replayer) {
   std::deque<StackFiller> fillers;
   for (std::uint32_t i = 0; i < replay_executors; ++i) fillers.emplace_back(replayer.host(i), garbage_byte);
@@ -167,7 +168,7 @@ std::string TestInput::first_difference() {
     }
     return where;
   }
-  return "two further replays, run to locate the state difference, agreed with each other";
+  return "the differing batch is unknown, because the difference did not recur in two further replays";
 }
 
 UntrackedWrite TestInput::trace_write(UntrackedWrite write) {

@@ -41,18 +41,18 @@ class TestInput {
   [[nodiscard]] Position find_recorded(const std::string& position) const;
   /// Appends the next recorded batch to journal() and returns it.
   [[nodiscard]] BatchView take_recorded();
-  /// Returns why the hashes of `live` do not confirm the recorded run, or "" if they do.
+  /// Compares the hashes of `live` with the recorded hash log. Returns "" if they match, and otherwise the reason.
   [[nodiscard]] std::string compare_with_recorded(InlineReplayer& live);
 
   /// Runs the batches again on several executors. Returns where the hashes first differ from `live`, or "".
   [[nodiscard]] std::string compare_with_rerun(InlineReplayer& live);
-  /// Runs the input again, and returns `write` with its exact invocation and field.
+  /// Runs the input again to find the invocation and field of an untracked write. Returns the completed report.
   [[nodiscard]] UntrackedWrite trace_write(UntrackedWrite write);
 
  private:
   struct PastQuery {
     std::size_t batches = 0;  ///< Number of batches that ran before the query.
-    Delivery delivery;        ///< Excludes the payload.
+    Delivery delivery;        ///< Its payload is unset; the bytes are in the next field.
     std::vector<std::byte> payload;
   };
 
@@ -71,7 +71,7 @@ class TestInput {
   ReplayStart start_;
   std::optional<JournalReader> reader_;
   std::vector<InvocationId> skips_;
-  std::size_t recorded_batches_ = 0;  // Number of batches taken.
+  std::size_t recorded_batches_ = 0;  // Number of batches that take_recorded() has returned.
 };
 
 }  // namespace lockstep

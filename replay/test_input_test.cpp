@@ -33,7 +33,8 @@ struct Account {
 };
 constexpr auto account = ref<Account<true>>(1);
 
-/// A slice that starts with a balance of 100. Seq 8 overdraws the account, in one batch with seq 7 of another client.
+/// A recorded part of a journal that starts with a balance of 100. The request at seq 8 overdraws the account. It
+/// shares a batch with seq 7, which is from another client.
 struct Incident {
   Incident() {
     const Application& faulty = application<Account<false>>();

@@ -98,10 +98,10 @@ struct TestKitCore::Core {
   /// Runs the recorded batches up to `last_batch`. Keeps only the reply to the request `reply_seq`, if that is nonzero.
   void run_recorded(std::uint64_t last_batch, std::uint64_t reply_seq = 0) {
     if (last_batch < journal.end().index + (reply_seq != 0 ? 1 : 0))
-      return fail(
-          fmt::format("lockstep test kit: that position has already run; whole batches are replayed, and the last one "
-                      "ended at seq {}",
-                      journal.last_seq()));
+      return fail(fmt::format(
+          "lockstep test kit: that position has already run, because the kit replays whole batches and the last one "
+          "ended at seq {}",
+          journal.last_seq()));
     while (journal.end().index < last_batch) {
       const BatchView batch = input.take_recorded();
       for (RecordCursor records(batch.payload); const auto record = records.next();)
@@ -112,7 +112,7 @@ struct TestKitCore::Core {
   }
   void await_reply(const RecordHeader& record) {
     if (record.kind != RecordKind::message) return;
-    // Every shard knows the route of every durable session.
+    // Any shard can be asked, because every shard knows the connection (route) of every durable session.
     const auto route =
         is_durable(record.session) ? live->host(0).shard(0).sessions().route_of(record.session) : record.session;
     if (route) unanswered.emplace(*route, record.request);
@@ -136,7 +136,8 @@ struct TestKitCore::Core {
     had_finding = true;
     return "lockstep test kit: " + input.trace_write(*checker.take_finding()).text;
   }
-  /// Runs the open batch, and then further batches while messages are deferred. Returns false if the test failed.
+  /// Runs the batch that is being built, and then empty batches until no actor message is deferred to a later batch.
+  /// Returns false if the test failed.
   bool run_until_delivered() {
     for (int batches = 0; batches < max_deferred_batches; ++batches) {
       run(journal.seal(clock.real_ns()));
@@ -195,7 +196,9 @@ struct TestKitCore::Core {
   void finish() {
     checker.finish();
     if (checker.has_finding()) fail_at_end(take_untracked_write());
-    if (!had_finding) replay();  // The replay is unchecked, so an untracked write could crash it.
+    // Skip the replay after a checker has reported an error. The replay does not revert untracked writes, so one could
+    // crash it.
+    if (!had_finding) replay();
   }
   void replay() {
     const std::string difference = input.compare_with_rerun(*live);
@@ -224,7 +227,8 @@ struct TestKitCore::Core {
   std::optional<Received> taken;
   std::function<void(const std::string&)> handler;
   std::uint64_t requests = 0;
-  std::set<std::pair<std::uint64_t, std::uint64_t>> unanswered;  // The route and number of each request.
+  // (connection, request number) of each request that awaits a reply.
+  std::set<std::pair<std::uint64_t, std::uint64_t>> unanswered;
   bool together = false;
   Principal principal = anonymous;
   int exceptions = std::uncaught_exceptions();

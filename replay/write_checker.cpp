@@ -11,11 +11,14 @@
 namespace lockstep {
 namespace {
 
-/// Average bytes of complete comparisons per invocation. An actor of at most this size is small.
+/// Average number of bytes that complete comparisons may read per invocation. An actor up to this size is compared
+/// completely after every invocation.
 constexpr std::uint64_t compared_bytes_per_invocation = 16U << 10U;
-/// Additional bytes for the first invocations of each handler, so that a short test fails at the faulty message.
+/// Extra comparison budget for each handler. Until it is used up, even a large actor is compared completely after every
+/// invocation, so that a short test fails at the faulty message.
 constexpr std::uint64_t early_bytes_per_handler = 256U << 20U;
-/// Limits the searches for the owner of the watched byte in one invocation, because each reads the whole image.
+/// Maximum number of searches per invocation for the field that contains the watched byte. Each search reads the
+/// actor's whole memory.
 constexpr int max_owner_lookups = 64;
 
 std::optional<StateLocation> locate_in(const Actor& actor, std::uint64_t offset) {
@@ -48,7 +51,8 @@ WriteTarget describe_target(const Actor& actor, const ShadowImage& shadow, std::
   WriteTarget target{"", "wrote to memory that no field owns"};
   if (location)
     target = {location->path, (location->in_value ? "wrote to " : "wrote outside the elements of ") + location->path};
-  // The first bytes of an overrun may equal the old bytes, so the declared range can end a little earlier.
+  // To detect an overrun, look up to 8 bytes back for a range that the handler was allowed to write. The first bytes of
+  // the overrun may have equalled the old bytes, and so gone unnoticed.
   for (std::uint64_t at = offset; at-- > 0 && offset - at <= 8;) {
     if (!shadow.is_declared(at)) continue;
     if (const auto previous = locate_in(actor, at)) {
@@ -86,7 +90,8 @@ void WriteChecker::before(const Actor& actor, const Handler& handler, const Deli
   begin_user_code();
 }
 
-/// Ends the declarations of start(). They would otherwise hide untracked writes in the first handler.
+/// Called after the actor's start(). Marks the ranges that start() was allowed to write as no longer writable. They
+/// would otherwise hide untracked writes in the first handler.
 void WriteChecker::started() {
   compare_image();
   compare_guards();
@@ -175,7 +180,7 @@ void WriteChecker::compare_image() {
   tracked_->uncompared = 0;
 }
 
-/// Detects a write past the last block of each piece of the image.
+/// Detects a write past the end of each contiguous piece of the arena. The guard bytes there must stay zero.
 void WriteChecker::compare_guards() {
   static constexpr std::byte zeros[arena_guard_bytes] = {};
   for (std::uint64_t end = 0; end < actor_->arena->header().high_water_bytes;) {
@@ -188,7 +193,8 @@ void WriteChecker::compare_guards() {
   }
 }
 
-/// A new element is declared before its container links it, so the search is repeated until it succeeds.
+/// Finds the field that contains the watched byte. The search fails for a new element that its container does not point
+/// to yet, so on_write_event() repeats it until it succeeds.
 void WriteChecker::look_up_owner() {
   if (owner_lookups_left_ == 0) return;
   owner_lookups_left_ -= 1;

@@ -5,12 +5,13 @@
 /// each actor with a ShadowImage. It reverts such writes, so that the process survives to report them. It does not
 /// change the state of a correct program.
 ///
-/// A small actor is compared completely after each invocation. In a large actor, only the memory near the declared
-/// ranges is always compared. A complete comparison follows at intervals proportional to the actor's size, so the
-/// average cost per invocation is constant.
+/// A small actor is compared completely after each invocation. In a large actor, only the memory near the ranges that
+/// the handler reported to the write barrier is compared every time. A complete comparison follows at intervals
+/// proportional to the actor's size, so the average cost per invocation is constant.
 ///
-/// The first run therefore finds a byte, but not always the invocation that wrote it. The caller then runs the same
-/// input with a second checker, which watches that byte to identify the invocation and the field that owned the byte.
+/// The first run therefore finds a changed byte, but not always the invocation that wrote it. The caller then runs the
+/// same input with a second checker, which watches that byte to identify the invocation and the field that owned the
+/// byte.
 ///
 /// has_finding() is thread-safe. Call the other public functions only while the executor is idle.
 
@@ -31,7 +32,7 @@ struct UntrackedWrite {
   std::uint64_t seq = 0;     ///< Sequence number that caused the invocation.
   std::string actor = {};    ///< Such as `bank.Branch/3`.
   std::string message = {};
-  std::string field = {};  ///< A path for StateView. Empty if no field is involved.
+  std::string field = {};  ///< A path for StateView. Empty if the byte belongs to no field.
   std::string text = {};   ///< The complete report, on one line.
 };
 
@@ -77,8 +78,9 @@ class WriteChecker final : private InvocationObserver {
   std::optional<UntrackedWrite> finding_;
   std::atomic<bool> has_finding_ = false;  // Relaxed, because finding_ is read only after the executor is joined.
   std::map<Address, Tracked> large_actors_;
-  Tracked small_actor_;                                  // Reused for each invocation of a small actor.
-  std::map<const Handler*, std::uint64_t> early_bytes_;  // Bytes compared before a comparison was due.
+  Tracked small_actor_;  // Reused for each invocation of a small actor.
+  // Per handler, the bytes spent on complete comparisons before they were due. See early_bytes_per_handler.
+  std::map<const Handler*, std::uint64_t> early_bytes_;
 
   // The current invocation.
   const Actor* actor_ = nullptr;

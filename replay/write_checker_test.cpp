@@ -16,7 +16,7 @@ namespace lockstep::write_checker_test {
 using namespace testing;
 using namespace std::chrono_literals;
 
-/// Do{throws, count, 0, text} runs the named operation.
+/// An actor that can bypass the write barrier. The message Do{throws, count, 0, text} runs the operation named `text`.
 struct Careless {
   static constexpr auto name = "careless";
   using Accepts = lockstep::Accepts<Do, Look>;
@@ -63,7 +63,8 @@ struct Careless {
     if (m.what() < items.size()) m.what() == 0 ? ++reads : ++items[m.what()].reads;
   }
 
-  /// Also allocates afterwards, so that the allocator reads the free list that the write may have corrupted.
+  /// Writes through a reference after invalidating it. Then allocates, so that the allocator reads the free list that
+  /// the write may have corrupted.
   static void dangle(auto& reference, auto invalidate) {
     invalidate();
     reference = 12345;
@@ -169,7 +170,8 @@ TEST_CASE("checked mode names the exact message after a delayed comparison of a 
 TEST_CASE("checked mode compares the mutable members of a large actor before a query is rolled back") {
   TestKit<Careless> kit;
   kit.send<Do>(careless, 0U, many_items, 0U, "resize");
-  for (int i = 0; i < 70; ++i) kit.query<Look>(careless, UINT32_MAX);  // Uses up the early comparisons.
+  // Use up the handler's budget for extra complete comparisons.
+  for (int i = 0; i < 70; ++i) kit.query<Look>(careless, UINT32_MAX);
   CHECK_THROWS_WITH_AS(kit.query<Look>(careless, 5000U), doctest::Contains("wrote to items[5000].reads,"), TestFailure);
 }
 

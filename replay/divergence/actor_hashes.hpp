@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Finds the actors that differ between two nodes, without actor code. Blocking and read-only.
+/// Finds the actors whose state or output differs between two nodes. Compares recorded hashes and runs no actor code.
+/// Blocking and read-only.
 
 #include <map>
 #include <nlohmann/json_fwd.hpp>
@@ -21,9 +22,11 @@ struct ActorHash {
 /// Maps a name such as `bank.Branch/3` to the actor's hashes.
 using ActorHashes = std::map<std::string, ActorHash>;
 
-/// Returns the hashes of the actors that ran in `range`, as of its end, which must be a checkpoint.
+/// Returns the hashes that a node recorded for each actor that ran in `range`. The state hashes are those after the
+/// last batch of the range, which must be a checkpoint.
 [[nodiscard]] ActorHashes actor_hashes(const Manifest& manifest, const Evidence& evidence, const BatchRange& range);
-/// Like actor_hashes(), for a bundle or data directory. Fails with `incomplete` if no evidence covers the range.
+/// Like actor_hashes(), but reads the evidence file (the node's record of handler results) from a divergence bundle or
+/// a data directory. Fails with `incomplete` if no such file covers the range.
 [[nodiscard]] Result<ActorHashes> read_actor_hashes(const std::string& directory, const BatchRange& range);
 
 /// These functions encode and decode the response to GET /hash/actors, which omits the addresses.
@@ -41,7 +44,8 @@ void to_json(nlohmann::json& out, const DifferingActor& actor);
 [[nodiscard]] std::string summarize_actors(const std::vector<DifferingActor>& actors);
 
 [[nodiscard]] std::vector<DifferingActor> differing_actors(const ActorHashes& one, ActorHashes other);
-/// Compares the first snapshot at or after `batch` that both directories have. Fails with `incomplete` without one.
+/// Finds the first snapshot at or after `batch` that both directories have, and returns the actors that differ in it.
+/// Fails with `incomplete` if there is no such snapshot.
 [[nodiscard]] Result<std::vector<DifferingActor>> differing_actors_in_snapshots(const std::string& one,
                                                                                 const std::string& other,
                                                                                 std::uint64_t batch);

@@ -32,7 +32,8 @@ std::map<InvocationId, RecordPair> differing_invocations(const Evidence& one, co
   return found;
 }
 
-/// Prefers a journal that starts before the divergence, and then the one that ends later.
+/// Chooses which node's journal to replay. Prefers a journal that starts before the divergence. In a tie, prefers the
+/// journal that ends later.
 const DataDirectory& directory_to_replay(const ReplicaPair& pair) {
   return *std::ranges::max_element(pair.directories, {}, [&](const DataDirectory& each) {
     return std::pair(each.first().batch <= pair.last_equal.batch, each.last().batch);
@@ -100,7 +101,8 @@ class Bisector {
     return {};
   }
 
-  /// Records a replay, and uses the result as the evidence of the node whose hashes the replay reproduces.
+  /// Replays the diverging batches and records what the handlers write and send. If the replay has the same hashes as a
+  /// node, this recording replaces that node's own recording (its evidence), which may be missing.
   Result<void> replace_missing_evidence() {
     constexpr std::size_t replay_ring_bytes = 256U << 20U;
     LOCKSTEP_TRY(start_replay());
@@ -137,7 +139,8 @@ class Bisector {
     return {};
   }
 
-  /// Explains the candidate that the replay runs first. IDs do not order the invocations of different shards.
+  /// Explains whichever of the differing invocations runs first in the replay. The replay must decide, because
+  /// invocation IDs do not give the order between shards.
   Result<void> explain_first_of(const std::map<InvocationId, RecordPair>& candidates) {
     const auto choose = [&](const InvocationId& id, const Actor& actor, const Delivery& delivery) -> ValueDifferences* {
       if (!candidates.contains(id) || candidates.at(id)[0]->actor() != actor.address) return nullptr;
@@ -150,7 +153,7 @@ class Bisector {
     LOCKSTEP_TRY(find_stores(*replayer_, records[0]->batch(), choose));
     if (found_.invocation) return {};
     undetermined(
-        "whether another shard differs earlier in batch {}: this replay runs other invocations than the nodes did",
+        "whether another shard differs earlier in batch {}: this replay and the nodes ran different invocations",
         records[0]->batch());
     explain(records, replayer_->image(records[0]->actor()));
     return {};
@@ -184,18 +187,19 @@ class Bisector {
   [[nodiscard]] ValueDifferences differences_before(const RecordPair& records, std::span<const std::byte> image) const {
     auto nodes = node_images(records[0]->actor(), image, records[0]->info.id);
     for (std::size_t side = 0; side < 2; ++side) {
-      // If only one node recorded a byte, the replay supplies the other node's value. A replay that already differs
-      // from the nodes cannot do that, so the byte is then treated as equal.
+      // If only one node recorded the old value of a byte, the replayed image supplies the other node's value. That is
+      // unreliable if the replay already differs from the nodes. In that case, give both nodes the recorded value.
       if (!starts_equal_) nodes[side].load_old_bytes(*records[1 - side]);
       if (starts_equal_ && nodes[side].can_undo_later_writes())
         nodes[side].load_pages([](std::uint64_t) { return true; });
-      // An incomplete record can lack the oldest bytes of a range.
+      // A record with flags may omit some writes, so its old bytes may not be those from before the invocation.
       if (!starts_equal_ || (records[0]->flags | records[1]->flags) == 0) nodes[side].load_old_bytes(*records[side]);
     }
     return compare_images(directory_, records[0]->actor(), {nodes[0].bytes(), nodes[1].bytes()});
   }
 
-  /// Takes the fields from the next checkpoint, because the differing writes did not fit in the invocation's record.
+  /// Handles an invocation that wrote too much for the node to record. Finds the differing fields by comparing the
+  /// state at the next checkpoint instead.
   Result<void> explain_large_invocation() {
     compare_checkpoint();
     if (found_.differences.empty()) return {};
@@ -232,7 +236,8 @@ class Bisector {
     }
   }
 
-  /// Compares the newest checkpoint in the evidence, because the records of the divergence are missing.
+  /// Fallback for when a node has no record of the diverging invocations. Compares the nodes at a later point: the
+  /// newest checkpoint that both recordings cover, or else a snapshot that both nodes have.
   Result<void> compare_later_state() {
     for (std::size_t side = 0; side < 2; ++side) note_missing_evidence(side);
     if (!pair_.evidence[0] || !pair_.evidence[1]) {
@@ -293,10 +298,10 @@ class Bisector {
   const DataDirectory& directory_;
   Bisection& found_;
   const std::function<void(std::uint64_t)>& on_progress_;
-  BatchRange range_;  // The batches whose evidence is compared.
+  BatchRange range_;  // The batches in which the nodes' recorded handler results are compared.
   std::unique_ptr<Replayer> replayer_;
-  bool starts_equal_ = true;  // The replay has the state of the nodes at their last equal checkpoint.
-  ValueDifferences nothing_;  // Makes find_stores() watch no value.
+  bool starts_equal_ = true;  // True if the replay matches the nodes at their last equal checkpoint.
+  ValueDifferences nothing_;  // Always empty. Returned to find_stores() when no value needs watching.
 };
 
 }  // namespace

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Finds where two nodes diverged. Their hash logs give the first differing checkpoint. Their evidence gives the first
-/// differing invocation and the bytes that each node wrote. A replay from the last common snapshot maps those bytes to
-/// fields and source lines. The replay need not reproduce either node's value.
+/// Finds where two nodes diverged, in three steps. First, their hash logs give the first differing checkpoint. Second,
+/// each node's record of what its handlers wrote and sent (its "evidence") gives the first differing invocation and
+/// bytes. Third, a replay from the last common snapshot maps those bytes to fields and source lines. The replay need
+/// not compute the same value as either node.
 ///
 /// Read-only and blocking. Only one call may run in a process at a time (see store_watch.hpp).
 
@@ -36,24 +37,25 @@ struct Bisection {
 
   Cause cause = Cause::none;
   std::array<Side, 2> sides = {};
-  BatchRange batches = {};  ///< From the last equal checkpoint to the first differing one, which is 0 if there is none.
+  /// The batches between the last equal checkpoint and the first differing one. `last` is 0 if none differs.
+  BatchRange batches = {};
   std::vector<DifferingActor> actors = {};
   std::optional<InvocationInfo> invocation = {};  ///< The first invocation whose result differs.
-  std::string actor = {};                         ///< The actor of `invocation`, or else that of `differences`.
+  std::string actor = {};  ///< The actor that ran `invocation`, or else the one that `differences` refer to.
   std::string message_type = {};
   std::string message = {};  ///< The fields of the invocation's message as JSON, if known.
   ValueDifferences differences = {};
-  /// If not 0, the fields in `differences` have their values at the end of this batch. Otherwise they have their values
-  /// after the invocation, or before it for Cause::memory.
+  /// The batch at whose end the values in `differences` were read. If 0, the values are those just after `invocation`,
+  /// or just before it for Cause::memory.
   std::uint64_t values_at_batch = 0;
   std::vector<std::string> hosts_differ_in = {};
-  std::vector<std::string> undetermined = {};  ///< Each entry names a fact that is unknown, and the reason.
+  std::vector<std::string> undetermined = {};  ///< Each entry says what the search could not determine, and why.
 };
 
 void to_json(nlohmann::json& out, const Bisection& found);
 
-/// `paths` are bundles or data directories, but `remote` replaces the second if it is given.
-/// `on_progress` receives the sequence number that a replay has reached.
+/// Each of `paths` is one node's data directory or divergence bundle (bundle.hpp). If `remote` is given, it is used
+/// instead of the second path. `on_progress` receives the sequence number that a replay has reached.
 [[nodiscard]] Result<Bisection> bisect(const Application& application, const std::array<std::string, 2>& paths,
                                        std::optional<RemoteBundle> remote,
                                        const std::function<void(std::uint64_t seq)>& on_progress = {});

@@ -22,12 +22,14 @@ namespace {
 
 constexpr std::string_view bundle_prefix = "bundle-";
 
-/// Returns a name such as "bundle-812-node2", for a divergence that was detected after `batch`.
+/// Names the directory that holds the diagnostic files for a divergence detected after `batch`, as in
+/// "bundle-812-node2".
 std::string bundle_name(std::uint64_t batch, std::uint64_t node) {
   return fmt::format("{}{}-node{}", bundle_prefix, batch, node);
 }
 
-/// Returns the paths of the bundles in a data directory, by batch. Ignores archives such as "bundle-8-node2.tar".
+/// Returns the paths of the divergence bundles in a data directory, keyed by batch. Ignores archives such as
+/// "bundle-8-node2.tar".
 Result<std::multimap<std::uint64_t, std::string>> list_bundles(Disk& disk, const std::string& data) {
   const auto names = LOCKSTEP_TRY(disk.list(data));
   std::multimap<std::uint64_t, std::string> bundles;
@@ -41,8 +43,8 @@ Result<std::multimap<std::uint64_t, std::string>> list_bundles(Disk& disk, const
   return bundles;
 }
 
-/// Limits a bundle to half of the free space, less a reserve. All members save their bundles at the same time, so full
-/// disks would stop the whole cluster.
+/// Fails unless the free space is at least twice `bytes` plus a reserve. After a divergence, all members save their
+/// diagnostic files at the same time, so filling the disk could stop the whole cluster.
 Result<void> require_free_space(const std::string& data, std::uint64_t bytes) {
   constexpr std::uint64_t reserve_bytes = 256U << 20U;
   const std::uint64_t needed = 2 * bytes + reserve_bytes;
@@ -69,7 +71,8 @@ Result<std::uint64_t> journal_bytes_after(Disk& disk, const std::string& data, s
   return total;
 }
 
-/// Links a snapshot into the bundle, or else copies it. `other_bytes` is the size of the rest of the bundle.
+/// Hard-links a snapshot into the directory `request.to`, or copies it if linking fails. `other_bytes` is the size of
+/// the other files that will be saved there, for the free-space check.
 Result<std::uint64_t> link_snapshot(Disk& disk, const SliceRequest& request, std::uint64_t index,
                                     std::uint64_t other_bytes) {
   const std::string name = snapshot_name(index);
@@ -109,7 +112,8 @@ Result<void> write_evidence_file(Disk& disk, const std::string& bundle, const Ev
 Result<Evidence> load_evidence(Disk& disk, const std::string& path) {
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
   const std::uint64_t size = LOCKSTEP_TRY(disk.size(file.id()));
-  if (size > max_evidence_file_bytes) return fail(ErrorCode::corrupt, "the file is larger than any that a node writes");
+  if (size > max_evidence_file_bytes)
+    return fail(ErrorCode::corrupt, "the file exceeds the size limit for evidence files");
   std::vector<std::byte> bytes(size);
   LOCKSTEP_TRY(disk.read(file.id(), 0, bytes));
   return Evidence::decode(std::move(bytes));

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A bundle holds what `replay bisect` needs from one member. It is a journal slice (journal/repair/slice.hpp) from the
-/// last agreed snapshot, plus the file `evidence`. Bundles are subdirectories of the data directory. Blocking.
+/// A bundle is a subdirectory of the data directory in which a member saves what `replay bisect` needs after a
+/// divergence. It holds a copy of the journal since the last snapshot that the majority confirmed (see
+/// journal/repair/slice.hpp). It also holds the file `evidence`, which records what recent handlers wrote and sent. All
+/// functions block.
 
 #include <cstdint>
 #include <optional>
@@ -12,21 +14,23 @@
 
 namespace lockstep {
 
-/// [cluster] evidence_bytes is at most 4 GiB, and the saved pages add up to twice that size.
+/// Size limit for reading an evidence file. The handler records take at most 4 GiB ([cluster] evidence_bytes), and the
+/// saved arena pages take at most twice as much.
 inline constexpr std::uint64_t max_evidence_file_bytes = 13ULL << 30U;
 
 [[nodiscard]] inline std::string evidence_path(const std::string& bundle) {
   return bundle + "/evidence";
 }
 
-/// Returns the path of the newest bundle in a data directory, or nullopt if it has none or is unreadable.
+/// Returns the path of the newest divergence bundle in a data directory, or nullopt if it has none or is unreadable.
 [[nodiscard]] std::optional<std::string> newest_bundle(const std::string& data);
 
-/// Saves a bundle in the data directory and returns its path. Deletes all older bundles but one. The snapshot is a hard
-/// link if possible. If the journal cannot be copied, fails but keeps the evidence.
+/// Saves a divergence bundle in the data directory and returns its path. Keeps only the newest of the earlier bundles.
+/// Hard-links the snapshot if possible. If the journal cannot be copied, saves the evidence file and returns an error.
 [[nodiscard]] Result<std::string> save_bundle(const std::string& data, std::uint64_t batch, const Evidence& evidence);
 
-/// Reads the evidence of a bundle. For a data directory, uses its first bundle that was saved at or after `batch`.
+/// Reads the evidence file of the bundle `directory`. If `directory` is a data directory, uses the oldest of its
+/// bundles whose evidence reaches `batch`. Returns nullopt if there is no such file.
 [[nodiscard]] Result<std::optional<Evidence>> read_bundle_evidence(const std::string& directory, std::uint64_t batch);
 
 }  // namespace lockstep

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The validated contents of an evidence file (runtime/executor/evidence_format.hpp). Immutable and thread-safe.
+/// The validated contents of an evidence file, which records what the recent handlers of one node wrote and sent. See
+/// runtime/executor/evidence_format.hpp for the format. Immutable and thread-safe.
 
 #include <span>
 #include <string>
@@ -15,7 +16,8 @@ namespace lockstep {
 
 class Evidence {
  public:
-  /// Joins the rings of a node's executors. `description` is the result of describe_host().
+  /// Builds the file from the ring buffers in which a node's executors recorded their handlers. `description` is the
+  /// result of describe_host().
   Evidence(std::uint64_t node, std::string description, std::span<const RecordedEvidence> rings);
   /// Validates untrusted bytes. Fails with `corrupt`, or with `incompatible` for another version.
   [[nodiscard]] static Result<Evidence> decode(std::vector<std::byte> file);

@@ -15,8 +15,8 @@ bool is_write(const EvidencePart& part) {
   return part.kind() == EvidencePart::Kind::write || part.kind() == EvidencePart::Kind::fill;
 }
 
-/// Calls visit(offset, old, now) for each unit that an invocation wrote. The last call for an offset has the oldest
-/// bytes.
+/// Calls visit(offset, old, now) for each 16 bytes that an invocation wrote. If an offset is visited more than once,
+/// the last call has the bytes from before the invocation.
 template <class Visit>
 void for_each_written_unit(const EvidenceRecord& record, Visit visit) {
   for (const EvidencePart& part : record.parts()) {
@@ -78,7 +78,8 @@ bool NodeImage::can_undo_later_writes() const {
 
 void NodeImage::load_pages(const std::function<bool(std::uint64_t)>& is_wanted) {
   std::set<std::uint64_t> loaded;
-  for (auto record = later_.rbegin(); record != later_.rend(); ++record) {  // The pages are the newest records.
+  // Newest first, so that saved pages are loaded before the writes to them are undone.
+  for (auto record = later_.rbegin(); record != later_.rend(); ++record) {
     for (const EvidencePart& part : (*record)->parts()) {
       if (part.kind() != EvidencePart::Kind::page || !is_wanted(part.offset())) continue;
       store(part.offset(), part.data());

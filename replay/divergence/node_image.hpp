@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Reconstructs the image of an actor as one node had it. The image starts as that of a replay. The node's earlier
-/// writes replace the bytes that the replay computed. The node's saved pages, with all later writes undone, add the
-/// changes that no handler made. Not thread-safe.
+/// Reconstructs an actor's memory image as it was on one node, just before a given invocation. The starting point is
+/// the image from a replay. The writes that the node recorded before the invocation are applied to it. load_pages() can
+/// then add changes that no handler made, such as memory corruption. Not thread-safe.
 
 #include <functional>
 #include <map>
@@ -30,14 +30,15 @@ class NodeImage {
   /// Applies the node's writes in the batches after `after_batch`. `evidence` must outlive this object.
   NodeImage(const Evidence& evidence, const Replayed& replayed, std::uint64_t after_batch);
 
-  /// Returns false if load_pages() cannot undo all later writes.
+  /// Returns false if the node may not have recorded all later writes. load_pages() is then inexact.
   [[nodiscard]] bool can_undo_later_writes() const;
-  /// Applies the saved pages for whose byte offset `is_wanted` returns true.
+  /// Copies in the arena pages that the node saved, and undoes the later invocations' writes to them. `is_wanted`
+  /// selects the pages by byte offset.
   void load_pages(const std::function<bool(std::uint64_t offset)>& is_wanted);
   /// Returns the newest hash that the node had computed for the page at a byte offset, or 0.
   [[nodiscard]] std::uint64_t page_hash(std::uint64_t offset) const;
 
-  /// These functions apply the bytes that an invocation found, and the bytes that it left.
+  /// These functions set the ranges that an invocation wrote to their contents before it (old) or after it (new).
   void load_old_bytes(const EvidenceRecord& record);
   void load_new_bytes(const EvidenceRecord& record);
 

@@ -42,7 +42,7 @@ class HashLogCursor {
   std::size_t next_ = 0;
 };
 
-/// Each function returns the first checkpoint of one replica at or after a batch. The batches only increase.
+/// Returns the first checkpoint of one replica at or after `batch`. Successive calls must not decrease `batch`.
 using CheckpointSeek = std::function<Result<std::optional<Checkpoint>>(std::uint64_t batch)>;
 
 Result<void> find_first_unequal(ReplicaPair& pair, const CheckpointSeek& one, const CheckpointSeek& other) {
@@ -61,8 +61,8 @@ Result<void> find_first_unequal(ReplicaPair& pair, const CheckpointSeek& one, co
   }
 }
 
-/// Called when no common checkpoint differs. Fails if that does not prove agreement, because different journals can
-/// have their checkpoints at different batches.
+/// Called when no common checkpoint differs. That alone does not prove agreement, because different journals can have
+/// their checkpoints at different batches. Fails unless the journals also agree at the last batch that both hashed.
 Result<void> require_comparable(const ReplicaPair& pair) {
   const DataDirectory& one = pair.directories[0];
   const DataDirectory& other = pair.directories[1];

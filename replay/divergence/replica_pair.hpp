@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The inputs of bisect(): two bundles or data directories, and the checkpoints between which they diverged. Blocking
-/// and read-only.
+/// Opens the inputs of bisect(): the data directories or divergence bundles (bundle.hpp) of two nodes. Finds the two
+/// checkpoints between which the nodes diverged. Blocking and read-only.
 
 #include <array>
 #include <optional>
@@ -16,7 +16,7 @@
 
 namespace lockstep {
 
-/// The parts of a bundle that a member sends over the network. The other replica supplies the journal.
+/// The hashes and recorded handler results that a remote member sends. The journal comes from the local directory.
 struct RemoteBundle {
   HashResponse hashes;
   Evidence evidence;

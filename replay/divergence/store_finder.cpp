@@ -29,7 +29,8 @@ class StoreFinder final : InvocationObserver {
     if (values_ != nullptr) return;
     values_ = choose_(host_.invocation().id, actor, delivery);
     if (values_ == nullptr) return;
-    // With its whole capacity mapped, the arena shares no page, and the address of each future block is known.
+    // Map the arena's whole capacity now. The arena then shares no page with other data, and blocks that the handler
+    // has yet to allocate already have an address that can be watched.
     actor.arena->reserve_guard(std::max(actor.arena->capacity_bytes(), GrowingBuffer::mapped_bytes));
     const std::span<const std::byte> arena(actor.arena->image().data(), actor.arena->capacity_bytes());
     for (const ValueDifference& value : *values_) {

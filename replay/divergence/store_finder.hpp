@@ -10,11 +10,12 @@
 
 namespace lockstep {
 
-/// Called before a handler. Returns the values to watch during the handler, or null to be called for the next one.
+/// Called before each handler until it returns non-null. The result lists the values to watch during that handler.
 using ChooseValues = std::function<ValueDifferences*(const InvocationId&, const Actor&, const Delivery&)>;
 
-/// Replays through `batch`, and sets the `stores` of the values that `choose` returns within that batch. The replayer
-/// must have one executor. See store_watch.hpp for the effects on the process.
+/// Replays through `batch` and calls `choose` for the handlers of that batch. Fills in the `stores` of each chosen
+/// value with the source lines that wrote it. The replayer must have one executor. See store_watch.hpp for the effects
+/// on the process.
 [[nodiscard]] Result<void> find_stores(Replayer& replayer, std::uint64_t batch, const ChooseValues& choose);
 
 }  // namespace lockstep

@@ -67,7 +67,8 @@ void StoreWatch::protect(int protection) const {
 
 void StoreWatch::on_fault(int, siginfo_t* info, void* context) {
   StoreWatch& self = *active_store_watch;
-  // A second fault of one instruction is a real crash. The previous handler receives it when the instruction repeats.
+  // If an instruction faults again although the watched pages are now writable, it is a real crash. stop() restores the
+  // previous signal handler, which receives the fault when the instruction is retried.
   const bool is_crash = self.target_ != nullptr || info->si_code != SEGV_ACCERR;
   set_single_step(context, !is_crash);
   if (is_crash) return self.stop();
@@ -80,7 +81,7 @@ void StoreWatch::on_fault(int, siginfo_t* info, void* context) {
 void StoreWatch::on_step(int, siginfo_t*, void* context) {
   StoreWatch& self = *active_store_watch;
   for (Range& range : self.ranges_) {
-    // The hash detects a wide store that starts before the range.
+    // A wide store can start before the range and extend into it. Comparing the hash detects that case.
     const bool starts_inside =
         self.target_ >= range.bytes.data() && self.target_ < range.bytes.data() + range.bytes.size();
     if (starts_inside || range.hash != xxh3_64(range.bytes, 0))

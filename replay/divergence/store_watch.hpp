@@ -32,16 +32,16 @@ class StoreWatch {
   void start();
   void stop();
 
-  /// Returns the distinct positions in user code that most recently wrote to range `index`, oldest first. A store in a
-  /// library counts for the line that called the library.
+  /// Returns the distinct positions in user code that most recently wrote to range `index`, oldest first. A write
+  /// inside a library is attributed to the line that called the library.
   [[nodiscard]] std::vector<SourceFrame> stores(std::size_t index, Symbolizer& symbolizer) const;
 
  private:
   struct Range {
     std::span<const std::byte> bytes;
-    std::uint64_t hash = 0;  ///< Of `bytes`, before the current instruction.
+    std::uint64_t hash = 0;  ///< Hash of `bytes` before the current instruction ran.
     std::size_t hits = 0;
-    std::array<Backtrace, 8> stacks;  ///< Indexed by hit, modulo the size.
+    std::array<Backtrace, 8> stacks;  ///< Ring buffer with the call stacks of the latest writes.
   };
 
   static void on_fault(int signal, siginfo_t* info, void* context);

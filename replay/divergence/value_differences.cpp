@@ -33,8 +33,7 @@ ValueDifference describe_field(const std::string& actor, const StateDifference& 
                         {text(field.left), text(field.right)},
                         value.offset(),
                         value.type().bytes};
-  if (field.left && field.right &&
-      value.type().kind.starts_with("string")) {  // The characters can be in another block.
+  if (field.left && field.right && value.type().kind.starts_with("string")) {  // Find the first differing character.
     const auto left = value.as<std::string_view>();
     const auto right = field.right->as<std::string_view>();
     const auto [in_left, in_right] = std::ranges::mismatch(left, right);
@@ -69,7 +68,8 @@ const EvidenceEffect& head_of(std::span<const std::byte> effect) {
   return *reinterpret_cast<const EvidenceEffect*>(effect.data());
 }
 
-/// Returns the type of an effect's payload. The header of an answer names the type of the call.
+/// Returns the type of an effect's payload. For the answer to a call, the header holds the request's type, so the
+/// answer's type must be looked up.
 std::uint32_t payload_type_of(const Application& application, const EvidenceEffect& head) {
   const ActorType* const target = application.actor(head.target_type);
   if (target == nullptr || head.detail != std::to_underlying(MessageRole::outcome)) return head.message_type;

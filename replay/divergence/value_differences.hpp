@@ -18,7 +18,7 @@ namespace lockstep {
 struct ValueDifference {
   enum class Kind {
     field,
-    bytes,  ///< Bytes of the image that are not part of a value.
+    bytes,  ///< Bytes of the actor's memory that belong to no field's value.
     effect,
     outcome,  ///< Whether the handler committed or trapped.
   };
@@ -31,11 +31,13 @@ struct ValueDifference {
 };
 using ValueDifferences = std::vector<ValueDifference>;
 
-/// Returns at most six fields. If only other bytes differ, or if an image is corrupt, returns the first such bytes.
+/// Returns up to six fields that differ between two memory images of an actor. If no field differs or an image is
+/// corrupt, returns the first differing byte instead.
 [[nodiscard]] ValueDifferences compare_images(const DataDirectory& directory, const Address& actor,
                                               std::array<std::span<const std::byte>, 2> images);
 
-/// Returns the outcome if it differs, and otherwise the first effect that differs, if any.
+/// Compares one invocation on two nodes. If it committed or trapped differently, returns that difference. Otherwise
+/// returns the first reply or actor message that differs, if any.
 [[nodiscard]] ValueDifferences compare_outputs(const Application& application, const DataDirectory& directory,
                                                const EvidenceRecord& one, const EvidenceRecord& other);
 

@@ -47,7 +47,7 @@ class Commands:
         """Run to the next committed change of a value, and stop after the store.
         Usage: lockstep watch [PATH]
         PATH is like bank.Branch/3.accounts[19], or accounts[19] for the running actor. The default is the last PATH.
-        The search for a new PATH includes the whole running handler."""
+        For a new PATH, the search begins at the start of the running handler."""
         self._move(self._navigator.watch, path)
 
     def state(self, path):

@@ -16,17 +16,18 @@ enum class Goal : std::uint64_t { next, invocation, request, record };
 
 struct Control {
   // Written by gdb.
-  std::uint64_t start_batch;  ///< The replay starts at or before the end of this batch, and stores where it started.
+  /// The latest batch after which the replay may start. The replay overwrites this with the actual batch.
+  std::uint64_t start_batch;
   InvocationId unskip;
   Goal goal;
   InvocationId goal_id;  ///< Only the batch is set, unless the goal is an invocation.
   std::uint64_t goal_seq;
-  std::uint64_t awaited_offset;  ///< If not 0, requests `arena_grew` when this offset gets an address.
+  std::uint64_t awaited_offset;  ///< If not 0, the replay pauses with `arena_grew` once the arena includes this offset.
 
   // Written by the replay.
   Event event;
   InvocationId id;
-  InvocationId previous;  ///< The last handler that has ended.
+  InvocationId previous;  ///< The most recent invocation that has finished.
   std::uint64_t seq, actor_type, actor_key, message_type, kind;
   std::uintptr_t handler, payload;
   std::uint64_t payload_bytes;
@@ -45,7 +46,8 @@ extern "C" {
 
 namespace {
 
-/// Publishes every invocation, so that the printers also work at the user's own breakpoints. Pauses only at the goal.
+/// Describes every invocation in lockstep_gdb_control, so that gdb's pretty-printers also work at the user's own
+/// breakpoints. Pauses only at the invocation that gdb asked for (the goal).
 class ControlUpdater final : public DeliveryObserver, public InvocationObserver {
  public:
   explicit ControlUpdater(const OnProgress& on_progress) : on_progress_(on_progress) {}

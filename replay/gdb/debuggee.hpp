@@ -2,14 +2,16 @@
 #pragma once
 
 /// The replay that runs under gdb. debuggee.py controls it through one variable, lockstep_gdb_control, and a breakpoint
-/// on lockstep_gdb_pause(). The library needs no debug information, and gdb calls no function in this process.
+/// on lockstep_gdb_pause(). The lockstep library needs no debug information for this, and gdb calls no function in this
+/// process.
 
 #include "lockstep/application.hpp"
 #include "replay/history/data_directory.hpp"
 
 namespace lockstep::gdb {
 
-/// Receives the sequence number that a replay has reached, and nullopt when gdb is about to print.
+/// Progress callback. Receives the sequence number that the replay has reached, or nullopt just before gdb prints
+/// output.
 using OnProgress = std::function<void(std::optional<std::uint64_t> seq)>;
 
 extern "C" void lockstep_gdb_pause();

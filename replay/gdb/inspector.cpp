@@ -14,7 +14,8 @@
 namespace lockstep::gdb {
 namespace {
 
-/// Converts [NAME, BYTES, ALIGNMENT]. NAME is an SDK class, "int", "uint" or "struct".
+/// Converts gdb's description of a type, [NAME, BYTES, ALIGNMENT], to a StateType. NAME is a lockstep class such as
+/// "Vector", or "int", "uint" or "struct".
 StateType state_type_of(const nlohmann::json& type) {
   static constexpr std::pair<std::string_view, std::string_view> kinds[] = {
       {"Vector", ContainerTraits<Vector<int>>::kind},     {"Ring", ContainerTraits<Ring<int>>::kind},
@@ -124,7 +125,8 @@ Result<Inspector::Json> Inspector::invocation(const Json& request) const {
 
 Result<Inspector::Json> Inspector::image() {
   image_.swap(bytes_);
-  // gdb omits the newest blocks until the handler writes to the arena again. Those blocks are zero.
+  // gdb learns that the arena has grown only at the handler's next write, so its copy can lack the newest blocks. Those
+  // blocks are still zero, so pad the copy with zeros.
   const auto& header = *reinterpret_cast<const ArenaHeader*>(image_.data());
   arena_bytes_ = std::min(header.high_water_bytes, header.capacity_bytes);
   image_.resize(arena_bytes_);

@@ -32,19 +32,19 @@ class Inspector {
   Result<Json> answer(const Json& request);
   void reply(const Result<Json>& result);
 
-  /// Resolves a position.
+  /// Converts a journal position, given as text, to the invocation or record at which gdb should stop.
   Result<Json> position(const Json& request) const;
-  /// Describes an invocation. The bytes are its payload.
+  /// Describes an invocation. bytes_ holds its message payload.
   Result<Json> invocation(const Json& request) const;
-  /// Stores the bytes as the arena that container() and state() read.
+  /// Stores bytes_ as the copy of the arena that container() and state() read.
   Result<Json> image();
-  /// Returns the size and the element offsets of a container, or the text of a scalar. The bytes are the C++ object.
+  /// Returns the size and the element offsets of a container, or the text of a scalar. bytes_ holds the C++ object.
   Result<Json> container(const Json& request);
   /// Returns the text of the value at a path.
   Result<Json> state(const Json& request) const;
   /// Returns the innermost user code in a call stack, given as offsets from lockstep_gdb_pause().
   Result<Json> user_frame(const Json& request);
-  /// Replays to the next invocation that changes a path. Must be the last request.
+  /// Replays to the next invocation that changes the value at a path. No further request may follow this one.
   Result<Json> next_change(const Json& request);
 
   [[nodiscard]] Result<ActorPath> path_of(const Json& request) const;
@@ -54,7 +54,7 @@ class Inspector {
   OnProgress on_progress_;
   Symbolizer symbolizer_;
   std::FILE* replies_ = nullptr;
-  std::vector<std::byte> bytes_;  // Of the current request.
+  std::vector<std::byte> bytes_;  // The binary data that followed the current request's JSON line.
   std::vector<std::byte> image_;  // The arena, followed by the object of the last container() request.
   std::size_t arena_bytes_ = 0;
 };

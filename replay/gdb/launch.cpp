@@ -50,7 +50,7 @@ Result<void> launch(const LaunchOptions& options) {
   const std::string package = LOCKSTEP_TRY(write_package());
   const std::vector<std::string> replay{std::filesystem::read_symlink("/proc/self/exe"), "replay", "gdb", "--data",
                                         std::filesystem::absolute(options.data)};
-  // JSON strings and arrays are valid Python.
+  // Quote the arguments as JSON, because JSON strings and arrays are also valid Python literals.
   const std::string start = fmt::format(
       "python import sys; sys.path.insert(0, {0}); import lockstep_gdb.commands; lockstep_gdb.commands.start({0}, {1}, "
       "{2}, {3})",

@@ -12,8 +12,9 @@ struct LaunchOptions {
   std::string debugger = "gdb";
   std::string data;
   std::string position = "start";
-  std::string watch;                   ///< An actor path, or empty.
-  std::vector<std::string> arguments;  ///< Passed to gdb. Their commands run after the replay has stopped.
+  std::string watch;  ///< The value to watch, such as `bank.Branch/3.accounts[19]`, or empty.
+  /// Extra gdb arguments. Commands in them run after the replay reaches `position`.
+  std::vector<std::string> arguments;
 };
 
 /// Replaces this process with gdb, which loads the Python modules of this folder and debugs this executable. The

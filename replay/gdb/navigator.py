@@ -8,7 +8,8 @@ import gdb
 
 from .debuggee import Event, Goal, InvocationId, read, read_control, running_handler, symbol_address, write_control
 
-# The SDK decodes the message in a few hundred instructions, even without optimisation.
+# Limits single-stepping from lockstep's dispatch function to the user's handler. Even unoptimised code needs only a few
+# hundred instructions for this.
 MAX_STEPS_TO_HANDLER = 5000
 LIBRARY_HEADER = re.compile(r"/include/|/lockstep/(detail/)?\w+\.hpp$|_generated\.h$")
 
@@ -135,7 +136,7 @@ class Navigator:
         if found:
             self._show_store()
         else:
-            print("the store was not found; stopping at the start of the handler")
+            print("cannot find the instruction that changed the value; stopping at the start of the handler")
             self._restart(Goal.invocation, invocation)
             self._enter_handler()
         self._watched, self._reported = change["path"], str(invocation)
@@ -200,11 +201,12 @@ class Navigator:
         raise Interrupted("the handler has no code of its own in this build; compile it with -O0 -g to stop in it")
 
     def _select_handler(self, block):
-        while not handler_frame():  # At the first instruction of an inlined function, `step` only reveals its frame.
+        # At the start of an inlined function, `step` enters its frame without running any code.
+        while not handler_frame():
             self._execute("step")
         if handler_frame().type() != gdb.INLINE_FRAME:
             self._skip_prologue(block)
-        # The optimiser can attribute the prologue to a header that the first statement uses.
+        # Step until gdb shows the user's source. Optimised code can start with instructions from a library header.
         while (frame := handler_frame()) and not shows_user_code(frame):
             self._execute("stepi")
         (frame or gdb.newest_frame()).select()
@@ -218,15 +220,17 @@ class Navigator:
                 self._execute("nexti")
 
     def _run_to_store(self, ranges):
-        """Runs until the first of `ranges` that must still change has its final value. An arena moves only between
-        handlers, so a watchpoint on an address suffices."""
+        """`ranges` lists (arena offset, final bytes). Runs until the first range that differs from its final bytes has
+        them. An arena moves only between handlers, so a watchpoint on a fixed address suffices."""
         for offset, final in ranges:
             address = running_handler().address_of(offset)
             current = read(address, len(final)) if address else bytes(len(final))
             differing = [i for i, byte in enumerate(final) if byte != current[i]]
             if not differing:
                 continue
-            if len(final) not in (2, 4, 8):  # Watch one byte. The allocator also writes zeros, so avoid a zero.
+            # For other sizes, watch a single byte. Prefer one whose final value is not zero, because the allocator also
+            # writes zeros.
+            if len(final) not in (2, 4, 8):
                 chosen = min(differing, key=lambda i: final[i] == 0)
                 offset, final = offset + chosen, final[chosen:chosen + 1]
             return self._run_until_equal(offset, bytes(final))
@@ -247,7 +251,8 @@ class Navigator:
         return True
 
     def _show_store(self):
-        # A watchpoint stops after the store, and a return address follows its call.
+        # Subtract 1 from each pc to get the right line: a watchpoint stops after the store, and a return address points
+        # after the call.
         base = symbol_address("lockstep_gdb_pause")
         store = self._inspector.ask("user_frame", stack=[frame.pc() - 1 - base for frame in frames()])
         if not store:

@@ -27,7 +27,7 @@ def sdk_class(value_type):
 
 
 def describe_element(element):
-    """The inspector needs the kind of an element only to sort the keys of a HashMap."""
+    """Returns (kind, size, alignment). An approximate kind suffices: it is used only to sort the keys of a HashMap."""
     kind = "String" if sdk_class(element) == "String" else "struct"
     if element.strip_typedefs().code in (gdb.TYPE_CODE_INT, gdb.TYPE_CODE_ENUM):
         kind = "int" if element.strip_typedefs().is_signed else "uint"
@@ -119,7 +119,8 @@ class Printers(gdb.printing.PrettyPrinter):
         return Text("none")
 
     def _message(self, name, address):
-        """A table does not know the bounds of its buffer, so the memory around it is decoded as a new buffer."""
+        """Decodes a FlatBuffers table. The bounds of its buffer are unknown, so this tries ever larger ranges of the
+        surrounding memory as the buffer."""
         first, last = mapping_of(address)
         for radius in (1 << 12, 1 << 18, 1 << 24):
             begin = max(first, (address - radius) & ~15)

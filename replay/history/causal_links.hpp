@@ -14,14 +14,16 @@ namespace lockstep {
 class CausalLinks {
  public:
   void add_message(const EffectHeader& message, const InvocationId& sender);
-  /// The retry of a call's outcome counts as a timer, with the id of the call.
+  /// Records which invocation set a timer. If the handler for a call's answer or failure traps, its retry is also
+  /// recorded as a timer, and `timer` is the id of the call.
   void add_timer(const Address& actor, std::uint64_t timer, const InvocationId& setter) {
     timers_[{actor, timer}] = setter;
   }
   void remove_timer(const Address& actor, std::uint64_t timer) { timers_.erase({actor, timer}); }
   void remove_timers(const Address& actor);
 
-  /// Returns the invocation that caused a delivery, if known. Removes the link, unless it is to a periodic timer.
+  /// Returns the invocation that sent the delivered message or set the timer, if known. Then forgets the entry, unless
+  /// it is for a periodic timer.
   [[nodiscard]] std::optional<InvocationId> take_parent(const ObservedDelivery& observed);
 
   [[nodiscard]] std::size_t messages() const { return messages_.size(); }

@@ -12,7 +12,8 @@ FieldValue field_value(const StateView& view) {
   return {view.text(shown_elements), view.json()};
 }
 
-/// Returns the size of a value without its blocks. An event includes its message.
+/// Returns the size of a value, excluding the arena blocks that it points to. For a stream event, the size includes the
+/// message.
 std::uint64_t inline_bytes(const StateView& value) {
   detail::StateWalk walk;
   return value.type().kind.starts_with("event") ? detail::StateReader(value, walk).bytes().size() : value.type().bytes;
@@ -66,7 +67,8 @@ std::string ChangeTracker::apply(const std::optional<StateView>& value, const Wr
   return {};
 }
 
-/// Returns the units that may have changed, and those that hold the links from the old value to them.
+/// Returns the 16-byte units of the image that may have changed. Also returns the units that hold the chain of pointers
+/// from the old value to each of those units.
 detail::TouchedUnits ChangeTracker::find_touched(const WrittenImage& image) {
   detail::TouchedUnits touched;
   const auto add = [&](std::uint64_t offset, std::uint64_t bytes, bool only_if_changed) {
@@ -78,7 +80,8 @@ detail::TouchedUnits ChangeTracker::find_touched(const WrittenImage& image) {
       }
     }
   };
-  add(value_->offset(), value_->type().bytes, true);  // Writes to the actor struct are not reported.
+  // Always compare the value itself, because `writes` omits writes to the actor struct.
+  add(value_->offset(), value_->type().bytes, true);
   for (const WrittenRange& range : image.writes)
     add(range.offset, range.bytes, range.event != WriteEvent::release && links_[range.offset / unit_bytes] != 0);
   for (const std::uint64_t unit : touched.units) is_touched_[unit] = false;

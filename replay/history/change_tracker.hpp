@@ -3,9 +3,10 @@
 
 /// A ChangeTracker lists the changes that each invocation makes to one value of an actor, or to the whole actor.
 ///
-/// The tracker keeps a copy of the value's blocks, and the offset of the link to each block. It follows those links
-/// from the written bytes up to the value, so an update does not depend on the size of the value. It takes up to 1.25
-/// times the memory of the actor. It does not see writes that bypass the write barrier. Not thread-safe.
+/// The tracker keeps a copy of the arena blocks that the value owns, and remembers where the pointer (link) to each
+/// block is stored. An update follows these pointers backwards, from the written bytes to the value, so its cost does
+/// not depend on the size of the value. The tracker uses up to 1.25 times the memory of the actor. It does not see
+/// writes that bypass the write barrier. Not thread-safe.
 
 #include <span>
 #include <vector>
@@ -33,7 +34,8 @@ class ChangeTracker {
   /// `path` is the path of the value within the actor. Initially, the value does not exist.
   explicit ChangeTracker(std::string path = {}) : path_(std::move(path)) {}
 
-  /// Returns false if a value that has not moved is certainly unchanged. The tracker then needs no update.
+  /// Returns false if the value is certainly unchanged, so that update() can be skipped. The caller must check
+  /// separately that the value is still at the same offset.
   [[nodiscard]] bool may_have_changed(const WrittenImage& image) const;
   /// Returns the changes since the last update. `value` is in `image`, or empty if it does not exist. A corrupt image
   /// yields one change that describes the fault.
@@ -51,10 +53,12 @@ class ChangeTracker {
   void copy(const WrittenImage& image, std::uint64_t offset, std::uint64_t bytes);
 
   std::string path_;
-  std::optional<StateView> value_;    // Supplies the type and offset of the value in copy_.
-  std::vector<std::byte> copy_;       // Valid only for the value and its blocks.
-  std::vector<std::uint32_t> links_;  // For each unit of those blocks, the unit that links to the block. Otherwise 0.
-  std::vector<bool> is_touched_;      // For each unit. All false outside find_touched().
+  std::optional<StateView> value_;  // Supplies the type and offset of the value in copy_.
+  std::vector<std::byte> copy_;     // Copy of the actor's image. Only the value and its blocks are up to date.
+  // One entry per 16 bytes of copy_. Inside a block of the value, it is the index of the 16 bytes that hold the pointer
+  // to that block. Elsewhere it is 0.
+  std::vector<std::uint32_t> links_;
+  std::vector<bool> is_touched_;  // One flag per 16 bytes of copy_. All false outside find_touched().
 };
 
 }  // namespace lockstep

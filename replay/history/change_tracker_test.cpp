@@ -79,7 +79,8 @@ void mutate(State& state, std::mt19937_64& random) {
   operations[below(std::size(operations))]();
 }
 
-/// Omits the elements of the Ring, which the tracker matches by position and diff() by index.
+/// Returns the changes as text. Omits those in the Ring `queue`, because ChangeTracker and diff() number its elements
+/// differently.
 Lines lines_of(const std::vector<FieldChange>& changes) {
   Lines lines;
   for (const FieldChange& change : changes) {
@@ -151,7 +152,7 @@ TEST_CASE("an update reads only the written parts of large containers") {
   });
   ChangeTracker tracker;
   tracker.follow(steps.view(), filled);
-  // A scan would find these writes, which are not passed to the tracker.
+  // Hide these writes from the tracker. It would report them only if it wrongly scanned the whole state.
   steps.run([&] { state.map_a[500] = state.lists_a["500"][0] = state.queue[500] = 0; });
   ValueLocator present(steps.descriptor, parse_field_path(steps.descriptor, "map_a[999]").value());
   ValueLocator absent(steps.descriptor, parse_field_path(steps.descriptor, "map_a[1001]").value());

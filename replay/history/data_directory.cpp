@@ -25,7 +25,8 @@ Result<DataDirectory> DataDirectory::open(Disk& disk, const std::string& path) {
   Manifest stored = LOCKSTEP_TRY(read_manifest(disk, path, all.back().genesis));
   DataDirectory directory(disk, path, std::move(stored));
   directory.decoder_ = LOCKSTEP_TRY(attach_decoder(directory.manifest_));
-  // Find the end last, so that the hashes and snapshots of a running node are not ahead of it.
+  // Find the end of the journal last. A running node keeps writing, and the hashes and snapshots found here must not be
+  // newer than that end.
   LOCKSTEP_TRY(directory.find_last_hashes());
   LOCKSTEP_TRY(directory.find_first());
   LOCKSTEP_TRY(directory.find_last());
@@ -110,7 +111,7 @@ Result<void> DataDirectory::find_first() {
   const auto indexes = LOCKSTEP_TRY(list_snapshots(*disk_, path_));
   for (const std::uint64_t index : indexes) {
     if (index < first_.batch) break;
-    // A Replayer reports an unreadable snapshot when it needs that snapshot.
+    // Skip an unreadable snapshot silently. A Replayer reports the problem if it needs that snapshot.
     if (const auto snapshot = SnapshotReader::open(*disk_, path_ + "/" + snapshot_name(index)))
       snapshots_.insert(snapshots_.begin(), Position::after(position_of(snapshot->header())));
   }
@@ -196,7 +197,8 @@ Result<Position> DataDirectory::after_batch(std::uint64_t batch) const {
   return unavailable(fmt::format("batch {}", batch), batch < first_.batch);
 }
 
-/// Returns the batch that precedes the last segment whose start satisfies `is_before`, and at least first().batch.
+/// Binary-searches for the last segment whose start satisfies `is_before`. Returns the batch just before that segment,
+/// but at least first().batch.
 Result<std::uint64_t> DataDirectory::search_segments(const IsBefore& is_before) const {
   const auto files = LOCKSTEP_TRY(list_journal(*disk_, path_));
   std::uint64_t batch = first_.batch;
@@ -220,7 +222,8 @@ Result<Position> DataDirectory::scan(std::uint64_t seq, std::int64_t time_ns) co
   const auto is_before = [&](const auto& position) { return position.seq < seq && position.time_ns <= time_ns; };
   const std::uint64_t nearby = LOCKSTEP_TRY(search_segments(is_before));
   auto reader = LOCKSTEP_TRY(JournalReader::open(*disk_, path_, nearby + 1));
-  // On a cluster member, the start of a segment can refer to a batch that a later leader replaced.
+  // The search can overshoot on a cluster member, because a segment can start with a batch that a later leader
+  // replaced. In that case, scan from the first batch.
   if (!is_before(reader.position())) reader = LOCKSTEP_TRY(JournalReader::open(*disk_, path_, first_.batch + 1));
   Position found = Position::after(reader.position());
   while (found.seq < seq && found.batch < last_.batch) {

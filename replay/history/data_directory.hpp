@@ -37,10 +37,12 @@ class DataDirectory {
   /// Returns the release that manifest() describes and that a Replayer runs. By default it is the newest.
   [[nodiscard]] const Release& release() const { return release_; }
   [[nodiscard]] const Release& release_at(std::uint64_t batch) const;
-  /// Returns a view that has only the positions of one release. `start_file` may name its activation snapshot outside
-  /// the directory. Without an activation snapshot, the view starts at the release's oldest snapshot.
+  /// Returns a view that is limited to the journal positions of one release. `start_file` may name a snapshot outside
+  /// the directory that holds the release's first state, just after the upgrade. If it is empty, the view of an
+  /// upgraded release starts at that release's oldest snapshot.
   [[nodiscard]] Result<DataDirectory> only(const Release& one, const std::string& start_file = {}) const;
-  /// Like only(), but resolve() and resolve_before() move the positions of other releases to the ends of the view.
+  /// Like only(), but resolve() and resolve_before() accept a position in another release, and clamp it to first() or
+  /// last().
   [[nodiscard]] Result<DataDirectory> part(const Release& one, const std::string& start_file) const;
   [[nodiscard]] const std::string& start_file() const { return start_file_; }
 
@@ -57,7 +59,8 @@ class DataDirectory {
   [[nodiscard]] const Position& first() const { return first_; }
   /// Returns the end of the last readable batch.
   [[nodiscard]] const Position& last() const { return last_; }
-  /// Returns the snapshots that the journal continues from, oldest first. Their images have not been verified.
+  /// Returns the positions of the snapshots from which a replay can start, oldest first. Their contents have not been
+  /// verified.
   [[nodiscard]] const std::vector<Position>& snapshots() const { return snapshots_; }
   /// Describes a torn write after last().
   [[nodiscard]] const std::optional<Finding>& tail() const { return tail_; }
@@ -73,7 +76,8 @@ class DataDirectory {
   [[nodiscard]] Result<Position> resolve(std::string_view text) const;
   [[nodiscard]] Result<Position> at_seq(std::uint64_t seq) const;
   [[nodiscard]] Result<Position> after_batch(std::uint64_t batch) const;
-  /// Like resolve(), but returns the position just before a record or a time. An invocation ID stands for its batch.
+  /// Like resolve(), but returns the position just before a record or a time. For an invocation ID, returns the
+  /// position before the invocation's batch.
   [[nodiscard]] Result<Position> resolve_before(std::string_view text) const;
 
  private:
@@ -98,7 +102,7 @@ class DataDirectory {
   std::vector<Release> releases_;
   Release release_;
   std::string start_file_;
-  std::shared_ptr<const DataDirectory> whole_;  // Set by part().
+  std::shared_ptr<const DataDirectory> whole_;  // The unrestricted directory, if part() created this view.
   Position first_;
   Position last_;
   std::vector<Position> snapshots_;

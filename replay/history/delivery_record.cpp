@@ -6,7 +6,8 @@
 namespace lockstep {
 namespace {
 
-/// Decodes the outcome of a call. A failure has no payload, and is named after the request.
+/// Decodes the answer to a call between actors. A failed call has no answer, so only the request's type name is
+/// returned.
 DecodedMessage decode_outcome(const Replayer& replayer, const Address& caller, std::uint32_t request_type,
                               TrapKind failure, std::span<const std::byte> answer) {
   const CallType& call = *replayer.application().actor(caller.type)->find_call(request_type);
@@ -35,7 +36,7 @@ DecodedMessage decode_message(const DataDirectory& directory, std::uint32_t type
 }
 
 std::optional<RequestId> request_of(const Delivery& delivery) {
-  // Executor::run_timer() gives the messages of a timer a request number, but no session.
+  // An actor message with a request number but no session was caused by a timer (see Executor::run_timer()).
   if (delivery.sender.type != 0 && delivery.session == 0 && delivery.request != 0) return std::nullopt;
   return RequestId{delivery.cause_seq, delivery.session, delivery.request};
 }
@@ -64,7 +65,7 @@ void decode_delivery(const Replayer& replayer, const Delivery& delivery, std::sp
 const TimerSlot* find_timer_slot(const Actor& actor, std::uint64_t timer) {
   const ActorHeader& header = actor.header();
   if (header.timer_capacity == 0) return nullptr;
-  // The low bits of an id are the index of its slot, and the capacity is a power of two.
+  // The low bits of a timer id are its index in the timer table, whose capacity is a power of two.
   const auto* const slot =
       reinterpret_cast<const TimerSlot*>(actor.arena->at(header.timer_slots)) + timer % header.timer_capacity;
   return slot->id == TimerId{timer} ? slot : nullptr;

@@ -13,13 +13,13 @@ namespace lockstep {
 
 /// Returns the client request that caused a delivery, or nullopt if a timer caused it.
 [[nodiscard]] std::optional<RequestId> request_of(const Delivery& delivery);
-/// Returns a record with the fields from `id` to `request`.
+/// Returns an InvocationRecord with only the fields that are known before the handler runs (`id` to `principal`).
 [[nodiscard]] InvocationRecord begin_record(const ObservedDelivery& observed);
 /// Fills in the actor, the sender, the message and the effects.
 void decode_delivery(const Replayer& replayer, const Delivery& delivery, std::span<const std::byte> effects,
                      InvocationRecord& record);
 
-/// Returns the slot of a pending timer or an open call, or null.
+/// Returns the entry in the actor's timer table for a pending timer or an unfinished call, or null if there is none.
 [[nodiscard]] const TimerSlot* find_timer_slot(const Actor& actor, std::uint64_t timer);
 
 /// Calls visit(header) for each of a handler's effects.

@@ -32,7 +32,7 @@ Result<void> run_checked(Replayer& replayer, std::uint64_t last_batch, CheckedFi
     keep_earlier(finding.write, writes[i].take_finding());
     keep_earlier(finding.call, calls[i].take_finding());
   }
-  // A finding takes precedence over a hash mismatch, because it is a likely cause.
+  // Report an untracked write or a forbidden call in preference to a hash mismatch, which it probably caused.
   if (finding.write) return fail(ErrorCode::diverged, finding.write->text);
   if (finding.call) return fail(ErrorCode::diverged, finding.call->text());
   return run;
@@ -93,7 +93,8 @@ Result<FullReplay> replay_fully(const DataDirectory& directory, const Applicatio
   auto result = replay_once(directory, application, options, finding);
   if (!finding.write) return result;
   options.log_file.clear();
-  // This second replay finds the exact invocation and field.
+  // The first replay found only the byte that an untracked write changed. Replay again and watch that byte, to identify
+  // the invocation and the field.
   return replay_once(directory, application, options, finding);
 }
 

@@ -27,15 +27,15 @@ struct FullReplay {
   Position from = {};
   Checkpoint hashes = {};  ///< The hashes after the last batch.
   Verification verification = {};
-  std::string not_compared = {};  ///< Set if no hash was recorded, or if a recorded hash could not be compared.
+  std::string not_compared = {};  ///< Why the hash comparison is incomplete. Empty if it is complete.
   std::uint64_t checkpoints = 0;
   std::uint64_t handlers = 0;
   std::uint64_t traps = 0;
   std::uint32_t parts = 1;  ///< Number of parts that were replayed separately; see replay_in_parallel().
 };
 
-/// Fails with ErrorCode::diverged at the first hash that differs, or at a finding of checked mode, which is stored in
-/// `finding`.
+/// Fails with ErrorCode::diverged at the first hash that differs. With `options.checked`, also fails if a handler
+/// bypasses the write barrier or makes a forbidden call, and stores the details in `finding`.
 [[nodiscard]] Result<FullReplay> replay_fully(const DataDirectory& directory, const Application& application,
                                               FullReplayOptions options, CheckedFindings& finding);
 

@@ -16,7 +16,7 @@ namespace lockstep {
 
 struct DecodedMessage {
   std::string type = {};  ///< Such as `bank.Deposit`.
-  std::string json = {};  ///< The fields. Empty if the message has no payload or is in no schema.
+  std::string json = {};  ///< The fields. Empty if the message has no payload or its type is unknown.
 
   [[nodiscard]] std::string text() const { return json.empty() ? type : type + ' ' + json; }
   friend bool operator==(const DecodedMessage&, const DecodedMessage&) = default;
@@ -72,7 +72,7 @@ struct InvocationDigest {
 struct InvocationRecord {
   InvocationId id = {};
   InvocationKind kind = InvocationKind::request;
-  std::uint32_t round = 0;  ///< Counts the rounds of the batch from 0.
+  std::uint32_t round = 0;  ///< The round of message delivery within the batch, counted from 0.
   std::int64_t time_ns = 0;
   Address address = {};
   std::uint32_t message_type = 0;
@@ -88,8 +88,8 @@ struct InvocationRecord {
   std::optional<InvocationId> parent = {};
   std::string actor = {};  ///< Such as `bank.Branch/3`.
   std::string sender = {};
-  DecodedMessage message = {};             ///< The answer for answered(), and the type of the call for failed().
-  TrapKind call_failure = TrapKind::none;  ///< The argument of failed().
+  DecodedMessage message = {};  ///< For answered(), this is the answer. For failed(), it has only the request's type.
+  TrapKind call_failure = TrapKind::none;  ///< Why the call failed, if the handler is failed().
   std::vector<FieldChange> changes = {};
   std::vector<EffectRecord> effects = {};
   std::vector<TimerRecord> timers_set = {};

@@ -10,7 +10,7 @@
 namespace lockstep {
 namespace {
 
-/// An actor up to this size is read completely for each invocation.
+/// An actor up to this size is hashed or copied in full for each invocation, instead of incrementally.
 constexpr std::uint64_t small_image_bytes = 1024;
 
 /// Hashes the actor struct and the written bytes. The result does not depend on the order of the writes.
@@ -77,7 +77,8 @@ void InvocationRecorder::on_write_event(const Arena& arena, WriteEvent event, st
   if (event != WriteEvent::declare || bytes != sizeof(TimerSlot)) return;
   const ActorHeader& header = actor_->header();
   if (offset - (std::uint64_t{header.timer_slots.units} << 4U) >= header.timer_capacity * sizeof(TimerSlot)) return;
-  // A handler writes to the slot of a pending timer only to cancel the timer. Free slots and calls have no message.
+  // The write is to an entry of the timer table. A handler writes to a pending timer's entry only to cancel the timer.
+  // Entries with message type 0 are unused or belong to calls.
   const auto& slot = *reinterpret_cast<const TimerSlot*>(arena.at_offset(offset));
   if (slot.message_type != 0) record_.timers_cancelled.push_back(describe_timer(slot));
 }
@@ -108,7 +109,8 @@ void InvocationRecorder::track_changes() {
   if (record_.trap == TrapKind::none && is_full) record_.changes = tracked.tracker.update(current_state(), image);
   if (record_.trap == TrapKind::none && !is_full) tracked.tracker.follow(current_state(), image);
   tracked.unrecorded = is_full ? 0 : tracked.unrecorded + 1;
-  // Drop the copy once keeping it current has cost about as much as making a new one.
+  // Drop the tracker's copy of the actor when updating it for unrecorded invocations has cost about as much as copying
+  // the actor again.
   if (record_.stopped || (tracked.unrecorded + 1) * small_image_bytes >= image.bytes.size())
     tracked_.erase(record_.address);
 }
@@ -144,7 +146,7 @@ void InvocationRecorder::track_timers() {
 void InvocationRecorder::write(std::string_view line) {
   const std::string prefix = replayer_.directory().name_of(record_.address) + ' ';
   line.remove_suffix(1);
-  // The trap has its own fields, so its log line is omitted.
+  // Omit the log line that reports a trap, because on_trap() already stores the trap in the record.
   if (record_.trap == TrapKind::none) record_.log.emplace_back(line.substr(line.find(prefix) + prefix.size()));
 }
 

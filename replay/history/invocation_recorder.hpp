@@ -17,15 +17,19 @@ namespace lockstep {
 
 enum class RecordDetail {
   none,
-  digest,  ///< Decodes nothing and copies no state.
-  full,    ///< Copies each large actor once. Later invocations cost time in proportion to what they write.
+  digest,  ///< Records hashes of the results. Decodes no messages and copies no state.
+  /// Also records messages and field changes. Copies a large actor once; after that, the cost of an invocation is
+  /// proportional to what it writes.
+  full,
 };
 
 class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, TrapSink {
  public:
-  /// Called before an invocation. The record has `parent` and the fields from `id` to `request`.
+  /// Called before an invocation to choose how much to record. Only `parent` and the fields from `id` to `principal`
+  /// are set.
   using Select = std::function<RecordDetail(const InvocationRecord&)>;
-  /// Called after each selected invocation. Both callbacks may read the Replayer's state, and must not run it.
+  /// Called after each selected invocation. Both callbacks may read the Replayer's state, but must not advance the
+  /// replay.
   using Receive = std::function<void(InvocationRecord&&)>;
 
   InvocationRecorder(Replayer& replayer, Select select, Receive receive);
@@ -33,7 +37,7 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   InvocationRecorder(const InvocationRecorder&) = delete;
   InvocationRecorder& operator=(const InvocationRecorder&) = delete;
 
-  /// Returns the messages and timers of fully recorded invocations that are still pending.
+  /// Returns the undelivered messages and pending timers that were created by invocations with RecordDetail::full.
   [[nodiscard]] const CausalLinks& pending() const { return links_; }
 
  private:

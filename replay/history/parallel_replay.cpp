@@ -14,7 +14,7 @@
 namespace lockstep {
 namespace {
 
-/// Extends `later` backwards by `earlier`, which ends where `later` starts.
+/// Merges the result `earlier` into `later`. The two cover adjacent parts of the journal.
 void prepend_part(const FullReplay& earlier, FullReplay& later) {
   const bool both_compared_boundary = earlier.verification.equal_up_to_batch == later.from.batch;
   later.verification.compared += earlier.verification.compared - (both_compared_boundary ? 1 : 0);
@@ -40,7 +40,8 @@ class ParallelReplay {
       finding = parts_[first_failed_].finding;
       return parts_[first_failed_].result;
     }
-    // A part whose snapshot was unusable started earlier, and so includes the parts before it.
+    // Merge the results from last to first. If a part's snapshot was unusable, the part started from an earlier state.
+    // It then already covers some of the preceding parts, which must not be counted twice.
     FullReplay whole = *parts_.back().result;
     for (auto part = parts_.rbegin() + 1; part != parts_.rend(); ++part)
       if (part->end->batch == whole.from.batch) prepend_part(*part->result, whole);
@@ -125,7 +126,8 @@ Result<FullReplay> replay_in_parallel(const DataDirectory& directory, const Appl
   if (jobs == 1) return replay_fully(directory, application, std::move(options), finding);
   if (!options.log_file.empty())
     return fail(ErrorCode::usage, "parallel jobs cannot share a log file; remove --log or --jobs");
-  if (options.replayer.scan_for_skips) {  // Most journals have no skips, so the parts need not scan again.
+  // Scan for skip records once. If there are none, as is usual, the parts need not scan.
+  if (options.replayer.scan_for_skips) {
     const Skips skips = LOCKSTEP_TRY(read_skips(directory.disk(), directory.path(), true));
     options.replayer.scan_for_skips = !skips.all.empty();
   }

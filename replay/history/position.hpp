@@ -4,7 +4,8 @@
 /// A Position is a point in the execution of a journal (docs/guides/debugging.md, "Positions").
 ///
 /// At sequence number N, the requests up to N have run and no later request has. If N ends its batch, the batch is
-/// complete. Otherwise the actor messages that the batch has sent are not delivered yet, as on the node at that point.
+/// complete. Otherwise the messages that actors sent during the batch have not been delivered yet. The node was in the
+/// same state at that point.
 
 #include <cstdint>
 #include <nlohmann/json_fwd.hpp>

@@ -31,13 +31,15 @@ Result<ReplayStart> start_in_release(const DataDirectory& directory, std::uint64
   auto start = LOCKSTEP_TRY(find_replay_start(directory.disk(), directory.path(), batch));
   if (start.position.index >= release.first_batch() && start.position.index <= release.last_batch()) return start;
   if (!directory.start_file().empty()) return start_from_snapshot(directory.disk(), directory.start_file());
-  return fail(ErrorCode::incomplete,
-              fmt::format("{}: release {} has no usable snapshot up to batch {}, and this command cannot cross an "
-                          "upgrade; `replay verify`, `trace` and `blame` can, with --releases",
-                          directory.path(), release.genesis.release, batch));
+  return fail(
+      ErrorCode::incomplete,
+      fmt::format("{}: release {} has no usable snapshot up to batch {}, and this command cannot replay through an "
+                  "upgrade; `replay verify`, `trace` and `blame` can, with --releases",
+                  directory.path(), release.genesis.release, batch));
 }
 
-/// Explains a mismatch at a batch whose hashes another build recorded. Returns an empty string for any other batch.
+/// Returns advice for a hash mismatch at `batch` if another build of the program recorded that batch's hashes.
+/// Otherwise returns an empty string.
 std::string explain_other_build(const DataDirectory& directory, std::uint64_t batch) {
   if (const auto& end = directory.release().end) {
     if (end->old_build == own_build_bytes()) return "";
@@ -58,7 +60,7 @@ std::string explain_other_build(const DataDirectory& directory, std::uint64_t ba
   const bool has_records = snapshot != directory.snapshots().end() && snapshot->seq < directory.last().seq;
   return fmt::format(
       "another build wrote the batches up to {}, so a changed handler can cause the difference; verify "
-      "those with that build, and the rest with `replay verify --from {}`",
+      "those with that build, and the later batches with `replay verify --from {}`",
       start, has_records ? std::to_string(snapshot->seq + 1) : "end");
 }
 
@@ -195,7 +197,8 @@ Result<Verification> Replayer::verify_here() {
 
 Result<Verification> Replayer::verify() {
   const std::uint64_t batch = position_.batch;
-  // The node may never have completed a batch after its last hash, because a handler in that batch can crash.
+  // Do not run to the end of a batch that is after the node's last recorded hash. There is nothing to compare it with,
+  // and one of its handlers may have crashed the node.
   if (batch > directory_.last_hashed_batch()) return verification_of(batch);
   LOCKSTEP_TRY(run_through(batch));
   const Verification here = LOCKSTEP_TRY(verify_here());

@@ -2,7 +2,7 @@
 #pragma once
 
 /// A Replayer executes the journal of a DataDirectory, and can pause at any Position. It only moves forward. Its memory
-/// does not depend on the length of the journal. Not thread-safe, and unusable after an error.
+/// use does not depend on the length of the journal. Not thread-safe, and unusable after an error.
 ///
 ///     auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, position.completed_batch()));
 ///     LOCKSTEP_TRY(replayer->run_to(position));
@@ -25,9 +25,11 @@ namespace lockstep {
 
 struct ReplayerOptions {
   std::uint32_t executors = 1;
-  bool own_threads = false;        ///< Gives each executor a thread. By default, handlers run on the calling thread.
-  bool stop_at_mismatch = false;   ///< Fails with ErrorCode::diverged at the first hash that differs from the hash log.
-  bool scan_for_skips = false;     ///< Finds skip records even if the hard state was restored from an older backup.
+  bool own_threads = false;       ///< Gives each executor a thread. By default, handlers run on the calling thread.
+  bool stop_at_mismatch = false;  ///< Fails with ErrorCode::diverged at the first hash that differs from the hash log.
+  /// Scans the journal for the records that make a node skip an invocation. This finds them even if the hard state,
+  /// which flags their presence, was restored from an older backup.
+  bool scan_for_skips = false;
   InvocationId unskip = {};        ///< Runs this invocation even if an operator skipped it.
   std::string snapshot_file = {};  ///< Starts from this snapshot instead of one in the directory.
   std::function<void(std::uint64_t seq)> on_progress = {};
@@ -48,8 +50,8 @@ class Replayer {
   /// Runs to the end of `batch`, or to directory().last() if that comes first. Stops early, at the end of a batch, once
   /// `is_done` returns true.
   [[nodiscard]] Result<void> run_through(std::uint64_t batch, const std::function<bool()>& is_done = {});
-  /// Runs on to the next recorded hash, and returns whether the node computed the same results up to the position
-  /// before this call. Read the state first.
+  /// Checks whether the node computed the same results up to position(). This advances the replay to the next recorded
+  /// hash, so read any state that you need before the call.
   [[nodiscard]] Result<Verification> verify();
   /// Like verify(), but runs no further batch. The position must be the end of a batch.
   [[nodiscard]] Result<Verification> verify_here();

@@ -36,7 +36,7 @@ void TouchedDiff::collect_blocks(const StateView& value, Blocks& blocks) {
 void TouchedDiff::compare(const std::optional<StateView>& left, const std::optional<StateView>& right) {
   if (left && right) return compare_values(*left, *right);
   if (!left && !right) return;
-  if (path_.empty() && trail_.empty())  // List the fields of a whole actor one by one.
+  if (path_.empty() && trail_.empty())  // The whole actor was added or removed, so report each field.
     return left ? merge(left->entries(), {}) : merge({}, right->entries());
   left ? collect_blocks(*left, left_blocks_) : collect_blocks(*right, right_blocks_);
   report_difference(left, right);
@@ -76,7 +76,8 @@ void TouchedDiff::compare_entries(const std::optional<StateEntry>& left, const s
   trail_.pop_back();
 }
 
-/// Compares arrays, vectors, rings or pools. Matches the elements of a Ring by position, so pop_front() is one change.
+/// Compares arrays, vectors, rings or pools. Ring elements are matched by their absolute position, not by index, so
+/// pop_front() yields one change instead of one for each element.
 void TouchedDiff::compare_slots(const Reader& left, const Reader& right) {
   const auto length = [](const Reader& reader) {
     return static_cast<std::int64_t>(reader.kind() == Reader::Kind::pool ? reader.slots() : reader.size());
@@ -105,7 +106,8 @@ void TouchedDiff::compare_slots(const Reader& left, const Reader& right) {
     compare_entries(left.at(static_cast<std::uint64_t>(index)), right.at(static_cast<std::uint64_t>(index - shift)));
 }
 
-/// Reports published and released events, but not those that a full Stream dropped.
+/// Reports the events that the actor published, and those that it released from a stream that holds events until then.
+/// Does not report old events that a full Stream dropped automatically.
 void TouchedDiff::compare_streams(const Reader& left, const Reader& right) {
   const detail::StoredStream before = left.stream();
   const detail::StoredStream after = right.stream();
@@ -124,7 +126,7 @@ void TouchedDiff::compare_maps(const StateView& left, const StateView& right) {
   if (before.kind() == Reader::Kind::map || before.storage() == after.storage()) {
     std::vector<StateEntry> lefts = before.touched_entries();
     std::vector<StateEntry> rights = after.touched_entries();
-    // If both traversals skipped the same links, all other entries are in both maps.
+    // If both traversals skipped the same pointers, the entries that were not visited are the same in both maps.
     if (left_walk.skipped_links == right_walk.skipped_links) return merge(std::move(lefts), std::move(rights));
   }
   left_walk = {.blocks = &left_blocks_};

@@ -3,9 +3,10 @@
 
 /// A TouchedDiff compares a value before and after one invocation, and reads only the parts that may differ.
 ///
-/// `touched` must contain each unit that changed or was freed. If it contains a unit of a block of the old value, it
-/// must also contain the link to that block. A link that is not touched therefore leads to unchanged data. A container
-/// whose blocks were replaced, as by a swap or a reallocation, is compared completely.
+/// `touched` is a set of 16-byte units of the arena. It must contain each unit that changed or was freed. If such a
+/// unit is in a block of the old value, `touched` must also contain the pointer (link) to that block. A pointer outside
+/// `touched` therefore leads to unchanged data, and is not followed. A container whose blocks were replaced, as by a
+/// swap or a reallocation, is compared completely.
 
 #include <functional>
 
@@ -21,10 +22,12 @@ class TouchedDiff {
   TouchedDiff(const detail::TouchedUnits& touched, std::string path, Report report)
       : touched_(touched), path_(std::move(path)), report_(std::move(report)) {}
 
-  /// Reports the differences. A value that does not exist is empty. Throws StateError if an image is corrupt.
+  /// Reports the differences. Pass nullopt for a side on which the value does not exist. Throws StateError if an image
+  /// is corrupt.
   void compare(const std::optional<StateView>& left, const std::optional<StateView>& right);
 
-  /// Return the blocks that only one of the values owns. A block whose link has moved is in both results.
+  /// These functions return the arena blocks that only the old value owns, or only the new value. A block is in both
+  /// results if the pointer to it has moved.
   [[nodiscard]] std::vector<detail::StateBlock> removed_blocks() { return subtract(left_blocks_, right_blocks_); }
   [[nodiscard]] std::vector<detail::StateBlock> added_blocks() { return subtract(right_blocks_, left_blocks_); }
 
@@ -47,7 +50,7 @@ class TouchedDiff {
   std::string path_;
   Report report_;
   std::vector<const StateEntry*> trail_;  // The entries that lead to the current value, outermost first.
-  Blocks left_blocks_;                    // The visited blocks. All other blocks belong to both values.
+  Blocks left_blocks_;  // The blocks visited in the old value. Unvisited blocks belong to both values.
   Blocks right_blocks_;
 };
 

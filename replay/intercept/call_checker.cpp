@@ -20,7 +20,7 @@ bool is_exempt_function(const std::string& name) {
       "__asan", "__lsan", "__sanitizer", "__tsan", "__ubsan",
       // Test frameworks.
       "boost::test_tools::", "boost::unit_test::", "Catch::", "doctest::", "testing::internal::",
-      // Context::log() measures how long it waits for the log's writer.
+      // Context::log() reads the clock to measure how long it waits for the log's writer.
       "lockstep::ActorLog", "lockstep::RecordLog"};
   const std::string_view plain = std::string_view(name).substr(name.starts_with("__libc_") ? 7 : 0);
   return std::ranges::count(allocators, plain) != 0 || name.contains("operator new") ||
@@ -28,7 +28,8 @@ bool is_exempt_function(const std::string& name) {
          std::ranges::any_of(prefixes, [&](const char* prefix) { return name.starts_with(prefix); });
 }
 
-/// Recognises libraries such as libjemalloc. After a tail call, their stacks can consist only of unnamed functions.
+/// Recognises an allocator library such as libjemalloc by its file name. Function names do not suffice, because a tail
+/// call can leave only the library's unnamed functions on the stack.
 bool is_allocator_library(std::string_view path) {
   const std::string_view file = path.substr(path.rfind('/') + 1);
   return file.contains("malloc") && file.contains(".so");
@@ -85,7 +86,8 @@ void CallChecker::enter(const Actor& actor, const Handler& handler, const Delive
 void CallChecker::leave() {
   CallTraps::disarm();
   const std::span<const LoggedCall> calls = log_.stop();
-  // A named call gives the clearer report. For example, pthread_create() sets a signal handler before it calls clone().
+  // Report a call with a known name in preference to a bare system call number. For example, pthread_create() should be
+  // reported as starting a thread, although it first makes a system call to set a signal handler.
   for (const bool is_named : {true, false})
     for (const LoggedCall& call : calls)
       if (!finding_ && (call.name != nullptr) == is_named) finding_ = check(call);
@@ -117,7 +119,8 @@ const CallChecker::Site& CallChecker::site_at(std::uintptr_t address) {
     if (site.is_host) break;
     const std::string name = qualified_name(frame.function);
     site.is_exempt = site.is_exempt || is_exempt_function(name);
-    // Without debug information, the SDK function into which the handler was inlined is the only trace of the handler.
+    // Hide lockstep's internal frames, unless there is no debug information. In that case, the handler may have been
+    // inlined into such a frame and have no frame of its own.
     if (frame.file.empty()) {
       site.lines.push_back(fmt::format("{} in {}", frame.function, object));
     } else if (!name.starts_with("lockstep::detail::")) {

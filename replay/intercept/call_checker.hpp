@@ -5,8 +5,8 @@
 /// file, starts a thread or makes another system call. It ignores the calls of allocators, sanitizers and test
 /// frameworks. It does not change what the handler computes.
 ///
-/// Run the handlers inside the scope of a CallTraps. Without one, only known library functions are detected. Not
-/// thread-safe.
+/// Run the handlers while a CallTraps object exists. Otherwise, only calls to a fixed list of library functions are
+/// detected. Not thread-safe.
 
 #include <nlohmann/json_fwd.hpp>
 #include <optional>
@@ -29,7 +29,7 @@ struct ForbiddenCall {
   std::string what;                    ///< Such as "read the clock (time); use cx.now()".
   std::vector<std::string> backtrace;  ///< Innermost frame first.
 
-  /// Returns the report: one line, and then one line for each frame.
+  /// Returns a summary line, followed by one line for each stack frame.
   [[nodiscard]] std::string text() const;
   /// Returns the frames, each after a newline.
   [[nodiscard]] std::string backtrace_text() const;
@@ -46,11 +46,11 @@ class CallChecker final : ChainedObserver {
   [[nodiscard]] std::optional<ForbiddenCall> take_finding() { return std::exchange(finding_, std::nullopt); }
 
  private:
-  /// The functions at one address of a stack.
+  /// Describes one address in a call stack. With inlining, an address can belong to several functions.
   struct Site {
     std::vector<std::string> lines;
-    bool is_exempt = false;  ///< The calls below this frame are allowed.
-    bool is_host = false;    ///< No outer frame is user code.
+    bool is_exempt = false;  ///< Calls made from this frame, directly or indirectly, are allowed.
+    bool is_host = false;    ///< The frame belongs to ActorHost, so the backtrace can end here.
   };
 
   void enter(const Actor& actor, const Handler& handler, const Delivery& delivery) override;

@@ -18,7 +18,7 @@
 
 namespace doctest {
 
-/// Stands for a failed CHECK, which reads /proc to detect a debugger.
+/// Imitates a test framework's failed CHECK, which reads /proc to detect a debugger.
 [[gnu::noinline]] bool reads_proc() {
   return access("/proc/self/status", R_OK) == 0;
 }

@@ -22,7 +22,8 @@ struct LoggedFunction {
   const char* name = symbol;
 };
 
-/// Each function has at most four parameters. Parameters and results are integers or pointers.
+/// log_and_forward() requires that each function has at most four parameters, and only integer or pointer parameters
+/// and results.
 constexpr LoggedFunction logged_functions[] = {
     {CallKind::clock, "clock_gettime"},
     {CallKind::clock, "gettimeofday"},
@@ -106,7 +107,9 @@ void CallLog::add(LoggedCall call, std::uintptr_t resume_at) {
 void log_library_calls() {
   static std::once_flag once;
   std::call_once(once, [] {
-    tzset();  // The first call of gmtime_r() would otherwise load the time zone, which does not affect its result.
+    // Load the time zone now. Otherwise a handler's first gmtime_r() would load it, and that harmless file access would
+    // be reported.
+    tzset();
     capture_stack({}, 0);  // Initialises the unwinder.
     redirect_logged_functions(std::make_index_sequence<std::size(logged_functions)>());
   });

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The calls through which one invocation could observe something other than its input. Used by one thread and by the
-/// signal handlers on that thread. Never allocates.
+/// Logs the library and system calls of one handler invocation that could make it nondeterministic. Used by one thread
+/// and by the signal handlers on that thread. Never allocates.
 
 #include <array>
 #include <cstdint>
@@ -26,7 +26,8 @@ class CallLog {
   /// Returns the calls since start(). Repeated calls with the same stack appear once.
   std::span<const LoggedCall> stop();
 
-  /// Adds `call` to the thread's log, if one is started. Its stack begins with the frame that resumes at `resume_at`.
+  /// Adds `call` to the thread's log, if one is started. The recorded backtrace starts at the frame whose return
+  /// address or interrupted instruction is `resume_at`.
   static void add(LoggedCall call, std::uintptr_t resume_at);
 
  private:
@@ -34,8 +35,9 @@ class CallLog {
   std::size_t count_ = 0;
 };
 
-/// Makes some library functions add themselves to the log. CallTraps cannot see those that make no system call, such as
-/// std::random_device. The others are listed for hosts without CallTraps. Thread-safe and permanent.
+/// Intercepts a fixed list of library functions, so that calls to them are logged. Some of them, such as
+/// std::random_device, make no system call, so CallTraps cannot detect them. The others are on the list for machines on
+/// which CallTraps is unavailable. Thread-safe, and cannot be undone.
 void log_library_calls();
 
 }  // namespace lockstep

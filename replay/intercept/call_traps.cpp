@@ -24,7 +24,8 @@
 namespace lockstep {
 namespace {
 
-/// The argument of rt_sigaction(2). Sanitizers intercept sigaction(3), and would block SIGSYS during the handler.
+/// The argument of the raw rt_sigaction(2) system call. sigaction(3) is avoided because sanitizers intercept it and
+/// would block SIGSYS while the signal handler runs.
 struct KernelAction {
   void (*handler)(int, siginfo_t*, void*) = nullptr;
   std::uint64_t flags = 0;
@@ -44,7 +45,8 @@ int threads_with_traps = 0;
 KernelAction previous_sigsys;
 KernelAction previous_sigsegv;
 
-alignas(4096) char* environ_copy[8192];  // Only the first page is protected, because every search starts there.
+// Only the first page is made inaccessible, because every lookup of a variable starts there.
+alignas(4096) char* environ_copy[8192];
 
 struct ThreadTraps {
   volatile char selector = SYSCALL_DISPATCH_FILTER_ALLOW;  ///< The kernel reads it on each system call.
@@ -101,7 +103,8 @@ void log_system_call(long number, greg_t* registers) {
   registers[REG_RSP] = stack;
 }
 
-/// Applies rt_sigprocmask(2) to the mask that the kernel restores after the signal. A blocked trap would be fatal.
+/// Emulates rt_sigprocmask(2) by editing the mask that the kernel restores when this signal handler returns. Never
+/// blocks SIGSYS or SIGSEGV, because the next intercepted event would then kill the process.
 LOCKSTEP_UNINSTRUMENTED void change_signal_mask(ucontext_t& context) {
   greg_t* const registers = context.uc_mcontext.gregs;
   auto& mask = context.uc_sigmask.__val[0];
@@ -135,7 +138,8 @@ LOCKSTEP_UNINSTRUMENTED bool reads_cycle_counter(const std::uint8_t* code) {
   return code[0] == 0x0F && (code[1] == 0x31 || (code[1] == 0x01 && code[2] == 0xF9));  // rdtsc or rdtscp
 }
 
-/// Switches the trap that fired off until the next arm(), so that the instruction succeeds when it is repeated.
+/// Handles the SIGSEGV from a read of `environ` or from rdtsc. Logs the event and stops intercepting it until the next
+/// arm(), so that the instruction succeeds when it is retried.
 void on_fault(int signal, siginfo_t* info, void* context) {
   const char selector = thread_traps.selector;
   CallTraps::disarm();
@@ -144,7 +148,7 @@ void on_fault(int signal, siginfo_t* info, void* context) {
     set_environ_faults(false);
     CallLog::add({.kind = CallKind::environment, .name = "environ"}, instruction);
   } else if (info->si_code == SI_KERNEL && reads_cycle_counter(reinterpret_cast<const std::uint8_t*>(instruction))) {
-    thread_traps.counter_faults = true;  // A new thread inherits the setting.
+    thread_traps.counter_faults = true;  // A new thread inherits PR_SET_TSC, so this flag can be out of date.
     set_counter_faults(false);
     CallLog::add({.kind = CallKind::clock, .name = "rdtsc"}, instruction);
   } else {
@@ -159,7 +163,8 @@ bool set_user_dispatch(bool on) {
                &thread_traps.selector) == 0;
 }
 
-/// A debugger would stop at each trap, and Valgrind makes system calls of its own.
+/// Returns true under a debugger or Valgrind, where interception is unusable. A debugger would stop at each signal, and
+/// Valgrind makes system calls of its own.
 bool is_debugged() {
   std::ifstream status("/proc/self/status");
   for (std::string line; std::getline(status, line);)
@@ -172,7 +177,7 @@ std::string_view prepare_process_for_traps() {
   if (is_debugged()) return "a debugger is attached";
   struct sigaction unchanged{};
   sigaction(SIGSYS, nullptr, &unchanged);
-  sigaction(SIGSYS, &unchanged, nullptr);  // The C library adds its restorer.
+  sigaction(SIGSYS, &unchanged, nullptr);  // Makes the C library set sa_restorer, which is read back below.
   KernelAction installed;
   exchange_action(SIGSYS, nullptr, &installed);
   signal_restorer = installed.restorer;
@@ -201,7 +206,7 @@ std::string_view CallTraps::why_unavailable() {
 
 CallTraps::CallTraps() {
   if (!why_unavailable().empty()) return;
-  // Test frameworks replace the signal handlers for each test, so the handlers cannot stay installed.
+  // Install the signal handlers only while a CallTraps exists, because test frameworks replace them for each test.
   if (const std::lock_guard lock(trap_handlers_mutex); threads_with_traps++ == 0) {
     const KernelAction system_call{on_system_call, SA_SIGINFO | SA_NODEFER | has_restorer, signal_restorer};
     const KernelAction fault{on_fault, system_call.flags | SA_ONSTACK, signal_restorer};

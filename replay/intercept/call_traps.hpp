@@ -20,7 +20,7 @@ namespace lockstep {
 
 class CallTraps {
  public:
-  /// Does nothing if the traps are unavailable.
+  /// Does nothing if this process cannot intercept the events; see why_unavailable().
   CallTraps();
   ~CallTraps();
   CallTraps(const CallTraps&) = delete;
@@ -29,7 +29,8 @@ class CallTraps {
   /// Returns the reason why this process cannot use the traps, or an empty string. Thread-safe.
   [[nodiscard]] static std::string_view why_unavailable();
 
-  /// Call these two functions around user code. They do nothing if the thread has no CallTraps.
+  /// Call arm() before user code to start intercepting the events, and disarm() after it. They do nothing if the thread
+  /// has no CallTraps.
   static void arm();
   static void disarm();
 

@@ -6,8 +6,8 @@
 
 namespace lockstep {
 
-/// The base of an observer that is added to a host's existing observer, if any. Destroy the observers of one host in
-/// reverse order of construction.
+/// Base class for an observer that installs itself on an ActorHost and forwards every event to the previously installed
+/// observer, if any. Destroy the observers of one host in reverse order of construction.
 class ChainedObserver : public InvocationObserver {
  public:
   explicit ChainedObserver(ActorHost& host) : host_(host), next_(host.invocation_observer()) {
@@ -19,7 +19,8 @@ class ChainedObserver : public InvocationObserver {
  protected:
   ~ChainedObserver() { host_.observe_invocations(next_); }
 
-  /// These two calls enclose the user code, but not before() and after() of the existing observer.
+  /// enter() runs just before the user code, and leave() just after it. The previous observer's before() and after()
+  /// run outside this pair.
   virtual void enter(const Actor&, const Handler&, const Delivery&) {}
   virtual void leave() {}
 

@@ -26,7 +26,8 @@ class LoadedObject {
     }
   }
 
-  /// Edits the slots of the relocation table whose dynamic tags are `table` and `table_bytes`.
+  /// Redirects the matching entries of one relocation table. `table` and `table_bytes` are the dynamic tags (DT_*) that
+  /// give the table's address and size.
   [[nodiscard]] bool redirect(int table, int table_bytes, std::span<const Redirection> redirections) const {
     const auto* const symbols = pointer<Elf64_Sym>(DT_SYMTAB);
     const char* const names = pointer<char>(DT_STRTAB);
@@ -48,7 +49,8 @@ class LoadedObject {
     return 0;
   }
 
-  /// The loader has already added the base address, unless the dynamic section is read-only.
+  /// Returns the address in a dynamic entry. The loader has already added the base address to the entry, unless the
+  /// dynamic section is read-only.
   template <class T>
   [[nodiscard]] const T* pointer(int tag) const {
     return reinterpret_cast<const T*>(value(tag) < base_ ? base_ + value(tag) : value(tag));

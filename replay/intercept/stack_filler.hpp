@@ -8,10 +8,12 @@
 
 namespace lockstep {
 
-/// A fill for uninitialised memory. It reads as true, as a negative integer and as an invalid pointer.
+/// A byte pattern that exposes reads of uninitialised memory. It reads as true, as a negative integer and as an invalid
+/// pointer.
 inline constexpr std::uint8_t garbage_byte = 0xA5;
 
-/// Fills the stack that each handler is about to use. It must be the host's last observer.
+/// Fills the stack memory that each handler is about to use with one byte value. Install it after the ActorHost's other
+/// observers.
 class StackFiller final : ChainedObserver {
  public:
   StackFiller(ActorHost& host, std::uint8_t fill) : ChainedObserver(host), fill_(fill) {}

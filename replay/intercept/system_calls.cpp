@@ -102,7 +102,7 @@ void rewrite_vdso() {
   std::size_t rewritten = 0;
   for (const NamedSystemCall& call : named_system_calls) {
     const auto entry = reinterpret_cast<std::uintptr_t>(dlsym(vdso, (std::string("__vdso_") + call.name).c_str()));
-    // mov $number, %eax; syscall; ret. Alignment leaves room for these bytes even in a shorter function.
+    // mov $number, %eax; syscall; ret. Functions are 16-byte aligned, so these 8 bytes always fit.
     const std::uint64_t code = 0xC3'050F'00000000'B8 | static_cast<std::uint64_t>(call.number) << 8U;
     if (entry != 0 && entry % 16 == 0 && pwrite(memory.get(), &code, sizeof code, static_cast<off_t>(entry)) > 0)
       vdso_return_instructions[rewritten++] = entry + sizeof code - 1;

@@ -18,7 +18,8 @@ namespace lockstep {
 
 /// Returns true for a call that manages memory, waits, or prints to stdout or stderr.
 [[nodiscard]] bool is_harmless_system_call(long number, greg_t first_argument);
-/// Returns false for a call that uses the caller's stack, passes the traps on to a child or raises a signal.
+/// Returns false for a system call that a signal handler cannot make on behalf of the interrupted code. Such a call
+/// uses the caller's stack, raises a signal, or would pass the interception settings on to a child.
 [[nodiscard]] bool can_run_in_signal_handler(long number);
 [[nodiscard]] LoggedCall describe_system_call(long number);
 /// Makes the system call that the registers of an interrupted thread describe, and stores its result there.
@@ -26,7 +27,7 @@ void run_system_call(greg_t* registers);
 
 /// Replaces each vDSO function with its system call. Does nothing if the kernel forbids writes to /proc/self/mem.
 void rewrite_vdso();
-/// Returns true if `address` follows the system call of a rewritten function.
+/// Returns true if `address` is just after the syscall instruction in a function that rewrite_vdso() replaced.
 [[nodiscard]] bool is_rewritten_vdso(std::uintptr_t address);
 
 }  // namespace lockstep

@@ -64,7 +64,8 @@ class ThreadLocalTracker {
   }
 
  private:
-  std::map<std::string, std::uint64_t> registers_;  // An offset, or 0 for the thread pointer.
+  // Maps a register to the thread-local offset that it holds, or to 0 if it holds the thread pointer.
+  std::map<std::string, std::uint64_t> registers_;
 };
 
 class ListingParser {
@@ -87,7 +88,8 @@ class ListingParser {
     if (target == 0) target = target_of(operands, rest);
     if (is_local(mnemonic, target)) target = 0;
     follows_call_ = mnemonic == "call";
-    // A switch statement indexes a jump table, or adds the table's address to an entry.
+    // An indirect jump shortly after a load from a jump table is a switch statement, not a tail call. Count the
+    // instructions since the last one that looks like such a load.
     since_table_load_ =
         mnemonic == "movslq" || mnemonic == "cltq" || operands.contains("(,") ? 0 : since_table_load_ + 1;
     const bool is_indirect = operands.starts_with('*') && target == 0 && (mnemonic == "call" || since_table_load_ > 8);
@@ -102,7 +104,8 @@ class ListingParser {
            word == "cs" || word == "fs" || word.starts_with("rex");
   }
 
-  /// After a call that never returns, clang can jump to the end of the function.
+  /// Returns true if `target` is inside the current function. A jump to just past its end can also count, because clang
+  /// emits such jumps after a call that never returns.
   [[nodiscard]] bool is_local(std::string_view mnemonic, std::uintptr_t target) const {
     if (function_ == nullptr) return false;
     if (target - function_->begin != function_->bytes) return target - function_->begin < function_->bytes;
@@ -114,7 +117,8 @@ class ListingParser {
     if (first == "#") return leading_hex(comment) + program_.bias;
     if (first.starts_with('<')) return leading_hex(operands) + program_.bias;
     if (program_.bias != 0) return 0;
-    // Position-dependent code has absolute addresses, which look like other numbers.
+    // In position-dependent code, an address looks like any other constant. Treat a constant as an address if it points
+    // into a section of the executable.
     if (extent_at(program_.sections, displacement_of(operands)) != nullptr) return displacement_of(operands);
     const std::uint64_t number = operands.starts_with('$') ? leading_hex(operands.substr(1)) : 0;
     const Extent* const section = extent_at(program_.sections, number);

@@ -19,7 +19,8 @@ struct Instruction {
 
 using Instructions = std::map<std::uintptr_t, Instruction>;
 
-/// Returns the instructions that have a target outside their function, call through a pointer, or break a rule.
+/// Returns the instructions that have a target outside their function, call through a pointer, or break a determinism
+/// rule (rules.hpp).
 [[nodiscard]] Result<Instructions> disassemble(const Executable& program);
 
 }  // namespace lockstep::lint

@@ -17,7 +17,7 @@ namespace {
 struct Route {
   CallChain user_frames = {};
   bool ends_in_user_code = false;
-  bool has_line = false;  ///< False if the optimiser dropped the last line. The function's first line replaces it.
+  bool has_line = false;  ///< False if the last frame has no line number. The function's first line is then used.
 
   [[nodiscard]] SourceLine last_line() const {
     return user_frames.empty() ? SourceLine{} : SourceLine{user_frames.back().file, user_frames.back().line};
@@ -35,12 +35,13 @@ Route extended(Route route, const CallChain& frames) {
   return route;
 }
 
-/// Attributes each hazard to the last line of user code on each route to the hazard.
+/// Finds the call paths from a handler to each rule violation (hazard). Reports the violation at the last line of user
+/// code on each path.
 class FindingCollector {
  public:
   explicit FindingCollector(ReferenceGraph& graph) : graph_(graph) {}
 
-  /// Searches breadth first, so that a finding has the shortest chain.
+  /// Searches breadth first, so that each finding is reported with its shortest call chain.
   void search(const EntryPoint& handler) {
     std::set<std::tuple<std::uintptr_t, SourceLine, bool>> visited;
     std::vector<std::pair<const Hazard*, Route>> reached;
@@ -104,7 +105,7 @@ class FindingCollector {
   }
 
   ReferenceGraph& graph_;
-  std::map<std::uintptr_t, Route> steps_;  // The frames at each instruction.
+  std::map<std::uintptr_t, Route> steps_;  // Caches the user code frames of each instruction address.
   std::map<std::tuple<SourceLine, std::string_view, std::string>, Finding> findings_;
 };
 

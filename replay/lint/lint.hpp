@@ -17,7 +17,7 @@
 
 namespace lockstep::lint {
 
-/// The violations of one rule on one line of user code.
+/// The violations of one determinism rule on one line of user code.
 struct Finding {
   const Rule* rule = nullptr;
   SourceLine place = {};
@@ -25,7 +25,7 @@ struct Finding {
   std::set<std::string> subjects = {};     ///< The functions, variables or instructions that break the rule.
   std::vector<std::string> handlers = {};  ///< Such as "bank.Branch on bank.Deposit".
   std::vector<SourceFrame> chain = {};     ///< The user's functions from the first handler to `place`.
-  std::string reason = {};                 ///< From the comment that accepts the finding.
+  std::string reason = {};                 ///< The reason in a `lockstep-lint: allow` comment, if any.
 
   /// Returns the subjects, separated by commas.
   [[nodiscard]] std::string subject() const;

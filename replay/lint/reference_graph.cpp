@@ -126,7 +126,7 @@ void ReferenceGraph::scan_function(const Extent& function, const std::string& na
   if (is_sdk_function(name)) return;
   const auto boundaries = symbolizer_.inline_boundaries(function.begin, function.begin + function.bytes);
   if (boundaries.empty()) {
-    if (import_rule(name) == nullptr) return;  // A statically linked runtime library.
+    if (import_rule(name) == nullptr) return;  // A deterministic function of a statically linked runtime library.
     const Rule* const rule = SourceFrame{name}.is_library() ? function_rule(name) : &rules::no_debug_info;
     if (rule != nullptr) nodes_[function.begin].hazards.push_back({rule, qualified_name(name)});
   }
@@ -134,7 +134,8 @@ void ReferenceGraph::scan_function(const Extent& function, const std::string& na
   for (const auto& entry : instructions_of(code_, function)) scan_instruction(function.begin, entry);
 }
 
-/// Checks the library functions at an instruction by name, and records the user's functions for scan_sources().
+/// Examines the functions that contain `instruction`, including inlined ones. Checks the names of library functions
+/// against the rules, and saves the user's functions for scan_sources().
 void ReferenceGraph::scan_inlined(std::uintptr_t address, std::uintptr_t instruction) {
   const CallChain frames = position_of(instruction);
   for (auto frame = frames.begin(); frame != frames.end(); ++frame) {
@@ -164,7 +165,7 @@ void ReferenceGraph::scan_variable(const Extent& symbol, const std::string& name
   nodes_[symbol.begin].hazards.push_back({&rules::writable_static, qualified_name(name), {}, variable.definition});
 }
 
-/// Adds the instructions that compute a constant before main() starts.
+/// Scans the static initialisation code of a const variable, because that code could compute a nondeterministic value.
 void ReferenceGraph::scan_initialiser(std::uintptr_t address, const StaticVariable& variable) {
   const auto refers_to_variable = [&](const auto& entry) { return node_address(entry.second.target) == address; };
   const auto defines_variable = [&](const SourceFrame& frame) {

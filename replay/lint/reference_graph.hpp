@@ -21,16 +21,16 @@ namespace lockstep::lint {
 /// Nested calls, outermost first.
 using CallChain = std::vector<SourceFrame>;
 
-/// A place that breaks a rule.
+/// A place in the program that breaks a determinism rule.
 struct Hazard {
   const Rule* rule;
   std::string subject;
-  CallChain position = {};     ///< Within the node. Empty if any use of the node breaks the rule.
+  CallChain position = {};     ///< Location in the function. Empty if any use of the GraphNode breaks the rule.
   SourceLine definition = {};  ///< Set for a variable.
 };
 
 struct Reference {
-  std::uintptr_t instruction;  ///< 0 for a pointer in data.
+  std::uintptr_t instruction;  ///< Address of the referring instruction, or 0 for a pointer stored in data.
   std::uintptr_t node;
 };
 
@@ -51,7 +51,7 @@ class ReferenceGraph {
   [[nodiscard]] const GraphNode& node(std::uintptr_t address) const { return nodes_.at(address); }
   /// Returns the function that contains an instruction, followed by the functions that are inlined there.
   [[nodiscard]] CallChain position_of(std::uintptr_t instruction);
-  /// Returns an empty file if `path` is unreadable.
+  /// Returns the cached source file, which is empty if `path` is unreadable.
   [[nodiscard]] const SourceFile& source(const std::string& path);
 
  private:
@@ -76,11 +76,13 @@ class ReferenceGraph {
   const Executable& program_;
   const Instructions& code_;
   Symbolizer& symbolizer_;
-  std::set<std::uintptr_t> boundaries_;  // Data without a symbol extends to the next of these addresses.
+  // Known start and end addresses. Data without a symbol is assumed to end at the next one.
+  std::set<std::uintptr_t> boundaries_;
   std::map<std::uintptr_t, GraphNode> nodes_;
   std::vector<std::uintptr_t> unscanned_;
   std::unordered_map<std::string, FunctionTraits> traits_;
-  std::map<SourceLine, std::map<std::uintptr_t, CallChain>> user_functions_;  // By definition, then by node.
+  // The user's functions, keyed by source line and then by the address of each function that contains a copy.
+  std::map<SourceLine, std::map<std::uintptr_t, CallChain>> user_functions_;
   std::map<std::string, SourceFile> sources_;
 };
 

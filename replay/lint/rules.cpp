@@ -17,7 +17,8 @@ struct NameGroup {
   std::string_view patterns;
 };
 
-/// The first match applies. The groups with a rule select the advice, or make an exception to a later pattern.
+/// Patterns for the symbols of shared libraries. The first match applies, and a null rule means deterministic. An
+/// unlisted symbol is also reported, so a group with a rule only gives better advice or overrides a later pattern.
 constexpr NameGroup import_groups[] = {
     {&rules::clock, "time times clock clock_* gettimeofday timespec_get *sleep std::chrono::*::now"},
     {&rules::entropy, "rand srand random srandom ?rand48 getrandom getentropy arc4random* std::random_device::*"},
@@ -107,7 +108,8 @@ bool holds_pointers(const std::string& type) {
   return type.starts_with("__gnu_cxx::__normal_iterator<") ? holds_pointers(inner) : is_pointer_type(inner);
 }
 
-/// Returns true if a sort involves no user type, comparator or projection. Its ties are then identical values.
+/// Returns true if a sort involves no user type, comparator or projection. Elements that compare equal are then
+/// identical, so an unstable sort is still deterministic.
 bool has_only_library_types(std::string_view signature) {
   std::string word;
   for (const char c : signature) {

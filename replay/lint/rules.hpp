@@ -12,8 +12,8 @@ namespace lockstep::lint {
 struct Rule {
   std::string_view name;
   std::string_view advice;
-  bool only_in_user_code = false;  ///< Libraries use the construct in ways that do not affect their results.
-  bool is_gap = false;             ///< Marks code that lint cannot follow, which is not a finding.
+  bool only_in_user_code = false;  ///< Ignores uses inside libraries, where they do not affect results.
+  bool is_gap = false;             ///< The rule reports code that lint cannot analyse, rather than a violation.
 };
 
 namespace rules {
@@ -33,7 +33,8 @@ inline constexpr Rule writable_static{
     "static", "The variable is not replicated, restored or rolled back. Make it const or a field of the actor."};
 inline constexpr Rule hash_order{
     "hash-order", "The iteration order depends on the standard library. Use lockstep::HashMap or std::map."};
-inline constexpr Rule hash_iterator{hash_order.name, hash_order.advice, true};  // A lookup in a small table iterates.
+// Applies only to user code, because the standard library itself iterates to look up a key in a small table.
+inline constexpr Rule hash_iterator{hash_order.name, hash_order.advice, true};
 inline constexpr Rule hash_value{"hash-order", "The hash value depends on the standard library. Use a fixed algorithm.",
                                  true};
 inline constexpr Rule address_order{"address-order", "Addresses differ between processes. Use an ID or an index.",

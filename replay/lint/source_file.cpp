@@ -51,7 +51,8 @@ bool is_call_of(Tokens code, std::size_t at, const SourceFile::Names& functions)
   return at + 1 < code.size() && code[at + 1].text == "(" && functions.contains(code[at].text);
 }
 
-/// Returns true if C++ leaves the order of two calls open. The operator of lowest precedence between them decides.
+/// Returns true if C++ does not specify which of the calls at tokens `first` and `second` runs first. That depends on
+/// the operator of lowest precedence between them.
 bool are_unordered(Tokens code, std::size_t first, std::size_t second) {
   const int depth = std::ranges::min(code.subspan(first, second - first + 1), {}, &SourceFile::Token::depth).depth;
   std::set<std::string> between;

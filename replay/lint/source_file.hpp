@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Checks the source text of a function for constructs that machine code does not show, and reads the comments that
-/// accept findings. Works on tokens and does not expand macros. Lines count from 1. Immutable.
+/// Checks the source text of a function for constructs that machine code does not show, and reads the `lockstep-lint:
+/// allow` comments that suppress findings. Works on tokens and does not expand macros. Lines count from 1. Immutable.
 
 #include <cstdint>
 #include <set>

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The executable of one release. The file is opened once and then runs through that descriptor, so replacing the file
-/// cannot change the code between a check and its use. Blocking; thread-safe.
+/// The executable of one release. The file is opened once and is later executed through that file descriptor, so
+/// replacing the file cannot change the code between a check and its use. Blocking; thread-safe.
 
 #include <optional>
 #include <string>

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Finds the releases of a data directory without scanning its journal. The newest snapshot or the hard state leads to
-/// the newest activate record, and each activate record leads to the one before. Blocking and read-only.
+/// Finds the releases of a data directory without scanning its journal. Each upgrade writes an activate record to the
+/// journal. The newest snapshot or the hard state locates the newest such record, and each record locates the previous
+/// one. Blocking and read-only.
 
 #include <optional>
 #include <string>
@@ -16,13 +17,14 @@ namespace lockstep {
 
 struct Release {
   Genesis genesis = {};
-  std::optional<Activation> start = {};  ///< Unset for the first release, and if the record was pruned.
-  std::optional<Activation> end = {};    ///< Unset for the newest release.
+  std::optional<Activation> start = {};  ///< The upgrade to this release. Unset for the first release, or if pruned.
+  std::optional<Activation> end = {};    ///< The upgrade to the next release. Unset for the newest release.
 
   /// The state after each batch from first_batch() to last_batch() has the layout of this release.
   [[nodiscard]] std::uint64_t first_batch() const { return start ? start->position.index : 0; }
   [[nodiscard]] std::uint64_t last_batch() const { return end ? end->position.index - 1 : UINT64_MAX; }
-  /// Returns true if this process can be the release. Build IDs distinguish adjacent releases with equal manifests.
+  /// Returns true if this executable can run the release. If adjacent releases have equal manifests, the build ID
+  /// decides which of them the executable belongs to.
   [[nodiscard]] bool is_run_by(const Application& application) const;
 };
 

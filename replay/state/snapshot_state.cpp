@@ -40,7 +40,8 @@ class SnapshotState final : public StateSource {
   Result<std::span<const std::byte>> image(const Address& actor) override {
     const auto found = std::ranges::lower_bound(arenas_, actor, {}, owner);
     if (found == arenas_.end() || owner(*found) != actor) return std::span<const std::byte>{};
-    // SnapshotReader reads far ahead, which would be slow here: the file is not ordered by address.
+    // Read the file directly. The actors are not stored in address order, so SnapshotReader's read-ahead would be
+    // wasted.
     image_.resize((*found)->image_bytes);
     const std::size_t read = LOCKSTEP_TRY(disk_.read(file_.id(), (*found)->offset, image_));
     StateDigest digest;

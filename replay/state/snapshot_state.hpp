@@ -8,8 +8,8 @@
 
 namespace lockstep {
 
-/// Opens a snapshot file. Only its table of contents and one image are in memory at a time. Each image is checked
-/// against its hash when it is read. `disk` must outlive the result.
+/// Opens a snapshot file. Only its table of contents and one actor's memory image are loaded at a time. Each image is
+/// checked against its hash when it is read. `disk` must outlive the result.
 [[nodiscard]] Result<std::unique_ptr<StateSource>> open_snapshot_state(Disk& disk, const std::string& path);
 
 }  // namespace lockstep

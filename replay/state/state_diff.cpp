@@ -45,7 +45,7 @@ class StateDiffer {
  private:
   using Image = std::span<const std::byte>;
 
-  /// The states may belong to different releases, if the selected actor types have the same layout in both.
+  /// Fails unless the selected actor types have the same layout in both states, which may be from different releases.
   Result<void> require_equal_layouts(const StateSelection& selection) const {
     bool has_common_type = false;
     for (const auto& [name, layout] : left_.manifest().states()) {
@@ -75,7 +75,7 @@ class StateDiffer {
     return std::move(diff_);
   }
 
-  /// Counts one more difference, and returns whether it is on the page.
+  /// Counts one more difference, and returns whether it falls within the requested offset and limit.
   bool count_difference() {
     if (found_++ < paging_.offset) return false;
     diff_.has_more = diff_.entries.size() == paging_.limit;

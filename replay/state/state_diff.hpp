@@ -14,7 +14,7 @@ struct StateDiff {
   enum class Verdict {
     equal,
     different,
-    incomplete,  ///< A replay is not known to match its node, so the nodes may have held other values.
+    incomplete,  ///< A replayed state could not be confirmed against the hashes that its node recorded.
   };
   struct Entry {
     std::string path;                ///< A field, an actor, or a description such as `bank.Branch/3 timer 7`.
@@ -32,8 +32,8 @@ struct StateDiff {
   [[nodiscard]] std::string json() const;
 };
 
-/// Compares the fields, timers and calls that `path` selects (see StateSelection). States at the same position of one
-/// journal must also have equal images and hashes. Calls finish() on both sources.
+/// Compares the fields, timers and calls that `path` selects (see StateSelection). If both states are at the same
+/// position of the same journal, also reports differences in raw memory and in hashes. Calls finish() on both sources.
 [[nodiscard]] Result<StateDiff> diff_states(StateSource& left, StateSource& right, const std::string& path,
                                             const Paging& paging = {});
 

@@ -33,7 +33,7 @@ class StatePageReader {
   }
 
  private:
-  /// Counts one more entry, and returns whether it is on the page.
+  /// Counts one more entry, and returns whether it falls within the requested offset and limit.
   bool count_entry() { return page_.total++ >= paging_.offset && page_.entries.size() < paging_.limit; }
 
   Result<void> list_actors(const StateSelection& selection) {
@@ -89,7 +89,8 @@ class StatePageReader {
       const std::size_t step = field.find_last_of(".[");
       field.resize(step == std::string::npos ? 0 : step);
       const std::string path = join_state_path(name_, field);
-      if (!field.empty() && !parse_actor_path(source_.manifest(), path)) continue;  // The path now ends inside a key.
+      // The '.' or '[' was inside a map key.
+      if (!field.empty() && !parse_actor_path(source_.manifest(), path)) continue;
       if (const auto parent = root.find(field)) return fmt::format("{} is {}", path, StateValue::of(*parent).text);
     }
   }

@@ -72,9 +72,11 @@ class PausedReplay {
 
   /// Runs to a batch shortly before `at`. Starts again from a snapshot if the replay is already past `at`.
   [[nodiscard]] Result<void> approach(const std::string& at);
-  /// Runs on to the position of the last approach(), which must have succeeded. Call this in the forked process.
+  /// Continues the replay to the position passed to the last approach(), which must have succeeded. Call this in the
+  /// forked process.
   [[nodiscard]] Result<std::unique_ptr<StateSource>> take();
-  /// Returns the replay after a successful approach(), or null if it has already run the batch of that position.
+  /// Returns the paused replay, or null if it has already run the batch that contains the target position. Requires a
+  /// successful approach().
   [[nodiscard]] Replayer* replayer_before_target();
 
  private:
@@ -91,8 +93,9 @@ struct StatePair {
   std::unique_ptr<StateSource> right;
 };
 
-/// Opens two data directories or snapshot files. A directory is opened at `at`, or at the position of the other side's
-/// snapshot, or else at the last position that both nodes have hashed. Fails if the journals differ at that position.
+/// Opens two data directories or snapshot files. If one side is a snapshot, a directory is opened at that snapshot's
+/// position. Two directories are opened at `at`, or by default at the last position that both nodes have hashed. Fails
+/// if the journals differ at that position.
 [[nodiscard]] Result<StatePair> open_replicas(const StateAccess& access, const std::string& left,
                                               const std::string& right, const std::string& at);
 

@@ -14,19 +14,20 @@
 
 namespace lockstep {
 
-/// A copy of a field, element, timer or call. Its size does not depend on the number of elements in the value.
+/// A printable summary of a field, element, timer or call. Large containers are abbreviated.
 struct StateValue {
   std::string type;
   std::string text;        ///< One line, with the first few elements of each container.
-  std::string value = {};  ///< The complete value as JSON. Empty if the value has more than 100 parts.
+  std::string value = {};  ///< The complete value as JSON. Empty if it has over 100 fields and elements.
   std::uint64_t size = 0;  ///< Number of fields or elements.
 
   [[nodiscard]] static StateValue of(const StateView& view);
-  /// Returns the members of a JSON object, without braces. A JSON library would round large decimals.
+  /// Returns the members of a JSON object, without braces. The text is built by hand, because a JSON library would
+  /// round large decimals.
   [[nodiscard]] std::string json_members() const;
 };
 
-/// A pending timer or an open call.
+/// A pending timer, or a call to another actor whose outcome has not been handled yet.
 struct StoredTimer {
   TimerSlot slot;
   std::span<const std::byte> payload;  ///< Points into the image.
@@ -35,7 +36,7 @@ struct StoredTimer {
   /// Returns "timer ID" or "call ID".
   [[nodiscard]] std::string name() const;
   [[nodiscard]] StateValue describe(const StateSource& source) const;
-  /// Ignores where the payload is stored.
+  /// Compares the contents of the payloads, and ignores their offsets in the arena.
   [[nodiscard]] bool operator==(const StoredTimer& other) const;
 };
 

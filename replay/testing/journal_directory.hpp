@@ -38,7 +38,8 @@ inline Result<void> write_snapshot(Disk& disk, const std::string& path, const Ap
                      application);
 }
 
-/// Uses small segments. A batch must not exceed 64 KiB.
+/// Writes `journal`, its hash log and the requested snapshots to `path`, in small segments. A batch must not exceed 64
+/// KiB.
 inline Result<void> write_data_directory(Disk& disk, const std::string& path, const Application& application,
                                          const MemoryJournal& journal,
                                          const std::set<std::uint64_t>& snapshot_batches = {}) {

@@ -47,7 +47,8 @@ struct Tally {
   static void pass_on(std::uint32_t hops, Context& cx) { cx.send<Pass>(ref<Tally>(cx.self().key + 1), hops, 0U, 0U); }
 };
 
-/// Has one shard, and two rounds per batch. Each record and each tick advances the time by one second from 1970.
+/// Builds a journal for Tally actors, with one shard and at most two rounds of message delivery per batch. Each record
+/// and each tick advances the time by one second from 1970.
 struct TallyHistory {
   const Application& program = application<Tally, Purse>();
   MemoryJournal journal{genesis(program), program.schema_id(), 0};

@@ -14,7 +14,8 @@
 namespace lockstep {
 namespace {
 
-/// Remembers the recent timer firings of all actors, and the invocations that set the blamed actor's timers.
+/// Remembers the recent timer firings of all actors, and which invocation set each timer of the actor whose value is
+/// being watched.
 class TimerCauses {
  public:
   void note_set(const Actor& actor, std::uint64_t timer, const InvocationId& setter) {
@@ -54,7 +55,7 @@ class TimerCauses {
     std::optional<InvocationId> setter;
   };
 
-  std::vector<Setter> setters_;  // Indexed by timer slot.
+  std::vector<Setter> setters_;  // Indexed like the actor's timer table.
   std::deque<Firing> firings_;   // Newest first.
 };
 
@@ -224,7 +225,8 @@ void to_json(nlohmann::json& out, const BlameSummary& summary) {
          {"verification", summary.verification}};
   if (summary.value) out["value_text"] = *summary.value;
   if (!summary.follows_migration) return;
-  nlohmann::json& migration = out["migrations"].emplace_back();  // The results of several releases are concatenated.
+  // An array, because the summaries of several releases can be merged.
+  nlohmann::json& migration = out["migrations"].emplace_back();
   migration["seq"] = summary.from.seq;
   if (summary.first_value) migration["value_text"] = *summary.first_value;
 }

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Finds the invocations that changed one value. An invocation that leaves the value alone costs a few comparisons.
+/// Finds the invocations that changed one value. Checking an invocation that does not change the value takes only a few
+/// comparisons.
 
 #include <functional>
 
@@ -24,12 +25,13 @@ struct BlameOptions {
 struct BlameCause {
   std::string actor = {};  ///< Empty, like `message`, if the cause precedes the replayed range.
   DecodedMessage message = {};
-  std::optional<InvocationId> firing = {};  ///< The invocation of the timer.
-  std::optional<InvocationId> setter = {};  ///< The invocation that set the timer, if it belongs to the blamed actor.
+  std::optional<InvocationId> firing = {};  ///< The invocation in which the timer fired, if a timer is the cause.
+  /// The invocation that set the timer. Known only for the actor that owns the value.
+  std::optional<InvocationId> setter = {};
 };
 
 struct BlameEntry {
-  /// Has only the changes to the blamed value, and no parent, timers, log lines or digest.
+  /// Includes only the changes to the value at BlameOptions::path. Has no parent, timers, log lines or digest.
   InvocationRecord invocation;
   BlameCause cause;
 
@@ -44,7 +46,7 @@ struct BlameSummary {
   bool actor_existed = false;
   std::optional<std::string> value = {};  ///< The text of the value at `to`, if the value exists.
   Verification verification = {};
-  bool follows_migration = false;               ///< True if `from` is an upgrade.
+  bool follows_migration = false;               ///< True if `from` is the first state after an upgrade.
   std::optional<std::string> first_value = {};  ///< The text of the value at `from`, if the value exists.
 };
 

@@ -9,7 +9,7 @@
 namespace lockstep {
 
 struct TracedInvocation {
-  /// The time that each invocation takes on a timeline. The journal does not record how long handlers run.
+  /// The duration that a timeline shows for every invocation, because the journal does not record actual durations.
   static constexpr std::int64_t nominal_ns = 2000;
 
   InvocationRecord record;
@@ -20,7 +20,8 @@ struct TracedInvocation {
 /// An invocation and the invocations that it caused.
 struct CausalTree {
   std::vector<TracedInvocation> invocations;  ///< In execution order, starting with the root.
-  std::uint64_t pending = 0;  ///< Messages and retries that are not in the tree, because the journal or the tree ended.
+  /// Number of messages and retries that are missing because the journal ended or the tree reached its size limit.
+  std::uint64_t pending = 0;
   bool is_truncated = false;  ///< The tree reached TraceOptions::max_invocations.
 
   [[nodiscard]] const InvocationRecord& root() const { return invocations.front().record; }

@@ -10,7 +10,8 @@ namespace {
 
 /// `phase` is "s" for the start of a flow, "t" for a step or "f" for its end. The event binds to the enclosing slice.
 nlohmann::json flow_event(const char* phase, const char* name, const InvocationId& id) {
-  const std::uint64_t flow = xxh3_64(std::as_bytes(std::span(&id, 1)), name_id(name)) >> 11U;  // Fits in a double.
+  // 53 bits, so that JSON readers keep it exact.
+  const std::uint64_t flow = xxh3_64(std::as_bytes(std::span(&id, 1)), name_id(name)) >> 11U;
   return {{"ph", phase}, {"name", name}, {"cat", name}, {"id", flow}, {"bp", "e"}};
 }
 
@@ -32,7 +33,8 @@ void PerfettoEvents::add(const CausalTree& tree) {
   }
 }
 
-/// Adds the thread and the time of an invocation to an event. A flow event is placed inside the slice.
+/// Adds the invocation's thread id and timestamp to `event`, and emits it. A flow event is placed 1 us after the start,
+/// so that it falls inside the invocation's slice.
 void PerfettoEvents::emit(const TracedInvocation& invocation, nlohmann::json event) {
   const auto [thread, is_new] = threads_.try_emplace(invocation.record.address, threads_.size() + 1);
   if (is_new)

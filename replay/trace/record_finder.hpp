@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A RecordFinder reads journal records by sequence number. It keeps the batches that it used last, and reads the
-/// journal once if the numbers roughly ascend. Not thread-safe.
+/// A RecordFinder reads journal records by sequence number. It caches the most recently used batches, so roughly
+/// ascending lookups need only one pass over the journal. Not thread-safe.
 
 #include <list>
 

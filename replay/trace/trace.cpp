@@ -33,7 +33,7 @@ Result<TraceRoots> resolve_roots(const DataDirectory& directory, const TraceOpti
   const std::string_view target = options.target;
   if (const std::size_t dots = target.find(".."); dots != std::string_view::npos) {
     if (options.timer_firings != 0)
-      return fail(ErrorCode::usage, "a range includes all its timer firings; omit --follow-timers");
+      return fail(ErrorCode::usage, "omit --follow-timers: the trace of a range already includes its timer firings");
     const Position after = LOCKSTEP_TRY(directory.resolve_before(target.substr(0, dots)));
     const Position through = LOCKSTEP_TRY(directory.resolve_before(target.substr(dots + 2)));
     if (through.batch < after.batch || through.seq < after.seq)
@@ -66,7 +66,8 @@ class TreeBuilder {
             replayer, [this](const InvocationRecord& record) { return select(record); },
             [this](InvocationRecord&& record) { add(std::move(record)); }) {}
 
-  /// Closes the trees that cannot grow, or all trees. Returns true if none remains open. Call between batches.
+  /// Moves the trees that can gain no more invocations to the output queue. With `all`, moves every tree. Returns true
+  /// if no tree remains open. Call between batches.
   bool close_trees(bool all = false) {
     const bool awaits_timer = firings_left_ != 0 && recorder_.pending().timers() != 0;
     for (auto tree = open_.begin(); tree != open_.end();) {

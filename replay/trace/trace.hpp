@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Builds the causal trees of requests and timer firings. A tree includes the actor messages, the outcomes of calls
-/// and their retries, in whichever batch they run.
+/// Builds a causal tree for a request or timer firing: the tree of all handler invocations that it caused. The tree
+/// follows actor messages, the answers and failures of calls, and their retries, even into later batches.
 
 #include <functional>
 
@@ -18,18 +18,20 @@ class Replayer;
 struct TraceOptions {
   /// A position, or a range A..B that excludes B. A range selects every request and timer firing in it.
   std::string target;
-  std::uint64_t timer_firings = 0;  ///< Follows the timers that the tree sets for this many firings. Not for a range.
-  std::uint64_t max_invocations = 10'000;  ///< Limits each tree.
+  /// Also follows the timers that the traced handlers set, for this many firings. Must be 0 if `target` is a range.
+  std::uint64_t timer_firings = 0;
+  std::uint64_t max_invocations = 10'000;  ///< Maximum size of each tree.
   bool ignore_mismatch = false;            ///< Continues after the replay has diverged from the recorded hashes.
   std::function<void(std::uint64_t seq)> on_progress = {};
-  /// Continues this replay of the same directory, instead of loading a snapshot. It must precede the target's batch.
+  /// If set, the trace continues this replay instead of loading a snapshot. The replay must be of the same directory,
+  /// and be paused before the target's batch.
   Replayer* paused = nullptr;
 };
 
 struct TraceSummary {
   std::uint64_t trees = 0;
   std::uint64_t invocations = 0;
-  std::string note = {};  ///< Explains why no handler ran, or that an upgrade ended a tree.
+  std::string note = {};  ///< Explains why no handler ran, or that the trace stopped at an upgrade.
   Verification verification = {};
 };
 

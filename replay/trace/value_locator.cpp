@@ -67,14 +67,16 @@ std::optional<StateEntry> ValueLocator::take_step(const StateView& view, const P
                                    : Condition{length_at, 0, step.index});
     if (!has_slot) return entry;
     if (reader.kind() == Kind::ring) require_unchanged(view.offset() + offsetof(detail::StoredRing, head));
-    if (reader.kind() == Kind::pool) require_unchanged(reader.slot_offset(step.index));  // The slot's generation.
+    // Watches the pool entry's generation counter.
+    if (reader.kind() == Kind::pool) require_unchanged(reader.slot_offset(step.index));
   }
   require_unchanged(view.offset());  // Each container starts with the link to its storage.
   blocks_.push_back(reader.storage());
   return entry;
 }
 
-/// A map entry has its own block and never moves. A map declares exactly the key and value when it adds an entry.
+/// Records how to detect that the entry for `key` is removed or added. An existing entry never moves, so it suffices to
+/// watch for the release of its block. An insertion appears as a write of exactly the size of a key and a value.
 void ValueLocator::watch_entry(const StateType& map, std::string_view key, const std::optional<StateEntry>& entry) {
   if (entry) return blocks_.push_back(entry->key->offset());
   const StateType& key_type = descriptor_.type(map.parts[0]);

@@ -18,12 +18,12 @@ class ValueLocator {
 
   /// Searches `image`, which is empty if the actor does not exist. Throws StateError if the image is corrupt.
   [[nodiscard]] std::optional<StateView> find(std::span<const std::byte> image);
-  /// Returns false if the result of the last search certainly has the same offset or is still absent. Must be called
-  /// for each committed invocation.
+  /// Returns false if find() need not be repeated: the value is certainly still at the same offset, or still absent.
+  /// Must be called for each committed invocation.
   [[nodiscard]] bool may_have_moved(const WrittenImage& image) const;
 
  private:
-  /// Holds while the integer at `offset` is between `low` and `high`.
+  /// A condition that is true while the integer at `offset` is between `low` and `high`.
   struct Condition {
     std::uint64_t offset, low, high;
     bool is_byte = false;  ///< Otherwise, the integer has 32 bits.
@@ -44,7 +44,7 @@ class ValueLocator {
   std::vector<PathStep> steps_;
   bool has_actor_ = false;
   std::vector<Condition> conditions_;
-  std::vector<std::uint64_t> blocks_;  // An offset in each block that must not be freed.
+  std::vector<std::uint64_t> blocks_;  // One offset in each arena block whose release invalidates the last search.
   std::optional<MissingEntry> missing_;
 };
 

@@ -16,7 +16,7 @@ class VerifiedQueue {
  public:
   using Receive = std::function<void(const T&)>;
 
-  /// With `ignore_mismatch`, no result is held or dropped.
+  /// With `ignore_mismatch`, each result is passed to `receive` at once, without verification.
   VerifiedQueue(Replayer& replayer, bool ignore_mismatch, Receive receive)
       : replayer_(replayer), ignore_mismatch_(ignore_mismatch), receive_(std::move(receive)) {}
 

@@ -21,7 +21,7 @@ struct BuildDiffOptions {
 struct BuildDiff {
   BaselineReplay baseline = {};
   std::vector<InvocationDifference> listed = {};
-  std::uint64_t not_listed = 0;                      ///< Invocations beyond the limit.
+  std::uint64_t not_listed = 0;                      ///< Differing invocations omitted because of the limit.
   std::uint64_t invocations = 0;                     ///< All invocations that differ.
   std::map<std::string, std::uint64_t> counts = {};  ///< Differing results by DifferingResult::kind.
   bool same_hashes = false;           ///< Whether the final state and all effects are equal byte for byte.

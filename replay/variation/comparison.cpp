@@ -98,7 +98,7 @@ Result<BaselineReplay> compare_replays(const DataDirectory& directory, const Str
   do {
     LOCKSTEP_TRY(baseline.advance());
     const std::string_view body = baseline.take_body();
-    // The limit grows with the time so far, because a large state takes long to save and load.
+    // The timeout grows with the elapsed time, because a child can take long to save and load a large state.
     const seconds patience = 60s + 4 * duration_cast<seconds>(steady_clock::now() - started);
     for (std::size_t i = 0; i < others.size(); ++i)
       if (processes[i]) drop_if_failed(i, compare_up_to(baseline, body, *processes[i], others[i], patience));

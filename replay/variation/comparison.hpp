@@ -19,7 +19,7 @@ struct InvocationDifference {
   std::string handler;  ///< Such as `request bank.Deposit`.
   std::uint64_t seq;    ///< The client request that caused the invocation; 0 for a timer.
   Ran ran;
-  std::string message;  ///< This field and the next are empty unless the batch was described.
+  std::string message;  ///< This field and the next are empty unless StreamSettings requested details for the batch.
   std::vector<DifferingResult> results;
 };
 
@@ -27,7 +27,8 @@ void to_json(nlohmann::json& out, const InvocationDifference& difference);
 
 using DifferenceSink = std::function<void(InvocationDifference&&)>;
 
-/// Compares the bodies of two batch frames. Reports in the baseline's order, and then the additional invocations.
+/// Compares the invocations of one batch in two replays, given as frame bodies (record_stream.hpp). Reports the
+/// differences in the baseline's order, followed by the invocations that only the other replay ran.
 [[nodiscard]] Result<void> compare_batches(std::string_view baseline, std::string_view other,
                                            const DifferenceSink& sink);
 
@@ -49,13 +50,14 @@ struct BaselineReplay {
 /// Receives the completed fraction of the work.
 using ComparisonProgress = std::function<void(double)>;
 
-/// Fails if the baseline fails or runs no handler. Stops early, with an empty StreamEnd, if all the others have failed.
+/// Runs a baseline replay and compares each of `others` with it. Fails if the baseline fails or runs no handler. If all
+/// of `others` fail, stops early and returns an empty StreamEnd.
 [[nodiscard]] Result<BaselineReplay> compare_replays(const DataDirectory& directory, const StreamSettings& settings,
                                                      std::span<ComparedReplay> others,
                                                      const ComparisonProgress& progress);
 
-/// Returns settings for the batches from the last snapshot before `from` through the batch of `to`. Both are texts for
-/// DataDirectory::resolve(). Fails if a part of that range is corrupt or lost.
+/// Returns settings for the batches from the last snapshot before `from` through the batch of `to`. `from` and `to` are
+/// positions in the syntax of DataDirectory::resolve(). Fails if a part of that range is corrupt or lost.
 [[nodiscard]] Result<StreamSettings> settings_for_range(const DataDirectory& directory, std::string_view from,
                                                         std::string_view to);
 

@@ -25,7 +25,7 @@ class OrderedHeap {
     return memory != MAP_FAILED;
   }
 
-  /// Returns to the first free chunk, unless blocks of earlier invocations remain in the current chunk.
+  /// Restarts allocation at the first free chunk, unless the current chunk still has allocated blocks.
   void rewind() {
     if (is_free(chunk_)) select_chunk(0);
   }
@@ -121,8 +121,9 @@ std::size_t measure_ordered(void* original, void* block) {
 
 bool HandlerHeap::install(const Options& options) {
   if (!ordered_heap.open(options)) return false;
-  // A function that allocates is replaced only after all functions that can receive its blocks. The mangled names are
-  // those of operator delete and operator new.
+  // Replace an allocation function only if all functions that free or resize its blocks were replaced. The program's
+  // own allocator must never receive a block of this heap. The mangled names are those of operator delete and operator
+  // new.
   if (wrap_imports({wrapper<free_ordered>("free"), wrapper<reallocate_ordered>("realloc"),
                     wrapper<measure_ordered>("malloc_usable_size")}))
     wrap_imports({wrapper<allocate_ordered>("malloc")});

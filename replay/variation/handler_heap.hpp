@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// While a HandlerHeap observes a host, malloc() and operator new give its handlers memory with a chosen content and a
-/// chosen address order. The runtime keeps using the program's allocator. Any thread may free a block, at any time. All
-/// observed hosts must run on one thread.
+/// While a HandlerHeap observes an ActorHost, malloc() and operator new in handlers use a special heap. That heap fills
+/// blocks with a chosen byte and allocates in a chosen address order, to expose handlers that depend on either. The
+/// runtime keeps using the program's allocator. Any thread may free a block, at any time. All observed hosts must run
+/// on one thread.
 
 #include <cstdint>
 
@@ -14,8 +15,8 @@ namespace lockstep {
 class HandlerHeap final : ChainedObserver {
  public:
   struct Options {
-    std::uint8_t fill = 0;    ///< The content of new and of freed blocks.
-    bool descending = false;  ///< Whether each block of an invocation is below the previous one.
+    std::uint8_t fill = 0;    ///< The byte with which new and freed blocks are filled.
+    bool descending = false;  ///< If true, an invocation's allocations have descending addresses.
   };
 
   /// Redirects the allocation functions. Call it once per process. Returns false if operator new is not affected, as in

@@ -14,8 +14,8 @@ namespace {
 
 using MatrixVerdict = Verification::Verdict;
 
-/// Keeps the first difference, and the later ones that are independent of it: those of a client request to an actor
-/// that has not differed yet. Keeps one difference for each handler.
+/// Returns a sink that drops differences which an earlier difference may have caused. After the first difference, it
+/// keeps only client requests to actors that have not differed yet. It keeps at most one difference per handler.
 DifferenceSink keep_findings(VariationResult& result) {
   return [&result, actors = std::set<std::string>(),
           handlers = std::set<std::string>()](InvocationDifference&& found) mutable {
@@ -40,14 +40,15 @@ void set_verdict(VariationResult& result, const ComparedReplay& replay) {
     result.verdict = MatrixVerdict::diverged;
   } else if (end && !replay.same_hashes && result.variation.name != "calls") {
     result.verdict = MatrixVerdict::diverged;
-    result.reason = "the final hashes differ, although no invocation does; use --checked to find an untracked write";
+    result.reason = "the final hashes differ, but all invocations matched; use --checked to find an untracked write";
   } else if (result.reason.empty()) {
     result.verdict = MatrixVerdict::equal;
   }
 }
 
-/// Removes the findings of the variation `name` from the later variations. A handler that differs under equal
-/// conditions or depends on addresses can differ in any variation, which then says nothing about the cause.
+/// Removes the differences that the replay `name` found from the results of the later replays. A handler that differs
+/// under unchanged conditions, or that depends on addresses, can differ in any replay. Reporting it again would suggest
+/// a wrong cause.
 void omit_findings_of(std::string_view name, std::span<VariationResult> results) {
   const auto source = std::ranges::find(results, name, [](const auto& result) { return result.variation.name; });
   if (source == results.end()) return;
@@ -68,7 +69,8 @@ bool has_intact_hash_log(const DataDirectory& directory) {
 VariationResult compare_with_node(const DataDirectory& directory, const BaselineReplay& baseline) {
   const Verification& node = baseline.end.verification;
   VariationResult result{{"node", "the hashes that the node recorded", ""}, node.verdict, node.reason};
-  if (baseline.end.hashes.empty()) result.reason = "the baseline was stopped, because no variation reached the end";
+  if (baseline.end.hashes.empty())
+    result.reason = "the baseline replay stopped early, because all the replays compared with it failed";
   // A running node has not hashed its last batches yet, which is acceptable if all its recorded hashes were compared.
   // The hash of the starting snapshot does not count, because it covers no replayed batch.
   if (node.verdict == MatrixVerdict::incomplete && node.equal_up_to_batch > baseline.from.batch &&
@@ -90,11 +92,13 @@ Result<std::vector<VariationResult>> select_variations(const MatrixOptions& opti
     if (std::ranges::count(variations, name, &Variation::name) == 0)
       return fail(ErrorCode::usage, fmt::format("unknown variation '{}'; the variations are {}", name,
                                                 join(variations, ", ", &Variation::name)));
-  if (selected.empty()) return fail(ErrorCode::usage, "all variations are skipped; keep at least one");
+  if (selected.empty())
+    return fail(ErrorCode::usage, "nothing to verify: all variations are skipped; keep at least one");
   return selected;
 }
 
-/// Divides the range evenly by batches and also by requests, because timers can fill most batches.
+/// Chooses the batches after which the "restore" replay restarts from a snapshot. Spaces them evenly by batch index and
+/// also by sequence number, because most batches may contain no request and only fire timers.
 Result<std::set<std::uint64_t>> choose_restore_batches(const DataDirectory& directory, const StreamSettings& range) {
   constexpr std::uint64_t parts = 5;
   const Position first = LOCKSTEP_TRY(directory.after_batch(range.from_batch));
@@ -131,8 +135,8 @@ Result<BaselineReplay> run_in_groups(const DataDirectory& directory, const Strea
   return baseline;
 }
 
-/// Adds fields and values to the findings in a second replay, because the first compares only digests. A finding that
-/// does not recur keeps only its invocation.
+/// Replays again to add the differing fields and values to the findings, because the first replay compares only
+/// digests. A difference that does not recur is reported without these details.
 void add_details(const DataDirectory& directory, StreamSettings settings, std::span<VariationResult> results,
                  const MatrixOptions& options) {
   std::vector<ComparedReplay> replays;

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// `replay verify --matrix`: replays a journal under each Variation (docs/reference/determinism.md).
+/// `replay verify --matrix`: detects nondeterministic handlers. It replays a journal several times, each time with one
+/// condition changed (a Variation), and compares the results. See docs/reference/determinism.md.
 
 #include "replay/variation/comparison.hpp"
 #include "replay/variation/variation.hpp"
@@ -11,27 +12,28 @@ namespace lockstep {
 struct MatrixOptions {
   std::string from = "start";  ///< See settings_for_range().
   std::string to = "end";
-  std::string other_build = {};           ///< An executable for the variation "build", which is omitted otherwise.
-  std::vector<std::string> skipped = {};  ///< Names of variations to omit.
-  std::uint32_t jobs = 4;                 ///< Variations that run at once. Each holds a copy of the state.
+  std::string other_build = {};           ///< Another build to compare with. If empty, that comparison is skipped.
+  std::vector<std::string> skipped = {};  ///< Names of the entries in `variations` that are not run.
+  std::uint32_t jobs = 4;  ///< Number of varied replays that run at once. Each holds a copy of the state.
   ComparisonProgress progress = {};
 };
 
 struct VariationResult {
   Variation variation;
   Verification::Verdict verdict = Verification::Verdict::incomplete;
-  std::string reason = {};  ///< Explains a verdict that the findings do not explain.
-  /// The first invocation that differs. Later entries are requests whose actor had not differed before, one per
-  /// handler.
+  std::string reason = {};  ///< The reason for the verdict, if `findings` do not show it.
+  /// The first entry is the first invocation that differs from the baseline replay. Later entries are client requests
+  /// that differ although their actor had not differed before. Each handler is listed at most once.
   std::vector<InvocationDifference> findings = {};
-  std::string_view same_as = {};  ///< An earlier variation whose findings also occurred here, and are omitted.
+  /// If set, some findings were omitted because the replay of this name already reported them.
+  std::string_view same_as = {};
 };
 
 struct MatrixReport {
   BaselineReplay baseline;
   std::vector<VariationResult> results;  ///< The first entry compares the baseline with the node's hash log.
 
-  /// Returns `diverged` if any result is, and `equal` only if all are.
+  /// Returns `diverged` if any result diverged, `equal` if all results are equal, and otherwise `incomplete`.
   [[nodiscard]] Verification::Verdict verdict() const;
 };
 

@@ -31,32 +31,35 @@ struct StreamSettings {
   std::string variation = "repeat";
   std::uint64_t from_batch = 0;  ///< Passed to Replayer::open().
   std::uint64_t last_batch = 0;
-  bool describe_all = false;                       ///< Sends details for all invocations, and no digests.
-  std::set<std::uint64_t> described_batches = {};  ///< Sends details in addition to the digests for these batches.
-  std::set<std::uint64_t> restore_batches = {};    ///< In the variation "restore", a new process follows each of these.
-  std::string saved_snapshot = {};                 ///< The state that the previous process saved.
+  bool describe_all = false;  ///< Sends the message and results of every invocation, instead of digests.
+  /// For these batches, sends messages and results as well as digests.
+  std::set<std::uint64_t> described_batches = {};
+  /// If `variation` is "restore", the child saves a snapshot after each of these batches and continues in a new
+  /// process.
+  std::set<std::uint64_t> restore_batches = {};
+  std::string saved_snapshot = {};  ///< Path of the snapshot that the previous process saved.
 
   [[nodiscard]] std::string encode() const;
   [[nodiscard]] static Result<StreamSettings> decode(std::string_view text);
 };
 
 struct StreamEnd {
-  std::string hashes = {};         ///< Of the final state and of all effects.
+  std::string hashes = {};         ///< The hashes of the final state and of all effects, in hex.
   Verification verification = {};  ///< The comparison with the node's hash log.
-  std::string shortfall = {};      ///< See VariedConditions::shortfall().
+  std::string shortfall = {};      ///< Why the requested change of conditions did not take full effect, or empty.
 
   [[nodiscard]] std::string encode() const;
   [[nodiscard]] static Result<StreamEnd> decode(std::string_view text);
 };
 
-/// The tab-separated columns of a line. The views point into the frame.
+/// One invocation in a batch frame, which is a line of tab-separated columns. The views point into the frame.
 struct StreamedInvocation {
   std::string_view id;
   std::string_view actor;
   std::string_view handler;  ///< The kind and the message type, such as `request bank.Deposit`.
-  std::string_view seq;      ///< Of the client request that caused the invocation; 0 for a timer.
+  std::string_view seq;      ///< Sequence number of the request that caused the invocation; 0 for a timer.
   std::string_view digest;
-  std::string_view message;  ///< This column and the next are the details.
+  std::string_view message;  ///< This column and the next are empty unless StreamSettings requests them.
   std::string_view results;  ///< See encode_results().
 
   /// Identifies the invocation within its batch. Unlike `id`, it does not change when other invocations are added.
@@ -66,7 +69,8 @@ struct StreamedInvocation {
 /// Splits the body of a batch frame.
 [[nodiscard]] Result<std::vector<StreamedInvocation>> parse_invocations(std::string_view body);
 
-/// One result of an invocation that differs between two replays. A side is empty if it lacks the result.
+/// One result of an invocation that differs between two replays. `baseline` or `other` is nullopt if that replay lacks
+/// the result.
 struct DifferingResult {
   std::string kind;  ///< "field", "timer", "trap", "stop", "forbidden_call" or an EffectRecord::kind.
   std::string name;  ///< The path of a field, or the target of a message.
@@ -74,7 +78,8 @@ struct DifferingResult {
   std::optional<std::string> other = {};
 };
 
-/// Returns JSON with the kind, name, text and exact value of each result of a full record. Log lines are not results.
+/// Returns JSON with the kind, name, text and exact value of each result of an invocation that was recorded with
+/// RecordDetail::full. Log lines are not results.
 [[nodiscard]] std::string encode_results(const InvocationRecord& record);
 /// Returns a single result of the kind "forbidden_call".
 [[nodiscard]] std::string encode_forbidden_call(const std::string& report);

@@ -40,7 +40,7 @@ Result<void> ReplayProcess::start(const std::string& program, const StreamSettin
   pipe_.reset(ends[0]);
   const Descriptor write_end(ends[1]);
   std::vector<std::string> arguments{program_, "replay", "stream", settings.encode()};
-  // Pad the argument, because its length affects the child's stack addresses.
+  // Pad the argument so that all children get the same length, because the length affects their stack addresses.
   arguments.back().resize((arguments.back().size() / 1024 + 1) * 1024, ' ');
   std::vector<std::string> environment = environment_for(settings.variation);
 
@@ -50,8 +50,8 @@ Result<void> ReplayProcess::start(const std::string& program, const StreamSettin
   posix_spawn_file_actions_addopen(&files, STDOUT_FILENO, "/dev/null", O_WRONLY, 0);
   posix_spawn_file_actions_adddup2(&files, fileno(error_output_.get()), STDERR_FILENO);
   posix_spawn_file_actions_adddup2(&files, write_end.get(), record_stream_descriptor);
-  // Only the variation "addresses" runs with address randomisation. If a container forbids personality(), all do, and
-  // a handler that depends on addresses already differs in the variation "repeat".
+  // Disable address randomisation, except in the "addresses" replay. If a container forbids personality(), all children
+  // have random addresses. A handler that depends on addresses is then reported by the "repeat" replay.
   const auto own = static_cast<unsigned long>(personality(0xFFFFFFFF));
   constexpr unsigned long fixed_addresses = ADDR_NO_RANDOMIZE;
   personality(settings.variation == "addresses" ? own & ~fixed_addresses : own | fixed_addresses);

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A child process that replays a journal, and the parent's side of record_stream.hpp. The child blocks when its pipe
-/// is full, so memory does not depend on the length of the journal. Not thread-safe, and unusable after an error.
+/// A ReplayProcess starts a child process that replays a journal, and reads the child's output (see record_stream.hpp).
+/// The child blocks when its pipe is full, so memory use does not depend on the length of the journal. Not thread-safe,
+/// and unusable after an error.
 
 #include <sys/types.h>
 
@@ -57,7 +58,7 @@ class ReplayProcess {
   Descriptor pipe_;
   std::unique_ptr<std::FILE, int (*)(std::FILE*)> error_output_{nullptr, std::fclose};
   std::string buffer_;
-  std::string_view unread_;  // The end of buffer_.
+  std::string_view unread_;  // The part of buffer_ that has not been parsed yet.
   std::string_view body_;
   std::optional<std::uint64_t> start_batch_;
   std::uint64_t batch_ = 0;

@@ -19,7 +19,7 @@
 namespace lockstep {
 namespace {
 
-/// Ignores errors: if the parent has gone, SIGPIPE ends this process.
+/// Writes one frame to the parent's pipe. Ignores errors, because SIGPIPE ends this process if the parent has exited.
 void send_frame(std::string_view kind, std::uint64_t number, std::string_view body) {
   const std::string frame = fmt::format("{} {} {}\n{}", kind, number, body.size(), body);
   for (std::string_view rest = frame; !rest.empty();) {
@@ -83,7 +83,8 @@ class BatchStreamer {
   const StreamSettings& settings_;
   InvocationRecorder recorder_;
   VariedConditions conditions_;
-  std::set<std::tuple<std::uint32_t, std::uint32_t, InvocationKind>> reported_;  // Handlers with a forbidden call.
+  // The handlers for which a forbidden call was already reported.
+  std::set<std::tuple<std::uint32_t, std::uint32_t, InvocationKind>> reported_;
   // The unsent frame of each batch. Executors that exchange no messages can be in different batches.
   std::map<std::uint64_t, std::string> bodies_;
 };
@@ -124,7 +125,7 @@ Result<void> stream_frames(const Application& application, const StreamSettings&
   StreamEnd end{.hashes = replayer->hashes().root.hex() + replayer->hashes().effects.hex(),
                 .shortfall = streamer.shortfall()};
   if (settings.variation == "restore" && settings.saved_snapshot.empty())
-    end.shortfall = "the journal has too few batches";
+    end.shortfall = "the journal has too few batches to restart from a snapshot";
   if (settings.variation == "repeat") end.verification = LOCKSTEP_TRY(replayer->verify());
   send_frame("end", 0, end.encode());
   return {};

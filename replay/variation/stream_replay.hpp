@@ -8,8 +8,9 @@
 
 namespace lockstep {
 
-/// Runs the child's side of record_stream.hpp. `settings` is an encoded StreamSettings. This function changes the
-/// process permanently, and at a restore point it replaces the process with a new one.
+/// Replays a journal in a child process, and sends the results to the parent (see record_stream.hpp). `settings` is an
+/// encoded StreamSettings. This function permanently replaces library functions in the process. In the "restore"
+/// replay, it also calls exec() after each of StreamSettings::restore_batches.
 [[nodiscard]] Result<void> stream_replay(const Application& application, std::string_view settings);
 
 }  // namespace lockstep

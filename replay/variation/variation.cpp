@@ -15,7 +15,8 @@
 namespace lockstep {
 namespace {
 
-/// Changes every unit from the year to the second, and the day of the week.
+/// How far the "clock" replay moves the clock ahead. The value changes every calendar field from the year to the
+/// second, and also the day of the week.
 constexpr std::time_t clock_shift_s = ((400 * 24 + 13) * 60 + 17) * 60 + 19;
 constexpr int added_cpus = 5;
 
@@ -66,14 +67,16 @@ bool has_maskable_cpu_features() {
 #endif
 }
 
-/// Returns the reason if the variation cannot take effect.
+/// Changes this process's heap, clock or CPU count as `variation` requires. Returns the reason if the requested change
+/// cannot take effect, and otherwise "".
 std::string vary_process(std::string_view variation) {
   const bool controls_heap = HandlerHeap::install(
       {.fill = variation == "heap-fill" ? garbage_byte : std::uint8_t{0}, .descending = variation == "heap-order"});
   if (variation.starts_with("heap-") && !controls_heap) return "the executable contains its own allocator";
   if (variation == "clock" && !shift_clock()) return "the executable contains its own clock functions";
   if (variation == "cpu-count" && !change_cpu_count()) return "the number of CPUs cannot be changed";
-  if (variation == "cpu-features" && !has_maskable_cpu_features()) return "it requires an x86-64 CPU with AVX";
+  if (variation == "cpu-features" && !has_maskable_cpu_features())
+    return "disabling CPU features requires an x86-64 CPU with AVX";
   if (variation == "addresses" && std::ifstream("/proc/sys/kernel/randomize_va_space").get() == '0')
     return "kernel.randomize_va_space is 0";
   if (variation == "calls" && !CallTraps::why_unavailable().empty())
@@ -95,7 +98,8 @@ std::vector<std::string> environment_for(std::string_view variation) {
     if (variation != "environment" || is_needed_to_run(name)) values.emplace(name, text.substr(text.find('=') + 1));
   }
   const auto append = [](std::string& list, const char* item) { list.append(list.empty() ? "" : ":").append(item); };
-  // Lazy binding would overwrite the filled stack, and AddressSanitizer would move local variables away from it.
+  // Keep the byte pattern that StackFiller writes effective. Lazy binding would overwrite the pattern, and
+  // AddressSanitizer would move local variables off the stack.
   values["LD_BIND_NOW"] = "1";
   append(values["ASAN_OPTIONS"], "detect_stack_use_after_return=0");
   if (variation == "environment")

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The conditions under which the matrix replays a journal. The baseline has fixed addresses, a zeroed stack and a
-/// zeroed, ascending heap. Each variation changes one condition, so a difference indicates the cause.
+/// `replay verify --matrix` compares a baseline replay with replays under changed conditions. The baseline has fixed
+/// addresses, a zeroed stack, and zeroed heap blocks in ascending order. Each Variation changes one condition, so a
+/// differing result points to the cause of the nondeterminism.
 
 #include <deque>
 #include <string>
@@ -43,15 +44,16 @@ inline constexpr Variation variations[] = {
 /// Returns the environment for a process that runs `variation`, as NAME=VALUE strings.
 [[nodiscard]] std::vector<std::string> environment_for(std::string_view variation);
 
-/// Applies the part of a variation that a process controls itself. A process can have only one such object, ever.
+/// Applies the changed conditions that a replay process sets up itself, such as the heap, stack and clock. Create at
+/// most one in the lifetime of a process.
 class VariedConditions {
  public:
   /// Adds observers to the hosts of `execution`. Run the handlers on the calling thread.
   VariedConditions(std::string_view variation, Execution& execution);
 
-  /// Returns the reason why the variation has no effect, or not its full effect. Empty otherwise.
+  /// Returns why the requested conditions could not be fully applied, or an empty string if they were.
   [[nodiscard]] const std::string& shortfall() const { return shortfall_; }
-  /// Returns null except in the variation "calls".
+  /// Returns null unless this is the "calls" replay, which detects forbidden calls.
   [[nodiscard]] CallChecker* call_checker() { return call_checker_ ? &*call_checker_ : nullptr; }
 
  private:

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The file `bootclock` relates a standalone node's cluster time to the host's boot clock. Until the host reboots, the
-/// next start can therefore tell a downtime from a jump of the wall clock. The file is memory-mapped and never synced.
-/// Deleting the file loses no data. May block on the disk. Not thread-safe.
+/// The file `bootclock` stores a standalone node's cluster time together with a reading of the host's boot clock. If
+/// the host has not rebooted, the next start uses this pair to tell real downtime from a jump of the wall clock. The
+/// file is memory-mapped and never synced. Deleting it loses no data. May block on the disk. Not thread-safe.
 
 #include <array>
 #include <cstddef>

@@ -80,7 +80,8 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
     if (run.activation) break;
     if (const auto shard = idle.find_difference(batch, execution->shard_digests()))
       return fail(ErrorCode::diverged, fmt::format("shard {} differs after batch {}", *shard, batch));
-    if (batch == *batches.begin()) verified = run;  // Only batches up to the oldest hash are verified on all shards.
+    // Shards save their hashes at different batches. All shards are verified only up to the oldest of those batches.
+    if (batch == *batches.begin()) verified = run;
   }
   run = LOCKSTEP_TRY(continue_to(tail_index));
   return TrialResult{verified.end.index, run.handlers - verified.handlers};
@@ -100,8 +101,10 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
   const auto trial = trial_replay(env, genesis, plan, tail_index);
   if (!trial && trial.error().code != ErrorCode::diverged) return std::unexpected(trial.error());
   if (!trial && env.is_member() && config.trusted_build == own) {
-    log(LogLevel::warning, "node", "{}: starting the trusted build although {}", config.data, trial.error().message);
-    return {};  // The normal replay stops this member from executing if a hash differs, until `cluster unfence`.
+    log(LogLevel::warning, "node", "{}: starting the trusted build although its results differ: {}", config.data,
+        trial.error().message);
+    // If a hash also differs in the normal replay, this member stops executing until `cluster unfence` is run.
+    return {};
   }
   if (!trial)
     return fail(ErrorCode::diverged,
@@ -123,7 +126,7 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
   return {};
 }
 
-/// Lets a new build try the invocation that halted the previous build.
+/// Clears the crash counts, so that a new build runs the handler call that kept crashing the previous build.
 Result<void> forget_crashes(Disk& disk, const std::string& directory) {
   const auto recorded = LOCKSTEP_TRY(CrashMarkers::inspect(disk, directory));
   if (!recorded.poison()) return {};
@@ -139,7 +142,8 @@ Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis, con
                          HardStateFile& hard_state) {
   HardState next = hard_state.value();
   const auto own = std::bit_cast<LastBuild::Id>(cluster::own_build());
-  if (next.last_build.id == own || plan.fence) return {};  // A fenced member executes nothing.
+  // A fenced member (one whose state has diverged) executes nothing, so its build needs no check.
+  if (next.last_build.id == own || plan.fence) return {};
   if (next.last_build.id != LastBuild::Id{}) {
     LOCKSTEP_TRY(check_new_build(env, genesis, plan, next.last_build));
     LOCKSTEP_TRY(forget_crashes(env.disk(), env.config.data));

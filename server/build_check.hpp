@@ -9,8 +9,9 @@
 ///    clean shutdown, and also if the node was killed while idle (runtime/executor/idle_hashes.hpp).
 ///
 /// Rule 2 is waived if the previous build halted before a batch that crashed it, so that a fixed build can run that
-/// batch. In a rolling upgrade, rule 2 covers only committed batches; members compare hashes for later ones. The build
-/// named in `trusted_build` is exempt from rule 2 and, in a cluster, from rule 1. Blocking; for startup only.
+/// batch. In a rolling upgrade, rule 2 covers only committed batches, because the members compare their hashes of later
+/// batches with each other. The build named in `trusted_build` is exempt from rule 2 and, in a cluster, from rule 1.
+/// Blocking; for startup only.
 
 #include "journal/format/hard_state.hpp"
 #include "server/node_environment.hpp"
@@ -23,7 +24,8 @@ namespace lockstep {
 [[nodiscard]] Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis,
                                        const StateMachine::ReplayPlan& plan, HardStateFile& hard_state);
 
-/// Records whether replay stopped before a crashing handler and, if so, the state hashes there. Call before serving.
+/// Records in `hard_state` whether replay stopped before a handler that keeps crashing. If it did, also records the
+/// state hashes at that point. Call before serving.
 [[nodiscard]] Result<void> record_halt(StateMachine& state, HardStateFile& hard_state);
 
 }  // namespace lockstep

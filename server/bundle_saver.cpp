@@ -46,7 +46,8 @@ void BundleSaver::run() {
 
 Evidence BundleSaver::collect(const cluster::DivergenceAlarm& alarm) {
   Execution& execution = state_.execution();
-  // Copying pages would delay the majority, whose memory is known to be intact.
+  // A member of the majority copies no memory pages. Its memory is known to be intact, and copying would delay its
+  // executors.
   const auto pages_after = alarm.is_in_majority ? std::nullopt : std::optional(alarm.agreed_batch);
   std::vector<std::future<RecordedEvidence>> requests;
   for (std::uint32_t i = 0; i < execution.executors(); ++i)
@@ -56,7 +57,8 @@ Evidence BundleSaver::collect(const cluster::DivergenceAlarm& alarm) {
     while (requests[i].wait_for(bundle_poll_interval) != std::future_status::ready)
       if (stopped_) execution.host(i).recorder()->poll();
   }
-  std::vector<RecordedEvidence> rings;  // get() can throw, so no request may still be pending here.
+  // Call get() only after all requests have completed, because it can throw and must leave no request pending.
+  std::vector<RecordedEvidence> rings;
   for (auto& answered : requests) rings.push_back(answered.get());
   return {config_.cluster_node, describe_host(), rings};
 }
@@ -64,7 +66,8 @@ Evidence BundleSaver::collect(const cluster::DivergenceAlarm& alarm) {
 void BundleSaver::save(const cluster::DivergenceAlarm& alarm) try {
   const Evidence evidence = collect(alarm);
   saved_batch_ = evidence.header().last_batch;
-  // A member can execute a batch before its own disk has stored the batch.
+  // Wait until the journal contains the last batch of the bundle. A member can execute a batch before its own disk has
+  // stored it.
   while (!stopped_ && state_.execution().pool().written().read() < saved_batch_)
     std::this_thread::sleep_for(bundle_poll_interval);
   state_.checkpoints().save();
@@ -73,13 +76,14 @@ void BundleSaver::save(const cluster::DivergenceAlarm& alarm) try {
     return log(LogLevel::error, "cluster",
                "cannot save a complete divergence bundle: {}; pass the data directory {} to `replay bisect` instead",
                path.error().message, config_.data);
-  // The name of the peer's bundle is unknown, because the peer may have detected the divergence at another batch.
+  // The suggested command uses a wildcard for the peer's bundle. Its name is unknown, because the peer may have
+  // detected the divergence at another batch.
   log(LogLevel::error, "cluster",
       "saved a divergence bundle; to find the cause, copy the newest bundle from the data directory of node {0} and "
       "run: {1} replay bisect {2} bundle-*-node{0}",
       alarm.peer, program_invocation_name, *path);
 } catch (const std::exception& error) {
-  // The member must continue to serve, even if the evidence does not fit in memory.
+  // Only log the error, such as std::bad_alloc for a large bundle, because the member must continue to serve.
   log(LogLevel::error, "cluster",
       "cannot save a divergence bundle: {}; pass the data directory {} to `replay bisect` instead", error.what(),
       config_.data);

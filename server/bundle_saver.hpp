@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Saves a bundle (replay/divergence/bundle.hpp) when the member detects a divergence. All I/O runs on a thread of this
-/// class, so a member of the majority continues to serve.
+/// When the members' states diverge, saves a bundle: a directory with the data that `replay bisect` needs to find the
+/// cause (replay/divergence/bundle.hpp). All I/O runs on a separate thread, so a member of the majority continues to
+/// serve.
 
 #include <atomic>
 #include <condition_variable>
@@ -19,7 +20,7 @@ namespace lockstep {
 
 class BundleSaver {
  public:
-  /// The executors of `state` must record evidence. `wake_executors` must be thread-safe.
+  /// Each executor of `state` must have an EvidenceRecorder. `wake_executors` must be thread-safe.
   BundleSaver(const NodeConfig& config, StateMachine& state, std::function<void()> wake_executors);
   /// Completes the requested bundles. The executor threads must have stopped.
   ~BundleSaver();
@@ -40,7 +41,8 @@ class BundleSaver {
   std::mutex mutex_;  // Guards alarms_ and changes to stopped_.
   std::condition_variable changed_;
   std::deque<cluster::DivergenceAlarm> alarms_;
-  std::atomic<bool> stopped_{false};  // Sequentially consistent. Once it is set, thread_ may use the executors.
+  // Sequentially consistent. Once it is set, the executor threads have stopped, so thread_ may poll their recorders.
+  std::atomic<bool> stopped_{false};
   std::thread thread_;
 };
 

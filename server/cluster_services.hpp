@@ -97,7 +97,8 @@ class ClusterServices {
   MembershipChanger changer_;
   bool bootstrap_ = false;
   bool join_ = false;
-  const Manifest* manifest_ = nullptr;  // This program's types, for reporting how a peer's differ.
+  // Describes this program's types, so that an error can say how a peer's types differ.
+  const Manifest* manifest_ = nullptr;
   ClusterId cluster_id_;
   ClusterKey key_;
   StoredLog stored_;

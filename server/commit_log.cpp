@@ -14,7 +14,8 @@
 namespace lockstep {
 namespace {
 
-/// A session takes memory in every shard, so the leader keeps only a few sessions for each possible connection.
+/// Returns the maximum number of sessions. It is tied to the connection limit, because each session takes memory in
+/// every shard.
 std::uint32_t session_limit(const NodeConfig& config, const Genesis& genesis) {
   return std::min(genesis.max_sessions, std::max(16'384U, 4 * config.max_connections));
 }
@@ -48,7 +49,8 @@ Result<std::unique_ptr<JournalWriter>> open_writer(const NodeEnvironment& env, R
   return JournalWriter::open(env.disk(), std::move(journal), options, env.application.schema());
 }
 
-/// Loads the log entries after the known commit index into the batch pool. Barriers that do not fit are queued.
+/// Loads the log entries after the known commit index into the batch pool. If the pool is full, Raft barrier entries (a
+/// new leader's no-op) go to `barriers` instead.
 Result<void> load_uncommitted(const NodeEnvironment& env, std::uint64_t commit_index, BatchPool& pool,
                               Sequencer& sequencer, cluster::BarrierQueue& barriers) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), env.config.data, commit_index + 1));
@@ -145,7 +147,7 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
   const NodeConfig& config = env.config;
   JournalPosition committed = state.replay_end();
   pool_ = &state.execution().pool();
-  if (is_log_only) {  // This member executes nothing, so the executors' batch pool would fill up. Use another.
+  if (is_log_only) {  // This member executes nothing, so the executors' batch pool would fill up. Use a separate pool.
     const auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), config.data, member_->stored().commit_index + 1));
     committed = reader.position();
     pool_ = &log_only_pool_.emplace(BatchPool::Options{.slabs = config.batch_slabs,

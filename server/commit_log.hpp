@@ -24,7 +24,7 @@ class CommitLog {
   virtual ~CommitLog() = default;
 
   [[nodiscard]] virtual Sequencer& sequencer() = 0;
-  /// Returns the source of timestamps. The agents must be polled with this clock.
+  /// Returns the source of timestamps. The components in agents() must be polled with this clock.
   [[nodiscard]] ClusterClock& clock() { return clock_; }
   /// Returns the components that the first client I/O thread must poll, in order.
   [[nodiscard]] virtual std::vector<Agent*> agents() = 0;
@@ -44,7 +44,7 @@ class CommitLog {
   [[nodiscard]] virtual bool failed() const = 0;
   /// Valid only after failed() has returned true.
   [[nodiscard]] virtual const Error& failure() const = 0;
-  /// Prepares for shutdown. The agents should keep running until is_drained() returns true.
+  /// Prepares for shutdown. Keep polling agents() until is_drained() returns true.
   virtual void begin_drain() {}
   [[nodiscard]] virtual bool is_drained() const = 0;
 

@@ -119,7 +119,7 @@ std::vector<Key> make_config_keys() {
       text("node", "trusted_build", &NodeConfig::trusted_build,
            "ID of a new build that may serve although the previous build did not shut down cleanly."),
       text("node", "releases", &NodeConfig::releases,
-           "Directory with an executable NAME-N for each release N. The node runs the one that its data needs."),
+           "Directory with an executable NAME-N for each release N. The node runs the release that matches its data."),
       text("node", "listen", &NodeConfig::listen, "Listen address for the native protocol."),
       text("node", "resp", &NodeConfig::resp, "Listen address for the Redis protocol. Empty disables it."),
       text("node", "advertise_resp", &NodeConfig::advertise_resp,
@@ -150,7 +150,7 @@ std::vector<Key> make_config_keys() {
       flag("threads", "pin", &NodeConfig::pin, "Pin each thread to its own CPU."),
       integer(
           "threads", "handler_timeout_ms", [](auto& c) -> auto& { return c.handler_timeout_ms; }, 0, 86'400'000,
-          "Abort the process if a handler runs longer than this. 0 also disables query_timeout_ms."),
+          "Abort the process if a handler runs longer than this. 0 disables this limit and query_timeout_ms."),
       integer(
           "threads", "query_timeout_ms", [](auto& c) -> auto& { return c.query_timeout_ms; }, 1, 86'400'000,
           "Fail a query that runs longer than this or than handler_timeout_ms."),
@@ -185,13 +185,13 @@ std::vector<Key> make_config_keys() {
           "journal", "inflight", [](auto& c) -> auto& { return c.journal_inflight; }, 1, 64,
           "Maximum number of concurrent block writes."),
       flag("journal", "pack", &NodeConfig::journal_pack,
-           "Remove the padding from full segments of small batches, in the background."),
+           "Shrink full segments that hold small batches by removing their padding, in the background."),
       integer(
           "clock", "jump_delay_s", [](auto& c) -> auto& { return c.clock_jump_delay_s; }, 0, 86'400,
-          "A standalone node follows a jump of its wall clock once the jump has lasted this long."),
+          "After its wall clock jumps, a standalone node waits this long before it adopts the new time."),
       integer(
           "clock", "max_jump_s", [](auto& c) -> auto& { return c.clock_max_jump_s; }, 0, 4'000'000'000,
-          "A standalone node follows a larger jump only after `lockstep clock accept`."),
+          "If its wall clock jumps by more than this, a standalone node waits for `lockstep clock accept`."),
       integer(
           "cluster", "node", [](auto& c) -> auto& { return c.cluster_node; }, 0, 63,
           "ID of this member. 0 runs a standalone node."),
@@ -220,7 +220,7 @@ std::vector<Key> make_config_keys() {
           "Interval between leader heartbeats."),
       integer(
           "cluster", "evidence_bytes", [](auto& c) -> auto& { return c.evidence_bytes; }, 0, 1LL << 32,
-          "Memory that records recent invocations for `replay bisect`. 0 disables divergence bundles."),
+          "Memory that records recent handler calls, so that `replay bisect` can explain a divergence. 0 disables it."),
       text("http", "listen", &NodeConfig::http, "Listen address for requests, queries and streams. Empty disables it."),
       text("http", "advertise", &NodeConfig::advertise_http,
            "URL to which followers redirect while this member leads. Empty derives it from the member's addresses."),
@@ -235,9 +235,9 @@ std::vector<Key> make_config_keys() {
       text("clients", "certificate_key", &NodeConfig::tls_certificate_key,
            "PEM file with the certificate's private key."),
       flag("clients", "allow_anonymous", &NodeConfig::allow_anonymous,
-           "Admit clients without a credential, even beyond loopback or with a credentials file."),
+           "Admit clients without a credential, even on a non-loopback address or if a credentials file is set."),
       flag("clients", "allow_plaintext_tokens", &NodeConfig::allow_plaintext_tokens,
-           "Accept tokens beyond loopback without TLS, for example behind a proxy that provides TLS."),
+           "Accept tokens without TLS on a non-loopback address, for example behind a proxy that provides TLS."),
       text("admin", "token_file", &NodeConfig::admin_token_file,
            "File with the token for remote access to the admin server."),
       text("admin", "certificate", &NodeConfig::admin_certificate,
@@ -268,7 +268,7 @@ std::vector<Key> make_config_keys() {
           "Number of snapshots to keep. The journal after the second newest snapshot is always kept."),
       integer(
           "snapshots", "quota_bytes", [](auto& c) -> auto& { return c.snapshot_quota_bytes; }, 0, 1LL << 40,
-          "Memory for pages modified during a snapshot; requests slow down to fit. 0 is a quarter of the state."),
+          "Memory for pages modified during a snapshot. Requests slow down to fit it. 0 uses a quarter of the state."),
       integer(
           "snapshots", "journal_bytes", [](auto& c) -> auto& { return c.journal_kept_bytes; }, 0, any,
           "Journal bytes to retain for replay, beyond those the snapshots need, if the disk has room."),

@@ -34,7 +34,7 @@ struct NodeConfig {
   std::string data;                       ///< Data directory.
   std::string listen = "127.0.0.1:7070";  ///< Listen address for lockstep's own client protocol.
   std::string resp;                       ///< Listen address for the Redis protocol; empty disables it.
-  std::string advertise_resp;             ///< Address that SENTINEL reports; empty is automatic.
+  std::string advertise_resp;             ///< Address given to Redis Sentinel clients; empty is automatic.
   std::string admin = "127.0.0.1:0";      ///< Listen address of the admin HTTP server; empty disables it.
   std::string trusted_build;              ///< ID of a new build that may start without full verification.
   std::string releases;                   ///< Directory with the executable of each release; may be empty.
@@ -61,10 +61,12 @@ struct NodeConfig {
   std::uint32_t seal_depth = 2;  ///< Keep filling the current batch while this many batches await commit.
   std::uint64_t segment_bytes = 64 << 20;
   std::uint32_t journal_inflight = 8;  ///< Maximum number of journal writes in flight.
-  bool journal_pack = true;            ///< Remove the padding from sealed segments of small batches.
+  bool journal_pack = true;            ///< Remove the block padding from full segments that hold small batches.
 
-  std::int64_t clock_jump_delay_s = 60;     ///< Time before a standalone node follows a jump of its wall clock.
-  std::int64_t clock_max_jump_s = 259'200;  ///< Largest jump that it follows without an operator: three days.
+  /// How long a jump of the wall clock must last before a standalone node adopts the new time.
+  std::int64_t clock_jump_delay_s = 60;
+  /// Largest jump that a standalone node adopts without an operator: three days.
+  std::int64_t clock_max_jump_s = 259'200;
 
   std::uint32_t cluster_node = 0;  ///< Member ID; 0 for a standalone node.
   std::string cluster_name;
@@ -82,7 +84,8 @@ struct NodeConfig {
   bool cluster_upgrade = false;     ///< Accept peers that run a different build.
   std::uint32_t election_ms = 150;  ///< Minimum election timeout; randomized up to twice this value.
   std::uint32_t heartbeat_ms = 15;
-  std::uint64_t evidence_bytes = 64 << 20;  ///< Memory for the recent writes of all executors; 0 disables bundles.
+  /// Total memory in which the executors record their recent writes, for diagnosing a divergence; 0 disables this.
+  std::uint64_t evidence_bytes = 64 << 20;
   /// Creates the Raft engine. Not configurable from a file; the simulator replaces it to seed and observe the engine.
   std::function<decltype(consensus::make_raft_engine)> make_engine = consensus::make_raft_engine;
   /// Creates the object that runs the migrations of one online upgrade. Not configurable from a file; `serve` sets it.
@@ -93,19 +96,20 @@ struct NodeConfig {
   std::string tls_certificate_key;
   bool allow_anonymous = false;
   bool allow_plaintext_tokens = false;
-  /// The loaded form of the settings above. `serve` sets it, so that a node that reopens keeps the last valid files.
+  /// The loaded credentials and certificate. `serve` sets this field, so that a reopened node keeps the last valid ones
+  /// even if the files have become invalid.
   std::shared_ptr<ClientAccess> client_access;
 
   std::string http;            ///< Listen address for the application's HTTP interface; empty disables it.
   std::string advertise_http;  ///< URL to which other members redirect; empty is automatic.
   std::string http_origins;    ///< Origins of the web pages that may call the node.
-  std::string http_hosts;      ///< Additional names under which the node serves anonymous clients.
+  std::string http_hosts;      ///< Additional values of the Host header that anonymous clients may use.
 
   std::string admin_token_file;       ///< Path of the token for remote access to the admin server.
   std::string admin_certificate;      ///< Path of the admin server's TLS certificate; empty disables TLS.
   std::string admin_certificate_key;  ///< Path of the private key.
-  std::string admin_members;          ///< Admin addresses of all members, for the console.
-  std::string admin_ca_file;          ///< Path of the CA certificates for those addresses.
+  std::string admin_members;          ///< Admin addresses of all members, for the web console.
+  std::string admin_ca_file;          ///< Path of the CA certificates that verify `admin_members`.
   std::string monitoring;             ///< Listen address for only /metrics, /livez and /readyz; empty disables it.
   /// Serves the web console. `admin` is the node's admin address. Not configurable from a file; `serve` sets it.
   std::function<HttpResponse(const HttpRequest&, const std::string& admin)> console;
@@ -151,8 +155,8 @@ struct NodeConfig {
 /// Fails if `config` sets a [genesis] key to a value other than the one in the existing journal.
 [[nodiscard]] Result<void> check_genesis(const NodeConfig& config, const Genesis& existing);
 
-/// Returns the limits of the release after `current`. A limit that `config` does not set keeps its value, or is derived
-/// again if it has its derived value.
+/// Returns the limits of the release after `current`. A limit that `config` does not set keeps its current value. If
+/// that value equals the one derived from the other limits, the limit is reset to 0, so that it is derived again.
 [[nodiscard]] Limits limits_for_upgrade(const NodeConfig& config, const Genesis& current);
 
 /// Computes the size settings left at 0, and raises any that cannot hold the largest message or the program's schema.

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Writes the hash log, the idle hashes and the crash markers on a separate thread, so that a stalled file system
-/// blocks no agent. Construct it before the agents' threads start, and destroy it after they have stopped.
+/// Writes three files on a separate thread: the hash log, the hashes of idle shards, and the record of handler crashes.
+/// A stalled file system therefore does not block the node's other threads. Construct this object before those threads
+/// start, and destroy it after they have stopped.
 
 #include <optional>
 

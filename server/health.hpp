@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A node's verdict on itself, for /livez, /readyz and service managers.
+/// The result of a node's health check, for /livez, /readyz and service managers.
 
 #include <string>
 

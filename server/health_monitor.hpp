@@ -22,7 +22,7 @@ namespace lockstep {
 
 class HealthMonitor final : public Agent {
  public:
-  /// `runners` starts with the client I/O threads. All arguments must outlive the monitor.
+  /// The first entries of `runners` must be the client I/O threads. All arguments must outlive the monitor.
   HealthMonitor(const NodeEnvironment& env, StateMachine& state, const CommitLog& commit_log,
                 const std::vector<std::unique_ptr<Runner>>& runners)
       : env_(env), state_(state), log_(commit_log), runners_(runners) {}
@@ -62,7 +62,7 @@ class HealthMonitor final : public Agent {
   StallTimer disk_;
   StallTimer full_disk_;
   StallTimer batches_;
-  StallTimer handlers_;  // Time since an executor last did anything, even if the executors are idle.
+  StallTimer handlers_;  // Time since an executor last did any work. It also runs while there is no work to do.
 };
 
 }  // namespace lockstep

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Holds the lock on a node's data directory. If the node's first start fails, deletes everything that start created.
+/// Holds the lock on a node's data directory. If the node's first start fails, deletes the files created by that start.
 
 #include <optional>
 #include <string>

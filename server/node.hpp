@@ -85,7 +85,8 @@ class Node {
 
   /// Returns the object that runs online upgrades, or null during journal repair.
   [[nodiscard]] virtual UpgradeAgent* upgrades() { return nullptr; }
-  /// Like stop(), once UpgradeAgent::wants_switch() is true. Fills `next` with what the next release takes over.
+  /// Call instead of stop() once UpgradeAgent::wants_switch() is true. Also fills `next` with the state and the client
+  /// sockets that the next release takes over.
   [[nodiscard]] virtual Result<void> stop_for_switch(PendingSwitch& /*next*/) { return stop(); }
 
   [[nodiscard]] virtual const io::Endpoint& native_endpoint() const = 0;

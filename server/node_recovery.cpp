@@ -43,7 +43,8 @@ Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env, 
   const auto state = LOCKSTEP_TRY(load_hard_state(env.disk(), env.config.data));
   if (!start && start.error().code == ErrorCode::corrupt && env.is_member() && state.oldest_segment_id != 1) {
     log(LogLevel::warning, "snapshot",
-        "fetching a snapshot from a peer; act on the following error only if no peer can send one: {}",
+        "fetching a snapshot from a peer because of the following error, which needs action only if no peer can send "
+        "one: {}",
         start.error().message);
     return std::nullopt;
   }
@@ -64,7 +65,8 @@ Gap missing_snapshot(const HardState& state) {
   return gap;
 }
 
-/// Accepts other [genesis] settings if the next release is installed, because an operator edits them before an upgrade.
+/// Fails if the configured [genesis] settings differ from the journal's. If the next release is already installed, only
+/// warns, because an operator edits those settings before an upgrade.
 Result<void> check_limits(const NodeConfig& config, const Genesis& genesis) {
   const Result<void> same = check_genesis(config, genesis);
   if (same || !ReleaseExecutable::find(config.releases, genesis.release + 1).value_or(std::nullopt)) return same;
@@ -116,7 +118,8 @@ Result<Recovered> recover_journal(Disk& disk, const RecoveryOptions& options) {
   return recover_and_log(disk, options);
 }
 
-/// Reads the Raft log. Its snapshot must be a file, because peers can ask for it.
+/// Reads the Raft log. The log must start at a snapshot on disk, which peers can fetch. A state that the previous
+/// release handed over in memory cannot serve as that snapshot.
 Result<void> read_member_log(const NodeEnvironment& env, cluster::ClusterServices& member, const Recovered& journal,
                              const StateMachine::ReplayPlan& plan) {
   if (!plan.is_handed_over)
@@ -175,10 +178,11 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   if (state->activation()) return std::unexpected(releases.leave(*state->activation(), journal.hard_state));
   LOCKSTEP_TRY(record_halt(*state, journal.hard_state));
   if (releases.is_superseded() && member != nullptr)
-    return fail(ErrorCode::incompatible,
-                fmt::format("{0}: the cluster has left release {1}, but this member is fenced or halted and cannot "
-                            "migrate; run `lockstep cluster unfence --data {0}` and restart it, or replace it",
-                            config.data, preflight.genesis.release));
+    return fail(
+        ErrorCode::incompatible,
+        fmt::format("{0}: the cluster has upgraded from release {1}, but this member is fenced or halted and cannot "
+                    "migrate; run `lockstep cluster unfence --data {0}` and restart it, or replace it",
+                    config.data, preflight.genesis.release));
   const NodeMode mode = serving_mode(env.is_member(), *state);
   return RecoveredNode{mode, std::move(journal), preflight.genesis, was_fenced, std::move(member), std::move(state)};
 }

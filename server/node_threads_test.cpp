@@ -181,7 +181,7 @@ TEST_CASE("a configuration that exceeds host memory fails before allocating and 
   config.executors = 64;
   config.perimeters = 64;
   config.batch_slabs = 1 << 20;
-  config.max_batch_bytes = 64 << 20;  // 64 TiB in total, plus the rings.
+  config.max_batch_bytes = 64 << 20;  // The batch buffers alone would need 64 TiB.
   const auto rejected = Node::open(bank_and_store(), &kv::resp_application, config, clock,
                                    [&] { return io::make_reactor(io::Backend::epoll, {.max_connections = 64}); });
   REQUIRE_FALSE(rejected);
@@ -194,8 +194,8 @@ TEST_CASE("a journal written under mixed load and snapshots replays to the recor
   const ScratchDirectory directory;
   SystemClock clock;
   serve(threaded_config(directory.path()), clock);
-  // The restart loads a snapshot and verifies its replay against the first run's hashes. Its only executor may
-  // move between threads.
+  // The restarted node loads a snapshot and verifies its replay against the first run's hashes. It has one executor and
+  // the automatic layout, so the executor may move between the I/O thread and its own thread.
   NodeConfig automatic = threaded_config(directory.path());
   automatic.threads = "auto";
   automatic.executors = 1;

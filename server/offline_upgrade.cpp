@@ -129,7 +129,8 @@ class OfflineUpgrader {
     auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk_, data_, end_.index + 1));
     const SnapshotHeader migrated = LOCKSTEP_TRY(migrate(frozen, &writer));
     LOCKSTEP_TRY(seal_activation_snapshot(writer, migrated, record_.position, application_));
-    // After a crash, startup needs the old state as a snapshot, and the batch index of the activate record.
+    // Prepare for a crash after the activate record is appended. Startup then repeats the migration, for which it needs
+    // the old state as a snapshot and the batch index of that record.
     if (frozen.path() != snapshot_path(end_.index))
       LOCKSTEP_TRY(disk_.rename(frozen.path(), snapshot_path(end_.index)));
     LOCKSTEP_TRY(disk_.sync_directory(data_));

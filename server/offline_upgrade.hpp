@@ -3,8 +3,9 @@
 
 /// Upgrades the data directory of a stopped standalone node to this program, without the code of the old release.
 ///
-/// The migrated state is written and verified first. Appending the activate record then decides the upgrade. After a
-/// power cut before that point the old release can still serve, and after it the new release can. Blocking.
+/// The migrated state is written and verified first. Appending an activate record to the journal then commits the
+/// upgrade. If power fails before that append, the old release can still serve the directory. If it fails afterwards,
+/// the new release can. Blocking.
 
 #include <functional>
 
@@ -21,7 +22,8 @@ inline constexpr const char* shutdown_state_name = "shutdownstate";
 struct OfflineUpgradeOptions {
   bool dry_run = false;  ///< Runs the migration, but writes nothing.
   std::function<void(std::uint64_t bytes, std::uint64_t total_bytes)> on_progress = {};
-  /// If actor code must run, this function first migrates the file elsewhere. The upgrade must reach the same root.
+  /// Called if the migration runs actor code. Migrates the snapshot in another process and returns the root hash of the
+  /// result. The real migration must produce the same hash, which shows that it is deterministic.
   std::function<Result<Digest>(const std::string& snapshot_path, const Genesis& genesis)> run_trial = {};
 };
 

@@ -30,7 +30,8 @@ void begin_release(HardState& state, std::uint64_t index) {
   if (state.last_build.start_index < index) state.last_build = {.id = own_build_bytes(), .start_index = index};
 }
 
-/// Returns the command that upgrades the data, preceded by the first reason for which that command would fail.
+/// Returns advice on how to upgrade the data to this program. If the upgrade would be refused, the text starts with the
+/// first reason.
 std::string checked_upgrade_advice(const NodeConfig& config, const Result<Manifest>& old,
                                    const Application& application) {
   const UpgradePlan plan = old ? plan_upgrade(*old, application) : UpgradePlan{};
@@ -67,7 +68,8 @@ Result<ReplayStart> ReleaseSwitch::take_handover() {
   return ReplayStart{activation->to, std::exchange(handover_.state, std::nullopt), activation->position};
 }
 
-/// Starts with the newest release whose first state can be computed, or else with the release of `stored`.
+/// Continues an interrupted upgrade. Finds the newest release whose predecessor has saved its final state, and migrates
+/// that state. If there is no such release after `stored`, returns `stored`.
 Result<ReplayStart> ReleaseSwitch::resume_upgrade(ReplayStart stored) {
   const auto releases = LOCKSTEP_TRY(read_releases(disk_, config_.data));
   for (const Release& release : std::views::reverse(releases)) {

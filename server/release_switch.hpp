@@ -3,9 +3,10 @@
 
 /// Selects the state and the release with which a node starts. An executable runs only the batches of its own release.
 ///
-/// A committed activate record decides an upgrade, and everything else can be computed again. If the new release has
-/// no usable snapshot, it migrates the last state of the old release. If that state is missing too, the old release
-/// replays up to the record and saves it. Blocking; for startup only.
+/// An upgrade takes effect when its activate record is committed in the journal. All other results of the upgrade can
+/// be recomputed. If the new release has no usable snapshot, it migrates the last state of the old release. If that
+/// state is missing too, the old release replays up to the activate record and saves the state. Blocking; for startup
+/// only.
 
 #include "journal/format/hard_state.hpp"
 #include "replay/release/releases.hpp"
@@ -15,11 +16,11 @@
 
 namespace lockstep {
 
-/// Connects Node::open() with the code that starts executables.
+/// Passes data between Node::open() and its caller when the process changes from one release's executable to another.
 struct ReleaseHandover {
   /// Input: a migrated state that is not in the data directory, positioned at a committed activate record.
   std::optional<SnapshotReader> state = {};
-  std::int64_t frozen_at_ns = 0;            ///< Input: see PendingSwitch.
+  std::int64_t frozen_at_ns = 0;            ///< Input: see PendingSwitch::frozen_at_ns.
   std::vector<ClientSockets> clients = {};  ///< Input: the sockets of each perimeter of the previous release.
   /// Output: the release that must open the directory instead, or 0. Set only if Node::open() fails.
   std::uint32_t needed_release = 0;
@@ -64,11 +65,12 @@ class ReleaseSwitch {
 /// Records in the hard state of a stopped node that the activate record in batch `index` is committed.
 [[nodiscard]] Result<void> note_activation(Disk& disk, const std::string& directory, std::uint64_t index);
 
-/// Records a published activation snapshot, and this build, in the hard state.
+/// Records in the hard state that `snapshot` is the first snapshot of a new release, and that this build runs that
+/// release. The snapshot file must already have its final name.
 [[nodiscard]] Result<void> record_activation_snapshot(HardStateFile& hard_state, const SnapshotReader& snapshot,
                                                       std::uint64_t term);
 
-/// Returns the advice that ends an error about a changed program.
+/// Returns a sentence that tells the operator how to upgrade. It is appended to errors about a changed program.
 [[nodiscard]] std::string upgrade_advice(const NodeConfig& config);
 
 }  // namespace lockstep

@@ -60,7 +60,7 @@ class ServingNode final : public Node {
   void start() override {
     started_ = true;
     state_->enable_hash_log_pruning();
-    // The file may not exist.
+    // Delete the state saved at the last shutdown, which is about to become outdated. The file may not exist.
     if (!env_.is_member()) (void)env_.disk().remove(config_.data + "/" + shutdown_state_name);
     for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) {
       state_->execution().traps(i).report_to(&trap_log_.sink(i));
@@ -121,7 +121,8 @@ class ServingNode final : public Node {
   std::optional<io::Endpoint> advertised_resp_;
   std::shared_ptr<std::atomic<std::uint32_t>> connection_count_ = std::make_shared<std::atomic<std::uint32_t>>(0);
   bool started_ = false;
-  bool is_switching_ = false;  // Clients wait for the next release. Set before the threads are told to stop.
+  // True if the node stops so that the next release can take over. Set before the threads are told to stop.
+  bool is_switching_ = false;
   std::optional<std::int64_t> drain_deadline_ns_;  // Set once the shutdown has begun.
   Result<void> journal_closed_;  // Result of closing the journal. Set on runners_[0]'s thread; read after joining it.
 
@@ -147,12 +148,13 @@ class ServingNode final : public Node {
 Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
   access_ = LOCKSTEP_TRY(open_client_access(config_));
   upgrades_ = std::make_unique<UpgradeAgent>(env_, *state_, *log_, handover.frozen_at_ns);
-  // Redis clients do not follow the leader, so the member that led the upgrade gets time to win the next election.
+  // After an upgrade, the other members delay their elections so that the previous leader wins again. Its Redis clients
+  // cannot follow a change of leader.
   const std::int64_t elected_by_ns = env_.clock.steady_ns() + std::int64_t{config_.election_ms} * 10 * 1'000'000;
   const bool has_led = handover.frozen_at_ns != 0;
   if (is_handover && !has_led && member_ != nullptr) member_->replicator()->defer_election(elected_by_ns);
-  // Drop the inherited sockets if the number of perimeters has changed. A listener of a single perimeter lacks
-  // SO_REUSEPORT, so other perimeters could not share its port.
+  // Drop the previous release's sockets if the number of perimeters has changed. With one perimeter, the listener was
+  // opened without SO_REUSEPORT, so additional perimeters could not share its port.
   if (handover.clients.size() != config_.perimeters) handover.clients = std::vector<ClientSockets>(config_.perimeters);
   idle_hashes_ = LOCKSTEP_TRY(IdleHashes::open(env_.disk(), config_.data, state_->genesis().shards));
   if (!config_.advertise_resp.empty()) advertised_resp_ = LOCKSTEP_TRY(parse_endpoint(config_.advertise_resp));
@@ -309,8 +311,9 @@ void ServingNode::hold_queries(bool hold) {
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) state_->execution().executor(i).hold_queries(hold);
 }
 
-/// Releases the queries once the first new batch has fired the overdue timers. That batch is slow, because the journal
-/// must first create a segment. If the disk is full or stalled, queries read the recovered state instead.
+/// Waits until the first new batch has fired the overdue timers, and then lets queries run. That batch is slow, because
+/// the journal must first create a segment. If the disk is full or stalled, the wait ends without that batch, and
+/// queries read the recovered state.
 void ServingNode::await_overdue_work() {
   constexpr int max_wait_ms = 10'000;
   const auto has_executed = [&] { return state_->execution().pool().executed_by_all() > state_->replay_end().index; };
@@ -342,7 +345,8 @@ Result<void> ServingNode::stop() {
 }
 
 Result<void> ServingNode::stop_for_switch(PendingSwitch& next) {
-  constexpr std::int64_t handover_limit_ns = 1'000'000'000;  // A client that reads its replies too slowly is closed.
+  // A client that has not read its replies within this time is disconnected instead of being handed over.
+  constexpr std::int64_t handover_limit_ns = 1'000'000'000;
   is_switching_ = true;
   next = upgrades_->take_switch();
   if (!next.state) return stop();
@@ -350,7 +354,7 @@ Result<void> ServingNode::stop_for_switch(PendingSwitch& next) {
   drain_deadline_ns_ = env_.clock.steady_ns() + handover_limit_ns;
   for (auto& perimeter : perimeters_) perimeter->request_handover(*drain_deadline_ns_);
   for (auto& runner : runners_) runner->notify();
-  started_ = true;  // A simulated node has no threads, but must also close its journal.
+  started_ = true;  // Make stop() close the journal even in a simulation, which never calls start().
   LOCKSTEP_TRY(stop());
   for (auto& perimeter : perimeters_) next.clients.push_back(perimeter->take_sockets());
   return {};
@@ -372,7 +376,7 @@ bool ServingNode::poll_drain() {
 
 void ServingNode::stop_threads() {
   while (!poll_drain()) std::this_thread::sleep_for(std::chrono::milliseconds(1));
-  // A node that has already stalled gets only the rest of shutdown_timeout_ms.
+  // Limit the wait for the threads. If the node has already stalled, wait only until shutdown_timeout_ms has passed.
   const std::int64_t left_ms = std::max<std::int64_t>((*drain_deadline_ns_ - env_.clock.steady_ns()) / 1'000'000, 500);
   const auto deadline = shutdown_deadline(config_, health_.is_stalled() ? left_ms : join_timeout_ms(config_));
   for (auto& runner : runners_) runner->request_stop();

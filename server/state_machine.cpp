@@ -42,7 +42,8 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
     return save_state(replayed_.final_state);
   }
   if (halted_before_) return {};
-  // Replay succeeded, so forget earlier handler crashes. A cluster member keeps those in batches not yet replayed.
+  // Replay succeeded, so forget earlier handler crashes. A cluster member keeps the crash counts of batches that it has
+  // not replayed yet.
   crash_markers_->forget(env_.is_member() ? replayed_.end.index : UINT64_MAX);
   make_snapshots(plan.is_handed_over ? identity_.snapshot_index : plan.start.position.index);
   if (plan.is_handed_over) execution_->snapshots()->needed.store(plan.start.position.index, std::memory_order_relaxed);
@@ -88,7 +89,7 @@ ExecutorActivity StateMachine::activity() {
     if (marker.limit.load(std::memory_order_relaxed) != TimeLimit::handler) sum.local_work += steps;
   }
   for (std::uint32_t i = 0; i < execution_->executors(); ++i) sum.messages += execution_->host(i).metrics().messages();
-  // Executors wait for the snapshot writer if it falls behind.
+  // Count snapshot writes as activity, because the executors wait for the snapshot writer if it falls behind.
   if (const SnapshotControl* const control = execution_->snapshots())
     sum.local_work += control->written_bytes.load(std::memory_order_relaxed);
   return sum;

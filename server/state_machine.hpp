@@ -30,7 +30,7 @@
 
 namespace lockstep {
 
-/// Numbers that change while the executors work.
+/// Counters that advance while the executors work. They are used to detect stalls.
 struct ExecutorActivity {
   std::uint64_t handlers = 0;    ///< Changes with each handler call.
   std::uint64_t messages = 0;    ///< Changes with each message of a batch, but not with queries.
@@ -45,7 +45,8 @@ class StateMachine {
     std::uint64_t commit_index = UINT64_MAX;  ///< Last batch to replay.
     std::optional<cluster::Fence> fence;      ///< A previously recorded state mismatch. If set, nothing is replayed.
     StartProgress progress;                   ///< Optional progress callback.
-    bool is_handed_over = false;              ///< The start state is only in memory, so a snapshot is taken at once.
+    /// True if the previous release passed the start state in memory. A snapshot is then taken at once.
+    bool is_handed_over = false;
   };
 
   /// Replays the journal, stopping before any message that keeps crashing the program, and checks the state against the
@@ -79,7 +80,8 @@ class StateMachine {
   [[nodiscard]] SnapshotAgent* snapshots() { return snapshots_.get(); }
   /// Makes the hash log drop the entries of pruned batches. Needs a real disk. Call before the threads start.
   void enable_hash_log_pruning();
-  /// Starts the metrics and warnings of live operation. Returns an agent for the sequencer's thread.
+  /// Enables the actor metrics and warnings. Call after replay. Returns the component that measures batch latencies,
+  /// which the sequencer's thread must poll.
   [[nodiscard]] Agent& start_monitoring();
   /// Valid after start_monitoring().
   [[nodiscard]] const BatchTimer& batch_timer() const { return *batch_timer_; }

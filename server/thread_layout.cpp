@@ -8,11 +8,12 @@
 namespace lockstep {
 namespace {
 
-/// Threads for disk I/O, snapshots, HTTP, name resolution and watchdogs.
+/// The number of threads to allow for disk I/O, snapshots, HTTP, name resolution and watchdogs.
 constexpr std::uint32_t background_threads = 20;
 
-/// Returns one executor per remaining core, within half of the thread limit and a quarter of the memory. An eighth
-/// of the cores is left to the kernel. The count stops at 32, because each pair of executors needs two rings.
+/// Returns the default number of executors: one per core, after leaving a core to each perimeter and an eighth of the
+/// cores to the kernel. The count is reduced until the node needs at most half of the host's thread limit, and its ring
+/// buffers at most a quarter of the memory. The maximum is 32, because each pair of executors needs two rings.
 std::uint32_t automatic_executors(std::uint32_t perimeters, const HostLimits& host) {
   const auto fits = [&](std::uint64_t count) {
     const std::uint64_t ring_bytes = count * (count + 4ULL * perimeters) * (2 << 20);  // See Execution::memory_bytes().
@@ -37,7 +38,7 @@ ThreadLayout::ThreadLayout(const NodeConfig& config, const HostLimits& host) {
   const std::uint32_t perimeters = perimeter_count(config, host);
   executors_ = config.executors != 0 ? config.executors : automatic_executors(perimeters, host);
   own_threads_ = config.threads == "auto" ? host.cores > 1 || perimeters > 1 : config.threads == "dedicated";
-  // On a member, a slow handler on the I/O thread would stop the heartbeats.
+  // Only a standalone node runs its executor on the I/O thread. On a member, a slow handler would delay heartbeats.
   moves_executor_ = own_threads_ && config.threads == "auto" && executors_ == 1 && config.cluster_node == 0;
   busy_threads_ = own_threads_ ? executors_ + perimeters : 1;
   spin_ns_ = config.spin_us >= 0 ? config.spin_us * 1000 : (busy_threads_ < host.cores ? 20'000 : 0);

@@ -33,7 +33,8 @@ class ThreadLayout {
   [[nodiscard]] std::uint32_t executors() const { return executors_; }
   /// Returns true if each executor and the snapshot agent has its own thread; otherwise they share the I/O thread.
   [[nodiscard]] bool own_threads() const { return own_threads_; }
-  /// Returns true if the only executor runs on the I/O thread while it is lightly used. See MovableAgent.
+  /// Returns true if the only executor runs on the I/O thread under light load, and moves to its own thread when it is
+  /// busy. See MovableAgent.
   [[nodiscard]] bool moves_executor() const { return moves_executor_; }
   /// Returns the number of threads that the node needs, including those that are mostly idle.
   [[nodiscard]] std::uint32_t max_threads() const;

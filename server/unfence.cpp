@@ -23,7 +23,7 @@ bool has_file(Disk& disk, const std::string& directory, const std::string& name)
   return names && std::ranges::find(*names, name) != names->end();
 }
 
-/// Chooses the folder in which to archive the diverged state. Reuses one left by an interrupted run.
+/// Chooses the folder in which to archive the diverged state. Reuses a folder that an interrupted unfence() left.
 std::string choose_folder(Disk& disk, const std::string& directory, std::uint64_t batch) {
   std::string folder = fmt::format("{}/{}-{}", directory, evidence_name, batch);
   for (int again = 2; has_file(disk, folder, evidence_name); ++again)

@@ -20,7 +20,8 @@ bool is_address_or_localhost(const std::string& host_header) {
   return ::strcasecmp(host.c_str(), "localhost") == 0 || ::inet_pton(AF_INET, host.c_str(), &address) == 1;
 }
 
-/// Returns false only for the listed endpoints, so that a new endpoint needs the token by default.
+/// Returns true if the request must present a token. Exempt endpoints are listed explicitly, so that a new endpoint
+/// needs the token by default.
 bool needs_token(const HttpRequest& request) {
   if (request.method != "GET" && request.method != "HEAD") return true;
   const std::string& path = request.path;
@@ -51,7 +52,8 @@ AdminAccess::AdminAccess(const std::string& directory, int listener)
   write_local_token();
 }
 
-/// A node must start even if its disk is full. After a failure, each request that needs the token tries again.
+/// A failure is only logged, because a node must start even if its disk is full. refuse() retries the write when a
+/// local request needs the token.
 void AdminAccess::write_local_token() {
   const auto token = create_local_token(local_token_path_, listener_);
   if (!token) log(LogLevel::warning, "admin", "cannot store the local admin token: {}", token.error().message);
@@ -65,13 +67,13 @@ void AdminAccess::set_operator_token(std::string token) {
 
 std::optional<HttpResponse> AdminAccess::refuse(const HttpRequest& request) {
   if (!request.is_local && !request.is_encrypted) return HttpResponse{426, "remote access needs TLS; use https://\n"};
-  // Over TLS, the browser has checked the host name against the certificate.
+  // Skip the check of the Host header over TLS, because the browser has checked that name against the certificate.
   if (auto refusal = refuse_web_page(request, !request.is_encrypted)) return refusal;
   if (!needs_token(request)) return std::nullopt;
   const std::lock_guard lock(mutex_);
   if (presents_token(request.authorization, operator_token_)) return std::nullopt;
   const std::string advice = "send the header 'Authorization: Bearer TOKEN' with the admin token";
-  // A TLS client with a local address may be a remote client behind a proxy.
+  // Never accept the local token over TLS: a TLS client with a local address may be a remote client behind a proxy.
   if (request.is_encrypted) return HttpResponse{401, advice + "\n"};
   if (local_token_.empty()) write_local_token();
   if (presents_token(request.authorization, local_token_)) return std::nullopt;

@@ -23,7 +23,8 @@ namespace lockstep {
 
 class AdminAccess {
  public:
-  /// Writes a local token for the socket `listener` to `directory`.
+  /// Generates the token with which clients on this host access the server on socket `listener`, and stores it in a
+  /// file in `directory`.
   AdminAccess(const std::string& directory, int listener);
 
   void set_operator_token(std::string token);

@@ -44,10 +44,10 @@ void add_perimeter_samples(AdminApi::Perimeters perimeters, std::vector<Sample>&
   add(Kind::gauge, "lockstep_subscriptions", "Open stream subscriptions.", &M::subscriptions);
   add(Kind::counter, "lockstep_stream_events_sent_total", "Events sent to subscribers.", &M::stream_events_total);
   add(Kind::counter, "lockstep_stream_gaps_total", "Times that a subscriber missed events.", &M::stream_gaps_total);
-  add(Kind::counter, "lockstep_requests_total", "Requests sequenced.", &M::requests_total);
+  add(Kind::counter, "lockstep_requests_total", "Requests passed to the sequencer.", &M::requests_total);
   add(Kind::counter, "lockstep_queries_total", "Queries accepted.", &M::queries_total);
-  add(Kind::counter, "lockstep_session_records_total", "Session open, resume and close records sequenced.",
-      &M::session_records_total);
+  add(Kind::counter, "lockstep_session_records_total",
+      "Session open, resume and close records passed to the sequencer.", &M::session_records_total);
   add(Kind::counter, "lockstep_replies_total", "Replies sent.", &M::replies_total);
   add(Kind::counter, "lockstep_replies_orphaned_total", "Replies dropped because the client had disconnected.",
       &M::orphans_total);
@@ -61,7 +61,7 @@ void add_rejection_samples(AdminApi::Perimeters perimeters, std::vector<Sample>&
     for (const auto& perimeter : perimeters) sum += static_cast<double>(perimeter->metrics().errors_total[i].value());
     all.push_back({Sample::Kind::counter,
                    "lockstep_rejections_total",
-                   "Requests rejected before sequencing, by reason.",
+                   "Requests rejected before they reached the journal, by reason.",
                    sum,
                    {{"reason", std::string(rejection_text(static_cast<wire::WireError>(i)))}}});
   }
@@ -81,12 +81,12 @@ void add_trap_samples(Execution& execution, std::vector<Sample>& all) {
   }
   all.push_back({Sample::Kind::gauge,
                  "lockstep_calls_stuck",
-                 "Calls whose answered() or failed() handler has trapped and not yet succeeded.",
+                 "Calls between actors whose answered() or failed() handler has trapped and not yet succeeded.",
                  static_cast<double>(execution.stuck_calls()),
                  {}});
   all.push_back({Sample::Kind::gauge,
                  "lockstep_state_corrupt_pages",
-                 "Pages of state that changed without the write barrier.",
+                 "Pages of actor state changed by an untracked write or a memory fault.",
                  static_cast<double>(execution.corrupt_pages()),
                  {}});
 }
@@ -101,7 +101,8 @@ void add_reactor_samples(std::span<const std::unique_ptr<io::Reactor>> reactors,
   add("lockstep_completion_queue_overflows_total",
       "Poll iterations that detected an io_uring completion queue overflow.", &C::queue_overflows);
   add("lockstep_receive_buffer_shortages_total", "Times a client waited for a receive buffer.", &C::buffer_shortages);
-  add("lockstep_receives_rearmed_total", "Multishot receives rearmed.", &C::receives_rearmed);
+  add("lockstep_receives_rearmed_total", "Times an io_uring multishot receive was restarted after the kernel ended it.",
+      &C::receives_rearmed);
   add("lockstep_accept_pauses_total", "Times accepting was paused for lack of file descriptors or memory.",
       &C::accept_pauses);
 }
@@ -219,7 +220,7 @@ std::string AdminApi::metrics() const {
     all.push_back({Sample::Kind::gauge, name, help, static_cast<double>(value), {}});
   };
   add_perimeter_samples(perimeters_, all);
-  gauge("lockstep_batch_sealed", "Index of the last sealed batch.", log_.sealed_index());
+  gauge("lockstep_batch_sealed", "Index of the last batch that was closed to further records.", log_.sealed_index());
   gauge("lockstep_batch_executed", "Index of the last batch completed by all executors.", executed_batch());
   gauge("lockstep_ready", "1 if the node is making progress and can serve clients.", health_.health().is_ready());
   gauge("lockstep_halted", "1 if the node is halted before a message that crashes the program.",
@@ -318,7 +319,8 @@ std::string AdminApi::snapshot(bool request) const {
   return json_text(page);
 }
 
-/// Returns the last executed batch. For a fenced member, which loads no state, returns the batch at which it diverged.
+/// Returns the last executed batch. A fenced member (one whose state diverged from the majority) loads no state, so it
+/// reports the batch at which it diverged.
 std::uint64_t AdminApi::executed_batch() const {
   return state_.fence() ? state_.fence()->batch : state_.execution().pool().executed_by_all();
 }

@@ -25,8 +25,9 @@ struct AdminCall {
   std::string token = {};
 };
 
-/// Discards the SIGPIPE of this thread while it exists. OpenSSL raises that signal when it writes to a connection that
-/// the node has reset, and commands keep the default action for the sake of stdout.
+/// While this object exists, SIGPIPE is discarded on the calling thread. OpenSSL raises that signal when it writes to a
+/// connection that the node has reset. The signal is not ignored globally, because a command should still end when its
+/// stdout is a closed pipe.
 class SuppressedSigpipe {
  public:
   SuppressedSigpipe() {
@@ -53,7 +54,7 @@ std::string path_or_variable(const std::string& path, const char* variable) {
 }
 
 httplib::Result send_call(const AdminCall& call) {
-  const SuppressedSigpipe suppressed;  // The client also writes in its destructor.
+  const SuppressedSigpipe suppressed;  // Must outlive `client`, whose destructor also writes to the socket.
   const io::Endpoint& to = call.at.endpoint;
   const std::unique_ptr<httplib::ClientImpl> client = call.at.uses_tls
                                                           ? std::make_unique<httplib::SSLClient>(to.host, to.port)
@@ -69,15 +70,15 @@ httplib::Result send_call(const AdminCall& call) {
   return call.is_post ? client->Post(call.path) : client->Get(call.path);
 }
 
-/// Returns the path that follows the first line of a response with status 401.
+/// Returns the path of the local token file, which a response with status 401 gives after its first line.
 std::string named_token_file(std::string body) {
   body.erase(0, body.find('\n') + 1);
   if (body.ends_with('\n')) body.pop_back();
   return body;
 }
 
-/// Adds a token to `call`. The operator's token goes only to a server with a valid certificate, or to a loopback
-/// address for which the user passed --token-file.
+/// Adds a token to `call`. The operator's token is sent only over TLS, or to a loopback address if the user passed
+/// --token-file. In other cases without TLS, the node's local token is read from `local_file`.
 Result<void> add_token(AdminCall& call, const std::string& local_file) {
   std::string file = admin_credentials().token_file;
   if (call.at.uses_tls) file = path_or_variable(file, "LOCKSTEP_ADMIN_TOKEN_FILE");
@@ -125,13 +126,15 @@ Error error_of_reply(const AdminCall& call, const httplib::Result& reply) {
 }
 
 Result<std::string> admin_request(AdminCall& call) {
-  // httplib has no timeout for name lookups, and reports a failed lookup as a failed connection.
+  // Resolve the name first, because httplib has no timeout for lookups and reports a failed lookup as a failed
+  // connection.
   HostResolver resolver(call.at.endpoint.host);
   resolver.refresh();
   if (const HostAddresses& found = resolver.addresses(std::chrono::milliseconds(call.timeout_ms)); !found)
     return fail(ErrorCode::incomplete, fmt::format("{}: {}", call.at.text(), found.error().message));
   httplib::Result reply = send_call(call);
-  // The second attempt covers a node that reopened its directory, and so replaced its token, during the first.
+  // Retry with a token. Allow two attempts, because the node may reopen its data directory in between, which replaces
+  // its local token.
   for (int attempt = 0; attempt < 2 && reply && reply->status == 401; ++attempt) {
     LOCKSTEP_TRY(add_token(call, named_token_file(reply->body)));
     reply = send_call(call);

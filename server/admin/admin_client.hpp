@@ -19,10 +19,10 @@ struct AdminAddress {
   bool uses_tls;
 };
 
-/// The files for access to a node on another host. Over TLS, an empty path defaults to the environment variable.
+/// The files needed to access a node on another host. Over TLS, an empty path is taken from an environment variable.
 struct AdminCredentials {
-  std::string token_file;  ///< LOCKSTEP_ADMIN_TOKEN_FILE.
-  std::string ca_file;     ///< LOCKSTEP_ADMIN_CA_FILE. Without either, the system's CAs are trusted.
+  std::string token_file;  ///< Defaults to LOCKSTEP_ADMIN_TOKEN_FILE.
+  std::string ca_file;     ///< Defaults to LOCKSTEP_ADMIN_CA_FILE, and then to the system's CAs.
 };
 
 /// Returns the credentials of this process. Set them before the first request.

@@ -70,7 +70,7 @@ HttpResponse route_request(const AdminHandlers& handlers, const HttpRequest& req
 
 }  // namespace
 
-// Parameters are ignored, because a scraper may send the same ones to every target.
+// Query parameters are ignored, because a metrics scraper may send the same parameters to all of its targets.
 HttpResponse route_monitoring(const AdminHandlers& handlers, const HttpRequest& request) {
   if (!is_monitoring_path(request.path) || (request.method != "GET" && request.method != "HEAD")) return {404};
   if (request.path == "/metrics") return {200, handlers.metrics(), "text/plain; version=0.0.4"};
@@ -81,7 +81,7 @@ HttpResponse route_monitoring(const AdminHandlers& handlers, const HttpRequest& 
 
 Result<std::unique_ptr<AdminServer>> AdminServer::start(const NodeConfig& config, AdminHandlers handlers) {
   const auto at = LOCKSTEP_TRY(parse_endpoint(config.admin));
-  // SO_REUSEPORT would let two nodes silently share an admin address.
+  // Do not set SO_REUSEPORT, which would let two nodes silently share an admin address.
   auto listener = io::open_listener({.host = at.host, .port = at.port, .shared = false});
   if (!listener)
     return fail(
@@ -106,9 +106,9 @@ Result<void> AdminServer::load_token(const NodeConfig& config) {
 
 Result<void> AdminServer::load_certificate(const NodeConfig& config) {
   if (config.admin_certificate.empty()) return {};
-  // Check the files here, because libmicrohttpd accepts an expired certificate, and does not say why it rejects an
-  // invalid one.
-  // An expired certificate does not prevent startup, because clients and peers do not need the admin port.
+  // Check the files here, because libmicrohttpd accepts an expired certificate and does not say why it rejects an
+  // invalid one. Only a reload rejects an expired certificate. At startup it is tolerated, because clients and peers do
+  // not need the admin port.
   const io::TlsFiles files{.certificate = config.admin_certificate,
                            .key = config.admin_certificate_key,
                            .authority = "",

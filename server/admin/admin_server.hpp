@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The node's admin HTTP server. Serves GET /metrics (Prometheus text) and /status, /hash and /snapshot
-/// (JSON). POST /snapshot requests a snapshot, and POST /cluster/VERB changes the membership or skips an invocation.
-/// /bundle serves the newest divergence bundle, and /ui/ the web console.
+/// The node's admin HTTP server. Serves GET /metrics (Prometheus text) and /status, /hash and /snapshot (JSON). POST
+/// /snapshot requests a snapshot. POST /cluster/VERB changes the membership or skips a handler call that crashes.
+/// /bundle serves the diagnostic data saved after a state divergence, and /ui/ serves the web console.
 ///
 /// Runs on its own threads, off the message path. Requests are limited in size and time. Unknown paths return 404.
 /// Unsupported parameters return 400, except on /metrics, /livez and /readyz. AdminAccess checks each request first.
@@ -49,7 +49,8 @@ class AdminServer {
   [[nodiscard]] static Result<std::unique_ptr<AdminServer>> start(const NodeConfig& config, AdminHandlers handlers);
   [[nodiscard]] const io::Endpoint& endpoint() const { return endpoint_; }
 
-  /// These functions read the files in [admin]. After an error, the previous token or certificate stays in use.
+  /// These two functions read the files named in the [admin] settings. After an error, the previous token or
+  /// certificate stays in use.
   [[nodiscard]] Result<void> load_token(const NodeConfig& config);
   [[nodiscard]] Result<void> load_certificate(const NodeConfig& config);
   /// Returns the expiry of the certificate in use, in Unix seconds, or 0 without a certificate.

@@ -99,7 +99,8 @@ TEST_CASE("idle connections do not delay other requests") {
   for (int i = 0; i < 20; ++i) quiet.push_back(idle_client(server->endpoint(), sent));
   const auto begun = std::chrono::steady_clock::now();
   const auto reply = admin_get(server->endpoint(), "/status", 5000);
-  CHECK(std::chrono::steady_clock::now() - begun < std::chrono::milliseconds(1500));  // Below the connection timeout.
+  // The reply must arrive before the idle connections time out, which takes 2 s.
+  CHECK(std::chrono::steady_clock::now() - begun < std::chrono::milliseconds(1500));
   CHECK(reply.value_or("") == "x");
   for (const int client : quiet) ::close(client);
 }
@@ -146,7 +147,8 @@ TEST_CASE("a listen queue full of stalled clients does not lock out an operator"
   const auto server = echo_server();
   std::vector<Descriptor> idle;
   for (int i = 0; i < 640; ++i) idle.emplace_back(idle_client(server->endpoint(), i % 4 == 0 ? "GET /sta" : ""));
-  CHECK(admin_get(server->endpoint(), "/status", 15'000).value_or("") == "x");  // Their timeouts add up to 20 s.
+  // Waiting for all the idle connections to time out would take 20 s, so the server must close them early.
+  CHECK(admin_get(server->endpoint(), "/status", 15'000).value_or("") == "x");
 }
 
 TEST_CASE("the admin server decodes parameters and reports errors by status code") {

@@ -27,7 +27,7 @@ bool listens_on_all_interfaces(const io::Endpoint& bound) {
   return bound.host == "0.0.0.0" || bound.host == "::";
 }
 
-/// Returns true if `server` names the socket that listens at `bound` on this host.
+/// Returns true if connecting to `server` would reach the socket that listens at `bound` on this host.
 bool names_listener(const io::Endpoint& server, const io::Endpoint& bound) {
   const auto matches = [&](const std::string& address) {
     if (!listens_on_all_interfaces(bound)) return address == bound.host;
@@ -38,7 +38,7 @@ bool names_listener(const io::Endpoint& server, const io::Endpoint& bound) {
   return server.port == bound.port && addresses && std::ranges::any_of(*addresses, matches);
 }
 
-/// Reads the first line of a file whose path is untrusted. Returns an empty line unless it is a regular file.
+/// Reads the first line of a file whose path is untrusted. Returns an empty string if the file is not a regular file.
 Result<std::string> read_untrusted_line(const std::string& path) {
   const Descriptor file(::open(path.c_str(), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC));
   struct stat about{};
@@ -61,7 +61,7 @@ Result<std::string> random_secret() {
 Result<std::string> create_local_token(const std::string& path, int listener) {
   const std::string secret = LOCKSTEP_TRY(random_secret());
   std::string token = fmt::format("{}{}@{}", local_token_prefix, secret, io::endpoints_of(listener).local.text());
-  ::unlink(path.c_str());  // On a full disk, this frees the space for the new file.
+  ::unlink(path.c_str());  // Delete the old token first, so that a full disk has space for the new one.
   const Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
   if (!file.is_open() || ::write(file.get(), token.data(), token.size()) != std::ssize(token))
     return system_failure("write", path, errno);

@@ -4,9 +4,9 @@
 /// The bearer tokens of the admin server. An operator may configure one for remote access. In addition, each server
 /// generates a local token, "lockstep-SECRET@ADDRESS", and stores it in the data directory.
 ///
-/// A server that rejects a local request names that file. The client sends the token only to the ADDRESS in the token,
-/// so another user's server cannot obtain a node's token by naming its file. A server that takes over the address of a
-/// stopped node obtains only a token that has expired. Thread-safe.
+/// When a server rejects a local request, its response gives the path of the token file. The client sends the token
+/// only to the ADDRESS in the token, so another user's server cannot steal a node's token by giving that path. A server
+/// that takes over the address of a stopped node obtains only a token that is no longer valid. Thread-safe.
 
 #include <string>
 #include <string_view>
@@ -29,7 +29,8 @@ struct LocalToken {
 /// Generates a token for the server on the socket `listener`, and writes it to a new file that only its owner can read.
 [[nodiscard]] Result<std::string> create_local_token(const std::string& path, int listener);
 
-/// Reads the token file that `server` named. Fails unless the token belongs to an address of `server`.
+/// Reads the token file whose path `server` gave in its 401 response. Fails unless the address in the token is an
+/// address of `server`.
 [[nodiscard]] Result<LocalToken> read_local_token(const std::string& path, const io::Endpoint& server);
 
 /// Reads a token that the operator generated. Fails if it is short, or if other users can read the file.

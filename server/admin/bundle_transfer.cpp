@@ -20,7 +20,7 @@
 namespace lockstep {
 namespace {
 
-// A response must reach the client within the two seconds that HttpServer allows.
+// The evidence file is sent in parts of this size, because HttpServer closes each connection after two seconds.
 constexpr std::uint64_t evidence_part_bytes = 1 << 20;
 constexpr std::size_t max_bundle_checkpoints = 4096;
 
@@ -43,12 +43,12 @@ Result<HttpResponse> read_bundle(const std::filesystem::path& bundle, const Http
   if (request.path != "/bundle/evidence") return HttpResponse{404};
   std::map<std::string, std::string> parameters(request.query.begin(), request.query.end());
   const auto offset = parse_decimal<std::uint64_t>(parameters["offset"]);
-  if (!offset || *offset >= size) return HttpResponse{400, "'offset' must be a byte offset in the evidence\n"};
+  if (!offset || *offset >= size) return HttpResponse{400, "'offset' must be a byte offset within the evidence file\n"};
   if (parameters["name"] != bundle.filename().string())
     return HttpResponse{410, "the member has saved a newer bundle; repeat the command\n"};
   std::string part(std::min(evidence_part_bytes, size - *offset), '\0');
   if (LOCKSTEP_TRY(disk.read(file.id(), *offset, std::as_writable_bytes(std::span(part)))) != part.size())
-    return fail(ErrorCode::corrupt, "the evidence file became shorter");
+    return fail(ErrorCode::corrupt, "the divergence bundle's evidence file was truncated while it was being read");
   return HttpResponse{200, std::move(part), "application/octet-stream"};
 }
 
@@ -68,7 +68,7 @@ Result<RemoteBundle> fetch_bundle(const AdminAddress& at) {
   nlohmann::json page = parse_json(body);
   const nlohmann::json name = page["name"], size = page["evidence_bytes"];
   const auto invalid = [&] {
-    return fail(ErrorCode::incomplete, at.text() + ": the bundle in the reply is not valid");
+    return fail(ErrorCode::incomplete, at.text() + ": the reply does not contain a valid divergence bundle");
   };
   if (!name.is_string() || !size.is_number_unsigned() || size.get<std::uint64_t>() > max_evidence_file_bytes)
     return invalid();

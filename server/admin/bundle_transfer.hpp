@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Transfers the hashes and the evidence of a member's newest divergence bundle through its admin port. The snapshot
-/// and the journal stay on the member. Blocking and thread-safe.
+/// Downloads part of a member's newest divergence bundle through its admin port. A bundle is the diagnostic data that a
+/// member saves when replicas disagree. Only its state hashes and its evidence file, which records recent handler
+/// calls, are transferred. Its snapshot and journal stay on the member. Blocking and thread-safe.
 ///
 ///     GET /bundle                              the bundle's name, the size of its evidence, and its last checkpoints
 ///     GET /bundle/evidence?name=NAME&offset=N  a part of the evidence

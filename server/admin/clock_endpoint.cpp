@@ -31,7 +31,7 @@ std::string handle_clock_accept(ClusterClock& clock, bool leads) {
   if (!leads)
     return reply("rejected",
                  "this node does not assign timestamps; use the leader's admin address; a clock that differs from the "
-                 "majority cannot be accepted, so correct the clocks that are wrong");
+                 "majority of the members' clocks cannot be accepted and must be corrected instead");
   const std::int64_t ahead_ns = clock.wall_ns() - clock.real_ns();
   const std::int64_t ahead_s = (ahead_ns + 500'000'000) / 1'000'000'000;
   if (ahead_ns < -ClusterClock::tolerance_ns)
@@ -45,8 +45,8 @@ std::string handle_clock_accept(ClusterClock& clock, bool leads) {
   clock.request_accept(false);
   if (clock.wall_ns() - clock.real_ns() > ClusterClock::tolerance_ns)
     return reply("failed",
-                 "cluster time has not moved; check that this node still leads and that the majority of clocks does "
-                 "not contradict its clock");
+                 "cluster time has not moved; check that this node still leads and that its clock does not differ "
+                 "from the majority of the members' clocks");
   return reply("done", fmt::format("cluster time moved forward by {} s", ahead_s));
 }
 

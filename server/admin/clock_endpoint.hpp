@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The admin server's view of cluster time. Thread-safe.
+/// The admin endpoint and the metrics for cluster time, the clock from which journal records get their timestamps.
+/// Thread-safe.
 
 #include <string>
 #include <vector>

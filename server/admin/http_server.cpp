@@ -24,12 +24,14 @@ namespace {
 using SteadyClock = std::chrono::steady_clock;
 
 constexpr auto connection_timeout = std::chrono::seconds(2);
-/// The time to send a request while the server is full. It includes the time in the listen queue.
+/// While all connections are in use, a client has only this long to send its request. Time spent in the listen queue
+/// counts.
 constexpr unsigned crowded_timeout_ms = 500;
 constexpr unsigned max_http_connections = 64;
 constexpr std::size_t max_body_bytes = 4096;
 
-/// Each connection takes two descriptors and a thread.
+/// Returns how many connections to serve at once. The result depends on the host's limits, because each connection
+/// takes two descriptors and a thread.
 unsigned http_connection_limit() {
   const HostLimits& host = host_limits();
   return static_cast<unsigned>(
@@ -100,7 +102,7 @@ MHD_Result send_response(MHD_Connection* connection, HttpResponse response) {
   if (reply == nullptr) return MHD_NO;
   MHD_add_response_header(reply, MHD_HTTP_HEADER_CONTENT_TYPE, response.content_type);
   MHD_add_response_header(reply, MHD_HTTP_HEADER_CONNECTION, "close");
-  // A page from this server runs only this server's scripts, and contacts no other server.
+  // Allow a page from this server to load scripts and data only from this server.
   MHD_add_response_header(reply, "Content-Security-Policy",
                           "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'");
   MHD_add_response_header(reply, "X-Content-Type-Options", "nosniff");
@@ -176,7 +178,8 @@ class HttpAcceptor {
 
   bool is_full() const { return open_.size() >= http_connection_limit(); }
 
-  /// Stops reading from one overdue connection. If its request is complete, the client still gets the response.
+  /// Stops reading from the oldest connection that has exceeded crowded_timeout_ms, to make room for a waiting client.
+  /// If the request on that connection is already complete, its client still gets the response.
   void end_slowest_request() {
     for (Accepted& connection : open_) {
       tcp_info info{};
@@ -234,7 +237,8 @@ class HttpAcceptor {
 template <class... Options>
 std::shared_ptr<MHD_Daemon> start_daemon(HttpServer::Handler& handler, unsigned flags, Options... options) {
   flags |= MHD_USE_POLL_INTERNAL_THREAD | MHD_USE_THREAD_PER_CONNECTION | MHD_USE_NO_LISTEN_SOCKET | MHD_USE_ITC;
-  // libmicrohttpd gets a higher connection limit than ours: it counts closed connections until their threads exit.
+  // Give libmicrohttpd a higher connection limit than HttpAcceptor's, because libmicrohttpd counts a closed connection
+  // until its thread exits.
   return {MHD_start_daemon(flags, 0, nullptr, nullptr, on_http_request, &handler, MHD_OPTION_NOTIFY_COMPLETED,
                            on_http_request_end, nullptr, MHD_OPTION_CONNECTION_LIMIT, 4 * http_connection_limit(),
                            MHD_OPTION_THREAD_STACK_SIZE, std::size_t{2} << 20, options..., MHD_OPTION_END),

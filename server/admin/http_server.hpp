@@ -5,7 +5,7 @@
 /// thread and two seconds in total. Up to 64 connections are served at once; others wait in the listen queue. A body
 /// larger than 4 KiB results in status 413. The server never raises SIGPIPE.
 ///
-/// Other hosts get at most three quarters of the connections, and each of them at most one quarter.
+/// Remote hosts together may use at most three quarters of the connections, and a single remote host one quarter.
 
 #include <functional>
 #include <memory>

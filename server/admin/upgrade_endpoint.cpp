@@ -27,7 +27,8 @@ Result<void> start_upgrade(UpgradeAgent& agent, std::map<std::string, std::strin
   if (!is_valid || request.attempt == 0 || parameters.size() != 6)
     return fail(
         ErrorCode::usage,
-        "/upgrade takes the numbers attempt, release, dry_run, max_pause_ms and timeout_ms, and the list without");
+        "/upgrade needs the numeric parameters 'attempt', 'release', 'dry_run', 'max_pause_ms' and 'timeout_ms', "
+        "and a comma-separated list of member IDs in 'without'");
   return agent.request(std::move(request));
 }
 
@@ -40,8 +41,8 @@ std::string handle_upgrade_request(UpgradeAgent& agent, const ClusterClock& cloc
     agent.cancel();
   else if (clock.status().ahead_ns > ClusterClock::tolerance_ns)
     page["error"] =
-        "this node's clock is ahead of cluster time, and the next release could start from that clock; correct the "
-        "clock, or run `lockstep clock accept` if it is right";
+        "this node's clock is ahead of cluster time, so cluster time could jump when the next release starts; correct "
+        "the clock, or run `lockstep clock accept` if it is right";
   else if (const auto started = start_upgrade(agent, parameters); !started)
     page["error"] = started.error().message;
   return json_text(page);

@@ -16,7 +16,8 @@ void add_latency_samples(std::span<const std::unique_ptr<Perimeter>> perimeters,
   add("lockstep_request_duration_seconds", "Time from reading a request or query to queueing its reply.", requests);
   if (const LatencyHistogram* const syncs = commit_log.sync_latency())
     add("lockstep_sync_duration_seconds", "Duration of a journal sync.", {syncs});
-  add("lockstep_commit_duration_seconds", "Time from sealing or receiving a batch until it is committed.",
+  add("lockstep_commit_duration_seconds",
+      "Time from closing a batch, or receiving it from the leader, until it is committed.",
       {&batches.commit_latency()});
   add("lockstep_execution_duration_seconds", "Time from committing a batch until all executors have finished it.",
       {&batches.execution_latency()});
@@ -53,7 +54,7 @@ void add_actor_samples(const Application& application, Execution& execution, std
   add(gauge, "lockstep_arena_capacity_bytes", "Maximum size of one arena.",
       [](const ActorType& type) { return type.arena_bytes; });
   add(gauge, "lockstep_arena_fullest_ratio",
-      "Share of its capacity that the fullest arena needs for its next doubling.", fullest);
+      "Fraction of its capacity that the fullest arena will have used after its largest container doubles.", fullest);
 }
 
 void add_state_samples(StateMachine& state, std::vector<Sample>& all) {

@@ -17,12 +17,12 @@ std::string variable_of(std::string key) {
   return "LOCKSTEP_" + key;
 }
 
-/// Kubernetes defines variables such as LOCKSTEP_ADMIN_PORT for a Service named lockstep-admin.
+/// Returns true for variables that Kubernetes defines, such as LOCKSTEP_ADMIN_PORT for a Service named lockstep-admin.
 bool is_service_link(std::string_view name) {
   return name.contains("_SERVICE_") || name.contains("_PORT_") || name.ends_with("_PORT");
 }
 
-/// Returns true if `name` has the section of `key`, or is `key` without its section.
+/// Returns true if the variable `name` starts with the section of `key`, or names `key` but omits the section.
 bool resembles_key(std::string_view name, const std::string& key) {
   const std::size_t after_dot = key.find('.') + 1;
   return name.starts_with(variable_of(key.substr(0, after_dot))) || name == variable_of(key.substr(after_dot));
@@ -42,7 +42,7 @@ void warn_of_unknown_variables() {
   const std::vector<std::string> keys = config_key_names();
   for (char** entry = environ; *entry != nullptr; ++entry) {
     const std::string_view assignment = *entry, name = assignment.substr(0, assignment.find('='));
-    if (name == "LOCKSTEP_TOKEN_FILE") continue;  // Clients read this variable.
+    if (name == "LOCKSTEP_TOKEN_FILE") continue;  // This variable is for clients, and is not a misspelt setting.
     if (!name.starts_with("LOCKSTEP_") || is_service_link(name) || std::ranges::count(keys, name, variable_of) != 0)
       continue;
     if (std::ranges::any_of(keys, [&](const std::string& key) { return resembles_key(name, key); }))

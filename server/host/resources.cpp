@@ -39,7 +39,8 @@ void raise_thread_stack_size() {
   pthread_attr_destroy(&attributes);
 }
 
-/// The new thread receives the signals that the calling thread would have received.
+/// Runs `command` on a new thread and waits for it. The calling thread blocks all signals, so that they are delivered
+/// to the new thread.
 int run_on_new_thread(const std::function<int()>& command) {
   sigset_t all, before;
   sigfillset(&all);
@@ -58,7 +59,7 @@ void lower_setting(Number& setting, std::uint64_t highest, const char* key, cons
   setting = static_cast<Number>(highest);
 }
 
-/// Keeps descriptors for the journal, the peers and the HTTP servers.
+/// Lowers max_connections so that enough file descriptors remain for the journal, the peers and the HTTP servers.
 Result<void> fit_open_files(NodeConfig& config, std::uint64_t limit) {
   const std::uint64_t needed = 120 + 8ULL * config.perimeters;
   if (limit < needed)
@@ -81,11 +82,11 @@ Result<void> fit_file_size(NodeConfig& config, std::uint64_t limit) {
   return {};
 }
 
-/// Starts `count` threads as a trial, because other processes use part of the limit, and some of a node's threads start
-/// only when they are needed.
+/// Checks that `count` threads can run, by starting them. Reading the limit is not enough, because other processes use
+/// part of it. Without this check, a thread that the node starts on demand could fail much later.
 Result<void> require_threads(std::uint32_t count) try {
   std::vector<std::jthread> threads;
-  std::promise<void> finished;  // Its destructor releases the threads.
+  std::promise<void> finished;  // Destroying the promise wakes the threads, which then exit.
   const std::shared_future<void> end = finished.get_future();
   while (threads.size() < count) threads.emplace_back([end] { end.wait(); });
   return {};
@@ -100,7 +101,7 @@ Result<void> require_threads(std::uint32_t count) try {
 int run_within_rlimits(const std::function<int()>& command) {
   std::signal(SIGXFSZ, SIG_IGN);
   raise_soft_limit(RLIMIT_NOFILE, 1 << 20);
-  // glibc would reserve 64 MiB of address space for the heap of each thread.
+  // If the address space is limited, use fewer malloc arenas. By default, glibc reserves 64 MiB for each thread.
   if (rlimit space{}; ::getrlimit(RLIMIT_AS, &space) == 0 && space.rlim_cur != RLIM_INFINITY)
     ::mallopt(M_ARENA_MAX, static_cast<int>(std::clamp<rlim_t>(space.rlim_cur >> 30, 1, 64)));
   raise_thread_stack_size();
@@ -120,9 +121,9 @@ Result<void> fit_to_host(NodeConfig& config, const HostLimits& host) {
     log(LogLevel::warning, "host", "the kernel will kill this node after {} s of CPU time; remove ulimit -t",
         cpu.rlim_cur);
   if (config.threads == "one" && config.perimeters > 1)
-    return fail(
-        ErrorCode::usage,
-        "[threads] layout \"one\" supports only one perimeter; set perimeters to 1 or use layout \"dedicated\"");
+    return fail(ErrorCode::usage,
+                "[threads] layout \"one\" supports only one client I/O thread; set perimeters to 1 or use layout "
+                "\"dedicated\"");
   config.perimeters = perimeter_count(config, host);
   LOCKSTEP_TRY(fit_open_files(config, host.open_files));
   LOCKSTEP_TRY(fit_file_size(config, host.file_bytes));

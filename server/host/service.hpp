@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Presents the process to service managers: the monitoring port, systemd notifications and reloads. A Service outlives
-/// the nodes of the process, so health checks are also answered during recovery. Use it on the thread that opens the
-/// node.
+/// The process's interface to service managers: the monitoring port, systemd notifications and reloads. A Service
+/// outlives each Node that the process opens, so health checks are also answered during recovery. Use it on the thread
+/// that opens the node.
 
 #include <memory>
 #include <mutex>

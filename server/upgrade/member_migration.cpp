@@ -61,7 +61,8 @@ bool MemberMigration::start_rehearsal() {
     finish(upgrade_failure("cannot take a snapshot: " + snapshot.failure));
     return true;
   }
-  // A starting member reads its Raft log from its previous snapshot onward. A second snapshot shortens that log.
+  // When the next release starts, it reads the Raft log from the second newest snapshot onward. If that part of the log
+  // is long, take another snapshot, so that the upgrade pauses writes for less time.
   constexpr std::uint64_t longest_log_batches = 256;
   if (const auto previous = std::exchange(previous_snapshot_, std::nullopt);
       previous && snapshot.last_index > *previous + longest_log_batches) {
@@ -72,7 +73,8 @@ bool MemberMigration::start_rehearsal() {
                            .snapshot_path = env_.config.data + "/" + snapshot_name(snapshot.last_index)};
   task_ = next_->start([this, task, bytes = snapshot.last_bytes]() -> Result<UpgradeMessage> {
     UpgradeMessage result = LOCKSTEP_TRY(next_->migrate(task));
-    result.record.new_root = {};  // Members rehearse at different batches, so their roots are not comparable.
+    // Omit the state hash: members rehearse at different batches, so their hashes are not comparable.
+    result.record.new_root = {};
     if (result.header.step == UpgradeStep::rehearsed) copy_.emplace(LOCKSTEP_TRY(MemorySnapshot::create(bytes)));
     return result;
   });
@@ -104,7 +106,7 @@ bool MemberMigration::start_migration() {
   return true;
 }
 
-/// A query may write to an arena temporarily, so none may run while the state is copied.
+/// Pauses or resumes queries. A query may write to an arena temporarily, so none may run while the state is copied.
 void MemberMigration::hold_queries(bool hold) {
   holds_queries_ = hold;
   for (std::uint32_t i = 0; i < state_.execution().executors(); ++i) state_.execution().executor(i).hold_queries(hold);

@@ -3,10 +3,11 @@
 
 /// One node's part in one attempt at an online upgrade. The node's own state is only read.
 ///
-/// * For the rehearsal, the node takes a snapshot, and the next release migrates that file without storing the result.
-/// * At the freeze record, the node copies its state to shared memory, and the next release migrates the copy.
+/// 1. Rehearsal: the node takes a snapshot, and the next release migrates that file without storing the result.
+/// 2. Migration: the leader pauses writes with a freeze record in the log. After executing that record, the node copies
+///    its state to shared memory, and the next release migrates the copy.
 ///
-/// Runs on the sequencer's thread. Destruction may block, and any thread may do it.
+/// Runs on the sequencer's thread. The destructor may block, and may run on any thread.
 
 #include <atomic>
 #include <cstdint>
@@ -21,7 +22,8 @@ namespace lockstep {
 
 class MemberMigration {
  public:
-  /// Starts the rehearsal. `order` is the first order that this node received for the attempt.
+  /// Starts the rehearsal (a trial migration). `order` is the first instruction that this node received from the leader
+  /// for this upgrade attempt.
   MemberMigration(const NodeEnvironment& env, StateMachine& state, const UpgradeMessageHeader& order);
   ~MemberMigration();
 
@@ -30,10 +32,11 @@ class MemberMigration {
   bool poll();
 
   [[nodiscard]] const UpgradeMessageHeader& order() const { return order_; }
-  /// Returns the answer to the last order, once there is one.
+  /// Returns this node's reply to the leader's last instruction, or nullopt while the work is in progress.
   [[nodiscard]] const std::optional<UpgradeMessage>& report() const { return report_; }
   [[nodiscard]] bool is_copying() const { return is_copying_.load(std::memory_order_acquire); }
-  /// While this is true, the object must not be destroyed unless the node stops.
+  /// Returns true while queries are paused. Do not destroy the object then, except at shutdown, because the queries
+  /// would never resume.
   [[nodiscard]] bool holds_queries() const { return holds_queries_; }
   [[nodiscard]] const std::shared_ptr<NextRelease>& next() const { return next_; }
   /// Returns the migrated state if it is the one that `activation` describes.
@@ -53,8 +56,9 @@ class MemberMigration {
   bool holds_queries_ = false;
   std::optional<UpgradeMessage> report_;
   std::shared_ptr<NextRelease> next_;
-  std::optional<MemorySnapshot> copy_;        // Belongs to the task's thread while task_ is valid.
-  std::atomic<bool> is_copying_{false};       // The task clears it (release) after its last read of the state.
+  std::optional<MemorySnapshot> copy_;  // While task_ is valid, only the thread of task_ may use it.
+  // The thread of task_ clears it (release) after its last read of the node's state.
+  std::atomic<bool> is_copying_{false};
   std::future<Result<UpgradeMessage>> task_;  // Destroyed first, because the task uses the fields above.
 };
 

@@ -13,7 +13,7 @@
 namespace lockstep {
 namespace {
 
-/// Estimates for the parts of the pause that a rehearsal cannot measure.
+/// An upgrade pauses writes. These are estimates for the parts of that pause that a trial migration cannot measure.
 constexpr std::uint64_t copied_bytes_per_ms = 2'000'000;
 constexpr std::uint64_t restart_ms = 150;
 
@@ -33,7 +33,8 @@ Result<UpgradeRecord> describe_upgrade(const Application& application, const Nod
   return record;
 }
 
-/// Migrates `state`, and checks that the disk can hold the first snapshot of the new release. Returns the new root.
+/// Migrates `state`, and checks that the disk can hold the first snapshot of the new release. Returns the root hash of
+/// the migrated state.
 Result<Digest> migrate_if_storable(const Application& application, const NodeConfig& config, Disk& disk,
                                    MemorySnapshot& state, const Genesis& genesis) {
   const SnapshotHeader header = LOCKSTEP_TRY(migrate_snapshot(state, application, genesis));

@@ -19,12 +19,13 @@ namespace lockstep {
 
 struct MigrationTask {
   std::uint32_t release = 0;
-  std::string snapshot_path = {};   ///< The file to read in a rehearsal.
-  MemorySnapshot* state = nullptr;  ///< The frozen state to migrate in place; null in a rehearsal.
+  std::string snapshot_path = {};   ///< The snapshot to migrate in a rehearsal (a trial run).
+  MemorySnapshot* state = nullptr;  ///< A copy of the node's state, migrated in place; null in a rehearsal.
 };
 
-/// Returns the report for `task`. `application` and `config` belong to the next release. Blocking; writes no file.
-/// The report of a rehearsal has a new root only if actor code ran.
+/// Runs the migration and returns the report for the leader. `application` and `config` belong to the next release. The
+/// report of a rehearsal contains the new state's root hash only if the migration ran actor code. Blocking; writes no
+/// file.
 [[nodiscard]] Result<UpgradeMessage> run_migration_task(const Application& application, const NodeConfig& config,
                                                         Disk& disk, Clock& clock, const MigrationTask& task);
 
@@ -35,7 +36,7 @@ class NextRelease {
   virtual ~NextRelease() = default;
   /// Runs `job` on another thread. Destroying the future waits for that thread.
   [[nodiscard]] virtual std::future<Result<UpgradeMessage>> start(Job job) = 0;
-  /// Has the next release call run_migration_task(), and waits for the result. Call from a job.
+  /// Runs run_migration_task() in the next release, and waits for the result. Call from a job passed to start().
   [[nodiscard]] virtual Result<UpgradeMessage> migrate(const MigrationTask& task) = 0;
   /// Makes migrate() fail soon. Thread-safe.
   virtual void cancel() {}

@@ -17,7 +17,7 @@ namespace lockstep {
 
 struct ProcessHandover {
   std::optional<MemorySnapshot> state = {};
-  std::int64_t frozen_at_ns = 0;            ///< See PendingSwitch.
+  std::int64_t frozen_at_ns = 0;            ///< See PendingSwitch::frozen_at_ns.
   std::vector<ClientSockets> clients = {};  ///< One entry for each perimeter.
 
   /// Prepares the descriptors and the environment for exec. Also passes on the addresses in `config`.

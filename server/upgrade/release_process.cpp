@@ -29,7 +29,8 @@ constexpr int migration_state_descriptor = 4;
 /// Prepares the child process and returns its task.
 MigrationTask begin_migration_process(const NodeConfig& config) {
   become_expendable_child();
-  // The parent quotes stderr after a failure, and the log lines of a successful startup do not explain one.
+  // Discard the log lines written so far. If the migration fails, the parent quotes stderr in its error, and these
+  // lines would be irrelevant.
   if (::ftruncate(STDERR_FILENO, 0) == 0) ::lseek(STDERR_FILENO, 0, SEEK_SET);
   MigrationTask task;
   std::istringstream text(std::getenv(migration_variable));
@@ -63,9 +64,10 @@ Result<UpgradeMessage> ReleaseProcess::migrate(const MigrationTask& task) {
   return task.state == nullptr ? rehearse(task) : run_child(task, task.state->descriptor());
 }
 
-/// Runs actor code twice, so that a nondeterministic hook is found before the pause, even on a standalone node.
+/// Runs a trial migration. If it executes actor code, runs it a second time and compares the results. This finds a
+/// nondeterministic migrate() hook before writes are paused, even on a standalone node.
 Result<UpgradeMessage> ReleaseProcess::rehearse(const MigrationTask& task) const {
-  // The node may delete the snapshot during the first run.
+  // Keep the snapshot open for the second run, because the node may delete the file during the first.
   const Descriptor snapshot(::open(task.snapshot_path.c_str(), O_RDONLY | O_CLOEXEC));
   if (!snapshot.is_open()) return system_failure("open", task.snapshot_path, errno);
   auto first = run_child(task, snapshot.get());
@@ -109,7 +111,7 @@ Result<pid_t> ReleaseProcess::spawn(const MigrationTask& task, int input, int re
   std::vector<std::string> variables{fmt::format("{}={}:{}", migration_variable, task.release, task.snapshot_path)};
   for (char** each = environ; *each != nullptr; ++each) variables.emplace_back(*each);
 
-  // The child overwrites descriptor 3, which may be `input`.
+  // Duplicate `input` to a higher number, because it may be descriptor 3, which the child overwrites.
   const Descriptor input_copy(::fcntl(input, F_DUPFD_CLOEXEC, migration_state_descriptor + 1));
   if (!input_copy.is_open()) return system_failure("execute", executable_->path(), errno);
   posix_spawn_file_actions_t files;
@@ -126,7 +128,7 @@ Result<pid_t> ReleaseProcess::spawn(const MigrationTask& task, int input, int re
   return child;
 }
 
-/// Returns the wait status. Kills a child that is no longer needed.
+/// Waits for the child and returns its wait status. Kills the child if cancel() is called.
 Result<int> ReleaseProcess::await_exit(pid_t child) const {
   while (!is_cancelled_.load(std::memory_order_relaxed)) {
     int status = 0;

@@ -3,9 +3,10 @@
 
 /// Runs a MigrationTask in a child process. The child is the next release's executable with this process's arguments,
 /// so it reads the configuration exactly as it will after the switch. The variable LOCKSTEP_MIGRATION tells `serve` to
-/// run the task instead of a node. Descriptor 3 receives the report, and descriptor 4 holds the frozen state.
+/// run the task instead of a node. Descriptor 3 receives the report, and descriptor 4 holds the state to migrate.
 ///
-/// The offline `upgrade` command starts itself in the same way for a trial. Descriptor 4 then holds the new genesis.
+/// The offline `upgrade` command starts its own executable in the same way for a trial migration. Descriptor 4 then
+/// holds the encoded Genesis of the new release.
 
 #include <sys/types.h>
 
@@ -27,10 +28,12 @@ class ReleaseProcess final : public NextRelease {
   [[nodiscard]] Result<UpgradeMessage> migrate(const MigrationTask& task) override;
   void cancel() override { is_cancelled_.store(true, std::memory_order_relaxed); }
 
-  /// Migrates a snapshot file in a second process of this program, and returns the new root. Writes nothing.
+  /// Migrates a snapshot file in a child process of this program, and returns the root hash of the result. Writes
+  /// nothing.
   [[nodiscard]] static Result<Digest> run_trial(const std::string& snapshot_path, const Genesis& genesis);
 
-  /// Returns the file that ran the rehearsal, even if it has been replaced since. Requires a successful migrate().
+  /// Returns the executable that migrate() ran, even if its file has since been replaced. Call only after migrate() has
+  /// succeeded.
   [[nodiscard]] const ReleaseExecutable& executable() const { return *executable_; }
 
  private:
@@ -48,7 +51,7 @@ class ReleaseProcess final : public NextRelease {
 [[nodiscard]] bool is_migration_process();
 /// Runs the task that this process was started for, and writes the report.
 [[nodiscard]] Result<void> run_migration_process(const Application& application, const NodeConfig& config);
-/// Does the same in a process that run_trial() started.
+/// Like run_migration_process(), but for a process that run_trial() started.
 [[nodiscard]] Result<void> run_trial_process(const Application& application, const NodeConfig& config);
 
 }  // namespace lockstep

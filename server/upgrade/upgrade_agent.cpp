@@ -126,7 +126,8 @@ bool UpgradeAgent::migrate() {
   return worked;
 }
 
-/// Uses another thread, because ending a child process and freeing a large copy would delay heartbeats.
+/// Destroys migration_ on another thread, because ending its child process and freeing its copy of the state would
+/// delay heartbeats.
 void UpgradeAgent::discard_migration() {
   was_ordered_.store(false, std::memory_order_relaxed);
   discarding_ =
@@ -150,7 +151,8 @@ bool UpgradeAgent::watch_activation() {
   return true;
 }
 
-/// On a member, the pause ends when the barrier of the new release's first leader has been executed.
+/// Records how long the upgrade paused writes. On a member, the pause ends when the new release has executed its first
+/// batch, which is the no-op entry of its first leader.
 void UpgradeAgent::measure_pause() {
   if (paused_since_ns_ == 0) return;
   if (env_.is_member() && state_.execution().pool().executed_by_all() == state_.replay_end().index) return;

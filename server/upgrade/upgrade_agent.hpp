@@ -23,16 +23,19 @@ namespace lockstep {
 /// What a node passes to the next release.
 struct PendingSwitch {
   Activation activation = {};
-  /// The migrated state. A member that missed the freeze has none, and migrates during recovery instead.
+  /// The migrated state. It is empty on a member that did not migrate while writes were paused. Such a member migrates
+  /// during recovery instead.
   std::optional<MemorySnapshot> state = {};
   std::shared_ptr<NextRelease> migrated_by = {};
-  std::int64_t frozen_at_ns = 0;  ///< Monotonic time of the freeze if this node led the upgrade, otherwise 0.
+  /// Monotonic time at which writes were paused, if this node led the upgrade; otherwise 0.
+  std::int64_t frozen_at_ns = 0;
   std::vector<ClientSockets> clients = {};
 };
 
 struct UpgradeStatus {
-  UpgradeProgress progress = {};               ///< The last attempt that this process led.
-  std::optional<std::uint64_t> pause_ms = {};  ///< The write pause, if this node led the upgrade to its release.
+  UpgradeProgress progress = {};  ///< The last upgrade attempt that this process led.
+  /// How long writes were paused, if this node led the upgrade to the running release.
+  std::optional<std::uint64_t> pause_ms = {};
 };
 
 class UpgradeAgent final : public Agent {
@@ -40,15 +43,15 @@ class UpgradeAgent final : public Agent {
   /// `frozen_at_ns` comes from the previous release's PendingSwitch. All references must outlive the agent.
   UpgradeAgent(const NodeEnvironment& env, StateMachine& state, CommitLog& commit_log, std::int64_t frozen_at_ns);
 
-  /// Starts an attempt. Fails with `busy` during another one. A repeated request has no effect, and neither has a
-  /// request for the running release.
+  /// Starts an upgrade attempt. Fails with `busy` if another attempt is in progress. Does not start one if the request
+  /// is a repeat or names the running release.
   [[nodiscard]] Result<void> request(UpgradeRequest wanted);
-  /// Abandons the current attempt, unless it is already decided.
+  /// Abandons the current upgrade attempt, unless its activate record is already in the log.
   void cancel();
   [[nodiscard]] UpgradeStatus status() const;
   [[nodiscard]] bool is_coordinating() const { return is_coordinating_.load(std::memory_order_relaxed); }
 
-  /// Returns true during an attempt, when the caller should check wants_switch() often.
+  /// Returns true while this node takes part in an upgrade. The caller should then poll wants_switch() often.
   [[nodiscard]] bool is_upgrading() const { return was_ordered_.load(std::memory_order_relaxed); }
   /// Returns true once an activate record is committed and durable here. Stop the node, then call take_switch().
   [[nodiscard]] bool wants_switch() const { return wants_switch_.load(std::memory_order_acquire); }
@@ -87,7 +90,8 @@ class UpgradeAgent final : public Agent {
 
   std::int64_t switch_at_ns_ = INT64_MAX;
   PendingSwitch switch_;
-  std::atomic<bool> wants_switch_{false};  // Publishes switch_: release in watch_activation().
+  // The release store in watch_activation() publishes switch_ to callers of wants_switch().
+  std::atomic<bool> wants_switch_{false};
 
   mutable std::mutex mutex_;  // Guards the three fields below.
   std::optional<UpgradeRequest> requested_;

@@ -11,7 +11,7 @@
 namespace lockstep {
 namespace {
 
-/// Orders are repeated, because the peer transport may drop a message.
+/// The leader resends its instructions at this interval, because the peer transport may drop a message.
 constexpr std::int64_t order_interval_ns = 100'000'000;
 constexpr std::int64_t reconnect_limit_ns = 1'000'000'000;
 constexpr std::size_t journaled_reason_bytes = 1024;
@@ -127,7 +127,8 @@ void UpgradeCoordinator::compare_reports() {
 
 bool UpgradeCoordinator::freeze() {
   if (request_.is_dry_run) return end(UpgradePhase::rehearsed);
-  // Requests wait from here on, even if a stalled thread or disk delays the freeze record.
+  // The time limit for the pause starts now, because requests already wait, even if a stalled thread or disk delays the
+  // freeze record in the log.
   const std::int64_t pause_end_ns = now_ns_ + std::int64_t{request_.max_pause_ms} * 1'000'000;
   deadline_ns_ = std::min(deadline_ns_, pause_end_ns);
   if (now_ns_ >= deadline_ns_) {

@@ -7,6 +7,9 @@
 ///         │              └───────▶ abandoned         The log holds: freeze, abandon.
 ///         └──▶ rehearsed (a dry run) or abandoned    The log is unchanged.
 ///
+/// The rehearsal is a trial migration on each member. The freeze record pauses writes for the real migration. The
+/// activate record commits the upgrade, and the abandon record lets the old release resume.
+///
 /// An attempt is not stored and ends with the leader's term. The next leader needs no recovery step. If its log has the
 /// activate record, it commits that record and switches to the new release before it accepts a request. Otherwise that
 /// record can never commit, and the old release continues.
@@ -27,9 +30,11 @@ struct UpgradeRequest {
   std::uint64_t attempt = 0;  ///< Chosen at random by the caller; not 0.
   std::uint32_t release = 0;
   bool is_dry_run = false;
-  std::uint32_t max_pause_ms = 5000;     ///< Limits the expected pause, and the time from freeze to decision.
-  std::uint32_t timeout_ms = 600'000;    ///< Limits the rehearsal.
-  std::set<std::uint64_t> without = {};  ///< Members that migrate later, when they reach the activate record.
+  /// Limit on the write pause. Applies to the estimate, and to the actual time until the upgrade is decided.
+  std::uint32_t max_pause_ms = 5000;
+  std::uint32_t timeout_ms = 600'000;  ///< Time limit for the rehearsal (the trial migration).
+  /// Members that the upgrade does not wait for. They migrate when they reach the activate record.
+  std::set<std::uint64_t> without = {};
 };
 
 /// Returns a value for --max-pause, with a margin of at least 50%.

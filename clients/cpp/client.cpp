@@ -40,7 +40,8 @@ bool Client::run_until(std::chrono::milliseconds timeout, const Condition& is_do
 }
 
 ClientResult<Client> Client::connect(const ClientOptions& options) {
-  ClientOptions unlimited = options;  // A request stays in flight after collect() times out.
+  // Disable AsyncClient's own timeout, so that a request stays in flight after collect() times out.
+  ClientOptions unlimited = options;
   unlimited.request_timeout = std::chrono::milliseconds::max();
   Client created(LOCKSTEP_TRY(AsyncClient::create(unlimited)), options.request_timeout);
   const client::Link& link = created.async_.requester().link();
@@ -56,7 +57,7 @@ ClientResult<std::uint64_t> Client::send_encoded(wire::FrameKind kind, const Add
   return wait_for_room(async_.send_encoded(kind, to, message_type, payload, flags));
 }
 
-/// Limits the queue by waiting until the node's limits admit the queued request.
+/// Blocks until the queued request is allowed to be sent, so that the queue of unsent requests stays bounded.
 ClientResult<std::uint64_t> Client::wait_for_room(ClientResult<std::uint64_t> queued) {
   if (!queued) return queued;
   const client::Session& session = async_.requester().session();

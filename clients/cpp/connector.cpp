@@ -17,7 +17,7 @@ namespace lockstep::client {
 Connector::Connector(HostResolver& host, std::uint16_t port, Deadline now, Deadline connect_by)
     : host_(host),
       port_(port),
-      // A slow name service must leave time to try the addresses from the previous lookup.
+      // If an earlier lookup found addresses, wait only 1/8 of the time for the new lookup, then use those addresses.
       resolve_by_(host.addresses() ? now + (connect_by - now) / 8 : connect_by),
       connect_by_(connect_by) {
   host.refresh();
@@ -39,7 +39,8 @@ std::optional<Connector::Outcome> Connector::process(Deadline now) {
       fmt::format("cannot connect to {}:{}: {}", host_.host(), port_, std::generic_category().message(error)));
 }
 
-/// Starts connecting to the next address, with an equal share of the remaining time. Returns the same as status().
+/// Starts connecting to the next address. The remaining time is split equally among the untried addresses. The result
+/// has the same meaning as that of status().
 int Connector::start_next(Deadline now) {
   wake_at_ = now + (connect_by_ - now) / static_cast<int>(addresses_.size() - tried_);
   addrinfo hints{};

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Opens a TCP connection without blocking. It resolves the host name again and tries each address in order.
-/// Not thread-safe.
+/// Opens a TCP connection without blocking. Each Connector looks up the host name afresh and tries the addresses in
+/// order. Not thread-safe.
 
 #include <cstddef>
 #include <cstdint>
@@ -21,7 +21,7 @@ class Connector {
  public:
   using Outcome = std::expected<ClientSocket, std::string>;
 
-  /// `host` must outlive the connector. `connect_by` also limits the name lookup.
+  /// `host` must outlive the connector. `connect_by` is the deadline for both the name lookup and the connection.
   Connector(HostResolver& host, std::uint16_t port, Deadline now, Deadline connect_by);
 
   /// Returns nothing while the attempt continues. Call it again when descriptor() is writable, or at deadline().

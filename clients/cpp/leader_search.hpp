@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Decides which node a Session connects to, and when. A round tries each node once. The pause between rounds is 1/8 of
-/// the outage so far, which keeps failover fast and limits retries during long outages. Not thread-safe.
+/// Decides which node a Session connects to, and when. After trying every node once, the search pauses and starts over.
+/// The pause is 1/8 of the outage so far, which keeps failover fast and limits retries during long outages. Not
+/// thread-safe.
 
 #include <algorithm>
 #include <chrono>
@@ -37,8 +38,9 @@ class LeaderSearch {
  public:
   explicit LeaderSearch(const SearchOptions& options) : options_(options) {}
 
-  /// Chooses the node and time of the next connection attempt. After trying every node it starts over, but returns
-  /// nothing if the client has never connected or the pause before retrying would reach `deadline`.
+  /// Chooses the node and time of the next connection attempt. After every node has been tried, the search pauses and
+  /// starts over. It gives up instead, and returns nothing, if the client has never connected or if the pause would
+  /// reach `deadline`.
   [[nodiscard]] std::optional<ConnectAttempt> next(Instant now, Instant deadline) {
     if (!std::exchange(searching_, true)) {
       if (redirects_ == 0) outage_since_ = now;
@@ -53,7 +55,8 @@ class LeaderSearch {
       if (!searching_) return std::nullopt;
     }
     if (tried_ == 0) round_end_ = std::min(deadline, start + options_.connect_timeout);
-    // Split the remaining time among untried nodes. A reconnect gets longer, as resuming a session needs a commit.
+    // Split the remaining time equally among the untried nodes. The handshake of a reconnect may take longer than its
+    // share, because the node must commit a journal record to resume the session.
     const Instant share = start + (round_end_ - start) / static_cast<int>(options_.nodes - tried_++);
     const Instant resume_by = std::max(share, std::min(deadline, start + options_.silence_timeout));
     return ConnectAttempt{node_, start, share, has_connected_ ? resume_by : share};

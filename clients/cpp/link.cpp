@@ -87,7 +87,8 @@ void Link::dial(Instant now) {
   attempt_.reset();
 }
 
-/// Reads before it writes, because a response can release queued requests. Returns true if any bytes arrived.
+/// Reads first and then writes, because a response can allow queued requests to be sent. Returns true if any bytes
+/// arrived.
 bool Link::transfer(Instant now) {
   constexpr int max_reads = 16;  // Keeps a fast sender from occupying the caller's event loop.
   int reads = 0;
@@ -126,7 +127,8 @@ void Link::watch(int descriptor, std::uint32_t events) {
   watched_events_ = events;
 }
 
-/// Removes the socket from the epoll set. Closing it would not do so while a child process holds a copy.
+/// Removes the socket from the epoll set. close() alone would leave it there if a child process has a copy of the
+/// descriptor.
 void Link::unwatch() {
   if (watched_ >= 0) ::epoll_ctl(shared_.epoll.get(), EPOLL_CTL_DEL, std::exchange(watched_, -1), nullptr);
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Does the socket I/O of one Session without blocking, and reconnects it while its owner needs a connection. The
-/// current socket is registered with an epoll descriptor. Not thread-safe.
+/// Performs the non-blocking socket I/O of one Session, and reconnects for as long as the caller needs a connection.
+/// The current socket is registered with the client's epoll descriptor. Not thread-safe.
 
 #include <cstddef>
 #include <cstdint>
@@ -43,9 +43,10 @@ class Link {
   Link(const Link&) = delete;
   Link& operator=(const Link&) = delete;
 
-  /// Connects if `is_needed`, reads and writes. Returns true if any bytes arrived.
+  /// Reads and writes the socket. If there is none and `is_needed` is set, connects first. Returns true if any bytes
+  /// arrived.
   bool process(Instant now, bool is_needed);
-  /// Returns the latest time for the next process() call.
+  /// Returns the time by which process() must be called again.
   [[nodiscard]] Instant deadline(bool is_needed) const;
   /// Asks the node to close the session, and disconnects.
   void close(Instant now);
@@ -77,7 +78,7 @@ class Link {
   std::optional<Connector> connector_;
   std::optional<ClientSocket> socket_;
   std::size_t node_ = 0;  ///< Index of the node of the latest attempt.
-  Instant retry_at_;      ///< Delays the next round while no node has ever been reached.
+  Instant retry_at_;      ///< When to try all nodes again. Set only while no node has ever been reached.
   std::uint64_t handshakes_ = 0;
   std::map<std::size_t, std::string> errors_;  ///< The latest error of each node since the last reply.
   bool has_more_input_ = false;

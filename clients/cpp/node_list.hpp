@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The nodes that a client knows: those that the user gave, followed by those that members reported. An index stays
-/// valid, and so does a reference to a node. Not thread-safe.
+/// The nodes that a client knows: first the configured ones, then those that cluster members reported. Adding nodes
+/// never invalidates an index or a reference. Not thread-safe.
 
 #include <cstddef>
 #include <deque>
@@ -23,7 +23,8 @@ class NodeList {
 
   NodeList(const NodeAddress& first, std::span<const NodeAddress> others);
 
-  /// Adds the new addresses in the payload of a `members` frame. Ignores invalid lines.
+  /// Adds the unknown addresses from the payload of a `members` frame, which has one HOST:PORT per line. Ignores
+  /// invalid lines.
   void learn(std::string_view members);
 
   [[nodiscard]] std::size_t size() const { return nodes_.size(); }

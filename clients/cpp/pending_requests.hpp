@@ -44,7 +44,8 @@ class PendingRequests {
     if (entries_.size() > 4 * size_) compact();
     return true;
   }
-  /// Appends pending frame `number` to `output`. A request frame also acknowledges the replies before oldest_request().
+  /// Appends pending frame `number` to `output`. If the frame is a request, it also tells the node that the replies to
+  /// requests below oldest_request() are no longer needed.
   void append_to(std::string& output, std::uint64_t number) const {
     wire::FrameHeader header = at(number).header;
     if (header.kind == wire::FrameKind::request)
@@ -84,9 +85,10 @@ class PendingRequests {
     bool erased = false;
   };
 
-  /// Returns the index of the first entry that is not below `number`.
+  /// Returns the index of the first entry whose request number is at least `number`.
   [[nodiscard]] std::size_t index_of(std::uint64_t number) const {
-    const std::size_t guess = entries_.size() - (next_ - number);  // Correct unless a later entry was discarded.
+    // Numbers are consecutive, so this guess is correct unless compact() has removed a later entry.
+    const std::size_t guess = entries_.size() - (next_ - number);
     if (guess < entries_.size() && entries_[guess].header.request == number) return guess;
     const auto found =
         std::ranges::lower_bound(entries_, number, {}, [](const Entry& each) { return each.header.request; });

@@ -26,7 +26,7 @@ class Requester {
   [[nodiscard]] std::optional<AsyncClient::Completion> next_completion() { return take_front(completions_); }
 
   void process(Instant now);
-  /// Returns the latest time for the next process() call.
+  /// Returns the time by which process() must be called again.
   [[nodiscard]] Instant deadline() const;
 
   [[nodiscard]] std::size_t in_flight() const { return session().pending().size() + completions_.size(); }
@@ -52,7 +52,8 @@ class Requester {
   Link link_;
   std::deque<Timeout> timeouts_;  ///< In order of time.
   std::deque<AsyncClient::Completion> completions_;
-  /// Failovers caused by silence since the last response. Each extends the next wait, so that a slow query can finish.
+  /// How many nodes in a row the client has left because they sent nothing. Each such failover lengthens the wait on
+  /// the next node, so that a slow query can eventually finish.
   int silent_failovers_ = 0;
 };
 

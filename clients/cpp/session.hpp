@@ -50,7 +50,7 @@ struct Response {
   std::span<const std::byte> payload = {};  ///< May be unaligned.
   wire::ErrorBody error = {};
   std::string_view text = {};  ///< Error message.
-  bool spans_upgrade = false;  ///< True for a request that was first sent to another release.
+  bool spans_upgrade = false;  ///< The request was first sent before the node was upgraded to another release.
 
   /// Converts an `error`, `expired` or `too_large` response to a ClientError.
   [[nodiscard]] ClientError to_error() const;
@@ -72,12 +72,13 @@ class Session {
 
   /// Asks the node for a session if there is none, and restarts the idle timer. Queries need no session.
   void prepare_request(Instant now);
-  /// Returns true if the node has answered the request for a session and the in-flight limit is not reached. A halted
-  /// node answers without granting a session; requests are still allowed, so that the caller receives its error.
+  /// Returns true if the session handshake is done and the in-flight limit is not reached. A node that has halted after
+  /// repeated handler crashes completes the handshake without granting a session. Requests are allowed even then, so
+  /// that the caller receives the node's `halted` error.
   [[nodiscard]] bool can_request() const { return has_room_for(pending_.next_number()); }
   /// Queues a request or query and returns its number. Messages enter output() in order, as the limits permit.
   std::uint64_t send(const wire::FrameHeader& header, std::span<const std::byte> payload);
-  /// Returns true if request `number` waits for a session or for the replies to earlier requests.
+  /// Returns true if request `number` cannot be sent yet, because it waits for a session or for earlier replies.
   [[nodiscard]] bool is_held(std::uint64_t number) const {
     return !has_room_for(number) && pending_.is_request(number);
   }
@@ -107,7 +108,8 @@ class Session {
   [[nodiscard]] Instant silence_deadline() const { return search_.silence_deadline(silent_since_); }
   /// Disconnects and selects the next node.
   void fail_over(std::string reason);
-  /// Leaves a node that responds but cannot serve. Unlike fail_over(), it pauses once every node has refused.
+  /// Disconnects from a node that responds but refuses to serve, and selects the next node. Unlike fail_over(), this
+  /// delays the next attempt once every node has refused.
   void leave_node(std::string reason);
   /// Asks each node for the addresses of the members. take_members() returns each answer once.
   void discover_members() { discovers_ = true; }
@@ -156,7 +158,8 @@ class Session {
   std::string members_;
   wire::HelloOk node_;
   std::uint64_t id_ = 0;
-  std::uint64_t first_request_of_release_ = 0;  ///< Lower numbers were sent before the node's schema changed.
+  /// Requests with lower numbers were sent before the node's schema last changed.
+  std::uint64_t first_request_of_release_ = 0;
   bool needs_session_ = false;
   Instant last_request_at_;
   ClientError error_;

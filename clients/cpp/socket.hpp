@@ -25,7 +25,7 @@ class ClientSocket {
  public:
   /// Takes ownership of a connected, non-blocking socket.
   explicit ClientSocket(int socket) : descriptor_(socket), transport_(std::make_unique<Transport>(socket)) {}
-  /// Blocks until a Connector has finished.
+  /// Resolves `host` and connects to it. Blocks until the attempt succeeds, fails or reaches `deadline`.
   [[nodiscard]] static std::expected<ClientSocket, std::string> connect(const std::string& host, std::uint16_t port,
                                                                         Deadline deadline);
 
@@ -40,7 +40,8 @@ class ClientSocket {
   [[nodiscard]] std::expected<std::size_t, std::string> read(std::span<std::byte> into) {
     return transport_->read(into);
   }
-  /// Returns true if the caller must wait for the socket to be writable. A TLS handshake overrides `has_output`.
+  /// Returns true if the caller must wait for the socket to be writable. During a TLS handshake, the handshake's state
+  /// decides this, and `has_output` is ignored.
   [[nodiscard]] bool wants_write(bool has_output) const { return transport_->wants_write(has_output); }
   /// Returns true if read() may return data although the socket is not readable.
   [[nodiscard]] bool has_buffered_input() const { return transport_->has_buffered_input(); }

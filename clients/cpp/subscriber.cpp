@@ -8,10 +8,10 @@
 namespace lockstep::client {
 namespace {
 
-/// The limit on the bytes of one subscription that are unread or in transit.
+/// Flow control limit per subscription: the bytes of events that may be in transit or not yet read by the application.
 constexpr std::int64_t window_bytes = 256 * 1024;
 constexpr std::size_t max_subscriptions = 4096;
-/// Covers the longest interval between two heartbeats.
+/// Added to the silence timeout, because an idle stream sends only periodic heartbeats. Exceeds their longest interval.
 constexpr std::chrono::seconds heartbeat_allowance{3};
 
 }  // namespace
@@ -75,7 +75,8 @@ Instant Subscriber::deadline() const {
   return std::min(link_.deadline(!empty()), silence_deadline_);
 }
 
-/// A subscription without credit gets no heartbeats.
+/// Returns true if the node should be sending events or heartbeats. It sends neither for a subscription that has used
+/// up its flow control credit.
 bool Subscriber::expects_items() const {
   return link_.is_ready() &&
          std::ranges::any_of(subscriptions_, [](const auto& entry) { return entry.second.credit_bytes > 0; });
@@ -87,7 +88,7 @@ void Subscriber::send_subscribe(Subscription& subscription) {
   link_.session().send_once(subscription.header, std::as_bytes(std::span(&subscription.from, 1)));
 }
 
-/// Renews the credit once half the window is free.
+/// Allows the node to send more events, once at least half of the flow control window is free.
 void Subscriber::send_credit(Subscription& subscription) {
   const std::int64_t free_bytes = window_bytes - subscription.unread_bytes - subscription.credit_bytes;
   if (free_bytes < window_bytes / 2 || !link_.is_ready()) return;
@@ -118,8 +119,8 @@ void Subscriber::on_item(Subscription& subscription, const Response& response) {
   wire::StreamItem item;
   std::memcpy(&item, response.payload.data(), sizeof item);
   const std::uint64_t id = response.request;
-  // If the first item is a gap or a reset, `start` carries the position before that item. A subscription that resumes
-  // from `start` then reports the gap or reset too.
+  // Report a `start` item before the first item from the node. If that first item is a gap or a reset, give `start` the
+  // position that was requested, so that a subscriber that resumes from `start` sees the gap or reset again.
   if (!std::exchange(subscription.has_started, true))
     items_.push_back(
         {id, Kind::start, item.kind == StreamItemKind::heartbeat ? item.position : subscription.from.position});

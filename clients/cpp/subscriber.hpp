@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Keeps the subscriptions of an AsyncClient, and resumes them after a reconnect. They have their own connection, so
-/// that events do not delay replies and a follower can serve them. Not thread-safe.
+/// Keeps the subscriptions of an AsyncClient, and resumes them after a reconnect. Subscriptions use a separate
+/// connection from requests, so that events do not delay replies and can come from a follower. Not thread-safe.
 
 #include <chrono>
 #include <cstdint>
@@ -26,7 +26,7 @@ class Subscriber {
   [[nodiscard]] std::optional<SubscriptionItem> next_item();
 
   void process(Instant now);
-  /// Returns the latest time for the next process() call.
+  /// Returns the time by which process() must be called again.
   [[nodiscard]] Instant deadline() const;
 
   [[nodiscard]] bool empty() const { return subscriptions_.empty(); }
@@ -35,8 +35,8 @@ class Subscriber {
  private:
   struct Subscription {
     wire::FrameHeader header;
-    wire::Subscribe from = {};      ///< Continues after the last received item.
-    std::int64_t credit_bytes = 0;  ///< Granted on the current connection, minus the events received on it.
+    wire::Subscribe from = {};      ///< Where to resume after a reconnect.
+    std::int64_t credit_bytes = 0;  ///< Bytes of events that the node may still send on this connection.
     std::int64_t unread_bytes = 0;
     bool has_started = false;
   };

@@ -36,7 +36,7 @@ std::expected<void, std::string> load_tls_files(SSL_CTX* context, const ClientSe
 std::expected<TlsContext, std::string> TlsContext::create(const ClientSecurity& security) {
   if (security.token.size() > 1024) return std::unexpected("the token is longer than 1024 bytes");
   if (security.certificate.empty() && !security.key.empty())
-    return std::unexpected(fmt::format("the private key {} needs a client certificate", security.key));
+    return std::unexpected(fmt::format("the private key {} was given without a client certificate", security.key));
   if (!security.tls && security.authority.empty() && security.certificate.empty() && security.server_name.empty())
     return TlsContext{.requires_loopback = !security.token.empty() && !security.allow_plaintext_token};
   TlsContext made{{SSL_CTX_new(TLS_client_method()), SSL_CTX_free}, security.server_name};

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The loaded form of a ClientSecurity. Copies share the OpenSSL context. Thread-safe.
+/// The OpenSSL context built from a ClientSecurity's files and settings. Copies share the context. Thread-safe.
 
 #include <expected>
 #include <memory>
@@ -14,10 +14,11 @@ struct ssl_ctx_st;
 namespace lockstep::client {
 
 struct TlsContext {
-  /// Reads the files. Returns an error message if a file or the token is invalid.
+  /// Loads the certificate and key files. Returns an error message if a file or the token is invalid.
   [[nodiscard]] static std::expected<TlsContext, std::string> create(const ClientSecurity& security);
 
-  /// Returns true if a connection to `host` would send a token over the network without encryption or permission.
+  /// Returns true if connecting to `host` would send the token unencrypted to a non-loopback address, and the user has
+  /// not set allow_plaintext_token.
   [[nodiscard]] bool exposes_token(const std::string& host) const;
 
   std::shared_ptr<ssl_ctx_st> openssl = {};  ///< Null if TLS is off.

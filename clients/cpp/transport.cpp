@@ -15,7 +15,7 @@ namespace lockstep::client {
 namespace {
 
 constexpr const char* closed_by_node = "the node closed the connection";
-/// TLS records sent between key updates, which is well below the AES-GCM limit (RFC 8446, 5.5).
+/// The TLS key is updated after this many records, well below the AES-GCM usage limit (RFC 8446, 5.5).
 constexpr std::uint32_t records_per_key = 1U << 16U;
 
 bool is_transient(int error) {
@@ -68,7 +68,8 @@ Transport::Transferred Transport::read(std::span<std::byte> into) {
   return finish(got);
 }
 
-/// Distinguishes a failure from a call that would block.
+/// Converts a byte count to a result. A count of 0 becomes an error if the connection has failed, and otherwise means
+/// that the call would block.
 Transport::Transferred Transport::finish(std::size_t bytes) {
   if (bytes != 0) return bytes;
   if (error_.empty() && ssl_ != nullptr) error_ = tls_error();

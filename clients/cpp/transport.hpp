@@ -34,7 +34,7 @@ class Transport {
   [[nodiscard]] bool wants_write(bool has_output) const;
   [[nodiscard]] bool has_buffered_input() const;
 
-  /// These functions access the socket directly, for OpenSSL. They return 0 if the call would block or has failed.
+  /// OpenSSL calls these functions to read and write the socket. They return 0 if the call would block or has failed.
   std::size_t read_raw(std::span<std::byte> into);
   std::size_t write_raw(std::span<const std::byte> bytes);
 

@@ -23,7 +23,7 @@ struct BisectOptions {
   bool json = false;
 };
 
-/// Prints the position of a store, and the line itself if the source file is readable.
+/// Prints the source location that wrote a value, and the text of that line if the source file is readable.
 void print_store(const SourceFrame& frame) {
   if (frame.file.empty()) return fmt::print("    written by {}\n", frame.function);
   fmt::print("    written at {}:{} in {}\n", frame.file, frame.line, qualified_name(frame.function));

@@ -25,7 +25,7 @@ struct BlameCommand {
   std::string from = "start";
   std::string to = "end";
   std::uint64_t max_changes = 20;
-  std::uint64_t last = 0;  ///< 0 lists all changes.
+  std::uint64_t last = 0;  ///< Number of newest invocations to list; 0 lists all.
   bool ignore_mismatch = false;
   ReleaseOptions releases = {};
   bool json = false;
@@ -115,7 +115,7 @@ void add_blame(cli::Command replay, const Application& application) {
   command.text("--to", &own->to, "Last sequence number or timestamp to include").show_default();
   command.integer("--last", &own->last, "List only the newest N invocations", 1, 100'000);
   command.integer("--max-changes", &own->max_changes, "Field changes to print for each invocation").show_default();
-  command.flag("--ignore-mismatch", &own->ignore_mismatch, "Show results that differ from the recorded hashes");
+  command.flag("--ignore-mismatch", &own->ignore_mismatch, "Show results even if the replay fails the hash check");
   own->releases.add_to(command);
   command.json_flag(&own->json);
 }

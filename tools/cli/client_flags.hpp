@@ -20,7 +20,8 @@ class ClientFlags {
   /// This object must outlive the parser.
   void add_to(cli::Command command);
   [[nodiscard]] Result<ClientOptions> resolve(int timeout_ms = 10'000) const;
-  /// Converts the failure of an `operation`, such as "query", on `actor`.
+  /// Converts a client library error into a command-line error. The message names `actor` and the `operation` that
+  /// failed, such as "query".
   [[nodiscard]] Error error_of(const ClientError& error, const std::string& actor, const char* operation) const;
 
  private:
@@ -40,8 +41,8 @@ struct NamedActor {
 /// Formats the valid choices for an error message.
 [[nodiscard]] std::string choices_text(const std::vector<std::string>& names);
 
-/// Returns the type and fields of a message that is not empty, as `bank.Balance {...}`. With `as_json`, returns the
-/// JSON object members `"type":"bank.Balance","body":{...}`.
+/// Formats the type and fields of `message`, which must not be empty, as `bank.Balance {...}`. With `as_json`, returns
+/// the JSON object members `"type":"bank.Balance","body":{...}`.
 [[nodiscard]] Result<std::string> received_text(const MessageDecoder& decoder, const Reply& message, bool as_json);
 
 }  // namespace lockstep

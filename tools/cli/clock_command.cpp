@@ -39,7 +39,7 @@ Result<void> accept_clock(const ClockAcceptOptions& options) {
 
 void add_clock(cli::Command parent) {
   auto options = std::make_shared<ClockAcceptOptions>();
-  cli::Command group = parent.add("clock", "Manage the time from which timestamps are taken");
+  cli::Command group = parent.add("clock", "Manage the cluster time, which timestamps messages");
   cli::Command command = group.add(
       "accept", "Move cluster time forward to a node's clock. Timers that become due fire; this cannot be undone",
       [options] {

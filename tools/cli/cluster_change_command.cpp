@@ -59,8 +59,9 @@ Result<ChangeReply> send_change(const std::string& admin, const std::string& pat
     std::this_thread::sleep_for(retry_interval);
     reply = read_reply(admin, admin_get(at, "/cluster", reply_timeout_ms));
     if (reply && reply->page["change"] != change)
-      return fail(ErrorCode::incomplete,
-                  fmt::format("{}: a newer change overwrote this result; run `lockstep cluster status`", admin));
+      return fail(
+          ErrorCode::incomplete,
+          fmt::format("{}: outcome unknown, because another change has started; run `lockstep cluster status`", admin));
   }
   return reply;
 }

@@ -153,7 +153,8 @@ void add_missing_members(ClusterReport& summary, const ClusterRow& authority) {
   }
 }
 
-/// Adds what `authority` knows from its peer connections, which also covers members that were not queried.
+/// Adds the connection status and clock alarm that the member `authority` reports for each of its peers. This also
+/// covers members that the command did not query.
 void add_peer_reports(ClusterReport& summary, const ClusterRow& authority) {
   for (const KnownMember& known : authority.members) {
     ClusterRow& row = *std::ranges::find(summary.rows, known.node, &ClusterRow::node);
@@ -186,7 +187,8 @@ void assess_health(ClusterReport& summary) {
                                    summary.roots.last_equal_batch, summary.roots.first_different_batch));
   if (summary.roots.kind == HashVerdict::Kind::incompatible)
     return set_verdict(ExitCode::incompatible, summary.roots.reason);
-  // A member stops hashing once its state is known to differ, so the comparison above does not cover that member.
+  // A member whose state differs from the majority's is fenced: it stops executing and hashing. The hash comparison
+  // above therefore does not cover it.
   for (const ClusterRow& row : summary.rows)
     if (row.fenced_at)
       return set_verdict(
@@ -224,7 +226,7 @@ Result<ClusterRow> query_member(const std::string& admin, int timeout_ms) {
   return read_cluster_row(admin, body);
 }
 
-/// Changes the role of each leader that has not yet learned of a later leader.
+/// Sets the role "deposed" for each member that claims to lead although another member knows a leader in a later term.
 void mark_deposed_leaders(std::vector<ClusterRow>& rows) {
   for (ClusterRow& row : rows) {
     const auto knows_later_leader = [&](const ClusterRow& other) { return other.leader != 0 && other.term > row.term; };

@@ -19,7 +19,7 @@ namespace lockstep {
 struct KnownMember {
   std::uint64_t node = 0;
   std::string address;                         ///< Peer address.
-  std::string role;                            ///< "voter", "learner" or "spare".
+  std::string role;                            ///< "voter", "learner" or "spare" (non-voting).
   std::optional<std::uint64_t> durable_batch;  ///< The member's match index. Only the leader reports it.
   std::string catch_up;                        ///< Learner's catch-up state; empty if unknown.
   std::uint64_t diverged_at = 0;               ///< Batch at which the member's state differed from the majority, or 0.
@@ -56,9 +56,9 @@ struct ClusterReport {
   std::vector<ClusterRow> rows;  ///< Sorted by node ID.
   std::uint64_t leader = 0;      ///< ID of the leader, or 0 if no leader is reachable.
   std::size_t voters = 0;
-  std::size_t reachable = 0;  ///< Reachable voters.
-  std::size_t connected = 0;  ///< The leader and the voters that are connected to it.
-  HashVerdict roots;          ///< Hash comparison of the reachable members.
+  std::size_t reachable = 0;  ///< Number of voters that answered the status request.
+  std::size_t connected = 0;  ///< Number of voters connected to the leader, including the leader itself.
+  HashVerdict roots;          ///< Result of comparing the state hashes of the reachable members.
   ExitCode verdict = ExitCode::incomplete;
   std::string reason;  ///< Why the cluster is unhealthy; empty if it is healthy.
 };
@@ -69,7 +69,8 @@ struct ClusterReport {
 /// Builds the report from one row per admin address. `sources` holds the checkpoints of the reachable members.
 [[nodiscard]] ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vector<HashSource>& sources);
 
-/// Makes a healthy report unhealthy unless every member is reachable, ready, caught up and without an alarm.
+/// Implements --strict: marks the cluster as unhealthy if any member is unreachable, not ready or lagging, or has a
+/// clock alarm or a full disk.
 void require_healthy_members(ClusterReport& summary);
 
 /// Queries every admin address and builds the report.

@@ -49,7 +49,8 @@ int parse_and_run(const Application* application, const Program& program, int ar
     print_version_report(application, program, argc > 2 && std::string_view(argv[2]) == "--json");
     return 0;
   }
-  // Custom commands parse their own arguments, including --help. They are registered below only for the help text.
+  // Commands that the application defines parse their own arguments, including --help. They are added to the parser
+  // below only so that the help text lists them.
   for (const ProgramCommand& own : program.commands) {
     if (argc > 1 && std::string_view(argv[1]) == own.name) return own.run(argc - 1, argv + 1);
   }

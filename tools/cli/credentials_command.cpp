@@ -43,7 +43,7 @@ Result<void> replace_credentials(const std::string& path, const std::string& tex
   if (::stat(path.c_str(), &old) == 0 &&
       (::fchown(file.get(), old.st_uid, old.st_gid) != 0 || ::fchmod(file.get(), old.st_mode) != 0))
     return system_failure("set the owner of", temporary, errno);
-  errno = ENOSPC;  // A short write sets no error.
+  errno = ENOSPC;  // A short write does not set errno, so report it as a full disk.
   if (::write(file.get(), text.data(), text.size()) != std::ssize(text) || ::fsync(file.get()) != 0 ||
       ::rename(temporary.c_str(), path.c_str()) != 0)
     return system_failure("write", path, errno);
@@ -62,7 +62,7 @@ Result<Descriptor> lock_credentials(const std::string& path, int open_flags) {
   }
 }
 
-/// Calls edit(text, credentials), which returns the file's new text.
+/// Locks the credentials file `name`, and replaces its content with the result of edit(text, parsed credentials).
 template <class Edit>
 Result<void> edit_credentials(const std::string& name, int open_flags, Edit edit) {
   if (std::filesystem::is_directory(name)) return fail(ErrorCode::usage, name + " is a directory; pass a file name");

@@ -41,7 +41,7 @@ struct DevOptions {
 
 struct DevPort {
   const char* name;
-  const char* flag;     ///< The option of `serve`.
+  const char* flag;     ///< The `serve` option that sets this port.
   std::uint16_t first;  ///< The default port of node 1.
 };
 constexpr DevPort dev_ports[] = {
@@ -78,8 +78,8 @@ std::string own_executable() {
   return std::filesystem::equivalent(path, "/proc/self/exe", ignored) ? path : "/proc/self/exe";
 }
 
-/// Returns true under `nohup`. SIGHUP must then not be blocked, because Linux queues a blocked signal even if it is
-/// ignored.
+/// Returns true if SIGHUP is ignored, as under `nohup`. The caller must then not block SIGHUP: Linux queues a blocked
+/// signal even if it is ignored, so a hangup would stop the cluster.
 bool ignores_hangup() {
   struct sigaction action{};
   return ::sigaction(SIGHUP, nullptr, &action) == 0 && action.sa_handler == SIG_IGN;
@@ -145,7 +145,8 @@ Result<ExitCode> DevCluster::supervise() {
     LOCKSTEP_TRY(reserve_ports(nodes_.back()));
   }
   for (DevNode& node : nodes_) LOCKSTEP_TRY(start(node));
-  // Limit the wait for a leader, because a cluster of halted members never has one that accepts requests.
+  // Limit the wait for a leader. If the members have halted because a handler keeps crashing, no leader will ever
+  // accept requests.
   const auto leader_deadline = DevClock::now() + std::chrono::seconds(30);
   while (!signals_.wait(is_announced_ ? 100 : 20)) {
     for (DevNode& node : nodes_) {
@@ -205,13 +206,14 @@ Result<void> DevCluster::watch(DevNode& node) {
   }
   if (node.is_serving || ::access(directory_.node_path(node.id, ".json").c_str(), F_OK) != 0) return {};
   node.is_serving = true;
-  LOCKSTEP_TRY(directory_.write_config(node.id, addresses(admin_port)));  // An upgrade reads the file again.
+  LOCKSTEP_TRY(directory_.write_config(node.id, addresses(admin_port)));  // Clears `bootstrap` for later upgrades.
   if (!is_announced_) return {};
   return say("restarted", {{"node", node.id}, {"pid", node.process.pid()}},
              fmt::format("node {} is running again, with pid {}", node.id, node.process.pid()));
 }
 
-/// Quotes the node's log, which may be deleted with the directory. Returns the node's exit code.
+/// Reports that a node exited during startup, and returns its exit code. The report includes the end of the node's log,
+/// because a temporary directory is deleted with its logs.
 ExitCode DevCluster::report_startup_failure(const DevNode& node, int status) const {
   const auto code = WIFEXITED(status) && status != 0 ? static_cast<ExitCode>(WEXITSTATUS(status)) : ExitCode::failed;
   std::string text = fmt::format("node {} {} during startup:{}", node.id, exit_text(status), log_tail(node));
@@ -283,7 +285,8 @@ Result<void> DevCluster::start_command() {
   return command_.start("/bin/sh", {"sh", "-c", options_.exec}, "");
 }
 
-/// Stops the nodes one at a time, starting with the leader, which needs its followers to complete its requests.
+/// Stops the nodes one at a time. The leader stops first, because it needs its followers to commit its pending
+/// requests.
 Result<void> DevCluster::stop() {
   command_.signal(SIGTERM);
   Result<void> result;
@@ -331,7 +334,7 @@ void add_dev(cli::Command parent, const Application& application, const Program&
     const auto code = DevCluster(application, program, *options).run();
     return code ? *code : report(code.error());
   });
-  command.integer("--nodes", &options->nodes, "Number of nodes (default: 1, or the number in --data)", 1,
+  command.integer("--nodes", &options->nodes, "Number of nodes (default: 1, or as many as --data already holds)", 1,
                   max_dev_nodes);
   command.text("--data", &options->data, "Keep the data and logs in this directory (default: delete them on exit)");
   command.text("--releases", &options->releases, "Directory with an executable NAME-N for each release N");

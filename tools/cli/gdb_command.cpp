@@ -21,7 +21,7 @@ struct GdbOptions : gdb::LaunchOptions {
   std::string role;
 };
 
-/// Reports mistakes before gdb starts, so that they determine the exit status.
+/// Validates the options before gdb starts. An error found later, inside gdb, would not set this command's exit status.
 Result<void> check_gdb_options(const GdbOptions& options, const DataDirectory& directory,
                                const Application& application) {
   const Position position = LOCKSTEP_TRY(directory.resolve(options.position));
@@ -42,7 +42,7 @@ Result<void> gdb_command(const GdbOptions& options, const Application& applicati
   const auto on_progress = [&](std::optional<std::uint64_t> seq) { seq ? progress.update(*seq) : progress.finish(); };
   if (options.role == "debuggee") return gdb::run_debuggee(directory, application, on_progress);
   std::FILE* const replies = fdopen(dup(STDOUT_FILENO), "w");
-  dup2(STDERR_FILENO, STDOUT_FILENO);  // A handler that prints must not corrupt the replies.
+  dup2(STDERR_FILENO, STDOUT_FILENO);  // Keep handlers' output out of the replies that gdb reads.
   gdb::Inspector(directory, application, on_progress).serve(replies);
   return {};
 }

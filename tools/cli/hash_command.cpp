@@ -37,7 +37,8 @@ struct HashCompareOptions {
   bool json = false;
 };
 
-/// Returns the cluster, program and current settings of a journal. Sets only the cluster if the rest is unreadable.
+/// Returns the cluster ID of a journal, and the digests of its program and current settings. If the journal's settings
+/// cannot be read, only the cluster ID is set.
 HashOrigin origin_of_directory(Disk& disk, const std::string& directory, const HardState& state) {
   HashOrigin origin{.cluster = state.cluster_id, .application = 0, .genesis = {}};
   const std::optional<Genesis> genesis = newest_genesis(disk, directory);

@@ -16,9 +16,9 @@ namespace {
 
 /// The checkpoints of all sources at one batch.
 struct HashListRow {
-  std::vector<const Checkpoint*> of_source;  ///< Null if the source has none.
+  std::vector<const Checkpoint*> of_source;  ///< One per source; null if that source has no checkpoint at this batch.
   bool is_listed = false;
-  bool follows_gap = false;  ///< The previous batch with a checkpoint is not listed.
+  bool follows_gap = false;  ///< True if the output omits the row before this one.
 
   [[nodiscard]] std::ptrdiff_t count(const Checkpoint* equal_to = nullptr) const {
     return std::ranges::count_if(of_source, [&](const Checkpoint* each) {
@@ -114,7 +114,8 @@ struct HashListCommand {
     HashVerdict verdict = compare_hashes(sources, std::nullopt);
     if (verdict.kind == HashVerdict::Kind::incompatible) return report({ErrorCode::incompatible, verdict.reason});
     const std::vector<HashListRow> rows = select_hash_rows(sources, last);
-    // The verdict covers only the batches that all sources have. A row may compare just two of them.
+    // compare_hashes() checks only the batches that all sources have. Also report a difference at a batch that only
+    // some of the sources have.
     if (const auto row = std::ranges::find_if(rows, &HashListRow::has_difference); row != rows.end())
       verdict.first_different_batch = row->any().batch;
     if (sources.size() == 1 && !sources[0].error) verdict.reason = sources[0].lost;

@@ -14,7 +14,8 @@ namespace lockstep {
 /// Warns on stderr unless the replay matched the node's recorded hashes. Returns ExitCode::different on a mismatch.
 ExitCode report_verification(const Verification& verification, const std::string& data);
 
-/// Like report_verification(), but after a mismatch also explains that --ignore-mismatch shows the omitted results.
+/// Like report_verification(), for commands that omit the results after a hash mismatch. Also tells the user that
+/// --ignore-mismatch shows those results.
 ExitCode report_withheld(const Verification& verification, const std::string& data, bool ignore_mismatch);
 
 /// Quotes a word for the shell, if necessary.

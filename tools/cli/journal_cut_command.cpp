@@ -54,7 +54,8 @@ Result<std::uint64_t> write_new_snapshot(Disk& disk, const Application* applicat
                               {.on_progress = [&](std::uint64_t seq) { progress.update(seq); }});
 }
 
-/// If the slice ends between two recorded hashes, prints a range that reaches the later hash.
+/// A replay can verify the copied range (`slice`) only up to its last recorded state hash. If records follow that hash,
+/// suggests a longer range that includes the next hash.
 void suggest_verifiable_range(Disk& disk, const SliceRequest& request, const Slice& slice) {
   const auto hashes = read_hash_log(disk, request.from);
   if (!hashes) return;  // The source may have no hash log.
@@ -70,7 +71,7 @@ Result<Slice> cut(const Application* application, const JournalCutOptions& optio
   const SeqRange range = LOCKSTEP_TRY(range_to_cut(disk, options));
   SliceRequest request{.from = options.from, .to = options.to, .first_seq = range.first, .last_seq = range.last};
   if (options.range.ends_with("..end") && options.until.empty()) {
-    request.last_seq = UINT64_MAX;  // Batches that only fire timers can follow the last record.
+    request.last_seq = UINT64_MAX;  // Also copy trailing batches that fire timers but hold no records.
     request.from_newest_snapshot = options.range == "-1..end";
   }
   if (options.new_snapshot) request.write_snapshot = [&] { return write_new_snapshot(disk, application, request); };
@@ -126,7 +127,7 @@ void add_journal_cut(cli::Command parent, const Application* application) {
   command.text("--since", &options->since, "Copy the records from this time on, such as 2026-01-07T10:36:00Z");
   command.text("--until", &options->until, "Copy the records before this time");
   command.flag("--new-snapshot", &options->new_snapshot,
-               "Replay up to the range and start the copy there; needs actor code");
+               "Start the copy with a new snapshot, made by replaying up to RANGE; needs actor code");
   command.json_flag(&options->json);
 }
 

@@ -140,7 +140,7 @@ Result<StateSelection> actors_to_dump(Disk& disk, const JournalDumpOptions& opti
   if (options.actor.empty()) return StateSelection{};
   const Manifest manifest = LOCKSTEP_TRY(read_manifest(disk, options.data));
   auto actors = StateSelection::parse(manifest, options.actor);
-  if (!actors) {  // An upgrade may have retired the actor type.
+  if (!actors) {  // An upgrade may have removed the actor type, so look for it in the earlier releases.
     for (const Release& release : read_releases(disk, options.data).value_or(std::vector<Release>())) {
       const auto older = read_manifest(disk, options.data, release.genesis);
       if (!actors && older) actors = StateSelection::parse(*older, options.actor);
@@ -159,7 +159,8 @@ std::uint64_t first_batch_to_dump(Disk& disk, const std::string& data, const Seq
 }
 
 /// Returns the part of `range` that holds its last `options.newest` matching records. Searches backwards, in windows of
-/// growing size. The result includes any corrupt part after its start, so that the dump reports that part.
+/// growing size. If the journal is corrupt, the result keeps the end of `range`, so that the dump reaches the
+/// corruption and reports it.
 Result<SeqRange> range_of_newest(Disk& disk, const JournalDumpOptions& options, const StateSelection& actors,
                                  SeqRange range) {
   const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.data));
@@ -199,7 +200,7 @@ Result<SeqRange> range_of_newest(Disk& disk, const JournalDumpOptions& options, 
 }
 
 Result<ExitCode> dump(const JournalDumpOptions& options) {
-  constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Stands for the journal's end, which would take a scan to find.
+  constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Used as the last seq, to avoid scanning for the real one.
   PosixDisk disk;
   const bool counts_from_end = options.range.find('-') != std::string::npos;
   const auto last_seq = LOCKSTEP_TRY(counts_from_end ? last_readable_seq(disk, options.data) : unbounded);
@@ -210,7 +211,7 @@ Result<ExitCode> dump(const JournalDumpOptions& options) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, first_batch_to_dump(disk, options.data, range)));
   RecordLines lines(options, actors, range);
   SkippingReader batches(reader);
-  // On a terminal, a progress bar would mix with the records.
+  // Report progress only to the web console. On a terminal, a progress bar would mix with the records.
   std::optional<Progress> progress;
   if (console::is_command_process() && options.newest == 0) progress.emplace("searching", "messages", 0);
   for (;;) {

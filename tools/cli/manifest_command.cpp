@@ -24,7 +24,8 @@ struct ManifestOptions {
   bool json = false;
 };
 
-/// Returns the manifest (actor and message definitions) stored at `path`, or this program's if `path` is empty.
+/// Returns the manifest (actor and message definitions) stored at `path`. If `path` is empty, returns the manifest of
+/// this program.
 Result<Manifest> chosen_manifest(const Application* application, const std::string& path) {
   PosixDisk disk;
   if (!path.empty()) return read_manifest(disk, path);

@@ -30,7 +30,7 @@ struct BuildSystem {
   std::string_view file;
   std::string_view configure;
   std::string_view test;
-  std::string_view prefix_option;  ///< Tells `configure` where the SDK is.
+  std::string_view prefix_option;  ///< Option of the `configure` command that gives the location of the SDK.
   std::string_view prefix_suffix;
 };
 
@@ -48,7 +48,8 @@ constexpr std::string_view cpp_keywords =
     "reinterpret_cast requires return short signed sizeof static static_assert static_cast struct switch synchronized "
     "template this thread_local throw true try typedef typeid typename typeof union unsigned using virtual void "
     "volatile while xor xor_eq ";
-/// Namespaces, types and macros of the included headers, and the targets that Meson and CMake reserve.
+/// Names that a project cannot have: namespaces, types and macros from the headers that it includes, and target names
+/// that Meson and CMake reserve.
 constexpr std::string_view taken_names =
     " assert errno flatbuffers fmt linux lockstep main std timespec timeval tm uint ulong unix ushort "
     "all benchmark clean coverage dist distcheck help install package phony reconfigure test uninstall ";
@@ -59,7 +60,7 @@ std::string replace_text(std::string text, std::string_view from, std::string_vi
   return text;
 }
 
-/// Returns the namespace of the project.
+/// Validates a project name, and returns the C++ namespace derived from it.
 Result<std::string> check_project_name(const std::string& name) {
   const std::string identifier = replace_text(name, "-", "_");
   const auto reject = [&](std::string_view reason) {
@@ -139,7 +140,7 @@ void add_new(cli::Command parent) {
     const auto done = create_project(*options);
     return done ? ExitCode::equal : report(done.error());
   });
-  command.text("NAME", &options->path, "Directory to create; its last part names the program and its namespace")
+  command.text("NAME", &options->path, "Directory to create; its base name also names the program and its namespace")
       .required();
   command.choice("--build", &options->build, "Build system (default: meson)", {"meson", "cmake"});
   command.json_flag(&options->json);

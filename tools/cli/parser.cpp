@@ -38,7 +38,7 @@ CLI::Validator valid_rate() {
           "", "rate"};
 }
 
-/// Describes a parse error and points to the valid alternatives.
+/// Returns the message for a parse error. The message lists the valid commands, or refers to --help.
 std::string usage_error(const CLI::App& app, const CLI::ParseError& error, const std::vector<std::string>& arguments) {
   const CLI::App* command = &app;
   std::string path = app.get_name();
@@ -141,7 +141,8 @@ void Command::flag(const char* name, bool* target, const char* help) {
 }
 
 void Command::data_directory(std::string* target, const char* help, std::string* next) {
-  // For `RANGE --data DIR`, CLI11 assigns both values to this option.
+  // Given `RANGE --data DIR`, CLI11 takes RANGE for the positional DIR, so this option receives two values. The last is
+  // the directory, and the first belongs to `next`.
   CLI::callback_t store = [target, next](const CLI::results_t& values) {
     *target = values.back();
     if (next != nullptr && values.size() == 2) *next = values.front();

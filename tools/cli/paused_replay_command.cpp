@@ -42,8 +42,9 @@ Result<void> print_paused_trace(Replayer& replayer, const nlohmann::json& reques
   return flush_stdout();
 }
 
-/// Runs in the forked process. If the paused replay cannot answer, the ordinary command takes over. That command then
-/// reports the reason, or runs the executable of another release.
+/// Answers one request, in the forked process. If the paused replay cannot reach the requested position, executes the
+/// equivalent `state show` or `replay trace` command instead. That command reports the error, or runs the executable of
+/// the release that the position belongs to.
 Result<void> answer_paused_request(PausedReplay* replay, const nlohmann::json& request) {
   if (replay != nullptr && request.at("query") == "state") return print_paused_state(*replay, request);
   Replayer* const replayer = replay != nullptr ? replay->replayer_before_target() : nullptr;

@@ -20,7 +20,8 @@
 namespace lockstep {
 namespace {
 
-/// Returns the path of the release's activation snapshot in `directory`, or "" if there is no such file.
+/// Returns the path of the snapshot in `directory` that holds the release's first state, just after the upgrade.
+/// Returns "" if there is no such file.
 std::string activation_file(const std::string& directory, const Release& release) {
   const std::string path = directory + "/" + snapshot_name(release.first_batch());
   return release.start && std::filesystem::exists(path) ? path : "";
@@ -67,7 +68,8 @@ Result<void> save_state_at(const Application& application, const ReleaseOptions&
   return fail(ErrorCode::incomplete, verification.reason);
 }
 
-/// Returns the installed executable that replays to `position`, unless it is this program.
+/// Returns the executable in the directory `releases` for the release that was active at `position`. Returns nullopt if
+/// there is none, or if it is the running build.
 Result<std::optional<ReleaseExecutable>> other_executable_at(const std::string& releases,
                                                              const DataDirectory& directory, const Position& position) {
   auto found = ReleaseExecutable::find(releases, directory.release_at(position.batch).genesis.release);
@@ -75,7 +77,9 @@ Result<std::optional<ReleaseExecutable>> other_executable_at(const std::string& 
   return found;
 }
 
-/// Extends the JSON result of the earlier releases by that of the next. Other fields take the newest value.
+/// Merges the JSON result of the `next` release into `whole`, the result of the earlier releases. Arrays are
+/// concatenated, and counters and durations are added. The "from*" fields keep their first value. All other fields take
+/// the value in `next`.
 void merge_release_result(nlohmann::json& whole, const nlohmann::json& next) {
   constexpr std::string_view counters[] = {"checkpoints", "compared", "not_recorded", "handlers",
                                            "traps",       "parts",    "invocations"};
@@ -146,7 +150,8 @@ class ReleaseRunner {
     return static_cast<ExitCode>(LOCKSTEP_TRY(executable.run(std::move(arguments), output_file)));
   }
 
-  /// Saves the "first" or "last" state of a release. Returns false if its executable is missing.
+  /// Runs a release's executable to save the "first" or "last" state of that release as a snapshot. Returns false if
+  /// the executable is missing.
   Result<bool> save_boundary(const Release& release, const char* which) const {
     const auto executable = LOCKSTEP_TRY(executable_of(release));
     if (!executable) return false;
@@ -167,7 +172,8 @@ class ReleaseRunner {
     });
   }
 
-  /// Repeats the migration to a release. Returns false if an executable is missing.
+  /// Computes the first state of `release` by repeating the state migration of its upgrade. Returns false if a required
+  /// executable or the earlier part of the journal is missing.
   Result<bool> migrate_to(const Release& release) const {
     if (release.first_batch() <= directory_.first().batch) return false;
     if (!find_frozen_state(directory_.disk(), replay_.data, *release.start)) {
@@ -193,8 +199,8 @@ class ReleaseRunner {
     if (!can_start && !is_migrated) {
       const auto rest = directory_.only(release);
       const std::uint64_t gap_end = rest ? std::min(rest->first().batch, last) : last;
-      LOCKSTEP_TRY(
-          note_not_run(release, gap_end, "its first state needs the earlier executables; pass --releases DIR"));
+      LOCKSTEP_TRY(note_not_run(release, gap_end,
+                                "its initial state needs the earlier releases' executables; pass --releases DIR"));
       if (gap_end == last) return {};
     }
     const bool is_json = replay_.json_schema != nullptr;
@@ -223,7 +229,8 @@ class ReleaseRunner {
     return {};
   }
 
-  /// Returns the object that holds the verdict: the result of `replay verify`, or a field of the other results.
+  /// Returns the JSON object that holds the verdict. For `replay run` and `replay verify`, this is the top-level
+  /// object. For other commands, it is the "verification" member.
   nlohmann::json& verdict() { return replay_.repeats_migrations ? json_ : json_["verification"]; }
 
   void add_json(const std::string& file, nlohmann::json release) {
@@ -251,7 +258,7 @@ class ReleaseRunner {
   std::string states_;
   ExitCode code_ = ExitCode::equal;
   nlohmann::json json_{{"releases", nlohmann::json::array()}, {"not_run", nlohmann::json::array()}};
-  nlohmann::json first_gap_;  // The verdict of the first range that was not compared. Later releases cannot improve it.
+  nlohmann::json first_gap_;  // Verdict of the first unverified range. Overrides "equal" from later releases.
 };
 
 }  // namespace

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Runs a replay command on a journal with several releases. The executable of each release repeats the command line
-/// in a child process, restricted to its own batches. States pass between them as snapshots in a temporary directory.
+/// Runs a replay command on a journal that several releases of the application wrote. For each release, a child process
+/// runs that release's executable with the same command line, limited to that release's batches. Each child passes its
+/// state to the next as a snapshot in a temporary directory.
 
 #include <functional>
 #include <optional>
@@ -14,12 +15,12 @@
 namespace lockstep {
 
 struct ReleaseOptions {
-  std::string releases = {};  ///< The directory of executables.
+  std::string releases = {};  ///< The directory that holds the executable of each release.
   std::uint32_t part = 0;     ///< In a child process: the release to run.
-  std::string states = {};    ///< In a child process: the temporary directory.
+  std::string states = {};    ///< In a child process: the temporary directory for snapshots.
 
   void add_to(cli::Command command);
-  /// Returns the option as a suggested command must repeat it, with a leading space, or "".
+  /// Returns " --releases DIR", to append to a command that is suggested to the user. Returns "" without that option.
   [[nodiscard]] std::string argument() const;
   /// Opens the data directory. A child process sees only its own release.
   [[nodiscard]] Result<DataDirectory> open(Disk& disk, const std::string& data) const;
@@ -33,20 +34,22 @@ struct ReleaseReplay {
   std::string data;
   std::function<Result<Batches>(const DataDirectory&)> batches;  ///< Returns the batches that the command covers.
   const char* json_schema = nullptr;                             ///< Null for text output.
-  bool repeats_migrations = false;  ///< Migrates even if the result is stored as a snapshot.
-  /// Optional. A release for which this function fails has nothing to show.
+  bool repeats_migrations = false;  ///< Reruns each upgrade's migration, even if a snapshot holds its result.
+  /// Optional filter, called with the manifest of each release. If it returns an error, that release is skipped.
   std::function<Result<void>(const Manifest&)> applies_to = {};
 };
 
-/// Runs the command for each release, and names the ranges that could not run. Returns nullopt if the caller must run
-/// the command itself, because the journal has one release or this is a child process.
+/// Runs the command for each release, and reports the journal ranges that could not be replayed. Returns nullopt if the
+/// caller must run the command itself, because the journal has one release or this is a child process.
 [[nodiscard]] std::optional<ExitCode> replay_releases(const Application& application, const ReleaseOptions& options,
                                                       const ReleaseReplay& replay);
 
-/// Replaces this process if another executable in `releases` must replay `data` to the position `at`.
+/// If position `at` of the journal in `data` belongs to another executable in the directory `releases`, replaces this
+/// process with that executable. Otherwise does nothing.
 [[nodiscard]] Result<void> exec_release_at(const std::string& releases, const std::string& data, const std::string& at);
 
-/// Like open_state(), but another executable in `releases` may compute the state. `at` must then end a batch.
+/// Like open_state(), but if position `at` belongs to another executable in the directory `releases`, runs that
+/// executable to compute the state. In that case, `at` must be the end of a batch.
 [[nodiscard]] Result<std::unique_ptr<StateSource>> open_release_state(const StateAccess& access,
                                                                       const std::string& releases,
                                                                       const std::string& data, const std::string& at);

@@ -54,10 +54,10 @@ void print_text(const ReplayCommandOptions& options, const DataDirectory& direct
   fmt::print("root {}  effects {}  chain {}  at batch {}\n", run.hashes.root.short_hex(),
              run.hashes.effects.short_hex(), run.hashes.chain.short_hex(), run.hashes.batch);
   if (run.parts > 1)
-    fmt::print("{} parts ran in {} jobs, and the snapshots between the parts match\n", run.parts,
+    fmt::print("replayed {} journal ranges in {} jobs; the snapshots between the ranges match\n", run.parts,
                std::min(run.parts, options.jobs));
   if (run.parts < options.jobs)
-    fmt::print("note: each further job needs one more usable snapshot; raise `keep` in [snapshots]\n");
+    fmt::print("note: too few usable snapshots to split the journal among all jobs; raise `keep` in [snapshots]\n");
   if (options.replay.checked) fmt::print("checked mode found no untracked writes or forbidden calls\n");
   if (directory.tail()) fmt::print("note: {}\n", describe(*directory.tail()));
   if (!options.verify) {
@@ -118,7 +118,8 @@ void print_json_failure(const ReplayCommandOptions& options, const Error& error,
   print_json_line(out);
 }
 
-/// Executors wait for each other in every batch, so several of them help only with a long journal of large batches.
+/// Chooses the number of executors for a replay. Executors wait for each other in every batch, so using several is
+/// faster only for a long journal with large batches.
 std::uint32_t default_replay_executors(const ReplayCommandOptions& options, const Position& last) {
   const bool needs_one =
       options.replay.checked || options.jobs > 1 || options.threads == "one" || !options.replay.log_file.empty();
@@ -173,11 +174,11 @@ ExitCode verify_with_matrix(const Application& application, const ReplayCommandO
 }
 
 void add_verify_options(cli::Command command, ReplayCommandOptions& options) {
-  command.integer("--jobs", &options.jobs, "Verify this many parts between snapshots, or variations, at a time", 1,
+  command.integer("--jobs", &options.jobs, "Number of journal ranges, or --matrix replays, to verify in parallel", 1,
                   256);
   command.flag("--matrix", &options.use_matrix, "Replay under varied conditions, and name the handlers that differ");
   command.text("--with", &options.matrix.other_build, "With --matrix: also compare with this executable");
-  command.list("--skip", &options.matrix.skipped, "With --matrix: variations to omit").comma_separated();
+  command.list("--skip", &options.matrix.skipped, "With --matrix: names of the replays to omit").comma_separated();
 }
 
 ExitCode replay_command(const Application& application, const ReplayCommandOptions& options) {

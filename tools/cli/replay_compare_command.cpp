@@ -95,7 +95,7 @@ void print_matrix(const MatrixReport& matrix, const std::string& data) {
   if (first != nullptr) {
     fmt::print("\nnext: {}\n", next_command("replay gdb --at " + first->id.text(), data));
   } else if (matrix.verdict() == Verification::Verdict::incomplete) {
-    fmt::print("\nINCOMPLETE: no difference was found, but a comparison did not run; --skip omits a variation\n");
+    fmt::print("\nINCOMPLETE: no difference was found, but a comparison did not run; use --skip NAME to omit it\n");
   } else {
     fmt::print("next: {} lint\n", shell_word(program_invocation_name));
   }

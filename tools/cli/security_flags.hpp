@@ -16,7 +16,7 @@ class SecurityFlags {
  public:
   /// This object must outlive the parser.
   void add_to(cli::Command command);
-  /// Combines the options with the environment, and checks the files that they name.
+  /// Combines the options with the LOCKSTEP_* environment variables, and checks that the token and TLS files load.
   [[nodiscard]] Result<ClientSecurity> resolve() const;
 
  private:

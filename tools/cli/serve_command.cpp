@@ -53,8 +53,8 @@ struct ServeOptions {
   std::shared_ptr<console::Console> console;
 };
 
-/// A file whose appearance signals that the node is serving. A temporary file is opened before startup, so that a bad
-/// path fails early, and is renamed when complete, so that readers never see partial content.
+/// A file whose appearance signals that the node is serving. open() creates a temporary file before startup, so that a
+/// bad path fails early. write() fills and renames that file, so that readers never see partial content.
 class ReadyFile {
  public:
   [[nodiscard]] static Result<ReadyFile> open(const std::string& path) {
@@ -116,7 +116,7 @@ std::string addresses(const Node& node) {
   return text;
 }
 
-/// Runs a node and restarts it in-process when it requests that, for example after a journal repair.
+/// Runs a node. Restarts the node within this process when the node asks for it, for example after a journal repair.
 class NodeSupervisor {
  public:
   /// `ready`, if given, is written once the node serves clients.
@@ -211,7 +211,8 @@ Result<void> NodeSupervisor::exec_release(std::uint32_t release) {
   return exec(*executable, {});
 }
 
-/// Ends this release. Without a migrated state, recovery saves the old state and then asks for the next release.
+/// Stops the node for an upgrade. If the state is already migrated, executes the new release and passes the state to
+/// it. Otherwise restarts the node, whose recovery saves the old state and then asks for the new executable.
 Result<void> NodeSupervisor::switch_release() {
   keep_addresses();
   options_.console->set_suspended(true);  // A waiting console request would delay the switch.
@@ -234,7 +235,7 @@ Result<void> NodeSupervisor::exec(const ReleaseExecutable& executable, const Pro
   return std::unexpected(executable.exec(own_arguments()));
 }
 
-/// Saves the bound ports so that the reopened node keeps its addresses.
+/// Copies the bound addresses into the configuration, so that a node configured with port 0 keeps its ports on restart.
 void NodeSupervisor::keep_addresses() {
   if (serves_clients()) config_.listen = node_->native_endpoint().text();
   if (node_->resp_endpoint().port != 0) config_.resp = node_->resp_endpoint().text();
@@ -269,7 +270,8 @@ ExitCode report_fatal(const NodeConfig& config, const Error& error) {
   return is_json && !has_file ? exit_code_of(error.code) : report(error);
 }
 
-/// Runs in the child process that a node starts during an upgrade. Rejects the settings that `serve` would reject.
+/// Migrates the state, in the child process that a node starts during an upgrade. First checks the settings as `serve`
+/// does, so that the upgrade fails early if the new release could not start.
 Result<void> migrate_for_node(const Application& application, ServeOptions& options) {
   LOCKSTEP_TRY(validate(options.config));
   LOCKSTEP_TRY(open_client_access(options.config));
@@ -384,8 +386,8 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   setting("--tls-cert", "clients.certificate", "PEM certificate that enables TLS on all client ports");
   setting("--tls-key", "clients.certificate_key", "PEM private key of that certificate");
   command.flag("--allow-anonymous", &flags->allow_anonymous,
-               "Admit clients without a credential, even beyond loopback or with --credentials");
-  command.flag("--allow-plaintext-tokens", &flags->allow_plaintext_tokens, "Accept tokens beyond loopback without TLS");
+               "Admit clients without a credential, even on a non-loopback address or with --credentials");
+  command.flag("--allow-plaintext-tokens", &flags->allow_plaintext_tokens, "Accept remote clients' tokens without TLS");
   setting("--log-level", "log.level", "Lowest level to log: debug, info (default), warning or error");
   setting("--log-format", "log.format", "Log format: text (default) or json");
   setting("--log-file", "log.file", "Log file, which SIGHUP reopens (default: stderr)");

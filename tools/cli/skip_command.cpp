@@ -72,7 +72,7 @@ Result<void> skip_through_member(const std::string& admin, const InvocationId& i
   return {};
 }
 
-/// Tries each address, because only a halted member can propose the skip.
+/// Tries each address in turn, because only a member that has halted at the crashing invocation can propose to skip it.
 ExitCode skip_in_cluster(const InvocationId& id, const SkipOptions& options) {
   std::vector<Error> errors;
   for (const std::string& admin : options.admins) {
@@ -111,7 +111,7 @@ void add_skip(cli::Command parent) {
       .list("--admin", &options->admins, "Admin addresses (HOST:PORT) of cluster members; one halted member suffices")
       .comma_separated();
   command.flag("--ignore-unreachable", &options->ignore_unreachable,
-               "Proceed if only a majority confirms that it has not executed the invocation");
+               "Require only a majority, not all members, to confirm that they have not executed the invocation");
   add_admin_options(command);
   command.json_flag(&options->json);
 }

@@ -181,7 +181,7 @@ void add_state(cli::Command parent, const Application* application) {
   diff.text("B", &options->right, "The other data directory, snapshot file or position").required();
   diff.text("--data", &options->data, "Data directory in which A and B are positions");
   diff.text("--at", &options->at,
-            "Position at which to compare two directories (default: the last that both have hashed)");
+            "Position at which to compare two directories (default: their latest common checkpoint)");
   for (cli::Command command : {show, diff}) {
     command.text("PATH", &options->path,
                  "Actor type, actor or value, such as 'bank.Branch/3.accounts[19]' (default: all actors)");

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Writes the small files and the shell commands that `new` and `dev` generate.
+/// Writes the small text files that the `new` and `dev` commands generate.
 
 #include <fcntl.h>
 
@@ -19,7 +19,7 @@ namespace lockstep {
   const std::string temporary = path + ".tmp";
   const Descriptor file(::open(temporary.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, mode));
   if (!file.is_open()) return system_failure("create", path, errno);
-  errno = ENOSPC;  // A short write sets no error.
+  errno = ENOSPC;  // A short write does not set errno, so report it as a full disk.
   if (::write(file.get(), text.data(), text.size()) != std::ssize(text) ||
       ::rename(temporary.c_str(), path.c_str()) != 0)
     return system_failure("write", path, errno);

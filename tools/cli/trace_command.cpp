@@ -42,7 +42,8 @@ struct TraceCommand {
     });
   }
 
-  /// Returns a follow-up command to suggest after printing a trace: debug a handler, or also trace the timers set.
+  /// Returns a follow-up command to suggest after printing a trace: either debug a handler in gdb, or repeat the trace
+  /// and include the timers that the handlers set.
   [[nodiscard]] std::string suggestion(const CausalTree& tree) const {
     bool sets_timer = false;
     for (const TracedInvocation& invocation : tree.invocations) {
@@ -119,10 +120,11 @@ void add_trace(cli::Command replay, const Application& application) {
   command.integer("--follow-timers", &own->options.timer_firings,
                   "Include this many firings of the timers that the request sets");
   command.text("--perfetto", &own->perfetto, "Write the trace to this file, for https://ui.perfetto.dev");
-  command.integer("--max-invocations", &own->options.max_invocations, "Limit on the invocations of each tree", 1)
+  command.integer("--max-invocations", &own->options.max_invocations, "Maximum invocations in each trace", 1)
       .show_default();
   command.integer("--max-changes", &own->max_changes, "Field changes to print for each invocation").show_default();
-  command.flag("--ignore-mismatch", &own->options.ignore_mismatch, "Show results that differ from the recorded hashes");
+  command.flag("--ignore-mismatch", &own->options.ignore_mismatch,
+               "Show results even if the replay fails the hash check");
   own->releases.add_to(command);
   command.json_flag(&own->json);
 }

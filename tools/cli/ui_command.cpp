@@ -81,7 +81,7 @@ void add_ui(cli::Command parent, const Application* application) {
     const auto done = own->run();
     return done ? ExitCode::equal : report(done.error());
   });
-  command.list("DIR", &own->directories, "Data directory or bundle, and optionally a second one to compare it with");
+  command.list("DIR", &own->directories, "Data directory or divergence bundle; add a second one to compare them");
   command.text("--listen", &own->listen, "Loopback address for DIR; port 0 picks a free port").show_default();
   command.text("--releases", &own->releases, "Directory with an executable NAME-N for each release N in the journal");
   command.text("--admin", &own->admin,

@@ -6,7 +6,7 @@
 
 namespace lockstep {
 
-/// Without an application, the command only prints the address of a node's console.
+/// Adds the `ui` command. If `application` is null, the command can only print the URL of a running node's web console.
 void add_ui(cli::Command parent, const Application* application);
 
 }  // namespace lockstep

@@ -19,7 +19,8 @@ struct CheckedUpgrade {
   bool has_tried_migration = false;
 };
 
-/// If actor code runs, two processes migrate the snapshot and must agree.
+/// Migrates the snapshot without saving the result. If the migration runs the application's migrate() hooks, a second
+/// process repeats it. Both must produce the same state hash, which checks that the hooks are deterministic.
 Result<void> try_migration(SnapshotReader& snapshot, const Application& application, const UpgradePlan& plan) {
   const Genesis old = LOCKSTEP_TRY(decode_genesis(snapshot.genesis()));
   const Genesis genesis =

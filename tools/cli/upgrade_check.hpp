@@ -9,7 +9,7 @@
 namespace lockstep {
 
 /// Implements `upgrade --check`. `path` is an exported manifest, a data directory or a snapshot file. A snapshot is
-/// also migrated, without saving the result. `application` is null in the generic tool.
+/// also migrated, without saving the result. `application` is null in the standalone `lockstep` tool.
 [[nodiscard]] ExitCode check_upgrade(const Application* application, const std::string& path, bool json);
 
 }  // namespace lockstep

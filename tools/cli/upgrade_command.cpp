@@ -100,7 +100,7 @@ struct UpgradeCommand {
       if (data.empty() && !check) return upgrade_online(online, dry_run, json);
       return report({ErrorCode::usage, "RELEASE, --admin and --without cannot be combined with --data or --check"});
     }
-    if (check && !data.empty()) return report({ErrorCode::usage, "--check upgrades nothing, so omit --data"});
+    if (check && !data.empty()) return report({ErrorCode::usage, "--check cannot be combined with --data"});
     if (application != nullptr && is_migration_process()) return run_as_trial();
     install_crash_handler();
     if (check) return check_upgrade(application, *check, json);

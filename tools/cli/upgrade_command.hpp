@@ -6,7 +6,7 @@
 
 namespace lockstep {
 
-/// `application` is null in the `lockstep` tool.
+/// Adds the `upgrade` command. `application` is null in the standalone `lockstep` tool, which has no actor code.
 void add_upgrade(cli::Command parent, const Application* application);
 
 }  // namespace lockstep

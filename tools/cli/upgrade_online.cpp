@@ -75,7 +75,8 @@ class OnlineUpgrade {
 
 ExitCode OnlineUpgrade::run() {
   Result<void> done = upgrade();
-  // An election during the rehearsal has not paused any client, so the new leader can start again.
+  // Retry if the leader changed during the rehearsal (the trial migration). Writes are not yet paused at that stage, so
+  // a retry does not affect clients.
   for (int retries = 3; retries > 0 && std::exchange(lost_leadership_, false); --retries) {
     say("the leader changed during the rehearsal; starting again");
     nodes_.clear();
@@ -162,7 +163,8 @@ Result<void> OnlineUpgrade::await_decision() {
     }
     for (const WatchedNode& node : nodes_) {
       if (node.release() == options_.release) return {};
-      // A later leader of the old release accepts requests only if its log has no activate record.
+      // A new or restarted leader that still runs the old release accepts requests only if its log has no record that
+      // activates the new release. The upgrade has therefore been abandoned.
       if (node.leads() && (node.term() > term_ || (&node == leader_ && !is_known)))
         return abandoned("the leader changed or restarted; run the command again", is_known);
     }
@@ -194,7 +196,7 @@ Result<void> OnlineUpgrade::await_members() {
   for (auto late = nodes_.begin(); late != nodes_.end(); late = std::ranges::find_if_not(nodes_, is_done))
     if (!refresh() || is_lost(*late))
       return fail(ErrorCode::incomplete,
-                  fmt::format("release {} is active, but the node at {} has not finished the switch; check its log, "
+                  fmt::format("release {} is active, but the node at {} has not finished upgrading; check its log, "
                               "and keep the executable of release {} installed",
                               options_.release, late->admin.text(), from_));
   const auto pause_ms = leader_->get<std::uint64_t>("/upgrade/pause_ms");
@@ -231,7 +233,7 @@ Result<void> OnlineUpgrade::abandoned(const std::string& reason, bool by_electio
               fmt::format("the upgrade was abandoned, and release {} continues: {}", from_, reason));
 }
 
-/// Returns true if the node has been silent for much longer than a switch takes.
+/// Returns true if the node has not replied for much longer than it takes to switch to the new executable.
 bool OnlineUpgrade::is_lost(const WatchedNode& node) const {
   return std::chrono::steady_clock::now() - node.replied_at > std::chrono::seconds(20 + 2 * options_.max_pause_s);
 }
@@ -253,7 +255,7 @@ void add_online_upgrade_options(cli::Command command, OnlineUpgradeOptions& opti
   command.list("--without", &options.without, "With --admin: IDs of members not to wait for; they migrate later")
       .comma_separated();
   command.integer("--timeout-ms", &options.timeout_ms,
-                  "With --admin: time allowed for the rehearsal, and again for the final snapshots", 1, 86'400'000);
+                  "With --admin: time limit for the trial migration, and again for the final snapshots", 1, 86'400'000);
   add_admin_options(command);
 }
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Implements `upgrade RELEASE --admin ...`, which upgrades a running cluster or standalone node. The leader does the
-/// work. This command starts it and follows its progress.
+/// Implements `upgrade RELEASE --admin ...`, which upgrades a running cluster or standalone node. The leader performs
+/// the upgrade. This command only requests the upgrade and reports its progress.
 
 #include <cstdint>
 #include <string>

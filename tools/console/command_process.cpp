@@ -22,7 +22,7 @@ constexpr const char* command_variable = "LOCKSTEP_CONSOLE_COMMAND";
 
 Result<Descriptor> create_output_file(const char* name) {
   Descriptor file = LOCKSTEP_TRY(create_memory_file(name));
-  ::fcntl(file.get(), F_SETFL, O_APPEND);  // The child then writes at the start after a truncation.
+  ::fcntl(file.get(), F_SETFL, O_APPEND);  // After send() truncates the file, the child writes at offset 0.
   return file;
 }
 

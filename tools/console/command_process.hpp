@@ -34,10 +34,11 @@ class CommandProcess {
   CommandProcess(const CommandProcess&) = delete;
   CommandProcess& operator=(const CommandProcess&) = delete;
 
-  /// Clears the output, and writes a line to the stdin of a command that serves requests. That command ends each
-  /// request by writing one byte, an exit status, to the same socket.
+  /// Sends one request to a long-running command: clears the captured output, and writes `line` to the command's stdin,
+  /// which is a socket. When the request is done, the command writes a one-byte exit status to that socket.
   void send(const std::string& line);
-  /// Returns the exit status once the command or the request has ended. A signal gives 128 plus its number.
+  /// Returns the exit status once the command or the request has ended. If a signal killed the command, the status is
+  /// 128 plus the signal number.
   [[nodiscard]] std::optional<int> poll();
   [[nodiscard]] bool has_exited() const { return has_exited_; }
 

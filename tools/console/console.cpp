@@ -19,8 +19,8 @@ using QueryParameters = std::map<std::string, std::string>;
 
 constexpr std::size_t max_parameter_bytes = 4096;
 
-/// Builds the command line of a query. A parameter becomes only the value of an option, or follows "--". A browser can
-/// therefore neither add an option nor name a file or an address.
+/// Builds the command line of a query. URL parameters are untrusted, so each is used only as the value of a fixed
+/// option or as an operand after "--". A browser therefore cannot add an option, or name a file or an address.
 class QueryCommand {
  public:
   QueryCommand(const Subject& subject, const std::string& admin, QueryParameters parameters)
@@ -86,7 +86,8 @@ class QueryCommand {
     const std::string at = take("at");
     return at.empty() ? "end" : at;
   }
-  /// Turns the command into a request of tools/cli/paused_replay_command.hpp.
+  /// Replaces the command with a request to the long-running `paused-replay` process (see
+  /// tools/cli/paused_replay_command.hpp). The request includes the original command as a fallback.
   void use_paused_replay(nlohmann::json request) {
     request["command"] = command_.arguments;
     command_ = {{"paused-replay", "--data=" + subject_.data}, true, json_text(request)};
@@ -101,7 +102,8 @@ class QueryCommand {
   void add_admin_command(std::vector<std::string> words) {
     command_ = {std::move(words)};
     command_.arguments.emplace_back("--json");
-    // Without TLS, another local user could receive the operator's token by binding a stopped member's port.
+    // Send the admin token only if all members use TLS. Otherwise another local user could obtain the token by binding
+    // the port of a stopped member.
     if (std::ranges::all_of(replicas_, [](const std::string& each) { return each.starts_with("https://"); }))
       set("--token-file", subject_.token_file);
     set("--ca-file", subject_.ca_file);
@@ -124,8 +126,8 @@ HttpResponse job_response(const JobStatus& status) {
   std::string errors;
   std::istringstream lines(status.errors);
   for (std::string line; std::getline(lines, line);) {
-    // Only the end of stderr is kept, so the first line may be a partial progress line. Match the suffix to drop it
-    // too.
+    // Recognize progress lines by their suffix. Only the end of stderr is kept, so the first line may have lost its
+    // beginning.
     if (!line.ends_with(R"("type":"progress"})")) {
       errors += line + '\n';
     } else if (nlohmann::json progress = parse_json(line); progress.is_object()) {

@@ -16,7 +16,8 @@ namespace lockstep::console {
 /// The data that a console shows.
 struct Subject {
   std::string data;
-  /// The admin addresses of the cluster's members or, without a node, `data` and the directories to compare it with.
+  /// On a running node: the admin addresses of the cluster's members. If `is_offline`: the data directories to compare,
+  /// starting with `data`.
   std::vector<std::string> replicas = {};
   bool is_offline = false;
   std::uint32_t node = 0;  ///< 0 unless the node is a cluster member.
@@ -34,7 +35,7 @@ class Console {
  public:
   explicit Console(Subject subject) : subject_(std::move(subject)) {}
 
-  /// `admin` is the node's own admin address.
+  /// Answers an HTTP request for a console file or query. `admin` is the node's own admin address.
   [[nodiscard]] HttpResponse answer(const HttpRequest& request, const std::string& admin);
   /// See Jobs::set_suspended().
   void set_suspended(bool is_suspended) { jobs_.set_suspended(is_suspended); }

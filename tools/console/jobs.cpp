@@ -22,10 +22,12 @@ constexpr std::ptrdiff_t max_running_others = 4;
 constexpr std::uint64_t max_job_output_bytes = 8 << 20;
 constexpr auto job_poll_timeout = 10s;
 constexpr auto idle_command_timeout = 120s;
-/// A cancelled request gets this time to finish, because killing its command discards the paused replay.
+/// Time that a cancelled request to the `paused-replay` process gets to finish. Killing that process at once would
+/// discard its replayed state, which later requests reuse.
 constexpr auto cancelled_request_timeout = 1s;
 
-/// Returns the memory that this process leaves free, or MemAvailable plus `used_bytes` if that is less. See proc(5).
+/// Returns the memory available to the child processes, which now use `used_bytes`. This is the smaller of the host's
+/// memory limit minus this process's memory, and MemAvailable (see proc(5)) plus `used_bytes`.
 std::uint64_t spare_memory_bytes(std::uint64_t used_bytes) {
   const std::uint64_t host_bytes = host_limits().memory_bytes;
   const std::uint64_t spare_bytes = host_bytes - std::min(host_bytes, resident_bytes(::getpid()));
@@ -96,7 +98,7 @@ void Jobs::run() {
   for (std::unique_lock lock(mutex_); !is_stopping_;) {
     try {
       advance_all();
-    } catch (const std::bad_alloc&) {  // The node must survive a large result.
+    } catch (const std::bad_alloc&) {  // Drop all jobs, so that a large result cannot crash the node.
       jobs_.clear();
     }
     changed_.notify_all();
@@ -144,8 +146,8 @@ void Jobs::advance(Job& job, Time now) {
   idle_expiry_ = now + idle_command_timeout;
 }
 
-/// Keeps the commands within half of the spare memory. In a container, exceeding the memory limit
-/// can kill all processes.
+/// Kills a child process if the children together use more than half of the memory available to them. In a container,
+/// exceeding the memory limit could kill all processes, including the node.
 void Jobs::enforce_memory_limit() {
   if (jobs_.empty() && !idle_) return;
   std::uint64_t total_bytes = idle_ ? idle_->memory_bytes() : 0, largest_bytes = 0;

@@ -20,8 +20,9 @@ namespace lockstep::console {
 
 struct JobCommand {
   std::vector<std::string> arguments;
-  bool replays = false;  ///< The command holds a copy of the state.
-  /// If not empty, the command keeps running and receives this line. All such jobs must have the same arguments.
+  bool replays = false;  ///< The command replays the journal, so it holds a copy of the state in memory.
+  /// If not empty, the job sends this line to a long-running process instead of running a command to its end. All such
+  /// jobs share one process, so they must have the same arguments.
   std::string request = {};
 };
 
@@ -43,7 +44,7 @@ class Jobs {
   /// too many jobs, or while jobs are suspended.
   [[nodiscard]] std::optional<JobStatus> poll(const std::string& id, JobCommand command);
   void cancel(const std::string& id);
-  /// While jobs are suspended, all commands end and no poll() waits.
+  /// Suspending cancels all jobs, which wakes any waiting poll(). No new job starts until the suspension ends.
   void set_suspended(bool is_suspended);
 
  private:
@@ -68,9 +69,9 @@ class Jobs {
   std::mutex mutex_;  // Guards all members.
   std::condition_variable changed_;
   std::list<Job> jobs_;                   // Oldest first.
-  std::unique_ptr<CommandProcess> idle_;  // The command that serves requests, between two jobs.
+  std::unique_ptr<CommandProcess> idle_;  // The long-running process for requests, while no job uses it.
   Time idle_expiry_;
-  std::vector<std::unique_ptr<CommandProcess>> ended_;  // Destroyed outside the lock, because that waits for the exit.
+  std::vector<std::unique_ptr<CommandProcess>> ended_;  // Destroyed outside the lock, as the destructor blocks.
   bool is_suspended_ = false;
   bool is_stopping_ = false;
   std::thread thread_;  // Starts with the first job.

@@ -30,7 +30,7 @@ foreach library : [dw_dep, flatbuffers_dep, fmt_dep, httplib_dep, microhttpd_dep
     requires += library.name()
   endif
 endforeach
-# The library is given by name. Given the target, Meson would also export the flags that it was compiled with.
+# Pass the library as -llockstep. If it were passed as a build target, Meson would also export its compiler flags.
 import('pkgconfig').generate(name: 'lockstep', description: 'Deterministic, replicated state-machine actors',
   libraries: ['-L${libdir}', '-llockstep', '-pthread'], requires: requires, extra_cflags: public_args,
   unescaped_variables: {'flatc_options': flatc_options})

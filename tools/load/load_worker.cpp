@@ -96,7 +96,7 @@ std::int64_t LoadWorker::send_due(std::int64_t now_ns) {
   return next_plan_ns;
 }
 
-/// Starts or stops waiting for a connection's socket to become writable. A waiting connection sends no new requests.
+/// Starts or stops waiting for a connection's socket to become writable. No new requests are sent during that wait.
 void LoadWorker::watch(std::size_t index, bool for_write) {
   Member& member = members_[index];
   if (member.is_writable != for_write) return;

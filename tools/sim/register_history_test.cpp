@@ -28,7 +28,7 @@ bool is_linearizable(const std::vector<Operation>& operations) {
   return history.fault().empty();
 }
 
-/// Checks linearizability by trying every order.
+/// Checks linearizability by brute force: tries every order of the operations.
 bool has_order(std::vector<Operation> rest, std::int64_t holds = 0) {
   if (std::ranges::all_of(rest, [](const Operation& each) { return each.end_ns == never; })) return true;
   for (std::size_t i = 0; i < rest.size(); ++i) {

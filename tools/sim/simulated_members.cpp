@@ -180,7 +180,8 @@ void SimulatedMembers::reopen(std::uint32_t member) {
   start(member);
 }
 
-/// Does what `serve` does before it executes the next release.
+/// Stops the member for an upgrade and saves what the next release needs to start. The `serve` command does the same
+/// before it executes the new binary.
 Result<void> SimulatedMembers::switch_release(std::uint32_t member) {
   stall_disk(member, false);
   PendingSwitch next;
@@ -302,7 +303,7 @@ void SimulatedMembers::compare() {
       if (!batch || !*batch) break;
       const BatchHeader& header = *(*batch)->header;
       if (header.last_time_ns > latest_ns)
-        report_violation(fmt::format("node {}: one wrong clock moved the timestamp of batch {}", i + 1, header.index));
+        report_violation(fmt::format("node {}: the timestamp of batch {} is too far ahead", i + 1, header.index));
       if (chains.emplace(header.index, header.chain).first->second != header.chain)
         report_violation(fmt::format("node {}: batch {} differs from other members", i + 1, header.index));
     }

@@ -62,9 +62,10 @@ class SimulatedMembers {
   /// Stops the member and excludes it from further checks.
   void retire(std::uint32_t member);
   [[nodiscard]] bool is_retired(std::uint32_t member) const { return members_[member].is_retired; }
-  /// Returns the member's first peer address.
+  /// Returns the member's original peer address, before any move().
   static std::string address(std::uint32_t member) { return fmt::format("10.0.0.{}:7100", member + 1); }
-  /// Gives a stopped member another address. Each member's configuration lists it from that member's next start.
+  /// Changes the address of a stopped member. Each member's configuration picks up the new address when that member
+  /// next starts.
   void move(std::uint32_t member, std::string to) { members_[member].moved_to = std::move(to); }
 
   [[nodiscard]] std::uint32_t size() const { return static_cast<std::uint32_t>(members_.size()); }
@@ -102,11 +103,13 @@ class SimulatedMembers {
   /// Sets a hook that runs before each member starts or polls. Used to inject nondeterminism.
   void before_polls(std::function<void(std::uint32_t)> call) { before_poll_ = std::move(call); }
 
-  /// Makes another release available to all members. A member starts the newest one, unless its data needs another.
+  /// Makes another release of the application available to all members. A member starts with the newest release, unless
+  /// its data requires a different one.
   void install_release(const Application& application) { releases_[application.release()] = &application; }
   void remove_release(std::uint32_t release) { releases_.erase(release); }
   [[nodiscard]] std::uint32_t release_of(std::uint32_t member) const { return members_[member].release; }
-  /// Sets a hook that runs before each rehearsal and migration. An error replaces the result (see SimulatedRelease).
+  /// Sets a hook that runs before each state migration of an upgrade, including trial runs. If the hook returns an
+  /// error, the migration fails with that error, or hangs if the error is `busy`.
   using MigrationHook = std::function<Result<void>(std::uint32_t member, const MigrationTask&)>;
   void before_migrations(MigrationHook call) { before_migration_ = std::move(call); }
 
@@ -205,7 +208,8 @@ class SimulatedMembers {
   void open(std::uint32_t member, const resp::Application* resp, NodeConfig config, io::Network* peers);
   void poll_once(std::uint32_t member);
   Result<void> switch_release(std::uint32_t member);
-  /// Returns a bound on timestamps: shortly after the latest time that the wall clocks of two members have shown.
+  /// Returns the latest timestamp that a batch may have. One wrong clock must not affect timestamps, so the limit is
+  /// based on the member clock that was second furthest ahead, plus an allowance for drift.
   [[nodiscard]] std::int64_t latest_plausible_ns();
 
   /// Passes the member's newly recorded state hashes to ClusterOracle, which compares them across members.
@@ -215,7 +219,7 @@ class SimulatedMembers {
   Result<std::unique_ptr<consensus::Engine>> make_engine(consensus::RaftOptions options, std::uint32_t seed);
 
   std::map<std::uint32_t, const Application*> releases_;
-  ReleaseHandover handover_;  // For the next open().
+  ReleaseHandover handover_;  // State that an upgrade passes to the next open().
   MigrationHook before_migration_;
   std::mt19937_64 random_;
   ManualClock clock_;

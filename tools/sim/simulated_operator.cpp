@@ -59,7 +59,8 @@ void SimulatedOperator::back_up(std::uint32_t member) {
   backups_.emplace(member, Backup{members_.at(member).disk().copy(), status->last_index});
 }
 
-/// Restores the backup of a stopped initial member, or erases its disk if it has no backup.
+/// Simulates data loss on a stopped member: restores its backup, or erases its disk if it has none. Does nothing unless
+/// all other members can detect and repair the loss.
 void SimulatedOperator::lose_disk(std::uint32_t member) {
   if (members_.is_up(member) || members_.is_retired(member) || !members_.others_have_all(member)) return;
   const auto backup = backups_.find(member);
@@ -69,7 +70,7 @@ void SimulatedOperator::lose_disk(std::uint32_t member) {
     const auto state = load_hard_state(members_.at(i).disk(), "/node");
     if (!state || state->acknowledged[member + 1] <= kept || members_.may_fail(i)) return;
   }
-  members_.trace("node {} loses its batches after {}", member + 1, kept);
+  members_.trace("node {} loses all batches after batch {}", member + 1, kept);
   members_.replace_disk(member, backup == backups_.end() ? MemoryDisk(random_()) : backup->second.disk.copy());
   members_.start(member);
   ++stats_.lost_disks;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Performs seeded maintenance on a simulated cluster while FaultInjector injects faults. The operator replaces
-/// members, transfers leadership and shuts members down cleanly. It also erases disks and restores old copies of them,
-/// but only if all other members can detect and repair the loss. FaultInjector restarts the members that the operator
-/// stops.
+/// Performs random, reproducible maintenance operations on a simulated cluster while FaultInjector injects faults. The
+/// operator replaces members, transfers leadership and shuts members down cleanly. It also erases disks and restores
+/// old copies of them, but only if all other members can detect and repair the loss. FaultInjector restarts the members
+/// that the operator stops.
 
 #include <cstdint>
 #include <deque>
@@ -31,7 +31,8 @@ class SimulatedOperator {
   SimulatedOperator(SimulatedMembers& members, std::uint64_t seed, std::function<void(std::uint32_t)> before_stop)
       : members_(members), random_(~seed), before_stop_(std::move(before_stop)) {}
 
-  /// Continues the current tasks and occasionally starts one. Call before each SimulatedMembers::step().
+  /// Advances the maintenance tasks in progress, and occasionally starts a new one. Call before each
+  /// SimulatedMembers::step().
   void step();
   /// Like step(), but starts no task and restarts stopped members. Returns true once all tasks are complete.
   [[nodiscard]] bool finish();
@@ -66,7 +67,7 @@ class SimulatedOperator {
   std::function<void(std::uint32_t)> before_stop_;
   std::vector<Process> stopping_;
   std::deque<cluster::MembershipRequest> requests_;
-  std::optional<Process> asked_;        ///< The process that is handling the first of requests_.
+  std::optional<Process> asked_;        ///< The process that is handling requests_.front().
   std::vector<std::uint32_t> removed_;  ///< Removed members keep running until finish().
   std::map<std::uint32_t, Backup> backups_;
   OperatorStats stats_;

@@ -14,7 +14,7 @@ class SimulatedRelease final : public NextRelease {
  public:
   using Migrate = std::function<Result<UpgradeMessage>(const MigrationTask&)>;
 
-  /// If `run` fails with ErrorCode::busy, the job hangs.
+  /// `run` performs the migration. It can return ErrorCode::busy to simulate a migration that never finishes.
   explicit SimulatedRelease(Migrate run) : run_(std::move(run)) {}
 
   std::future<Result<UpgradeMessage>> start(Job job) override {

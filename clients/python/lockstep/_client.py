@@ -17,7 +17,7 @@ from ._subscription import Subscription
 
 
 class Reply(NamedTuple):
-    """Both fields are None if the actor sent no reply. In `body`, 64-bit integers are decimal strings."""
+    """An actor's reply. Both fields are None if it sent none. In `body`, 64-bit integers are decimal strings."""
 
     type: str | None
     body: Any
@@ -27,9 +27,9 @@ class Client:
     """A client of one node or cluster. Thread-safe. It connects on first use. Times are in seconds.
 
     urls             The URL of one or more members, as a list or separated by commas.
-    token            A bearer token, or a function that returns the current token. Beyond loopback, it requires https://
-                     or allow_plaintext_token.
-    tls              Supplies a private authority or a client certificate for https:// URLs.
+    token            A bearer token, or a function that returns the current token. Sending it to a non-loopback
+                     address requires https:// or allow_plaintext_token.
+    tls              An SSLContext with a private CA or a client certificate, for https:// URLs.
     timeout          The time limit of a call, including retries.
     silence_timeout  The client tries another member after this long without data. Must exceed the 2 s between the
                      heartbeats of a subscription.
@@ -66,7 +66,7 @@ class Client:
         return call.run(self._timeout, self._silence_timeout)
 
     def subscribe(self, actor: str, key: int, stream: str, *, start: str = "end") -> Subscription:
-        """Follows a stream from "end", from "oldest" or from a position. Returns once a member has confirmed the start.
+        """Subscribes to an event stream at "end", "oldest" or a position. Returns once a member has accepted.
 
         Raises RequestFailed or Unavailable."""
         path = _path(actor, key, "streams", stream)
@@ -84,7 +84,9 @@ def _encode_bytes(value):
 
 
 class _Stopwatch:
-    """Uses two clocks, because the monotonic clock stops during a suspend and the wall clock can be set back."""
+    """Measures elapsed time with two clocks, and reports the larger value.
+
+    The monotonic clock stops while the machine is suspended, and the wall clock can be set back."""
 
     def __init__(self):
         self._monotonic, self._wall = time.monotonic(), time.time()
@@ -94,7 +96,7 @@ class _Stopwatch:
 
 
 class _Call:
-    """The attempts of one request or query."""
+    """Runs one request or query, including its retries."""
 
     def __init__(self, members, path, fields, key=None, *, is_query=False, stale=False):
         self._members, self._path, self._is_query = members, path, is_query
@@ -118,12 +120,12 @@ class _Call:
             except (RequestFailed, *TRANSPORT_ERRORS) as error:
                 reason = f"{url}{self._path}: {error}"
                 if is_final(error):
-                    # A rejection of this attempt does not show whether an earlier attempt executed.
+                    # This attempt was rejected, but an earlier attempt may still have executed.
                     if self._in_doubt and error.executed != "yes" and not error.trap:
                         raise OutcomeUnknown(reason, self._key) from error
                     raise
                 if isinstance(error, TimeoutError):
-                    silence_timeout *= 1.5  # A slow handler must eventually get enough time.
+                    silence_timeout *= 1.5  # Wait longer next time, in case the handler is just slow.
                 self._members.fail_over(url, error)
             time.sleep(retry_pause(time.monotonic() - started))
         reason = f"no reply within {timeout:g} s; last error: {reason}"
@@ -133,8 +135,8 @@ class _Call:
         connection = self._members.connect(url, timeout)
         sent = _Stopwatch()
         try:
-            # Retry only in the first half of the window, to allow for network delay and for clock differences between
-            # leaders.
+            # The cluster detects duplicates only during the idempotency window. Retry only in its first half, to allow
+            # for network delay and for clock differences between leaders.
             if self._in_doubt and self._in_doubt.elapsed() >= self._members.idempotency_window / 2:
                 raise OutcomeUnknown(f"a retry of {self._path} could arrive after the idempotency window", self._key)
             reply = json.load(self._members.send(connection, "POST", url + self._path, self._headers, self._body))

@@ -44,7 +44,7 @@ class RequestFailed(Error):
         try:
             error = json.loads(body)["error"]
             self.code, self.message, self.executed = error["code"], error["message"], error["executed"]
-        except (ValueError, KeyError, TypeError):  # The response is from a proxy.
+        except (ValueError, KeyError, TypeError):  # Not a lockstep error body, so probably from a proxy.
             error = {}
             self.code, self.message = "unexpected_response", f"HTTP status {status} without a lockstep error"
             self.executed = "no" if 400 <= status < 500 else "unknown"

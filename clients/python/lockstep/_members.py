@@ -30,7 +30,7 @@ def _is_closed(connection):
 
 
 class Members:
-    """Thread-safe. `current` is the URL of the member to try next."""
+    """The known cluster members. Thread-safe. `current` is the URL of the member to try next."""
 
     def __init__(self, urls, token, tls, discover, allow_plaintext_token):
         self._seeds = [url.strip().rstrip("/") for url in (urls.split(",") if isinstance(urls, str) else urls)]
@@ -90,9 +90,9 @@ class Members:
         return response
 
     def fail_over(self, url, error):
-        """Leaves the member at `url` for the leader that `error` names, or else for the least recently tried member."""
+        """Switches from `url` to the leader named in `error`, or else to the least recently tried member."""
         with self._lock:
-            if url != self.current:  # Another thread has already left that member.
+            if url != self.current:  # Another thread has already switched to a different member.
                 return
             self._urls = sorted(self._urls, key=lambda each: each == url)
             leader = getattr(error, "leader", None)
@@ -104,7 +104,7 @@ class Members:
         return url in self._seeds or (self._discover and self._is_safe(url))
 
     def _is_safe(self, url):
-        """Returns false if using `url` would change the scheme or expose the token."""
+        """Returns false if using `url` would switch between http and https, or send the token in plaintext."""
         is_loopback = re.fullmatch(r"127(\.\d+){3}|::1|localhost", urlsplit(url).hostname or "")
         return url.startswith("https://" if self._tls else "http://") and (is_loopback or not self._requires_loopback)
 

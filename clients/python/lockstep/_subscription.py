@@ -69,13 +69,14 @@ class Subscription:
         """Ends the iteration, even if another thread is waiting for an item."""
         self._closed.set()
         with contextlib.suppress(OSError):
-            # SSLSocket.shutdown() would discard the TLS state that the other thread is using.
+            # Shut down the plain socket. SSLSocket.shutdown() would discard TLS state that the iterating thread may
+            # still be using.
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
         with contextlib.suppress(ValueError):  # Another thread is running the generator, which then ends by itself.
             self._items.close()
 
     def _follow(self, timeout):
-        """Yields the items of successive connections. `timeout` applies until the start is confirmed."""
+        """Yields items, and reconnects after failures. `timeout` applies until the subscription has started."""
         heard_at = time.monotonic()
         while not self._closed.is_set():
             url = self._members.current
@@ -94,7 +95,7 @@ class Subscription:
             self._closed.wait(retry_pause(time.monotonic() - heard_at))
 
     def _read(self, url):
-        """Yields the items of one connection, and None for a position that comes without an item."""
+        """Yields the items of one connection. Yields None for a heartbeat or the start notice."""
         target = url + self._path + ("" if self._start == "end" else f"?from={quote(self._start)}")
         with contextlib.closing(self._members.connect(url, self._silence_timeout)) as connection:
             self._socket = connection.sock

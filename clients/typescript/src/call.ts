@@ -9,7 +9,7 @@ export interface CallOptions {
   stale?: boolean;
 }
 
-/** Makes the attempts of one request or query, and decides when a retry is safe. */
+/** Runs one request or query, including its retries, and decides when a retry is safe. */
 export class Call {
   /** Returns the time since the first attempt that may have executed. */
   private inDoubtMs?: () => number;
@@ -33,11 +33,12 @@ export class Call {
         reason = `${url}${this.path}: ${causeOf(error).message}`;
         if (error instanceof OutcomeUnknown) throw error;
         if (error instanceof RequestFailed && isFinal(error)) {
-          // A rejection of this attempt does not show whether an earlier attempt executed.
+          // This attempt was rejected, but an earlier attempt may still have executed.
           const isCertain = !this.inDoubtMs || error.executed === "yes" || error.trap;
           throw isCertain ? error : new OutcomeUnknown(reason, this.options.key!);
         }
-        if (controller.signal.aborted) silenceTimeoutMs *= 1.5; // A slow handler must eventually get enough time.
+        // Wait longer next time, in case the handler is just slow.
+        if (controller.signal.aborted) silenceTimeoutMs *= 1.5;
         this.members.failOver(url, error);
       }
       await retryPause(elapsedMs());
@@ -49,7 +50,8 @@ export class Call {
   private async attempt(url: string, { signal }: AbortController): Promise<unknown> {
     const { key, stale } = this.options;
     await this.members.refresh(url, signal);
-    // Retry only in the first half of the window, to allow for network delay and for clock differences between leaders.
+    // The cluster detects duplicates only during the idempotency window. Retry only in its first half, to allow for
+    // network delay and for clock differences between leaders.
     const earlier = this.inDoubtMs;
     if (earlier && earlier() >= this.members.idempotencyWindowMs / 2)
       throw new OutcomeUnknown(`a retry of ${this.path} could arrive after the idempotency window`, key!);

@@ -47,7 +47,7 @@ export class Client<Paths = any> {
   }
 
   /**
-   * Follows a stream from "end", from "oldest" or from a position. Resolves once a member has confirmed the start.
+   * Subscribes to an event stream at "end", "oldest" or a position. Resolves once a member has accepted.
    * Throws RequestFailed or Unavailable.
    */
   async subscribe<Actor extends ActorName<Paths>, Name extends StreamName<Paths, Actor>>(
@@ -68,14 +68,15 @@ function pathOf(actor: string, key: Key, ...names: string[]): string {
 
 function encode(fields: unknown): string {
   return JSON.stringify(fields ?? {}, (name, value) => {
-    // JSON.stringify() would write null, which means that the field is absent.
+    // Reject NaN and infinity. JSON.stringify() would write them as null, which the node treats as an absent field.
     if (typeof value === "number" && !Number.isFinite(value)) throw new RangeError(`the field '${name}' is ${value}`);
     return typeof value === "bigint" ? String(value) : value;
   });
 }
 
 async function randomKey(): Promise<string> {
-  // Node.js 18 has no global `crypto`. The variable keeps bundlers from resolving the module for a browser.
+  // Node.js 18 has no global `crypto`, so import it. The module's name is in a variable, so that bundlers do not try to
+  // include the module in a browser build.
   const module = "node:crypto";
   const crypto: Crypto = globalThis.crypto ?? (await import(module)).webcrypto;
   return crypto.getRandomValues(new Uint32Array(4)).join("-");

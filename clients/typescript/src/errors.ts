@@ -52,7 +52,7 @@ function parseError(status: number, body: string) {
     const { error } = JSON.parse(body);
     if (error.code && error.executed) return error;
   } catch {
-    // The response is from a proxy.
+    // The body is not a lockstep error, so the response is probably from a proxy.
   }
   const executed = status >= 400 && status < 500 ? "no" : "unknown";
   return { code: "unexpected_response", message: `HTTP status ${status} without a lockstep error`, executed };

@@ -12,7 +12,7 @@ export type Fetch = (
 export interface ClientOptions {
   /** A bearer token, or a function that returns the current token. */
   token?: string | (() => string | Promise<string>);
-  /** Allows sending the token beyond loopback without TLS. */
+  /** Allows sending the token to a non-loopback address without TLS. */
   allowPlaintextToken?: boolean;
   /** The time limit of a call, including retries. Default: 30,000. */
   timeoutMs?: number;
@@ -33,7 +33,7 @@ const refreshIntervalMs = 10_000;
 export class Members {
   /** The URL of the member to try next. */
   current: string;
-  /** Set by refresh(). */
+  /** How long the cluster remembers an idempotency key. Set by refresh(). */
   idempotencyWindowMs = 0;
   readonly timeoutMs: number;
   readonly silenceTimeoutMs: number;
@@ -70,7 +70,8 @@ export class Members {
   async send(url: string, headers: Headers, signal: AbortSignal, body?: string): Promise<Response> {
     const { token, fetch = globalThis.fetch } = this.#options;
     const bearer = typeof token === "function" ? await token() : token;
-    // fetch() would drop the Authorization header when it follows a redirect to another member.
+    // Ask for an error instead of a redirect to the leader, because fetch() drops the Authorization header on redirects
+    // to another origin.
     headers = { ...headers, "Lockstep-Redirect": "no" };
     if (bearer) headers.Authorization = `Bearer ${bearer.trim()}`;
     const response = await fetch(url, { method: body ? "POST" : "GET", headers, body, signal });
@@ -78,9 +79,9 @@ export class Members {
     return response;
   }
 
-  /** Leaves the member at `url` for the leader that `error` names, or else for the least recently tried member. */
+  /** Switches from `url` to the leader named in `error`, or else to the least recently tried member. */
   failOver(url: string, error: unknown): void {
-    if (url !== this.current) return; // Another call has already left that member.
+    if (url !== this.current) return; // Another call has already switched to a different member.
     this.#urls.delete(url);
     const [next] = this.#urls.add(url);
     const leader = error instanceof RequestFailed && error.leader;
@@ -92,7 +93,7 @@ export class Members {
     return this.#urls.has(url) || (this.#options.discover !== false && this.#isSafe(url));
   }
 
-  /** Returns false if using `url` would change the scheme or expose the token. */
+  /** Returns false if using `url` would switch between http and https, or send the token in plaintext. */
   #isSafe(url: string): boolean {
     if (!url.startsWith(this.#scheme)) return false;
     const isLoopback = /^(127(\.\d+){3}|\[::1\]|localhost)$/.test(new URL(url).hostname);

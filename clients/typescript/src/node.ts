@@ -3,7 +3,7 @@ import { Agent, type AgentOptions, request } from "node:https";
 import type { Fetch } from "./members.js";
 
 /**
- * Returns a fetch() for Node.js that trusts a private authority or presents a client certificate.
+ * Returns a fetch() for Node.js that trusts a private CA or presents a client certificate.
  *
  *     new Client(url, { fetch: tlsFetch({ ca: readFileSync("ca.pem") }) })
  */

@@ -14,7 +14,7 @@ type Content<Part> = Part extends { content: infer Media } ? Media[keyof Media] 
 type Success<Operation> = Operation extends { responses: { 200: infer Response } } ? Content<Response> : never;
 type ActorOf<Path> = Path extends `/v1/${infer Actor}/{key}/${string}` ? Actor : never;
 
-/** The remainders of the paths that start with `Prefix` and have the given `Methods`. */
+/** The text after `Prefix` in each OpenAPI path that starts with `Prefix` and supports the HTTP `Methods`. */
 type Names<Paths, Prefix extends string, Methods> = IfTyped<
   Paths,
   { [P in keyof Paths]: [P, Paths[P]] extends [`${Prefix}${infer Name}`, Methods] ? Name : never }[keyof Paths],

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Follows a stream as server-sent events: https://html.spec.whatwg.org/multipage/server-sent-events.html
-// EventSource cannot send a token, change servers or detect a dead connection.
+// The standard EventSource is not used, because it cannot send a token, change servers or detect a dead connection.
 import { RequestFailed, Unavailable, causeOf, isFinal } from "./errors.js";
 import type { Members } from "./members.js";
 import { retryPause, stopwatch, within } from "./time.js";
@@ -46,7 +46,7 @@ export class Subscription<Event> implements AsyncIterable<StreamItem<Event>> {
     this.connection.abort();
   }
 
-  /** Yields the items of successive connections, and undefined for a position that comes without an item. */
+  /** Yields items, and reconnects after failures. Yields undefined for a heartbeat or the start notice. */
   private async *follow(): AsyncGenerator<StreamItem<Event> | undefined> {
     let { timeoutMs } = this.members;
     let outageMs = stopwatch();
@@ -72,7 +72,7 @@ export class Subscription<Event> implements AsyncIterable<StreamItem<Event>> {
     }
   }
 
-  /** Yields the text of one connection. The time that the consumer takes does not count as silence. */
+  /** Yields the response text of one connection. The silence timeout runs only while waiting for the network. */
   private async *read(url: string): AsyncGenerator<string> {
     const connection = (this.connection = new AbortController());
     const timed = <T>(work: Promise<T>) => within(this.members.silenceTimeoutMs, connection, work);

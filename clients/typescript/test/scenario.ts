@@ -9,7 +9,7 @@ import type { paths } from "./bank.js";
 
 const [url, account, authority] = process.argv.slice(2);
 const options = { token: process.env.LOCKSTEP_TOKEN, timeoutMs: 120_000 };
-// The first client uses the global fetch(), which finds the authority through NODE_EXTRA_CA_CERTS.
+// The first client uses the global fetch(), which finds the CA certificate through NODE_EXTRA_CA_CERTS.
 const clients = [undefined, tlsFetch({ ca: readFileSync(authority) })].map(
   (fetch) => new Client<paths>(url, { ...options, fetch }),
 );

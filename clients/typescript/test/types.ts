@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// This file is only compiled. The compiler fails if a line that expects an error is valid.
+// This file is compiled but never run. Compilation fails if a line that is marked as an expected error is accepted.
 import { Client } from "lockstep-client";
 import type { paths } from "./bank.js";
 

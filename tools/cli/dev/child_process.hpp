@@ -21,9 +21,10 @@ class DevChild {
   /// Kills the process and waits for it.
   ~DevChild();
 
-  /// With a `log_file`, the child appends its output there, and does not receive the signals of the terminal.
+  /// Runs the executable `file`. If `log_file` is not empty, the child appends its output to that file and gets its own
+  /// process group, so that Ctrl-C does not reach it.
   [[nodiscard]] Result<void> start(const std::string& file, std::vector<std::string> argv, const std::string& log_file);
-  /// Returns the status from waitpid() once, after the process has ended.
+  /// Returns the waitpid() status if the process has ended. Returns nullopt while it runs, and after it was reaped.
   [[nodiscard]] std::optional<int> reap();
   void signal(int number) const;
   /// Returns 0 if the process is not running.

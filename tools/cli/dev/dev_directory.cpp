@@ -21,8 +21,8 @@ Result<void> write_dev_secret(const std::string& path) {
   return write_text_file(path, LOCKSTEP_TRY(random_secret()) + "\n", 0600);
 }
 
-/// Picks a port below the ephemeral range. The journal stores the peer addresses, so the port must be free in later
-/// runs.
+/// Reserves a port for traffic between members. The journal stores the peer addresses, so later runs need the same
+/// port. The port is therefore below the ephemeral range, from which the kernel assigns ports to other programs.
 Result<ReservedPort> reserve_peer_port() {
   std::random_device random;
   for (int attempt = 0; attempt < 100; ++attempt)

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// DevDirectory is the locked directory of a `dev` cluster. docs/reference/command-line.md#dev lists its files.
-/// Not thread-safe.
+/// DevDirectory locks and manages the directory in which the `dev` command keeps the data, configuration and logs of
+/// its nodes. docs/reference/command-line.md#dev lists the files. Not thread-safe.
 
 #include <cstdint>
 #include <string>
@@ -20,7 +20,7 @@ inline constexpr std::uint32_t max_dev_nodes = 9;
 class DevDirectory {
  public:
   DevDirectory() = default;
-  /// Deletes a temporary directory.
+  /// Deletes the directory if it is temporary.
   ~DevDirectory();
 
   /// Opens or creates the directory. An empty `path` creates a temporary one. If `nodes` is 0, an existing directory

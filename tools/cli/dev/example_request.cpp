@@ -12,7 +12,7 @@
 namespace lockstep {
 namespace {
 
-/// Returns the first member of a union after NONE.
+/// Returns the first real member of a FlatBuffers union. Member 0 is the placeholder NONE.
 const fbs::Enum::Value& example_member(const fbs::Type& type) {
   return type.enumeration->values.at(type.enumeration->values.size() > 1 ? 1 : 0);
 }
@@ -38,7 +38,7 @@ bool is_plain_field(const fbs::Field& field) {
 }  // namespace
 
 std::string example_json(const fbs::Object& type, int depth) {
-  if (depth > 16) return "{}";  // A table can require itself.
+  if (depth > 16) return "{}";  // Stop the recursion if a table has a required field of its own type.
   const bool has_required = std::ranges::any_of(type.fields, &fbs::Field::required);
   std::vector<std::string> members;
   for (const fbs::Field& field : type.fields) {
@@ -48,7 +48,8 @@ std::string example_json(const fbs::Object& type, int depth) {
       const std::string tag = fmt::format(R"("{}")", example_member(field.type).name);
       members.push_back(fmt::format(R"("{}_type": {})", field.name, field.is_vector ? "[]" : tag));
     }
-    // The tag of a required vector of unions is also required.
+    // Skip a union's NAME_type field, which the code above writes with the union. The schema marks that field as
+    // required if the union is a required vector.
     if (std::ranges::any_of(type.fields, [&](const fbs::Field& other) {
           return other.type.kind == fbs::Kind::union_value && other.name + "_type" == field.name;
         }))

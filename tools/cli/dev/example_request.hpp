@@ -18,7 +18,8 @@ struct ExampleRequest {
 /// Chooses the first message with which a client can create an actor, or else any message that a client can send.
 [[nodiscard]] std::optional<ExampleRequest> example_request(const Application& application);
 
-/// Returns JSON for the required fields of `type`. If there are none, sets its strings and numbers instead.
+/// Returns a JSON object with example values for the required fields of `type`. If no field is required, the object has
+/// values for the string and number fields instead.
 [[nodiscard]] std::string example_json(const fbs::Object& type, int depth = 0);
 
 }  // namespace lockstep

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ReservedPort keeps a loopback port for a child process, also while that process restarts.
+/// ReservedPort reserves a loopback port for a child process, so that the port stays available while the child
+/// restarts.
 
 #include <cstdint>
 #include <optional>
@@ -24,7 +25,7 @@ class ReservedPort {
   /// Bound to the port, so that the kernel does not assign the port to another socket. It does not listen, so a server
   /// can bind with SO_REUSEADDR.
   Descriptor socket_;
-  Descriptor claim_;  ///< An abstract Unix socket named after the port, which excludes other reservations.
+  Descriptor claim_;  ///< Abstract Unix socket named after the port. Acts as a lock against other ReservedPorts.
 };
 
 }  // namespace lockstep

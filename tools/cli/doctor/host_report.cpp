@@ -118,7 +118,8 @@ void add_direct_io(std::vector<Capability>& rows, const fs::path& directory) {
                      "writes stall when the disk is full", "free at least 1 GiB"));
 }
 
-/// Returns the sysfs path of the disk that holds `directory`, or an empty path (overlay, tmpfs, network).
+/// Returns the sysfs path of the disk that holds `directory`. Returns an empty path for a file system without a block
+/// device, such as overlayfs, tmpfs or NFS.
 fs::path disk_of(const fs::path& directory) {
   struct stat status{};
   if (::stat(directory.c_str(), &status) != 0) return {};

@@ -18,7 +18,8 @@ namespace {
 
 namespace fs = std::filesystem;
 
-// CPU isolation is suggested only from this many CPUs. A smaller host cannot spare one for the operating system.
+// CPU isolation is suggested only on hosts with at least this many CPUs. A smaller host cannot dedicate a CPU to the
+// operating system.
 constexpr std::size_t min_cpus_for_isolation = 4;
 // Linux defaults to 6 MiB (receive) and 4 MiB (send). Replicating a large batch needs about that much.
 constexpr std::int64_t min_buffer_bytes = std::int64_t{4} << 20;
@@ -112,7 +113,7 @@ Capability check_buffer(const char* feature, const char* sysctl, std::optional<s
   return {name, false, std::move(here), "lower throughput to distant peers", remedy};
 }
 
-/// Returns the third number of "min default max".
+/// Reads a sysctl file of the form "min default max", and returns the maximum.
 std::optional<std::int64_t> third_number(const std::string& path) {
   std::istringstream words(line_of(path).value_or(""));
   std::int64_t value[3]{};

@@ -42,7 +42,8 @@ class AsyncClient {
     ClientResult<Reply> result;
   };
 
-  /// Reads the files that `options.security` names. The client connects in process(), and accepts requests before that.
+  /// Creates a client and loads the TLS files named in `options.security`. The client connects later, in process().
+  /// Requests can be queued before it has connected.
   [[nodiscard]] static ClientResult<AsyncClient> create(const ClientOptions& options);
   AsyncClient(AsyncClient&&) noexcept;
   AsyncClient& operator=(AsyncClient&&) noexcept;
@@ -59,8 +60,8 @@ class AsyncClient {
 
   /// Builds `M` from `fields`, queues it and returns its request number. The queue has no limit; see in_flight().
   ///
-  /// Each number gets exactly one completion. After ClientOptions::request_timeout, the result is `unreachable` if the
-  /// request was never sent, and `timeout` otherwise.
+  /// next_completion() returns exactly one result per request. If ClientOptions::request_timeout expires, that result
+  /// is the error `unreachable` if the request was never sent, and `timeout` otherwise.
   template <Message M, class Actor, class... Args>
   [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor> to, const Args&... fields) {
     return queue<M>(std::uint8_t{0}, to, fields...);
@@ -80,8 +81,9 @@ class AsyncClient {
   /// Stops tracking `request`, which then gets no completion. It may still execute.
   void abandon(std::uint64_t request);
 
-  /// Follows a stream and returns the subscription's number. The first item is `start` or `failed`. The subscription
-  /// reconnects without a time limit, and neither repeats nor skips events. A client can have 4,096 subscriptions.
+  /// Subscribes to an actor's event stream and returns the subscription's number. The first item is `start` or
+  /// `failed`. The subscription reconnects without a time limit, and neither repeats nor skips events. A client can
+  /// have up to 4,096 subscriptions.
   template <class Actor>
   [[nodiscard]] ClientResult<std::uint64_t> subscribe(Ref<Actor> actor, std::string_view stream,
                                                       const SubscriptionStart& start = StreamStart::end) {

@@ -71,14 +71,14 @@ class Client {
   /// Waits for the reply to `request`. Each reply can be collected once. Returns an error if the request was rejected
   /// or its handler failed. The call can be retried after a `timeout` or `closed` error.
   [[nodiscard]] ClientResult<Reply> collect(std::uint64_t request);
-  /// Waits for the reply to any request. If that request failed, `*failed` is set to its number, and otherwise to 0.
+  /// Waits for the reply to any request. Sets `*failed` to the request's number if the request failed, otherwise to 0.
   [[nodiscard]] ClientResult<Reply> collect_any(std::uint64_t* failed = nullptr);
 
   /// Stops tracking `request`. It may still execute.
   void abandon(std::uint64_t request);
 
-  /// Follows a stream, and returns the subscription's number once a member has confirmed the start. The subscription
-  /// resumes by itself after a failure, without repeating or skipping events.
+  /// Subscribes to an actor's event stream. Returns the subscription's number once a node has accepted the
+  /// subscription. The subscription resumes by itself after a failure, without repeating or skipping events.
   template <class Actor>
   [[nodiscard]] ClientResult<std::uint64_t> subscribe(Ref<Actor> actor, std::string_view stream,
                                                       const SubscriptionStart& start = StreamStart::end) {

@@ -38,7 +38,8 @@ struct ClientOptions {
   /// The client switches to the next node if a reply is pending and no data arrives for this long. Ignored if the
   /// client knows only one node. Subscriptions wait 3 s longer, to allow for the interval between heartbeats.
   std::chrono::milliseconds silence_timeout{2'000};
-  /// The client refuses nodes that run an earlier release, because they would ignore newer message fields.
+  /// The oldest application release that a node may run. The client refuses a node with an older release, because that
+  /// node would ignore newer message fields.
   std::uint16_t min_release = 0;
   ClientSecurity security = {};
   /// Also use the addresses that the members report, so that one member's address is enough to find the leader.
@@ -52,10 +53,12 @@ struct ClientError {
     closed,       ///< Reconnecting failed. Pending requests stay in flight.
     rejected,     ///< The request was not executed. See `code`.
     trapped,      ///< The handler failed and its changes were rolled back.
-    incomplete,   ///< The request's own handler took effect, but a handler that ran because of it failed.
+    incomplete,   ///< The request's handler took effect, but a later handler that the request triggered failed.
     reply_lost,   ///< The request executed, but its reply was too large to cache.
-    unknown,      ///< Outcome unknown: the session expired, the node halted, or an upgrade retired the message.
-    misuse,       ///< The message is invalid or too large, or the request is not in flight.
+    /// The request may or may not have executed: its session expired, the node halted, or the node was upgraded to a
+    /// release that rejects the message.
+    unknown,
+    misuse,  ///< The message is invalid or too large, or the request is not in flight.
   };
   Kind kind = Kind::closed;
   wire::WireError code{};          ///< The node's error code, if `kind` is `rejected`, `trapped` or `incomplete`.
@@ -106,14 +109,14 @@ struct SubscriptionItem {
     start,  ///< A member has accepted the subscription. Client::subscribe() consumes this item.
     event,
     gap,  ///< The stream dropped unread events. The subscription continues with the oldest remaining event.
-    /// The actor stopped, or the position does not match this stream, as after a restore from a backup. The
-    /// subscription continues with the oldest event.
+    /// The actor that owns the stream stopped, or the subscriber's position does not belong to this stream (for
+    /// example, after a restore from a backup). The subscription continues with the oldest event.
     reset,
     failed,  ///< The subscription has ended. See `error`.
   };
   std::uint64_t subscription = 0;  ///< The result of subscribe().
   Kind kind = Kind::event;
-  StreamPosition position = {};  ///< A subscription from this position continues after this item.
+  StreamPosition position = {};  ///< To resume after this item, subscribe from this position.
   Reply message = {};            ///< Empty unless the item is an event.
   ClientError error = {};
 

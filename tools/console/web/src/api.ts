@@ -11,7 +11,7 @@ interface Job { running?: boolean; waiting?: boolean; progress?: Progress; statu
 
 export async function get(path: string, signal?: AbortSignal): Promise<Response> {
   if (/[^ -~]/.test(token())) throw new Unauthorized();
-  const timeout = AbortSignal.timeout(10_000); // A stopped node accepts the connection, but does not reply.
+  const timeout = AbortSignal.timeout(10_000); // A suspended node accepts connections, but never replies.
   const options = { headers: { Authorization: `Bearer ${token()}` }, signal: signal ? AbortSignal.any([signal, timeout]) : timeout };
   const response = await fetch(path, options).catch(() => {
     throw new Error(`cannot reach ${location.host}; check that the node is running`);
@@ -21,7 +21,7 @@ export async function get(path: string, signal?: AbortSignal): Promise<Response>
   return response;
 }
 
-/** Keeps the digits of each number that a double would change. */
+/** Parses JSON. A number that a double cannot reproduce, such as a large 64-bit integer, keeps its source text. */
 export function parseExactly(text: string) {
   const { rawJSON } = JSON as unknown as { rawJSON?: (source: string) => unknown };
   if (!rawJSON) throw new Error("this browser rounds 64-bit integers; use a browser that supports JSON.rawJSON");
@@ -30,7 +30,7 @@ export function parseExactly(text: string) {
       ? rawJSON(context!.source) : value);
 }
 
-/** A command reports a difference or an unhealthy cluster with a nonzero status, but still prints its result. */
+/** Returns a job's result. A nonzero exit status can also mean that states differ or the cluster is unhealthy. */
 function resultOf(query: string, { status, output, errors }: Job) {
   const failure = () => new Error(errors.trim().replace(/^lockstep: /gm, "") || `the command ended with status ${status}`);
   if (query === "messages") {
@@ -65,7 +65,7 @@ export interface Query<T> {
   error?: string;
   isWaiting?: boolean;
   progress?: Progress;
-  /** The first progress report. A replay starts at a snapshot, not at 0. */
+  /** The first reported `done` value. The progress bar starts there, because a replay starts at a snapshot. */
   start?: number;
   cancel(): void;
   retry(): void;

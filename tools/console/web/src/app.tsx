@@ -42,7 +42,7 @@ function Boundary({ children }: { children: ComponentChildren }) {
   return <>{error ? <Notice kind="bad">The console cannot show this result: {String(error)}</Notice> : children}</>;
 }
 
-/** The State tab returns to its last position, because the paused replay reaches that position quickly. */
+/** The State tab's last URL. The tab reopens there, which is fast because the server keeps a replay paused nearby. */
 let lastState = link("state");
 
 function App() {

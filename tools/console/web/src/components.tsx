@@ -97,7 +97,7 @@ export function Result<T>({ query, target, children }: { query: Query<T>; target
 export const Step = ({ href, title, children }: { href: string | false | undefined; title?: string; children: ComponentChildren }) =>
   href ? <a class="button" href={href} title={title}>{children}</a> : <span class="button" aria-disabled>{children}</span>;
 
-/** A form whose fields are named after the view's parameters. The `key` resets the fields when the address changes. */
+/** A form whose fields are named after the view's parameters. The `key` resets the fields when the URL changes. */
 export function Form({ submit, children }: { submit: (values: Record<string, string>) => void; children: ComponentChildren }) {
   const onSubmit = (event: SubmitEvent) => {
     event.preventDefault();

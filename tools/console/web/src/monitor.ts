@@ -60,7 +60,7 @@ function addPoint(status: ClusterStatus) {
   monitor.points = [...monitor.points.filter((point) => point.timeS > timeS - windowS), { timeS, rates, p50Ms: percentileMs(0.5), p99Ms: percentileMs(0.99) }];
 }
 
-/** Polls until `signal` aborts. Dispatches the window event "monitor" after each round. */
+/** Polls until `signal` aborts. Dispatches the window event "monitor" after each poll. */
 export async function watch(info: Info, signal: AbortSignal) {
   signal.addEventListener("abort", () => Object.assign(monitor, { status: undefined, hashes: undefined, error: "" }));
   while (!signal.aborted) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The address holds the whole state of a view: #/VIEW?PARAMETERS.
+// The URL fragment holds the whole state of a view: #/VIEW?PARAMETERS.
 import { useEffect, useReducer } from "preact/hooks";
 
 export type Parameters = Record<string, string | number | undefined>;

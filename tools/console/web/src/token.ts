@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Holds the admin token. The token stays in this tab's session storage, so it is not saved for a later server on the
-// same port. A new tab asks the open tabs for it.
+// Holds the admin token. The token stays in this tab's session storage, so that a different server that later uses the
+// same port cannot read it. A new tab asks the open tabs for the token.
 
 const channel = new BroadcastChannel("token");
 
@@ -16,7 +16,7 @@ function takeFromAddress() {
   const given = /^#token=(.*)/.exec(location.hash);
   if (!given) return;
   history.replaceState(null, "", "#/");
-  // The platform's query parser tolerates a malformed escape, but it would turn a plus sign into a space.
+  // Decode with URLSearchParams, which tolerates malformed escapes. Escape "+" first, or it would become a space.
   setToken(new URLSearchParams("t=" + given[1].replaceAll("+", "%2B")).get("t") ?? "");
 }
 

@@ -12,7 +12,7 @@ const causes = {
   unknown: "The recorded data does not show the cause.",
 };
 
-/** Marks the words of `value` between the prefix and the suffix that it shares with `otherValue`. */
+/** Shows `value` and highlights where it differs from `otherValue`: all but their common prefix and suffix. */
 function Marked({ value, otherValue }: { value: string; otherValue: string }) {
   const [text, other] = [value, otherValue].map((each) => each.split(/\b/));
   let start = 0, end = 0;
@@ -86,7 +86,7 @@ function Bisect({ other }: { other: string }) {
   return <Result query={useQuery<Bisection>("bisect", { other })}>{(found) => <Comparison found={found} />}</Result>;
 }
 
-/** Compares this member with the member that the address names, or else with a fenced one. */
+/** Compares this member with the one named in the URL, or by default with one that has diverged (is fenced). */
 function Members({ info, node }: { info: Info; node?: string }) {
   return (
     <Result query={useQuery<ClusterStatus>("cluster", {})}>

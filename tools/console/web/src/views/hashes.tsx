@@ -5,7 +5,7 @@ import type { Checkpoint, HashList } from "../types";
 
 type Column = HashList["checkpoints"][number];
 
-/** Shows the state hash, unless only another hash distinguishes the replicas. */
+/** Returns the first hash (state, effects or journal) that differs between replicas, or else the state hash. */
 function shownHash(column: Column, hashes: Checkpoint) {
   const kind = (["root", "effects", "chain"] as const).find((each) => column.hashes.some((other) => other && other[each] !== hashes[each]));
   return hashes[kind ?? "root"].slice(0, 6);

@@ -13,7 +13,7 @@ export function Journal({ given }: { given: Given }) {
   const { type, actor, since, until, before } = given;
   const from = given.from || (since && !before ? "start" : "");
   const filter = { type, actor, since, until };
-  // The extra record shows whether there is another page.
+  // Fetch one extra record, to learn whether there is another page.
   const page = from ? { range: `${from}..end`, limit: pageSize + 1 } : { range: before && `start..${before}`, last: pageSize + 1 };
   const query = useQuery<Records>("messages", { ...filter, ...page });
   const names = Object.keys(useQuery<{ properties: object }>("manifest", {}).data?.properties ?? {});

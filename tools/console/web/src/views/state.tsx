@@ -21,7 +21,7 @@ export function Breadcrumbs({ path, at }: { path: string; at: string | undefined
   );
 }
 
-/** `previous` is the same page at the position that the user came from. */
+/** Lists a page's values. Highlights those that differ from `previous`, the page at the last viewed position. */
 function Entries({ page, previous, at }: { page: StatePage; previous?: StatePage; at: string }) {
   const history = (path: string, text: string) => <a class="value" href={link("history", { path, to: at })} title="What changed this value?"><code>{text}</code></a>;
   if (page.total === 0 && page.text !== undefined)
@@ -73,7 +73,7 @@ export function State({ given: { path = "", at, offset } }: { given: Given }) {
   const query = useQuery<StatePage>("state", { path, at, offset });
   const range = useQuery<Range>("range", {});
   const position = query.state === "done" ? query.data!.source.position : undefined;
-  // The next step is known before the page has loaded, so the user can hold a key.
+  // Take the sequence number from the URL if possible, so that the arrow keys work while the page is still loading.
   const seq = at && /^\d+$/.test(at) ? Number(at) : position?.seq;
   const first = range.data?.first.seq ?? 0, last = Math.max(range.data?.last.seq ?? 0, position?.seq ?? 0);
   const to = (target: number | string | undefined) => link("state", { path, at: target, offset });

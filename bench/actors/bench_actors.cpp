@@ -26,7 +26,7 @@ int run(const Options& options, bool memory_only) {
   const Results results(options.out, "actors");
   Table figures = figures_table();
   fmt::print("{}", describe_machine());
-  measure_footprint(options.actors, figures);  // First, because reusing freed memory would hide RSS growth.
+  measure_footprint(options.actors, figures);  // Runs first: reuse of freed memory would hide RSS growth.
   if (!memory_only) {
     measure_throughput(options.seconds * 0.15, figures);
     compare_latencies(options.seconds * 0.7, results, figures);

@@ -111,7 +111,7 @@ void cycle(Wallets& wallets, std::uint64_t first, std::uint64_t end) {
 }
 
 void measure_in(const std::string& directory, std::uint64_t actors, Table& figures) {
-  constexpr std::uint64_t warm_up_cycles = 100'000;  // Faults in fixed buffers before memory is measured.
+  constexpr std::uint64_t warm_up_cycles = 100'000;  // Makes fixed buffers resident before memory is measured.
   constexpr double goal_bytes = 512;
   Table table({"figure", "value", "unit", "goal"});
   const auto report = [&](const char* figure, double value, const char* unit, std::optional<double> goal = {}) {

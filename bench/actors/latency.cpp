@@ -33,7 +33,7 @@ struct RateSamples {
   std::array<std::vector<double>, percentiles.size()> us;  ///< Latencies, indexed by percentile, then by sample.
   std::vector<double> replies_per_s;
   Histogram all_ns;
-  std::string regimes;  ///< Per sample, a letter for the latency between CPUs (regime.hpp), or ~ if it varied.
+  std::string regimes;  ///< One letter per sample: its inter-core latency class (regime.hpp), or ~ if that changed.
   int overloaded = 0;
 };
 

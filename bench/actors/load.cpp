@@ -168,8 +168,8 @@ class Load final : public Replies {
 }  // namespace
 
 LoadRun run_load(const Contestant& contestant, const LoadPlan& plan, double ticks_per_ns) {
-  // Sleep so that other processes can run between samples. Otherwise, after a second at real-time priority, the kernel
-  // would suspend the benchmark for 50 ms in the middle of a sample.
+  // Sleep so that other processes can run between samples. Otherwise the kernel's real-time throttling would suspend
+  // the benchmark for 50 ms every second, in the middle of a sample.
   std::this_thread::sleep_for(cooldown);
   const auto load = std::make_unique<Load>(contestant, plan, ticks_per_ns);
   LoadRun result;

@@ -181,7 +181,7 @@ std::string check_goal(const Series& series) {
                      ratio <= goal ? "reached" : "NOT reached");
 }
 
-/// Adds each allocator's median time to its line in the plot.
+/// Adds each allocator's median time to that allocator's curve in the plot.
 void add_points(Plot& plot, const Series& series, std::uint32_t blocks_per_tick) {
   for (std::size_t i = 0; i < series.outcomes.size(); ++i) {
     const Outcome& outcome = series.outcomes[i];

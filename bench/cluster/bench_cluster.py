@@ -84,7 +84,7 @@ def follower_lag(build, bank):
     """Returns the lag of an idle follower in microseconds, best run first."""
     wait_until(lambda: bank.is_idle() and bank.converged(), "an idle cluster")
     leader = bank.leader()
-    # Repeat, because syncs can stay slow for several seconds after segment preallocation.
+    # Measure several times, because disk syncs can stay slow for seconds after a node preallocates journal segments.
     runs = [json.loads(run(f"{build}/bench/cluster/follower_lag", str(bank.port(leader)),
                            str(bank.port((leader + 1) % 3)), str(LAG_DEPOSITS))) for _ in range(LAG_RUNS)]
     return sorted(runs, key=lambda each: each["p50"])

@@ -38,7 +38,7 @@ class EchoProtocol final : public Protocol {
   }
 
  private:
-  std::queue<std::pair<std::uint32_t, std::uint64_t>> pending_;  ///< (slot, index) of each unanswered request.
+  std::queue<std::pair<std::uint32_t, std::uint64_t>> pending_;  ///< Each unanswered request's ID and index.
 };
 
 std::string with_commas(std::uint64_t number) {

@@ -18,7 +18,7 @@ struct Load {
   double rate = 0;            ///< Requests per second, or 0 to send as fast as replies arrive.
 };
 
-/// Returns a label such as "32 x 8, 1 us of work, 50,000/s".
+/// Returns a label such as "32 x 8, 1 us of work, 50,000/s": connections x pipeline depth, work per request, and rate.
 [[nodiscard]] std::string load_name(const Load& load);
 
 class LoadClient {

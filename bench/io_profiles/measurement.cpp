@@ -75,7 +75,8 @@ void fill_timed(Measurement& result, const LoadResult& phase, const Snapshot& be
   result.server_cpu_us = server_seconds * 1e6 / requests;
   const double ours = server_seconds + after.client_cpu_seconds - before.client_cpu_seconds;
   const double all = std::max(0.01, after.machine.all_seconds - before.machine.all_seconds);
-  // CPU use of other processes. Clamp at 0: the system-wide total has 10 ms resolution, so it can be less than `ours`.
+  // Compute the CPU use of other processes. The system-wide total has a resolution of 10 ms and can be less than the
+  // benchmark's own CPU time (`ours`), so clamp the difference at 0.
   result.foreign_share = std::max(0.0, after.machine.busy_seconds - before.machine.busy_seconds - ours) / all;
   result.stolen_share = (after.machine.stolen_seconds - before.machine.stolen_seconds) / all;
 }

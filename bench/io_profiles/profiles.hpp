@@ -17,7 +17,7 @@ enum class Profile {
   own_ring,     ///< Each worker has its own io_uring, created with SINGLE_ISSUER.
   deferred,     ///< Like `own_ring`, plus DEFER_TASKRUN.
   send_zc,      ///< Like `deferred`, plus zero-copy sends (SEND_ZC) from registered buffers.
-  sqpoll,       ///< Like `own_ring`, plus one shared SQPOLL thread. SQPOLL cannot use DEFER_TASKRUN.
+  sqpoll,       ///< Like `own_ring`, plus one shared SQPOLL thread, which rules out DEFER_TASKRUN.
 };
 inline constexpr std::array all_profiles{Profile::epoll_pool, Profile::shared_ring, Profile::own_ring,
                                          Profile::deferred,   Profile::send_zc,     Profile::sqpoll};

@@ -14,7 +14,7 @@ namespace {
 constexpr unsigned submissions = 1024;
 constexpr unsigned completions = 8192;
 constexpr unsigned submitter_idle_ms = 1000;
-constexpr std::uint64_t send_mark = 1;  // user_data is 2 * connection index, plus this bit for a send.
+constexpr std::uint64_t send_mark = 1;  // Set in user_data for a send. The higher bits hold the connection index.
 
 /// Receive buffers for io_uring. recycle() queues a used buffer, and publish() returns the queued ones to the kernel.
 class ProvidedBuffers {

@@ -60,8 +60,8 @@ class JournalThread {
     pool_.executed(0).publish(pool_.committed().read());
     return done;
   }
-  /// Polls once and sleeps briefly if idle. Spinning here would delay disk completions on this CPU, and so would
-  /// yielding at real-time priority.
+  /// Polls once and sleeps briefly if idle. The sleep lets the kernel process disk completions on this CPU. Spinning
+  /// would delay them, and so would a yield, which does not give up the CPU at real-time priority.
   int poll_or_wait() {
     constexpr std::int64_t poll_interval_ns = 20'000;
     const int done = poll_once();

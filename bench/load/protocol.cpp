@@ -88,7 +88,7 @@ class ProtocolAdapter final : public LoadAdapter {
 
   client::ClientSocket socket_;
   std::unique_ptr<Protocol> protocol_;
-  std::vector<std::optional<std::int64_t>> planned_ns_;  ///< Scheduled send time per request slot; empty if unused.
+  std::vector<std::optional<std::int64_t>> planned_ns_;  ///< Scheduled send time by request ID; empty for a free ID.
   Protocol::Slots free_;
   Protocol::Slots completed_;
   std::string input_;

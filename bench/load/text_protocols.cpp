@@ -53,7 +53,7 @@ class Nats final : public Protocol {
   }
 
  private:
-  std::string inbox_;  ///< Prefix of the NATS reply subjects. The request's slot number is appended.
+  std::string inbox_;  ///< Prefix of the NATS reply subjects. Each request appends its ID (`slot`).
   std::string_view value_;
   bool is_ready_ = false;
 };

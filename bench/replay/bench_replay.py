@@ -35,7 +35,7 @@ Row = collections.namedtuple("Row", "series command seconds ratio peak_mib")
 def sample(program, case):
     """Runs one command, and returns its seconds and its peak resident memory in MiB."""
     started = time.monotonic()
-    # A direct child would inherit the peak memory of Python.
+    # Measure through /usr/bin/time, because a direct child's peak memory would include that of this Python process.
     done = node.capture("/usr/bin/time", "--format=%M", program, *case.arguments, status=case.status)
     return time.monotonic() - started, int(done.stderr.split()[-1]) / 1024
 
@@ -82,7 +82,7 @@ def bisect(options, work):
     cards = f"{options.build}/tests/end_to_end/cards/cards"
     with Cluster(cards, work, {"cluster.election_ms": 5000}, start=False) as cluster:
         good, bad = diverge(cluster, options.messages)
-    os.environ["TZ"] = "UTC"  # The time zone of the correct member.
+    os.environ["TZ"] = "UTC"  # Replay in the time zone of the member that did not diverge.
     print("\n" + node.run(cards, "journal", "info", good), end="")
     cases = [Case("replay run of one bundle", ["replay", "run", "--data", good]),
              Case("replay bisect", ["replay", "bisect", good, bad], status=1, goal=3)]

@@ -38,8 +38,8 @@ class State {
     digest_ = memory_.digest();
   }
 
-  /// Writes one word in each of `count` evenly spaced pages and hashes the state. Returns the nanoseconds for both,
-  /// because the write barrier does half of the hashing.
+  /// Writes one word in each of `count` evenly spaced pages and hashes the state. Returns the nanoseconds for both
+  /// steps. The writes are timed too, because half of the hashing happens when a write is recorded.
   double checkpoint(std::uint64_t count) {
     const std::uint64_t pages_of_block = pages_ / blocks_.size();
     const std::int64_t started_ns = clock_.steady_ns();

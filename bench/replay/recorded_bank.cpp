@@ -27,7 +27,7 @@ namespace {
 constexpr std::uint64_t account_count = 10'000;
 constexpr std::uint32_t max_batch_bytes = 256U << 10U;
 
-/// Runs a chain of dependent multiplications.
+/// Simulates a slow handler with `steps` multiplications, each of which depends on the previous result.
 std::uint64_t compute(std::uint64_t value, std::int64_t steps) {
   for (; steps > 0; --steps) {
     value = (value ^ value >> 29U) * 0xBF58476D1CE4E5B9U;
@@ -47,7 +47,7 @@ std::int64_t steps_in_2_us() {
   return steps * 2000 / best_ns;
 }
 
-/// Treats the amount of each message as a number of steps to compute.
+/// An actor with CPU-bound handlers. Each handler runs compute() for as many steps as the message's `amount` field.
 struct SlowAccount {
   static constexpr auto name = "bench.SlowAccount";
   using Accepts = lockstep::Accepts<bank::Deposit, bank::Transfer>;

@@ -45,7 +45,8 @@ std::string check_goal(const Series& series, const Goal& goal) {
                      ratio ? fmt::format("{:.2f}x in {}", *ratio, regime_name(seen)) : std::string("too few samples"));
 }
 
-/// Selects the samples to report: those from cores that share a cache if every case has some, else the largest group.
+/// Selects the inter-core latency class to report. Prefers cores that share a cache, if every benchmark case has such
+/// samples. Otherwise selects the class with the most samples.
 Regime reported_regime(const Series& series) {
   const bool all_close =
       std::ranges::none_of(series.outcomes, [](const Outcome& outcome) { return outcome.in(Regime::close).empty(); });

@@ -2,7 +2,8 @@
 #pragma once
 
 /// Compares the queue benchmark's results with its performance goals, which assume two cores that share a cache.
-/// Samples are grouped by inter-core latency. If none ran on such cores, the largest group is reported instead.
+/// Samples are grouped by inter-core latency. If no sample ran on such cores, the group with the most samples is
+/// reported instead.
 
 #include <string>
 

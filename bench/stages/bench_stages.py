@@ -17,12 +17,12 @@ from node import capture, run  # noqa: E402
 
 SAMPLE_NS = 250_000
 STAGES = ("perimeter", "sequencer", "journal and replicator", "executor", "background")
-# Cores, with the default numbers of perimeters and executors (server/thread_layout.cpp).
+# Each modelled host is (cores, perimeter threads, executor threads), with the defaults of server/thread_layout.cpp.
 HOSTS = ((16, 4, 10), (64, 8, 32))
 
 
 def stage_of(thread, stack):
-    """Classifies a sample. All I/O of the first perimeter's thread counts as replication, which lowers the ceiling."""
+    """Returns a perf sample's stage. The first perimeter thread also replicates; all its I/O counts as replication."""
     if thread.startswith("executor"):
         return "executor"
     if not thread.startswith("perimeter"):

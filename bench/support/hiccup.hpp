@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Measures system jitter from interrupts, the hypervisor and other processes by reading the clock in a loop. The
-/// result is a lower bound for tail latency.
+/// Measures system jitter from interrupts, the hypervisor and other processes by reading the clock in a loop. A
+/// benchmark on this machine cannot show a tail latency below this jitter.
 
 #include "base/histogram.hpp"
 

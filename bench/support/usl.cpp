@@ -17,7 +17,8 @@ using Coefficients = std::array<double, terms>;
 /// The linear equations of the least-squares fit, one per row. The last column is the right-hand side.
 using Equations = std::array<std::array<double, terms + 1>, terms>;
 
-/// Returns the factors of a, b and c in n / rate = a + b (n - 1) + c n (n - 1), the linear form of the model.
+/// Returns the multipliers of the coefficients a, b and c in n / rate = a + b (n - 1) + c n (n - 1), the linear form of
+/// the model.
 Coefficients terms_of(double n) {
   return {1, n - 1, n * (n - 1)};
 }

@@ -16,7 +16,7 @@ namespace {
 using namespace std::chrono_literals;
 using Branch = ledger::Branch<2>;
 
-/// Adds about 64 KiB of accounts.
+/// Builds a load request that adds about 64 KiB of accounts to one branch.
 void fill(std::uint64_t index, lockstep::LoadCommand& command) {
   command.ask<ledger::Fill>(lockstep::ref<Branch>(index % ledger::branches), 3032U);
 }

@@ -50,7 +50,7 @@ def programs(run):
 
 @contextlib.contextmanager
 def three_nodes(bank, work):
-    """Yields the leader's address. Unlike cluster.Cluster, also knows the names that f94c6f9 used."""
+    """Starts three nodes and yields the leader's address. Unlike cluster.Cluster, also supports commit f94c6f9."""
     current = "bootstrap" in run_load([bank, "serve", "--data", work, "--dump-config"])
     bootstrap, leading = ("bootstrap", "accepts_requests") if current else ("begin", "stamps")
     with tempfile.TemporaryDirectory(dir=work) as directory, contextlib.ExitStack() as stack:

@@ -94,7 +94,7 @@ def growth(run, work):
     with filled(LockstepServer(run.example("kv"), f"{work}/kv", "fsync"), 100_000) as server:
         server.keys = 2_000_000_000  # Nearly every request adds a key.
         slowest = [server.measure("set", 16, 1_000_000).max for _ in range(8)]
-    # A pause proportional to the size would give a ratio of 8.
+    # If growing the map paused for a time proportional to its size, the ratio would be 8.
     run.compare("Slowest request, growing to 8 million keys", " µs", max(slowest), "First million", slowest[0], at_most=2.0)
     run.plots.lines("growth", "Slowest SET while the store grows", "million keys", "microseconds",
                     {"lockstep": list(enumerate(slowest, 1))})

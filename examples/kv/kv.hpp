@@ -24,7 +24,7 @@ namespace kv {
 
 using lockstep::Context;
 
-/// Key of the `expiries` map. The serial number breaks ties.
+/// Key of the `expiries` map. The serial number distinguishes keys that expire at the same time.
 struct Expiry {
   std::int64_t at_ms = 0;  ///< The last Unix time at which the key exists, or 0 if the key never expires.
   std::uint64_t serial = 0;
@@ -242,15 +242,16 @@ struct Database {
     expiries[entry.expiry].assign(key);
   }
 
-  /// Sets the timer for the earliest expiry, unless the timer already fires by then. The deadline is exact, so a query
-  /// sees a key as expired only once the journal has reached that time. No failover can then bring the key back.
+  /// Sets the timer that deletes expired keys, unless it already fires by the earliest expiry. The timer adds a journal
+  /// batch at the moment of expiry, and queries take their time from the journal. A key that a query has seen as
+  /// expired therefore cannot reappear after a failover.
   void schedule_sweep(Context& cx) {
     if (expiries.empty()) return;
     const std::int64_t earliest_ms = expiries.cbegin()->first.at_ms;
     if (sweep_at_ms != 0 && sweep_at_ms <= earliest_ms) return;
     cx.cancel(sweep_timer);
     sweep_at_ms = earliest_ms;
-    constexpr std::int64_t day_ms = 86'400'000;  // A much longer delay would overflow when converted to nanoseconds.
+    constexpr std::int64_t day_ms = 86'400'000;  // Caps the delay, which could otherwise overflow in nanoseconds.
     const std::chrono::milliseconds deadline(std::min(earliest_ms, time_ms(cx) + day_ms) + 1);
     sweep_timer = cx.at<Sweep>(std::max(cx.now(), lockstep::Time(deadline)));
   }

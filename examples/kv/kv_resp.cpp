@@ -21,7 +21,7 @@ using lockstep::resp::Writer;
 
 constexpr std::size_t any_number = std::numeric_limits<std::size_t>::max();
 
-/// Tells render() which command it answers, where several commands share a message.
+/// Several Redis commands use the same actor message. A Shape tells render() which of them a reply belongs to.
 enum Shape : std::uint32_t { for_set, for_setnx, for_setex, for_psetex, for_expire, for_pexpire };
 constexpr std::array command_names{"set", "setnx", "setex", "psetex", "expire", "pexpire"};
 

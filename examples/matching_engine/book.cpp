@@ -19,7 +19,8 @@ struct Book::Subject {
     return {order.key, order.side(), OrderKind::Limit, order.price(), order.remaining, order.executed};
   }
   [[nodiscard]] std::int64_t rank() const { return side == Side::Buy ? -price : price; }
-  /// Returns the highest rank that this order can trade against. An ask's rank is its price; a bid's is -price.
+  /// Returns the highest rank (sort key) of an opposite order that this order can trade with. An ask's rank is its
+  /// price, and a bid's rank is its negated price.
   [[nodiscard]] std::int64_t limit() const {
     return kind == OrderKind::Market ? std::numeric_limits<std::int64_t>::max() : -rank();
   }

@@ -12,8 +12,8 @@
 /// Invariants: every bid is below every ask. No level is empty, and its totals match its orders. Each order is in one
 /// level and in the index. The book holds at most max_orders orders.
 ///
-/// Each update appends one report per trade to `reports`, then one for any other outcome. Use the book only on the
-/// thread that owns the current arena.
+/// Each update appends one report per trade to `reports`, then one for any other outcome. The book's containers
+/// allocate from the calling thread's current arena, so use the book only on that thread.
 
 #include <lockstep/actor.hpp>
 

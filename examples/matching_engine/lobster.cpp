@@ -29,7 +29,8 @@ std::optional<Number> parse_number(std::string_view text) {
   return value;
 }
 
-/// Converts seconds such as "34200.017459617" to the nearest nanosecond. Further digits are floating-point error.
+/// Converts seconds such as "34200.017459617" to the nearest nanosecond. Digits after the ninth decimal are
+/// floating-point noise in the file.
 std::optional<std::int64_t> parse_time(std::string_view text) {
   constexpr std::uint32_t day_seconds = 86'400;
   constexpr std::size_t max_decimals = 9;

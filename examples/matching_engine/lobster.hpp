@@ -12,8 +12,8 @@
 ///     price       ticks of 1/10,000 dollar
 ///     direction   side of the resting order: 1 buy, -1 sell
 ///
-/// An optional seventh column names the market participant and is ignored.
-/// The file records outcomes. to_book() derives requests that reproduce them. All free functions are thread-safe.
+/// An optional seventh column names the market participant and is ignored. The file records what happened on the
+/// exchange, not the requests that caused it. to_book() derives such requests. All free functions are thread-safe.
 
 #include <cstdint>
 #include <expected>
@@ -65,8 +65,8 @@ inline constexpr std::uint64_t resting_account = 1;
 [[nodiscard]] std::optional<LobsterMessage> from_report(const ExecutionReport& report);
 
 /// Finds orders whose deletion is missing from a file. A file covers only the best price levels, so it omits the
-/// deletion of an order that is outside those levels at the time. A new order in the file never trades on entry. Any
-/// open order that it would trade with must therefore have been deleted.
+/// deletion of an order that is outside those levels at the time. A new order in the file never trades on entry. So if
+/// a new order would trade with an order that is still open here, that open order must have been deleted.
 class StaleOrders {
  public:
   /// Takes the next event of the file. Returns the orders to cancel before the event is applied.
@@ -74,7 +74,7 @@ class StaleOrders {
 
  private:
   struct Open {
-    std::int64_t rank = 0;  ///< See Order::rank.
+    std::int64_t rank = 0;  ///< Sort key: the price, negated for a buy order.
     std::uint32_t size = 0;
   };
   void erase(std::int64_t order);

@@ -16,7 +16,7 @@ constexpr std::uint64_t first_marketable_slot = first_reduce_slot + 2;
 constexpr std::uint64_t lifetimes[limit_slots] = {3, 3, 4, 4, 5, 6, 8, 10, 14, 20, 30, 50, 90, 160, 300, 600, 1200};
 constexpr std::uint64_t reduced_slots[2] = {8, 12};
 
-/// Each group of 40 messages is shuffled by (position × stride + shift) mod 40, so strides must be coprime to 40.
+/// Each block of 40 messages is shuffled by (position × stride + shift) mod 40, so strides must be coprime to 40.
 constexpr std::uint64_t strides[16] = {1, 3, 7, 9, 11, 13, 17, 19, 21, 23, 27, 29, 31, 33, 37, 39};
 
 /// One component of the mid price: a random value every `period` messages, linearly interpolated.

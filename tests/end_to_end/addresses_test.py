@@ -45,7 +45,7 @@ def members_move():
             cluster.start(0, 1, 2)
             check_serves(cluster)
 
-        # No other member's configuration lists this learner.
+        # Add a learner that is not listed in any other member's configuration.
         cluster.join(3, 4, *on("localhost"))
         fails(5, ["wildcard"], lockstep, "cluster", "add", "4", "0.0.0.0:1", "--admin", cluster.admin(cluster.leader()))
         cluster.change("add", 4, cluster.peers[3])
@@ -84,7 +84,7 @@ def names_appear_and_change():
             cluster.overrides[i] = {"cluster.listen": cluster.peers[i].replace(f"db{i + 1}", host)}
             cluster.start(i)
 
-        # db1 never resolves, so node 1 must be the one that connects.
+        # The name of node 1 (db1) never resolves, so node 1 must open the connections to its peers.
         start_on(0, "127.0.0.1")
         start_on(1, "127.0.0.2")
         cluster.wait_log("cannot resolve db2", 0)

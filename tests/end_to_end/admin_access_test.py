@@ -89,7 +89,7 @@ def issue_certificate(name):
 
 
 def command_survives_a_reset_tls_connection():
-    """A node resets its connections when it executes the next release."""
+    """A command must not die of SIGPIPE when the server resets the connection, as a node does during an upgrade."""
     ca, context = issue_certificate("resetting"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(work + "/node.pem", work + "/node.key")
     with context.wrap_socket(socket.create_server(("127.0.0.1", 0)), server_side=True) as server:

@@ -53,7 +53,7 @@ def wait_closed(connection):
 
 
 def handshake(connection, token="", session=0, secret=0):
-    """Returns the session, its secret and the principal, or else the error code."""
+    """Returns (session ID, session secret, principal), or the error code if the node rejects the handshake."""
     connection.sendall(hello(session, secret, token.encode()))
     frame = connection.recv(4096)
     return struct.unpack_from("<QQ24xQ", frame, 48) if frame[4] == 2 else frame[32]
@@ -64,7 +64,7 @@ def native_admits(connection, token):
     assert isinstance(result, tuple) or result == unauthenticated, result
     if result == unauthenticated:
         return False
-    # Subscribes to a stream, which revocation must also end.
+    # Subscribe to a stream, so that the test also checks that revoking the credential ends subscriptions.
     connection.sendall(struct.pack("<IB3xQIIQ28xI", 32, 8, 1, name_id("postings"), name_id("bank.Branch"), 3, 4096))
     assert connection.recv(4096)[4] == 11
     return True
@@ -101,7 +101,7 @@ def check_protocol(node, port, admits):
     old, new, _ = add(7), add(7), add(8, issue("client"))
     reload(node)
     by_token, by_certificate = opened(old["token"]), opened(certificate="client")
-    assert by_token and by_certificate and not opened() and not opened(certificate=issue("stranger"))
+    assert by_token and by_certificate and not opened() and not opened(certificate=issue("unlisted"))
     for wrong in (old["token"][:-1], old["id"], old["id"][6:]):
         assert not opened(wrong)
     run(bank, "credentials", "revoke", "credentials", old["id"][:18])
@@ -142,7 +142,7 @@ def redis_protocol():
         client = redis.Redis("127.0.0.1", node.port("resp"), password=token, ssl=True, ssl_ca_certs="node.pem")
         large = bytes(range(256)) * 3000
         assert client.set("large", large) and client.get("large") == large
-        early = connect(node.port("resp"))  # The request directly follows the handshake.
+        early = connect(node.port("resp"))  # Send commands immediately after the TLS handshake.
         early.sendall(Redis.encode("AUTH", token) + Redis.encode("SET", "large", large) + b"QUIT\r\n")
         assert early.makefile("rb").read() == b"+OK\r\n" * 3
         node.stop()

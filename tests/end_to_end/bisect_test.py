@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Makes real members diverge in several ways (cards/faults.hpp). `replay bisect` must name the field, both values and the
-source line from the bundles alone, or state what it could not determine.
+source line, or state what it could not determine. Its only input is the diagnostic bundle that each member saves.
 usage: bisect_test.py CARDS OTHER_PROGRAM [CASE...]"""
 
 import concurrent.futures
@@ -22,7 +22,8 @@ source = (Path(__file__).parent / "cards/faults.hpp").read_text().splitlines()
 
 
 def prepare(cluster):
-    """Starts node 3 with another SALT and executor count than its peers."""
+    """Starts the cluster and returns the leader. Node 3 differs from its peers in the variable SALT and in its number
+    of executors."""
     cluster.overrides[2] |= {"threads.executors": 2}
     leader = start(cluster, [{"SALT": "0"}, {"SALT": "0"}, {"SALT": "3"}])
     send_event(leader, "fill")
@@ -50,7 +51,8 @@ def bisect(paths, salt=0, program=cards):
 
 
 def expect(report, cause, name, values, fault=None):
-    """Requires exactly one difference, which the line of `fault` wrote."""
+    """Requires the report to show exactly one differing field, written by the line of faults.hpp that implements
+    `fault`."""
     assert [(each["name"], each["a"], each["b"]) for each in report["differences"]] == [(name, *values)], report
     assert report["cause"] == cause and report["actor"] == "cards.Faults/1", report
     lines = [(Path(store["file"]).name, store["line"]) for store in report["differences"][0]["stores"]]
@@ -111,7 +113,7 @@ def await_scrubber(node):
 
 def a_bit_flips_beside_a_write(cluster, access="write", index=1010):
     leader = prepare(cluster)
-    load(leader, 100)  # Passes a checkpoint, so that none lies between the flip and the access.
+    load(leader, 100)  # Get past the next checkpoint now, so that none falls between the bit flip and the access.
     cluster.wait_converged()
     flip(cluster, index)
     if access:
@@ -155,14 +157,16 @@ def the_majority_has_overwritten_its_evidence(cluster):
 
 
 def the_diverged_node_has_overwritten_its_evidence(cluster):
-    """Node 3 catches up, so its peers have hashes only for checkpoints long after the fault."""
+    """Node 3 executes the faulty request late, while catching up. By then its peers have hashes only for much later
+    checkpoints, so the divergence is detected long after the fault."""
     cluster.overrides[2] = {"cluster.evidence_bytes": 1, "threads.executors": 1}
     leader = start(cluster, [{"TZ": "UTC"}, {"TZ": "UTC"}, {"TZ": "JST-9"}])
     cluster.stop(2)
     send_event(leader, "afternoon", 20_000)
     cluster.start(2)
     report = run_json("env", "TZ=UTC", cards, "replay", "bisect", *take_bundles(cluster), status=1)
-    # The smallest ring holds about three batches. If node 3 executes more before it is fenced, the field is lost too.
+    # Node 3 records only its last three batches or so. If it executes more than that before it stops, the report cannot
+    # name the field either.
     fields = [(field["name"], field["b"]) for field in report["differences"]]
     assert fields in ([("cards.Issuer/7.cards[59383].last_used", "20260108")], []), report
     assert report["cause"] == "unknown" and report["a"]["reproduced"] and not report["b"]["reproduced"], report
@@ -196,7 +200,7 @@ cases = [all_three_read_the_clock, only_a_reply_differs_under_load, the_sender_p
          a_bit_flips_in_an_idle_actor, a_standalone_node_keeps_its_hashes_after_a_flipped_bit,
          the_majority_has_overwritten_its_evidence, the_diverged_node_has_overwritten_its_evidence,
          missing_inputs_are_reported]
-# A case spends most of its time waiting for an election.
+# Run the cases in parallel, because each spends most of its time waiting for an election.
 with concurrent.futures.ThreadPoolExecutor(3) as pool:
     for result in [pool.submit(run_case, case) for case in cases if case.__name__ in sys.argv[3:] or not sys.argv[3:]]:
         result.result()

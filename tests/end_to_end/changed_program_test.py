@@ -23,7 +23,7 @@ total = 3 * host_value
 
 
 def always_set(variable):
-    """Makes the program test PATH instead of `variable`."""
+    """Returns a byte replacement that makes the executable read PATH, which is always set, instead of `variable`."""
     return variable, b"PATH".ljust(len(variable), b"\0")
 
 
@@ -34,7 +34,8 @@ def idle_hash_batches(data):
 
 
 def written(ending):
-    """Returns a new directory in which the old program has acknowledged `total`."""
+    """Returns a new data directory in which the old program has acknowledged additions that sum to `total`. `ending`
+    selects how that run ends."""
     data = tempfile.mkdtemp(dir=work)
     with serve(poison, data, *with_resp, "--executors", "3") as node:
         redis = Redis(node.port("resp"))
@@ -126,7 +127,7 @@ def backup_with_a_periodic_timer():
     batches = run_json(poison, "replay", "run", "--data", data)["batches"]
     backup = run_json(poison, "journal", "cut", data, "--range=-1..end", "-o", data + "-backup")
     assert backup["snapshot"] < backup["last_batch"] == batches
-    time.sleep(0.02)  # One period, so that the timer is overdue.
+    time.sleep(0.02)  # Wait one period of the timer, so that it is overdue at startup.
     with serve(rebuilt, data + "-backup") as node:
         assert node.status()["batch_executed"] > batches
         assert poison_probe(node)["beats"] > beats + 1

@@ -58,7 +58,7 @@ def subscriber_leaves_a_frozen_member():
 def bench_finds_the_leader_and_causes_a_gap():
     first, = items("--from", "oldest", "--count", "1")
     load(cluster.nodes[(cluster.leader() + 1) % 3], 160_000, "--connections", "2")
-    # These events exceed the credit that the client grants at first.
+    # 5000 events exceed the subscriber's initial flow-control credit, so the client must grant more.
     gap, *events = items("--from", first["position"], "--count", "5000")
     assert gap["kind"] == "gap" and len({event["position"] for event in events}) == 5000, gap
     assert items("--from", "1-1-1", "--count", "1")[0]["kind"] == "reset"

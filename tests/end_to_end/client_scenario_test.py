@@ -5,7 +5,8 @@
 usage: client_scenario_test.py BANK SCENARIO_CLIENT
 
 Each client gets the address of one member. It deposits 1 repeatedly into its own account, and prints every event of the
-branch. It stays 8 deposits ahead of the lowest balance that it has seen, so no subscriber can fall out of the stream.
+branch. It stays at most 8 deposits ahead of the lowest balance that it has seen, so that no subscriber falls far enough
+behind to miss events.
 A deposit into account 0 stops the clients. Each client checks that its replies are the balances 1, 2, 3 and so on."""
 
 import contextlib

@@ -18,7 +18,8 @@ def write_key(node):
 
 
 def key_survives(node):
-    """Waits until a short-lived key expires, which shows that time advances."""
+    """Returns whether the 30-day key still exists. First waits for a short-lived key to expire, which shows that time
+    advances."""
     redis = Redis(node.port("resp"))
     assert redis.ask("SET", "brief", "value", "PX", 50) == "OK"
     node.wait("a key expires", lambda: redis.ask("SET", "other", "value") and redis.ask("GET", "brief") is None)
@@ -50,7 +51,8 @@ def standalone_starts_with_wrong_clock():
             with start("+365d") as node:
                 node.wait("the jump is reported", lambda: "since the previous run" in node.log_text())
                 assert key_survives(node)
-        os.unlink(f"{work}/data/bootclock")  # As after a reboot, the downtime is now unknown.
+        # Without this file, the node cannot tell how long it was down, as after a reboot.
+        os.unlink(f"{work}/data/bootclock")
         with start("+365d") as node:
             node.wait("the gap is reported", lambda: "days old" in node.log_text())
             assert not key_survives(node)

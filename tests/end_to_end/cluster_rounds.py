@@ -77,7 +77,8 @@ class Rounds:
               f"recovered in {recovery_ms:.0f} ms; {self.history.summary()}", flush=True)
 
     def hold(self, fault, leader, seconds):
-        """Keeps the fault active. Requires progress with a quorum, and none without. Returns text for the report."""
+        """Keeps the fault active for `seconds`. Requests must be acknowledged if a quorum remains, and must not be
+        otherwise. Returns text for the report."""
         injected_ns, deadline = time.monotonic_ns(), time.monotonic() + seconds
         if len(fault.unavailable) > 1:
             time.sleep(seconds)
@@ -87,7 +88,8 @@ class Rounds:
         observed = ""
         if not fault.may_stall:
             delay_ms = self.wait_progress(injected_ns, "while a quorum is available")
-            # Corrupt.begin() keeps working after the kill, which would distort the failover time.
+            # Do not record a failover time for Corrupt. Its begin() spends time corrupting a file after it kills the
+            # member.
             if leader in fault.unavailable and not isinstance(fault, disks.Corrupt):
                 self.failovers_ms.append(delay_ms)
                 observed = f"; {fault.name(self.cluster.leader(fault.others))} leads"

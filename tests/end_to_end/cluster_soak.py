@@ -48,7 +48,7 @@ class Soak:
         time.sleep(self.random.uniform(3, 8))
 
     def settle(self):
-        """Waits until every member can vote and is close to the leader."""
+        """Waits until every member can vote and has applied nearly all committed batches."""
         def has_settled():
             statuses = [self.status(i) for i in range(3)]
             if not all(status.get("leader") and not status["recovering"] and not status["disk_full"] for status in statuses):
@@ -119,7 +119,8 @@ class Soak:
 
     def report(self):
         """Prints the results, and returns whether all of them are within their bounds."""
-        # A snapshot may copy a quarter of the state. The constant covers client buffers, evidence and rings.
+        # The memory bound allows for a snapshot, which may copy a quarter of the state. The 768 MiB cover client
+        # buffers, the record of recent handler calls and the queues between threads.
         rows = [("peak memory, MiB", self.peak_memory / mib, 1.25 * self.state_bytes / mib + 768),
                 ("peak disk, MiB", self.peak_disk / mib, 0.95 * self.volume_bytes / mib)]
         rows += [(f"longest wait, ms: {name} ({len(waits)}x)", max(waits) * 1000, 10 * election_s * 1000)
@@ -146,7 +147,8 @@ def main():
     options = parse_options()
     if os.geteuid() != 0 or not private_mounts() or not os.path.exists("/dev/loop-control"):
         skip("the soak needs root and loop devices")
-    for number in signal.SIGTERM, signal.SIGHUP:  # A frozen volume must be thawed before the exit.
+    # Turn these signals into exceptions, so that cleanup can unfreeze a volume frozen with fsfreeze.
+    for number in signal.SIGTERM, signal.SIGHUP:
         signal.signal(number, signal.default_int_handler)
     work = tempfile.mkdtemp(prefix="lockstep-soak-")
     print(f"--seed {options.seed}; after a failure, the logs are in {work}", flush=True)

@@ -16,7 +16,8 @@ requests = 20000
 
 
 def shutdown_transfers_leadership(cluster):
-    """The election timeout exceeds the wait, so in the second pass only a transfer can produce a leader."""
+    """Restarts each member twice with a 60 s election timeout. Once all members have that timeout, a new leader can
+    appear within the 50 s wait only if the stopping leader transfers its leadership."""
     for i in (0, 1, 2, 0, 1, 2):
         cluster.restart(i, {"cluster.election_ms": 60000})
         term = cluster.status(cluster.leader(seconds=50))["term"]
@@ -47,7 +48,7 @@ def followers_serve_only_stale_queries(cluster):
     assert total.startswith('bank.Total {"accounts": '), total
     for follower in followers:
         assert run(*query, follower, "--stale") == total
-    # On a loaded machine, the short timeout can expire before the follower replies.
+    # Retry, because on a loaded machine the 300 ms timeout can expire before the follower replies.
     cluster.wait("a follower names the leader", lambda: f"not the leader; the leader is node {leader + 1}"
                  in capture(*query, followers[0], "--no-discover", "--timeout-ms", "300", status=7).stderr)
 

@@ -302,7 +302,8 @@ def lost_durable_tail_is_corruption():
             load(node, 20000)
             node.wait("hashes are recorded", lambda: os.path.getsize(killed + "/hashlog") > 6 * 128)
             node.kill()
-        # The node updates its hard state at times. Restoring the early copy leaves the hash log as the only evidence.
+        # The hard state may also record durable batches. Restore its early copy, so that only the hash log shows that
+        # the lost batches were durable.
         shutil.copy(killed + ".hardstate", killed + "/hardstate")
         with open(killed + "/hashlog", "rb") as file:
             recorded = struct.unpack_from("<Q", file.read()[-128:], 24)[0]
@@ -542,7 +543,7 @@ def idle_node_uses_little_cpu():
         return cpu_ticks(node) - before <= 5
 
     with serve(bank, work + "/idle") as node:
-        # The node is busy preallocating segments at first.
+        # Retry, because a new node is busy preallocating segments at first.
         wait_until("the node uses at most 5% of a CPU", quiet_second, seconds=15)
         node.stop()
 

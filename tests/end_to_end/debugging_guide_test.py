@@ -36,7 +36,8 @@ def output_of(command):
 
 
 def check_section(section, results):
-    """Appends whether each command matched to `results`. Returns the section with the actual output of the others."""
+    """Runs the commands of a section and appends to `results` whether each output matched. Returns the section with
+    each mismatching output replaced by the actual output."""
     def check_command(found):
         command, expected = found.groups()
         output = output_of(command)

@@ -75,7 +75,8 @@ class Kubernetes(contextlib.ExitStack):
                 self.stored["configmap", volume["configMap"]["name"]] if "configMap" in volume else {}
             for name, text in files.items():
                 (directory / name).write_text(self.localize(text, ordinal))
-                # In a pod, root owns the file and the node reads it as a member of the group.
+                # Drop the group read permission. A pod needs it because root owns the file, but here the node is the
+                # owner.
                 (directory / name).chmod(volume.get("secret", {}).get("defaultMode", 0o644) & ~0o040)
         Path(self.work, str(ordinal), "data/lost+found").mkdir(parents=True, exist_ok=True)
         command = [self.localize(word, ordinal) for word in container["command"]]
@@ -141,7 +142,8 @@ class Kubernetes(contextlib.ExitStack):
 def check_metrics(pages):
     named = set(re.findall(r"lockstep_\w+", "".join((deploy / name).read_text() for name in (
         "prometheus/alerts.yml", "grafana/dashboard.json"))))
-    # These exist only with an actor log, during a repair, or with TLS between members. docs_test.py finds them in the code.
+    # These metrics exist only with an actor log, during a repair, or with TLS between members. docs_test.py checks that
+    # the source code defines them.
     named -= {"lockstep_actor_log_failed", "lockstep_repairing", "lockstep_certificate_expiry_timestamp_seconds"}
     exported = set(re.findall(r"(?m)^lockstep_\w+", "".join(pages)))
     assert named and named <= exported, named - exported
@@ -183,7 +185,8 @@ def unit_starts_reloads_and_stops_a_node():
                 pass
 
         command = localize(unit["ExecStart"]).replace("/usr/local/bin/bank", bank).split()
-        assert str(capture(*command).returncode) in unit["RestartPreventExitStatus"].split()  # The file is missing.
+        # The configuration file is still missing. systemd must not restart the node after this error.
+        assert str(capture(*command).returncode) in unit["RestartPreventExitStatus"].split()
         config = (deploy / "systemd/bank.toml").read_text()
         Path(work, "bank.toml").write_text(localize(config))
         run("env", "-C", work, "sh", "-ec", f"""umask 077
@@ -204,7 +207,8 @@ def unit_starts_reloads_and_stops_a_node():
 
 
 def settings_are_valid_beyond_loopback():
-    """The other cases use loopback addresses, which need neither TLS nor credentials."""
+    """Validates the configuration files with their real addresses. The other cases substitute loopback addresses, which
+    need neither TLS nor credentials."""
     with tempfile.NamedTemporaryFile("w") as file:
         print(objects["ConfigMap"]["data"]["node.toml"], file=file, flush=True)
         for config in file.name, str(deploy / "systemd/bank.toml"):

@@ -34,7 +34,7 @@ def send_event(leader, event, requests=2000, status=0):
 
 
 def wait_bundle(cluster, i):
-    """Returns the path of a member's bundle, as its log gives it."""
+    """Waits until member i logs that it has saved a divergence bundle, and returns the bundle's path."""
     pattern = r"saved a divergence bundle.* replay bisect (\S+)"
     return wait_until("a bundle is saved", lambda: re.search(pattern, cluster.nodes[i].log_text()), cluster.logs)[1]
 

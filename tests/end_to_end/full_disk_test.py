@@ -66,7 +66,8 @@ class Adder:
         return self.total
 
     def add_until_paused(self):
-        """A paused node differs from a slow one in that it keeps answering queries while the commands stall."""
+        """Sends commands until the full disk pauses them. To tell a paused node from a slow one, waits until the node
+        has answered three queries without answering a command."""
         queries = 0
         while queries < 3:
             if self.pending == 0:
@@ -111,7 +112,7 @@ with small_disk(104) as mount:
         assert recovered >= adder.total, f"{adder.total} commands were acknowledged, but {recovered} were recovered"
         adder = Adder(node)
         adder.send(1)
-        adder.receive()  # The command stalls unless a segment has room.
+        adder.receive()  # A reply arrives only if an existing segment still has room.
         assert poison_total(node) in (recovered, recovered + 1)
         os.unlink(filler)
         node.wait("the command executes", lambda: poison_total(node) == recovered + 1)
@@ -120,7 +121,8 @@ with small_disk(104) as mount:
 
 
 def write_100_mib(node, before, when_stalled):
-    """Overwrites 4 MiB of values. The counter `writes` detects a lost or repeated write."""
+    """Writes 100 MiB by repeatedly overwriting 4 MiB of values. The key `writes` counts the writes, to detect a lost or
+    repeated one."""
     redis = Redis(node.port("resp"))
     for i in range(1, 801):
         for command, expected in (("SET", i % 32, bytes(128 << 10)), "OK"), (("INCR", "writes"), before + i):

@@ -58,7 +58,7 @@ def navigate_and_print(program, data):
           ("print *this", "total = 3, price = 1.50, last = {value = 1, ...parity = {1, 1}"),
           ('lockstep watch values["b"]', f"none -> 100000\n{store('put')}"),
           ("lockstep state values", '"b": 100000'),  # The entry is in the arena's overflow.
-          ("lockstep previous", long_key),  # This handler precedes the snapshot.
+          ("lockstep previous", long_key),  # The previous handler call ran before the snapshot was taken.
           ("lockstep goto end", "inspected.Erase...Store::on...inspected.cpp"),
           ("print m", '= inspected.Erase {"key": "a"}'),
           ("lockstep next", "the journal ends...inspected.Erase"),
@@ -70,7 +70,8 @@ def watch(program, data):
     check(program, ["--data", data, "--watch", "store/1.total"], store("total"),
           ("lockstep watch", f"store/1.total: 2 -> 3\n{store('total')}"),
           ('lockstep watch values["b"]', "none -> 100000"),
-          ("lockstep watch", f"100000 -> 200000\n{store('put')}"),  # The arena has moved.
+          # The watch must still work after the arena has moved in memory.
+          ("lockstep watch", f"100000 -> 200000\n{store('put')}"),
           ("lockstep watch", "does not change again"),
           ("lockstep next", "inspected.Erase"),
           ("lockstep watch values", f'values["a"]: 2 -> none\n{store("erase")}'))

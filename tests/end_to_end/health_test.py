@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A leader with a frozen disk or a stuck thread is replaced, a lost directory raises an alarm, and the status says so.
+"""A leader with a frozen disk or a stuck thread is replaced, and a lost data directory raises an alarm. The status
+reports each of these problems.
 usage: health_test.py POISON LOCKSTEP"""
 
 import contextlib
@@ -80,7 +81,8 @@ def frozen_disk():
     run("fsfreeze", "--freeze", cluster.data(0))
     try:
         wait_replaced(0, "its disk has stalled")
-        assert poison_total(node) >= total and node.get("/livez") == "ok\n"  # No agent is blocked.
+        # The frozen disk must not block queries or the liveness check.
+        assert poison_total(node) >= total and node.get("/livez") == "ok\n"
         node.process.terminate()
         node.wait("the node gives up", lambda: "cannot shut down cleanly" in node.log_text())
     finally:
@@ -91,7 +93,7 @@ def frozen_disk():
 
 
 def saved_batch(member):
-    """Returns the last batch that all executors have completed, according to the member's crash markers."""
+    """Returns the last batch that all executors have completed, as recorded in the member's file `crashmarkers`."""
     markers = Path(cluster.data(member), "crashmarkers").read_bytes()[3712:]
     return min(batch for batch, in struct.iter_unpack("<64xQ56x", markers) if batch) - 1
 
@@ -118,7 +120,7 @@ def loss_known_to_one_member():
 
 @contextlib.contextmanager
 def own_file_system(directory):
-    """Mounts a new file system at `directory`, if this user may."""
+    """Mounts a new file system at `directory`, if the user has the privileges to do so."""
     os.mkdir(directory)
     if os.geteuid() == 0 and private_mounts():
         run("mkfs.ext4", "-q", directory + ".image", "256M")

@@ -129,7 +129,7 @@ def blocked_actor_log():
     path = work + "/blocked.log"
     with start(settings={"log.actor_file": path, "node.shutdown_timeout_ms": 1000}) as node:
         os.unlink(path)
-        os.mkfifo(path)  # Opening it blocks for ever.
+        os.mkfifo(path)  # The FIFO has no reader, so reopening the log blocks forever.
         reload(node)
         assert add(node, 1) == 1
         node.stop()
@@ -144,7 +144,8 @@ def systemd():
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind("\0" + work)
         manager.settimeout(timeout_s)
-        os.mkfifo(fifo := work + "/fifo")  # As the actor log, it blocks recovery until it has a reader.
+        # This FIFO is the actor log. Opening it blocks recovery until the test opens it for reading.
+        os.mkfifo(fifo := work + "/fifo")
         port, = free_ports(1)
         variables = {"NOTIFY_SOCKET": "@" + work, "WATCHDOG_USEC": "2000000", "LOCKSTEP_LOG_ACTOR_FILE": fifo}
         with Node(program, work + "/notifies", "--monitoring", f"127.0.0.1:{port}", env=variables, wait=False) as node:

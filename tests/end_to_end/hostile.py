@@ -27,7 +27,8 @@ def hello(session=0, secret=0, token=b""):
 
 
 def get_request(number, key):
-    """Returns a native request for `SET key key NX GET` that acknowledges no earlier reply."""
+    """Returns a native request for `SET key key NX GET`. It acknowledges no earlier reply, so the node must keep all
+    replies cached."""
     vtable = struct.pack("<8H", 16, 16, 4, 8, 0, 0, 12, 13)
     payload = struct.pack("<I16siIIBB2xI", 20, vtable, 16, 12, 8, 1, 1, len(key)) + key + bytes(4 - len(key) % 4)
     return struct.pack("<IBBHQIIQ", len(payload), 3, 0, number - 1, number, name_id("kv.Set"), name_id("kv.Database"),

@@ -17,7 +17,7 @@ kv = sys.argv[1]
 memory_bytes = 16 << 20
 limits = {"limits.max_connections": 128, "limits.client_memory_bytes": memory_bytes, "genesis.max_sessions": 256,
           "genesis.session_expiry_ms": 600_000, "genesis.shards": 4}
-# The counter that shows that an attack has reached its limit.
+# For each attack, the metric that increases when the node enforces a limit against it.
 evidence = {"slow_readers": "lockstep_slow_clients_closed_total", "partial_frames": "lockstep_slow_clients_closed_total",
             "open_transactions": "lockstep_slow_clients_closed_total",
             "unacknowledged_replies": "lockstep_slow_clients_closed_total",

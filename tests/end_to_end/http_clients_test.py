@@ -33,7 +33,8 @@ def notice(kind, position):
 
 
 class Member(ThreadingHTTPServer):
-    """Sends the scripted responses in order, and repeats the last. A response that ends with `hang` stays open."""
+    """A fake cluster member. Sends the scripted responses in order, and then repeats the last one. After a response
+    that ends with `hang`, the connection stays open."""
 
     def __init__(self, *script, window_ms=300_000, members=()):
         super().__init__(("127.0.0.1", 0), Handler)

@@ -69,7 +69,8 @@ def is_packed(content):
 
 
 def runs(content):
-    """Yields (unpacked offset, file offset, data bytes, padding bytes) for each run of a packed segment."""
+    """Yields (unpacked offset, file offset, data bytes, padding bytes) for each run of a packed segment. A run is a
+    stretch of stored data and the padding that packing removed after it."""
     for page in range(sector, len(content), sector):
         checksum, magic, version, count, own_offset, nonce, offset = struct.unpack_from("<Q8sHHI8sI", content, page)
         at = page + 40 + 4 * count
@@ -87,7 +88,8 @@ def unpack(content):
 
 
 def stored_offset(content, offset):
-    """Returns the file offset of a byte of the unpacked segment. For padding, returns that of the last byte before it."""
+    """Converts an offset in the unpacked segment to an offset in the file. An offset in removed padding maps to the
+    last stored byte before that padding."""
     if offset < sector or not is_packed(content):
         return offset
     return next(at + min(offset - start, data - 1) for start, at, data, padding in runs(content) if offset < start + data + padding)

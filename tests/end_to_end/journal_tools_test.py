@@ -71,7 +71,9 @@ def compare_with_python_reader(data):
 
 def single_requests_are_packed(work):
     data, requests = work + "/packed", 1000
-    for _ in range(2):  # A corrupt SEAL block is repairable only if another segment follows it.
+    # Start twice to get two segments. A corrupt SEAL block, which ends a segment, is repairable only if another segment
+    # follows.
+    for _ in range(2):
         with serve(bank, data) as node:
             load(node, requests // 2, "--connections", "1", "--depth", "1")
             node.stop()
@@ -115,7 +117,7 @@ def cut_after_snapshot(work):
     with serve(bank, data) as node:
         load(node, 3000)
         request = Process(lockstep, "snapshot", "take", node.addresses["admin"])
-        while request.running():  # The load drives the node to its next checkpoint.
+        while request.running():  # A snapshot is taken at a checkpoint, so send requests until the node reaches one.
             load(node, 500)
         request.finish()
         load(node, 3000)
@@ -205,7 +207,7 @@ def accept_tail(work):
         run(lockstep, "journal", "repair", data, status=7)  # The node holds the directory lock.
         node.kill()
     segment = first_segment(data)
-    # No later block records whether the final MARK block was durable.
+    # Corrupt the last block. No later block shows whether it was durable, so only the operator may decide to drop it.
     last = blocks(segment)[-1]
     assert last.kind == mark_block, last
     flip_bit(segment, last.offset + 100)
@@ -222,7 +224,7 @@ def accept_tail(work):
 with tempfile.TemporaryDirectory(prefix="lockstep-tools-") as work:
     data = work + "/data"
     follow_live(data)
-    with serve(bank, data) as node:  # A restart seals the first segment.
+    with serve(bank, data) as node:  # A restart closes the first segment and begins a second.
         load(node, 500)
         node.stop()
     compare_with_python_reader(data)

@@ -107,7 +107,8 @@ def clients_do_not_share_a_reply_limit(node):
     value = b"x" * 100_000
     clients = [Redis(node.port("resp")) for _ in range(50)]
     assert all(client.ask("SET", "big", value) == "OK" for client in clients)
-    node.process.send_signal(signal.SIGSTOP)  # The pause puts all requests in one batch.
+    # Stop the node while the clients send, so that all requests land in one batch.
+    node.process.send_signal(signal.SIGSTOP)
     for client in clients:
         client.send(Redis.encode("GET", "big") * 16)
     node.process.send_signal(signal.SIGCONT)

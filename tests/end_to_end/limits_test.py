@@ -79,7 +79,7 @@ def one_setting_allows_large_messages():
         assert redis.ask("RELAY", -1, large_value) == "OK"
         assert peek(node, large_value[:200_000]) == large_value[:200_000]
         node.wait("the timer fires", lambda: peek(node) == large_value)
-    with serve(echo, data) as node:  # The journal supplies the limit.
+    with serve(echo, data) as node:  # The message size limit is not configured here, so it must come from the journal.
         assert send(node.port("listen"), large_bytes) == 6
         node.stop()
     run(echo, "replay", "verify", "--data", data, "--executors", "2")

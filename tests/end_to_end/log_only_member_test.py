@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A member is fenced when its state diverges, and halts when a message keeps crashing it. In both cases it must still count
-towards the quorum, and must converge after `cluster unfence`.
+"""A member stops executing when its state diverges (it is "fenced") or when a message keeps crashing it (it "halts").
+In both cases it must still count towards the quorum, and must converge after `cluster unfence`.
 usage: log_only_member_test.py POISON LOCKSTEP"""
 
 import os
@@ -18,7 +18,7 @@ settings = cluster_settings | {"genesis.checkpoint_interval": 16}
 
 
 def kill_leader(cluster):
-    """Afterwards, every commit needs the faulty member."""
+    """Kills the leader and returns its index. Only two members remain, so every commit then needs the faulty member."""
     killed = cluster.leader()
     cluster.kill(killed)
     assert cluster.leader() == 1 - killed

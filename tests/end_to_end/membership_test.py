@@ -14,7 +14,7 @@ bank, lockstep, client_program = sys.argv[1:]
 
 
 def change(cluster, *arguments, status=0):
-    """Unlike Cluster.change, runs the tool once and lets it find the leader."""
+    """Runs a `lockstep cluster` command. Unlike Cluster.change, does not retry, and lets the tool find the leader."""
     return run_json(lockstep, "cluster", *arguments, "--timeout-ms", "60000", "--admin", *cluster.admins(), status=status)
 
 

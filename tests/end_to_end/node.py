@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 import time
 
-timeout_s = 120  # Only detects hangs. A loaded machine must never reach it.
+timeout_s = 120  # This timeout only detects hangs. It must be long enough for a heavily loaded machine.
 _reservations = []
 
 

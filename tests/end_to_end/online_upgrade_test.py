@@ -20,7 +20,8 @@ programs = os.path.dirname(os.path.abspath(sys.argv[1]))
 
 @contextlib.contextmanager
 def loaded_cluster():
-    """On exit, checks that each request ran once and that the members have the same valid history."""
+    """Runs a cluster under client load. On exit, checks that each request ran once and that the members have the same
+    valid history."""
     with tempfile.TemporaryDirectory() as work, Ledger(programs, work, start=False) as cluster:
         cluster.env = {i: {"LEDGER_FAULTS": f"{work}/fault{i}", "LEDGER_CRASHES": "1"} for i in range(3)}
         cluster.overrides.update({i: {"threads.perimeters": 2} for i in range(3)})
@@ -80,7 +81,8 @@ def failures_leave_the_old_release():
         with fault(cluster, 1, "hang-migration") as reached:
             command = Process(*cluster.upgrade_command(2, "--without", "3"))
             reached()
-            os.unlink(f"{cluster.releases}/ledger-2")  # The members must run the file that they rehearsed with.
+            # Delete the executable. The members must still switch to the copy that they opened for the trial migration.
+            os.unlink(f"{cluster.releases}/ledger-2")
         command.finish()
         cluster.install(2)
         cluster.start(2)
@@ -90,7 +92,8 @@ def failures_leave_the_old_release():
 
 
 def kill_at(cluster, release, step, kills_all):
-    """Kills the leader or all members at `step`, which is a fault or a line of the leader's log. Returns the outcome."""
+    """Kills the leader or all members when the upgrade reaches `step`, which is the name of a fault or a line of the
+    leader's log. Returns the outcome."""
     cluster.wait("all members are connected", lambda: all(
         member.get("connected", True) for member in cluster.status(cluster.leader())["members"]))
     leader = cluster.leader()

@@ -27,7 +27,7 @@ def sessions_survive_leader_changes():
 
 
 def all_threads_serve_requests_and_queries():
-    """The kernel assigns each connection to a random thread."""
+    """Uses many connections to reach all I/O threads, because the kernel assigns each connection to a random thread."""
     query = [bank, "query", "bank.Branch/0", "bank.GetTotal", "--connect", cluster.address(cluster.leader())]
     before = run(*query)
     load(cluster.nodes[cluster.leader()], 2000, "--connections", "16")

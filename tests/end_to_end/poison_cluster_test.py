@@ -20,7 +20,7 @@ def queries_fail_alone(cluster):
     cluster.wait_converged()
 
     def probe(node, how):
-        """Retries while the handler is suspended because of earlier failures."""
+        """Sends a query. Retries while the node has suspended the query handler because of earlier failures."""
         return cluster.wait("the query runs", lambda: "suspended" not in (reply := poison_probe(node, how)) and reply)
 
     def attack(node):
@@ -41,7 +41,8 @@ def queries_fail_alone(cluster):
 
 
 def halt(cluster):
-    """Sends the poison value and restarts members until all have halted. Returns the invocation."""
+    """Sends the value that crashes the program, and restarts members until all have halted. Returns the ID of the
+    crashing invocation."""
     redis = Redis(cluster.nodes[cluster.leader()].port("resp"))
     redis.send(Redis.encode("ADD", crash_value))
 
@@ -77,7 +78,8 @@ def absent_members_agree(cluster):
     skip(cluster, invocation, "--ignore-unreachable")
     assert poison_add(cluster, 1) == 3
     cluster.start(2)  # This member would crash if it executed the invocation.
-    cluster.env[3] = fixed  # This member would compute a different sum.
+    # The new member has the fix, so it would compute a different sum if it executed the skipped invocation.
+    cluster.env[3] = fixed
     cluster.add_voter(3, 4)
     cluster.wait_converged()
     assert [poison_total(node) for node in cluster.nodes] == [3] * 4

@@ -75,7 +75,8 @@ def halted_node_resumes_its_periodic_timer(data):
         run(lockstep, "snapshot", "take", node.addresses["admin"])
         node.stop()
     invocation = crash_twice(data, "beat", "null", SIGSEGV, "timer poison.Beat")
-    fails(-SIGSEGV, [f"invocation {invocation} "], poison, "replay", "run", "--data", data)  # Starts before the snapshot.
+    # This replay starts at the beginning of the journal, not at the snapshot.
+    fails(-SIGSEGV, [f"invocation {invocation} "], poison, "replay", "run", "--data", data)
     skip = [lockstep, "skip", "--data", data]
     for _ in range(2):
         with serve(data) as node:
@@ -101,7 +102,8 @@ def second_skip_cancels_a_periodic_timer(data):
     run(lockstep, "skip", invocation, "--data", data)
     with serve(data) as node:
         assert poison_probe(node)["beats"] == 3
-        assert send_fault(node, "beat", "none").read() == 0  # The first timer would crash before this one fires.
+        # Start a new timer. If the old timer had not been cancelled, it would crash the node before the new one fires.
+        assert send_fault(node, "beat", "none").read() == 0
         node.wait("the new timer fires", lambda: poison_probe(node)["beats"] > 4)
         node.stop()
     assert run_json(poison, "replay", "verify", "--data", data)["traps"] == 2

@@ -35,7 +35,7 @@ def upgrade(cluster):
     assert poison_add(cluster, host_value, 40) == 40 * host_value
     build = cluster.status(0)["build"]
     stop_at_snapshot(cluster)
-    # The new program tests PATH instead, which is always set.
+    # Patch the executable to read PATH, which is always set, instead of this variable. That changes its results.
     variable = b"POISON_HOST_DIFFERS"
     cluster.program = patched_build(poison, build, cluster.work + "/new", (variable, b"PATH".ljust(len(variable), b"\0")))
     cluster.start(0, 1, 2)

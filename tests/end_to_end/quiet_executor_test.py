@@ -26,7 +26,7 @@ with tempfile.TemporaryDirectory() as work:
               "1000000") as node:
         counts = work + "/counts"
         thread = wait_until("the executor starts", lambda: thread_named(node.process.pid, "executor-0"))
-        load(node, requests // 4)  # An arena needs system calls while it grows.
+        load(node, requests // 4)  # Warm up first, because an arena makes system calls while it grows.
         with Process("strace", "-c", "-o", counts, "-p", thread, env={"LC_ALL": "C"}) as strace:
             wait_until("strace attaches", lambda: "attached" in strace.log_text() or not strace.running())
             if "Operation not permitted" in strace.log_text():

@@ -29,7 +29,7 @@ choices = {
     "mode": ["SYNC", "async", "bad"],
 }
 edge_times = [0, -1, 2**63 - 1, -2**63, 2**63 // 1000 + 1, -2**63 // 1000, "01", "x", 2**63]
-# A word in lower case is replaced by a random choice.
+# In these command templates, each lower-case word is replaced by a random value of that kind.
 templates = """GET key; SET key value; SET key value flag; SET key value flag flag flag; SET key value unit time;
     SET key value flag unit time; SET key value unit time flag; SET key value unit time unit time; SETNX key value;
     SETEX key time value; PSETEX key time value; GETSET key value; DEL key key; UNLINK key; EXISTS key key key; INCR key;

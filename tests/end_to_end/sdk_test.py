@@ -26,12 +26,13 @@ def run(*command, **variables):
 
 
 def new_project(path, *options):
-    """Returns the directory and the suggested commands."""
+    """Runs `lockstep new`. Returns the project directory and the commands that the tool suggests running next."""
     return work / path, json.loads(run(prefix / "bin/lockstep", "new", work / path, "--json", *options))["next"]
 
 
 def run_page(page, folder):
-    """Saves the files of a page and runs its first indented commands."""
+    """Writes the source files shown on a documentation page to `folder`, and runs the first indented block of commands
+    on that page."""
     text = (source / page).read_text()
     for name, code in re.findall(r"```\w+\n// (\S+)\n(.*?)```", text, re.DOTALL):
         (folder / name).write_text(code)
@@ -42,7 +43,7 @@ def run_page(page, folder):
 
 def check_installed_files():
     assert os.listdir(prefix / "include") == ["lockstep"]
-    # Debug information has to name the source directory.
+    # Strip the debug information, which legitimately contains source paths. Nothing else may contain them.
     run("strip", "--strip-debug", prefix / "bin/lockstep", *prefix.rglob("*.a"))
     for file in filter(Path.is_file, prefix.rglob("*")):
         for path in (f"{build}/", f"{source}/base", "/.cache/"):

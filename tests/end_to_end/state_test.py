@@ -17,7 +17,7 @@ bank, poison, lockstep = sys.argv[1:]
 
 def take_snapshot(node, send):
     request = Process(lockstep, "snapshot", "take", node.addresses["admin"])
-    while request.running():  # The requests drive the node to its next checkpoint.
+    while request.running():  # A snapshot is taken at a checkpoint, so send requests until the node reaches one.
         send()
     request.finish()
 
@@ -155,7 +155,8 @@ def replicas_are_equal_only_if_the_nodes_were():
     fails(5, ["INCOMPLETE", "replay bisect"], poison, "state", "diff", good, bad_journal)
     fails(1, ["cannot confirm"], poison, "journal", "cut", bad_journal, "3..end", "--new-snapshot", "-o", f"{work}/unconfirmed")
     assert not os.path.exists(f"{work}/unconfirmed")
-    # Without a hash log, only the comparison at the boundary can detect that the snapshot is wrong.
+    # Without a hash log, the wrong snapshot is detected only where two parallel jobs meet: the replayed state of the
+    # first job must match the snapshot from which the second starts.
     os.remove(f"{bad}/hashlog")
     fails(1, [os.path.basename(snapshots(bad)[0])], poison, "replay", "verify", "--data", bad, "--jobs", "2")
 

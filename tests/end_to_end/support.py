@@ -16,9 +16,9 @@ from journal_reader import stored_offset
 from cluster import write_config
 from node import Node, Redis, capture, run
 
-# Every start preallocates segments, so the minimum size saves most of a test's disk traffic.
+# Use the smallest segments. Every start preallocates segments, which causes most of a test's disk traffic.
 node_settings = {"journal.segment_bytes": 16 << 20}
-# Scheduling delays on a loaded machine must not trigger elections.
+# Use a long election timeout, so that scheduling delays on a loaded machine do not trigger elections.
 cluster_settings = node_settings | {"cluster.election_ms": 1000}
 any_ports = ("--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0")
 with_resp = ("--resp", "127.0.0.1:0")
@@ -90,7 +90,7 @@ def contents(directory):
 
 
 def flip_bit(path, offset):
-    """In a packed segment, `offset` refers to the unpacked bytes."""
+    """Flips one bit of a file. In a packed journal segment, `offset` is the position before the padding was removed."""
     with open(path, "r+b") as file:
         offset = stored_offset(file.read(), offset)
         byte, = os.pread(file.fileno(), 1, offset)
@@ -109,7 +109,7 @@ def patched_build(program, build_id, path, *replacements):
 
 
 def poison_total(node):
-    """Returns the local sum of a node that runs poison/poison.cpp."""
+    """Returns the sum in this node's own state. The node must run poison/poison.cpp."""
     return int(run(node.process.args[0], "total", "127.0.0.1", str(node.port("listen"))))
 
 
@@ -128,7 +128,8 @@ def poison_add(cluster, value, times=1):
 
 
 def poison_probe(node, how="none"):
-    """Sends a stale query to the actor in poison/faulty.hpp. Returns its counters, or the text of the error."""
+    """Queries the actor in poison/faulty.hpp on this node, even if it is not the leader. Returns the actor's counters,
+    or the text of the error."""
     done = capture(node.process.args[0], "query", "faulty/1", "poison.Probe", json.dumps({"how": how}), "--stale", "--json",
                    "--connect", node.addresses["listen"], "--timeout-ms", "100000")
     assert "(trap " not in done.stderr or done.returncode == 5, done

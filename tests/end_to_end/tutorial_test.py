@@ -50,8 +50,10 @@ class Terminals:
             summary = "".join(self.dev.output().partition("Ctrl-C to stop\n")[:2])
             return re.sub(r"(?m)^(\d +)\d+ +", r"\1...      ", summary)  # The padding depends on the process ID.
         if re.search("data/node1|--admin|leader.pid|curl", command):
-            wait_until("all nodes have caught up", self.is_settled, self.dev.output)  # A person would type more slowly.
-        patience = " --max-pause 120" if " upgrade " in command else ""  # The machine may be loaded.
+            # Let the followers catch up, as they would while a person types the command.
+            wait_until("all nodes have caught up", self.is_settled, self.dev.output)
+        # Allow a long write pause, because the machine may be loaded.
+        patience = " --max-pause 120" if " upgrade " in command else ""
         output = shell_output(self.localize(command) + patience)
         self.actual.update(zip(TRACE.findall(expected), TRACE.findall(output)))
         return output

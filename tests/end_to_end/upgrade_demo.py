@@ -27,7 +27,8 @@ class Ledger(Cluster):
         super().__init__(first, work, settings, tool=first, resp=True, start=start)
 
     def admin_to_bind(self, i):
-        return self.network.address(i, 7171)  # The upgrade command follows a member across restarts.
+        # Use a fixed port, because the upgrade command reconnects to each member after it restarts.
+        return self.network.address(i, 7171)
 
     def install(self, release):
         os.symlink(f"{self.programs}/ledger-{release}", path := f"{self.releases}/ledger-{release}")

@@ -38,7 +38,7 @@ enum class StopState {
   marked,     ///< The journal ends with a MARK block, which records that all batches are durable.
   unmarked,   ///< The writer was killed before it recorded that its last batches are durable.
   restarted,  ///< A restart closed the last used segment and preallocated new ones, but wrote no batch.
-  packed,     ///< The writer shut down and packed every segment.
+  packed,     ///< The writer shut down and packed every segment (rewrote it without padding).
 };
 
 /// Builds a journal written by two successive processes.
@@ -178,7 +178,8 @@ void lose_headers(Campaign& campaign, const Image& image) {
   }
 }
 
-/// Writes garbage into unused segment files. Recovery may fail only if the journal could have continued in that file.
+/// Writes garbage into unused segment files. Recovery may fail only for the file that directly follows a finished
+/// segment, because only that file could have held batches.
 void corrupt_preallocated(Campaign& campaign, const Image& image, StopState stop_state) {
   const std::uint64_t stride = campaign.is_long() ? 1 : 5;
   bool after_seal = stop_state == StopState::restarted;

@@ -19,8 +19,8 @@ using namespace lockstep::faults;
 /// The writes that precede the power cut.
 struct Scenario {
   const char* name;
-  std::vector<std::uint32_t> before;     ///< Size of the single record in each batch that is already durable.
-  bool idle;                             ///< If true, the writer gets time to mark the `before` batches as durable.
+  std::vector<std::uint32_t> before;  ///< Size of the single record in each batch that is already durable.
+  bool idle;  ///< If true, the writer idles long enough to record on disk that the `before` batches are durable.
   std::vector<std::uint32_t> in_flight;  ///< Record sizes of the in-flight batches.
   std::size_t completed;                 ///< Number of in-flight batches written but not synced.
   std::size_t schema_bytes;

@@ -24,7 +24,7 @@ struct Interruption {
   const char* name;
   DiskFault fault;
   int error;
-  bool loses_power;  ///< Unsynced data may be lost after the fault.
+  bool loses_power;  ///< If true, a power cut follows the fault, so unsynced data may be lost.
 };
 constexpr Interruption interruptions[] = {
     {"a power cut", DiskFault::power_cut, EIO, true},

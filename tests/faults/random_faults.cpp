@@ -41,7 +41,7 @@ class RandomCase {
   std::mt19937_64 random_;
   MemoryDisk disk_;
   bool reports_all_faults_;  ///< If true, no silent corruption is injected.
-  bool packs_ = chance(2);   ///< If true, the writer gets small batches, uses synced writes and packs segments.
+  bool packs_ = chance(2);   ///< If true, the test appends small batches and uses the `packed_journal` options.
   Expectations expected_;
   std::uint64_t provably_durable_ = 0;  ///< Recovery must detect silent corruption of batches up to this index.
   bool silent_fault_ = false;           ///< The latest run corrupted data without the disk reporting an error.

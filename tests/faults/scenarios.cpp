@@ -241,7 +241,8 @@ void vote(ScenarioState& context) {
 }
 
 Result<std::string> check_vote(const ScenarioState& context, MemoryDisk& left) {
-  // Run recovery before reading the vote, because recovery rewrites one of the two stored copies of the hard state.
+  // Read the vote only after recovery has run. Recovery rewrites the hard state, and must not lose the vote when it
+  // does.
   auto verdict = check_restart(left, context.expected);
   if (!verdict) return verdict;
   const auto state = LOCKSTEP_TRY(load_hard_state(left, data_directory));

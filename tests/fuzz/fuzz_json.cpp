@@ -10,7 +10,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* bytes, std::size_t siz
   if (const auto parsed = fbs::message_from_json(type_of<Drawing>(), {reinterpret_cast<const char*>(bytes), size}))
     check_round_trip(*parsed);
 
-  // Random bytes rarely form a valid message, so also use the input as (16-bit offset, byte) edits to a valid one.
+  // Random bytes rarely form a valid message, so also treat the input as a list of edits to a valid message. Each edit
+  // is a 16-bit offset and the byte to store there.
   static const auto valid = fbs::message_from_json(type_of<Drawing>(), full_drawing).value();
   auto edited = valid;
   for (std::size_t i = 0; i + 3 <= size; i += 3)

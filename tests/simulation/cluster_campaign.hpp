@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Runs the bank and register workloads on three members under random faults, then checks convergence.
+/// Runs two workloads, bank deposits and register reads and writes, on three members under random faults. Then checks
+/// that all members reach the same state.
 
 #include <string>
 

@@ -73,7 +73,8 @@ struct RepairFixture {
   std::uint64_t oldest_segment_of(std::uint32_t member) {
     return load_hard_state(members.at(member).disk(), "/node")->oldest_segment_id;
   }
-  /// Leaves no copy of the oldest batches: kills `member`, waits until its peers prune them, then deletes its copy.
+  /// Destroys every copy of the oldest batches. Kills `member`, waits until its peers have pruned those batches, then
+  /// deletes them from the disk of `member`.
   void lose_pruned_batches(std::uint32_t member) {
     kill(member);
     const auto have_pruned = [&] {
@@ -276,7 +277,8 @@ TEST_CASE("after a log truncation a member repairs corruption in a discarded bat
   for (const BlockType lost : {BlockType::batch, BlockType::truncate}) {
     CAPTURE(lost);
     RepairFixture fixture(1);
-    // A leader whose earlier batches await commit would seal no new batch, and so have nothing to truncate.
+    // Wait until every batch is committed. Otherwise the leader would create no new batch while isolated, and would
+    // have nothing to truncate later.
     REQUIRE(fixture.wait([&] { return fixture.members.all_caught_up(); }));
     const std::uint32_t first = fixture.members.leader().value();
     const std::string path = used_segments(fixture.members.at(first).disk()).back();
@@ -331,7 +333,7 @@ TEST_CASE("a corrupt truncation record is repaired while the log is still shorte
     if (status().last_index >= lost || truncate_blocks(fixture.members.at(first).disk()).empty()) continue;
     covered = true;
     const std::uint64_t replaced = status().last_index;
-    // A clean shutdown records the state hash of a batch that replaced a discarded one.
+    // Shut down cleanly. This stores the state hash of the last batch, which reuses the index of a truncated batch.
     REQUIRE(fixture.wait([&] { return fixture.members.poll_shutdown(first); }));
     fixture.test_clients.on_member_crash(first);
     fixture.members.stop(first);

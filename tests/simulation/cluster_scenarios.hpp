@@ -13,7 +13,7 @@ namespace scenarios {
 
 inline constexpr std::int64_t ms_ns = 1'000'000;
 
-/// Returns the remaining member of a three-member cluster.
+/// Returns the member of a three-member cluster that is neither `first` nor `second`.
 inline std::uint32_t third(std::uint32_t first, std::uint32_t second) {
   return 3 - first - second;
 }

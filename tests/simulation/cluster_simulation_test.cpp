@@ -213,7 +213,7 @@ TEST_CASE("timestamps follow the majority's clocks through jumps, elections and 
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
   const auto kill = [&](std::uint32_t member) { test_clients.on_member_crash(member), members.kill(member); };
-  // Returns the timestamp of a request that is sent after `seconds`, minus the true time, rounded to seconds.
+  // Waits for `seconds`, then sends requests. Returns how far their timestamps are from the true time, in seconds.
   const auto error_s_after = [&](int seconds) {
     members.wait([] { return false; }, seconds * second_ns);
     const std::uint64_t before = test_clients.replied();

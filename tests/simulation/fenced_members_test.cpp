@@ -236,7 +236,8 @@ TEST_CASE("a member that stops applying the log after repeated handler crashes s
     const auto balance = must(balance_at(members, halted, client->account()));
     CHECK(balance < static_cast<std::int64_t>(client->replied()) / 2);
   }
-  // A simulated power cut erases the crash markers, so the member resumes applying the log.
+  // A simulated power cut erases the member's record of handler crashes, so it resumes applying the log after the
+  // restart.
   for (const std::uint32_t each : {halted, dead}) {
     if (each == halted) members.kill(each, SimulatedMembers::Crash::power_cut);
     members.start(each);

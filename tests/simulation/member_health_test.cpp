@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests that a slow leader is replaced, that health verdicts are true, and that a member notices lost batches.
+// Tests that a slow leader is replaced, that members report their health correctly, and that a member notices lost
+// batches.
 #include <doctest/doctest.h>
 
 #include "tests/simulation/cluster_checks.hpp"
@@ -109,7 +110,7 @@ TEST_CASE_FIXTURE(Fixture, "a voter that lost batches does not help to elect a m
     returning = members.at(third).disk().copy();
   }
   REQUIRE(serves(10 * election_ns));
-  kill(third);  // Makes the peers store what this member has acknowledged.
+  kill(third);  // On disconnect, the peers persist the last index that this member acknowledged.
   run_for(election_ns);
   members.start(third);
   kill(second);

@@ -49,7 +49,7 @@ struct Cluster {
   explicit Cluster(std::uint64_t seed) : members(application<kv::Database>(), 3, seed, {}, 0, &kv::resp_application) {
     REQUIRE(members.wait([&] { return members.all_caught_up(); }));
   }
-  /// Uses the second perimeter if the leader has one.
+  /// Connects a client to the leader, through the leader's second perimeter (client I/O thread) if it has one.
   Client connect() { return {members.at(members.leader().value()).network(1)}; }
   void expect(Client& client, std::string_view commands, const std::string& expected) {
     client.send(commands);
@@ -95,7 +95,7 @@ TEST_CASE("a Redis read sees the earlier writes of its connection and none of th
   }
 }
 
-/// A counter that sends so many bytes that backpressure delays its later requests.
+/// A counter actor that also sends large actor messages, so that backpressure delays the requests that follow.
 struct Sender {
   static constexpr auto name = kv::Database::name;
   using Accepts = lockstep::Accepts<kv::IncrBy, kv::Get>;

@@ -52,7 +52,7 @@ class RegisterReader {
   [[nodiscard]] client::Instant now() const { return client::Instant(std::chrono::nanoseconds(now_ns())); }
 
   void connect() {
-    // A session has a fixed list of nodes, so a new member requires a new session.
+    // A session's list of nodes is fixed, so start a new session when a member has joined.
     if (nodes_ != members_.size() || session_.state() == State::failed) {
       nodes_ = members_.size();
       session_ = client::Session({nodes_, timeout, timeout});

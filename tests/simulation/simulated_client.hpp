@@ -96,7 +96,8 @@ class SimulatedClient {
       connection_ = network.connect();
       session_.on_connected();
     }
-    // After a reconnect, the session resends its requests in order. Sometimes drop them, to test out-of-order retries.
+    // After a reconnect, the session resends its requests in order. Sometimes discard that output, so that the node
+    // sees only the shuffled retries of send_duplicates().
     if (is_ready() && !session_.output().empty() && below(2) == 0) session_.on_written(session_.output().size(), {});
     write_all(session_, network, connection_);
     return is_ready();

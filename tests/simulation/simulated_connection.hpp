@@ -24,7 +24,7 @@ inline void write_all(client::Session& session, FakeNetwork& network, io::Connec
 /// session just before closing. A client that missed this error would retry the session forever.
 void read_all(client::Session& session, FakeNetwork& network, io::ConnectionId connection, client::Instant now,
               auto handle) {
-  if (!session.is_connected()) return;  // After a disconnect, another client may be using the id `connection`.
+  if (!session.is_connected()) return;  // The ID `connection` may now belong to another client.
   const std::string input = network.client_reads(connection);
   for (std::string_view rest = input; !rest.empty();) {
     const auto space = session.input_space();

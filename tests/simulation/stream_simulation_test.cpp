@@ -16,7 +16,8 @@ using wire::WireError;
 
 enum Op : std::uint32_t { publish, publish_and_throw, stop, lock };
 
-/// Publishes consecutive counts. Release 2 moves and enlarges the stream.
+/// An actor that publishes consecutive numbers to its `feed` stream. In release 2, the stream is larger and has a
+/// different offset in the actor's state.
 template <std::uint32_t Release>
 struct Ticker {
   static constexpr auto name = "ticker";
@@ -46,7 +47,7 @@ std::string frame_of(const wire::FrameHeader& header, const Body& body) {
   return frame(header, {reinterpret_cast<const char*>(&body), sizeof body});
 }
 
-/// Requires that events are consecutive, except after a gap or reset.
+/// A stream client that checks that it receives consecutive events, unless the node has reported a gap or a reset.
 class Subscriber {
  public:
   void connect(SimulatedNode& node, std::uint32_t credit_bytes = ample_credit,
@@ -89,7 +90,7 @@ class Subscriber {
  private:
   FakeNetwork* network_ = nullptr;
   io::ConnectionId id_{};
-  std::uint32_t connections_ = 0;  // Selects the perimeter.
+  std::uint32_t connections_ = 0;  // Connections made so far. Used to rotate through the node's perimeters.
 };
 
 class Cluster : public SimulatedMembers {
@@ -143,7 +144,7 @@ TEST_CASE("a subscriber sees each event once through kills, a snapshot install a
     cluster.run(publish_and_throw, 3);
     cluster.run(publish, 5);
     cluster.catch_up(subscriber);
-    cluster.run(publish, 2);  // These events are left for the next member.
+    cluster.run(publish, 2);  // The subscriber reads these events later, from the next member.
   };
   for (int round = 0; round < 4; ++round) {
     const std::uint32_t member = round % 2 == 0 ? *cluster.leader() : cluster.follower();
@@ -226,7 +227,7 @@ TEST_CASE("a subscription follows an actor from before its creation to after its
 TEST_CASE("1,000 stalled subscribers hold few events, and each gets a gap") {
   Cluster cluster(1);
   std::vector<Subscriber> stalled(1000);
-  constexpr std::size_t not_reading = 10;  // The others run out of credit.
+  constexpr std::size_t not_reading = 10;  // These stop reading their sockets. The rest run out of flow-control credit.
   for (std::size_t i = 0; i < stalled.size(); ++i)
     stalled[i].connect(cluster.at(0), i < not_reading ? ample_credit : 1);
   cluster.until([&] { return stalled.back().read().seen[heartbeat] != 0; });

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests online upgrades under load. At every step, the oracle compares the members' logs and state roots.
+// Tests online upgrades under load. At every step, ClusterOracle compares the members' logs and state hashes.
 #include <doctest/doctest.h>
 
 #include <array>
@@ -16,7 +16,8 @@ using Crash = SimulatedMembers::Crash;
 enum class HookFault { none, throws, differs };
 HookFault hook_fault = HookFault::none;
 
-/// Release N stores N times the balance, so a migration that is skipped or repeated changes the balances.
+/// A bank actor whose release N stores the balance multiplied by N. Each upgrade must rescale the value, so a migration
+/// that is skipped or repeated changes the balances.
 template <std::uint32_t N>
 struct Branch {
   static constexpr auto name = "bank.Branch";
@@ -24,7 +25,7 @@ struct Branch {
   using Receives = lockstep::Receives<bank::Accrue>;
   using Schema = bank::Branch::Schema;
 
-  std::int64_t units = 0;  // Each depositor has its own branch.
+  std::int64_t units = 0;  // The scaled balance of one account. Each test client uses its own actor.
   std::int64_t ticks = 0;
 
   void migrate(From<N == 1 ? 1 : N - 1>, StateView)
@@ -90,13 +91,13 @@ class Rollout {
     wanted.attempt = ++attempts_;
     REQUIRE(agent().request(wanted));
   }
-  /// Returns the reason if the upgrade was abandoned.
+  /// Requests an upgrade and waits for it to end. Returns the reason if the upgrade was abandoned.
   std::string upgrade(const UpgradeRequest& wanted) {
     request(wanted);
     run_until([&] { return has_reached(Step::switched, wanted.release); });
     return agent().status().progress.reason;
   }
-  /// Also returns true if the attempt has ended.
+  /// Returns true if the upgrade to release `number` has reached `step`, or if the attempt has ended.
   bool has_reached(Step step, std::uint32_t number) {
     const auto [progress, pause_ms] = agent().status();
     if (members.release_of(leader) == number) return step != Step::serving || pause_ms;
@@ -129,7 +130,7 @@ class Rollout {
 
   SimulatedMembers members;
   TestClients clients;
-  std::uint32_t leader = 0;  ///< The member that received the last request.
+  std::uint32_t leader = 0;  ///< The member that received the last upgrade request.
   SimulatedMembers::MigrationHook before_migration;
 
  private:
@@ -166,7 +167,8 @@ void upgrade_with_fault(Rollout& rollout, std::uint32_t number, std::uint64_t ch
   for (std::uint32_t i = 0; i < 3; ++i) members.set_disk(i, SimulatedMembers::Pace::normal);
 
   rollout.run_until([&] { return members.all_caught_up() && !rollout.agent().is_coordinating(); });
-  // A stale connection or a late election can prevent another attempt.
+  // If the fault aborted the upgrade, retry up to three times. A retry can itself fail because of a stale connection or
+  // a late election.
   for (int attempt = 0; attempt < 3 && members.release_of(rollout.leader) != number; ++attempt)
     members.trace("repeated the upgrade: {}", rollout.upgrade({.release = number}));
   rollout.check(number);

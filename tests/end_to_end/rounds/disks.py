@@ -40,7 +40,7 @@ class ResizableDisk:
         subprocess.run(["umount", self.directory], check=True)
 
     def _mount(self, options):
-        # Without an explicit source, mount(8) passes on existing options that a user namespace rejects.
+        # Name a source, because otherwise mount(8) repeats the existing options, which a user namespace rejects.
         return subprocess.run(["mount", "-t", "tmpfs", "-o", options, "lockstep-rounds", self.directory],
                               stderr=subprocess.DEVNULL).returncode == 0
 
@@ -53,7 +53,7 @@ class FullDisk(Fault):
     def begin(self):
         self.member = self.host
         self.test.disk.fill()
-        # The preallocated segments must be used up first.
+        # Keep writing, because the member reports a full disk only after it has used up its preallocated segments.
         self.cluster.wait("the member reports a full disk",
                           lambda: self.cluster.status(self.member)["disk_full"] or self.test.load.write_filler(2 << 20))
         self.may_stall = self.cluster.leader() == self.member
@@ -64,12 +64,13 @@ class FullDisk(Fault):
 
 
 class Corrupt(Kill):
-    """Overwrites part of a sealed segment while the member is down. The member must repair it from its peers."""
+    """Overwrites part of a finished segment while the member is down. The member must repair it from its peers."""
     weight, hold_seconds = 4, (0.0, 0.5)
 
     def begin(self):
         super().begin()
-        if not self.sealed_segments():  # Startup seals the previous segment.
+        # Restart the member to get a finished (sealed) segment: each startup seals the previous one.
+        if not self.sealed_segments():
             self.cluster.start(self.member)
             self.cluster.kill(self.member)
         file = self.random.choice(self.sealed_segments())
@@ -77,7 +78,7 @@ class Corrupt(Kill):
         with open(path, "r+b") as segment:
             content = segment.read()
             found = list(blocks(content))
-            # Keep the SEAL block, which proves that the corrupt batches were durable.
+            # Leave the segment's final SEAL block intact, because it proves that the corrupted batches were durable.
             end = stored_offset(content, found[-1].offset)
             offset = stored_offset(content, self.random.choice([block.offset for block in found if block.kind == batch_block]))
             if offset < end // 4096 * 4096:  # In a packed segment, also keep the header of that block's page.

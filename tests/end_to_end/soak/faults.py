@@ -95,7 +95,8 @@ def sighup(soak):
 
 
 def foreign_requests(soak):
-    """Sends the requests that a web page could send. The next check of the data detects a FLUSHDB that ran."""
+    """Sends the cross-origin requests that a malicious web page could send. If the FLUSHDB in their body ran, the next
+    check of the data fails."""
     addresses = soak.cluster.nodes[soak.cluster.leader()].addresses
     for port in "admin", "resp":
         with contextlib.suppress(OSError, http.client.HTTPException):
@@ -136,7 +137,8 @@ def full_disk(soak):
 
 
 def edge_commands(soak):
-    """A transaction with an invalid command must write nothing, and a long lifetime must not delay a short one."""
+    """A transaction with an invalid command must write nothing. A key with a long lifetime must not delay the expiry of
+    a key with a short one."""
     host, port = soak.cluster.nodes[soak.cluster.leader()].addresses["resp"].split(":")
     with contextlib.suppress(OSError):
         redis = Redis(int(port), host)

@@ -27,7 +27,7 @@ class NamedHosts(Loopback):
         self._write()
 
     def _write(self):
-        with self._file.open("r+") as file:  # Readers must never see a truncated file.
+        with self._file.open("r+") as file:  # Overwrite in place, so that readers never see a truncated file.
             file.write("127.0.0.1 localhost\n" + "".join(
                 f"127.0.{subnet}.{i} db{i}\n" for i, subnet in enumerate(self._subnets, 1)))
 

@@ -140,8 +140,10 @@ void RecordLog::run() {
   std::uint64_t flushed = 0;
   while (!stop_.load(std::memory_order_acquire)) {
     if (must_reopen_.load(std::memory_order_relaxed))
-      if (const auto switched = switch_file(); !switched)
+      if (const auto switched = switch_file(); !switched) {
+        ::flock(file_.get(), LOCK_EX | LOCK_NB);  // switch_file() has unlocked the old file.
         log(LogLevel::error, "log", "{}; the old file stays in use", switched.error().message);
+      }
     // Pairs with flush(), so records appended before the flush are visible below.
     const std::uint64_t wanted = flush_wanted_.load(std::memory_order_acquire);
     const bool flushing = wanted != flushed;

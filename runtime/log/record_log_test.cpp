@@ -2,7 +2,9 @@
 #include "runtime/log/record_log.hpp"
 
 #include <algorithm>
+#include <filesystem>
 #include <thread>
+#include <utility>
 
 #include "runtime/log/testing/log_test_support.hpp"
 #include "runtime/log/uring_log_writer.hpp"
@@ -126,6 +128,19 @@ TEST_CASE("a reopened log appends to the existing file") {
     append_records(*log, 0, 10, 10);
     REQUIRE(log->close());
     CHECK(content(options.path) == records(0, 0, 20));
+  });
+}
+
+TEST_CASE("the old file stays locked if the log cannot open a new one") {
+  with_each_writer([](RecordLogOptions options) {
+    const auto log = open_log(options);
+    const std::string rotated = options.path + ".1";
+    std::filesystem::rename(options.path, rotated);
+    std::filesystem::create_directory(options.path);
+    log->reopen();
+    for (int i = 0; i < 2; ++i) REQUIRE(log->flush());  // The first flush may finish before the log tries to reopen.
+    std::filesystem::remove(std::exchange(options.path, rotated));
+    CHECK_FALSE(RecordLog::open(options));
   });
 }
 

@@ -133,15 +133,16 @@ fs::path disk_of(const fs::path& directory) {
 /// Returns the CPUs that handle the disk's interrupts. A thread spinning on one of them delays I/O.
 std::string interrupt_cpus(const fs::path& disk) {
   std::error_code error;
-  // Interrupts are named after the virtio device or the NVMe controller.
+  // Interrupts are named after the virtio device ("virtio1-req.0") or the NVMe controller ("nvme1q2").
   const std::string virtio = fs::canonical(disk / "device", error).filename().string();
   const std::string name = disk.filename().string();
-  const std::string controller = name.starts_with("nvme") ? name.substr(0, name.find('n', 4)) : virtio;
+  const std::string prefix = name.starts_with("nvme") ? name.substr(0, name.find('n', 4)) + "q" : virtio + "-";
+  if (prefix == "-") return {};
   std::string cpus;
   std::ifstream interrupts("/proc/interrupts");
   for (std::string line; std::getline(interrupts, line);) {
     const bool config = line.find("config") != std::string::npos;
-    if (controller.empty() || line.find(controller) == std::string::npos || config) continue;
+    if (line.find(prefix) == std::string::npos || config) continue;
     const std::string number = line.substr(line.find_first_not_of(' '), line.find(':') - line.find_first_not_of(' '));
     const auto list = line_of("/proc/irq/" + number + "/effective_affinity_list");
     if (list) cpus += (cpus.empty() ? "" : ",") + *list;

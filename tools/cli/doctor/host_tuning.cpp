@@ -97,9 +97,9 @@ Capability check_tickless(const TuningFacts& facts) {
     return {feature, true, can_isolate(facts) ? "no CPU is isolated" : too_few_cpus(facts), "", ""};
   const std::vector<int> ticking =
       cpus_without(facts.isolated, std::set<int>(facts.tickless.begin(), facts.tickless.end()));
-  const bool rcu = facts.rcu_offloaded || ticking.empty();  // nohz_full= implies rcu_nocbs=
-  if (ticking.empty() && rcu) return {feature, true, list_of_cpus(facts.isolated), "", ""};
-  return {feature, false, fmt::format("tick on {}{}", list_of_cpus(ticking), rcu ? "" : ", RCU callbacks on every CPU"),
+  if (ticking.empty()) return {feature, true, list_of_cpus(facts.isolated), "", ""};  // nohz_full= implies rcu_nocbs=
+  return {feature, false,
+          fmt::format("tick on {}{}", list_of_cpus(ticking), facts.rcu_offloaded ? "" : ", RCU callbacks on every CPU"),
           "a timer tick every 1 to 4 ms",
           fmt::format("boot with nohz_full={0} rcu_nocbs={0}", list_of_cpus(facts.isolated))};
 }

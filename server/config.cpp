@@ -162,10 +162,11 @@ std::vector<Key> make_config_keys() {
           "Maximum size of a request or query. 0 uses [genesis] message_bytes."),
       integer(
           "limits", "output_limit_bytes", [](auto& c) -> auto& { return c.output_limit_bytes; }, 0, 1 << 30,
-          "Disconnect a client whose unread replies exceed this size. 0 derives the size."),
+          "Disconnect a client whose unread replies exceed this size. 0 selects a size automatically."),
       integer(
           "limits", "client_memory_bytes", [](auto& c) -> auto& { return c.client_memory_bytes; }, 0, 1LL << 40,
-          "Disconnect the slowest clients if all client buffers together exceed this size. 0 derives the size."),
+          "Disconnect the slowest clients if all client buffers together exceed this size. 0 selects a size "
+          "automatically."),
       integer(
           "limits", "frame_timeout_ms", [](auto& c) -> auto& { return c.frame_timeout_ms; }, 100, 86'400'000,
           "Disconnect a client that takes longer to complete a frame or its handshake, or to read 1 MiB of replies."),

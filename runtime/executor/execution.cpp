@@ -115,7 +115,11 @@ Result<void> Execution::restore(SnapshotReader& snapshot) {
                             options_.last_index));
   LOCKSTEP_TRY(load_snapshot(snapshot, executors_, /*take_memory=*/true));
   const Checkpoint restored = end(batch_at(position_of(snapshot.header())));
-  if (restored.root == snapshot.header().root && restored.effects == snapshot.header().effects) return {};
+  if (restored.effects != snapshot.header().effects)
+    return fail(ErrorCode::diverged,
+                fmt::format("snapshot {}: restored output hash is {}, expected {}", snapshot.path(),
+                            restored.effects.hex(), snapshot.header().effects.hex()));
+  if (restored.root == snapshot.header().root) return {};
   return fail(ErrorCode::diverged, fmt::format("snapshot {}: restored state hashes to {}, expected {}", snapshot.path(),
                                                restored.root.hex(), snapshot.header().root.hex()));
 }

@@ -72,10 +72,9 @@ Result<Region> Region::reserve(std::size_t bytes, std::string_view purpose) {
   const std::size_t whole = round_up(bytes, static_cast<std::size_t>(::sysconf(_SC_PAGESIZE)));
   void* const memory = map(whole, MAP_NORESERVE);
   if (memory == MAP_FAILED) {
-    return fail(ErrorCode::full,
-                fmt::format("mmap of {} MiB of address space for {}: {}; lower the shards' memory in genesis, or raise "
-                            "`ulimit -v`, or set vm.overcommit_memory to 0 or 1",
-                            whole >> 20, purpose, strerrordesc_np(errno)));
+    return fail(ErrorCode::full, fmt::format("mmap of {} MiB of address space for {}: {}; raise `ulimit -v`, "
+                                             "or set vm.overcommit_memory to 0 or 1",
+                                             whole >> 20, purpose, strerrordesc_np(errno)));
   }
   ::madvise(memory, whole, MADV_NOHUGEPAGE);
   return Region(memory, whole, PageKind::plain);

@@ -91,7 +91,7 @@ bool SnapshotAgent::has_room_for_previous() const {
   const auto snapshots = list_snapshots(disk_, options_.directory);
   const std::uint64_t to_be_freed = snapshots && snapshots->size() > options_.keep ? expected_bytes_ : 0;
   const std::uint64_t needed = control_.reserved_bytes.load(std::memory_order_relaxed) + options_.segment_bytes;
-  return metrics_.available_bytes.value() >= needed - to_be_freed;
+  return metrics_.available_bytes.value() >= needed - std::min(needed, to_be_freed);
 }
 
 /// Returns the bytes journaled since the snapshot that was restored at startup.

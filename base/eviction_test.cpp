@@ -5,8 +5,8 @@
 
 namespace lockstep::eviction_test {
 
-/// Floods a table of 32 slots with holders from source 1 that have one use each. Adds `client` when the flood reaches
-/// its id, and returns true if the client is never evicted.
+/// Simulates a flood of connections from one source address, each used once, into a table of 32 slots. `client`
+/// connects in the middle of the flood, at the position given by its id. Returns true if `client` is never evicted.
 bool survives_flood(const SlotHolder& client) {
   std::vector<SlotHolder> table;
   for (std::uint64_t id = 1; id != 300; ++id) {

@@ -361,9 +361,9 @@ void RaftCore::start_recovery() {
   refresh();
 }
 
-/// Lowers the index that a node with lost log entries must reach before it campaigns. Does nothing if the current
-/// target was set in a term before `term`. In that case, recovery already ends when the node stores any committed entry
-/// of a newer term.
+/// A node that has lost log entries must not campaign until its log reaches a target index. This function lowers that
+/// target to `last_index`. It leaves a target from an earlier term unchanged, because storing any committed entry of a
+/// newer term already ends the recovery.
 void RaftCore::limit_recovery_target(Term term, Index last_index) {
   if (leads() || term != raft_current_term(&raft_) || last_index >= recovery_target_index_) return;
   if (recovery_target_index_ != unknown_recovery_target && recovery_target_term_ != term) return;

@@ -118,7 +118,8 @@ TEST_CASE("a re-created actor repeats no random number") {
 
 TEST_CASE("the timer of a stopped actor does not fire, even if a new actor has a timer with the same id") {
   Lists kit;
-  kit.ask(2, set_timer, 1);  // This earlier timer keeps actor 1's stale timer from being removed from the timer index.
+  // Actor 2's timer is due first. While it is pending, the executor's timer index keeps the stale entry for actor 1.
+  kit.ask(2, set_timer, 1);
   kit.ask(1, set_timer, 2);
   kit.ask(1, stop);
   kit.ask(1, set_timer, 10);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The functions through which the runtime calls the user code that can change an actor.
+/// Finds the entry points of user code: the functions that the runtime calls and that can change an actor's state.
 
 #include <cstdint>
 #include <string>

@@ -41,8 +41,8 @@ bool all_equal_at(const std::vector<HashSource>& sources, std::uint64_t batch) {
   return true;
 }
 
-/// Returns the first batch up to `last` at which one source hashed its state and another did not, or 0. Nodes with
-/// equal state hash at the same batches, so such a batch proves that the states differ.
+/// Returns the first batch up to `last` at which one source recorded a hash and another did not, or 0. Nodes that agree
+/// take their checkpoints at the same batches, so such a batch proves that the states differ.
 std::uint64_t first_unmatched_batch(const std::vector<HashSource>& sources, std::uint64_t last) {
   std::uint64_t first = 0;
   for (const HashSource& source : sources) {

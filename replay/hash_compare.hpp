@@ -20,7 +20,7 @@ namespace lockstep {
 struct HashSource {
   std::string name;
   std::vector<Checkpoint> checkpoints;
-  std::vector<std::uint64_t> closing;  ///< Batches hashed only because of a shutdown, ascending.
+  std::vector<std::uint64_t> closing;  ///< Batches hashed at a shutdown, not at a regular checkpoint. Ascending.
   std::optional<Error> error;
   std::string lost = {};                  ///< Describes any unreadable part of the hash log.
   std::optional<HashOrigin> origin = {};  ///< Identifies the source's journal. May be set even after an error.

@@ -40,7 +40,7 @@ class InlineReplayer {
   void run(const BatchView& batch, Drain&& drain) {
     while (!poll_once(batch)) drain();
   }
-  /// Runs one batch when there is no reply ring.
+  /// Runs one batch to completion. Use this overload if replies are not collected in a ring.
   void run(const BatchView& batch) {
     run(batch, [] {});
   }

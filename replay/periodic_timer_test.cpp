@@ -72,7 +72,7 @@ TEST_CASE_FIXTURE(Fixture, "a periodic timer fires once per period until it is c
 TEST_CASE_FIXTURE(Fixture, "a periodic timer survives trapped firings and can cancel itself") {
   CHECK(firings_after(40ns) == 4);
   run(Ticker::toggle_failure).expect_no_reply();
-  CHECK(firings_after(30ns) == 4);  // Each trap also undoes the cancellation.
+  CHECK(firings_after(30ns) == 4);  // Each firing throws, which rolls back both ++firings and cancel().
   run(Ticker::toggle_failure).expect_no_reply();
   CHECK(firings_after(100ns) == Ticker::max_firings);
 }

@@ -39,8 +39,8 @@ class RecordedRoots {
   [[nodiscard]] std::uint64_t not_recorded() const { return not_recorded_; }
   /// Returns the last matching batch. The hashes are cumulative, so all earlier batches match too.
   [[nodiscard]] std::uint64_t last_equal_batch() const { return last_equal_batch_; }
-  /// Returns the batch of the next hash log entry to compare, which can be the entry compared last. Returns 0 at the
-  /// end of the log.
+  /// Returns the batch of the current hash log entry, or 0 at the end of the log. The current entry is either the one
+  /// compared last or the next one to compare.
   [[nodiscard]] std::uint64_t next_batch() const {
     return next_ == content_.entries.size() ? 0 : content_.entries[next_].index;
   }
@@ -53,10 +53,10 @@ class RecordedRoots {
   [[nodiscard]] Result<void> compare_entry(const HashEntry& then, const Checkpoint& now);
   [[nodiscard]] std::string last_equal() const;
 
-  Disk* disk_ = nullptr;  ///< Null if content_ is the whole log.
+  Disk* disk_ = nullptr;  ///< Used to load further entries. Null if content_ holds the whole hash log.
   std::string directory_;
   std::uint64_t window_ = 0;
-  std::uint64_t window_start_ = 0;  ///< Number of entries before content_.
+  std::uint64_t window_start_ = 0;  ///< Number of hash log entries before those loaded in content_.
   std::string unreadable_;
   std::function<std::string(std::uint64_t)> explain_;
   HashLogContent content_;

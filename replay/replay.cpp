@@ -110,7 +110,7 @@ class ExecutorThreads {
  private:
   static constexpr std::uint64_t polls_before_sleep = 64;
   static constexpr std::chrono::microseconds idle_sleep{200};
-  // An executor needs longer than idle_sleep to run this many records.
+  // This many queued records keep one executor busy for longer than idle_sleep.
   static constexpr std::uint64_t records_per_sleep = 1500;
 
   Execution& execution_;
@@ -166,7 +166,7 @@ Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution,
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     run.handlers += execution.executor(i).handlers_run();
     run.traps += execution.traps(i).total();
-    execution.traps(i).reset_counts();  // Keeps the traps that a restart replays out of the node's metrics.
+    execution.traps(i).reset_counts();  // The node's metrics must not count traps that occur during startup replay.
   }
   return run;
 }

@@ -21,7 +21,8 @@ void ShadowImage::refresh(const Arena& arena) {
   for (const std::uint64_t line : touched_lines_) {
     is_touched_[line] = false;
     std::memset(&declared_[line * line_bytes], 0, line_bytes);
-    std::memset(&expected_[line * line_bytes], 0, line_bytes);  // A rollback may have shortened the image.
+    // copy() skips bytes past the end of the arena, which a rollback may have shrunk, so zero them first.
+    std::memset(&expected_[line * line_bytes], 0, line_bytes);
     copy(arena, {line * line_bytes, line_bytes});
   }
   touched_lines_.clear();
@@ -92,7 +93,8 @@ void ShadowImage::copy(const Arena& arena, Range range) {
   std::memcpy(&expected_[range.offset], arena.at_offset(range.offset), end - range.offset);
 }
 
-/// Returns the first offset in [begin, end) whose entry in declared_ equals `declared`, or `end` if there is none.
+/// Returns the first byte in [begin, end) that the handler has declared as writable or, if `declared` is false, the
+/// first that it has not. Returns `end` if there is none.
 std::uint64_t ShadowImage::find_flag(std::uint64_t begin, std::uint64_t end, bool declared) const {
   const auto* const flag =
       static_cast<const std::uint8_t*>(std::memchr(&declared_[begin], declared ? 1 : 0, end - begin));

@@ -33,9 +33,10 @@ class ShadowImage {
   /// Compares a range of the arena with the copy, and restores the bytes that changed without being declared as
   /// writable. Returns the offset of the first such byte, if any.
   [[nodiscard]] std::optional<std::uint64_t> revert(const Arena& arena, std::uint64_t offset, std::uint64_t bytes);
-  /// Like revert(), for the memory in and around the ranges that the running handler has declared or released.
+  /// Like revert(), but checks only the memory in and near the ranges that the running handler has declared as writable
+  /// or has freed.
   [[nodiscard]] std::optional<std::uint64_t> revert_nearby(const Arena& arena);
-  /// Makes revert_nearby() also compare a range that is not declared.
+  /// Adds a range to those that revert_nearby() checks, without declaring it as writable.
   void suspect(std::uint64_t offset, std::uint64_t bytes);
 
  private:

@@ -46,7 +46,8 @@ class TestInput {
 
   /// Runs the batches again on several executors. Returns where the hashes first differ from `live`, or "".
   [[nodiscard]] std::string compare_with_rerun(InlineReplayer& live);
-  /// Runs the input again to find the invocation and field of an untracked write. Returns the completed report.
+  /// Runs the test's input again to find which handler call made `write`, a write that bypassed the undo log, and which
+  /// field it changed. Returns `write` with these details added.
   [[nodiscard]] UntrackedWrite trace_write(UntrackedWrite write);
 
  private:

@@ -33,7 +33,8 @@ struct LinesToStderr final : LogSink {
 struct KeptTraps final : TrapSink {
   void on_trap(const TrapReport& report) override { all.push_back(report); }
 
-  /// Returns text to append to a failure: the last trap caused by `request`, or else the last trap of all.
+  /// Returns a note for a test failure message. It describes the last trap that `request` caused or, if there is none,
+  /// the most recent trap.
   [[nodiscard]] std::string note(std::optional<std::uint64_t> request) const {
     if (all.empty()) return "";
     const auto own = std::find_if(all.rbegin(), all.rend(), [&](const auto& trap) { return trap.request == request; });
@@ -99,8 +100,8 @@ struct TestKitCore::Core {
   void run_recorded(std::uint64_t last_batch, std::uint64_t reply_seq = 0) {
     if (last_batch < journal.end().index + (reply_seq != 0 ? 1 : 0))
       return fail(fmt::format(
-          "lockstep test kit: that position has already run, because the kit replays whole batches and the last one "
-          "ended at seq {}",
+          "lockstep test kit: the requested position has already run; the kit replays whole batches, and has reached "
+          "seq {}",
           journal.last_seq()));
     while (journal.end().index < last_batch) {
       const BatchView batch = input.take_recorded();
@@ -196,8 +197,8 @@ struct TestKitCore::Core {
   void finish() {
     checker.finish();
     if (checker.has_finding()) fail_at_end(take_untracked_write());
-    // Skip the replay after a checker has reported an error. The replay does not revert untracked writes, so one could
-    // crash it.
+    // Skip the determinism replay if a checker has reported an error. That replay runs without checkers, so a write
+    // that bypasses the write barrier would not be reverted and could crash it.
     if (!had_finding) replay();
   }
   void replay() {

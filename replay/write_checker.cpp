@@ -14,8 +14,8 @@ namespace {
 /// Average number of bytes that complete comparisons may read per invocation. An actor up to this size is compared
 /// completely after every invocation.
 constexpr std::uint64_t compared_bytes_per_invocation = 16U << 10U;
-/// Extra comparison budget for each handler. Until it is used up, even a large actor is compared completely after every
-/// invocation, so that a short test fails at the faulty message.
+/// Bytes that complete comparisons may read for each handler, in addition to the average above. Until then, even a
+/// large actor is compared completely after every invocation, so that a short test fails at the faulty message.
 constexpr std::uint64_t early_bytes_per_handler = 256U << 20U;
 /// Maximum number of searches per invocation for the field that contains the watched byte. Each search reads the
 /// actor's whole memory.

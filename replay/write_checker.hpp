@@ -44,7 +44,8 @@ class WriteChecker final : private InvocationObserver {
   WriteChecker(const WriteChecker&) = delete;
   WriteChecker& operator=(const WriteChecker&) = delete;
 
-  /// Compares all large actors completely. Call it after the last invocation.
+  /// Checks all memory of each large actor for untracked writes. Until then, such actors are mostly checked only in
+  /// part. Call after the last invocation.
   void finish();
   [[nodiscard]] bool has_finding() const { return has_finding_.load(std::memory_order_relaxed); }
   /// Returns the first untracked write since the previous call.
@@ -53,7 +54,7 @@ class WriteChecker final : private InvocationObserver {
  private:
   struct Tracked {
     ShadowImage shadow;
-    std::uint64_t uncompared = 0;      ///< Invocations that have ended since the last complete comparison.
+    std::uint64_t uncompared = 0;      ///< Invocations since all of the actor's memory was last compared with `shadow`.
     const Handler* handler = nullptr;  ///< This and the following fields describe the latest invocation.
     std::uint64_t seq = 0;
     bool starting = false;
@@ -79,14 +80,15 @@ class WriteChecker final : private InvocationObserver {
   std::atomic<bool> has_finding_ = false;  // Relaxed, because finding_ is read only after the executor is joined.
   std::map<Address, Tracked> large_actors_;
   Tracked small_actor_;  // Reused for each invocation of a small actor.
-  // Per handler, the bytes spent on complete comparisons before they were due. See early_bytes_per_handler.
+  // The bytes that each handler has used of its early_bytes_per_handler budget. Within that budget, even a large actor
+  // is compared completely after every invocation, instead of only periodically.
   std::map<const Handler*, std::uint64_t> early_bytes_;
 
   // The current invocation.
   const Actor* actor_ = nullptr;
   Tracked* tracked_ = nullptr;
   bool in_user_code_ = false;
-  std::string owner_;  // The last field that contained the watched byte.
+  std::string owner_;  // Path of the field in which the watched byte was last found.
   bool owner_may_change_ = false;
   int owner_lookups_left_ = 0;
 };

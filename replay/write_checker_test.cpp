@@ -170,7 +170,8 @@ TEST_CASE("checked mode names the exact message after a delayed comparison of a 
 TEST_CASE("checked mode compares the mutable members of a large actor before a query is rolled back") {
   TestKit<Careless> kit;
   kit.send<Do>(careless, 0U, many_items, 0U, "resize");
-  // Use up the handler's budget for extra complete comparisons.
+  // For a handler's first calls, the checker compares the actor's whole memory. Run enough queries to get past those
+  // calls, so that the next write must be found without a full comparison.
   for (int i = 0; i < 70; ++i) kit.query<Look>(careless, UINT32_MAX);
   CHECK_THROWS_WITH_AS(kit.query<Look>(careless, 5000U), doctest::Contains("wrote to items[5000].reads,"), TestFailure);
 }

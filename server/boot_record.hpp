@@ -20,7 +20,8 @@ namespace lockstep {
 
 class BootRecord {
  public:
-  /// The record stays empty if `host` is simulated, or if the file or the boot ID is unavailable.
+  /// Opens the `bootclock` file. If `host` is a simulated clock, or the file or the kernel's boot ID is unavailable,
+  /// the object saves nothing and expected_time_ns() returns nullopt.
   BootRecord(Disk& disk, const std::string& directory, Clock& host);
 
   /// Returns the saved cluster time plus the time that has passed since, or nullopt if the host has rebooted.

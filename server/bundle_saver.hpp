@@ -22,7 +22,7 @@ class BundleSaver {
  public:
   /// Each executor of `state` must have an EvidenceRecorder. `wake_executors` must be thread-safe.
   BundleSaver(const NodeConfig& config, StateMachine& state, std::function<void()> wake_executors);
-  /// Completes the requested bundles. The executor threads must have stopped.
+  /// Finishes saving all requested divergence diagnostics. The executor threads must have stopped.
   ~BundleSaver();
 
   /// Requests a bundle and returns at once. Thread-safe.
@@ -36,7 +36,7 @@ class BundleSaver {
   const NodeConfig& config_;
   StateMachine& state_;
   std::function<void()> wake_executors_;
-  std::uint64_t saved_batch_ = 0;  // Last batch of the previous bundle.
+  std::uint64_t saved_batch_ = 0;  // Last batch covered by the diagnostics that were saved most recently.
 
   std::mutex mutex_;  // Guards alarms_ and changes to stopped_.
   std::condition_variable changed_;

@@ -129,7 +129,7 @@ class ReplicatedLog final : public CommitLog {
   bool failed() const override { return replicator().failed(); }
   const Error& failure() const override { return replicator().failure(); }
   void begin_drain() override { replicator().transfer_leadership(); }
-  /// Shutdown waits only for the leadership transfer, because pending batches may never commit.
+  /// A member that shuts down waits only for the leadership transfer, because its pending batches may never commit.
   bool is_drained() const override { return !replicator().is_transferring_leadership(); }
 
  private:

@@ -162,14 +162,13 @@ std::vector<Key> make_config_keys() {
           "Maximum size of a request or query. 0 uses [genesis] message_bytes."),
       integer(
           "limits", "output_limit_bytes", [](auto& c) -> auto& { return c.output_limit_bytes; }, 0, 1 << 30,
-          "Disconnect a client whose unread replies exceed this size. 0 selects a size automatically."),
+          "Disconnect a client whose unread replies exceed this size. 0 chooses a size automatically."),
       integer(
           "limits", "client_memory_bytes", [](auto& c) -> auto& { return c.client_memory_bytes; }, 0, 1LL << 40,
-          "Disconnect the slowest clients if all client buffers together exceed this size. 0 selects a size "
-          "automatically."),
+          "Disconnect the slowest clients if all client buffers together exceed this size. 0 is automatic."),
       integer(
           "limits", "frame_timeout_ms", [](auto& c) -> auto& { return c.frame_timeout_ms; }, 100, 86'400'000,
-          "Disconnect a client that takes longer to complete a frame or its handshake, or to read 1 MiB of replies."),
+          "Time for a client to finish a frame or its handshake, or to read 1 MiB of replies, before it is dropped."),
       integer(
           "batches", "slabs", [](auto& c) -> auto& { return c.batch_slabs; }, 4, 1024,
           "Number of batch buffers. Must be a power of two."),
@@ -269,7 +268,8 @@ std::vector<Key> make_config_keys() {
           "Number of snapshots to keep. The journal after the second newest snapshot is always kept."),
       integer(
           "snapshots", "quota_bytes", [](auto& c) -> auto& { return c.snapshot_quota_bytes; }, 0, 1LL << 40,
-          "Memory for pages modified during a snapshot. Requests slow down to fit it. 0 uses a quarter of the state."),
+          "Memory for copies of pages that change during a snapshot. Requests are slowed to stay within this limit. "
+          "0 means a quarter of the state's size."),
       integer(
           "snapshots", "journal_bytes", [](auto& c) -> auto& { return c.journal_kept_bytes; }, 0, any,
           "Journal bytes to retain for replay, beyond those the snapshots need, if the disk has room."),

@@ -36,7 +36,7 @@ struct NodeConfig {
   std::string resp;                       ///< Listen address for the Redis protocol; empty disables it.
   std::string advertise_resp;             ///< Address given to Redis Sentinel clients; empty is automatic.
   std::string admin = "127.0.0.1:0";      ///< Listen address of the admin HTTP server; empty disables it.
-  std::string trusted_build;              ///< ID of a new build that may start without full verification.
+  std::string trusted_build;              ///< ID of a new build that may run batches whose results it cannot verify.
   std::string releases;                   ///< Directory with the executable of each release; may be empty.
   Durability durability = Durability::fsync;
   io::Backend io = io::Backend::automatic;
@@ -65,7 +65,7 @@ struct NodeConfig {
 
   /// How long a jump of the wall clock must last before a standalone node adopts the new time.
   std::int64_t clock_jump_delay_s = 60;
-  /// Largest jump that a standalone node adopts without an operator: three days.
+  /// Largest wall clock jump that a standalone node adopts without an operator's approval. The default is three days.
   std::int64_t clock_max_jump_s = 259'200;
 
   std::uint32_t cluster_node = 0;  ///< Member ID; 0 for a standalone node.
@@ -123,13 +123,13 @@ struct NodeConfig {
   std::uint32_t snapshots_kept = 2;
   bool snapshot_on_shutdown = true;                ///< A standalone node saves its state for `upgrade` when it stops.
   std::uint64_t snapshot_quota_bytes = 0;          ///< Memory for pages modified during a snapshot; 0 is automatic.
-  bool snapshot_quota_grows = false;               ///< Set by derive_sizes() if the quota is automatic.
+  bool snapshot_quota_grows = false;               ///< Lets an automatic snapshot quota grow to a quarter of the state.
   std::uint64_t journal_kept_bytes = 16ULL << 30;  ///< Extra journal kept for replay, beyond what recovery needs.
   std::uint64_t journal_kept_hours = 0;            ///< Maximum age of journal kept only for replay; 0 for no limit.
 
   Limits genesis;
   std::uint64_t seed = 0;              ///< Seed for the actors' random(); 0 chooses a seed automatically.
-  std::set<std::string> genesis_keys;  ///< The fields of `genesis` that the file or a flag set, even to the default.
+  std::set<std::string> genesis_keys;  ///< Names of the `genesis` fields that the user set explicitly.
 };
 
 /// Splits `config.admin_members` into addresses.
@@ -155,8 +155,9 @@ struct NodeConfig {
 /// Fails if `config` sets a [genesis] key to a value other than the one in the existing journal.
 [[nodiscard]] Result<void> check_genesis(const NodeConfig& config, const Genesis& existing);
 
-/// Returns the limits of the release after `current`. A limit that `config` does not set keeps its current value. If
-/// that value equals the one derived from the other limits, the limit is reset to 0, so that it is derived again.
+/// Returns the limits for the release after `current`. A limit that `config` sets takes that value. Other limits keep
+/// their current values, except that a limit at its automatically computed default is reset to 0, so that the default
+/// is computed again.
 [[nodiscard]] Limits limits_for_upgrade(const NodeConfig& config, const Genesis& current);
 
 /// Computes the size settings left at 0, and raises any that cannot hold the largest message or the program's schema.

@@ -39,7 +39,7 @@ struct Account {
   void on(const Pass&, Query&) const {}
 };
 
-/// Has replaced the message Do by one with another name and other fields.
+/// A later release of the account actor, in which the message Pass replaces the message Do.
 struct AccountWithoutDo {
   static constexpr auto name = "account";
   using Accepts = lockstep::Accepts<Pass, Alarm>;

@@ -60,16 +60,16 @@ Result<ReplayStart> ReleaseSwitch::take_handover() {
   const auto activation = LOCKSTEP_TRY(read_activation(disk_, config_.data, header.index));
   if (!activation || activation->position != position_of(header))
     return fail(ErrorCode::corrupt,
-                fmt::format("{}: the migrated state does not belong to batch {}; start the node again", config_.data,
-                            header.index));
+                fmt::format("{}: the migrated state does not match an upgrade record in batch {}; start the node again",
+                            config_.data, header.index));
   LOCKSTEP_TRY(check_application(application_, activation->to, disk_, config_.data));
   LOCKSTEP_TRY(check_new_root(*activation, header.root));
   is_handed_over_ = true;
   return ReplayStart{activation->to, std::exchange(handover_.state, std::nullopt), activation->position};
 }
 
-/// Continues an interrupted upgrade. Finds the newest release whose predecessor has saved its final state, and migrates
-/// that state. If there is no such release after `stored`, returns `stored`.
+/// Continues an interrupted upgrade. Looks for the newest upgrade after `stored` for which the old release saved its
+/// final state, and migrates that state. Returns `stored` if there is no such upgrade.
 Result<ReplayStart> ReleaseSwitch::resume_upgrade(ReplayStart stored) {
   const auto releases = LOCKSTEP_TRY(read_releases(disk_, config_.data));
   for (const Release& release : std::views::reverse(releases)) {

@@ -18,10 +18,11 @@ namespace lockstep {
 
 /// Passes data between Node::open() and its caller when the process changes from one release's executable to another.
 struct ReleaseHandover {
-  /// Input: a migrated state that is not in the data directory, positioned at a committed activate record.
+  /// Input: the migrated state, if it has not been saved in the data directory. Its journal position is that of the
+  /// committed record that activates the new release.
   std::optional<SnapshotReader> state = {};
-  std::int64_t frozen_at_ns = 0;            ///< Input: see PendingSwitch::frozen_at_ns.
-  std::vector<ClientSockets> clients = {};  ///< Input: the sockets of each perimeter of the previous release.
+  std::int64_t frozen_at_ns = 0;            ///< Input: monotonic time at which this node paused writes, or 0.
+  std::vector<ClientSockets> clients = {};  ///< Input: the previous release's sockets, per client I/O thread.
   /// Output: the release that must open the directory instead, or 0. Set only if Node::open() fails.
   std::uint32_t needed_release = 0;
   bool is_same_program = false;  ///< Output: this program is also `needed_release`, so call Node::open() again.
@@ -33,16 +34,18 @@ class ReleaseSwitch {
   ReleaseSwitch(Disk& disk, const NodeConfig& config, const Application& application, ReleaseHandover& handover)
       : disk_(disk), config_(config), application_(application), handover_(handover) {}
 
-  /// Returns where replay starts, after migrating if necessary. Fails without writing if another release must run.
+  /// Returns the state from which replay starts, and migrates it first if necessary. If the data directory needs the
+  /// executable of another release, fails without changing the directory.
   [[nodiscard]] Result<ReplayStart> choose_start();
-  /// Records in the hard state that `start`, the result of choose_start(), begins a release. Otherwise does nothing.
+  /// If `start`, the result of choose_start(), is the first state of a new release, records that in the hard state.
   [[nodiscard]] Result<void> record_start(const ReplayStart& start, HardStateFile& hard_state) const;
   /// Fails unless this process is the executable of `release`.
   [[nodiscard]] Result<void> require(const Release& release);
-  /// Records that replay has reached `activation`, and returns the error that asks for the next release.
+  /// Call when replay reaches the upgrade that ends this release. Records the upgrade's batch in the hard state, and
+  /// returns an error that tells the caller to run the next release.
   [[nodiscard]] Error leave(const Activation& activation, HardStateFile& hard_state);
 
-  /// Returns true if the start state came from ReleaseHandover::state.
+  /// Returns true if the previous release passed the start state in memory (ReleaseHandover::state).
   [[nodiscard]] bool is_handed_over() const { return is_handed_over_; }
   /// Returns true if this release only replays up to an upgrade, and will not serve.
   [[nodiscard]] bool is_superseded() const { return is_superseded_; }
@@ -62,7 +65,7 @@ class ReleaseSwitch {
   bool is_superseded_ = false;
 };
 
-/// Records in the hard state of a stopped node that the activate record in batch `index` is committed.
+/// Records in the hard state of a stopped node that batch `index`, which activates a new release, is committed.
 [[nodiscard]] Result<void> note_activation(Disk& disk, const std::string& directory, std::uint64_t index);
 
 /// Records in the hard state that `snapshot` is the first snapshot of a new release, and that this build runs that

@@ -148,13 +148,13 @@ class ServingNode final : public Node {
 Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
   access_ = LOCKSTEP_TRY(open_client_access(config_));
   upgrades_ = std::make_unique<UpgradeAgent>(env_, *state_, *log_, handover.frozen_at_ns);
-  // After an upgrade, the other members delay their elections so that the previous leader wins again. Its Redis clients
-  // cannot follow a change of leader.
+  // After an upgrade, members that were followers delay their elections, so that the previous leader wins again. Redis
+  // clients stay connected to that node and cannot follow a change of leader.
   const std::int64_t elected_by_ns = env_.clock.steady_ns() + std::int64_t{config_.election_ms} * 10 * 1'000'000;
   const bool has_led = handover.frozen_at_ns != 0;
   if (is_handover && !has_led && member_ != nullptr) member_->replicator()->defer_election(elected_by_ns);
-  // Drop the previous release's sockets if the number of perimeters has changed. With one perimeter, the listener was
-  // opened without SO_REUSEPORT, so additional perimeters could not share its port.
+  // Drop the previous release's sockets if the number of client I/O threads has changed. With one thread, the listener
+  // was opened without SO_REUSEPORT, so additional threads could not share its port.
   if (handover.clients.size() != config_.perimeters) handover.clients = std::vector<ClientSockets>(config_.perimeters);
   idle_hashes_ = LOCKSTEP_TRY(IdleHashes::open(env_.disk(), config_.data, state_->genesis().shards));
   if (!config_.advertise_resp.empty()) advertised_resp_ = LOCKSTEP_TRY(parse_endpoint(config_.advertise_resp));

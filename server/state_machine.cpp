@@ -64,7 +64,8 @@ void StateMachine::review_crashes(const ReplayPlan& plan) {
   const auto poison = crash_markers_->poison(skips_.all);
   if (!poison || fence_) return;
   const InvocationId& id = poison->invocation.id;
-  // A standalone node need not halt if the crashing batch is gone. A cluster member may get it again from the leader.
+  // A standalone node need not halt if the batch that crashed it is no longer in the journal. A cluster member must
+  // halt, because the leader may send that batch again.
   if (!env_.is_member() && id.batch > plan.journal_end.index) return;
   halted_before_ = poison;
   log(LogLevel::error, "node",

@@ -60,7 +60,8 @@ class StateMachine {
   /// Saves the state for `upgrade --data`, if all batches have run. Call after record_final_hashes().
   [[nodiscard]] Result<void> save_shutdown_state();
 
-  /// Returns the upgrade at which replay stopped. If there is one, the state is saved and the node must not serve.
+  /// Returns the upgrade record at which the startup replay stopped, if any. The state has then been saved for the next
+  /// release, and this release must not serve clients.
   [[nodiscard]] const std::optional<Activation>& activation() const { return replayed_.activation; }
   [[nodiscard]] const HardState& identity() const { return identity_; }
   [[nodiscard]] const Genesis& genesis() const { return genesis_; }

@@ -74,8 +74,8 @@ std::vector<std::unique_ptr<Runner>> ThreadLayout::make_runners(
   Runner::connect_peers(runners);
   if (!own_threads_ || agents.snapshots == nullptr) return runners;
 
-  // The snapshot thread wakes executor threads after freeing snapshot buffer space, and thread 0 to request a state
-  // hash. No thread wakes the snapshot thread, so snapshots add no system calls to request processing.
+  // The snapshot thread wakes the executor threads when it frees snapshot buffer space. It wakes the first I/O thread
+  // to request a state hash. No thread wakes the snapshot thread, so snapshots add no system calls to requests.
   std::vector<Runner*> peers{runners[0].get()};
   for (std::size_t i = agents.perimeters.size(); i < runners.size(); ++i) peers.push_back(runners[i].get());
   runners.push_back(

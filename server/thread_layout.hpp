@@ -18,8 +18,10 @@ struct NodeAgents {
   std::vector<Agent*> perimeters;
   std::vector<Agent*> storage;  ///< Components that order and store batches; polled in order on the first I/O thread.
   std::vector<Agent*> executors;
-  Agent* shared_executor = nullptr;  ///< Set if ThreadLayout::moves_executor(); polled on the first I/O thread.
-  Agent* snapshots = nullptr;        ///< Writes snapshots; null if they are disabled.
+  /// Runs the executor on the first I/O thread under light load. Null unless the executor moves between that thread
+  /// and its own (ThreadLayout::moves_executor()).
+  Agent* shared_executor = nullptr;
+  Agent* snapshots = nullptr;  ///< Writes snapshots; null if they are disabled.
 };
 
 /// Returns the configured number of client I/O threads, or else one per four cores and at most eight.

@@ -38,7 +38,8 @@ Result<void> begin_hash_log(Disk& disk, const std::string& directory, const Hard
   if (state.snapshot_index < fence.batch) {
     for (const HashEntry& entry : old_entries)
       if (entry.index <= state.snapshot_index) LOCKSTEP_TRY(log.append(entry));
-    // Store the majority's hash as kind `resumed`, so that replay accepts that earlier hashes are missing.
+    // The hashes between the snapshot and the majority's hash are omitted. HashKind::resumed tells replay that this gap
+    // is expected.
     if (fence.majority) LOCKSTEP_TRY(log.append(hash_entry(*fence.majority, HashKind::resumed, false)));
   }
   return log.sync();

@@ -20,7 +20,7 @@ template <class K = std::uint32_t>
 struct Cursor {
   Optional<K> last;  ///< Key or position of the last visited element.
 
-  /// Returns true if a sweep has started and has not finished.
+  /// Returns true if sweep() has started to iterate over the container and has not yet reached its end.
   [[nodiscard]] bool active() const { return last.has_value(); }
   /// Makes the next call of sweep() start from the beginning.
   void reset() { last.reset(); }

@@ -54,7 +54,7 @@ class Manifest {
   [[nodiscard]] std::span<const std::byte> schema() const { return schema_; }
   /// Returns the whole manifest, including the schema, as text.
   [[nodiscard]] Properties properties() const;
-  /// Calls StateDescriptor::decode_events_with() on all states(). Not thread-safe.
+  /// Sets the decoder that prints stream events with their fields, for all actor types. Not thread-safe.
   void decode_events_with(const EventDecoder& decoder) {
     for (auto& [name, state] : states_) state.decode_events_with(decoder);
   }

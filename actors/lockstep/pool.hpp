@@ -236,7 +236,8 @@ class alignas(8) Pool {
   std::uint32_t high_ = 0;  // Number of slots ever used.
   std::uint32_t free_ = 0;  // Index + 1 of the first free slot, or 0.
   std::uint32_t size_ = 0;
-  std::uint32_t base_generation_ = 0;  // Initial generation of new slots. Always even, because even means free.
+  // Initial value of a new slot's generation, the counter that detects stale handles. An even value marks a free slot.
+  std::uint32_t base_generation_ = 0;
   [[maybe_unused]] std::uint32_t zero_ = 0;
 };
 static_assert(sizeof(Pool<std::uint64_t>) == 24);

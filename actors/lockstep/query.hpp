@@ -15,9 +15,8 @@ class Query {
   Query(const Query&) = delete;
   Query& operator=(const Query&) = delete;
 
-  /// Returns the latest journal timestamp that has been applied. For a Redis command, the result is advanced to the
-  /// command's arrival time, but not past the deadline of a timer that is not yet due according to the journal's
-  /// timestamps.
+  /// Returns the latest journal timestamp that has been applied. A Redis command sees its arrival time instead, if that
+  /// is later. That later time is capped at the next timer's deadline, because the timer has not fired yet.
   [[nodiscard]] Time now() const { return now_; }
   [[nodiscard]] Address self() const { return self_; }
   /// Returns the client that is reading, or `anonymous` if it presented no credential.

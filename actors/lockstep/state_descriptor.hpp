@@ -143,7 +143,7 @@ class StateTable {
                                              std::uint32_t alignment);
   void add_part(std::uint32_t owner, std::string_view name, std::uint32_t type);
 
-  std::vector<const char*> identities_;  // One address per C++ type, in the order of types_.
+  std::vector<const char*> identities_;  // For each entry of types_, a unique address that identifies its C++ type.
   std::vector<StateType> types_;
   std::vector<TypeCode> code_;
 };

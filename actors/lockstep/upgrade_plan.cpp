@@ -68,13 +68,13 @@ class UpgradePlanner {
   void check_release() {
     if (plan_.to < plan_.from)
       refuse(
-          "this program declares release {}, but the data's program declares release {}; to roll back, build the old "
+          "this program declares release {}, but the data belongs to release {}; to roll back, build the old "
           "handlers with `.release = {}`, and add a migrate() hook that reverses each hook that changed the meaning of "
           "a value",
           plan_.to, plan_.from, plan_.from + 1);
     else if (plan_.to - plan_.from > 1)
       refuse(
-          "this program declares release {0}, but the data's program declares release {1}; first upgrade to the "
+          "this program declares release {0}, but the data belongs to release {1}; first upgrade to the "
           "program that declares release {2}, or set `.release = {2}` if there is none",
           plan_.to, plan_.from, plan_.from + 1);
     if (number_after(before_["execution version"], "") > execution_version)
@@ -190,10 +190,10 @@ class UpgradePlanner {
     const auto has_definition = [](const Manifest::Properties& all, const std::string& value) {
       return std::ranges::count(all, value, &Manifest::Properties::value_type::second) != 0;
     };
-    // FlatBuffers does not encode names, so a field or enum value may be renamed. Reusing the old name is restricted,
-    // because an accidental insertion or reordering would look the same. The name may be reused only by a newly
-    // appended table field of a different type. The renamed field must also not be deprecated, because the handler
-    // could then read only the new field, which has its default value in old messages.
+    // FlatBuffers does not encode names, so a field or enum value may be renamed. Giving its old name to another member
+    // is normally refused, because it looks the same as an accidental insertion or reordering. The exception is a newly
+    // appended table field of a different type. Even then, the renamed field must not be deprecated, because the
+    // handler needs it to read the value from old messages.
     const Manifest::Properties declared = properties_under(after_, "type " + type + ": ");
     const auto is_replacement = [&](const std::string& was, const std::string& is) {
       return kind == "table" && has_definition(declared, was) && !has_definition(old_members, is) &&

@@ -94,8 +94,9 @@ struct HelloOk {
   std::uint64_t session_secret = 0;  ///< Required to resume the session.
   std::uint64_t schema_id = 0;       ///< Schema id of the node's application.
   std::uint32_t max_payload_bytes = 0;
-  std::uint32_t max_in_flight = 0;      ///< The node stops reading the connection at this many unanswered requests.
-  std::uint32_t reply_window = 0;       ///< Limit on unacknowledged replies: ack_distance must be below it.
+  std::uint32_t max_in_flight = 0;  ///< The node stops reading the connection at this many unanswered requests.
+  /// Limit on replies that the client has not acknowledged. FrameHeader::ack_distance must be below this value.
+  std::uint32_t reply_window = 0;
   std::uint32_t session_expiry_ms = 0;  ///< Idle time after which the session expires.
   std::uint64_t principal = 0;          ///< Id of the authenticated client, or 0 if it is anonymous.
 };

@@ -30,7 +30,7 @@ struct Measurement {
   std::optional<double> io_uring_ipis_per_1000;  ///< Inter-processor interrupts caused by io_uring.
   std::optional<double> l1d_misses;              ///< L1 data cache misses in the server, per request.
   double system_calls = 0;                       ///< System calls made by the server, per request.
-  double foreign_share = 0;                      ///< CPU time used by other processes.
+  double foreign_share = 0;                      ///< Fraction of all CPU time that other processes used.
   double stolen_share = 0;
   Histogram latencies_ns;
 };

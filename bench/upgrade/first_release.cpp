@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Release 1 for bench_upgrade.py. It has the state layout of ledger-2, so the upgrade to ledger-2 migrates no actor.
+// Release 1 of the program that bench_upgrade.py upgrades. Its state layout is the same as that of the release
+// ledger-2, so the upgrade to ledger-2 migrates no actor.
 #include <fmt/format.h>
 #include <poll.h>
 #include <unistd.h>

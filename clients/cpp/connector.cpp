@@ -39,8 +39,8 @@ std::optional<Connector::Outcome> Connector::process(Deadline now) {
       fmt::format("cannot connect to {}:{}: {}", host_.host(), port_, std::generic_category().message(error)));
 }
 
-/// Starts connecting to the next address. The remaining time is split equally among the untried addresses. The result
-/// has the same meaning as that of status().
+/// Starts connecting to the next address. The remaining time is split equally among the untried addresses. Returns 0 if
+/// connected, EINPROGRESS if the attempt is under way, or another errno if it failed.
 int Connector::start_next(Deadline now) {
   wake_at_ = now + (connect_by_ - now) / static_cast<int>(addresses_.size() - tried_);
   addrinfo hints{};

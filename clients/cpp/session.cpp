@@ -207,7 +207,8 @@ void Session::on_hello_ok(std::span<const std::byte> payload) {
     return end_connection(State::failed, make_error(ClientError::Kind::unreachable, "server is not a lockstep node"));
   id_ = node_.session;
   if (node_.schema_id != previous_schema) first_request_of_release_ = first_unsent_;
-  if (node_.release < min_release_)  // The error is not final, because only this member may be behind.
+  // Disconnect and retry instead of failing, because other members may already run the required release.
+  if (node_.release < min_release_)
     return on_disconnected("the node runs release " + std::to_string(node_.release) +
                            ", but this client needs release " + std::to_string(min_release_) +
                            "; upgrade the nodes first");

@@ -55,7 +55,8 @@ struct Payments {
  private:
   Status status(std::uint64_t order) const { return orders.get(order, Status::Unknown); }
 
-  /// Releases the charges before the oldest pending one. Results may arrive in any order.
+  /// Removes settled charges from the front of the stream. Stops at the first pending charge, even if later ones are
+  /// settled, because results may arrive in any order.
   void release_settled() {
     while (!charges.empty()) {
       const std::uint64_t first = charges.oldest().number + 1;

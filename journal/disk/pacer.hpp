@@ -22,7 +22,7 @@ class Pacer {
   enum class Mode { paced, urgent, cancelled };
   struct Step {
     std::size_t bytes = 0;
-    bool pauses = false;  ///< The task pauses before it transfers `bytes`.
+    bool pauses = false;  ///< If true, the background task must sleep before it reads or writes `bytes`.
   };
 
   /// Prepares for a new task. The previous task must have completed.

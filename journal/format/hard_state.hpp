@@ -58,9 +58,9 @@ inline constexpr std::uint64_t unknown_recovery_target = UINT64_MAX;
 struct LastBuild {
   using Id = std::array<std::uint8_t, 16>;
   Id id = {};  ///< Prefix of the GNU build ID, or zero if any build may execute the journal.
-  /// 1 if the node stopped executing because the next batch crashes the program, and has not served since.
+  /// 1 if the node halted before a batch that crashes the program, and has not served clients since then.
   std::uint64_t halted = 0;
-  /// Batch index of the snapshot, written by another build, from which this build started; 0 if there is none.
+  /// If this build started from a snapshot that another build wrote, that snapshot's batch index. Otherwise 0.
   std::uint64_t start_index = 0;
 };
 static_assert(sizeof(LastBuild) == 32);
@@ -149,8 +149,9 @@ inline constexpr const char* hard_state_name = "hardstate";
 /// Reads a directory's hard state without locking. Safe while a node is running.
 [[nodiscard]] Result<HardState> load_hard_state(Disk& disk, const std::string& directory);
 
-/// Reads and validates both copies. Fails with `corrupt` if the file size is wrong, both copies are invalid, or the
-/// copies are neither equal nor consecutive. Fails with `incompatible` for a newer version.
+/// Reads and validates the two copies of the hard state in the file. Fails with `corrupt` if the file size is wrong,
+/// both copies are invalid, or the copies are more than one update apart or conflict. Fails with `incompatible` for a
+/// newer format version.
 [[nodiscard]] Result<HardState> read_hard_state(Disk& disk, FileId file, const std::string& path);
 
 }  // namespace lockstep

@@ -50,7 +50,8 @@ struct DurabilityEvidence {
 /// Returns the highest batch known to be durable: the maximum of the durable index and the snapshot index.
 [[nodiscard]] std::uint64_t known_durable(const HardState& state);
 
-/// Saves the chain hash of `position` in each element of `anchors` with the same batch index, for later comparison.
+/// Call for each position of a journal scan. If one of `anchors` (batches recorded as durable) names the same batch,
+/// stores the scanned chain hash in it, for anchor_conflicts() to compare.
 void observe_position(std::span<Anchor> anchors, const JournalPosition& position);
 
 /// Checks that a journal spanning `first_index` to `last` agrees with the batches recorded as durable (`anchors`) and

@@ -194,7 +194,8 @@ Result<std::vector<Gap>> GapSearch::run() {
   const std::uint64_t last_used = used == 0 ? hard_state_.oldest_segment_id - 1 : ids[used - 1];
   for (std::uint64_t id = hard_state_.oldest_segment_id; id <= last_used; ++id)
     LOCKSTEP_TRY(search(id, id == last_used));
-  // The segment after a finished one might have held batches, so report a gap if that file is missing.
+  // If the last used segment was closed, the writer may have continued in the next one. Report a gap if that next file
+  // is missing.
   const std::uint64_t next = last_used + 1;
   const bool is_next_missing = next <= hard_state_.newest_segment_id && !std::ranges::binary_search(ids, next);
   if (is_next_missing && sealed_) {

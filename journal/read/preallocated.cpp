@@ -93,7 +93,8 @@ std::vector<Finding> check_preallocated_segments(std::vector<PreallocationDefect
   std::ranges::sort(defects, {}, &PreallocationDefect::segment_id);
   std::vector<Finding> findings;
   for (const PreallocationDefect& flaw : defects) {
-    // Segments are used in order, so a segment that follows an intact, unused one was never used either.
+    // True if an intact, blank segment lies between the journal's end and this one. Segments are used in order, so this
+    // one was then never used either.
     const bool after_blank = flaw.segment_id - end.segment_id - 1 > findings.size();
     const bool never_used = end.unsealed || after_blank || flaw.segment_id > state.newest_segment_id;
     findings.push_back(check_preallocated_segment(flaw, state, end.position, never_used));

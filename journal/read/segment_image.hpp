@@ -56,7 +56,7 @@ class SegmentImage {
   AlignedBuffer buffer_;
   std::uint64_t buffered_from_ = 0;
   std::size_t buffered_bytes_ = 0;
-  std::uint64_t next_page_ = 0;  ///< File offset of the first page that may hold bytes from read_end_ onwards.
+  std::uint64_t next_page_ = 0;  ///< File offset of the packed page at which a sequential read continues.
   std::uint64_t read_end_ = 0;
 };
 

@@ -73,7 +73,8 @@ struct EndClassification {
 /// Returns an error if the segment belongs to another cluster or replica, or has an unsupported format.
 [[nodiscard]] std::optional<Error> segment_incompatibility(const BlockStream& segment, const HardState& state);
 
-/// Returns an error if the block has an unsupported format, or is a TRUNCATE block while `has_truncates` is false.
+/// Returns an error if the block has an unsupported format. A TRUNCATE block is also an error unless `has_truncates`,
+/// the hard state's flag that the journal may contain such blocks, is set.
 [[nodiscard]] std::optional<Error> block_incompatibility(const BlockStream& segment, const BlockExamination& block,
                                                          bool has_truncates);
 

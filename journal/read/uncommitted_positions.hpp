@@ -24,7 +24,8 @@ class UncommittedPositions {
 
  private:
   std::deque<JournalPosition> positions_;  // Valid truncation targets, ascending.
-  /// True while batches before the start of the scan may be uncommitted. A truncation may then target them too.
+  /// True if batches that precede the scanned range may still be uncommitted, so that a truncation may go back to
+  /// before that range.
   bool begins_open_ = false;
 };
 

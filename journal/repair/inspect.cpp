@@ -213,7 +213,7 @@ void Inspection::check_flags() {
   if (!has_skips_ || (info_.hard_state.flags & hard_state_has_skips) != 0) return;
   info_.findings.push_back(
       {fmt::format("{}/{}", directory_, hard_state_name), 0, 0, 0, TailClass::torn,
-       "hard state is stale: it lacks the flag for the journal's skipped messages; the next startup corrects this"});
+       "hard state is stale: it does not note that the journal has skipped messages; the next startup corrects this"});
 }
 
 /// Checks that the application state can be rebuilt, from a snapshot or by replaying the journal from batch 1.

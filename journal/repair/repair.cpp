@@ -144,8 +144,8 @@ Result<void> GapFiller::collect_valid_blocks() {
 }
 
 /// Returns the number of blocks in kept_ that precede the gap. After a log truncation, several blocks can end at the
-/// position where the gap starts. The gap follows the first such block whose successor does not continue from it. If
-/// the gap has no known end, it follows the first such block.
+/// position where the gap starts. Among those blocks, the gap comes after the first one that the next block does not
+/// continue. If the end of the gap is unknown, the gap comes after the first of those blocks.
 std::size_t GapFiller::find_gap() const {
   if (gap_.header != Gap::Header::valid || (gap_.chain && !gap_.lacks_batches())) return kept_.size();
   for (std::size_t i = 1; i < kept_.size(); ++i)
@@ -261,7 +261,7 @@ bool is_locally_repairable(std::span<const Gap> gaps, const Gap& gap, bool accep
   });
 }
 
-/// Returns the index of the first gap that can be repaired without other data, or gaps.size() if there is none.
+/// Returns the index of the first gap that can be repaired without a peer or a backup, or gaps.size() if there is none.
 std::size_t find_locally_repairable(std::span<const Gap> gaps, bool accept_tail) {
   const auto found =
       std::ranges::find_if(gaps, [&](const Gap& gap) { return is_locally_repairable(gaps, gap, accept_tail); });

@@ -40,10 +40,12 @@ struct InstallPage {
   std::uint16_t zero0 = 0;
   std::uint32_t endian = endian_marker;
   ClusterId cluster_id;
-  std::uint64_t index = 0;         ///< Last batch in the snapshot.
-  Digest chain;                    ///< Chain hash at `index`.
-  Digest digest;                   ///< Digest of the snapshot file.
-  std::uint64_t config_index = 0;  ///< The three config fields encode the new log compaction point; see LogBase.
+  std::uint64_t index = 0;  ///< Last batch in the snapshot.
+  Digest chain;             ///< Chain hash at `index`.
+  Digest digest;            ///< Digest of the snapshot file.
+  /// config_index, config_bytes and config encode a LogBase: the index and term of the last batch that log compaction
+  /// discards, and the membership at that batch.
+  std::uint64_t config_index = 0;
   std::uint32_t config_bytes = 0;
   std::uint32_t zero1 = 0;
   std::uint8_t config[2048] = {};

@@ -53,7 +53,8 @@ class JournalMaintenance {
   void request_prune(std::uint64_t keep_from_index) { keep_from_index_ = keep_from_index; }
   /// Requests the removal of the oldest segment. Returns false if recovery may need that segment.
   [[nodiscard]] bool request_prune_oldest();
-  /// Requests a hard state update that sets hard_state_has_truncates and records the current durable index.
+  /// Requests a hard state update that flags the journal as containing TRUNCATE blocks, and records the current durable
+  /// index.
   void request_truncate_flag() { truncate_flag_pending_ = true; }
   void request_acknowledged(const AcknowledgedIndexes& indexes, bool is_urgent) {
     acknowledged_ = indexes;

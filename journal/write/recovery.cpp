@@ -129,8 +129,8 @@ Result<void> Recovery::sync_segments() {
 }
 
 /// A faster count_used() for a journal that was just closed cleanly. Counts the segments up to the last one whose first
-/// block is valid. Corruption can make this count too low. check_anchors() detects that, because closing the journal
-/// stored its last batch index in the hard state.
+/// block is valid. Corruption can make this count too low. check_anchors() then notices that the journal ends before
+/// the last batch index, which the clean close stored in the hard state.
 Result<std::size_t> Recovery::count_started() {
   std::size_t count = files_.segments.size();
   for (; count > 0; --count) {
@@ -345,7 +345,8 @@ Result<void> Recovery::seal_last() {
 /// Finds the ranges of missing batches and records in the hard state that they need repair. Changes no segment.
 Result<void> Recovery::record_gaps() {
   auto gaps = LOCKSTEP_TRY(find_gaps(disk_, options_.directory));
-  if (gaps.empty()) return fail(ErrorCode::corrupt, describe(findings_.front()));  // No gap for peers to fill.
+  // Peers can only supply missing batches, so any other corruption is an error.
+  if (gaps.empty()) return fail(ErrorCode::corrupt, describe(findings_.front()));
   gaps_ = std::move(gaps);
   position_ = gaps_.front().before;
   HardState next = hard_state_.value();

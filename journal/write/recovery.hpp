@@ -39,8 +39,8 @@ struct RecoveryOptions {
   /// reports it in Recovered::gaps. The member then stays in RecoveryState::repairing until a later recovery finds the
   /// gaps filled.
   bool cluster = false;
-  /// Set if this node joins a running cluster. Recovery then assumes that an earlier node with the same id acknowledged
-  /// batches, which this node lacks.
+  /// Set if this node joins a running cluster. A new journal then starts in RecoveryState::recovering, because an
+  /// earlier node with the same id may have acknowledged batches that this node lacks.
   bool joins = false;
   /// Called after successful verification and before any change. An error aborts recovery.
   std::function<Result<void>(bool has_gaps)> before_changes = {};
@@ -61,8 +61,9 @@ struct Recovered {
   std::uint64_t last_nonce = 0;
   std::vector<std::uint64_t> schema_ids;
   std::vector<SegmentStart> segments;  ///< Id and first batch index of each segment in use.
-  std::vector<Gap> gaps;               ///< Corrupt ranges. Call fill_gap() and recover() again before writing.
-  std::uint64_t seed = 0;              ///< Seed for the random ids (nonces) of new segments.
+  /// Corrupt ranges. Before writing, repair them with fill_gap() and call recover() again.
+  std::vector<Gap> gaps;
+  std::uint64_t seed = 0;  ///< Seed for the random ids (nonces) of new segments.
   bool is_handover = false;
   /// Scanned segments that still contain their padding. The writer may pack them later to save space.
   std::vector<SegmentUsage> unpacked = {};

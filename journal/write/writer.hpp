@@ -219,12 +219,13 @@ class JournalWriter {
   SealBuilder seal_;
   SegmentUsage usage_;
   std::uint64_t offset_ = 0;
-  std::uint64_t segment_base_ = 0;  ///< Value of submitted_ when the segment was opened.
+  std::uint64_t segment_base_ = 0;  ///< Number of blocks submitted before the current segment was opened.
   Digest last_checksum_;
   bool schema_written_ = false;
-  bool tail_marked_ = true;  ///< False until a MARK or SEAL block follows the most recently submitted data.
+  /// True if a MARK or SEAL block, which records that the preceding data is durable, follows the last submitted data.
+  bool tail_marked_ = true;
 
-  // Numbers of blocks that were submitted, that were written with no unwritten block before them, and that are durable.
+  // All blocks up to these numbers have been submitted, written and made durable, respectively.
   // Block n uses slots_[(n - 1) % max_inflight].
   std::uint64_t submitted_ = 0;
   std::uint64_t written_ = 0;

@@ -29,7 +29,7 @@ using ActorHashes = std::map<std::string, ActorHash>;
 /// a data directory. Fails with `incomplete` if no such file covers the range.
 [[nodiscard]] Result<ActorHashes> read_actor_hashes(const std::string& directory, const BatchRange& range);
 
-/// These functions encode and decode the response to GET /hash/actors, which omits the addresses.
+/// These functions encode and decode the response to GET /hash/actors. The response omits each actor's Address.
 [[nodiscard]] std::string print_actor_hashes(const Result<ActorHashes>& hashes);
 [[nodiscard]] Result<ActorHashes> parse_actor_hashes(const std::string& body);
 

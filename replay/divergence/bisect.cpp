@@ -101,8 +101,9 @@ class Bisector {
     return {};
   }
 
-  /// Replays the diverging batches and records what the handlers write and send. If the replay has the same hashes as a
-  /// node, this recording replaces that node's own recording (its evidence), which may be missing.
+  /// Replays the diverging batches and records what the handlers write and send. Each node makes such a recording too
+  /// (its evidence), but it may be missing. If the replay reproduces a node's hashes, uses the new recording for that
+  /// node.
   Result<void> replace_missing_evidence() {
     constexpr std::size_t replay_ring_bytes = 256U << 20U;
     LOCKSTEP_TRY(start_replay());
@@ -139,8 +140,8 @@ class Bisector {
     return {};
   }
 
-  /// Explains whichever of the differing invocations runs first in the replay. The replay must decide, because
-  /// invocation IDs do not give the order between shards.
+  /// `candidates` are invocations whose records differ between the two nodes. Reports the differences of the one that
+  /// runs first. Finding it takes a replay, because invocation IDs do not give the order between shards.
   Result<void> explain_first_of(const std::map<InvocationId, RecordPair>& candidates) {
     const auto choose = [&](const InvocationId& id, const Actor& actor, const Delivery& delivery) -> ValueDifferences* {
       if (!candidates.contains(id) || candidates.at(id)[0]->actor() != actor.address) return nullptr;
@@ -187,12 +188,13 @@ class Bisector {
   [[nodiscard]] ValueDifferences differences_before(const RecordPair& records, std::span<const std::byte> image) const {
     auto nodes = node_images(records[0]->actor(), image, records[0]->info.id);
     for (std::size_t side = 0; side < 2; ++side) {
-      // If only one node recorded the old value of a byte, the replayed image supplies the other node's value. That is
-      // unreliable if the replay already differs from the nodes. In that case, give both nodes the recorded value.
+      // A node records the old values only of the bytes that it wrote. Its other bytes normally come from the replay.
+      // If the replay already differs from the nodes, prefer the old values that the other node recorded.
       if (!starts_equal_) nodes[side].load_old_bytes(*records[1 - side]);
       if (starts_equal_ && nodes[side].can_undo_later_writes())
         nodes[side].load_pages([](std::uint64_t) { return true; });
-      // A record with flags may omit some writes, so its old bytes may not be those from before the invocation.
+      // A flagged record (the handler wrote too much, or stopped the actor) may omit some writes. Its old bytes then do
+      // not reliably show the state before the invocation.
       if (!starts_equal_ || (records[0]->flags | records[1]->flags) == 0) nodes[side].load_old_bytes(*records[side]);
     }
     return compare_images(directory_, records[0]->actor(), {nodes[0].bytes(), nodes[1].bytes()});
@@ -232,7 +234,7 @@ class Bisector {
           "sessions or in deferred messages",
           range_.after + 1, range_.last);
     } else if (found_.differences.empty()) {
-      undetermined("the field or message: the evidence holds only a hash of the bytes that differ");
+      undetermined("the field or message: the nodes recorded only a hash of the bytes that differ");
     }
   }
 
@@ -264,13 +266,14 @@ class Bisector {
     const std::string& path = found_.sides[side].path;
     if (!pair_.evidence[side])
       return undetermined(
-          "the invocation and the field: {} has no evidence, and this replay does not reproduce its hashes; use the "
-          "bundle of that node, or its build and environment",
+          "the invocation and the field: {} has no evidence file (the log of its handlers' writes), and this replay "
+          "does not reproduce its hashes; use that node's divergence bundle, or its build and environment",
           path);
-    undetermined("the invocation: the evidence of {} covers only batches {} to {}; raise [cluster] evidence_bytes",
+    undetermined("the invocation: {} recorded only the handlers of batches {} to {}; raise [cluster] evidence_bytes",
                  path, evidence(side).header().first_batch, evidence(side).header().last_batch);
   }
 
+  /// Explains why no source line was found for the differing write. Each text follows "Could not determine ".
   void note_missing_stores() {
     if (found_.cause == Bisection::Cause::memory)
       return undetermined(
@@ -301,7 +304,8 @@ class Bisector {
   BatchRange range_;  // The batches in which the nodes' recorded handler results are compared.
   std::unique_ptr<Replayer> replayer_;
   bool starts_equal_ = true;  // True if the replay matches the nodes at their last equal checkpoint.
-  ValueDifferences nothing_;  // Always empty. Returned to find_stores() when no value needs watching.
+  // An empty list, which tells find_stores() that it need not watch the writes to any value.
+  ValueDifferences nothing_;
 };
 
 }  // namespace

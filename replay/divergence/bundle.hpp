@@ -25,12 +25,14 @@ inline constexpr std::uint64_t max_evidence_file_bytes = 13ULL << 30U;
 /// Returns the path of the newest divergence bundle in a data directory, or nullopt if it has none or is unreadable.
 [[nodiscard]] std::optional<std::string> newest_bundle(const std::string& data);
 
-/// Saves a divergence bundle in the data directory and returns its path. Keeps only the newest of the earlier bundles.
-/// Hard-links the snapshot if possible. If the journal cannot be copied, saves the evidence file and returns an error.
+/// Saves a divergence bundle in the data directory and returns its path. Deletes all earlier bundles but the newest.
+/// Hard-links the snapshot if possible. If the journal cannot be copied, the bundle still gets the evidence file (the
+/// record of recent handler calls), and the function returns an error.
 [[nodiscard]] Result<std::string> save_bundle(const std::string& data, std::uint64_t batch, const Evidence& evidence);
 
-/// Reads the evidence file of the bundle `directory`. If `directory` is a data directory, uses the oldest of its
-/// bundles whose evidence reaches `batch`. Returns nullopt if there is no such file.
+/// Reads the evidence file (the recording of recent handler calls) in the divergence bundle `directory`. If `directory`
+/// is a data directory, uses its oldest bundle whose recording reaches `batch`. Returns nullopt if there is no such
+/// file.
 [[nodiscard]] Result<std::optional<Evidence>> read_bundle_evidence(const std::string& directory, std::uint64_t batch);
 
 }  // namespace lockstep

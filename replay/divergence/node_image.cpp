@@ -62,7 +62,7 @@ NodeImage::NodeImage(const Evidence& evidence, const Replayed& replayed, std::ui
     if (record.info.id >= replayed.before) {
       later_.push_back(&record);
     } else if (record.flags != 0) {
-      earlier.clear();  // An unrecorded write may have replaced the bytes of the earlier records.
+      earlier.clear();  // The actor stopped or made unrecorded writes, so the earlier records may be stale.
     } else {
       earlier.push_back(&record);
       for (const EvidencePart& part : record.parts())
@@ -78,7 +78,8 @@ bool NodeImage::can_undo_later_writes() const {
 
 void NodeImage::load_pages(const std::function<bool(std::uint64_t)>& is_wanted) {
   std::set<std::uint64_t> loaded;
-  // Newest first, so that saved pages are loaded before the writes to them are undone.
+  // A saved page already contains the writes of earlier records. Go from newest to oldest, so that each page is loaded
+  // before those writes are undone.
   for (auto record = later_.rbegin(); record != later_.rend(); ++record) {
     for (const EvidencePart& part : (*record)->parts()) {
       if (part.kind() != EvidencePart::Kind::page || !is_wanted(part.offset())) continue;

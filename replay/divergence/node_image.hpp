@@ -30,10 +30,11 @@ class NodeImage {
   /// Applies the node's writes in the batches after `after_batch`. `evidence` must outlive this object.
   NodeImage(const Evidence& evidence, const Replayed& replayed, std::uint64_t after_batch);
 
-  /// Returns false if the node may not have recorded all later writes. load_pages() is then inexact.
+  /// Returns false if the node's record of the writes made after this image may be incomplete. load_pages() then cannot
+  /// undo all of those writes.
   [[nodiscard]] bool can_undo_later_writes() const;
-  /// Copies in the arena pages that the node saved, and undoes the later invocations' writes to them. `is_wanted`
-  /// selects the pages by byte offset.
+  /// Overwrites this image with the arena pages that the node saved. The node saved them at a later point, so the
+  /// writes of the later invocations are then undone. `is_wanted` selects the pages by byte offset.
   void load_pages(const std::function<bool(std::uint64_t offset)>& is_wanted);
   /// Returns the newest hash that the node had computed for the page at a byte offset, or 0.
   [[nodiscard]] std::uint64_t page_hash(std::uint64_t offset) const;

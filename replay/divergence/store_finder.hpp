@@ -13,9 +13,9 @@ namespace lockstep {
 /// Called before each handler until it returns non-null. The result lists the values to watch during that handler.
 using ChooseValues = std::function<ValueDifferences*(const InvocationId&, const Actor&, const Delivery&)>;
 
-/// Replays through `batch` and calls `choose` for the handlers of that batch. Fills in the `stores` of each chosen
-/// value with the source lines that wrote it. The replayer must have one executor. See store_watch.hpp for the effects
-/// on the process.
+/// Finds the source lines that write selected values. Replays through `batch`, and calls `choose` before the handlers
+/// of that batch. For each value that `choose` returns, stores those lines in its `stores` field. The replayer must
+/// have one executor. See store_watch.hpp for the side effects on the process.
 [[nodiscard]] Result<void> find_stores(Replayer& replayer, std::uint64_t batch, const ChooseValues& choose);
 
 }  // namespace lockstep

@@ -16,7 +16,7 @@ enum class Goal : std::uint64_t { next, invocation, request, record };
 
 struct Control {
   // Written by gdb.
-  /// The latest batch after which the replay may start. The replay overwrites this with the actual batch.
+  /// The replay starts from a saved state at or before this batch, and stores the batch of that state here.
   std::uint64_t start_batch;
   InvocationId unskip;
   Goal goal;

@@ -49,7 +49,7 @@ nlohmann::json stored_ranges(const StateView& actor, std::span<const std::byte> 
       ranges.push_back({bytes.data() - reinterpret_cast<const char*>(image.data()),
                         std::vector<std::uint8_t>(bytes.begin(), bytes.end())});
     } catch (const StateError&) {
-      continue;  // The value is absent, or `end` is inside a key.
+      continue;  // This prefix of the path names no value, or it ends in the middle of a map key.
     }
   }
   return ranges;
@@ -141,7 +141,8 @@ Result<Inspector::Json> Inspector::container(const Json& request) {
     types.push_back(state_type_of(element));
   }
   const StateDescriptor descriptor(types);
-  // The object can be on the stack or in registers, so a copy is appended to the arena.
+  // StateView reads from a single buffer, but the object that gdb asks about may be on the stack or in registers.
+  // Append the object's bytes to the copy of the arena.
   image_.resize(arena_bytes_);
   image_.insert(image_.end(), bytes_.begin(), bytes_.end());
   const StateView view(descriptor, image_, arena_bytes_);
@@ -152,7 +153,7 @@ Result<Inspector::Json> Inspector::container(const Json& request) {
   return Json{{"size", view.size()}, {"entries", entries}, {"object_offset", arena_bytes_}};
 }
 
-/// A path that names no actor is relative to the actor of the request.
+/// Parses the request's state path. If the path lacks a TYPE/KEY prefix, it refers to the actor that the request names.
 Result<ActorPath> Inspector::path_of(const Json& request) const {
   const std::string text = request.at("path");
   if (text.find('/') < text.find('[')) return parse_actor_path(directory_.manifest(), text);
@@ -172,7 +173,7 @@ Result<Inspector::Json> Inspector::user_frame(const Json& request) {
   for (const Json& offset : request.at("stack")) {
     for (const SourceFrame& frame :
          symbolizer_.frames(reinterpret_cast<std::uintptr_t>(&lockstep_gdb_pause) + offset.get<std::uintptr_t>())) {
-      // An optimiser can attribute a store to the inlined accessor of the message field that it stores.
+      // Also skip generated code: the optimiser can attribute a store to an inlined message accessor.
       if (frame.line != 0 && !frame.is_library() && !frame.file.ends_with("_generated.h"))
         return Json{{"function", qualified_name(frame.function)}, {"file", frame.file}, {"line", frame.line}};
     }

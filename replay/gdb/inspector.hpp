@@ -36,13 +36,14 @@ class Inspector {
   Result<Json> position(const Json& request) const;
   /// Describes an invocation. bytes_ holds its message payload.
   Result<Json> invocation(const Json& request) const;
-  /// Stores bytes_ as the copy of the arena that container() and state() read.
+  /// Stores the request's binary data as the copy of the actor's arena that container() and state() read.
   Result<Json> image();
-  /// Returns the size and the element offsets of a container, or the text of a scalar. bytes_ holds the C++ object.
+  /// Returns a container's size and element offsets, or a scalar's text. The request carries the object's raw bytes.
   Result<Json> container(const Json& request);
   /// Returns the text of the value at a path.
   Result<Json> state(const Json& request) const;
-  /// Returns the innermost user code in a call stack, given as offsets from lockstep_gdb_pause().
+  /// Returns the innermost frame of a call stack that is in user code. The request gives each frame's address as an
+  /// offset from the function lockstep_gdb_pause().
   Result<Json> user_frame(const Json& request);
   /// Replays to the next invocation that changes the value at a path. No further request may follow this one.
   Result<Json> next_change(const Json& request);

@@ -14,8 +14,8 @@ namespace lockstep {
 class CausalLinks {
  public:
   void add_message(const EffectHeader& message, const InvocationId& sender);
-  /// Records which invocation set a timer. If the handler for a call's answer or failure traps, its retry is also
-  /// recorded as a timer, and `timer` is the id of the call.
+  /// Records which invocation set a timer. Also used when an answered() or failed() handler traps and is scheduled for
+  /// a retry. In that case, `timer` is the id of the call.
   void add_timer(const Address& actor, std::uint64_t timer, const InvocationId& setter) {
     timers_[{actor, timer}] = setter;
   }

@@ -67,8 +67,8 @@ std::string ChangeTracker::apply(const std::optional<StateView>& value, const Wr
   return {};
 }
 
-/// Returns the 16-byte units of the image that may have changed. Also returns the units that hold the chain of pointers
-/// from the old value to each of those units.
+/// Returns the 16-byte units of the image that may have changed, and the units that hold the pointers leading to them.
+/// A comparison can then find every change by following only the pointers in the returned units.
 detail::TouchedUnits ChangeTracker::find_touched(const WrittenImage& image) {
   detail::TouchedUnits touched;
   const auto add = [&](std::uint64_t offset, std::uint64_t bytes, bool only_if_changed) {
@@ -80,7 +80,7 @@ detail::TouchedUnits ChangeTracker::find_touched(const WrittenImage& image) {
       }
     }
   };
-  // Always compare the value itself, because `writes` omits writes to the actor struct.
+  // Always compare the tracked value's own bytes. They may be in the actor struct, whose writes `image.writes` omits.
   add(value_->offset(), value_->type().bytes, true);
   for (const WrittenRange& range : image.writes)
     add(range.offset, range.bytes, range.event != WriteEvent::release && links_[range.offset / unit_bytes] != 0);

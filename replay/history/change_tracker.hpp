@@ -37,8 +37,8 @@ class ChangeTracker {
   /// Returns false if the value is certainly unchanged, so that update() can be skipped. The caller must check
   /// separately that the value is still at the same offset.
   [[nodiscard]] bool may_have_changed(const WrittenImage& image) const;
-  /// Returns the changes since the last update. `value` is in `image`, or empty if it does not exist. A corrupt image
-  /// yields one change that describes the fault.
+  /// Returns the changes since the last update. `value` views the tracked value in `image`, the actor's memory, and is
+  /// nullopt if the value does not exist. For a corrupt image, returns one change that describes the corruption.
   [[nodiscard]] std::vector<FieldChange> update(const std::optional<StateView>& value, const WrittenImage& image);
   /// Like update(), but does not describe the changes.
   void follow(const std::optional<StateView>& value, const WrittenImage& image) { apply(value, image, {}); }

@@ -24,7 +24,7 @@ struct State {
   Array<std::uint32_t, 10> counts;
 };
 
-/// Runs steps on a State as the executor runs handlers.
+/// Modifies a State the way a handler would, and records the ranges that were written.
 struct Steps final : WriteObserver {
   StateDescriptor descriptor = describe_state<State>();
   StandaloneArena memory{8U << 20U};

@@ -29,7 +29,7 @@ class DataDirectory {
   [[nodiscard]] static Result<DataDirectory> open(Disk& disk, const std::string& path);
   /// Opens only the newest release that `application` can run. Logs a warning if the journal has other releases.
   [[nodiscard]] static Result<DataDirectory> open(Disk& disk, const std::string& path, const Application& application);
-  /// Returns a copy for another thread.
+  /// Returns a copy that reads through `other`, for use on another thread.
   [[nodiscard]] DataDirectory on_disk(Disk& other) const;
 
   /// Returns the releases whose states are available, oldest first.
@@ -37,12 +37,12 @@ class DataDirectory {
   /// Returns the release that manifest() describes and that a Replayer runs. By default it is the newest.
   [[nodiscard]] const Release& release() const { return release_; }
   [[nodiscard]] const Release& release_at(std::uint64_t batch) const;
-  /// Returns a view that is limited to the journal positions of one release. `start_file` may name a snapshot outside
-  /// the directory that holds the release's first state, just after the upgrade. If it is empty, the view of an
-  /// upgraded release starts at that release's oldest snapshot.
+  /// Returns a view of only the part of the journal that release `one` wrote. The view of an upgraded release starts at
+  /// that release's oldest snapshot. To start right after the upgrade instead, pass a snapshot of that state as
+  /// `start_file`.
   [[nodiscard]] Result<DataDirectory> only(const Release& one, const std::string& start_file = {}) const;
-  /// Like only(), but resolve() and resolve_before() accept a position in another release, and clamp it to first() or
-  /// last().
+  /// Returns a view of one release, as only() does. This view does not reject a journal position in another release:
+  /// resolve() and resolve_before() clamp it to first() or last().
   [[nodiscard]] Result<DataDirectory> part(const Release& one, const std::string& start_file) const;
   [[nodiscard]] const std::string& start_file() const { return start_file_; }
 
@@ -62,7 +62,7 @@ class DataDirectory {
   /// Returns the positions of the snapshots from which a replay can start, oldest first. Their contents have not been
   /// verified.
   [[nodiscard]] const std::vector<Position>& snapshots() const { return snapshots_; }
-  /// Describes a torn write after last().
+  /// Describes the torn write that follows the last readable batch, if there is one.
   [[nodiscard]] const std::optional<Finding>& tail() const { return tail_; }
   /// Returns an error if durable batches after last() are corrupt.
   [[nodiscard]] const std::optional<Error>& corruption() const { return corruption_; }

@@ -63,7 +63,7 @@ Result<FullReplay> replay_once(const DataDirectory& directory, const Application
   FullReplay result;
   ReplayerOptions settings = options.replayer;
   settings.stop_at_mismatch = true;
-  if (options.checked) settings.own_threads = false;  // CallTraps applies to the calling thread.
+  if (options.checked) settings.own_threads = false;  // Forbidden calls are detected only on this thread.
   settings.on_checkpoint = [&](const Checkpoint& checkpoint) {
     ++result.checkpoints;
     return options.replayer.on_checkpoint ? options.replayer.on_checkpoint(checkpoint) : Result<void>{};

@@ -109,13 +109,13 @@ void InvocationRecorder::track_changes() {
   if (record_.trap == TrapKind::none && is_full) record_.changes = tracked.tracker.update(current_state(), image);
   if (record_.trap == TrapKind::none && !is_full) tracked.tracker.follow(current_state(), image);
   tracked.unrecorded = is_full ? 0 : tracked.unrecorded + 1;
-  // Drop the tracker's copy of the actor when updating it for unrecorded invocations has cost about as much as copying
-  // the actor again.
+  // The tracker's copy of the actor must be updated even for invocations that are not recorded. Drop the copy once
+  // those updates have cost about as much as making a new copy would.
   if (record_.stopped || (tracked.unrecorded + 1) * small_image_bytes >= image.bytes.size())
     tracked_.erase(record_.address);
 }
 
-/// Lists the published events as effects instead of as field changes.
+/// Records the events that the handler published as effects, and removes them from the list of field changes.
 void InvocationRecorder::track_events() {
   const CurrentArena current(*actor_->arena);
   auto last = last_events_.begin();

@@ -25,8 +25,8 @@ enum class RecordDetail {
 
 class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, TrapSink {
  public:
-  /// Called before an invocation to choose how much to record. Only `parent` and the fields from `id` to `principal`
-  /// are set.
+  /// Called before an invocation to choose how much to record. In the record that it receives, only `parent` and the
+  /// fields from `id` to `principal` are set.
   using Select = std::function<RecordDetail(const InvocationRecord&)>;
   /// Called after each selected invocation. Both callbacks may read the Replayer's state, but must not advance the
   /// replay.

@@ -126,7 +126,8 @@ Result<FullReplay> replay_in_parallel(const DataDirectory& directory, const Appl
   if (jobs == 1) return replay_fully(directory, application, std::move(options), finding);
   if (!options.log_file.empty())
     return fail(ErrorCode::usage, "parallel jobs cannot share a log file; remove --log or --jobs");
-  // Scan for skip records once. If there are none, as is usual, the parts need not scan.
+  // Scan the journal once for operator instructions to skip a message. Usually there are none, and the parallel jobs
+  // then need not repeat the scan.
   if (options.replayer.scan_for_skips) {
     const Skips skips = LOCKSTEP_TRY(read_skips(directory.disk(), directory.path(), true));
     options.replayer.scan_for_skips = !skips.all.empty();

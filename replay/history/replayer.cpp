@@ -24,7 +24,7 @@ std::unexpected<Error> journal_shortened(const DataDirectory& directory, std::ui
                           directory.path(), batch));
 }
 
-/// Finds the newest state up to `batch` that belongs to the release of `directory`.
+/// Finds the newest starting point for a replay that is at or before `batch` and within the release of `directory`.
 Result<ReplayStart> start_in_release(const DataDirectory& directory, std::uint64_t batch) {
   const Release& release = directory.release();
   if (release.start) batch = std::max(batch, directory.first().batch);
@@ -51,7 +51,7 @@ std::string explain_other_build(const DataDirectory& directory, std::uint64_t ba
   const auto last = std::bit_cast<cluster::BuildId>(state->last_build.id);
   if (last != cluster::own_build())
     return fmt::format(
-        "another build ({}) last ran this journal, so a changed handler can cause the difference; verify "
+        "another build ({}) last ran this journal, so a changed handler may explain the difference; verify "
         "with that build, or from the newest snapshot with `replay verify --from end`",
         last.text());
   const std::uint64_t start = state->last_build.start_index;
@@ -59,8 +59,8 @@ std::string explain_other_build(const DataDirectory& directory, std::uint64_t ba
   const auto snapshot = std::ranges::lower_bound(directory.snapshots(), start, {}, &Position::batch);
   const bool has_records = snapshot != directory.snapshots().end() && snapshot->seq < directory.last().seq;
   return fmt::format(
-      "another build wrote the batches up to {}, so a changed handler can cause the difference; verify "
-      "those with that build, and the later batches with `replay verify --from {}`",
+      "another build wrote the batches up to {}, so a changed handler may explain the difference; verify "
+      "those batches with that build, and the later batches with `replay verify --from {}`",
       start, has_records ? std::to_string(snapshot->seq + 1) : "end");
 }
 
@@ -122,7 +122,8 @@ Result<void> Replayer::run_to(const Position& target) {
 
 Result<void> Replayer::run_through(std::uint64_t batch, const std::function<bool()>& is_done) {
   batch = std::min(batch, directory_.last().batch);
-  // The last recorded hash may be from a shutdown. No later checkpoint covers it, so stop there to compare it.
+  // A node also records a hash at shutdown, between checkpoints. Stop at the batch of the last recorded hash and
+  // compare it explicitly, because no later checkpoint verifies that batch.
   if (const std::uint64_t hashed = directory_.last_hashed_batch();
       position_.completed_batch() < hashed && hashed < batch) {
     LOCKSTEP_TRY(run_batches(hashed, is_done));
@@ -233,7 +234,7 @@ std::string Replayer::pending_work() const {
   if (application_.has_sends()) text += ", and its actor messages are delivered after that request";
   for (std::uint32_t i = 0; i < options_.executors; ++i) {
     if (execution_->executor(i).has_backlog())
-      return text + "; earlier requests may be waiting in a shard that has sent many messages";
+      return text + "; earlier requests may not have run yet, because backpressure has paused their shard";
   }
   return text;
 }

@@ -106,7 +106,7 @@ void TouchedDiff::compare_slots(const Reader& left, const Reader& right) {
     compare_entries(left.at(static_cast<std::uint64_t>(index)), right.at(static_cast<std::uint64_t>(index - shift)));
 }
 
-/// Reports the events that the actor published, and those that it released from a stream that holds events until then.
+/// Reports the events that the actor published, and those that it removed from a HeldStream by calling release().
 /// Does not report old events that a full Stream dropped automatically.
 void TouchedDiff::compare_streams(const Reader& left, const Reader& right) {
   const detail::StoredStream before = left.stream();

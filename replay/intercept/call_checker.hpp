@@ -25,7 +25,7 @@ namespace lockstep {
 struct ForbiddenCall {
   std::string actor;  ///< Such as `bank.Branch/3`.
   std::string message;
-  std::optional<std::uint64_t> seq;    ///< Sequence number that caused the invocation. Empty for a query.
+  std::optional<std::uint64_t> seq;    ///< Journal record that caused the invocation. Empty for a query.
   std::string what;                    ///< Such as "read the clock (time); use cx.now()".
   std::vector<std::string> backtrace;  ///< Innermost frame first.
 

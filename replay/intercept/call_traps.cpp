@@ -45,7 +45,8 @@ int threads_with_traps = 0;
 KernelAction previous_sigsys;
 KernelAction previous_sigsegv;
 
-// Only the first page is made inaccessible, because every lookup of a variable starts there.
+// `environ` is pointed at this copy, whose first page is protected so that reading the environment faults. One page is
+// enough, because every lookup of a variable starts at the first entry.
 alignas(4096) char* environ_copy[8192];
 
 struct ThreadTraps {
@@ -72,7 +73,7 @@ void set_environ_faults(bool on) {
   thread_traps.environ_faults = on;
 }
 
-/// Switches all traps off until the next arm().
+/// Stops intercepting system calls, rdtsc and reads of `environ` until the next arm().
 void suspend_traps() {
   CallTraps::disarm();
   set_counter_faults(false);
@@ -91,7 +92,8 @@ void forward_signal(const KernelAction& previous, int signal, siginfo_t* info, v
 void log_system_call(long number, greg_t* registers) {
   const greg_t instruction = registers[REG_RIP];
   const greg_t stack = registers[REG_RSP];
-  // The unwind tables do not cover glibc's clone() or a rewritten vDSO function, so the backtrace starts at the caller.
+  // glibc's clone() and the vDSO functions that lockstep has patched have no unwind information. For those, adjust the
+  // registers so that the backtrace starts at the caller.
   const bool is_clone = (number == SYS_clone || number == SYS_clone3) &&
                         _Unwind_FindEnclosingFunction(reinterpret_cast<void*>(instruction)) == nullptr;
   if (is_clone || is_rewritten_vdso(static_cast<std::uintptr_t>(instruction))) {
@@ -148,7 +150,8 @@ void on_fault(int signal, siginfo_t* info, void* context) {
     set_environ_faults(false);
     CallLog::add({.kind = CallKind::environment, .name = "environ"}, instruction);
   } else if (info->si_code == SI_KERNEL && reads_cycle_counter(reinterpret_cast<const std::uint8_t*>(instruction))) {
-    thread_traps.counter_faults = true;  // A new thread inherits PR_SET_TSC, so this flag can be out of date.
+    // Force set_counter_faults() to act. A new thread inherits the rdtsc trap (PR_SET_TSC) with this flag still false.
+    thread_traps.counter_faults = true;
     set_counter_faults(false);
     CallLog::add({.kind = CallKind::clock, .name = "rdtsc"}, instruction);
   } else {

@@ -20,17 +20,18 @@ namespace lockstep {
 
 class CallTraps {
  public:
-  /// Does nothing if this process cannot intercept the events; see why_unavailable().
+  /// Prepares this thread to intercept system calls, rdtsc and reads of `environ`. Does nothing if this process cannot
+  /// intercept them; see why_unavailable().
   CallTraps();
   ~CallTraps();
   CallTraps(const CallTraps&) = delete;
   CallTraps& operator=(const CallTraps&) = delete;
 
-  /// Returns the reason why this process cannot use the traps, or an empty string. Thread-safe.
+  /// Returns why this process cannot intercept system calls, or an empty string if it can. Thread-safe.
   [[nodiscard]] static std::string_view why_unavailable();
 
-  /// Call arm() before user code to start intercepting the events, and disarm() after it. They do nothing if the thread
-  /// has no CallTraps.
+  /// arm() starts the interception and disarm() stops it. Call them before and after user code. They do nothing if the
+  /// thread has no CallTraps.
   static void arm();
   static void disarm();
 

@@ -22,7 +22,7 @@ struct Extent {
   SectionKind kind = SectionKind::constant;
 };
 
-/// Extents by their first address.
+/// Sections or symbols of the executable, keyed by start address.
 using Extents = std::map<std::uintptr_t, Extent>;
 
 /// Returns the extent that contains `address`, or null.
@@ -32,7 +32,8 @@ struct Executable {
   std::uintptr_t bias = 0;  ///< Difference between an address in the process and in the file.
   Extents sections;
   Extents symbols;
-  std::map<std::uintptr_t, std::string> imports;  ///< The pointers that the dynamic linker sets, with their symbols.
+  /// Maps the address of each pointer that the dynamic linker fills in to the name of the imported symbol.
+  std::map<std::uintptr_t, std::string> imports;
 };
 
 [[nodiscard]] Result<Executable> read_executable();

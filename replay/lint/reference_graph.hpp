@@ -25,7 +25,8 @@ using CallChain = std::vector<SourceFrame>;
 struct Hazard {
   const Rule* rule;
   std::string subject;
-  CallChain position = {};     ///< Location in the function. Empty if any use of the GraphNode breaks the rule.
+  /// Where in the function the rule is broken. Empty if merely using the function or variable breaks the rule.
+  CallChain position = {};
   SourceLine definition = {};  ///< Set for a variable.
 };
 
@@ -81,7 +82,8 @@ class ReferenceGraph {
   std::map<std::uintptr_t, GraphNode> nodes_;
   std::vector<std::uintptr_t> unscanned_;
   std::unordered_map<std::string, FunctionTraits> traits_;
-  // The user's functions, keyed by source line and then by the address of each function that contains a copy.
+  // The user's functions, keyed by source line. A function can be inlined in several places, so the inner map has one
+  // entry for each compiled function that contains its code, keyed by address.
   std::map<SourceLine, std::map<std::uintptr_t, CallChain>> user_functions_;
   std::map<std::string, SourceFile> sources_;
 };

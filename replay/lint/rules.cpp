@@ -17,8 +17,9 @@ struct NameGroup {
   std::string_view patterns;
 };
 
-/// Patterns for the symbols of shared libraries. The first match applies, and a null rule means deterministic. An
-/// unlisted symbol is also reported, so a group with a rule only gives better advice or overrides a later pattern.
+/// Classifies the symbols imported from shared libraries. The first matching group applies, and a null rule marks its
+/// symbols as deterministic. Symbols that match no group are reported too. A group with a rule therefore serves only to
+/// give specific advice, or to make an exception to a later group.
 constexpr NameGroup import_groups[] = {
     {&rules::clock, "time times clock clock_* gettimeofday timespec_get *sleep std::chrono::*::now"},
     {&rules::entropy, "rand srand random srandom ?rand48 getrandom getentropy arc4random* std::random_device::*"},

@@ -47,10 +47,11 @@ inline constexpr Rule distribution{"distribution",
 inline constexpr Rule compiler_text{"compiler-text", "The value depends on the compiler or build. Use a literal.",
                                     true};
 inline constexpr Rule argument_order{
-    "argument-order", "The compiler chooses which operand it evaluates first. Draw each number in its own statement."};
+    "argument-order", "Evaluation order depends on the compiler. Draw each random number in its own statement."};
 
-inline constexpr Rule indirect_call{"indirect-call",
-                                    "Only the functions and vtables that handlers refer to were checked.", true, true};
+inline constexpr Rule indirect_call{
+    "indirect-call", "The call's target is unknown. Only functions and vtables that handlers refer to were checked.",
+    true, true};
 inline constexpr Rule no_debug_info{
     "no-debug-info", "Only calls, variables and instructions were checked. Compile the function with -g.", true, true};
 inline constexpr Rule no_source{"no-source", "The source file is unreadable. Run lint where the program was built.",

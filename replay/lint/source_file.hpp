@@ -39,7 +39,8 @@ class SourceFile {
 
   /// Returns true if the function that starts on `first_line` calls one of `functions`.
   [[nodiscard]] bool calls(std::uint32_t first_line, const Names& functions) const;
-  /// Checks the function that starts on `first_line`. `draws` names the functions that draw random numbers.
+  /// Returns the rule violations in the function that starts on `first_line`. `draws` names the functions that draw
+  /// random numbers; two calls to them violate a rule if C++ does not specify their order.
   [[nodiscard]] std::vector<Violation> check(std::uint32_t first_line, Names draws) const;
 
  private:

@@ -9,7 +9,7 @@
 
 namespace lockstep {
 
-/// One page of the differences between two states.
+/// The differences between two states. A long list of differences is returned one page at a time.
 struct StateDiff {
   enum class Verdict {
     equal,

@@ -13,7 +13,8 @@ namespace lockstep::state_diff_test {
 
 using namespace testing;
 
-/// Seq 2 and 3 open two purses. Seq 4 is a payment whose answered() traps, and seq 5 changes no field.
+/// A test journal. Records 2 and 3 each create a Purse actor. Record 4 is a payment in which the payer's answered()
+/// handler fails. Record 5 changes no field.
 struct Purses {
   void write(const std::string& path, std::int64_t opening_balance = 100) {
     MemoryJournal journal(Genesis({.shards = 2, .checkpoint_interval = 1}, purses.digest()), purses.schema_id(), 0);

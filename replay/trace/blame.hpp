@@ -31,7 +31,8 @@ struct BlameCause {
 };
 
 struct BlameEntry {
-  /// Includes only the changes to the value at BlameOptions::path. Has no parent, timers, log lines or digest.
+  /// The invocation that changed the value at BlameOptions::path. The record lists only the changes to that value, and
+  /// omits the parent, timers, log lines and digest.
   InvocationRecord invocation;
   BlameCause cause;
 

@@ -10,7 +10,7 @@ namespace {
 
 /// `phase` is "s" for the start of a flow, "t" for a step or "f" for its end. The event binds to the enclosing slice.
 nlohmann::json flow_event(const char* phase, const char* name, const InvocationId& id) {
-  // 53 bits, so that JSON readers keep it exact.
+  // Limit the flow id to 53 bits, so that JSON readers that parse numbers as doubles do not round it.
   const std::uint64_t flow = xxh3_64(std::as_bytes(std::span(&id, 1)), name_id(name)) >> 11U;
   return {{"ph", phase}, {"name", name}, {"cat", name}, {"id", flow}, {"bp", "e"}};
 }

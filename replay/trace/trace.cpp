@@ -14,7 +14,7 @@
 namespace lockstep {
 namespace {
 
-/// Selects the invocations that start a tree.
+/// Selects the invocations to trace. Each is the root of a tree of the invocations that it caused.
 struct TraceRoots {
   Position after;
   Position through;
@@ -66,8 +66,8 @@ class TreeBuilder {
             replayer, [this](const InvocationRecord& record) { return select(record); },
             [this](InvocationRecord&& record) { add(std::move(record)); }) {}
 
-  /// Moves the trees that can gain no more invocations to the output queue. With `all`, moves every tree. Returns true
-  /// if no tree remains open. Call between batches.
+  /// A tree holds the invocations that one request or timer caused. Moves the complete trees, or with `all` every tree,
+  /// to the output queue. Returns true if no tree remains open. Call between batches.
   bool close_trees(bool all = false) {
     const bool awaits_timer = firings_left_ != 0 && recorder_.pending().timers() != 0;
     for (auto tree = open_.begin(); tree != open_.end();) {
@@ -122,7 +122,7 @@ class TreeBuilder {
   std::uint64_t firings_left_;
   VerifiedQueue<CausalTree>& complete_;
   std::list<CausalTree> open_;
-  std::map<InvocationId, Place> places_;  // The invocations of the open trees.
+  std::map<InvocationId, Place> places_;  // Where each invocation is in the unfinished trees of open_.
   Place parent_;                          // The parent of the current invocation.
   std::int64_t start_ns_ = 0;
   InvocationRecorder recorder_;

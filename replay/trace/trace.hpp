@@ -16,11 +16,12 @@ namespace lockstep {
 class Replayer;
 
 struct TraceOptions {
-  /// A position, or a range A..B that excludes B. A range selects every request and timer firing in it.
+  /// What to trace: a journal position, or a range A..B that excludes B. A range selects every request and timer firing
+  /// in it.
   std::string target;
   /// Also follows the timers that the traced handlers set, for this many firings. Must be 0 if `target` is a range.
   std::uint64_t timer_firings = 0;
-  std::uint64_t max_invocations = 10'000;  ///< Maximum size of each tree.
+  std::uint64_t max_invocations = 10'000;  ///< Maximum handler calls traced per request or timer firing.
   bool ignore_mismatch = false;            ///< Continues after the replay has diverged from the recorded hashes.
   std::function<void(std::uint64_t seq)> on_progress = {};
   /// If set, the trace continues this replay instead of loading a snapshot. The replay must be of the same directory,
@@ -35,11 +36,12 @@ struct TraceSummary {
   Verification verification = {};
 };
 
-/// Returns the first and last batch in which a tree can start.
+/// Returns the first and last batch that can contain a request or timer firing selected by `options.target`.
 [[nodiscard]] Result<std::pair<std::uint64_t, std::uint64_t>> traced_batches(const DataDirectory& directory,
                                                                              const TraceOptions& options);
 
-/// Passes each tree to `receive`. If the replay diverges, omits the trees that end after the last equal hash.
+/// Passes `receive` one tree of handler calls for each traced request or timer. If the replay diverges from the node's
+/// recorded hashes, omits the trees that end after the last matching hash.
 [[nodiscard]] Result<TraceSummary> trace(const DataDirectory& directory, const Application& application,
                                          const TraceOptions& options,
                                          const std::function<void(const CausalTree&)>& receive);

@@ -16,7 +16,7 @@ std::uint32_t word_at(std::span<const std::byte> image, std::uint64_t offset) {
   return word;
 }
 
-/// Returns the offset of the field that bounds the indexes of a Vector, Ring or Pool.
+/// Returns the offset of the field that holds the size of a Vector or Ring, or the slot count of a Pool.
 std::uint64_t length_field(detail::StateReader::Kind kind) {
   if (kind == detail::StateReader::Kind::ring) return offsetof(detail::StoredRing, size);
   static_assert(offsetof(detail::StoredVector, size) == offsetof(detail::StoredPool, slots));
@@ -67,7 +67,7 @@ std::optional<StateEntry> ValueLocator::take_step(const StateView& view, const P
                                    : Condition{length_at, 0, step.index});
     if (!has_slot) return entry;
     if (reader.kind() == Kind::ring) require_unchanged(view.offset() + offsetof(detail::StoredRing, head));
-    // Watches the pool entry's generation counter.
+    // A pool slot starts with a generation counter, which changes if the slot is reused for another object.
     if (reader.kind() == Kind::pool) require_unchanged(reader.slot_offset(step.index));
   }
   require_unchanged(view.offset());  // Each container starts with the link to its storage.
@@ -99,7 +99,8 @@ bool ValueLocator::may_have_moved(const WrittenImage& image) const {
   });
 }
 
-/// Returns true if the bytes at `offset`, which may have any type, are the key of the missing entry.
+/// Returns true if the bytes at `offset` equal the key that the path names but the map lacks. The bytes need not belong
+/// to a key, so all reads are bounds-checked.
 bool ValueLocator::has_missing_key(std::span<const std::byte> image, std::uint64_t offset) const {
   const std::string_view key = missing_->key;
   if (missing_->is_string) {

@@ -44,7 +44,9 @@ class ValueLocator {
   std::vector<PathStep> steps_;
   bool has_actor_ = false;
   std::vector<Condition> conditions_;
-  std::vector<std::uint64_t> blocks_;  // One offset in each arena block whose release invalidates the last search.
+  // An offset in each arena block that the last search for the value relied on. If one of these blocks is freed, the
+  // search must be repeated.
+  std::vector<std::uint64_t> blocks_;
   std::optional<MissingEntry> missing_;
 };
 

@@ -27,7 +27,8 @@ class VerifiedQueue {
   }
   [[nodiscard]] bool is_dropping() const { return replayer_.has_diverged() && !ignore_mismatch_; }
 
-  /// Calls Replayer::verify() and releases the remaining results.
+  /// Checks the replay against the recorded hashes and delivers the queued results. Results from after a hash mismatch
+  /// are dropped, unless mismatches are ignored.
   [[nodiscard]] Result<Verification> finish() {
     const Verification verification = LOCKSTEP_TRY(replayer_.verify());
     release(is_dropping() ? verification.equal_up_to_batch : UINT64_MAX);
@@ -35,7 +36,8 @@ class VerifiedQueue {
   }
 
  private:
-  /// Beyond this count, the oldest results are released unverified. finish() still reports a later mismatch.
+  /// Maximum number of results that wait for a hash check. If there are more, the oldest are passed on unchecked.
+  /// finish() still reports any hash mismatch.
   static constexpr std::size_t max_held = 16384;
 
   void release(std::uint64_t batch) {

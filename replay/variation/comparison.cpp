@@ -28,7 +28,8 @@ Result<void> compare_invocation(const StreamedInvocation* baseline, const Stream
   return {};
 }
 
-/// Compares the batches of `process` up to and including the baseline's current batch, which contains `body`.
+/// Compares the batches of `process` with the baseline replay, up to and including the baseline's current batch. `body`
+/// holds the baseline's invocations for that batch.
 Result<void> compare_up_to(const ReplayProcess& baseline, std::string_view body, ReplayProcess& process,
                            const ComparedReplay& other, std::chrono::seconds patience) {
   while (process.batch() < baseline.batch()) {

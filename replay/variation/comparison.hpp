@@ -14,12 +14,12 @@ namespace lockstep {
 struct InvocationDifference {
   enum class Ran { both, only_baseline, only_other };
 
-  InvocationId id;  ///< The ID in the baseline, if the invocation ran there.
+  InvocationId id;  ///< The invocation's ID in the baseline replay, or in the other replay if it ran only there.
   std::string actor;
   std::string handler;  ///< Such as `request bank.Deposit`.
   std::uint64_t seq;    ///< The client request that caused the invocation; 0 for a timer.
   Ran ran;
-  std::string message;  ///< This field and the next are empty unless StreamSettings requested details for the batch.
+  std::string message;  ///< `message` and `results` are empty unless StreamSettings asked for this batch's details.
   std::vector<DifferingResult> results;
 };
 

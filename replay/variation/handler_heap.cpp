@@ -95,7 +95,8 @@ void* allocate_ordered(void* original, std::size_t bytes) {
   return block != nullptr ? block : ordered_heap.fill(allocate(bytes), bytes);
 }
 
-/// `extra` is the second argument of some forms of operator delete.
+/// Replaces free() or operator delete, whose address is `original`. `extra` forwards the second argument that some
+/// forms of operator delete take.
 void free_ordered(void* original, void* block, std::size_t extra) {
   if (ordered_heap.contains(block)) return ordered_heap.release(block);
   reinterpret_cast<void (*)(void*, std::size_t)>(original)(block, extra);

@@ -70,9 +70,9 @@ VariationResult compare_with_node(const DataDirectory& directory, const Baseline
   const Verification& node = baseline.end.verification;
   VariationResult result{{"node", "the hashes that the node recorded", ""}, node.verdict, node.reason};
   if (baseline.end.hashes.empty())
-    result.reason = "the baseline replay stopped early, because all the replays compared with it failed";
-  // A running node has not hashed its last batches yet, which is acceptable if all its recorded hashes were compared.
-  // The hash of the starting snapshot does not count, because it covers no replayed batch.
+    result.reason = "the baseline replay stopped early, because all the other replays had failed";
+  // A running node has no hash for its newest batches yet. Still report `equal` if the replay matched every hash that
+  // the node did record. At least one of those hashes must be newer than the snapshot that the replay started from.
   if (node.verdict == MatrixVerdict::incomplete && node.equal_up_to_batch > baseline.from.batch &&
       node.equal_up_to_batch >= directory.last_hashed_batch() && has_intact_hash_log(directory)) {
     result.verdict = MatrixVerdict::equal;

@@ -25,7 +25,8 @@ struct VariationResult {
   /// The first entry is the first invocation that differs from the baseline replay. Later entries are client requests
   /// that differ although their actor had not differed before. Each handler is listed at most once.
   std::vector<InvocationDifference> findings = {};
-  /// If set, some findings were omitted because the replay of this name already reported them.
+  /// The name of another replay that has already reported some of the same findings, or empty. Those findings are
+  /// omitted here.
   std::string_view same_as = {};
 };
 

@@ -46,7 +46,8 @@ struct StreamSettings {
 struct StreamEnd {
   std::string hashes = {};         ///< The hashes of the final state and of all effects, in hex.
   Verification verification = {};  ///< The comparison with the node's hash log.
-  std::string shortfall = {};      ///< Why the requested change of conditions did not take full effect, or empty.
+  /// Why the replay could not fully apply its variation (such as a shifted clock), or empty.
+  std::string shortfall = {};
 
   [[nodiscard]] std::string encode() const;
   [[nodiscard]] static Result<StreamEnd> decode(std::string_view text);
@@ -78,12 +79,12 @@ struct DifferingResult {
   std::optional<std::string> other = {};
 };
 
-/// Returns JSON with the kind, name, text and exact value of each result of an invocation that was recorded with
-/// RecordDetail::full. Log lines are not results.
+/// Encodes the results of an invocation, such as changed fields and sent messages, as JSON. Each has a kind, name, text
+/// and exact value. Log lines are omitted. `record` must have been recorded with RecordDetail::full.
 [[nodiscard]] std::string encode_results(const InvocationRecord& record);
-/// Returns a single result of the kind "forbidden_call".
+/// Encodes `report` in the format of encode_results(), as one result of the kind "forbidden_call".
 [[nodiscard]] std::string encode_forbidden_call(const std::string& report);
-/// Compares two `results` columns, which may be empty.
+/// Compares two strings from encode_results(). Either may be empty.
 [[nodiscard]] Result<std::vector<DifferingResult>> compare_results(std::string_view baseline, std::string_view other);
 
 }  // namespace lockstep

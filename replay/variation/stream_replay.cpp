@@ -85,7 +85,8 @@ class BatchStreamer {
   VariedConditions conditions_;
   // The handlers for which a forbidden call was already reported.
   std::set<std::tuple<std::uint32_t, std::uint32_t, InvocationKind>> reported_;
-  // The unsent frame of each batch. Executors that exchange no messages can be in different batches.
+  // Output that has not been sent yet, by batch index. Several batches can be in progress, because executors that
+  // exchange no messages do not wait for each other.
   std::map<std::uint64_t, std::string> bodies_;
 };
 

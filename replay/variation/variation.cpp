@@ -98,8 +98,8 @@ std::vector<std::string> environment_for(std::string_view variation) {
     if (variation != "environment" || is_needed_to_run(name)) values.emplace(name, text.substr(text.find('=') + 1));
   }
   const auto append = [](std::string& list, const char* item) { list.append(list.empty() ? "" : ":").append(item); };
-  // Keep the byte pattern that StackFiller writes effective. Lazy binding would overwrite the pattern, and
-  // AddressSanitizer would move local variables off the stack.
+  // StackFiller fills the stack so that uninitialised local variables hold a known pattern. Disable lazy binding, which
+  // would overwrite the pattern, and the AddressSanitizer mode that moves local variables off the stack.
   values["LD_BIND_NOW"] = "1";
   append(values["ASAN_OPTIONS"], "detect_stack_use_after_return=0");
   if (variation == "environment")

@@ -23,7 +23,8 @@ struct Variation {
   std::string_view likely_cause;
 };
 
-/// The baseline runs under the conditions of "repeat".
+/// Each entry is one replay under changed conditions, which is compared with a baseline replay. "repeat" changes
+/// nothing.
 inline constexpr Variation variations[] = {
     {"calls", "forbidden calls are detected", ""},
     {"repeat", "the same conditions again", "the clock, a random source or a thread"},
@@ -35,20 +36,21 @@ inline constexpr Variation variations[] = {
     {"executors", "three executors instead of one", "a global variable that actors share"},
     {"restore", "new processes continue from snapshots", "a static, global or thread-local variable"},
     {"clock", "the clock is 400 days ahead", "a read of the clock instead of cx.now()"},
-    {"environment", "other variables, time zone and locale", "an environment variable, local time or the locale"},
+    {"environment", "other env vars, time zone and locale", "an environment variable, local time or the locale"},
     {"cpu-features", "the C library uses no FMA or AVX", "a libm function such as sin(), exp() or pow()"},
-    {"cpu-count", "another number of CPUs", "a use of the number of CPUs"},
+    {"cpu-count", "another number of CPUs", "code that depends on the number of CPUs"},
     {"build", "another build", "changed code, or behaviour that depends on the compiler or its library"},
 };
 
 /// Returns the environment for a process that runs `variation`, as NAME=VALUE strings.
 [[nodiscard]] std::vector<std::string> environment_for(std::string_view variation);
 
-/// Applies the changed conditions that a replay process sets up itself, such as the heap, stack and clock. Create at
-/// most one in the lifetime of a process.
+/// Alters this process's heap, stack or clock for a replay, to expose handlers that depend on them. Create at most one
+/// in the lifetime of a process.
 class VariedConditions {
  public:
-  /// Adds observers to the hosts of `execution`. Run the handlers on the calling thread.
+  /// Applies the conditions named by `variation` to the handlers of `execution`. Those handlers must then run on the
+  /// calling thread.
   VariedConditions(std::string_view variation, Execution& execution);
 
   /// Returns why the requested conditions could not be fully applied, or an empty string if they were.

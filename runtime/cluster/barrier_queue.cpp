@@ -10,7 +10,8 @@
 namespace lockstep::cluster {
 
 BarrierQueue::Barrier BarrierQueue::build(const JournalPosition& end, consensus::Term term) {
-  // The payload is the term, so that the barriers of different leaders at one index have different chain hashes.
+  // A barrier is the no-op entry that a new leader appends. Its payload is the term, so that the barriers of different
+  // leaders at the same index have different chain hashes.
   RecordHeader record;
   record.kind = RecordKind::barrier;
   record.length = sizeof term;

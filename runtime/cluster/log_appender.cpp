@@ -31,8 +31,8 @@ LogAppender::LogAppender(const Parts& parts, const JournalPosition& committed, c
     : parts_(parts), committed_before_(committed.index), submitted_(parts.sequencer.end().index) {
   LOCKSTEP_ASSERT(parts_.pool.committed().read() == committed.index,
                   "the batch pool must start at the journal's commit index");
-  // Executed batches are committed, so protect them from truncation, but only if the journal is intact. If its tail was
-  // lost, a truncation record may be lost too. The journal may then hold obsolete batches at the executed indexes.
+  // Executed batches are committed, so protect them from truncation. The exception is a journal that has lost its tail.
+  // The tail may have held a truncation record, so the batches now at the executed indexes may be obsolete ones.
   const bool is_intact = parts_.writer.hard_state().recovery_state == RecoveryState::normal;
   protected_index_ = is_intact ? std::clamp(executed, committed.index, submitted_) : committed.index;
   uncommitted_.push_back(committed);
@@ -149,7 +149,9 @@ bool LogAppender::extends_own_log(const AppendAction& action) const {
 int LogAppender::send_ahead() {
   if (!std::holds_alternative<AppendAction>(actions_.front())) return 0;
   int sent = 0;
-  bool has_batches = true;  // False once a skipped append has batches that are not yet in memory.
+  // Becomes false at the first overtaken append whose batches are not yet in the local log. Later append requests may
+  // need those batches.
+  bool has_batches = true;
   for (auto each = actions_.begin(); each != actions_.end() && !parts_.state.has_ended();) {
     if (std::holds_alternative<InstallAction>(*each)) break;
     if (auto* const vote = std::get_if<VoteAction>(&*each); vote != nullptr && !run(*vote)) break;

@@ -122,7 +122,8 @@ class LogAppender {
   [[nodiscard]] bool place_entry(const AppendAction& action, std::size_t entry);
   [[nodiscard]] bool place_batch(const BatchView& batch);
   int move_barriers_to_pool();
-  /// Returns the position after the last batch in the pool or the barrier queue.
+  /// Returns the position after the log's last batch, including leader no-op entries that still wait for a batch
+  /// buffer.
   [[nodiscard]] JournalPosition log_end() const { return parts_.barriers.end().value_or(parts_.sequencer.end()); }
   [[nodiscard]] consensus::Index agreed_end() const;
   [[nodiscard]] JournalPosition position_following(consensus::Index index) const;

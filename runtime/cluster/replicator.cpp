@@ -18,7 +18,8 @@ namespace {
 using consensus::AppendRequest;
 using consensus::Role;
 
-/// How long a leader waits for new entries to carry its commit index to followers before sending the index alone.
+/// A leader normally sends its commit index along with new entries. If there are none for this long, it sends the
+/// index in a message of its own.
 constexpr std::int64_t hint_after_ns = 100'000;
 /// A follower wakes its executors at most this often, unless its batch pool is filling up.
 constexpr std::int64_t follower_execution_interval_ns = 1'000'000;
@@ -71,7 +72,7 @@ int Replicator::do_work(const Now& now) {
                                   .upgrades = &upgrades_});
   if (state_.is_working()) done += advance(now);
   parts_.peers.flush();
-  // Report a change of leadership as work done. The caller then wakes the other perimeter threads, so that they notice
+  // Count a change of leadership as work done. The caller then wakes the other client I/O threads, so that they notice
   // the change.
   return done + (gate_.changes() != changes_before ? 1 : 0);
 }
@@ -314,7 +315,7 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   LOCKSTEP_ASSERT(*given == index, "a membership entry's Raft index must equal its batch index");
   sequencer.set_sequencing(false);
   const bool sealed = sequencer.seal_control(RecordKind::membership, payload);
-  LOCKSTEP_ASSERT(sealed, "the buffer for the membership batch must still be free");
+  LOCKSTEP_ASSERT(sealed, "the batch pool must have room for the membership batch");
   sequencer.set_sequencing(parts_.leadership.sequencing.load(std::memory_order_relaxed));
   appender_.adopt_last_batch();
   accept({});

@@ -103,8 +103,9 @@ void SkipAgreement::on_skip(consensus::NodeId peer, const SkipBody& body) {
       if (is_known(id)) return;
       if (has_executed(id))
         return log(LogLevel::warning, "cluster",
-                   "node {} skips invocation {}, which this member has executed; waiting for the skip record", peer,
-                   id.text());
+                   "node {} decided to skip invocation {}, but this member has already executed it; waiting for the "
+                   "skip record to arrive in the log",
+                   peer, id.text());
       static_cast<void>(adopt(id));
   }
 }

@@ -87,7 +87,7 @@ class SkipAgreement final : public SkipHandler {
   CrashHistory history_;
   std::optional<Proposal> proposal_;
   std::uint64_t reopen_at_ms_ = UINT64_MAX;
-  consensus::Term appended_term_ = 0;  // Last term in which this leader appended the records of skipped calls.
+  consensus::Term appended_term_ = 0;  // Last term in which this node, as leader, logged which handler calls to skip.
 
   std::mutex mutex_;  // Guards `requested_`.
   std::optional<Proposal> requested_;

@@ -31,7 +31,7 @@ class StatusPublisher {
   explicit StatusPublisher(const Parts& parts) : parts_(parts) {}
 
   void publish(std::uint64_t now_ms, const std::optional<FetchProgress>& download, const MemberHealth& verdict);
-  /// Updates lacks_space() and logs each change.
+  /// Checks whether the journal has run out of disk space, updates lacks_space() and logs each change.
   void watch_space();
 
   [[nodiscard]] consensus::Status status() const;

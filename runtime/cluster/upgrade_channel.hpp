@@ -32,9 +32,10 @@ class UpgradeChannel final : public UpgradeGroup, public UpgradeHandler {
 
   explicit UpgradeChannel(const Parts& parts) : parts_(parts) {}
 
-  /// Truncates `request` at the first batch that this member has not committed and that another application release
-  /// wrote. An existing member receives those entries again after it switches to that release. A member with an empty
-  /// log cannot replay the batches of older releases, so it asks `leader` for a snapshot.
+  /// Stops this member from appending batches that another release of the application wrote. Truncates `request` at the
+  /// first such batch that the member has not already committed. An existing member receives the dropped entries again
+  /// after it switches to that release. A member with an empty log cannot replay the batches of older releases, so it
+  /// asks `leader` for a snapshot.
   void drop_other_releases(consensus::NodeId leader, consensus::AppendRequest& request,
                            std::vector<BatchView>& batches);
 

@@ -24,9 +24,8 @@ class Agent {
   virtual int do_work(const Now& now) = 0;
   /// Returns the monotonic time by which do_work() must run even without input, or INT64_MAX for no deadline.
   [[nodiscard]] virtual std::int64_t deadline_ns() const { return INT64_MAX; }
-  /// Returns false if no other thread has given the agent work, so that its thread need not wake. Thread-safe. An
-  /// override may use relaxed loads: Runner issues a memory fence between this call and the do_work() call that
-  /// produced the work.
+  /// Called by other threads to decide whether to wake this agent's thread. Returns false if they have given the agent
+  /// no work. An override may use relaxed loads, because the caller issues a memory fence after producing the work.
   [[nodiscard]] virtual bool may_have_work() const { return true; }
 };
 

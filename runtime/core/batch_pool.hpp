@@ -115,7 +115,8 @@ class BatchPool {
   Options options_;
   std::uint64_t mask_;
   Region memory_;
-  Region record_lists_;  // For each slab and executor, a count followed by that many offsets.
+  // For each batch buffer and executor, the offsets of that executor's records, preceded by their count.
+  Region record_lists_;
   struct Flags {
     bool snapshot_wanted = false;
   };

@@ -29,7 +29,7 @@ constexpr LimitField all_limit_fields[] = {
         "max_rounds", 1, 4096,
         "Longest chain of actor messages that one batch runs. Later batches continue longer chains."),
     limit_field<&Limits::checkpoint_interval>("checkpoint_interval", 1, 1U << 30U,
-                                              "Sequence numbers between checkpoints (state hashes)."),
+                                              "Number of journal records between checkpoints (state hashes)."),
     limit_field<&Limits::message_bytes>("message_bytes", 256, message_bytes_limit,
                                         "Maximum encoded size of a request, query, reply, actor message or timer."),
     limit_field<&Limits::handler_effects>("handler_effects", 1, 1U << 20U,
@@ -41,7 +41,7 @@ constexpr LimitField all_limit_fields[] = {
                                               "Size of one handler's undo log. 0 selects a size automatically."),
     limit_field<&Limits::cascade_bytes>(
         "cascade_bytes", 4096, 1ULL << 36U,
-        "Maximum size of the waiting messages that one request or timer causes. 0 selects a size automatically."),
+        "Maximum bytes of undelivered messages caused by one request or timer. 0 selects a size automatically."),
     limit_field<&Limits::shard_send_bytes>(
         "shard_send_bytes", 1, 1U << 30U,
         "Bytes of actor messages that a shard sends before it waits for the receivers."),

@@ -22,7 +22,8 @@
 
 namespace lockstep {
 
-/// The header of an ordered read. `query.length` message bytes follow it.
+/// The header of an ordered read: a query that runs at a defined position in the log, but is not written to the log.
+/// `query.length` message bytes follow the header.
 struct alignas(16) ReadFrame {
   QueryFrame query = {};
   std::uint64_t batch = 0;   ///< The last batch whose effects the read must see. Set by the sequencer.
@@ -80,8 +81,8 @@ class ReadQueue {
 
   std::deque<ByteRing> rings_;
   ReadRounds* rounds_ = nullptr;
-  // Incremented by cancel_all(). Relaxed: an executor reads the commit index before it runs a later batch, and that
-  // read makes the new value visible.
+  // cancel_all() increments this counter, which cancels every read queued with an older value. Relaxed ordering
+  // suffices: an executor loads the commit index before it runs a later batch, which makes the new value visible.
   std::atomic<std::uint32_t> generation_ = 0;
   // Ids of recently closed connections. Relaxed: publishes no other data.
   std::array<std::atomic<std::uint64_t>, 4096> closed_{};

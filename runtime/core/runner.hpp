@@ -39,7 +39,7 @@ class Runner {
   Runner(const Runner&) = delete;
   Runner& operator=(const Runner&) = delete;
 
-  /// Sets the runners to wake after doing work. Call before start().
+  /// Sets the other runners that this runner wakes whenever it has done work. Call before start().
   void set_peers(std::vector<Runner*> peers) { peers_ = std::move(peers); }
   /// Makes each of `runners` wake all the others after doing work. Call before start().
   static void connect_peers(std::span<const std::unique_ptr<Runner>> runners);

@@ -47,8 +47,8 @@ struct SnapshotControl {
   /// Total journal size of the batches produced since startup. Written by the sequencer.
   alignas(128) std::atomic<std::uint64_t> sealed_bytes{0};
 
-  /// The last batch in the current snapshot, and each shard's hashes after it. Executors write these fields before they
-  /// send their first frame to the SnapshotAgent.
+  /// The last batch that the current snapshot covers, and each shard's hashes after that batch. Executors write these
+  /// fields before they send any snapshot data to the SnapshotAgent.
   BatchHeader batch;
   std::vector<ShardDigests> shards;
 

@@ -13,9 +13,9 @@
 
 namespace lockstep {
 
-/// The QueryFrame::message_type of a stream read.
+/// A request to read stream events reaches the executor as a QueryFrame with this message_type.
 inline constexpr std::uint32_t stream_read_type = 0;
-/// An executor answers a read within this time, even if there are no events.
+/// An executor answers a stream read within this time, even if the stream has no new events.
 inline constexpr std::int64_t stream_wait_ns = 1'000'000'000;
 
 struct StreamRead {
@@ -29,7 +29,7 @@ struct StreamRead {
   bool is_first = true;  ///< The first read of a subscription does not wait for events.
 };
 
-/// Precedes each message in a page. Messages are padded to 16 bytes.
+/// Header of each event in the reply to a stream read. The event's message follows it, padded to 16 bytes.
 struct PageEvent {
   StreamPosition position = {};
   std::uint32_t message_type = 0;

@@ -20,7 +20,7 @@
 
 namespace lockstep {
 
-/// The payload of a freeze, activate or abandon record.
+/// The payload of the journal records that start (freeze), complete (activate) or cancel (abandon) an upgrade.
 struct UpgradeRecord {
   using Build = std::array<std::uint8_t, 16>;  ///< Prefix of a GNU build ID, or zero if unknown.
 
@@ -40,7 +40,7 @@ struct UpgradeRecord {
 /// Reads and validates an untrusted, 16-byte aligned record payload.
 [[nodiscard]] Result<UpgradeRecord> decode_upgrade(std::span<const std::byte> payload);
 
-/// An activate record and its place in the journal.
+/// The journal record that activates a new release, and its position in the journal.
 struct Activation : UpgradeRecord {
   JournalPosition position = {};  ///< The end of the record's batch.
 };

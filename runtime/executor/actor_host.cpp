@@ -104,8 +104,8 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
     return TrapKind::none;
   }
   // Hash the changes now, while they are in the CPU cache. Skip this for a large actor struct: every handler marks the
-  // whole struct dirty, so it would be hashed repeatedly. Also skip it while a stopped actor awaits removal, because
-  // the EvidenceRecorder would record a hash for that actor.
+  // whole struct dirty, so it would be hashed repeatedly. Also skip it while a stopped actor awaits removal: this call
+  // hashes the whole shard, so that actor's hash would end up in the data recorded for diagnosing divergence.
   if (actor->type->root_bytes <= page_bytes && stopped_.empty()) shard.memory().hash_while_cached(*actor->arena);
   if (!stage_.timers().empty()) index_timers(*actor);
   return TrapKind::none;
@@ -145,7 +145,7 @@ void ActorHost::stage_failure(const Delivery& delivery, const Home& home, TrapKi
 /// retry of that handler.
 void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind trap) {
   const Actor* const caller = shards_[home.shard]->find(outcome.target, home.hash);
-  LOCKSTEP_ASSERT(caller != nullptr, "an actor must exist until its calls are closed");
+  LOCKSTEP_ASSERT(caller != nullptr, "an actor must exist until it has handled the results of all its calls");
   const ArenaUse use_before(*caller);
   const FinalStep step(*caller->arena);
   if (const auto deadline_ns = calls_.postpone(calls_of(*caller), outcome, trap))
@@ -193,7 +193,8 @@ void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind tra
     }
     actor.arena->check_outgrown();
     if (header.stopped != 0) require_stoppable(actor);
-    // Once a request has caused too many messages, each handler may send only one more, plus its answer to a call.
+    // Once the messages caused by one request exceed cascade_bytes, stop them from multiplying: a handler may send at
+    // most one message, plus its answer if it is handling a call.
     if (delivery.is_runaway && stage_.count_sends() > (delivery.role == MessageRole::call ? 2U : 1U))
       detail::trap(TrapKind::message_flood, "cascade_bytes", genesis_.cascade_bytes);
   });

@@ -45,19 +45,19 @@ class ActorHost {
   /// report if it failed. The result is already included in the shard's output hash and is valid until the next call.
   [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, const Home& home, std::uint64_t batch);
 
-  /// Fails `delivery` without running the handler. Returns the effect that reports the failure. Cancels a periodic
-  /// timer whose previous firing was also rejected.
+  /// Fails `delivery` without running the handler. Returns the effect that reports the failure. If `delivery`
+  /// comes from a periodic timer whose previous firing was also rejected, cancels that timer.
   [[nodiscard]] std::span<const std::byte> reject(const Delivery& delivery, const Home& home, TrapKind kind);
 
   /// What a query does if its actor does not exist: fail, or run on a temporary, newly constructed actor. The query
-  /// always fails if the actor type has start(), or if only some messages can create it (Creates).
+  /// always fails if the actor type has start(), or has a `Creates` list that restricts which messages create it.
   enum class IfMissing : bool { trap, use_initial_state };
   /// Runs a read-only query on the current state. Returns its replies, or one trap effect if the handler failed.
   [[nodiscard]] std::span<const std::byte> reply(const Delivery& query, const Home& home,
                                                  IfMissing if_missing = IfMissing::trap);
 
-  /// Runs `handler`, which the framework supplies, as a query on `actor`. Returns the kind of failure, or
-  /// TrapKind::none. Discards any replies.
+  /// Runs one of lockstep's own handlers, rather than an application's, as a query on `actor`. Returns the kind of
+  /// failure, or TrapKind::none. Discards any replies.
   [[nodiscard]] TrapKind inspect(const Actor& actor, const Handler& handler, const Delivery& query);
   [[nodiscard]] PublisherWatch& publishers() { return publishers_; }
 

@@ -45,7 +45,7 @@ struct PassReport {
   CascadeSize largest;  ///< The request or timer with the most queued message bytes in one shard.
   /// Bytes of queued messages caused by the request or timer that was `largest` in the previous pass.
   std::uint64_t measured_bytes = 0;
-  bool sent = false;              ///< Some shard sent a message. Always true if backpressure delays work.
+  bool sent = false;              ///< Some shard sent a message. Also true whenever `round_unfinished` is.
   bool out_of_order = false;      ///< A shard sent messages out of the order of the records that caused them.
   bool round_unfinished = false;  ///< Backpressure delayed some work, so another pass is needed.
 
@@ -57,7 +57,8 @@ struct PassReport {
     round_unfinished |= other.round_unfinished;
   }
 };
-static_assert(sizeof(PassReport) < sizeof(EffectHeader), "the size of a frame distinguishes the two types");
+static_assert(sizeof(PassReport) < sizeof(EffectHeader),
+              "a PassReport must be smaller than any effect, because the receiver tells them apart by frame size");
 
 /// Returns the destination shard of an effect.
 [[nodiscard]] inline std::uint32_t receiving_shard(const EffectHeader& effect, std::uint32_t shards) {
@@ -96,7 +97,8 @@ class Mailbox {
 
   /// Copies the effect in `frame` into the mailbox.
   void add(std::uint32_t shard, std::span<const std::byte> frame);
-  /// Sorts the entries into delivery order. Set `out_of_order` if any executor reported PassReport::out_of_order.
+  /// Sorts the entries into delivery order. Pass true if any shard sent its messages in a different order than the
+  /// journal records that caused them (PassReport::out_of_order).
   void sort(bool out_of_order);
   [[nodiscard]] std::span<const Entry> entries() const { return entries_; }
   /// Removes all messages and frees all chunks but the first.

@@ -10,9 +10,9 @@ namespace {
 
 constexpr std::uint64_t warning_percents[] = {50, 80, 95};
 
-/// Estimates the size of the largest container, which the arena does not record. A container that grew by doubling has
-/// freed about as many bytes as it now holds, so the freed bytes are the estimate. If the arena has few blocks, one
-/// container may have been presized with reserve(), so all live bytes are the estimate.
+/// Estimates the size of the actor's largest container, because the arena does not record it. A container that grew by
+/// doubling has freed about as many bytes as it now holds, so the estimate is normally the arena's freed bytes. An
+/// arena with few blocks may hold one container that was sized with reserve(), so there the estimate is all live bytes.
 std::uint64_t largest_container_bytes(const Actor& actor, const ArenaUse& use) {
   constexpr std::uint32_t few_blocks = 16;
   const std::uint64_t bytes = use.live_bytes - std::min<std::uint64_t>(use.live_bytes, actor.type->root_bytes);

@@ -65,13 +65,15 @@ class Backlog {
   void add(std::uint32_t shard, std::uint64_t seq, Work work);
   /// Adds a copy of an actor message.
   void add_message(std::uint32_t shard, std::span<const std::byte> frame, std::int64_t stamp_ns);
-  /// Removes and returns the next item that may run in this pass. Call only after every timer, request and message that
-  /// arrived for this pass has either run or been added to the backlog.
+  /// Removes and returns the next item that may run in this pass (before the executors next exchange messages). Call
+  /// only after every timer, request and message that arrived for this pass has either run or been added to the
+  /// backlog.
   [[nodiscard]] std::optional<Work> take();
 
   /// Returns the status to send to the other executors. It is complete once take() has returned nullopt.
   [[nodiscard]] const PassReport& report() const { return report_; }
-  /// Starts the next pass. `all` is the merged report of all executors.
+  /// Call after each exchange of messages between the executors, to start the next pass. `all` combines the report() of
+  /// every executor.
   void next_pass(const PassReport& all);
 
   /// Calls keep(shard, frame) for each waiting message, in delivery order, and clears the backlog.
@@ -92,13 +94,16 @@ class Backlog {
   };
   struct Rank {
     std::uint64_t seq = 0;
-    bool starts_cascade = false;  ///< True for a timer or request, which runs after actor messages of equal `seq`.
+    /// True for a timer or client request. These sort after the actor messages that have the same `seq`.
+    bool starts_cascade = false;
     std::uint64_t arrival = 0;
     friend auto operator<=>(const Rank&, const Rank&) = default;
   };
   struct Queue {
-    std::map<Rank, Work> this_round;  ///< The round ends when this map is empty in all shards.
-    std::map<Rank, Work> next_round;  ///< Messages that arrived after the round's first pass.
+    /// Work of the current delivery round. The round ends when no shard has any left.
+    std::map<Rank, Work> this_round;
+    /// Messages that were sent during the current round and must wait for the next one.
+    std::map<Rank, Work> next_round;
     /// Sort key of the newest message for each (sender, target). Keeps each pair's messages in order.
     std::map<std::pair<Address, Address>, Rank> last_ranks;
     std::map<CascadeId, std::uint64_t> cascade_bytes;
@@ -112,8 +117,8 @@ class Backlog {
 
   Limits limits_;
   std::vector<Usage> usage_;               // Indexed by shard.
-  std::map<std::uint32_t, Queue> queues_;  // One per shard that has waiting work or has reached shard_send_bytes.
-  std::uint32_t next_shard_ = 0;           // take() resumes at this shard. Lower shards are done for this pass.
+  std::map<std::uint32_t, Queue> queues_;  // One per shard that has waiting work or has reached its send limit.
+  std::uint32_t next_shard_ = 0;           // The shard at which take() continues. next_pass() resets it.
   std::uint64_t pass_ = 1;
   bool is_first_pass_ = true;
   std::uint64_t arrivals_ = 0;

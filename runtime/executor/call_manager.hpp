@@ -27,10 +27,12 @@ class CallManager {
  public:
   explicit CallManager(const Application& application) : application_(application) {}
 
-  /// Returns the handler that runs answered() or failed() for `outcome`.
+  /// `outcome` is the result of a call. Returns the handler that passes it to the calling actor's answered() or
+  /// failed().
   [[nodiscard]] const Handler& handler_of(const Delivery& outcome) const;
 
-  /// Prepares to deliver the call `request`. The result is valid until the next call is delivered.
+  /// Starts tracking whether the handler answers the incoming call `request`. The result is valid until the next call
+  /// is delivered.
   [[nodiscard]] IncomingCall* expect_answer(const Delivery& request);
   /// Runs `handler` for an incoming call, or for the result of a call that the actor made. Throws if the handler fails.
   void run(const Handler& handler, const Delivery& delivery, ActorCalls calls, std::byte* root, Context& cx);
@@ -44,7 +46,7 @@ class CallManager {
   [[nodiscard]] Delivery retry_of(const Address& caller, TimerId id, const CallRecord& record);
   /// Records that a retried answered() or failed() handler succeeded.
   void retry_committed() { stuck_.set(stuck() - 1); }
-  /// Adds an actor's pending retries to the stuck() count. Call for each actor that is loaded from a snapshot.
+  /// Counts the actor's calls whose result handler awaits a retry. Call for each actor that is loaded from a snapshot.
   void restore(const ActorCalls& calls);
 
   /// Returns the number of calls whose answered() or failed() handler has failed and awaits a retry.

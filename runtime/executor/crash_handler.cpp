@@ -81,7 +81,8 @@ void pass_to_previous_handler(int signal, siginfo_t* info, void* registers) {
   std::abort();
 }
 
-/// Records the cause and stack of a crash. Returns true if the thread must first finish the library call that it is in.
+/// Records the cause and stack of a crash. Returns true if a timeout or stack overflow interrupted a library call. The
+/// thread must then finish that call, and faults again when the call returns.
 bool note_failure(CrashContext& context, int signal, const siginfo_t& info, const Backtrace& stack) {
   const bool is_overflow = signal == SIGSEGV && thread_signal_stack->is_overflow(info.si_addr);
   context.signal = signal;
@@ -117,7 +118,8 @@ void handle_failure(CrashContext& context, int signal, const siginfo_t& info, uc
 /// Returns false if a timeout signal should be ignored, because the slow handler has since finished or is in an
 /// Uninterruptible section.
 bool should_time_out(CrashContext& context) {
-  constexpr int max_postponements = 8;  // Bounded, because an Uninterruptible section can loop forever in user code.
+  // Ignore only this many timeouts, because user code may loop forever inside an Uninterruptible section.
+  constexpr int max_postponements = 8;
   const CrashMarker& marker = *context.marker;
   if (marker.overdue_step.load(std::memory_order_relaxed) != marker.steps.load(std::memory_order_relaxed)) return false;
   return !detail::Uninterruptible::is_active() || ++context.postponements > max_postponements;
@@ -146,7 +148,8 @@ void crash_if_in_user_code() {
   raise(SIGABRT);
 }
 
-/// Reports a call to quick_exit(). Even a query cannot recover, because the C library has begun to shut down.
+/// Reports a call to quick_exit() as a crash. The process normally survives a crash in a query, but not here, because
+/// the C library has begun to shut down.
 void on_quick_exit() {
   if (active_crash_context != nullptr) active_crash_context->recovery = nullptr;
   crash_if_in_user_code();

@@ -51,12 +51,13 @@ struct alignas(128) CrashMarker {
   InvocationInfo invocation;
   std::atomic<std::uint64_t> steps{0};         ///< Incremented before and after user code, so odd while it runs.
   std::atomic<std::uint64_t> overdue_step{0};  ///< Value of `steps` when the watchdog last detected a timeout.
-  std::uint64_t next_batch = 0;                ///< The executor has completed all earlier batches. 0 if unused.
+  std::uint64_t next_batch = 0;                ///< All earlier batches are complete. 0 if no executor uses the marker.
   std::atomic<TimeLimit> limit{TimeLimit::handler};
   std::atomic<std::int32_t> thread{0};  ///< Kernel ID of the executor's thread.
-  std::uint32_t has_crashed = 0;        ///< 1 if `invocation` itself ended the process.
+  std::uint32_t has_crashed = 0;        ///< 1 if the handler call in `invocation` crashed the process.
   std::uint32_t zero0 = 0;
-  /// Saves this marker to the file. Null if the marker is mapped from the file or has no file. Always null on disk.
+  /// The object that copies this marker to its file. Null if no copy is needed, because the marker is memory-mapped or
+  /// has no file. This field is always null in the file.
   CrashMarkerStore* store = nullptr;
   std::uint64_t zero1[4] = {};
 

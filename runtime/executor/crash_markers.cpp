@@ -17,8 +17,8 @@ namespace {
 
 constexpr std::uint64_t crash_markers_magic = 0x4d555243'4b434f4c;  // ASCII "LOCKCRUM"
 constexpr std::uint32_t crash_markers_version = 2;
-/// A handler is considered hung once it has been running for this many consecutive saves, about one second. Before
-/// that, it may only be slow, and may still finish and reply.
+/// A handler is considered hung if this many consecutive save() calls (about one second) find it still running. Until
+/// then, it may just be slow, and may still finish and reply.
 constexpr std::uint64_t saves_before_hang = 100;
 
 }  // namespace
@@ -49,7 +49,8 @@ class CrashMarkers::Store final : public CrashMarkerStore {
 
   void save() override {
     while (is_saving_.test_and_set(std::memory_order_acquire)) std::this_thread::yield();  // Pairs with clear().
-    // True if execution cannot advance, so the file stays current. A crashed or hung handler stops execution.
+    // True if no more handlers can run, because execution is disabled or a handler has crashed or hung. The saved
+    // markers then cannot become out of date.
     bool is_stopped = !executes_;
     for (std::uint32_t i = 0; i < executors_limit; ++i) {
       CrashMarker& saved = saved_.slots()[i];

@@ -71,8 +71,8 @@ class CrashMarkers {
   void save() {
     if (store_) store_->save();
   }
-  /// Raises executed_batch() to `committed_batch` if the previous process was killed while the file may have been out
-  /// of date. That process may have executed and answered any committed request.
+  /// Call at startup. If the previous process was killed after detach(), the file may understate how far it executed.
+  /// In that case, raises executed_batch() to `committed_batch`, because any committed request may have been answered.
   void assume_executed(std::uint64_t committed_batch);
 
  private:

@@ -17,7 +17,8 @@ struct Delivery {
   std::uint64_t cause_seq = 0;
   std::int64_t stamp_ns = 0;  ///< Time that the handler sees as now(), unless the actor already saw a later time.
   Address sender = {};
-  bool is_runaway = false;  ///< The originating request caused too many messages, so the handler may send only one.
+  /// The originating request or timer exceeded cascade_bytes. The handler may then send only one new message.
+  bool is_runaway = false;
   std::uint64_t session = 0;
   std::uint64_t request = 0;
   std::uint32_t origin = 0;  ///< Shard that received the client's request.

@@ -56,11 +56,12 @@ class EffectRouter {
   [[nodiscard]] bool close_pass();
   /// Returns nullopt until all executors have called close_pass(). Then returns their merged reports.
   [[nodiscard]] std::optional<PassReport> finish_pass();
-  /// Returns the previous pass's actor messages in delivery order. Call clear_received() before close_pass().
+  /// Returns the actor messages that arrived in the last exchange between executors (the previous pass), in delivery
+  /// order. Call clear_received() before close_pass().
   [[nodiscard]] std::span<const Mailbox::Entry> received() const { return mailboxes_[(pass_ - 1) % 2].entries(); }
   void clear_received() { mailboxes_[(pass_ - 1) % 2].clear(); }
 
-  /// Returns the number of effects and PassReports sent or received.
+  /// Returns a count of the replies, actor messages and PassReports sent or received. A change shows progress.
   [[nodiscard]] std::uint64_t progress() const { return progress_; }
 
  private:

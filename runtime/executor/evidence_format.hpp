@@ -40,10 +40,10 @@ static_assert(sizeof(EvidenceHeader) == 56 && offsetof(EvidenceHeader, node) == 
 
 struct EvidencePart {
   enum class Kind : std::uint8_t {
-    /// The old bytes, then the new bytes. If several parts of a record cover the same range, the last of them has the
-    /// original bytes.
+    /// A write to the arena: the old bytes, followed by the new bytes. If a record has several writes to one range, the
+    /// last one listed holds the bytes from before the handler ran.
     write,
-    fill,             ///< New bytes of a range that was zero.
+    fill,             ///< Only the new bytes, because the old bytes were all zero.
     effect,           ///< An EvidenceEffect, then the payload. A payload that does not fit is omitted.
     omitted_effects,  ///< XXH3-64 of the effects that did not fit in the record.
     omitted_writes,   ///< XXH3-64 of the new bytes that did not fit in the record.
@@ -77,7 +77,7 @@ struct EvidenceEffect {
 };
 static_assert(sizeof(EvidenceEffect) == 24 && offsetof(EvidenceEffect, message_type) == 8);
 
-/// Iterates over consecutive records or parts, whose sizes must be valid.
+/// Iterates over EvidenceRecords or EvidenceParts that are stored back to back. Does not validate their sizes.
 template <class Item>
 struct PackedItems {
   std::span<const std::byte> rest;
@@ -96,7 +96,7 @@ struct EvidenceRecord {
   std::uint32_t bytes = 0;  ///< Includes this header.
   std::uint16_t flags = 0;
   TrapKind trap = TrapKind::none;
-  /// The handler call. In a record that holds hashes or page contents instead, only the batch and actor are set.
+  /// Identifies the recorded handler call. For a record of hashes or page contents, only the batch and actor are set.
   InvocationInfo info = {};
 
   [[nodiscard]] bool is_invocation() const { return info.id.ordinal != 0; }

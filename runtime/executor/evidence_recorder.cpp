@@ -27,7 +27,7 @@ InvocationInfo actor_in_batch(const Address& actor, std::uint64_t batch) {
   return {.id = {.batch = batch}, .key = actor.key, .actor_type = actor.type};
 }
 
-/// Appends parts to a record, and hashes the data that does not fit.
+/// Appends a handler's writes and effects to its EvidenceRecord. Data that does not fit is stored only as a hash.
 class PartWriter {
  public:
   explicit PartWriter(std::byte* start) : top_(start), end_(start + record_share_bytes) {}
@@ -187,7 +187,8 @@ void EvidenceRecorder::attach(EvidenceRecorder* recorder) {
   for (const std::uint32_t shard : host_.owned()) host_.shard(shard).memory().observe_hashes(recorder);
 }
 
-/// Starts an empty ring and returns the previous one. If the allocation fails, the previous ring stays in use.
+/// Switches recording to a new, empty ring buffer, and returns the old buffer with its records. If the allocation
+/// throws, the old buffer stays in use.
 RecordedEvidence EvidenceRecorder::start_ring(std::uint64_t last_batch) {
   RecordedEvidence other{.first_batch = batch_ + 1, .last_batch = last_batch};
   other.memory = std::make_unique_for_overwrite<std::byte[]>(newest_batch_.size() * chunk_bytes);
@@ -277,7 +278,8 @@ std::future<RecordedEvidence> EvidenceRecorder::request(std::optional<std::uint6
 }
 
 void EvidenceRecorder::serve_request() {
-  requested_.store(false, std::memory_order_relaxed);  // The promise orders this store before the next request.
+  // Relaxed is enough: the next request() comes only after the promise below is fulfilled.
+  requested_.store(false, std::memory_order_relaxed);
   std::promise<RecordedEvidence> result = std::move(result_);
   try {
     result.set_value(take(pages_after_));

@@ -33,8 +33,8 @@ struct RecordedEvidence {
 
 class EvidenceRecorder final : private HashObserver {
  public:
-  /// Records the batches after `last_batch` that `host` executes. The ring has at least 2 MiB. `host` must outlive the
-  /// recorder.
+  /// Records the batches after `last_batch` that `host` executes, in a ring buffer of `ring_bytes` (at least 2 MiB).
+  /// `host` must outlive the recorder.
   EvidenceRecorder(ActorHost& host, std::size_t ring_bytes, std::uint64_t last_batch);
   ~EvidenceRecorder() { attach(nullptr); }
   EvidenceRecorder(const EvidenceRecorder&) = delete;
@@ -48,10 +48,11 @@ class EvidenceRecorder final : private HashObserver {
   /// Records that a page of an actor did not match its checksum.
   void record_corrupt_page(const Address& actor, std::uint64_t page);
 
-  /// Returns the ring without copying it, and starts an empty one. If `pages_after` is set, also copies the pages that
-  /// changed after that batch, up to twice the size of the ring. Call between handlers.
+  /// Moves the recorded data out, and continues with an empty ring buffer. If `pages_after` is set, the result also has
+  /// copies of the arena pages that changed after that batch, up to twice the size of the ring. Call between handlers.
   [[nodiscard]] RecordedEvidence take(std::optional<std::uint64_t> pages_after);
-  /// Makes the next poll() call take(). Any thread may call this once the previous request has its result.
+  /// Asks the executor's thread to run take() in its next poll(), and returns a future for the result. Any thread may
+  /// call this, but only one request may be outstanding.
   [[nodiscard]] std::future<RecordedEvidence> request(std::optional<std::uint64_t> pages_after);
   void poll() {
     if (requested_.load(std::memory_order_acquire)) [[unlikely]]  // Pairs with the store in request().
@@ -78,8 +79,8 @@ class EvidenceRecorder final : private HashObserver {
   EvidenceRecord* hashes_ = nullptr;  // The record of the actor that is being hashed, or null.
   std::uint64_t batch_;
   std::size_t chunk_ = 0;
-  std::vector<std::uint64_t> newest_batch_;  // The last batch that wrote to each chunk.
-  RecordedEvidence ring_;                    // Here `chunks` is in address order, not oldest first.
+  std::vector<std::uint64_t> newest_batch_;  // For each chunk of the ring buffer, the last batch recorded in it.
+  RecordedEvidence ring_;                    // Circular buffer of records. Its `chunks` are in address order.
 
   std::atomic<bool> requested_{false};  // Set (release) after request() writes the next two fields.
   std::optional<std::uint64_t> pages_after_;

@@ -65,7 +65,8 @@ class Execution {
   [[nodiscard]] const Executor& executor(std::uint32_t executor) const { return *executors_[executor]; }
   [[nodiscard]] Executor& executor(std::uint32_t executor) { return *executors_[executor]; }
   [[nodiscard]] TrapReporter& traps(std::uint32_t executor) { return executors_[executor]->traps(); }
-  /// Returns the number of calls between actors whose answered() or failed() handler awaits a retry. Thread-safe.
+  /// Returns the number of calls between actors in which the caller failed to handle the result, and will retry.
+  /// Thread-safe.
   [[nodiscard]] std::uint64_t stuck_calls() const {
     std::uint64_t sum = 0;
     for (const auto& each : executors_) sum += each->stuck_calls();

@@ -41,7 +41,8 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
     take_snapshot_ = take_snapshot;
     begin(batch);
   }
-  // Repeat this on every step, because it records the current thread, and the executor can change threads.
+  // Call begin_batch() on every step, not once per batch. It records the current thread, and the executor can move to
+  // another thread between steps.
   monitor_.begin_batch(batch_.index);
   while (!is_paused_ && router_.flush() && advance()) {
     ++progress_;
@@ -64,7 +65,7 @@ void Executor::begin(const BatchView& batch) {
     phase_ = Phase::checkpoint;
     return;
   }
-  // Read every record if a pause is set, because record pause_seq_ may belong to another executor.
+  // If a breakpoint is set, read the records of all executors, because the breakpoint may be on any of them.
   const bool reads_all = options_.pool == nullptr || pause_seq_ != 0;
   records_ = {batch.payload, reads_all ? std::nullopt : options_.pool->records_for(batch_.index, options_.index)};
   batch_round_ = 0;
@@ -134,8 +135,8 @@ void Executor::run_timer(const TimerIndex::Entry& entry) {
   timer->cause_seq = batch_.first_seq;
   timer->stamp_ns = batch_.first_time_ns;
   const Home home = home_of(timer->target, options_.genesis.shards);
-  // The cascade_bytes limit is counted per (cause_seq, request). All timers of a batch have the same cause_seq, so give
-  // each timer a distinct `request`.
+  // The cascade_bytes limit applies to all the messages that one request or timer causes, identified by (cause_seq,
+  // request). All timers of a batch share a cause_seq, so give each timer a distinct `request`.
   if (timer->session == 0) timer->request = home.hash + static_cast<std::uint64_t>(entry.id);
   router_.post({deliver(*timer, home), home.shard});
 }
@@ -170,7 +171,7 @@ bool Executor::run_records() {
   return true;
 }
 
-/// Runs the queued reads that are ordered before the batch's last record. run_records() may not have run them, because
+/// Runs the remaining queued queries that must run before the batch's last record. run_records() can miss some, because
 /// it skips the records of other executors.
 bool Executor::run_overtaken_reads() {
   return reads_.run_before(batch_.first_seq - 1 + batch_.record_count, batch_.last_time_ns);
@@ -274,7 +275,8 @@ void Executor::defer() {
   router_.clear_received();
 }
 
-/// Completes outstanding requests with an empty reply. No actor messages remain, so no other reply can arrive.
+/// Sends an empty reply to the next client request that is still unanswered. All actor messages have been delivered by
+/// now, so no actor can reply to it any more.
 void Executor::settle() {
   const std::span<const std::byte> reply = session_manager_.next_outstanding();
   if (reply.empty()) {
@@ -285,7 +287,8 @@ void Executor::settle() {
 }
 
 bool Executor::checkpoint() {
-  // Needed for a batch that runs no handlers, because such a batch skips run_records().
+  // Run the queries that are ordered before the batch's last record. This normally happens after run_records(), but a
+  // batch that runs no handlers skips that phase.
   if (!run_overtaken_reads()) return false;
   host_.remove_stopped();
   if (options_.collector != nullptr && is_checkpoint_) {
@@ -322,7 +325,8 @@ void Executor::resume(const JournalPosition& position) {
 
 void Executor::publish_due() {
   if (options_.due == nullptr) return;
-  // Unanswered requests need another batch: they get an empty reply only after all actor messages have been delivered.
+  // Ask for another batch at once if actor messages are undelivered or a request still waits for its reply. A request
+  // that no handler answers gets an empty reply, but only after all actor messages have been delivered.
   const bool due_now = !deferred_.empty() || session_manager_.has_waiting();
   const std::int64_t due_ns = due_now ? NextDue::messages_deferred : host_.earliest_deadline_ns();
   // Pairs with the acquire load in Sequencer::earliest_due_ns().
@@ -333,7 +337,7 @@ int Executor::serve_queries() {
   if (phase_ != Phase::idle) return 0;
   if (Queries seen = queries_.load(); seen != Queries::served)
     return seen == Queries::stopping && queries_.compare_exchange_strong(seen, Queries::stopped) ? 1 : 0;
-  constexpr int queries_per_ring = 256;  // A client that keeps a ring full must not delay batches forever.
+  constexpr int queries_per_ring = 256;  // Limit per call, so that a flood of queries cannot starve batches.
   int replied = reads_.run_ready(batch_);
   for (ByteRing* ring : options_.queries) {
     for (int taken = 0; router_.flush() && taken != queries_per_ring; ++taken) {
@@ -462,7 +466,7 @@ void Executor::pause_after(std::uint64_t seq, const InvocationId& invocation) {
   observe_deliveries(observer_);
 }
 
-/// Returns an empty reply, because the client expects a reply to every request.
+/// Builds the empty reply that a client gets if its query handler did not reply.
 std::span<const std::byte> Executor::empty_reply(std::uint64_t route, std::uint64_t request) {
   empty_reply_ = {.kind = EffectKind::nothing, .session = route, .request = request};
   return object_bytes(empty_reply_);

@@ -55,7 +55,7 @@ class Executor {
     std::vector<ByteRing*> replies = {};    ///< Outgoing replies; one ring per client I/O thread.
     std::vector<ByteRing*> queries = {};    ///< Incoming queries; one ring per client I/O thread.
     ReadQueue* reads = nullptr;
-    /// Lists the records that each executor must read. If null, this executor reads every record.
+    /// Tells each executor which records of a batch it must read. If null, this executor reads every record.
     const BatchPool* pool = nullptr;
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
@@ -109,7 +109,7 @@ class Executor {
   /// Advances the current snapshot capture and returns the amount of work done. May be called during a batch. That
   /// avoids a deadlock when this executor waits for another executor, which in turn waits for the snapshot to advance.
   int capture();
-  /// Returns true if the next batch must wait for the current snapshot.
+  /// Returns true if the next batch must wait until more of the snapshot in progress has been written.
   [[nodiscard]] bool waits_for_snapshot() const {
     return phase_ == Phase::idle && options_.capture != nullptr && options_.capture->is_behind();
   }

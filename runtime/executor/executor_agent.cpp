@@ -27,8 +27,8 @@ int ExecutorAgent::execute(const Now& now) {
   int done = executor_.serve_queries();
   done += executor_.serve_streams(now.steady_ns);
   const std::uint64_t committed = pool_.committed().read();
-  // Call capture() after reading `committed`. A forced snapshot then starts before any batch that was committed after
-  // the snapshot was requested.
+  // capture() starts a snapshot if the journal has requested an immediate one. Call it after reading `committed`, so
+  // that no batch committed after that request can run before the snapshot starts.
   done += executor_.capture();
   for (int batches = 0; batches < batches_per_poll && executed_ < committed; ++batches) {
     if (executor_.waits_for_snapshot()) [[unlikely]] {

@@ -29,7 +29,7 @@ class IdempotencyTable {
   static constexpr std::uint32_t root_bytes = 64;
 
   struct Attempt {
-    RequestKey id;  ///< The hash of the key; see is_keyed().
+    RequestKey id;  ///< The hash of the request's idempotency key; see is_keyed().
     std::uint64_t seq = 0;
     std::int64_t time_ns = 0;
     std::uint64_t principal = 0;

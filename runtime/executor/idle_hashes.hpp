@@ -24,7 +24,7 @@ namespace lockstep {
 
 class IdleHashes {
  public:
-  /// Maps the file. A missing file, or one of another version, starts without hashes.
+  /// Memory-maps the `idlehashes` file. If it is missing or has another format version, the result holds no hashes.
   [[nodiscard]] static Result<IdleHashes> open(Disk& disk, const std::string& directory, std::uint32_t shards);
 
   void record(std::uint32_t shard, std::uint64_t batch, const ShardDigests& digests);

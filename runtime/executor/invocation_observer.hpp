@@ -21,7 +21,8 @@ class InvocationObserver : public WriteObserver {
   virtual void before(const Actor& actor, const Handler& handler, const Delivery& delivery) = 0;
   /// Called for a new actor, after its constructor and start() and before the handler.
   virtual void started() = 0;
-  /// Called directly before start() and before a handler, so that the observer can fill the stack that they will use.
+  /// Called directly before an actor's start() and before a handler. An observer can fill the unused stack with garbage
+  /// here, to expose reads of uninitialised variables.
   virtual void prepare_stack() {}
   /// Called when user code has returned or trapped, before its writes and `effects` are committed or discarded.
   virtual void after(TrapKind trap, std::span<const std::byte> effects) = 0;

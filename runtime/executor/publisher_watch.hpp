@@ -15,7 +15,8 @@ class PublisherWatch {
  public:
   using Bucket = std::uint16_t;
 
-  /// Watches the bucket of the actor whose address hash is `hash`, until that bucket next changes. Returns the bucket.
+  /// Starts watching the actor whose address hash is `hash`, and returns its hash bucket. The watch ends when any actor
+  /// in that bucket publishes an event or stops.
   Bucket watch(std::uint64_t hash) {
     changed_.reserve(watched_.size());
     watched_[bucket_of(hash)] = true;
@@ -26,7 +27,7 @@ class PublisherWatch {
     watched_[bucket_of(hash)] = false;
     changed_.push_back(bucket_of(hash));
   }
-  /// Calls visit(bucket) for each watched bucket that has changed since the last call.
+  /// Calls visit(bucket) for each watched bucket in which an actor has published or stopped since the last call.
   template <class Visit>
   void take_changes(Visit&& visit) {
     for (const Bucket bucket : changed_) visit(bucket);

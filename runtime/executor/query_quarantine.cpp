@@ -6,11 +6,11 @@
 namespace lockstep {
 namespace {
 
-/// A failed query adds this multiple of its running time to its handler's penalty, which then decreases by one second
-/// per second.
+/// Each query handler has a penalty, measured in time. A failed query adds its running time, multiplied by this factor.
+/// The penalty shrinks in real time.
 constexpr std::int64_t penalty_factor = 10;
-/// While a handler's penalty exceeds this value, it refuses queries from connections that recently caused a failure.
-/// Above twice this value, it refuses all queries.
+/// While a handler's penalty exceeds this value, its queries are refused if their connection recently caused a failure.
+/// While the penalty exceeds twice this value, all of its queries are refused.
 constexpr std::int64_t tolerated_penalty_ns = 2'500'000'000;
 constexpr std::int64_t backtrace_interval_ns = 60'000'000'000;
 

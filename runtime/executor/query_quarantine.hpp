@@ -20,8 +20,8 @@ namespace lockstep {
 class QueryQuarantine {
  public:
   static constexpr std::int64_t leak_limit_bytes = 256 << 20;
-  /// After a query times out, its handler runs under a shorter time limit for a while. That period lasts this many
-  /// times as long as the query ran.
+  /// After a query times out, its handler runs under a shorter time limit for a probation period. The period is the
+  /// query's run time multiplied by this factor.
   static constexpr std::int64_t probation_factor = 30;
 
   struct Source {
@@ -36,7 +36,7 @@ class QueryQuarantine {
   /// What the caller should log about a failure.
   enum class Report { nothing, backtrace, disabled };
 
-  /// Returns false if `handler` has never failed. Its queries then run without a call to admit().
+  /// Returns false only if `handler` has never failed. The caller can then run its queries without calling admit().
   [[nodiscard]] bool may_have_failed(std::uint32_t handler) const {
     return (failed_bits_.load(std::memory_order_relaxed) >> handler % 64 & 1U) != 0;
   }
@@ -47,7 +47,8 @@ class QueryQuarantine {
  private:
   struct History {
     std::int64_t probation_end_ns = 0;
-    /// The handler is suspended while this time is too far in the future. A failure adds a multiple of its duration.
+    /// A failed query moves this time forward in proportion to how long the query ran. The handler refuses queries
+    /// while this time is more than a few seconds in the future.
     std::int64_t penalty_end_ns = 0;
     std::int64_t next_report_ns = 0;
     std::int64_t leaked_bytes = 0;

@@ -34,14 +34,15 @@ class ReadServer {
   int run_ready(const BatchHeader& executed);
 
   void begin_batch() { first_seq_ = 0; }
-  /// Runs the reads that must not see record `seq`. Returns false, and must be called again, if a reply ring is full.
+  /// Call before executing record `seq`. Runs the queued reads that were ordered before that record, so that they do
+  /// not see its writes. Returns false, and must be called again, if a reply ring is full.
   [[nodiscard]] bool run_before(std::uint64_t seq, std::int64_t time_ns) {
     return seq <= first_seq_ || run_overtaken(seq, time_ns);
   }
 
   /// Notes that backpressure delays request `seq`. Later reads of the shard then wait for that request.
   void note_delayed(std::uint32_t shard, std::uint64_t seq);
-  /// Notes that a delayed request has run. Call run_resumed() before the next handler.
+  /// Notes that a request which backpressure had delayed has now run. Call run_resumed() before the next handler.
   void note_resumed(std::uint32_t shard, const RecordHeader& request);
   /// Runs the reads that waited for the request last passed to note_resumed(). Returns false, and must be called again,
   /// if a reply ring is full.
@@ -53,7 +54,7 @@ class ReadServer {
  private:
   using Frames = std::deque<std::vector<std::byte>>;
   struct DelayedShard {
-    std::uint64_t last_seq = 0;             ///< The shard's newest delayed request.
+    std::uint64_t last_seq = 0;             ///< Sequence number of the newest request delayed by backpressure.
     std::map<std::uint64_t, Frames> reads;  ///< Waiting reads, keyed by the seq of the request they wait for.
   };
 

@@ -19,7 +19,7 @@ void Scrubber::step(std::int64_t now_ns) {
   constexpr std::int64_t step_interval_ns = 10'000'000;
   constexpr std::int64_t rest_ns = 1'000'000'000;
   constexpr std::uint64_t step_bytes = 256U << 10U;
-  // Minimum charge per page, because even a tiny arena costs a few cache misses.
+  // Each page counts as at least this much of step_bytes, because even a tiny arena costs a few cache misses.
   constexpr std::uint64_t min_cost_bytes = 1024;
   next_step_ns_ = now_ns + step_interval_ns;
   for (std::uint64_t bytes = 0; bytes < step_bytes; ++next_.page) {
@@ -63,7 +63,7 @@ void Scrubber::report() {
     owner = fmt::format("{}/{}", application_.actor(actor.type)->name, actor.key);
   }
   log(LogLevel::error, "executor",
-      "the memory of {} changed without the write barrier, in the page at offset {}; {}; run `replay verify --checked` "
+      "the memory of {} changed by an untracked write, in the page at offset {}; {}; run `replay verify --checked` "
       "to find a faulty handler, and test the host's memory if there is none",
       owner, next_.page * page_bytes,
       is_member_ ? "this member will diverge at the next checkpoint" : "restart the node to rebuild its state");

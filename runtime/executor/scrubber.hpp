@@ -24,14 +24,14 @@ class Scrubber {
  public:
   Scrubber(const Application& application, ActorHost& host) : application_(application), host_(host) {}
 
-  /// Starts scanning. `is_member` is true in a cluster. Without this call, the scrubber does nothing.
+  /// Starts the periodic scan for corrupt pages, which is off by default. `is_member` is true on a cluster member.
   void start(bool is_member);
   /// Returns the monotonic time at which step() is due, or INT64_MAX.
   [[nodiscard]] std::int64_t deadline_ns() const { return next_step_ns_; }
   /// Verifies the next few pages.
   void step(std::int64_t now_ns);
-  /// On a cluster member, makes the state hash reflect the last corrupt page found, if any. Call before hashing a
-  /// checkpoint.
+  /// On a cluster member, rehashes the last corrupt page found, if any. The state hash then differs from that of the
+  /// other members, so the cluster detects the corruption. Call before hashing a checkpoint.
   void before_checkpoint();
 
   /// Returns the highest number of corrupt pages that one full scan has found. Thread-safe.

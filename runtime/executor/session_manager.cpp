@@ -187,7 +187,8 @@ void SessionManager::forget_answered() {
   next_sessionless_ = 0;
 }
 
-/// Copies a reply to the output buffer. Adds it to the shard's output hash if its session is replicated state.
+/// Copies a reply to the output buffer. A reply to a durable session is the same on every replica, so it is also added
+/// to the shard's output hash.
 std::span<const std::byte> SessionManager::stage(const EffectHeader& effect, std::span<const std::byte> payload) {
   EffectStage& output = host_.begin_own_effects();
   output.add_bytes(effect, payload);
@@ -226,8 +227,8 @@ const SessionManager::Recipient* SessionManager::recipient(const EffectHeader& e
   if (recipient_) return &*recipient_;
   if (is_keyed(effect.session)) [[unlikely]] {
     if (!table(effect.origin).keys().reply({effect.session, effect.request}, reply_of(effect))) return nullptr;
-    // Return a dummy recipient if no connection is waiting. The list of waiting connections is lost in a restart, so
-    // the result must not be null on one replica and non-null on another.
+    // Return a dummy recipient, not null, if no connection is waiting. Whether the result is null must be the same on
+    // all replicas, but their lists of waiting connections differ, for example after a restart.
     return take_waiter(effect) ? &*recipient_ : &recipient_.emplace(0U, 0U);
   }
   const auto to = table(effect.origin).reply(effect.session, effect.request, reply_of(effect));

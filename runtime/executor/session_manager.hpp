@@ -45,8 +45,8 @@ class SessionManager {
   /// Call after a request's handler has run. Returns `effects`, or an empty reply if the handler emitted nothing.
   [[nodiscard]] std::span<const std::byte> settle(const Delivery& delivery, std::span<const std::byte> effects);
 
-  /// Accepts a reply or failure that another shard forwarded to the shard that received the request. Returns the effect
-  /// for the client, or an empty span if the request is already complete.
+  /// Accepts a reply or failure that another shard produced for a request which this executor received. Returns the
+  /// effect to send to the client, or an empty span if the request is already complete.
   [[nodiscard]] std::span<const std::byte> accept_forwarded_reply(const EffectHeader& effect);
 
   /// Completes the next unanswered request and returns its "no reply" result. Returns an empty span when none remain.
@@ -60,13 +60,14 @@ class SessionManager {
   /// Returns the connection to send a reply to, or null. Call on the shard that received the request. The first call
   /// caches the reply; further calls return the same recipient until next_recipient().
   [[nodiscard]] const Recipient* recipient(const EffectHeader& effect);
-  /// Call once the reply is sent. Returns true if another connection waits for it; recipient() then returns that one.
+  /// Call after sending the reply. Returns true if another connection waits for the same reply, because it used the
+  /// same idempotency key. recipient() then returns that connection.
   [[nodiscard]] bool next_recipient(const EffectHeader& effect) {
     recipient_.reset();
     return is_keyed(effect.session) && take_waiter(effect);
   }
 
-  /// Records a reply to a request that has no durable session.
+  /// Marks a request from a client without a resumable session as answered.
   void note_reply(const EffectHeader& effect) {
     if (!sessionless_.empty()) mark_answered(effect);
   }
@@ -74,8 +75,8 @@ class SessionManager {
   void forget_answered();
 
  private:
-  /// A request without a durable session whose handler sent messages but did not reply. It is not replicated state,
-  /// because its connection does not survive a restart.
+  /// A request that still awaits its reply, because its handler only sent messages to other actors. Used for clients
+  /// without a resumable session. It is not replicated, because the client's connection does not survive a restart.
   struct Sessionless {
     std::uint64_t seq = 0;
     std::uint64_t route = 0;
@@ -100,7 +101,7 @@ class SessionManager {
   std::optional<Recipient> recipient_;  ///< Recipient of the reply being delivered.
   bool has_waiting_ = false;
   std::vector<Sessionless> sessionless_;  ///< Sorted by seq.
-  std::size_t next_sessionless_ = 0;      ///< next_outstanding() has completed all earlier entries.
+  std::size_t next_sessionless_ = 0;      ///< Index of the next entry that next_outstanding() will complete.
 };
 
 }  // namespace lockstep

@@ -220,7 +220,8 @@ bool SessionTable::keep(Session& session, SessionRequest& entry, const Reply& re
   return true;
 }
 
-/// Marks the replies of some sessions as lost. Their requests stay recorded, so a retry never runs again.
+/// Frees memory by discarding the cached replies of some sessions. Their requests stay recorded, so a retry is not
+/// executed a second time.
 [[gnu::noinline]] void SessionTable::evict_replies(std::int64_t now_ns) {
   std::vector<MemoryHolder> holders;
   sessions().for_each([&](Handle<Session>, const Session& each) {
@@ -305,7 +306,7 @@ void SessionTable::add_slot(const Slot& slot) {
   slots_[at] = slot;
 }
 
-/// Uses backward-shift deletion to keep probe sequences intact.
+/// Removes a session from the hash table. Later entries shift backward, so that probe sequences stay intact.
 void SessionTable::remove_slot(Slot* slot) {
   const std::size_t mask = slots_.size() - 1;
   auto gap = static_cast<std::size_t>(slot - slots_.data());

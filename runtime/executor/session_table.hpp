@@ -76,8 +76,8 @@ class SessionTable {
   SessionTable& operator=(const SessionTable&) = delete;
 
   [[nodiscard]] std::size_t size() const { return sessions().size(); }
-  /// Returns the table for requests that have an idempotency key instead of a session. Such requests also use this
-  /// class's wait().
+  /// Returns the table that deduplicates requests by idempotency key instead of by session. If such a request waits for
+  /// another actor, SessionTable::wait() still tracks it.
   [[nodiscard]] IdempotencyTable& keys() { return keys_; }
 
   /// Opens a session. Returns false if max_sessions are already open.
@@ -93,12 +93,13 @@ class SessionTable {
 
   using Reply = CachedReply;
   using Admission = RequestAdmission;
-  /// Checks whether a request is a duplicate. Also drops cached replies to requests below `request - ack_distance`.
+  /// Checks whether a request is a duplicate. The client has received the replies to all requests numbered below
+  /// `request - ack_distance`, so those replies are dropped from the cache.
   [[nodiscard]] Admission admit(std::uint64_t session, std::uint64_t request, std::uint32_t ack_distance,
                                 std::int64_t stamp_ns);
 
-  /// The connection that receives a reply, and the number of times that the request arrived on that connection. The
-  /// number is 0 if the client has reconnected and has not resent the request.
+  /// Where to send a reply. `route` identifies the connection. `replies` is the number of copies to send: one for each
+  /// time that the request arrived on that connection, so 0 if the client has reconnected and has not resent it.
   struct Recipient {
     std::uint64_t route = 0;
     std::uint32_t replies = 0;
@@ -108,7 +109,7 @@ class SessionTable {
 
   /// Marks a request as waiting for a reply from another actor.
   void wait(std::uint64_t session, std::uint64_t request);
-  /// Returns true if any request marked by wait() is still queued, even if it has since been answered.
+  /// Returns true if take_waiting() has not yet removed every request passed to wait(). Answered requests count too.
   [[nodiscard]] bool has_waiting() const { return !waiting_.empty(); }
   using Waiting = RequestKey;
   /// Removes and returns the waiting request with the lowest (session, request). Call until it returns nullopt.

@@ -111,7 +111,7 @@ TEST_CASE("after a session is resumed, replies go to the new connection and answ
   CHECK(fixture.table.reply(5, 1, reply("x"))->route == route_b);
   const auto second = fixture.table.reply(5, 2, reply("x"));
   CHECK(second->route == route_b);
-  CHECK(second->replies == 1);  // The attempt on the old connection is not counted.
+  CHECK(second->replies == 1);  // The request was sent twice, but only the new connection awaits a reply.
 }
 
 TEST_CASE("closing a session frees all its memory") {

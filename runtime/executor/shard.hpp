@@ -65,7 +65,8 @@ class Shard {
   void deselect() { selected_ = {}; }
   /// Deletes an actor and frees its memory.
   void remove(const Address& address, std::uint64_t hash);
-  /// Returns the actor that owns arena `index` of memory(). `index` must be at least own_arenas.
+  /// Returns the actor that owns arena `index` of memory(). `index` must not be one of the shard's internal arenas,
+  /// which are numbered below own_arenas.
   [[nodiscard]] const Address& owner_of(std::uint32_t index) const { return directory_.address(index - own_arenas); }
 
   /// Running hash of the shard's output: replies, actor messages and failures.
@@ -119,7 +120,7 @@ class Shard {
   ShardMemory memory_;
   Arena& messages_;
   std::optional<SessionTable> sessions_;
-  ActorDirectory directory_;  // Actor n owns arena own_arenas + n.
+  ActorDirectory directory_;  // Actor n uses arena own_arenas + n. The lower arenas hold the shard's own data.
   Actor selected_;
 };
 

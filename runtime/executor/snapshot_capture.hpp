@@ -32,7 +32,9 @@ class Shard;
 struct CaptureFrame {
   enum class Kind : std::uint32_t { begin, shard, arena, pages, end };
   Kind kind = Kind::end;
-  std::uint32_t actor_type = 0;   ///< For Kind::arena, the owning actor's type. 0 means shard-internal arena `key`.
+  /// For Kind::arena, the type of the actor that owns the arena. 0 means one of the shard's internal arenas, which
+  /// `key` then identifies.
+  std::uint32_t actor_type = 0;
   std::uint64_t key = 0;          ///< Batch index for Kind::begin, shard id for Kind::shard, actor key for Kind::arena.
   std::uint64_t image_bytes = 0;  ///< Used size of the arena. Set only for Kind::arena.
   std::uint64_t zero = 0;
@@ -46,8 +48,9 @@ class SnapshotCapture {
   static constexpr std::size_t pages_per_frame = 16;
 
   struct Options {
+    /// Memory for copies of pages that change before they are written to the snapshot.
     std::uint64_t quota_bytes = 64U << 20U;
-    bool quota_grows = false;            ///< Raises the quota to a quarter of the executor's state.
+    bool quota_grows = false;            ///< If true, the quota is at least a quarter of the executor's state size.
     std::size_t ring_bytes = 4U << 20U;  ///< Size of the ring to the SnapshotAgent; must fit at least four frames.
     std::size_t pages_per_poll = 64;     ///< Limits one capture() call to this many pages, or 4 times as many frames.
   };
@@ -58,7 +61,7 @@ class SnapshotCapture {
 
   /// Starts a snapshot of the state after `batch`. Call between batches. `host` must outlive the capture.
   void begin(const BatchHeader& batch, ActorHost& host);
-  /// Sends more of the snapshot; call between handlers. Returns the number of frames sent.
+  /// Queues the next part of the snapshot for writing. Returns the number of frames queued. Call between handlers.
   int capture();
   [[nodiscard]] bool active() const { return step_ != Step::idle; }
   /// Returns true if the next batch must wait until more of the snapshot is written.
@@ -69,7 +72,7 @@ class SnapshotCapture {
     const std::uint64_t forced = control_.forced.load(std::memory_order_acquire);
     return is_forced() && forced_.exchange(forced, std::memory_order_relaxed) != forced;
   }
-  /// Like take_forced(), but does not consume the request. Thread-safe.
+  /// Returns true if an immediate snapshot has been requested. Does not consume the request. Thread-safe.
   [[nodiscard]] bool is_forced() const {
     return control_.forced.load(std::memory_order_relaxed) != forced_.load(std::memory_order_relaxed);
   }

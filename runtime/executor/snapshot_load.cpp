@@ -11,14 +11,14 @@ namespace {
 
 /// Returns true if an arena of an in-memory snapshot should be mapped instead of copied.
 bool is_worth_mapping(const SnapshotReader& snapshot, const SnapshotArena& arena) {
-  // Each arena needs up to two mappings, and vm.max_map_count is 65,530 by default.
+  // Limit the number of mapped arenas. Each needs up to two mappings, and vm.max_map_count is 65,530 by default.
   constexpr std::uint64_t max_images = 16'384;
   return snapshot.memory() != nullptr &&
          arena.image_bytes >= std::max(SharedMemory::min_mapped_bytes, snapshot.header().image_bytes / max_images);
 }
 
-/// Frees all of the snapshot's memory except the arenas that were mapped. Otherwise those mappings would keep the whole
-/// snapshot allocated.
+/// Frees the parts of an in-memory snapshot that were copied, and keeps the arenas that were mapped in place. Without
+/// this step, those mappings would keep the whole snapshot allocated.
 void discard_copied_images(const SnapshotReader& snapshot) {
   std::map<std::uint64_t, std::uint64_t> mapped;
   for (const SnapshotArena& arena : snapshot.arenas()) {

@@ -47,8 +47,8 @@ void StreamReader::read_actor(const std::byte* root, const Query& query) {
   }
   if (request_.start != StreamStart::position)
     page_.header.start = log.position(request_.start == StreamStart::end ? log.stored().last : log.stored().dropped);
-  // After a gap or reset, return events in the same page. Otherwise a busy stream could drop those events before the
-  // next read, and the subscriber would get only gaps.
+  // If this page reports a gap or a reset, also include the events that follow it. Otherwise a busy stream could drop
+  // those events before the next read, and the subscriber would get only gaps.
   const bool has_reached = check_position(log) || page_.header.kind != StreamItemKind::heartbeat;
   page_.header.end = page_.header.start;
   if (has_reached && request_.max_bytes != 0) copy_events(root, query);
@@ -69,15 +69,16 @@ bool StreamReader::check_position(const detail::EventLog& log) {
     if (position == log.position(position.number)) return true;
     page_.header = {oldest, StreamItemKind::reset};
   } else if (position.time_ns < executed_.time_ns) {
-    // The position names an event that this node never published, although the node has executed past that event's
-    // timestamp.
+    // The position is beyond the last event, yet this node has already executed past the position's timestamp. The
+    // event will therefore never appear, so the position is not from this log.
     page_.header = {oldest, StreamItemKind::reset};
   }
   return false;
 }
 
-/// Handles a position that belongs to an earlier or later incarnation of the actor. `oldest` is the start of the
-/// current incarnation's stream. If the actor does not exist, it is the start of the next incarnation's stream.
+/// An actor can be stopped and created again at the same address. Handles a subscriber's position that belongs to an
+/// earlier or later such actor. `oldest` is the start of the current actor's stream or, if there is no actor, of the
+/// next one's.
 void StreamReader::check_other_actor(const StreamPosition& oldest) {
   const StreamPosition position = page_.header.start;
   const bool is_ahead =

@@ -4,9 +4,9 @@
 /// Answers the stream reads of one executor. A read that finds no event waits until its actor publishes or stops, or
 /// for at most stream_wait_ns.
 ///
-/// Reads are served in arrival order between batches. Each perimeter is served in turns of a limited number of bytes.
-/// It gets its next turn only after it has consumed the events from its previous turn. Stream events therefore cannot
-/// fill the ring that they share with replies. Executor thread only.
+/// Reads are served in arrival order between batches. Each client I/O thread (perimeter) is sent a limited number of
+/// bytes at a time, and gets more only after it has consumed them. Stream events therefore cannot fill the ring that
+/// they share with replies. Executor thread only.
 
 #include <cstdint>
 #include <deque>
@@ -21,7 +21,7 @@ namespace lockstep {
 
 class StreamServer {
  public:
-  /// `replies` has one ring per perimeter.
+  /// `replies` has one ring per client I/O thread.
   StreamServer(ActorHost& host, std::span<ByteRing* const> replies);
 
   /// Queues a QueryFrame that holds a StreamRead.
@@ -29,16 +29,16 @@ class StreamServer {
   [[nodiscard]] bool has_reads() const { return reads_ != 0; }
   /// Returns true if a read is ready for serve(), as opposed to waiting for an event.
   [[nodiscard]] bool has_ready_reads() const;
-  /// Makes the reads whose wait for events has timed out ready for serve(). Unlike serve(), this function may be called
-  /// during a batch.
+  /// Marks reads as ready for serve() if they have timed out waiting for an event. Unlike serve(), this function may be
+  /// called during a batch.
   void expire(std::int64_t now_ns);
-  /// Serves a limited amount of the ready reads of each perimeter. Returns the number of reads handled.
+  /// Serves the stream reads that are ready, up to a byte limit per client I/O thread. Returns the number served.
   int serve(const ExecutedPoint& executed);
   /// Returns the monotonic time at which to call expire().
   [[nodiscard]] std::int64_t deadline_ns() const { return has_reads() ? next_expiry_ns_ : INT64_MAX; }
 
  private:
-  /// One serve() call stops serving a perimeter once it has examined this many bytes of events. Each read counts as at
+  /// One serve() call examines about this many bytes of events for each client I/O thread. Each read counts as at
   /// least `min_read_bytes`.
   static constexpr std::size_t turn_bytes = 64U << 10U;
   static constexpr std::size_t min_read_bytes = 2U << 10U;
@@ -48,7 +48,7 @@ class StreamServer {
     std::uint64_t id = 0;
     Address actor = {};
     StreamRead request = {};
-    std::int64_t expiry_ns = 0;  // The value of next_expiry_ns_ on arrival.
+    std::int64_t expiry_ns = 0;  // Time at which to answer the read even if there are no new events.
   };
   struct Queue {
     ByteRing* ring = nullptr;

@@ -123,7 +123,8 @@ class UnitIndex {
     Dwarf_Op* steps = nullptr;
     std::size_t count = 0;
     if (dwarf_getlocation(dwarf_attr(&entry, DW_AT_location, &location), &steps, &count) != 0 || count == 0) return;
-    if (count > 1 && steps[1].atom == DW_OP_stack_value) return;  // The location is a pointer's value, not its address.
+    // With DW_OP_stack_value, the expression gives the variable's value (a pointer) instead of the variable's address.
+    if (count > 1 && steps[1].atom == DW_OP_stack_value) return;
     Dwarf_Attribute indexed;
     Dwarf_Addr address = steps->atom == DW_OP_addr ? steps->number : 0;
     if (steps->atom == DW_OP_addrx && dwarf_getlocation_attr(&location, steps, &indexed) == 0)
@@ -187,7 +188,7 @@ class UnitIndex {
 
   const std::string& file_attribute(Dwarf_Die& entry, unsigned name) {
     Dwarf_Attribute attribute;
-    Dwarf_Die unit;  // After link-time optimisation, the attribute can belong to another unit.
+    Dwarf_Die unit;  // After link-time optimisation, the attribute can be in another compilation unit than `entry`.
     Dwarf_Files* files = nullptr;
     if (dwarf_attr_integrate(&entry, name, &attribute) != nullptr)
       dwarf_getsrcfiles(dwarf_cu_die(attribute.cu, &unit, nullptr, nullptr, nullptr, nullptr, nullptr, nullptr), &files,

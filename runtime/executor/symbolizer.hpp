@@ -21,7 +21,7 @@ struct SourceLine {
 
 struct StaticVariable {
   SourceLine definition;
-  bool is_const = false;                 ///< For a pointer or reference, the target is also const.
+  bool is_const = false;                 ///< True if the variable, and anything it points to, is const.
   std::uint32_t next_line = UINT32_MAX;  ///< Line of the next static variable in the same file.
 };
 

@@ -42,8 +42,8 @@ class TimerIndex {
     return entry;
   }
 
-  /// Removes dead entries once the heap has doubled since the last cleanup. This keeps memory proportional to the
-  /// number of live timers.
+  /// Removes the entries for which `alive` returns false, but only if the heap has doubled since the last cleanup. This
+  /// keeps memory proportional to the number of live timers.
   template <class Alive>
   void remove_dead(Alive&& alive) {
     if (heap_.size() < next_cleanup_size_) return;

@@ -50,7 +50,7 @@ class TrapLog {
     void on_trap(const TrapReport& report) override;
 
     std::array<Group, groups_per_executor> groups;
-    std::atomic<std::uint64_t> without_group{0};  // Failures that were not logged because all groups were in use.
+    std::atomic<std::uint64_t> without_group{0};  // Traps that were not logged because `groups` had no room for them.
   };
 
   void log_after(std::int64_t elapsed_ms);

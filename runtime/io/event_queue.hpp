@@ -25,7 +25,8 @@ class EventQueue {
 
   void push(const NetworkEvent& event) { gathered_.push_back(event); }
 
-  /// Calls `release(data)` for each `received` event of the previous batch, then returns the next batch.
+  /// Returns the events pushed since the last call. First calls `release(data)` for each `received` event that the last
+  /// call returned.
   template <class Release>
   [[nodiscard]] std::span<const NetworkEvent> take(Release&& release) {
     for (const NetworkEvent& event : delivered_) {

@@ -32,8 +32,8 @@ struct JsonValue {
 
   Kind kind = Kind::null;
   std::uint32_t size = 0;      ///< Number of children.
-  std::uint32_t extent = 1;    ///< Array entries used by this value and its descendants.
-  std::uint32_t parent = 0;    ///< Array entries back to the parent, or 0 for the outermost value.
+  std::uint32_t extent = 1;    ///< Number of JsonValues in this subtree, including this one.
+  std::uint32_t parent = 0;    ///< The parent is at `this - parent`. 0 for the outermost value.
   std::uint64_t bits = 0;      ///< A bool, a 64-bit integer or a double.
   std::string_view name = {};  ///< Set for a member of an object.
   std::string_view text = {};  ///< Set for a string.

@@ -267,7 +267,8 @@ class JsonPrinter {
 
   std::string& out_;
   bool is_web_;
-  bool needs_raw_ = false;  ///< The printed fields lose data, so the exact style adds all bytes as "$raw".
+  /// True if the JSON fields cannot reproduce the message. The exact style then adds all of its bytes as "$raw".
+  bool needs_raw_ = false;
 };
 
 }  // namespace

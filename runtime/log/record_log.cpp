@@ -171,7 +171,7 @@ Result<void> RecordLog::switch_file() {
   write_gathered();
   writer_->finish();
   if (writer_->error() != 0) return {};  // run() reports the error.
-  ::flock(file_.get(), LOCK_UN);         // Unlock first, because the path may still name this file.
+  ::flock(file_.get(), LOCK_UN);         // Unlock first, because open_file() may open and lock this same file.
   auto [file, end] = LOCKSTEP_TRY(open_file(options_.path));
   auto writer = LOCKSTEP_TRY(make_writer(options_, file.get(), end));
   if (const int error = writer->bind(); error != 0) return system_failure("enable io_uring for", options_.path, error);

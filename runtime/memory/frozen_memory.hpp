@@ -31,14 +31,14 @@ struct CopyPool {
 
 class FrozenMemory final : private MemoryObserver {
  public:
-  /// Call directly after memory.digest(). Both arguments must outlive this object.
+  /// `memory` must not have changed since its last digest() call. Both arguments must outlive this object.
   FrozenMemory(ShardMemory& memory, CopyPool& pool);
   ~FrozenMemory() { memory_.observe(nullptr); }
   FrozenMemory(const FrozenMemory&) = delete;
   FrozenMemory& operator=(const FrozenMemory&) = delete;
 
   [[nodiscard]] bool done() const { return rank() == arena_count_; }
-  /// Returns the number that the arena being read had when the snapshot began.
+  /// Returns the index of the arena being read, as of the start of the snapshot. Removing an arena renumbers another.
   [[nodiscard]] std::uint32_t rank() const { return next_.first; }
   /// Returns the number of bytes that remain in the arena being read.
   [[nodiscard]] std::uint64_t left_bytes() const { return image_of(rank()).size() - next_.second * page_bytes; }
@@ -47,7 +47,7 @@ class FrozenMemory final : private MemoryObserver {
   void pop();
 
  private:
-  using PageId = std::pair<std::uint32_t, std::uint64_t>;  // Arena number at the start of the snapshot, and page.
+  using PageId = std::pair<std::uint32_t, std::uint64_t>;  // Arena index when the snapshot began, and page number.
   static constexpr std::uint32_t no_rank = UINT32_MAX;
   static constexpr std::uint64_t copy_overhead_bytes = 80;  // Size of one map node in copies_.
 

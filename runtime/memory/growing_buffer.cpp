@@ -20,7 +20,7 @@ namespace {
 /// Bytes that this thread has passed to free() and has not allocated again.
 constinit thread_local std::size_t idle_heap_bytes = 0;
 
-/// The number of buffers that are mappings. Relaxed: it publishes no other data.
+/// The number of buffers allocated with mmap() rather than on the heap. Relaxed: it publishes no other data.
 constinit std::atomic<std::size_t> mapped_buffers = 0;
 
 /// Huge pages avoid most TLB misses in a large arena. They are used from this buffer size on, where a partly used huge
@@ -59,7 +59,8 @@ void extend_heap() {
     void* volatile block = std::malloc(GrowingBuffer::mapped_bytes);
     std::free(block);
   }
-  idle_heap_bytes += GrowingBuffer::mapped_bytes / 4;  // Count only a part: other allocations also use the new space.
+  // Count only a quarter of the new heap space as available, because other allocations also use it.
+  idle_heap_bytes += GrowingBuffer::mapped_bytes / 4;
 }
 
 std::byte* grow_on_heap(std::span<std::byte> old, std::size_t size) {
@@ -95,8 +96,8 @@ std::byte* grow_mapping(std::span<std::byte> old, std::size_t size) {
 /// Grows a mapping and moves it to a 2 MiB boundary. If the old address is also aligned, the kernel moves each 2 MiB by
 /// updating a single page table entry.
 std::byte* grow_aligned(std::span<std::byte> old, std::size_t size) {
-  // Reserve room for the alignment and for the growth. mremap(2) counts the growth against the address space limit on
-  // top of this reservation.
+  // Reserve extra address space for alignment, and also for the growth. mremap(2) counts the growth against `ulimit -v`
+  // in addition to this reservation, so this checks that both fit.
   const std::size_t spare = huge_buffer_alignment + size - old.size();
   void* const space = ::mmap(nullptr, size + spare, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
   // Grow without alignment if `ulimit -v` leaves no room for the old and new ranges together.

@@ -37,14 +37,14 @@ class LineHashes {
   [[nodiscard]] const PageState* pages() const { return pages_.data(); }
   [[nodiscard]] std::size_t dirty_count() const { return dirty_count_; }
 
-  /// Marks 64-byte lines of `page` as dirty. `lines` is a bit mask of lines that are still clean. Call before they
-  /// change.
+  /// Marks 64-byte lines of `page` as dirty. Call before they change. `lines` has one bit per line, and must not
+  /// include lines that are already dirty.
   void mark(const std::byte* memory, std::uint64_t page, std::uint64_t lines) {
     PageState& state = pages_[page];
     if (state.dirty_lines == 0) dirty_pages_[dirty_count_++] = static_cast<std::uint32_t>(page);
     state.dirty_lines |= lines;
-    // A zero checksum means that the unchanged bytes are all zero, so there is no hash to subtract. Reading them could
-    // cause an extra page fault.
+    // A zero checksum means that the clean lines of the page are all zero, so there is no old hash to subtract. Avoid
+    // reading them, which could cause an extra page fault.
     if (state.checksum == 0) return;
     const Digest old = hash_lines(memory + page * page_bytes, page * page_bytes, lines);
     state.checksum -= old.low;
@@ -60,7 +60,8 @@ class LineHashes {
   /// Recomputes the checksum of a page, excluding its dirty lines. Returns the difference from the stored checksum,
   /// which is 0 if the page is intact.
   [[nodiscard]] std::uint64_t checksum_error(std::span<const std::byte> memory, std::uint64_t page) const;
-  /// Makes the page's checksum and the arena's hash reflect a corrupt page, by adding checksum_error() to both.
+  /// Call for a corrupt page. Adds its checksum_error() to the page's checksum and to the arena's hash. The page then
+  /// passes later checks, but the arena's hash shows that its state has changed.
   void absorb_error(std::span<const std::byte> memory, std::uint64_t page);
 
  private:

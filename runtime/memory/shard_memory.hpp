@@ -115,7 +115,7 @@ class ShardMemory final : private ArenaOwner {
   }
   /// Hashes a page again, and returns false if a change to the page has bypassed the write barrier.
   [[nodiscard]] bool is_intact(std::uint32_t index, std::uint64_t page) const;
-  /// Makes the next digest() reflect the current contents of a page for which is_intact() is false.
+  /// Makes the next digest() include the current contents of a page that was changed without the write barrier.
   void rehash(std::uint32_t index, std::uint64_t page);
 
   /// These functions set an observer, which may be null.
@@ -147,8 +147,8 @@ class ShardMemory final : private ArenaOwner {
   Arena shared_;
   std::vector<std::unique_ptr<Arena>> internal_;
   std::deque<Slot> slots_;
-  Digest sum_;                         // Sum of shard_term() over the arenas that are not in stale_.
-  GrowingArray<Digest> digests_;       // Indexed by arena. Zero for the numbers in stale_.
+  Digest sum_;                         // Sum of the hashes (shard_term()) of the arenas unchanged since digest().
+  GrowingArray<Digest> digests_;       // The hash of each arena, or zero if the arena is listed in stale_.
   GrowingArray<std::uint32_t> stale_;  // The arena numbers whose contents changed since the last digest().
   std::uint32_t stale_count_ = 0;
   std::uint32_t peak_count_ = 0;  // The highest arena_count() since the last digest().

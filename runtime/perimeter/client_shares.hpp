@@ -71,7 +71,7 @@ class ClientShares {
     if (std::uint64_t{usage.burst} * (bytes + 1) > window_bytes) usage.burst = replies_that_fit(bytes);
     usage.window = std::min(usage.window + 1, usage.burst);
   }
-  /// Records a reply whose connection has closed.
+  /// Call when a reply arrives for a closed connection. Its request then stops counting as in flight.
   void note_orphan(std::int64_t now_ns) {
     if (abandoned_ == 0) return;
     --abandoned_;
@@ -91,8 +91,8 @@ class ClientShares {
   Limits limits_;
   std::uint64_t last_serial_ = 0;
   std::size_t memory_bytes_ = 0;
-  /// Requests of closed connections that are still queued. They count towards the total, so that a client cannot queue
-  /// more requests by reconnecting.
+  /// Number of requests that are still queued although their connections have closed. They count against the shared
+  /// in-flight limit, so that a client cannot queue more requests by reconnecting.
   std::uint64_t abandoned_ = 0;
   std::int64_t abandoned_changed_ns_ = 0;
 };

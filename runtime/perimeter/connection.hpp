@@ -53,7 +53,7 @@ struct DeadlineLink {
 struct ConnectionUsage {
   std::uint64_t serial = 0;  ///< Higher for a newer connection.
   std::uint64_t source = 0;  ///< Hash of the client's IP address.
-  std::uint64_t uses = 0;    ///< Reads that completed at least one frame.
+  std::uint64_t uses = 0;    ///< Number of socket reads that completed at least one frame.
   std::int64_t last_use_ns = 0;
   std::size_t memory_bytes = 0;
   std::uint32_t window = 0;  ///< Requests that the connection may have in flight even if the node is busy.
@@ -66,7 +66,7 @@ struct Connection {
   std::uint64_t durable = 0;                     ///< Id of the client's resumable session, or 0 if it has none.
   std::uint64_t secret = 0;                      ///< Token that the client must present to resume its session.
   std::uint32_t capabilities = 0;                ///< Feature flags agreed in the native protocol's handshake.
-  std::uint32_t in_flight = 0;                   ///< Requests, queries and session records awaiting a reply.
+  std::uint32_t in_flight = 0;                   ///< Unanswered requests, queries, and session opens or closes.
   std::uint32_t allowance = 0;                   ///< The current limit on `in_flight`.
   std::uint32_t subscriptions = 0;               ///< Stream subscriptions, which `in_flight` does not count.
   CodecKind codec = CodecKind::native;

@@ -59,7 +59,8 @@ class Intake {
     ByteRing* records = nullptr;
     /// Queues for read-only queries, one per executor; empty if the node does not serve queries.
     std::vector<ByteRing*> queries;
-    ReadQueue* reads = nullptr;  ///< Queue for the queries of Intake::read(), or null if the node does not serve them.
+    /// Queue for queries that run in order with their connection's requests (see read()). Null if there are none.
+    ReadQueue* reads = nullptr;
     /// Returns the executor that owns an actor. Receives `context` as its first argument.
     std::uint32_t (*executor_of)(const void* context, const Address& actor) = nullptr;
     const void* context = nullptr;
@@ -67,7 +68,7 @@ class Intake {
     bool halted = false;
     /// Current leadership state, or null on a standalone node. Followers accept only queries that allow stale reads.
     Leadership* leadership = nullptr;
-    /// Odd while the sequencer asks the client I/O threads to pause. See Sequencer::pause_number().
+    /// A counter that is odd while the client I/O threads must pause for an upgrade. See Sequencer::pause_number().
     const std::atomic<std::uint64_t>* pause_number = nullptr;
     /// True while a full disk blocks the journal. Relaxed, because it guards no data. May be null.
     const std::atomic<bool>* disk_full = nullptr;

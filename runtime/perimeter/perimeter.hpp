@@ -146,8 +146,10 @@ class Perimeter final : public Agent {
   std::int64_t deadline_ns_ = INT64_MAX;
 
   // may_have_work() reads these fields, possibly on another thread. Relaxed, because Runner orders the accesses.
-  std::atomic<std::uint64_t> seen_version_{0};  ///< Intake::node_version() at the start of the last poll.
-  std::atomic<bool> is_blocked_{false};         ///< Input waits for queue space, an election or a ReadIndex round.
+  /// Intake::node_version() at the start of the last poll. It changes when the node pauses, resumes, steps down, or
+  /// finds or loses a leader.
+  std::atomic<std::uint64_t> seen_version_{0};
+  std::atomic<bool> is_blocked_{false};  ///< Input waits for queue space, an election or a ReadIndex round.
 
   enum class Stop : std::uint8_t { no, draining, closing };
   Stop stop_ = Stop::no;
@@ -157,7 +159,8 @@ class Perimeter final : public Agent {
   bool hands_over_ = false;
   ClientSockets kept_;
   std::vector<KeptConnection> inherited_;
-  /// After an upgrade, Redis and HTTP requests wait until this time for the node to become leader. Otherwise INT64_MAX.
+  /// After an upgrade, Redis and HTTP requests wait for this node to become leader, but not beyond this time. INT64_MAX
+  /// if requests need not wait.
   std::int64_t leader_by_ns_ = INT64_MAX;
 };
 

@@ -115,7 +115,9 @@ void RespCodec::restore(Connection& connection, const KeptConnection& kept, cons
     begin_poll();
     bytes = consume(connection, rest, now).bytes;
   }
-  connection.output.clear();  // Discard the replies to the replayed commands; the client already has them.
+  // The loop above rebuilt the open MULTI transaction by parsing its commands again. Discard their replies, which the
+  // client already has.
+  connection.output.clear();
 }
 
 /// Returns false, with an error in reply_, if `call` throws.

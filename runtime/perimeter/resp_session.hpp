@@ -67,7 +67,7 @@ struct RespSession {
   [[nodiscard]] std::size_t memory_bytes() const {
     return slot_bytes + (transaction != nullptr ? transaction->memory_bytes() + transcript.capacity() : 0);
   }
-  /// Returns true if the open transaction uses so much memory that the client must finish it within a timeout.
+  /// Returns true if the open MULTI transaction is large. The client then has only a limited time to finish it.
   [[nodiscard]] bool has_large_transaction() const {
     return transaction != nullptr && transaction->memory_bytes() > largest_kept_bytes;
   }

@@ -28,13 +28,13 @@ class RespTransaction {
   [[nodiscard]] std::vector<resp::Queued> messages() const;
   [[nodiscard]] std::size_t memory_bytes() const { return steps_.capacity() * sizeof(Step) + data_.capacity(); }
 
-  /// Appends the reply to EXEC. `reply` is the actor's reply to the combined messages.
+  /// Appends the response for the EXEC command to `output`. `reply` is the actor's reply to the whole transaction.
   void render(const resp::Application& application, resp::Reply reply, resp::Protocol protocol,
               std::string& output) const;
 
  private:
   struct Step {
-    std::uint32_t message_type = 0;  ///< 0 for an encoded reply.
+    std::uint32_t message_type = 0;  ///< 0 if the step holds a ready RESP reply instead of a message for the actor.
     std::uint32_t shape = 0;
     std::uint32_t offset = 0;  ///< Start in data_; a multiple of 16.
     std::uint32_t bytes = 0;

@@ -45,7 +45,7 @@ class Subscriptions {
   static constexpr std::uint32_t min_per_connection = 4;
   /// Subscriptions end once this node has not known a leader for this long, so that subscribers move to another node.
   static constexpr std::int64_t leaderless_limit_ns = 3'000'000'000;
-  /// The credit for a protocol that relies on TCP flow control alone.
+  /// Used as the number of bytes that a subscriber will accept (its credit) if the protocol has only TCP flow control.
   static constexpr std::int64_t unlimited_credit = INT64_MAX / 2;
 
   struct Request {
@@ -89,7 +89,7 @@ class Subscriptions {
     std::int64_t credit_bytes = 0;
     std::uint64_t sent_bytes = 0;
     std::int64_t heartbeat_ns = 0;  // Monotonic time from which the next heartbeat is due.
-    bool is_reading = false;        // The subscription is in `ready_`, or an executor has its read.
+    bool is_reading = false;        // A read of the next events is queued in `ready_` or running on an executor.
   };
   using Entry = std::map<Key, Subscription>::iterator;
   /// Sort key that puts a connection's least recently served subscription first, so that subscriptions take turns on a

@@ -88,7 +88,7 @@ void ClusterClock::update_alarm() {
 
 ClockStatus ClusterClock::status() const {
   const bool is_accepting =
-      is_accepting_.load(std::memory_order_acquire);  // Pairs with request_accept(false) in steer().
+      is_accepting_.load(std::memory_order_acquire);  // Pairs with the release store that clears the flag in steer().
   const std::int64_t ahead_ns = ahead_ns_.load(std::memory_order_relaxed);
   return {ahead_ns, std::abs(ahead_ns) > tolerance_ns, alarms_total_.load(std::memory_order_relaxed), is_accepting};
 }

@@ -38,7 +38,7 @@ struct ClockStatus {
   std::int64_t ahead_ns = 0;  ///< The local wall clock minus cluster time.
   bool alarm = false;         ///< `ahead_ns` exceeds tolerance_ns in either direction.
   std::uint64_t alarms_total = 0;
-  bool is_accepting = false;  ///< The periodic check has not yet handled request_accept().
+  bool is_accepting = false;  ///< An operator has approved a clock jump, which has not been applied yet.
 };
 
 class ClusterClock final : public Clock {
@@ -60,14 +60,16 @@ class ClusterClock final : public Clock {
 
   /// Returns true if the clock was set and has not expired.
   [[nodiscard]] bool is_set() { return is_set_ && boot_ns() <= expiry_ns_.load(std::memory_order_relaxed); }
-  /// Moves cluster time into `range` at once. An unset clock takes the value nearest to the wall clock.
+  /// Steps cluster time to the nearest value in `range`. If the clock is not set, uses the value in `range` that is
+  /// nearest to the wall clock.
   void set(const ClockOffset& range);
   /// Makes cluster time stop advancing `after_ns` from now. The next set() restarts it. Calling this function again
   /// replaces the deadline, and nullopt removes it.
   void expire_after(std::optional<std::int64_t> after_ns);
   /// Ensures that cluster time is at least `time_ns`, the journal's last timestamp.
   void raise_to(std::int64_t time_ns);
-  /// Moves cluster time towards `reference`, or to the local wall clock if request_accept() is pending.
+  /// Moves cluster time towards `reference`. If an operator has accepted a clock jump (request_accept()), moves it to
+  /// the local wall clock instead.
   void steer(const ClockOffset& reference, const JumpPolicy& policy);
   void steer_to_wall() { steer(wall_offset(), policy_); }
   /// Compares the wall clock with cluster time, and raises or clears the alarm.
@@ -91,7 +93,7 @@ class ClusterClock final : public Clock {
   Clock& host_;
   JumpPolicy policy_;
   std::atomic<std::int64_t> offset_ns_ = 0;
-  std::atomic<std::int64_t> expiry_ns_ = 0;  ///< Boot time at which cluster time stops.
+  std::atomic<std::int64_t> expiry_ns_ = 0;  ///< Cluster time stops advancing when the boot clock reaches this value.
   bool is_set_ = false;
   std::int64_t steered_at_ns_ = 0;
   std::optional<Jump> jump_;

@@ -17,7 +17,8 @@ namespace {
 
 /// Pads the last block of a payload. The journal reader verifies the padding.
 constexpr int block_padding_byte = 0xA5;
-/// Snapshots start only at every Nth record. After this delay, an idle sequencer adds empty records to reach one.
+/// A snapshot can start only at a checkpoint, which comes every checkpoint_interval records. If a snapshot has been
+/// waiting this long, an idle sequencer adds empty records to reach the next checkpoint.
 constexpr std::int64_t snapshot_idle_delay_ns = 1'000'000'000;
 constexpr std::uint64_t max_padding_records = 1U << 22U;
 
@@ -94,7 +95,7 @@ void Sequencer::note_session(const RecordHeader& record) {
       if (record.flags != 0) sessions_.set_principal(record.session, record_prefix(record).principal);
       break;
     case RecordKind::session_open:
-      if (record.session != 0 && !sessions_.contains(record.session)) break;  // The resume will fail.
+      if (record.session != 0 && !sessions_.contains(record.session)) break;  // Cannot resume an unknown session.
       sessions_.touch(record.session != 0 ? record.session : record.seq, record.timestamp_ns);
       if (record.session == 0) sessions_.set_principal(record.seq, record_prefix(record).principal);
       break;
@@ -310,7 +311,7 @@ int Sequencer::do_work(const Now& now) {
   if (record_count_ != 0) {
     if (index_ - pool_.committed().read() < options_.seal_depth) {
       seal();
-      // Try again, because the previous batch may have had no room for the records that expire sessions.
+      // Expire sessions again, because the batch just finished may have had no room for their close records.
       done += 1 + expire_sessions(now);
     }
     return done;

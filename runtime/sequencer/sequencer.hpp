@@ -39,7 +39,8 @@ namespace lockstep {
 
 /// Record kind of a message that failed verification after it was copied into the ring. The sequencer ignores it.
 inline constexpr RecordKind void_record{0};
-/// Record kind of a ring frame whose payload is a ReadFrame and its message. It is never journaled.
+/// Record kind that a client I/O thread uses to pass a read-only query to the sequencer. The payload is a ReadFrame and
+/// the query message. It is never journaled.
 inline constexpr RecordKind read_record{255};
 
 class Sequencer final : public Agent {
@@ -100,8 +101,8 @@ class Sequencer final : public Agent {
   /// log's last timestamp. Sequencing must be disabled, except in a new journal, where the record joins the first
   /// batch. Returns false if the pool is full.
   [[nodiscard]] bool seal_control(RecordKind kind, std::span<const std::byte> payload);
-  /// Publishes the open batch, or a batch of no-op records if no request is waiting. Does nothing if sequencing is
-  /// disabled, an upgrade has paused requests, or the pool is full.
+  /// Makes the log grow by one batch: publishes the batch being filled, after adding no-op records if it is empty. Does
+  /// nothing if sequencing is disabled, an upgrade has paused requests, or the batch pool is full.
   void seal_padding();
   /// Logs the decision to skip handler call `id`. Sequencing must be enabled. Returns false if the batch pool is full.
   [[nodiscard]] bool seal_skip(const InvocationId& id);
@@ -198,8 +199,10 @@ class Sequencer final : public Agent {
     std::int64_t last_activity_ns = 0;
     std::uint64_t batch = 0;
   };
-  std::vector<Closed> closed_;                    ///< Recently closed sessions, kept in case the log is truncated.
-  std::optional<std::int64_t> snapshot_due_ns_;   ///< Monotonic time at which to pad the log so a snapshot can start.
+  std::vector<Closed> closed_;  ///< Recently closed sessions, kept in case the log is truncated.
+  /// A snapshot can start only at a checkpoint. If one is still waiting at this monotonic time, pad_to_checkpoint()
+  /// appends filler records to reach the next checkpoint.
+  std::optional<std::int64_t> snapshot_due_ns_;
   std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< Wall clock minus monotonic clock at the last poll.
   std::int64_t deadline_ns_ = INT64_MAX;
   std::optional<Activation> activation_;

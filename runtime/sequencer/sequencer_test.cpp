@@ -415,7 +415,7 @@ TEST_CASE("an idle sequencer adds empty records after one second so that a reque
     CHECK(pool.snapshot_wanted(6));
     const BatchView batch = pool.view(6);
     CHECK(batch_defect(batch) == std::nullopt);
-    CHECK(batch.header->record_count > 1);  // A single record would look like a new leader's no-op record.
+    CHECK(batch.header->record_count > 1);  // A one-record batch would be mistaken for a leader's no-op entry.
     CHECK((last_seq + batch.header->record_count) % interval == 0);
     CHECK_FALSE(control.wanted);
     CHECK(work(20 * second_ns) == 0);

@@ -27,7 +27,7 @@ class SessionDirectory {
     }
     if (expiry_ns_ != 0) touch_slowly(session, stamp_ns);
   }
-  /// Records which client uses a session, for choose_victims(). Call directly after touch().
+  /// Records which client uses a session, which helps to choose the sessions to evict. Call directly after touch().
   void set_principal(std::uint64_t session, std::uint64_t principal) {
     if (session == last_session_) slots_[last_slot_].principal = principal;
   }

@@ -26,8 +26,8 @@ StandaloneClock::StandaloneClock(ClusterClock& clock, std::int64_t journal_time_
   clock_.raise_to(journal_time_ns);
   if (const std::int64_t days = (clock_.real_ns() - journal_time_ns) / day_ns; journal_time_ns != 0 && days >= 3)
     log(LogLevel::warning, "clock",
-        "the journal's last timestamp is {} days old, and all timers of that period fire now; if the node was not down "
-        "or idle for that long, check its time service",
+        "the journal's last timestamp is {} days old, so all timers that came due since then fire now; if the node was "
+        "not down or idle for that long, check its time service",
         days);
 }
 

@@ -28,7 +28,7 @@ class StandaloneClock final : public Agent {
   static constexpr JumpPolicy startup_policy{.delay_ns = 10'000'000'000};
 
   ClusterClock& clock_;
-  bool doubts_wall_ = false;  ///< The wall clock has been ahead of cluster time since startup.
+  bool doubts_wall_ = false;  ///< The wall clock jumped ahead before startup, and is still ahead of cluster time.
   std::int64_t next_check_ns_ = 0;
 };
 

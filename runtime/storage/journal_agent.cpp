@@ -38,8 +38,9 @@ int JournalAgent::force_snapshot() {
   if (would_free_space != snapshots_->journal_stalled.load(std::memory_order_relaxed))
     snapshots_->journal_stalled.store(would_free_space, std::memory_order_relaxed);
   if (!stalled) return 0;
-  // Pairs with the release store in SnapshotAgent::begin(). The sequencer may already have assigned the request to a
-  // batch that cannot be written, so also take the request back from those batches.
+  // Turn a pending snapshot request into a forced snapshot. The sequencer may already have attached the request to a
+  // batch that cannot be written, so also look in those batches. The exchange pairs with the release store in
+  // SnapshotAgent::begin().
   bool wanted = snapshots_->wanted.exchange(false, std::memory_order_acquire);
   for (std::uint64_t index = appended_ + 1; index <= pool_.sealed(); ++index)
     wanted |= std::exchange(pool_.snapshot_wanted(index), false);

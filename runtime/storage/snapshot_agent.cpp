@@ -141,8 +141,8 @@ Result<int> SnapshotAgent::take() {
   return taken;
 }
 
-/// Writes one frame of an executor's state to the snapshot. A frame that marks the end of the current shard stays in
-/// the ring, and is read again later.
+/// Writes one frame of an executor's state to the snapshot. A shard ends at the executor's next `shard` or `end` frame.
+/// That frame stays in the ring until its turn, because the next shard may belong to another executor.
 Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte> bytes) {
   const CaptureFrame& frame = frame_at<CaptureFrame>(bytes);
   switch (frame.kind) {
@@ -190,7 +190,7 @@ Result<int> SnapshotAgent::wait() {
     while (!ended_[i] && !ring.peek().empty()) {
       const CaptureFrame::Kind kind = frame_at<CaptureFrame>(ring.peek()).kind;
       LOCKSTEP_ASSERT(kind == CaptureFrame::Kind::begin || kind == CaptureFrame::Kind::end,
-                      "no snapshot data may follow the last shard");
+                      "an executor must send no more snapshot data after its last shard");
       ring.release();
       ended_[i] = kind == CaptureFrame::Kind::end;
     }

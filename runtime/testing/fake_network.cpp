@@ -111,7 +111,8 @@ void FakeNetwork::resume(io::ConnectionId id) {
 }
 
 void FakeNetwork::close(io::ConnectionId id) {
-  // The node may not yet have read the `closed` event that the last poll() returned.
+  // Allow closing an already closed connection if the last poll() reported it. The node may not have seen that event
+  // yet.
   if (!is_open(id) && std::ranges::count(events_, id, &io::NetworkEvent::connection) != 0) return;
   if (FakeSocket* const socket = checked(id)) socket->closing = true;
 }

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A perimeter that serves the Canvas actor over HTTP and echoes every message. The unit tests and the fuzzer share it.
+/// A test fixture in which the client I/O layer serves the Canvas test actor over HTTP and echoes every message. The
+/// unit tests and the fuzzer share it.
 
 #include <string>
 #include <string_view>

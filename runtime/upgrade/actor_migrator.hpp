@@ -19,7 +19,7 @@ namespace lockstep {
 
 class ActorMigrator final : private ArenaOwner {
  public:
-  /// `plan` must be compatible. `old` and `application` must outlive the migrator.
+  /// `plan` must have found the two releases compatible. `old` and `application` must outlive the migrator.
   ActorMigrator(const Manifest& old, const Application& application, const UpgradePlan& plan);
 
   /// Converts `image`, the used bytes of one arena, and updates the size and digest in `entry`. Returns either `image`,

@@ -23,7 +23,7 @@ class MemorySnapshot {
  public:
   /// Creates an empty snapshot. Allocating `reserve_bytes` in advance makes capture() faster.
   [[nodiscard]] static Result<MemorySnapshot> create(std::uint64_t reserve_bytes = 0);
-  /// Takes over the descriptor() of another process.
+  /// Takes ownership of the memfd of a snapshot that another process created.
   [[nodiscard]] static MemorySnapshot adopt(Descriptor file) { return MemorySnapshot(std::move(file)); }
   /// Verifies and copies another snapshot.
   [[nodiscard]] static Result<MemorySnapshot> copy_of(SnapshotReader& source);
@@ -42,8 +42,8 @@ class MemorySnapshot {
   /// the snapshot is unusable afterwards.
   [[nodiscard]] Result<SnapshotReader> reader() const;
 
-  /// Starts an update, which leaves the snapshot invalid until seal() completes it. Keeps the existing arenas, which
-  /// the `current` header describes.
+  /// Starts modifying the snapshot, which is invalid until seal() is called. The arenas already stored are kept.
+  /// `current` is the snapshot's header before the change.
   [[nodiscard]] Result<void> begin_update(const SnapshotHeader& current);
   /// Appends the bytes of one arena and returns their offset in the snapshot.
   [[nodiscard]] Result<std::uint64_t> append(std::span<const std::byte> image);

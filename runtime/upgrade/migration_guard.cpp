@@ -41,7 +41,9 @@ void MigrationGuard::run(const SnapshotArena& actor, const std::function<void()>
   sigjmp_buf landing;
   const MigrationScope scope(context_);
   if (sigsetjmp(landing, 0) != 0) {
-    if (context_.is_heap_suspect) ::alarm(20);  // Ends the process if the allocator is still locked.
+    // The migration failed inside the allocator, which may still be locked. If that causes a deadlock, the alarm ends
+    // the process.
+    if (context_.is_heap_suspect) ::alarm(20);
     throw StateError(describe_failure());
   }
   context_.recovery = &landing;

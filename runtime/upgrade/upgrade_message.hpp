@@ -22,7 +22,7 @@ enum class UpgradeStep : std::uint32_t {
   rehearsed = 4,        ///< The payload is an UpgradeRecord, whose `reason` holds the upgrade plan as text.
   migrated = 5,         ///< The payload is an UpgradeRecord with the state hashes before and after migration.
   failed = 6,           ///< The payload is the text of the error.
-  snapshot_needed = 7,  ///< A new member needs a snapshot, because the start of the log belongs to another release.
+  snapshot_needed = 7,  ///< A new member asks for a snapshot, because its release cannot replay the oldest batches.
 };
 
 struct UpgradeMessageHeader {
@@ -32,7 +32,8 @@ struct UpgradeMessageHeader {
   /// Batch at which requests were paused for the migration, or 0 during the trial run (rehearsal).
   std::uint64_t frozen_batch = 0;
   std::uint32_t release = 0;  ///< The number of the next release.
-  /// In a message from the leader, the longest allowed pause of requests. In a report, the expected pause.
+  /// How long the upgrade pauses client requests: the limit in a message from the leader, or an estimate in a report to
+  /// the leader.
   std::uint32_t pause_ms = 0;
 };
 static_assert(sizeof(UpgradeMessageHeader) == 32 && offsetof(UpgradeMessageHeader, attempt) == 8);

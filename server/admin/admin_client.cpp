@@ -77,8 +77,9 @@ std::string named_token_file(std::string body) {
   return body;
 }
 
-/// Adds a token to `call`. The operator's token is sent only over TLS, or to a loopback address if the user passed
-/// --token-file. In other cases without TLS, the node's local token is read from `local_file`.
+/// Adds an admin token to `call`. Over TLS, uses the token from --token-file or the environment. Without TLS, uses
+/// --token-file only for a loopback address. Otherwise reads the token that the node generated for clients on its own
+/// host from `local_file`.
 Result<void> add_token(AdminCall& call, const std::string& local_file) {
   std::string file = admin_credentials().token_file;
   if (call.at.uses_tls) file = path_or_variable(file, "LOCKSTEP_ADMIN_TOKEN_FILE");

@@ -20,7 +20,8 @@
 namespace lockstep {
 namespace {
 
-// The evidence file is sent in parts of this size, because HttpServer closes each connection after two seconds.
+// The evidence file (a record of recent handler calls) is sent in parts of this size, because HttpServer closes each
+// connection after two seconds.
 constexpr std::uint64_t evidence_part_bytes = 1 << 20;
 constexpr std::size_t max_bundle_checkpoints = 4096;
 
@@ -45,7 +46,7 @@ Result<HttpResponse> read_bundle(const std::filesystem::path& bundle, const Http
   const auto offset = parse_decimal<std::uint64_t>(parameters["offset"]);
   if (!offset || *offset >= size) return HttpResponse{400, "'offset' must be a byte offset within the evidence file\n"};
   if (parameters["name"] != bundle.filename().string())
-    return HttpResponse{410, "the member has saved a newer bundle; repeat the command\n"};
+    return HttpResponse{410, "the member has saved newer divergence diagnostics; repeat the command\n"};
   std::string part(std::min(evidence_part_bytes, size - *offset), '\0');
   if (LOCKSTEP_TRY(disk.read(file.id(), *offset, std::as_writable_bytes(std::span(part)))) != part.size())
     return fail(ErrorCode::corrupt, "the divergence bundle's evidence file was truncated while it was being read");

@@ -54,7 +54,7 @@ void add_actor_samples(const Application& application, Execution& execution, std
   add(gauge, "lockstep_arena_capacity_bytes", "Maximum size of one arena.",
       [](const ActorType& type) { return type.arena_bytes; });
   add(gauge, "lockstep_arena_fullest_ratio",
-      "Fraction of its capacity that the fullest arena will have used after its largest container doubles.", fullest);
+      "Used fraction of the fullest arena, assuming that its largest container doubles in size.", fullest);
 }
 
 void add_state_samples(StateMachine& state, std::vector<Sample>& all) {

@@ -26,7 +26,7 @@ class ServiceNotifier {
   void recovering();
   void ready(std::string_view status);
   void reloading() const;
-  /// Extends the stop timeout for as long as the shutdown keeps using the CPU, as it does to save a large state.
+  /// Keeps extending systemd's stop timeout while the process uses the CPU, for example to save a large state.
   void stopping();
 
  private:

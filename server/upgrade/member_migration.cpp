@@ -73,7 +73,7 @@ bool MemberMigration::start_rehearsal() {
                            .snapshot_path = env_.config.data + "/" + snapshot_name(snapshot.last_index)};
   task_ = next_->start([this, task, bytes = snapshot.last_bytes]() -> Result<UpgradeMessage> {
     UpgradeMessage result = LOCKSTEP_TRY(next_->migrate(task));
-    // Omit the state hash: members rehearse at different batches, so their hashes are not comparable.
+    // Omit the state hash. Each member runs this trial migration at a different batch, so the hashes would differ.
     result.record.new_root = {};
     if (result.header.step == UpgradeStep::rehearsed) copy_.emplace(LOCKSTEP_TRY(MemorySnapshot::create(bytes)));
     return result;

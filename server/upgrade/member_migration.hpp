@@ -39,7 +39,7 @@ class MemberMigration {
   /// would never resume.
   [[nodiscard]] bool holds_queries() const { return holds_queries_; }
   [[nodiscard]] const std::shared_ptr<NextRelease>& next() const { return next_; }
-  /// Returns the migrated state if it is the one that `activation` describes.
+  /// Returns the migrated state if it matches `activation`, the journal record that starts the new release.
   [[nodiscard]] std::optional<MemorySnapshot> take_state(const UpgradeRecord& activation);
 
  private:

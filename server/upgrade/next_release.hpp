@@ -23,9 +23,9 @@ struct MigrationTask {
   MemorySnapshot* state = nullptr;  ///< A copy of the node's state, migrated in place; null in a rehearsal.
 };
 
-/// Runs the migration and returns the report for the leader. `application` and `config` belong to the next release. The
-/// report of a rehearsal contains the new state's root hash only if the migration ran actor code. Blocking; writes no
-/// file.
+/// Runs the migration and returns the report for the leader. `application` and `config` belong to the next release.
+/// In a trial run, the report includes the hash of the new state only if the migration ran actor code. Blocking; writes
+/// no file.
 [[nodiscard]] Result<UpgradeMessage> run_migration_task(const Application& application, const NodeConfig& config,
                                                         Disk& disk, Clock& clock, const MigrationTask& task);
 

@@ -17,13 +17,14 @@ namespace lockstep {
 
 struct ProcessHandover {
   std::optional<MemorySnapshot> state = {};
-  std::int64_t frozen_at_ns = 0;            ///< See PendingSwitch::frozen_at_ns.
-  std::vector<ClientSockets> clients = {};  ///< One entry for each perimeter.
+  std::int64_t frozen_at_ns = 0;            ///< Monotonic time at which this node, as leader, paused writes; else 0.
+  std::vector<ClientSockets> clients = {};  ///< One entry for each client I/O thread.
 
-  /// Prepares the descriptors and the environment for exec. Also passes on the addresses in `config`.
+  /// Call before exec(). Passes this object and the addresses in `config` to the next executable, through inherited
+  /// file descriptors and the environment.
   [[nodiscard]] Result<void> publish(const NodeConfig& config) const;
-  /// Takes what the previous executable published, if anything, and sets the addresses in `config`. Call once, before
-  /// other threads start.
+  /// Reads the data that the previous executable passed across exec with publish(), if any. Copies that executable's
+  /// addresses into `config`. Call once, before other threads start.
   [[nodiscard]] static Result<ProcessHandover> receive(NodeConfig& config);
 };
 

@@ -49,9 +49,9 @@ class ReleaseProcess final : public NextRelease {
 
 /// Returns true if a ReleaseProcess started this process.
 [[nodiscard]] bool is_migration_process();
-/// Runs the task that this process was started for, and writes the report.
+/// In the child process: runs the migration task that the parent requested, and reports the result to the parent.
 [[nodiscard]] Result<void> run_migration_process(const Application& application, const NodeConfig& config);
-/// Like run_migration_process(), but for a process that run_trial() started.
+/// Entry point of the child process that run_trial() starts. Migrates the snapshot without saving the result.
 [[nodiscard]] Result<void> run_trial_process(const Application& application, const NodeConfig& config);
 
 }  // namespace lockstep

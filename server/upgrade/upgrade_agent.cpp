@@ -14,7 +14,8 @@ namespace {
 constexpr std::int64_t upgrade_poll_ns = 1'000'000;
 /// A member frees its copy of the state after this long without an upgrade message from the leader.
 constexpr std::int64_t order_lease_ns = 10'000'000'000;
-/// The leader delays its switch by this time, so that it can tell the followers that the activate record is committed.
+/// The leader waits this long before it switches to the new release, so that it can first tell the followers that the
+/// upgrade is committed.
 constexpr std::int64_t leader_linger_ns = 10'000'000;
 
 /// Fails if another build has been installed under the number of the running release.
@@ -151,8 +152,8 @@ bool UpgradeAgent::watch_activation() {
   return true;
 }
 
-/// Records how long the upgrade paused writes. On a member, the pause ends when the new release has executed its first
-/// batch, which is the no-op entry of its first leader.
+/// Records how long the upgrade paused writes. In a cluster, the pause ends when the new release has executed its first
+/// batch: the no-op entry that a leader appends after its election.
 void UpgradeAgent::measure_pause() {
   if (paused_since_ns_ == 0) return;
   if (env_.is_member() && state_.execution().pool().executed_by_all() == state_.replay_end().index) return;

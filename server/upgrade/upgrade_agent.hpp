@@ -40,7 +40,8 @@ struct UpgradeStatus {
 
 class UpgradeAgent final : public Agent {
  public:
-  /// `frozen_at_ns` comes from the previous release's PendingSwitch. All references must outlive the agent.
+  /// `frozen_at_ns` is the monotonic time at which this node paused writes, if it led the upgrade that started this
+  /// process, and otherwise 0. All references must outlive the agent.
   UpgradeAgent(const NodeEnvironment& env, StateMachine& state, CommitLog& commit_log, std::int64_t frozen_at_ns);
 
   /// Starts an upgrade attempt. Fails with `busy` if another attempt is in progress. Does not start one if the request
@@ -53,7 +54,8 @@ class UpgradeAgent final : public Agent {
 
   /// Returns true while this node takes part in an upgrade. The caller should then poll wants_switch() often.
   [[nodiscard]] bool is_upgrading() const { return was_ordered_.load(std::memory_order_relaxed); }
-  /// Returns true once an activate record is committed and durable here. Stop the node, then call take_switch().
+  /// Returns true once the log record that activates the new release is committed, and durable on this node. The caller
+  /// must then stop the node and call take_switch().
   [[nodiscard]] bool wants_switch() const { return wants_switch_.load(std::memory_order_acquire); }
   [[nodiscard]] PendingSwitch take_switch() { return std::move(switch_); }
   /// Waits until no other thread reads the node's state. Call after the agent's thread has stopped.

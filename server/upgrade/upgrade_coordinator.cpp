@@ -112,7 +112,7 @@ void UpgradeCoordinator::compare_reports() {
     if (!is_frozen()) progress_.expected_pause_ms = std::max(progress_.expected_pause_ms, report.header.pause_ms);
   }
   if (is_frozen()) {
-    if (expected.record.to != freeze_.to) abandon("the [genesis] settings changed after the rehearsal");
+    if (expected.record.to != freeze_.to) abandon("the [genesis] settings changed after the trial migration");
     return;
   }
   if (!progress_.reason.empty()) return;  // The members disagree, so there is no common plan.
@@ -132,7 +132,7 @@ bool UpgradeCoordinator::freeze() {
   const std::int64_t pause_end_ns = now_ns_ + std::int64_t{request_.max_pause_ms} * 1'000'000;
   deadline_ns_ = std::min(deadline_ns_, pause_end_ns);
   if (now_ns_ >= deadline_ns_) {
-    abandon("the leader could not write the freeze record in time; check its disk and its load");
+    abandon("the leader could not log the record that pauses writes in time; check its disk and its load");
     return end_abandoned();
   }
   if (!sequencer_.freeze()) return true;

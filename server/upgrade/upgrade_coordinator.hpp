@@ -30,7 +30,8 @@ struct UpgradeRequest {
   std::uint64_t attempt = 0;  ///< Chosen at random by the caller; not 0.
   std::uint32_t release = 0;
   bool is_dry_run = false;
-  /// Limit on the write pause. Applies to the estimate, and to the actual time until the upgrade is decided.
+  /// Longest time for which the upgrade may pause writes. The limit applies both to the pause estimated in advance and
+  /// to the actual pause, measured until the leader decides to activate the new release.
   std::uint32_t max_pause_ms = 5000;
   std::uint32_t timeout_ms = 600'000;  ///< Time limit for the rehearsal (the trial migration).
   /// Members that the upgrade does not wait for. They migrate when they reach the activate record.
@@ -63,7 +64,7 @@ class UpgradeCoordinator {
   void on_report(std::uint64_t sender, const UpgradeMessage& report);
   /// Advances the attempt. Returns true if it sent a message or changed the log.
   bool poll(std::int64_t now_ns);
-  /// Abandons the attempt, unless the activate record is already in the log.
+  /// Abandons the upgrade, unless the record that activates the new release is already in the log.
   void abandon(std::string reason);
 
   [[nodiscard]] const UpgradeProgress& progress() const { return progress_; }

@@ -60,7 +60,8 @@ void close(ScenarioState& context) {
   static_cast<void>(context.run->writer().close());
 }
 
-// Scenario: the writer packs a full segment in the background, and the last segment at shutdown.
+// Scenario: the writer removes the padding from (packs) a full segment in the background, and from the last segment at
+// shutdown.
 
 bool prepare_packing(ScenarioState& context) {
   return context.start(2, packed_journal);

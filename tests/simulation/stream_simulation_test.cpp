@@ -90,7 +90,7 @@ class Subscriber {
  private:
   FakeNetwork* network_ = nullptr;
   io::ConnectionId id_{};
-  std::uint32_t connections_ = 0;  // Connections made so far. Used to rotate through the node's perimeters.
+  std::uint32_t connections_ = 0;  // Connections made so far. Used to rotate through the node's client I/O threads.
 };
 
 class Cluster : public SimulatedMembers {

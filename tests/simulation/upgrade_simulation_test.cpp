@@ -25,7 +25,7 @@ struct Branch {
   using Receives = lockstep::Receives<bank::Accrue>;
   using Schema = bank::Branch::Schema;
 
-  std::int64_t units = 0;  // The scaled balance of one account. Each test client uses its own actor.
+  std::int64_t units = 0;  // One account's balance times the release number N. Each client has its own actor.
   std::int64_t ticks = 0;
 
   void migrate(From<N == 1 ? 1 : N - 1>, StateView)

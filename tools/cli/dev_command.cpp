@@ -206,7 +206,8 @@ Result<void> DevCluster::watch(DevNode& node) {
   }
   if (node.is_serving || ::access(directory_.node_path(node.id, ".json").c_str(), F_OK) != 0) return {};
   node.is_serving = true;
-  LOCKSTEP_TRY(directory_.write_config(node.id, addresses(admin_port)));  // Clears `bootstrap` for later upgrades.
+  // The node has started, so rewrite its configuration file without `bootstrap`.
+  LOCKSTEP_TRY(directory_.write_config(node.id, addresses(admin_port)));
   if (!is_announced_) return {};
   return say("restarted", {{"node", node.id}, {"pid", node.process.pid()}},
              fmt::format("node {} is running again, with pid {}", node.id, node.process.pid()));

@@ -60,7 +60,7 @@ void add_force_reconfigure(cli::Command parent) {
       [options] { return force_reconfigure_command(*options); });
   command.text("--data", &options->data, "Data directory of the stopped member").required();
   command.text("--address", &options->address,
-               "New peer address (HOST:PORT), if it has changed; also update [cluster] members");
+               "New peer address (HOST:PORT), if it has changed. You must also put it in [cluster] members");
   command.flag("--accept-tail", &options->accept_tail,
                "Truncate a corrupt journal tail. This can discard acknowledged writes");
   command.json_flag(&options->json);

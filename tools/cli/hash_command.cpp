@@ -80,7 +80,8 @@ HashSource load_from_directory(const std::string& directory) {
   }
   source.lost = describe_torn(*content, directory);
   for (const HashEntry& entry : content->entries) {
-    if (entry.kind == HashKind::resumed) {  // Restarted from a snapshot: earlier hashes may be incomplete.
+    // The node restarted from a snapshot here. Drop the earlier hashes, because some may be missing.
+    if (entry.kind == HashKind::resumed) {
       source.checkpoints.clear();
       source.closing.clear();
     }

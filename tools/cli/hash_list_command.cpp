@@ -129,7 +129,7 @@ struct HashListCommand {
 
 void add_hash_list(cli::Command group) {
   auto own = std::make_shared<HashListCommand>();
-  cli::Command command = group.add("list", "List the newest checkpoints side by side, and the first that differs",
+  cli::Command command = group.add("list", "List recent checkpoints side by side and show the first mismatch",
                                    [own] { return own->run(); });
   command.list("SOURCE", &own->names, "Admin addresses (HOST:PORT) or data directories").required();
   command.integer("--last", &own->last, "Number of newest checkpoints", 1, UINT32_MAX).show_default();

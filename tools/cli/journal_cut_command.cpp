@@ -37,7 +37,7 @@ Result<SeqRange> range_to_cut(Disk& disk, const JournalCutOptions& options) {
     last_seq = info.last.seq;
   }
   auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
-  if (options.range.starts_with("start..")) {  // A pruned journal starts after its oldest snapshot.
+  if (options.range.starts_with("start..")) {  // In a pruned journal, "start" is just after the oldest snapshot.
     const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.from));
     range.first = std::min(directory.first().seq + 1, range.last);
   }
@@ -99,7 +99,7 @@ ExitCode journal_cut_command(const Application* application, const JournalCutOpt
     if (slice->snapshot) out["snapshot"] = *slice->snapshot;
     print_json_line(out);
   } else if (slice->last.seq == slice->before.seq) {
-    fmt::print("{}: the snapshot of batch {} (seq {}) and {} without records\n", options.to,
+    fmt::print("{}: copied the snapshot of batch {} (seq {}) and {} with no records\n", options.to,
                with_separators(slice->before.index), with_separators(slice->before.seq),
                pluralize(slice->last.index - slice->before.index, "batch"));
   } else {

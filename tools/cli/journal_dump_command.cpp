@@ -233,7 +233,7 @@ Result<ExitCode> follow(const JournalDumpOptions& options) {
   const auto info = LOCKSTEP_TRY(inspect_journal(disk, options.data, InspectDepth::blocks));
   const std::uint64_t last = std::min(options.last, info.last.seq);
   const std::uint64_t following = info.last.index + 1;
-  // Go back one batch per requested message. Some batches are empty, so fewer messages may be shown.
+  // To show the last N messages, start N batches before the end. Some batches are empty, so fewer may be shown.
   const std::uint64_t from = std::max(info.first_index, following - std::min(last, following - 1));
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, from));
   const auto actors = LOCKSTEP_TRY(actors_to_dump(disk, options));

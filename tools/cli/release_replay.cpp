@@ -207,7 +207,7 @@ class ReleaseRunner {
     if (!is_json)
       fmt::print("== release {} ({}){}{}\n", number, executable->path(),
                  release.start ? fmt::format(", activated at seq {}", release.start->position.seq) : "",
-                 is_migrated ? "; the migration gives the recorded root" : "");
+                 is_migrated ? "; the migrated state has the recorded hash" : "");
     const std::string output_file = is_json ? states_ + "/result.json" : "";
     const ExitCode code = LOCKSTEP_TRY(run_child(*executable, release, own_arguments(), output_file));
     if (is_json) add_json(output_file, {{"release", number}, {"migration_verified", is_migrated}});
@@ -258,7 +258,9 @@ class ReleaseRunner {
   std::string states_;
   ExitCode code_ = ExitCode::equal;
   nlohmann::json json_{{"releases", nlohmann::json::array()}, {"not_run", nlohmann::json::array()}};
-  nlohmann::json first_gap_;  // Verdict of the first unverified range. Overrides "equal" from later releases.
+  // The verdict for the first part of the journal that could not be verified. It becomes the overall verdict, even if
+  // later releases replay with equal hashes.
+  nlohmann::json first_gap_;
 };
 
 }  // namespace
@@ -347,7 +349,7 @@ void add_replay_boundary(cli::Command replay, const Application& application) {
       });
   command.choice("STATE", &own->which, "The state to save", {"first", "last"}).required();
   command.text("--data", &own->data, "Data directory").required();
-  command.text("--to", &own->to, "Save the state at this position instead");
+  command.text("--to", &own->to, "Save the state at this journal position instead of the first or last state");
   own->add_to(command);
 }
 

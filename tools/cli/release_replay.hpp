@@ -22,7 +22,7 @@ struct ReleaseOptions {
   void add_to(cli::Command command);
   /// Returns " --releases DIR", to append to a command that is suggested to the user. Returns "" without that option.
   [[nodiscard]] std::string argument() const;
-  /// Opens the data directory. A child process sees only its own release.
+  /// Opens the data directory. In a child process, only the batches of release `part` are visible.
   [[nodiscard]] Result<DataDirectory> open(Disk& disk, const std::string& data) const;
 };
 
@@ -44,12 +44,12 @@ struct ReleaseReplay {
 [[nodiscard]] std::optional<ExitCode> replay_releases(const Application& application, const ReleaseOptions& options,
                                                       const ReleaseReplay& replay);
 
-/// If position `at` of the journal in `data` belongs to another executable in the directory `releases`, replaces this
-/// process with that executable. Otherwise does nothing.
+/// If another release of the application wrote position `at` of the journal in `data`, replaces this process with that
+/// release's executable from the directory `releases`. Otherwise does nothing.
 [[nodiscard]] Result<void> exec_release_at(const std::string& releases, const std::string& data, const std::string& at);
 
-/// Like open_state(), but if position `at` belongs to another executable in the directory `releases`, runs that
-/// executable to compute the state. In that case, `at` must be the end of a batch.
+/// Like open_state(), but if another release wrote position `at`, computes the state by running that release's
+/// executable from the directory `releases`. In that case, `at` must be the end of a batch.
 [[nodiscard]] Result<std::unique_ptr<StateSource>> open_release_state(const StateAccess& access,
                                                                       const std::string& releases,
                                                                       const std::string& data, const std::string& at);

@@ -215,7 +215,7 @@ Result<void> NodeSupervisor::exec_release(std::uint32_t release) {
 /// it. Otherwise restarts the node, whose recovery saves the old state and then asks for the new executable.
 Result<void> NodeSupervisor::switch_release() {
   keep_addresses();
-  options_.console->set_suspended(true);  // A waiting console request would delay the switch.
+  options_.console->set_suspended(true);  // A pending web console request would delay the upgrade.
   service_.detach();
   PendingSwitch next;
   LOCKSTEP_TRY(node_->stop_for_switch(next));

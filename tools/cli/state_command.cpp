@@ -41,7 +41,7 @@ std::string abbreviated(const std::string& text) {
   return text.substr(0, length) + " [...]";
 }
 
-/// Returns an --at option with which a later command shows the same state, even if the journal has grown by then.
+/// Returns the --at option that makes a later command show this same state, even if the journal has grown by then.
 std::string same_state(const StateOptions& options, const StateOrigin& origin) {
   if (!options.at.empty() && options.at != "end") return " --at " + shell_word(options.at);
   // After a replay, use the timestamp: a sequence number would omit the timers that fired after the last record.

@@ -97,7 +97,7 @@ struct TraceCommand {
       const auto [first, last] = LOCKSTEP_TRY(traced_batches(directory, options));
       if (perfetto.empty() || directory.release_at(first).last_batch() >= last)
         return ReleaseReplay::Batches{first, last};
-      return fail(ErrorCode::usage, fmt::format("--perfetto covers one release; split the range at seq {}",
+      return fail(ErrorCode::usage, fmt::format("--perfetto cannot span releases; split the range at seq {}",
                                                 directory.release_at(first).end->position.seq));
     };
     if (const auto done = replay_releases(application, releases, {data, batches, json ? "lockstep.trace/1" : nullptr}))

@@ -181,7 +181,7 @@ void OnlineUpgrade::show_progress(const WatchedNode& leader) {
                   pause_ms > options_.max_pause_s * 1000
                       ? fmt::format(", which needs --max-pause {}", suggested_max_pause_s(pause_ms))
                       : ""));
-  if (pause_ms > 5000) say("warning: clients need a request timeout above the pause; the default is 10 s");
+  if (pause_ms > 5000) say("warning: the clients' request timeout (10 s by default) must be longer than the pause");
   if (!is_dry_run_ && leader.get<std::string>("/upgrade/phase") != "abandoned")
     say("pausing writes and migrating the state");
 }

@@ -122,7 +122,8 @@ std::string CommandProcess::errors() const {
 }
 
 std::uint64_t CommandProcess::memory_bytes() const {
-  // A child of the command, such as the replay of another release, may hold the state.
+  // Include the command's child processes, because one of them may do the actual replay, for example of another
+  // release.
   std::uint64_t largest = resident_bytes(pid_);
   std::ifstream children(fmt::format("/proc/{0}/task/{0}/children", pid_));
   for (pid_t child = 0; children >> child;) largest = std::max(largest, resident_bytes(child));

@@ -69,7 +69,7 @@ class Jobs {
   std::mutex mutex_;  // Guards all members.
   std::condition_variable changed_;
   std::list<Job> jobs_;                   // Oldest first.
-  std::unique_ptr<CommandProcess> idle_;  // The long-running process for requests, while no job uses it.
+  std::unique_ptr<CommandProcess> idle_;  // The `paused-replay` process, kept for reuse while no job uses it.
   Time idle_expiry_;
   std::vector<std::unique_ptr<CommandProcess>> ended_;  // Destroyed outside the lock, as the destructor blocks.
   bool is_suspended_ = false;

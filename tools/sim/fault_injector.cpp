@@ -13,7 +13,7 @@ void FaultInjector::step() {
   if (below(300) == 0) inject_fault();
   if (below(3000) == 0) {
     const auto member = static_cast<std::uint32_t>(below(members_.size()));
-    members_.trace("node {} pauses all perimeters but the first", member + 1);
+    members_.trace("node {} pauses all client I/O threads but the first", member + 1);
     members_.pause_perimeters(member, static_cast<std::int64_t>(below(500'000'000)));
   }
   for (std::uint32_t i = 0; i < members_.size(); ++i)
@@ -132,7 +132,7 @@ void FaultInjector::inject_disk_fault(std::uint32_t member) {
 void FaultInjector::inject_clock_fault(std::uint32_t member) {
   switch (below(4)) {
     case 0: {
-      const std::int64_t max_s = below(2) == 0 ? 3600 : 2;  // A member that is an hour off may not lead.
+      const std::int64_t max_s = below(2) == 0 ? 3600 : 2;  // An error of an hour bars a member from leading.
       const std::int64_t by_ns =
           static_cast<std::int64_t>(below(2 * static_cast<std::uint64_t>(max_s) * 1000)) * 1'000'000 -
           max_s * second_ns;

@@ -144,7 +144,7 @@ class SimulatedMembers {
     members_[member].executors_paused_until_ns = clock_.steady_ns() + for_ns;
   }
 
-  /// Suspends all of the member's perimeters but the first for `for_ns`.
+  /// Suspends the member's client I/O threads, except the first one, for `for_ns`.
   void pause_perimeters(std::uint32_t member, std::int64_t for_ns) {
     members_[member].perimeters_paused_until_ns = clock_.steady_ns() + for_ns;
   }

@@ -27,7 +27,7 @@ struct ActorHeader {
   std::uint32_t timer_capacity = 0;
   std::uint32_t free_timer_slot = 0;  ///< Index + 1 of the first free slot, or 0 if none.
   std::uint32_t timer_count = 0;
-  std::uint64_t born = 0;     ///< Index of the batch that created the actor. Differs if the address is reused.
+  std::uint64_t born = 0;     ///< Batch that created the actor. Tells it apart from earlier actors at this address.
   std::uint32_t stopped = 0;  ///< 1 from Context::stop() until the actor is removed at the end of the batch.
   std::uint32_t zero = 0;
 };

@@ -59,7 +59,7 @@ struct ActorType {
   std::uint32_t id = 0;
   std::uint32_t root_bytes = 0;
   const char* name = nullptr;
-  const detail::StateTable& (*table)() = nullptr;      ///< Returns the table of the actor's state types.
+  const detail::StateTable& (*table)() = nullptr;      ///< Returns a description of the types in the actor's state.
   std::uint64_t arena_bytes = 0;                       ///< Maximum size of one actor's state.
   void (*construct)(std::byte* root) = nullptr;        ///< Constructs the actor in the zeroed memory at `root`.
   void (*start)(std::byte* root, Context&) = nullptr;  ///< Calls the actor's start() method. Null if it has none.

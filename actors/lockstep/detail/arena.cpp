@@ -231,8 +231,9 @@ void Arena::free(Link link, std::uint32_t bytes) noexcept {
     inspect_free_list(list);
     notify(WriteEvent::inspect, at(link), class_bytes(list));
   }
-  // Freeing a large block now would copy it to the undo log, so normally free it at commit instead. Free it now only if
-  // the arena is over half full, so that the handler may need the space, and is also too small to fill the undo log.
+  // Freeing a large block now would copy it to the undo log, so postpone the free until commit. The exception is an
+  // arena that is over half full and is too small to overflow the undo log: there the copy is safe, and the handler may
+  // need the space.
   const bool has_room = header().high_water_bytes <= capacity_bytes() / 2;
   if (!fresh && bytes > large_block_bytes && (has_room || can_fill_log())) {
     notify(WriteEvent::release, at(link), bytes);

@@ -60,7 +60,7 @@ static_assert(sizeof(FreeBlock) == 16);
 ///
 ///       0  layout | blocks | capacity_bytes
 ///      16  high_water_bytes | allocated_bytes     All bytes above the high-water mark are zero.
-///      32  anchors[16]                            Chain i links the anchors of size classes i, i + 16, i + 32, ...
+///      32  anchors[16]                            Entry i leads to the free blocks of size classes i, i + 16, ...
 struct ArenaHeader {
   std::uint32_t layout;            ///< Version of the arena format. Must equal current_layout.
   std::uint32_t blocks;            ///< Number of live blocks.
@@ -152,7 +152,7 @@ class Arena {
   void free(Link link, std::uint32_t bytes) noexcept;
 
   /// Frees the previous block of a container that has grown. The handler may still hold references into the block, so
-  /// the most recent such blocks keep their contents until commit. A write to one of them is a misuse trap.
+  /// the most recent such blocks keep their contents until commit. Writing to one fails the handler (TrapKind::misuse).
   void free_outgrown(Link link, std::uint32_t bytes) noexcept;
   /// Fails the handler if it wrote to a block after passing it to free_outgrown(). Call when the handler returns.
   void check_outgrown() const {
@@ -166,7 +166,8 @@ class Arena {
     return (bytes > 1024 || barrier_->has_discarded_much()) && can_fill_log();
   }
   /// Returns true if a container should allocate a new block instead of overwriting `bytes` of its old one, because
-  /// saving those bytes could fill the undo log. Adds `bytes` to the total that the handler has discarded.
+  /// saving the old contents could fill the undo log. The decision depends on how much the handler has discarded so
+  /// far, and this call adds large sizes to that total.
   [[nodiscard]] bool should_replace(std::uint64_t bytes) {
     if (bytes <= large_block_bytes || !can_fill_log() || !join()) return false;
     barrier_->discarded_bytes_ += bytes;
@@ -204,8 +205,8 @@ class Arena {
     if (!barrier_->is_saved(address, bytes)) save_for_undo(offset, bytes);
   }
 
-  /// Starts loading the PageState that a write to `link` would need, so that the CPU fetches the PageState and the
-  /// linked block in parallel.
+  /// Prefetches the dirty flags (PageState) of the page that `link` points into. A write to the block needs both the
+  /// flags and the block, and this lets the two cache misses overlap.
   [[gnu::always_inline]] void prefetch_page_state(Link link) const {
     if (!in_query_) __builtin_prefetch(pages_ + offset_of(link) / page_bytes);
   }
@@ -241,7 +242,7 @@ class Arena {
   [[nodiscard]] std::uint32_t index() const { return index_; }
   /// The block that holds the actor struct.
   static constexpr Link first_block{sizeof(ArenaHeader) / 16};
-  /// Equals at(first_block), provided that the owner created the arena with room for that block.
+  /// Returns the address of the actor struct, like at(first_block). The arena must have been created with room for it.
   [[nodiscard]] std::byte* first_block_data() const { return base_ + sizeof(ArenaHeader); }
 
  private:
@@ -332,7 +333,7 @@ class Arena {
   const PageState* pages_ = nullptr;
   std::uint32_t index_ = 0;
   bool in_query_ = false;
-  std::uint64_t outgrown_count_ = 0;  // Number of blocks that the running handler has added to outgrown_.
+  std::uint64_t outgrown_count_ = 0;  // Number of free_outgrown() calls by the running handler.
   Overflow overflow_;
   std::uint64_t memory_bytes_ = 0;
   ArenaOwner* owner_;

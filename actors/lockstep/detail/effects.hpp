@@ -59,8 +59,9 @@ struct EffectHeader {
   std::uint8_t detail = 0;
   TrapKind trap = TrapKind::none;
   std::uint32_t message_type = 0;
-  std::uint32_t origin = 0;        ///< Shard that received the request and replies to the client.
-  std::uint64_t cause_seq = 0;     ///< Seq of the originating record; for a timer, of its batch's first record.
+  std::uint32_t origin = 0;  ///< Shard that received the request and replies to the client.
+  /// Sequence number of the record that caused this effect. If a timer caused it, that of the batch's first record.
+  std::uint64_t cause_seq = 0;
   std::int64_t cause_time_ns = 0;  ///< Timestamp of the originating record or timer.
   std::uint64_t session = 0;       ///< Session of the originating request, or 0.
   std::uint64_t request = 0;

@@ -79,7 +79,8 @@ template <class T>
   return result;
 }
 
-/// Returns elements for const access. Saves them in the undo log only if they have a `mutable` member.
+/// Returns `first` for read-only access. If T has a `mutable` member, the elements can still change, so they are saved
+/// in the undo log.
 template <class T>
 const T* readable(const T* first, [[maybe_unused]] std::size_t count = 1) {
   if constexpr (has_mutable_member<T>()) Arena::current().preserve(first, count * sizeof(T));

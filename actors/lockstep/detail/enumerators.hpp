@@ -19,7 +19,8 @@ namespace lockstep::detail {
 /// Maps names to values. An unsigned 64-bit value with its highest bit set is stored as a negative number.
 using Enumerators = std::map<std::string, std::int64_t, std::less<>>;
 
-/// The values from `first` to `last`, followed by the next `powers` powers of two.
+/// The values to test when searching for an enum's enumerators: `first` to `last`, then the next `powers` powers of
+/// two.
 struct EnumCandidates {
   std::int64_t first, last;
   int powers;
@@ -43,7 +44,8 @@ consteval const char* print_values() {
   return __PRETTY_FUNCTION__;
 }
 
-// Some candidates are outside the range of an enum that has no fixed underlying type. They are only printed.
+// clang rejects a value outside the range of an enum that has no fixed underlying type. Such candidate values are
+// harmless here, because they are only printed.
 #pragma GCC diagnostic push
 #if defined(__clang__) && __clang_major__ < 20
 #pragma clang diagnostic ignored "-Wenum-constexpr-conversion"

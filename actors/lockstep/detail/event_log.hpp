@@ -47,10 +47,11 @@ struct StoredStream {
   std::uint32_t wrap = 0;
   std::uint64_t dropped = 0;
   std::uint64_t last = 0;
-  std::int64_t dropped_time_ns = 0;  ///< Time of event number `dropped`.
+  std::int64_t dropped_time_ns = 0;  ///< Timestamp of the newest event that was dropped.
 
   [[nodiscard]] bool holds(std::uint64_t number) const { return dropped < number && number <= last; }
-  /// Returns the offset of the index entry for the nearest indexed event at or before `number`.
+  /// An index after the event buffer locates every index_interval-th event. Returns the offset of the index entry for
+  /// the last such event at or before `number`.
   [[nodiscard]] std::uint64_t index_offset(std::uint64_t number) const {
     return buffer_bytes + number / index_interval * sizeof(std::uint32_t) % (block_bytes - buffer_bytes);
   }
@@ -87,7 +88,7 @@ class EventLog {
   [[nodiscard]] std::uint64_t size() const { return stored_.last - stored_.dropped; }
   /// Returns an event that the log holds.
   [[nodiscard]] const StoredEvent& at(std::uint64_t number) const { return event_at(offset_of(number)); }
-  /// Returns the position after event `number`, which must be from `dropped` to `last`.
+  /// Returns the position after event `number`. That event must be in the log, or be the last one that was dropped.
   [[nodiscard]] StreamPosition position(std::uint64_t number) const;
   /// Calls visit(number, event) for the events after event `after`, until it returns false.
   template <class Visit>

@@ -90,7 +90,8 @@ using FieldsOf = decltype(parameters_of(M::Traits::Create));
 template <class Field, class Arg>
 constexpr bool field_accepts();
 
-/// Generated code declares both [bool] and [ubyte] as vectors of uint8_t.
+/// Returns true if an `Arg` can be stored in a vector of `Element`. bool and std::byte need a special case, because
+/// flatc declares both [bool] and [ubyte] as vectors of uint8_t.
 template <class Element, class Arg>
 constexpr bool element_accepts() {
   if constexpr (std::same_as<Arg, bool> || std::same_as<Arg, std::byte>) {

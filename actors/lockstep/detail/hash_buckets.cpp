@@ -55,8 +55,8 @@ void HashBuckets::free_all(void (*free_node)(Link)) const noexcept {
   free_block(directory_, max_segments * sizeof(Link));
 }
 
-/// Each new bucket takes the tail of a lower bucket's chain. Returns the link in that lower chain at which the nodes of
-/// bucket `index` are cut off when the table grows, or reattached when it shrinks.
+/// When the table grows, the new bucket `index` takes over the tail of a lower bucket's chain. Returns the link in the
+/// lower chain where that tail starts. When the table shrinks, the tail is reattached at the same link.
 const Link& HashBuckets::split_point(std::uint32_t index) const {
   const std::uint32_t bit = std::bit_floor(index);
   const Link* slot = &bucket(index - bit);

@@ -45,7 +45,7 @@ class HashBuckets {
 
   /// Grows the table, if necessary, so that it has enough buckets for one more node.
   void prepare_insert();
-  /// Inserts a node at `slot`, which is a link in the chain for `hash`.
+  /// Inserts the node `link` into the chain for `hash`. `slot` is the link in that chain that will point to the node.
   void insert(const Link& slot, Link link, std::uint32_t hash);
   /// Unlinks the node that `slot` refers to.
   void erase(const Link& slot);

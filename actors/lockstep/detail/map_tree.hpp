@@ -79,7 +79,7 @@ class MapTree {
     if (!at.link.is_null()) at = checked(at);
     if (at.index != 0) return position(*at.leaf, at.index - 1);
     const Link leaf = at.link.is_null() ? last_ : at.leaf->prev;
-    require(!leaf.is_null(), "Map iterator was decremented at the beginning");
+    require(!leaf.is_null(), "Map iterator was decremented past begin()");
     return position(leaf_at(leaf), leaf_at(leaf).count - 1);
   }
 

@@ -29,7 +29,7 @@ class BoundedBuffer {
     return position <= size() && length <= size() - position && (position & (alignment - 1)) == 0;
   }
   [[nodiscard]] bool charge(std::size_t length) { return !__builtin_sub_overflow(budget_, length, &budget_); }
-  /// Checks the bounds and alignment of a range, and charges its length to the budget.
+  /// Checks the bounds and alignment of a range, and subtracts its length from the bytes that may still be visited.
   [[nodiscard]] bool visit(std::size_t position, std::size_t length, std::size_t alignment) {
     return contains(position, length, alignment) && charge(length);
   }

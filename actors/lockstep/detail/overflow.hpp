@@ -27,7 +27,7 @@ class Overflow {
 
   /// Returns the address of an arena offset, which must be inside a block.
   [[nodiscard, gnu::pure]] std::byte* at(std::uint64_t offset) const noexcept;
-  /// Returns the bytes from an arena offset to the end of the last block in the same extent.
+  /// Returns the contiguous bytes that start at an arena offset, up to the last used byte of that allocation (extent).
   [[nodiscard]] std::span<std::byte> piece_at(std::uint64_t offset) const noexcept;
   /// Returns the arena offset of `address`, or UINT64_MAX if no block contains the address.
   [[nodiscard, gnu::pure]] std::uint64_t offset_of(const void* address) const noexcept;

@@ -141,8 +141,7 @@ void StateConverter::convert_struct(const Conversion& how, std::uint64_t at, std
     if (!last.empty() && plan_.reorders(last[0].value.type()))
       throw StateError(
           "a sweep is in progress with this Cursor, but this release changes the iteration order of a map with the "
-          "same key type; "
-          "upgrade after the sweep has finished");
+          "same key type; upgrade after the sweep has finished");
   }
   for (const Conversion::Part& field : how.parts) {
     try {

@@ -28,7 +28,7 @@ struct StateWalk {
   std::uint64_t target = UINT64_MAX;          ///< An image offset to search for.
   bool met_target = false;                    ///< Set when a visited block contains `target`.
   std::vector<StateBlock>* blocks = nullptr;  ///< If set, receives the visited blocks.
-  const TouchedUnits* touched = nullptr;      ///< If set, map traversal follows only links stored in these ranges.
+  const TouchedUnits* touched = nullptr;      ///< If set, maps follow only the links stored in these written bytes.
   std::uint64_t skipped_links = 0;            ///< Order-independent hash of the links that were not followed.
 };
 
@@ -46,7 +46,8 @@ class StateReader {
     return kind_ == Kind::number || kind_ == Kind::string || kind_ == Kind::event;
   }
   [[nodiscard]] bool is_map() const { return kind_ == Kind::map || kind_ == Kind::hash_map; }
-  /// Returns the characters of a String, an event with its message, or the inline bytes of any other value.
+  /// Returns the value's bytes. For a String, these are its characters. For a stream event, they include its message.
+  /// For other types, they exclude the blocks that the value points to.
   [[nodiscard]] std::string_view bytes() const;
   [[nodiscard]] std::uint64_t size() const;
 
@@ -71,8 +72,8 @@ class StateReader {
   [[nodiscard]] std::uint64_t slot_offset(std::uint64_t index) const;
   /// Returns the indexes of the elements, Pool slots or buckets that overlap `touched`, including unused slots.
   [[nodiscard]] std::vector<std::uint64_t> touched_indexes(const TouchedUnits& touched) const;
-  /// Returns the map entries that can be reached by following only links that lie in possibly changed memory
-  /// (StateWalk::touched).
+  /// Returns the map entries that may have changed. Skips each bucket or subtree whose link is outside the memory
+  /// marked as possibly changed (StateWalk::touched).
   [[nodiscard]] std::vector<StateEntry> touched_entries() const;
 
   [[nodiscard]] static Kind kind_of(const StateType& type);

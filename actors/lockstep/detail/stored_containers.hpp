@@ -15,7 +15,7 @@ inline constexpr std::uint64_t slot_prefix_bytes = 8;  // Size of the header bef
 struct StoredString {
   static constexpr std::uint32_t inline_bytes = 12;
   std::uint32_t size;
-  Link data;  // A short string stores its characters from here on.
+  Link data;  // A string of up to inline_bytes stores its characters in place of this field and the next two.
   std::uint32_t capacity, zero;
 };
 struct StoredVector {

@@ -27,7 +27,7 @@ inline constexpr bool is_scalar_or_text =
                            : std::same_as<Field, flatbuffers::Offset<flatbuffers::String>> && std::is_class_v<Arg> &&
                                  ByteString<Arg> && !MaybeValue<Arg>;
 
-/// True if each field is a scalar or a string, and no argument can be absent.
+/// True if each field of the message is a scalar or a string, and no argument has an optional type.
 template <class Fields, class... Args>
 inline constexpr bool fits_string_table = false;
 template <class... Fields, class... Args>

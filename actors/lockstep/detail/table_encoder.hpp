@@ -287,7 +287,8 @@ class TableEncoder {
     }
   }
 
-  /// LookupByKey() needs sorted vectors. Ties are broken so that the order does not depend on the standard library.
+  /// Orders elements by key, as FlatBuffers' LookupByKey() requires. `on_tie` decides between equal keys, so that the
+  /// order does not depend on the standard library.
   template <class T>
   static bool key_less(const T* a, const T* b, bool on_tie) {
     return a->KeyCompareLessThan(b) || (!b->KeyCompareLessThan(a) && on_tie);

@@ -26,8 +26,8 @@ struct TimerSlot {
   std::uint32_t message_type = 0;
   std::uint32_t length = 0;  ///< Payload size in bytes.
   Link payload;
-  /// In a free slot, the index + 1 of the next free slot. In a periodic timer, a countdown that detects two consecutive
-  /// skipped firings (see ActorTimers::note_skip()).
+  /// In a free slot, the index + 1 of the next free slot. A periodic timer reuses this field to detect that an operator
+  /// skipped two of its firings in a row (see ActorTimers::note_skip()).
   std::uint32_t next_free = 0;
 };
 static_assert(sizeof(TimerSlot) == 40);
@@ -51,9 +51,9 @@ class ActorTimers {
   /// Records that a due timer fires at `now_ns`. Moves a periodic timer to its first deadline after `now_ns` and
   /// returns that deadline. Removes any other timer.
   std::optional<std::int64_t> fire(TimerId id, std::int64_t now_ns);
-  /// Records that an operator marked the timer's latest firing as skipped. Cancels a periodic timer if its previous
-  /// firing was also skipped. To detect that, a skip sets TimerSlot::next_free to 2 and each firing decrements it, so
-  /// the field is still nonzero only if the next skip follows immediately.
+  /// Records that the timer's latest firing was skipped by an operator. Two consecutive skips cancel a periodic timer.
+  /// TimerSlot::next_free detects them: a skip sets it to 2 and each firing decrements it, so it is nonzero here only
+  /// if the previous firing was also skipped.
   void note_skip(TimerId id);
   /// Returns false if the timer is not pending.
   bool cancel(TimerId id);

@@ -39,7 +39,7 @@ struct TypeCode {
   std::vector<MigrateHook> hooks;
   std::span<const std::string_view> retires;
   std::span<const std::string_view> renames;
-  bool has_overloaded_hooks = false;  ///< Also true if migrate() is declared but cannot be called.
+  bool has_overloaded_hooks = false;  ///< The type has several migrate() overloads, or one that cannot be called.
   bool is_cursor = false;
 };
 
@@ -72,7 +72,7 @@ MigrateHook single_hook(void (T::*)(From<Release>, View)) {
   return {Release, run_hook<T, Release>};
 }
 
-/// Returns the first release after `after` for which T has a hook, or 0.
+/// Returns the first release number N greater than `after` for which T has a migrate(From<N>, ...) hook, or 0.
 template <class T, std::uint32_t... Index>
 consteval std::uint32_t next_hook(std::uint32_t after, std::integer_sequence<std::uint32_t, Index...>) {
   constexpr bool exists[] = {MigratesFrom<T, Index + 1>...};

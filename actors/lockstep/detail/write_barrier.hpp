@@ -42,7 +42,7 @@ class WriteBarrier {
   void commit();
   /// Rolls back the handler's writes and clears the undo log.
   void undo();
-  /// Restores the ranges that a query of `arena` passed to Arena::preserve(), and clears the undo log.
+  /// Ends a query of `arena`: restores the bytes that it saved with Arena::preserve(), and clears the undo log.
   void undo_query(Arena& arena);
 
   /// Returns the handler's first trap, or `none`. This includes traps that did not throw, such as those from
@@ -92,6 +92,7 @@ class WriteBarrier {
     Kind kind;
   };
   static_assert(sizeof(Trailer) == 16);
+  /// The data of an `enter` entry, which marks where the log switches to another arena.
   struct Enter {
     Arena* previous;  ///< The arena that the preceding undo log entries apply to.
     Enter* previous_enter;
@@ -132,7 +133,8 @@ class WriteBarrier {
   }
   /// Makes subsequent undo log entries apply to `arena`. Returns false if the log is full.
   [[nodiscard]] bool enter(Arena& arena);
-  /// Returns true if `bytes` fit in the first eighth of the log, where ranges are not rounded up to whole chunks.
+  /// Returns true if an entry of `bytes` still fits in the first eighth of the undo log. Entries there save only the
+  /// written range. Later entries save the whole 512-byte chunks around it.
   [[nodiscard]] bool fits_exactly(std::size_t bytes) const {
     return exact_end_ - top_ >= static_cast<std::ptrdiff_t>(bytes + sizeof(Trailer));
   }
@@ -153,13 +155,14 @@ class WriteBarrier {
   WriteObserver* observer_ = nullptr;
   Range first_;
   Range last_;
-  Range reused_;                 // The latest large block from a free list. Not saved, because undo() zeroes it.
+  // The large block most recently taken from a free list. Writes to it need no undo entry, because undo() zeroes it.
+  Range reused_;
   Enter* last_enter_ = nullptr;  // The newest `enter` entry in the log. Each one links to the one before.
   Disposal* last_disposal_ = nullptr;
   std::uint64_t discarded_bytes_ = 0;  // Size of the old contents that the handler has freed or replaced.
   std::byte* begin_;
   std::byte* end_;
-  std::byte* exact_end_;  // Beyond this point, the log saves whole chunks instead of exact byte ranges.
+  std::byte* exact_end_;  // Once the undo log is filled to here, it saves 512-byte chunks, not exact ranges.
   std::span<const std::byte*> saved_chunks_;  // Hash set of the addresses of the chunks saved so far.
 };
 

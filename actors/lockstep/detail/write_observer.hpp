@@ -2,7 +2,8 @@
 #pragma once
 
 /// A WriteObserver is notified of the bytes in an actor's memory that a handler may change. The ArenaHeader and the
-/// range passed to Arena::begin_step() are not reported. A rollback changes only bytes reported for the same handler.
+/// actor struct (the range passed to Arena::begin_step()) are not reported. Rolling back a handler needs no further
+/// notification, because it only restores bytes that the handler changed.
 
 #include <cstdint>
 
@@ -13,7 +14,7 @@ class Arena;
 enum class WriteEvent {
   declare,   ///< The handler may write to the range until a `release` event or until the handler ends.
   inspect,   ///< The allocator is about to read or zero the range.
-  preserve,  ///< The range must not change, but a rollback restores it if it does.
+  preserve,  ///< The handler must not write to the range. It is saved for rollback in case the handler does.
   release,   ///< The range no longer holds an element. It must not change until the next `declare` event.
 };
 

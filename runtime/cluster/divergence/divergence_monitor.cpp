@@ -50,7 +50,7 @@ void DivergenceMonitor::handle_verdict(const AgreementVerdict& verdict) {
     log(LogLevel::error, "cluster", "{}", written.error().message);
   parts_.state.fail_with(
       {ErrorCode::diverged, fmt::format("no majority of members agreed on the state at batch {} (hashes in {}/{}); "
-                                        "run 'replay bisect' on the bundles of two members, fix the cause, then "
+                                        "run 'replay bisect' on two members' divergence bundles, fix the cause, then "
                                         "run 'lockstep cluster unfence --data {}' on each member and restart it:\n{}",
                                         verdict.batch, parts_.directory, evidence_name, parts_.directory, known)});
 }

@@ -82,15 +82,16 @@ void LossDetector::check_own_log() {
 }
 
 /// Persists each member's acknowledged index, normally every 10 s. After a peer connects, the interval starts short and
-/// doubles up to 10 s. The write is immediate for a peer that has disconnected (its directory may be replaced next) or
-/// has no persisted index yet, and after this member has lost batches.
+/// doubles up to 10 s. Writes at once if a peer has no persisted index yet, or if this member has lost batches. Also
+/// writes at once if a peer has disconnected, because it may return with an older copy of its data.
 void LossDetector::store() {
   const auto interval_ms = std::min<std::uint64_t>(parts_.state.now_ms() - connected_ms_, 10'000);
   const AcknowledgedIndexes& stored = parts_.writer.hard_state().acknowledged;
   bool is_urgent = has_lost_batches_ && stored[parts_.self] <= parts_.engine.status().last_index && lacks_batches();
   for (consensus::NodeId node = 1; node < stored.size(); ++node) {
     if (node == parts_.self || stored[node] == acknowledged_[node]) continue;
-    // A stored index of 1 cannot reveal a loss, because a member with an erased directory recreates batch 1 itself.
+    // Store at once if the stored index is at most 1. Such an index could not prove that the member has lost data,
+    // because a member with an erased directory recreates batch 1 itself.
     is_urgent =
         is_urgent || stored[node] <= 1 || !parts_.peers.is_connected(node) || parts_.state.now_ms() >= next_store_ms_;
   }

@@ -47,8 +47,8 @@ class LossDetector {
   /// Asks the journal writer to persist each member's acknowledged index. Call periodically.
   void store();
   void on_connected();
-  /// Returns true if a peer has connected since the last call. A leader must then append a batch, so that the peer's
-  /// acknowledged index grows past that of any backup of its data.
+  /// Returns true if a peer has connected since the last call. A leader must then append a batch, which the peer
+  /// acknowledges. If the peer is later restored from an older backup, the missing batch reveals the loss.
   [[nodiscard]] bool take_batch_request() { return std::exchange(wants_batch_, false); }
 
   [[nodiscard]] const AcknowledgedIndexes& acknowledged() const { return acknowledged_; }

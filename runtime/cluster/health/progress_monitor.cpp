@@ -123,8 +123,8 @@ consensus::NodeId ProgressMonitor::choose_successor() {
     step_down_at_ms_ = transfers_ = 0;
     return 0;
   }
-  // Wait before stepping down. The peers may have just finished the same slow sync or batch, so give this member as
-  // long again as it has already taken, within limits.
+  // Wait before stepping down. The peers may have just finished the same slow sync or batch, so this member may
+  // be about to finish too. The wait equals its delay so far, but is between 3 and 20 election timeouts.
   if (step_down_at_ms_ == 0)
     step_down_at_ms_ = now_ms + std::clamp(own_ms, 3 * options_.election_ms, 20 * options_.election_ms);
   if (now_ms < step_down_at_ms_ || parts_.engine.status().transferring_to != 0) return 0;

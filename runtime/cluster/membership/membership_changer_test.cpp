@@ -146,7 +146,8 @@ TEST_CASE("membership changes run one at a time and complete when applied") {
   const auto next = fixture.post({Kind::remove, 9});
   CHECK(fixture.work(next, 4).outcome == Outcome::done);  // Removing a non-member succeeds at once.
   CHECK_FALSE(fixture.changer.reply(request_id));
-  fixture.engine.status_.last_index = 101;  // Even a request that changes nothing waits for this entry to commit.
+  // Add an uncommitted entry. Even a request that changes nothing must wait until that entry is applied.
+  fixture.engine.status_.last_index = 101;
   const auto last = fixture.post({Kind::remove, 9});
   CHECK(fixture.work(last, 5).outcome == Outcome::waiting);
   fixture.engine.status_.applied_index = 101;

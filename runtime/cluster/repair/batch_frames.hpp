@@ -38,7 +38,8 @@ inline constexpr std::size_t batch_piece_bytes = 256U << 10U;
 
 /// The requester needs a snapshot.
 inline constexpr std::uint32_t batch_fetch_snapshot = 1;
-/// The requester also accepts uncommitted batches, because it knows the chain hash of batch `last` and can verify them.
+/// Flag: uncommitted batches may also be sent. The requester can verify them, because it knows the chain hash of batch
+/// `last`.
 inline constexpr std::uint32_t batch_fetch_proven = 2;
 /// The requester wants to take a snapshot, which can start only at a checkpoint. An idle leader responds by appending
 /// empty records until the log reaches the next checkpoint.
@@ -92,7 +93,8 @@ class BatchPieceWriter {
   std::string body_;
 };
 
-/// A decoded batch_piece. The batches point into the frame, have valid checksums and are contiguous from `first`.
+/// A decoded batch_piece frame, in which a peer sends batches for a journal repair. The batches point into the frame,
+/// have valid checksums and have consecutive indexes from `piece.first`.
 struct BatchPieceView {
   BatchPiece piece;
   std::vector<StoredBatch> batches;

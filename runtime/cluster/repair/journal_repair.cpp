@@ -38,8 +38,8 @@ JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, C
   begin_gap();
 }
 
-/// Sends the peer each member's last acknowledged index. The first election of a cluster waits for this report from
-/// every member, even one under repair.
+/// Tells the peer the last index that each member is known to have acknowledged. A cluster's first election waits for
+/// this report from every member, including one that is repairing its journal.
 void JournalRepair::on_connected(consensus::NodeId peer) {
   ProgressBody report;
   report.acknowledged = state().acknowledged;
@@ -343,7 +343,7 @@ void JournalRepair::finish() {
 /// Sends the next request. Peers are tried in order, with one request outstanding.
 void JournalRepair::send_request() {
   if (has_ended()) return;
-  // Pause requests during a snapshot download, provided the leader's status is known and the source is connected.
+  // Send no request while a snapshot is downloading from a connected peer, unless the leader's status is still needed.
   const auto fetching = fetch_.progress();
   if (strategy_ == Strategy::install && leader_status_ && fetching && peers_.is_connected(fetching->peer)) return;
   if (asked_ != 0) {

@@ -43,8 +43,8 @@ class RepairResponder final : public RepairHandler {
   void note_truncation() { source_.forget(); }
   /// Records a failed journal read. Ignores errors other than corruption.
   void note_read_error(const Error& error);
-  /// After a journal read reports corruption, rescans the journal and, if that confirms it, restarts the node for
-  /// repair. Waits until another member is the leader, because a node under repair cannot vote.
+  /// If a journal read has reported corruption, rescans the journal. If the scan confirms the corruption, restarts the
+  /// node for repair. Does so only while another member is the leader, because a node under repair cannot vote.
   void reopen_if_corrupt();
   /// After this node has lost log entries, clears its `recovering` flag once it again holds every entry it may have
   /// acknowledged. Until then, polls the leader for its last index, which bounds the entries to recover.

@@ -85,7 +85,8 @@ class SnapshotFetch {
   Stage stage_ = Stage::idle;
   std::optional<Offer> offer_;  ///< The current download.
   std::optional<Offer> newer_;
-  /// Batch index of each peer's last failed download. The same offer is ignored for give_up_ns.
+  /// For each peer, the batch index of the last snapshot that failed to download. If the peer offers that snapshot
+  /// again within give_up_ns, the offer is ignored.
   std::map<consensus::NodeId, std::uint64_t> failed_;
   OwnedFile file_;
   std::uint64_t have_ = 0;

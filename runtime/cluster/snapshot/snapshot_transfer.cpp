@@ -52,7 +52,7 @@ Result<int> SnapshotTransfer::retain(bool lacks_space, consensus::Update& update
   return retention_.keep(parts_.engine, waits ? 0 : parts_.divergence.agreed_batch(), parts_.state.now_ms(), update);
 }
 
-/// Returns true while a new snapshot must not be recorded, because a peer is still catching up from an older one. The
+/// Returns true while a peer is still catching up from an older snapshot, which must not be replaced or pruned yet. The
 /// wait ends when the peer reaches the new snapshot or stops making progress.
 bool SnapshotTransfer::awaits_receiver() {
   if (control_ == nullptr || receivers_.empty()) return false;

@@ -36,13 +36,13 @@ class SnapshotTransfer final : public SnapshotHandler {
   /// A null `control` disables local snapshots. `newest` is the snapshot the node started from.
   SnapshotTransfer(const Parts& parts, SnapshotControl* control, const std::optional<consensus::Snapshot>& newest);
 
-  /// Records a new snapshot once a majority has confirmed its state, then prunes the journal. Adds Raft engine actions
-  /// to `update` and returns the amount of work done.
+  /// Adopts a new local snapshot once a majority has confirmed its state hash, then prunes the journal. Adds Raft
+  /// engine actions to `update` and returns the amount of work done.
   [[nodiscard]] Result<int> retain(bool lacks_space, consensus::Update& update);
   /// Offers `peer` the newest snapshot if a majority has confirmed its state. Otherwise schedules a new snapshot.
   void offer_to(consensus::NodeId peer);
-  /// Asks this leader to pad its log up to the next checkpoint if it is idle. A follower can start a snapshot only at a
-  /// checkpoint.
+  /// Call on the leader when a follower wants to take a snapshot, which can start only at a checkpoint. An idle leader
+  /// then appends no-op batches until its log reaches the next checkpoint.
   void request_checkpoint();
 
   /// Holds back an InstallSnapshot message until the file that it names is downloaded. Returns false if the message
@@ -78,7 +78,9 @@ class SnapshotTransfer final : public SnapshotHandler {
   SnapshotRetention retention_;
   SnapshotFetch fetch_;
   std::map<consensus::NodeId, Receiver> receivers_;
-  std::optional<std::uint64_t> ask_at_ms_;  ///< When to ask the leader to advance the log to a checkpoint.
+  /// When a follower that wants a snapshot asks the leader to append batches up to the next checkpoint. A snapshot
+  /// normally starts at a checkpoint.
+  std::optional<std::uint64_t> ask_at_ms_;
 };
 
 }  // namespace lockstep::cluster

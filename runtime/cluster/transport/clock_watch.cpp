@@ -39,7 +39,8 @@ void ClockWatch::check(const consensus::Membership& members, consensus::NodeId l
   const bool is_alone = consensus::voter_count(members) == 1;
   clock_.expire_after(is_alone ? std::nullopt : std::optional(ClusterClock::tolerance_ns));
   clock_.raise_to(journal_time_ns);
-  if (skewed_since_ns_) clock_.request_accept(false);  // Cancel any operator request to adopt the skewed clock.
+  // This node's wall clock disagrees with the majority, so cancel any pending `lockstep clock accept`.
+  if (skewed_since_ns_) clock_.request_accept(false);
   if (steers) is_alone ? clock_.steer_to_wall() : clock_.steer(majority->median, majority_policy);
   clock_.update_alarm();
 }
@@ -71,7 +72,8 @@ void ClockWatch::start_time(const consensus::Membership& members, const Majority
     if (sample.cluster && consensus::is_voter(members, node) && (!known || sample.cluster->low_ns < known->low_ns))
       known = sample.cluster;
   if (known) return clock_.set(*known);
-  // If the clocks disagree, wait briefly for the remaining voters.
+  // No voter has cluster time yet, so start from the voters' wall clocks. If these disagree, first wait briefly for the
+  // voters that have not answered.
   const bool agrees = majority.median.high_ns - majority.median.low_ns <= ClusterClock::tolerance_ns;
   if (agrees || majority.has_all_voters || has_persisted(disputed_since_ns_)) clock_.set(majority.reached);
 }

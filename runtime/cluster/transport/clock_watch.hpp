@@ -29,16 +29,17 @@ class ClockWatch {
   ClockWatch(consensus::NodeId self, ClusterClock& clock) : self_(self), clock_(clock) {}
 
   [[nodiscard]] ClockBody request() const { return {.asked_ns = clock_.boot_ns()}; }
-  /// Returns the reply if `body` is a request. Otherwise records it as a sample of the clocks of `peer`.
+  /// Handles a clock message from `peer`. For a request, returns a reply with this node's clock readings. For a reply,
+  /// records the peer's readings and returns nullopt.
   std::optional<ClockBody> receive(consensus::NodeId peer, const ClockBody& body);
   /// Updates cluster time. `leader` is 0 if unknown. `journal_time_ns` is the last timestamp in the log.
   void check(const consensus::Membership& members, consensus::NodeId leader, std::int64_t journal_time_ns);
 
   /// Returns true if cluster time was known at the last check().
   [[nodiscard]] bool has_time() const { return has_time_; }
-  /// Returns how far the local wall clock is ahead of (positive) or behind (negative) a majority of all voters,
-  /// measured to the closest clock in that majority. Returns 0 if the difference is small or has not yet lasted for a
-  /// grace period.
+  /// If a majority of the voters have clocks behind the local wall clock, returns the distance to the closest of them.
+  /// If a majority are ahead, returns that distance as a negative number. Returns 0 if the distance is small or has not
+  /// yet lasted for a grace period.
   [[nodiscard]] std::int64_t skew_ns() const { return skew_ns_; }
 
  private:
@@ -49,8 +50,8 @@ class ClockWatch {
   };
   /// The earliest and latest possible current time, according to the wall clocks of a majority of all voters.
   struct Majority {
-    ClockOffset median;   ///< A majority of the clocks read at least `low_ns`, and a majority read at most `high_ns`.
-    ClockOffset reached;  ///< Bounds on the latest time that a majority has reached.
+    ClockOffset median;   ///< A majority of clocks read median.low_ns or later; a majority, median.high_ns or earlier.
+    ClockOffset reached;  ///< Bounds on the latest time T such that a majority of the clocks read at least T.
     bool has_all_voters = false;
   };
 

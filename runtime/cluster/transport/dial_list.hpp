@@ -27,7 +27,7 @@ class DialList {
   void set(const std::vector<io::Endpoint>& endpoints);
   /// Returns the next address to try, or the lookup error if no address is known.
   [[nodiscard]] Result<io::Endpoint> next(std::int64_t now_ns);
-  /// Makes next() try the address that it returned last again. Call after a successful attempt.
+  /// Makes the following next() call return the same address again. Call after connecting successfully.
   void repeat_last() {
     if (!tried_.empty()) tried_.pop_back();
   }

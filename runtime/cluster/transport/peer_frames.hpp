@@ -155,8 +155,8 @@ struct ProgressBody {
   std::uint64_t term = 0;
   std::uint64_t leader = 0;
   std::uint64_t flags = 0;
-  std::uint64_t disk_ms = 0;       ///< Recent time between completed journal syncs, while a sync was needed.
-  std::uint64_t execution_ms = 0;  ///< Recent time between executed batches, while a batch was waiting.
+  std::uint64_t disk_ms = 0;       ///< Recent wait for the next journal sync. Idle time does not count.
+  std::uint64_t execution_ms = 0;  ///< Recent wait for the next batch to be executed. Idle time does not count.
   AcknowledgedIndexes acknowledged = {};
 
   [[nodiscard]] bool has(std::uint64_t flag) const { return (flags & flag) != 0; }

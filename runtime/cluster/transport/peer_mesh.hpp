@@ -81,7 +81,7 @@ class PeerMesh {
   /// Starts accepting peers. Returns the bound endpoint.
   [[nodiscard]] Result<io::Endpoint> listen(const io::Endpoint& at) { return network_.listen(at); }
 
-  /// Replaces the peer set. Must not be called from a handler.
+  /// Replaces the peer set. Must not be called from a PeerHandlers callback.
   void set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer> removed);
   /// Local state that controls dialing and future handshakes.
   struct State {
@@ -114,7 +114,7 @@ class PeerMesh {
   struct Connection {
     io::ConnectionId id{};
     std::unique_ptr<PeerLink> link;
-    SlotHolder usage;       ///< Decides which unauthenticated connection is dropped first.
+    SlotHolder usage;       ///< Statistics used to choose which unauthenticated connection to evict first.
     std::string in_flight;  ///< Bytes being sent. They must stay unchanged until the `sent` event.
     bool sending = false;
     bool connected = false;
@@ -134,7 +134,7 @@ class PeerMesh {
     DialList dial_list;
     std::unique_ptr<Connection> connection;  ///< Null unless connected or connecting.
     std::int64_t dial_at_ns = 0;
-    std::int64_t first_failure_ns = 0;  ///< When a connection attempt first failed to start, or 0.
+    std::int64_t first_failure_ns = 0;  ///< When dialing first failed immediately (as in a failed name lookup), or 0.
     std::int64_t lost_ns = 0;           ///< Time of the last disconnect.
     bool is_non_member = false;         ///< Not a known member; erased on disconnect.
     LoggedFault logged;
@@ -163,7 +163,7 @@ class PeerMesh {
   void log_fault(const Connection& connection, std::string_view fault);
   void drop(Connection& connection, const std::string& why);
   void closed(const io::NetworkEvent& event);
-  /// Removes `connection` from its owner and returns it. Schedules a reconnect to its peer.
+  /// Removes `connection` from the mesh and returns it. If it belonged to a known peer, schedules a reconnect.
   std::unique_ptr<Connection> detach(Connection& connection);
   void drop_silent();
   void send_keepalives();

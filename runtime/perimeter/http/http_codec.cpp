@@ -38,7 +38,7 @@ Checked<void> apply_idempotency_key(std::string_view key, InboundMessage& messag
   return {};
 }
 
-/// Reads a header that has one valid value. Returns true if the header is present.
+/// Returns true if the header equals `value` and false if it is absent. Any other value is an error.
 Checked<bool> read_switch(const Request& request, Header header, std::string_view value) {
   if (!request.has(header) || request[header] == value) return request.has(header);
   const std::string name(header_names[static_cast<std::size_t>(header)]);

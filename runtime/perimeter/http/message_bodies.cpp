@@ -41,10 +41,10 @@ fbs::JsonResult<void> MessageBodies::parse(const Request& request, const Resourc
   };
   if (request.method == Method::post) {
     if (!resource.parameters.empty())
-      return error(resource.parameters.front().name, "is in the query string, but a POST has its fields in the body");
+      return error(resource.parameters.front().name, "is in the query string; in a POST, put the fields in the body");
     return document_.parse(request.body.empty() ? std::string_view("{}") : request.body);
   }
-  if (!request.body.empty()) return error("", "has a body, but a GET has its fields in the query string");
+  if (!request.body.empty()) return error("", "has a body; in a GET, put the fields in the query string");
   for (fbs::JsonDocument::Member& parameter : resource.parameters) {
     if (!fbs::is_utf8(parameter.text)) return error(parameter.name, "is not valid UTF-8");
     const auto field = std::ranges::find(type.fields, parameter.name, &fbs::Field::name);

@@ -34,7 +34,7 @@ Problem problem_of(const wire::ErrorBody& error) {
       return {problems::malformed, text};
     case WireError::forbidden:
       return {problems::forbidden, text};
-    // Here this error always means that a subscription's next event is too large for any node to send.
+    // In this function, too_large can only come from a subscription whose next event is too large for any node to send.
     case WireError::too_large:
       return {problems::too_large,
               "the next event exceeds [genesis] message_bytes; raise that limit, or subscribe from a later position"};

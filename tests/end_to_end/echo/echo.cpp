@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// A test application that passes large messages, and many messages, along every path.
+/// A test application that exercises the runtime with large messages and with large numbers of messages.
 
 #include <fmt/format.h>
 #include <lockstep/actor.hpp>

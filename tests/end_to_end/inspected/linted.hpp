@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// An actor that never runs. `lint` must report exactly the lines whose comment names a list of its report and a rule.
+/// An actor that never runs. `lint` must report exactly the lines that have a comment of the form "LIST: RULE", where
+/// LIST is the part of the report in which the line must appear.
 
 #include <fmt/format.h>
 #include <sys/resource.h>

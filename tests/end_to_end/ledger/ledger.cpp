@@ -52,7 +52,7 @@ void inject_fault() {
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
 }
 
-/// Makes the hook of release 3 misbehave as the first word of the file $LEDGER_HOOK says.
+/// Injects a fault into the migrate() hook of release 3. The first word of the file $LEDGER_HOOK names the fault.
 std::int64_t misbehave() {
   std::string fault;
   std::ifstream(std::getenv("LEDGER_HOOK")) >> fault;

@@ -4,7 +4,7 @@
 /// Chooses which clients to evict when a resource, such as connections or memory, runs out. Several clients may share a
 /// credential or an IP address, so the choice depends on each client's behaviour as well as its identity. Both
 /// functions are pure, and ignore the order of their input. They choose several victims at once, which amortises the
-/// cost of listing all holders.
+/// cost of listing all clients.
 
 #include <cstdint>
 #include <vector>

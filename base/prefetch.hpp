@@ -8,7 +8,8 @@ namespace lockstep {
 
 inline void prefetch_for_write(const void* address) {
 #if defined(__x86_64__)
-  // Without CPU-specific flags, __builtin_prefetch() emits a read prefetch. CPUs without prefetchw ignore it.
+  // Use assembly, because __builtin_prefetch() emits a read prefetch unless CPU-specific compiler flags are set.
+  // A CPU that lacks prefetchw treats the instruction as a no-op.
   asm volatile("prefetchw (%0)" : : "r"(address));
 #else
   __builtin_prefetch(address, 1);

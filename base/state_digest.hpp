@@ -41,7 +41,7 @@ inline void operator-=(Digest& sum, const Digest& term) {
 /// Returns the sum of the hashes of selected 64-byte lines of `page`. Bit i of `lines` selects line i. `offset` is the
 /// position of the page in its arena.
 [[nodiscard]] Digest hash_lines(const std::byte* page, std::uint64_t offset, std::uint64_t lines);
-/// Returns the term that arena number `index` adds to the digest of its shard.
+/// Returns the contribution of arena number `index` to its shard's digest, which is a sum over all arenas.
 [[nodiscard]] inline Digest shard_term(std::uint64_t index, const Digest& arena) {
   return xxh3_128(object_bytes(arena), index);
 }

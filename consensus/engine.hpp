@@ -136,7 +136,7 @@ class Engine {
 
   /// Proposes a membership that adds, removes or changes the role of at most one member, and returns the entry's index.
   /// Any number of addresses may change. A new voter must join as a learner and catch up before promotion. Shrinking to
-  /// one voter is rejected. Tolerating a failure takes three voters.
+  /// one voter is rejected. Two voters are allowed, but tolerate no failure.
   virtual Result<Index> change_membership(std::uint64_t now_ms, const Membership& membership, Update& update) = 0;
 
   /// Reports that entries up to `index` were passed to the state machine. Requires index <= commit index.

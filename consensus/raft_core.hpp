@@ -126,7 +126,7 @@ class RaftCore final : public Engine {
   std::optional<Snapshot> installing_;
   std::map<NodeId, Index> offered_to_;                ///< Last snapshot index offered to each peer.
   std::map<NodeId, std::uint64_t> rejects_since_ms_;  ///< When each peer began rejecting entries it had acknowledged.
-  Snapshot offered_;                                  ///< The leader's snapshot, until libraft accepts it.
+  Snapshot offered_;                                  ///< Snapshot offered by the leader; not yet accepted by libraft.
   std::vector<CommittedMembership> memberships_;      ///< Applied memberships since the snapshot.
   const raft_server* known_servers_ = nullptr;        ///< libraft's member array when membership_ was last copied.
   Index known_change_ = 0;

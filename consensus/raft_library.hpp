@@ -31,7 +31,7 @@ extern "C" {
 
 namespace lockstep::consensus {
 
-// struct raft is part of the ABI. Debian's build includes the legacy v0 fields; ours does not.
+// The size of struct raft must match the library's. Debian builds libraft with the legacy v0 fields; we omit them.
 #if defined(RAFT__LEGACY_no)
 inline constexpr std::size_t raft_bytes = 432;
 #else

@@ -196,9 +196,9 @@ Result<void> RaftCore::settle_earlier_change(Index previous_index, Term previous
   return note_change(earlier, update);
 }
 
-/// Acknowledges the entries that are both committed and durable here. Does so only before rejecting a heartbeat that is
-/// past the end of the local log, so that the leader still learns this node's progress. Raft guarantees that the leader
-/// has all committed entries.
+/// If `request` is a heartbeat that will be rejected because the local log is too short, first acknowledges the entries
+/// that are both committed and durable here. The leader thus still learns this node's progress. This is safe because
+/// Raft guarantees that the leader has all committed entries.
 void RaftCore::ack_committed_prefix(NodeId peer, const AppendRequest& request, Update& update) {
   const Index known = std::min<Index>(commit_index_, raft_.last_stored);
   if (!options_.rules.ack_before_rejection || installing_ || known == 0) return;

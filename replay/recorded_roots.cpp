@@ -68,7 +68,8 @@ Result<void> RecordedRoots::compare_end(const Checkpoint& now) {
   return compare_entry(content_.entries[next_], now);
 }
 
-/// Advances to the first hash log entry at or after `batch`. Fails if it passes a checkpoint that the replay lacks.
+/// Advances to the first hash log entry at or after `batch`. Fails if a skipped entry is a checkpoint that the recorded
+/// run took but this replay did not.
 Result<void> RecordedRoots::pass(std::uint64_t batch) {
   while (next_ < content_.entries.size() && content_.entries[next_].index < batch) {
     const HashEntry& then = content_.entries[next_];

@@ -32,7 +32,7 @@ class RecordedRoots {
   /// Fails with ErrorCode::diverged if `now` differs from the recorded hash. If `now` is past the last recorded hash,
   /// succeeds and counts it in not_recorded(), since a crash may have lost the newest hashes.
   [[nodiscard]] Result<void> compare(const Checkpoint& now);
-  /// Compares the final state if the log has an entry for that batch.
+  /// Compares the hashes of the replay's final state, if the hash log has an entry for batch `now.batch`.
   [[nodiscard]] Result<void> compare_end(const Checkpoint& now);
 
   [[nodiscard]] std::uint64_t compared() const { return compared_; }

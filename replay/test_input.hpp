@@ -28,7 +28,7 @@ class TestInput {
   TestInput& operator=(const TestInput&) = delete;
 
   [[nodiscard]] MemoryJournal& journal() { return *journal_; }
-  /// Returns executors in the state before the first batch of journal().
+  /// Returns a new replayer that holds the test's initial state, ready to run the first batch of journal().
   [[nodiscard]] std::unique_ptr<InlineReplayer> start(InlineReplayer::Options options);
   /// Records a query that ran after the last batch.
   void add_query(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload,

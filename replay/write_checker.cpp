@@ -11,14 +11,14 @@
 namespace lockstep {
 namespace {
 
-/// Average number of bytes that complete comparisons may read per invocation. An actor up to this size is compared
-/// completely after every invocation.
+/// To find untracked writes, an actor's whole memory is compared with a copy. This limits the average number of bytes
+/// compared per invocation: an actor up to this size is checked after every invocation, and a larger one less often.
 constexpr std::uint64_t compared_bytes_per_invocation = 16U << 10U;
-/// Bytes that complete comparisons may read for each handler, in addition to the average above. Until then, even a
-/// large actor is compared completely after every invocation, so that a short test fails at the faulty message.
+/// A handler's first invocations are each followed by a check of the whole actor, however large, so that a short test
+/// fails at the faulty message. These additional checks stop once they have read this many bytes for that handler.
 constexpr std::uint64_t early_bytes_per_handler = 256U << 20U;
-/// Maximum number of searches per invocation for the field that contains the watched byte. Each search reads the
-/// actor's whole memory.
+/// When a rerun traces an untracked write, the checker looks up which field contains the written byte. Each lookup
+/// reads the actor's whole memory, so an invocation gets at most this many.
 constexpr int max_owner_lookups = 64;
 
 std::optional<StateLocation> locate_in(const Actor& actor, std::uint64_t offset) {

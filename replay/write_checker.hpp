@@ -28,8 +28,8 @@ namespace lockstep {
 
 struct UntrackedWrite {
   Address address;
-  std::uint64_t offset = 0;  ///< Position of the first changed byte in the image.
-  std::uint64_t seq = 0;     ///< Sequence number that caused the invocation.
+  std::uint64_t offset = 0;  ///< Position of the first changed byte in the actor's memory.
+  std::uint64_t seq = 0;     ///< Sequence number of the journal record that caused the handler call.
   std::string actor = {};    ///< Such as `bank.Branch/3`.
   std::string message = {};
   std::string field = {};  ///< A path for StateView. Empty if the byte belongs to no field.
@@ -38,14 +38,15 @@ struct UntrackedWrite {
 
 class WriteChecker final : private InvocationObserver {
  public:
-  /// Observes `host`, which must outlive this object. In a second run, `watched` is the finding of the first run.
+  /// Observes `host`, which must outlive this object. To identify the invocation that made an untracked write, run the
+  /// same input again with a new checker, and pass that write as `watched`.
   explicit WriteChecker(ActorHost& host, std::optional<UntrackedWrite> watched = {});
   ~WriteChecker() { host_.observe_invocations(nullptr); }
   WriteChecker(const WriteChecker&) = delete;
   WriteChecker& operator=(const WriteChecker&) = delete;
 
-  /// Checks all memory of each large actor for untracked writes. Until then, such actors are mostly checked only in
-  /// part. Call after the last invocation.
+  /// Checks all memory of each large actor for untracked writes. Call after the last invocation, because the check that
+  /// follows each invocation usually covers only part of a large actor.
   void finish();
   [[nodiscard]] bool has_finding() const { return has_finding_.load(std::memory_order_relaxed); }
   /// Returns the first untracked write since the previous call.

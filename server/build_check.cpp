@@ -103,7 +103,8 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
   if (!trial && env.is_member() && config.trusted_build == own) {
     log(LogLevel::warning, "node", "{}: starting the trusted build although its results differ: {}", config.data,
         trial.error().message);
-    // If a hash also differs in the normal replay, this member stops executing until `cluster unfence` is run.
+    // Startup replays the journal again after this trial. If a hash differs then too, this member stops executing
+    // batches until `cluster unfence` is run.
     return {};
   }
   if (!trial)

@@ -66,8 +66,8 @@ Evidence BundleSaver::collect(const cluster::DivergenceAlarm& alarm) {
 void BundleSaver::save(const cluster::DivergenceAlarm& alarm) try {
   const Evidence evidence = collect(alarm);
   saved_batch_ = evidence.header().last_batch;
-  // Wait until the journal contains the last batch of the bundle. A member can execute a batch before its own disk has
-  // stored it.
+  // The diagnostics bundle includes a slice of the journal up to saved_batch_, so wait until that batch is written. A
+  // member can execute a batch before its own disk has stored it.
   while (!stopped_ && state_.execution().pool().written().read() < saved_batch_)
     std::this_thread::sleep_for(bundle_poll_interval);
   state_.checkpoints().save();

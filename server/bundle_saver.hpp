@@ -25,7 +25,7 @@ class BundleSaver {
   /// Finishes saving all requested divergence diagnostics. The executor threads must have stopped.
   ~BundleSaver();
 
-  /// Requests a bundle and returns at once. Thread-safe.
+  /// Asks the background thread to save diagnostics for this divergence, and returns at once. Thread-safe.
   void request(const cluster::DivergenceAlarm& alarm);
 
  private:
@@ -41,7 +41,8 @@ class BundleSaver {
   std::mutex mutex_;  // Guards alarms_ and changes to stopped_.
   std::condition_variable changed_;
   std::deque<cluster::DivergenceAlarm> alarms_;
-  // Sequentially consistent. Once it is set, the executor threads have stopped, so thread_ may poll their recorders.
+  // Set by the destructor, after the executor threads have stopped. thread_ may then call EvidenceRecorder::poll() in
+  // their place. Sequentially consistent.
   std::atomic<bool> stopped_{false};
   std::thread thread_;
 };

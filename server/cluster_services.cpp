@@ -215,8 +215,8 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   return {};
 }
 
-/// Connects to the members listed in the corrupt log. An outdated list is harmless, because the current leader connects
-/// to this node by itself.
+/// Starts repairing a corrupt journal from peers. Connects to the members that the journal lists. An outdated list is
+/// harmless, because the current leader connects to this node by itself.
 Result<void> ClusterServices::repair(const NodeConfig& config, io::Network& network, Disk& disk, Recovered recovered,
                                      const PeerHello& hello) {
   auto log = LOCKSTEP_TRY(read_corrupt_log(disk, recovered.directory, recovered.hard_state.value()));

@@ -14,8 +14,8 @@
 namespace lockstep {
 namespace {
 
-/// Returns the maximum number of sessions. It is tied to the connection limit, because each session takes memory in
-/// every shard.
+/// Returns the maximum number of sessions. Each session takes memory in every shard, so a node with a low connection
+/// limit allows fewer than genesis.max_sessions.
 std::uint32_t session_limit(const NodeConfig& config, const Genesis& genesis) {
   return std::min(genesis.max_sessions, std::max(16'384U, 4 * config.max_connections));
 }

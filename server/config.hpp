@@ -36,7 +36,7 @@ struct NodeConfig {
   std::string resp;                       ///< Listen address for the Redis protocol; empty disables it.
   std::string advertise_resp;             ///< Address given to Redis Sentinel clients; empty is automatic.
   std::string admin = "127.0.0.1:0";      ///< Listen address of the admin HTTP server; empty disables it.
-  std::string trusted_build;              ///< ID of a new build that may run batches whose results it cannot verify.
+  std::string trusted_build;              ///< ID of a new build that may serve after the old one's unclean shutdown.
   std::string releases;                   ///< Directory with the executable of each release; may be empty.
   Durability durability = Durability::fsync;
   io::Backend io = io::Backend::automatic;

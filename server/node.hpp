@@ -66,7 +66,7 @@ class Node {
   /// Starts or continues the shutdown of a node that poll_once() drives. Returns true once stop() may be called.
   [[nodiscard]] virtual bool poll_shutdown() { return true; }
 
-  /// Starts the threads. A standalone node fires its overdue timers before it returns or answers a query.
+  /// Starts the threads. On a standalone node, overdue timers fire before start() returns or any query is answered.
   virtual void start() = 0;
   /// Stops accepting, completes in-flight requests, closes connections and syncs the journal. Work left after
   /// shutdown_timeout_ms is logged and abandoned. Returns an error if a write failed. Ends the process with status 7

@@ -33,7 +33,7 @@ struct RecoveredNode {
 };
 
 /// Recovers and replays the journal. `directory` takes over the directory lock unless the journal needs repair.
-/// Derives the sizes in `env.config` from the genesis record.
+/// Also adjusts the buffer sizes and memory limits in `env.config` to the limits in the journal's first record.
 [[nodiscard]] Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& directory,
                                                  const StartProgress& progress, ReleaseHandover& handover);
 

@@ -24,7 +24,7 @@ Result<void> raise_activation_index(HardStateFile& hard_state, std::uint64_t ind
   return hard_state.store(next);
 }
 
-/// Makes this build the first build of the release that starts at batch `index`.
+/// Records in `state` that a new release starts at batch `index`, and that this executable is the first to run it.
 void begin_release(HardState& state, std::uint64_t index) {
   state.activation_index = std::max(state.activation_index, index);
   if (state.last_build.start_index < index) state.last_build = {.id = own_build_bytes(), .start_index = index};
@@ -163,7 +163,7 @@ Result<void> record_activation_snapshot(HardStateFile& hard_state, const Snapsho
 std::string upgrade_advice(const NodeConfig& config) {
   if (config.cluster_node != 0)
     return "To move the cluster to this program, run `upgrade RELEASE --admin ADDRESS` while the current release "
-           "serves";
+           "is still running";
   return fmt::format("To move the data to this program, run: {} upgrade --data {}", program_invocation_name,
                      config.data);
 }

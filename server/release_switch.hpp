@@ -25,7 +25,7 @@ struct ReleaseHandover {
   std::vector<ClientSockets> clients = {};  ///< Input: the previous release's sockets, per client I/O thread.
   /// Output: the release that must open the directory instead, or 0. Set only if Node::open() fails.
   std::uint32_t needed_release = 0;
-  bool is_same_program = false;  ///< Output: this program is also `needed_release`, so call Node::open() again.
+  bool is_same_program = false;  ///< Output: this executable can run `needed_release`, so call Node::open() again.
 };
 
 class ReleaseSwitch {
@@ -47,7 +47,8 @@ class ReleaseSwitch {
 
   /// Returns true if the previous release passed the start state in memory (ReleaseHandover::state).
   [[nodiscard]] bool is_handed_over() const { return is_handed_over_; }
-  /// Returns true if this release only replays up to an upgrade, and will not serve.
+  /// Returns true if the journal already holds an upgrade to a later release. This release then only replays the
+  /// journal up to that upgrade, and does not serve clients.
   [[nodiscard]] bool is_superseded() const { return is_superseded_; }
 
  private:

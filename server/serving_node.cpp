@@ -376,7 +376,8 @@ bool ServingNode::poll_drain() {
 
 void ServingNode::stop_threads() {
   while (!poll_drain()) std::this_thread::sleep_for(std::chrono::milliseconds(1));
-  // Limit the wait for the threads. If the node has already stalled, wait only until shutdown_timeout_ms has passed.
+  // Exit the process if the threads do not stop in time. A node that has already stalled gets only the remainder of
+  // shutdown_timeout_ms (at least 500 ms) instead of a new timeout.
   const std::int64_t left_ms = std::max<std::int64_t>((*drain_deadline_ns_ - env_.clock.steady_ns()) / 1'000'000, 500);
   const auto deadline = shutdown_deadline(config_, health_.is_stalled() ? left_ms : join_timeout_ms(config_));
   for (auto& runner : runners_) runner->request_stop();

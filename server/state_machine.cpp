@@ -255,7 +255,8 @@ Result<void> StateMachine::open_actor_log() {
 void StateMachine::finish_committed_batches() {
   BatchPool& pool = execution_->pool();
   checkpoints_->set_listener({});
-  execution_->snapshots()->abandoned.store(true, std::memory_order_relaxed);  // The snapshot thread has stopped.
+  // Abandon any snapshot in progress, so that the executors do not wait for the snapshot thread, which has stopped.
+  execution_->snapshots()->abandoned.store(true, std::memory_order_relaxed);
   for (int work = 1; work != 0;) {
     work = checkpoints_->do_work({});
     if (pool.executed_by_all() == pool.committed().read()) return;

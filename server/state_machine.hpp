@@ -70,7 +70,8 @@ class StateMachine {
   [[nodiscard]] const std::optional<CrashMarkers::Crashes>& halted_before() const { return halted_before_; }
   [[nodiscard]] const Skips& skips() const { return skips_; }
   [[nodiscard]] bool records_evidence() const { return !recorders_.empty(); }
-  /// Call before the executors start.
+  /// Returns the last batch known to have run, and any handler call that keeps crashing the node. Call before the
+  /// executors start.
   [[nodiscard]] CrashHistory crash_history() const;
 
   [[nodiscard]] ExecutorActivity activity();
@@ -81,8 +82,8 @@ class StateMachine {
   [[nodiscard]] SnapshotAgent* snapshots() { return snapshots_.get(); }
   /// Makes the hash log drop the entries of pruned batches. Needs a real disk. Call before the threads start.
   void enable_hash_log_pruning();
-  /// Enables the actor metrics and warnings. Call after replay. Returns the component that measures batch latencies,
-  /// which the sequencer's thread must poll.
+  /// Enables the actor metrics and the warnings about arenas that are filling up. Call after replay. Returns the
+  /// component that measures batch latencies, which the sequencer's thread must poll.
   [[nodiscard]] Agent& start_monitoring();
   /// Valid after start_monitoring().
   [[nodiscard]] const BatchTimer& batch_timer() const { return *batch_timer_; }
@@ -121,7 +122,7 @@ class StateMachine {
   std::unique_ptr<HashLog> hash_log_;
   std::unique_ptr<ActorLog> actor_log_;
   std::unique_ptr<Execution> execution_;
-  std::deque<EvidenceRecorder> recorders_;  // One for each executor of a member.
+  std::deque<EvidenceRecorder> recorders_;  // One per executor. Only cluster members record their handlers' writes.
   std::unique_ptr<CheckpointAgent> checkpoints_;
   std::unique_ptr<BatchTimer> batch_timer_;
   std::unique_ptr<Disk> snapshot_disk_;  // Blocking I/O for the snapshot thread; null without that thread.

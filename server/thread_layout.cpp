@@ -53,7 +53,8 @@ std::vector<std::unique_ptr<Runner>> ThreadLayout::make_runners(
     const NodeAgents& agents, Clock& clock, std::span<const std::unique_ptr<io::Reactor>> reactors) const {
   std::vector<Agent*> first = agents.storage;
   first.insert(first.begin(), agents.perimeters[0]);
-  // The executor runs right after the reactor has submitted the journal writes, so that both proceed in parallel.
+  // Poll the executor first, right after the reactor has submitted the journal writes. Handlers then run while the disk
+  // is writing.
   if (agents.shared_executor != nullptr) first.insert(first.begin(), agents.shared_executor);
   if (!own_threads_) {
     first.insert(first.end(), agents.executors.begin(), agents.executors.end());

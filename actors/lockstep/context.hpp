@@ -169,8 +169,8 @@ class Context {
     return {header_.born, stream.log_.stored().last, header_.last_now_ns};
   }
 
-  /// Retries the answered() and failed() handlers of this actor that crashed the node and that an operator then marked
-  /// as skipped. Such handlers are never retried automatically, so call this function once the bug is fixed.
+  /// Retries this actor's skipped answered() and failed() handlers. An operator skips a handler that keeps crashing the
+  /// node. Such a handler is never retried automatically, so call this function once the bug is fixed.
   void retry_skipped_calls();
 
   /// Sets a timer that delivers an M to this actor when the journal's timestamps reach `deadline`. A past deadline

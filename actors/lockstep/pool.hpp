@@ -42,7 +42,7 @@ class alignas(8) Pool {
   Pool() = default;
   Pool(Pool&& other) noexcept { swap(other); }
   Pool& operator=(Pool&& other) noexcept {
-    Pool taken(std::move(other));  // `other` may be this container or a part of one of its elements.
+    Pool taken(std::move(other));  // Move first: `other` may be *this, or be stored inside one of its elements.
     swap(taken);
     return *this;
   }

@@ -201,7 +201,7 @@ class Command {
 
 /// An actor's reply to a command.
 struct Reply {
-  std::uint32_t shape = 0;  ///< The value passed to Command::set_shape().
+  std::uint32_t shape = 0;  ///< The tag from Command::set_shape(), with which render() chooses a reply format.
   std::uint32_t message_type = 0;
   const std::byte* payload = nullptr;
   /// Set only in the reply to a MULTI/EXEC transaction. It is the index of the queued message whose result render()

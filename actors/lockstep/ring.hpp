@@ -23,7 +23,8 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
   Ring() = default;
   Ring(Ring&& other) noexcept { swap(other); }
   Ring& operator=(Ring&& other) noexcept {
-    Ring taken(std::move(other));  // `other` may be this container or a part of one of its elements.
+    // Move to a temporary first, because `other` may be this container or a part of one of its elements.
+    Ring taken(std::move(other));
     swap(taken);
     return *this;
   }

@@ -57,7 +57,8 @@ class StateDescriptor {
   /// Returns a version line, then one line per type: `KIND BYTES ALIGNMENT PARAMETER [NAME@OFFSET:TYPE]...`. An enum
   /// has `NAME=VALUE` items in place of the fields.
   [[nodiscard]] std::string encode() const;
-  /// Parses and validates untrusted text. Accepts containers of other layout versions, so that compare() can name them.
+  /// Parses and validates untrusted text. Accepts a container whose layout version differs from this build's, so that
+  /// compare() can report the difference.
   [[nodiscard]] static std::expected<StateDescriptor, std::string> decode(std::string_view text);
   /// Returns the XXH3-64 of encode().
   [[nodiscard]] std::uint64_t digest() const;

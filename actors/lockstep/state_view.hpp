@@ -38,7 +38,7 @@ class StateError : public std::runtime_error {
 
 struct StateEntry;
 
-/// The value that a byte of an image belongs to.
+/// Identifies the field or element that contains a given byte of an actor's memory.
 struct StateLocation {
   std::string path;
   bool in_value = true;  ///< False if the byte is in unused capacity or bookkeeping data of the container at `path`.

@@ -64,7 +64,7 @@ struct TestKitOptions {
   std::string snapshot = {};
 };
 
-/// An event, gap or reset that a subscriber would receive.
+/// One item that a subscriber would receive: an event, or a notice that events were lost or the stream was reset.
 struct TestStreamItem {
   StreamItemKind kind = StreamItemKind::event;
   StreamPosition position = {};  ///< The position after this item.

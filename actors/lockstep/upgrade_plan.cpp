@@ -85,9 +85,10 @@ class UpgradePlanner {
     const ActorType* const actor = application_.actor(name_id(name));
     if (actor == nullptr) {
       if (std::ranges::count(application_.retired_actors(), name) != 0)
-        return plan_.changes.push_back(fmt::format("actor {} is retired, so its actors are deleted", name));
+        return plan_.changes.push_back(fmt::format("actor type {} is retired, so its actors are deleted", name));
       return refuse(
-          "actor {0} would be lost; to delete its actors, pass `.retired_actors = {{\"{0}\"}}` to lockstep::run()",
+          "actor {0} would be lost; to delete all actors of this type, pass "
+          "`.retired_actors = {{\"{0}\"}}` to lockstep::run()",
           name);
     }
     detail::ConversionPlan conversions(state, plan_.from, plan_.to);
@@ -190,10 +191,10 @@ class UpgradePlanner {
     const auto has_definition = [](const Manifest::Properties& all, const std::string& value) {
       return std::ranges::count(all, value, &Manifest::Properties::value_type::second) != 0;
     };
-    // FlatBuffers does not encode names, so a field or enum value may be renamed. Giving its old name to another member
-    // is normally refused, because it looks the same as an accidental insertion or reordering. The exception is a newly
-    // appended table field of a different type. Even then, the renamed field must not be deprecated, because the
-    // handler needs it to read the value from old messages.
+    // FlatBuffers does not encode names, so a field or enum value may be renamed. Reusing the old name for another
+    // member is refused, because that looks like an accidental insertion or reordering. is_replacement() detects the
+    // one allowed case: a table field is renamed, and a new field of a different type takes its old name. The renamed
+    // field must not be deprecated, because handlers still read it from old messages.
     const Manifest::Properties declared = properties_under(after_, "type " + type + ": ");
     const auto is_replacement = [&](const std::string& was, const std::string& is) {
       return kind == "table" && has_definition(declared, was) && !has_definition(old_members, is) &&

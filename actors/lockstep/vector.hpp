@@ -29,7 +29,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   Vector() = default;
   Vector(Vector&& other) noexcept { swap(other); }
   Vector& operator=(Vector&& other) noexcept {
-    Vector taken(std::move(other));  // `other` may be this container or a part of one of its elements.
+    Vector taken(std::move(other));  // Move first: `other` may be *this, or be stored inside one of its elements.
     swap(taken);
     return *this;
   }

@@ -21,7 +21,7 @@ struct Measurement {
   double p50_us = 0;
   double p99_us = 0;
   double p999_us = 0;
-  double voluntary_per_1000 = 0;  ///< Voluntary context switches in the server.
+  double voluntary_per_1000 = 0;  ///< Voluntary context switches in the server, per 1000 requests.
   double involuntary_per_1000 = 0;
   double server_cpu_us = 0;  ///< Server CPU time per request.
   double res_per_1000 = 0;   ///< Rescheduling interrupts, system-wide.

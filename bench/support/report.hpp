@@ -13,7 +13,8 @@ namespace lockstep::bench {
 /// Describes the CPUs, kernel, compiler and timer, and measures jitter for 0.2 s.
 [[nodiscard]] std::string describe_machine();
 
-/// Reports how often each inter-core latency class was observed, and its median round-trip time.
+/// Samples are classified by the latency between the two CPUs at the time (see Regime). Reports how often each class
+/// was observed, and its median round-trip time.
 [[nodiscard]] std::string describe_regimes(const Series& series);
 
 /// Returns one row per benchmark case, with the median, best value and sample count per inter-core latency class.

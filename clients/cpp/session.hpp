@@ -76,7 +76,8 @@ class Session {
   /// repeated handler crashes completes the handshake without granting a session. Requests are allowed even then, so
   /// that the caller receives the node's `halted` error.
   [[nodiscard]] bool can_request() const { return has_room_for(pending_.next_number()); }
-  /// Queues a request or query and returns its number. Messages enter output() in order, as the limits permit.
+  /// Queues a request or query and returns its number. Queued messages move to output() in order. A request stays
+  /// queued until the session is open and the request is within reply_window of the oldest unanswered request.
   std::uint64_t send(const wire::FrameHeader& header, std::span<const std::byte> payload);
   /// Returns true if request `number` cannot be sent yet, because it waits for a session or for earlier replies.
   [[nodiscard]] bool is_held(std::uint64_t number) const {

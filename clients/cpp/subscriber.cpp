@@ -119,8 +119,9 @@ void Subscriber::on_item(Subscription& subscription, const Response& response) {
   wire::StreamItem item;
   std::memcpy(&item, response.payload.data(), sizeof item);
   const std::uint64_t id = response.request;
-  // Report a `start` item before the first item from the node. If that first item is a gap or a reset, give `start` the
-  // position that was requested, so that a subscriber that resumes from `start` sees the gap or reset again.
+  // Report a `start` item before the first item from the node. The node's item may warn that events were dropped (gap)
+  // or that the position is invalid (reset). `start` then gets the requested position, so that a subscriber that
+  // resumes from `start` receives the warning again.
   if (!std::exchange(subscription.has_started, true))
     items_.push_back(
         {id, Kind::start, item.kind == StreamItemKind::heartbeat ? item.position : subscription.from.position});

@@ -62,8 +62,8 @@ class AcknowledgesUnmatchedEntries final : public ForwardingEngine {
   }
 };
 
-/// Base for buggy engines that report too high a commit index. Caps the applied index passed to the wrapped engine at
-/// the true commit index, which that engine asserts.
+/// Base for buggy engines that report too high a commit index. The wrapped engine asserts that the applied index does
+/// not exceed the true commit index, so this class caps the applied index before passing it on.
 class InflatesCommitIndex : public ForwardingEngine {
  protected:
   using ForwardingEngine::ForwardingEngine;

@@ -172,7 +172,7 @@ int import_command(int argc, char** argv) {
   std::string path;
   BookOptions to;
   bool json = false;
-  command.text("FILE", &path, "TICKER_DATE_..._message_LEVEL.csv, or the output of `generate`").required();
+  command.text("FILE", &path, "LOBSTER message file (*_message_*.csv), or the output of `generate`").required();
   to.add_to(command);
   command.json_flag(&json);
   command.set_footer(mapping);

@@ -2,7 +2,8 @@
 #pragma once
 
 /// Outbox example (docs/guides/outbox.md). A handler cannot call another service, because every member and every replay
-/// would repeat the call. The handler publishes the call to a held stream instead, and worker.py makes it.
+/// would repeat the call. Instead, the handler publishes an event to a HeldStream, which keeps each event until the
+/// actor releases it. worker.py reads the events and calls the service.
 
 #include <lockstep/actor.hpp>
 

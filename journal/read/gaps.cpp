@@ -66,7 +66,8 @@ void GapSearch::close_gap(const JournalPosition& start) {
   open_->last_index = start.index;
   open_->chain = start.chain;
   gaps_.push_back(*std::exchange(open_, std::nullopt));
-  // Never treat these batches as committed: the gap might have contained a TRUNCATE block that discarded them.
+  // Forget the uncommitted batches before the gap, so that they are never treated as committed. The gap might have
+  // contained a TRUNCATE block that discarded them.
   uncommitted_.clear();
 }
 

@@ -44,9 +44,9 @@ struct Gap {
   [[nodiscard]] bool lacks_batches() const { return !chain || last_index > before.index; }
 };
 
-/// Returns the ranges of missing batches in order. Invalid data at the end of the journal is left to recovery, unless
-/// it is known to have been durable or Gap::is_uncertain applies. If the scan finds no gap, the uncommitted batches
-/// are checked too: they count as missing if their chain hash contradicts the snapshot, hard state or hash log.
+/// Returns the ranges of missing batches in order. Invalid data at the end of the journal counts as a gap only if it is
+/// known to have been durable, or in the case described at Gap::is_uncertain. If the scan finds no gap, the uncommitted
+/// batches are checked too: they count as missing if their chain hash contradicts the snapshot, hard state or hash log.
 [[nodiscard]] Result<std::vector<Gap>> find_gaps(Disk& disk, const std::string& directory);
 
 }  // namespace lockstep

@@ -39,7 +39,8 @@ class SegmentImage {
   };
 
   [[nodiscard]] Result<void> detect_packing(const std::string& path);
-  /// Returns the sector at a file offset, or an empty span. On a buffer miss, reads `read_bytes` bytes.
+  /// Returns the sector at a file offset, or an empty span. If the sector is not in buffer_, first reads `read_bytes`
+  /// bytes from the file.
   [[nodiscard]] std::span<const std::byte> sector_at(std::uint64_t file_offset, std::size_t read_bytes);
   /// Returns the packed page at a file offset, or nullopt if it is invalid. The result points into buffer_.
   [[nodiscard]] std::optional<Page> page_at(std::uint64_t file_offset, std::size_t read_bytes);

@@ -143,9 +143,9 @@ Result<void> GapFiller::collect_valid_blocks() {
   return {};
 }
 
-/// Returns the number of blocks in kept_ that precede the gap. After a log truncation, several blocks can end at the
-/// position where the gap starts. Among those blocks, the gap comes after the first one that the next block does not
-/// continue. If the end of the gap is unknown, the gap comes after the first of those blocks.
+/// Returns the number of blocks in kept_ that precede the gap. The gap follows a block that ends at journal position
+/// gap_.before, but after a log truncation there can be several such blocks. This function picks the first one whose
+/// successor does not continue from that position. If the end of the gap is unknown, it simply picks the first one.
 std::size_t GapFiller::find_gap() const {
   if (gap_.header != Gap::Header::valid || (gap_.chain && !gap_.lacks_batches())) return kept_.size();
   for (std::size_t i = 1; i < kept_.size(); ++i)

@@ -52,7 +52,8 @@ inline std::vector<std::byte> undump(const std::string& text) {
   return bytes;
 }
 
-/// Returns the text of a golden file. `path` is relative to the repository root, which must be the working directory.
+/// Returns the text of a golden file. If LOCKSTEP_WRITE_GOLDEN is set, first rewrites the file from `bytes`. `path` is
+/// relative to the repository root, which must be the working directory.
 inline std::string golden(const std::string& path, std::span<const std::byte> bytes) {
   if (std::getenv("LOCKSTEP_WRITE_GOLDEN") != nullptr) std::ofstream(path) << dump(bytes);
   const std::ifstream file(path);

@@ -101,9 +101,8 @@ class Bisector {
     return {};
   }
 
-  /// Replays the diverging batches and records what the handlers write and send. Each node makes such a recording too
-  /// (its evidence), but it may be missing. If the replay reproduces a node's hashes, uses the new recording for that
-  /// node.
+  /// A node's evidence is its recording of what the handlers wrote and sent, and may be missing. This function makes a
+  /// new recording by replaying the diverging batches, and uses it for each node whose hashes the replay reproduces.
   Result<void> replace_missing_evidence() {
     constexpr std::size_t replay_ring_bytes = 256U << 20U;
     LOCKSTEP_TRY(start_replay());
@@ -193,8 +192,8 @@ class Bisector {
       if (!starts_equal_) nodes[side].load_old_bytes(*records[1 - side]);
       if (starts_equal_ && nodes[side].can_undo_later_writes())
         nodes[side].load_pages([](std::uint64_t) { return true; });
-      // A flagged record (the handler wrote too much, or stopped the actor) may omit some writes. Its old bytes then do
-      // not reliably show the state before the invocation.
+      // `flags` is nonzero if the handler wrote too much to record, or stopped the actor. The recorded old values may
+      // then be incomplete, so use them only if the replay cannot supply the state before the invocation.
       if (!starts_equal_ || (records[0]->flags | records[1]->flags) == 0) nodes[side].load_old_bytes(*records[side]);
     }
     return compare_images(directory_, records[0]->actor(), {nodes[0].bytes(), nodes[1].bytes()});

@@ -89,7 +89,8 @@ Result<std::uint64_t> link_snapshot(Disk& disk, const SliceRequest& request, std
 
 Result<Slice> cut_bundle(Disk& disk, SliceRequest request, std::uint64_t batch, const Evidence& evidence) {
   const auto source = LOCKSTEP_TRY(DataDirectory::open(disk, request.from));
-  // A member records a snapshot in its hard state only after the majority has confirmed the snapshot's hashes.
+  // Start from a snapshot that predates the divergence. The snapshot named in the hard state qualifies, because a
+  // member records it there only after the majority has confirmed its hashes.
   const std::uint64_t agreed = LOCKSTEP_TRY(load_hard_state(disk, request.from)).snapshot_index;
   std::uint64_t start = source.first().batch;
   for (const Position& snapshot : source.snapshots())
@@ -113,7 +114,7 @@ Result<Evidence> load_evidence(Disk& disk, const std::string& path) {
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
   const std::uint64_t size = LOCKSTEP_TRY(disk.size(file.id()));
   if (size > max_evidence_file_bytes)
-    return fail(ErrorCode::corrupt, "the file exceeds the size limit for evidence files");
+    return fail(ErrorCode::corrupt, "the file is too large to be part of a divergence bundle");
   std::vector<std::byte> bytes(size);
   LOCKSTEP_TRY(disk.read(file.id(), 0, bytes));
   return Evidence::decode(std::move(bytes));

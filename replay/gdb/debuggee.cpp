@@ -16,7 +16,7 @@ enum class Goal : std::uint64_t { next, invocation, request, record };
 
 struct Control {
   // Written by gdb.
-  /// The replay starts from a saved state at or before this batch, and stores the batch of that state here.
+  /// The latest batch from which the replay may start. The replay overwrites it with the batch actually used.
   std::uint64_t start_batch;
   InvocationId unskip;
   Goal goal;

@@ -40,7 +40,7 @@ class Inspector {
   Result<Json> image();
   /// Returns a container's size and element offsets, or a scalar's text. The request carries the object's raw bytes.
   Result<Json> container(const Json& request);
-  /// Returns the text of the value at a path.
+  /// Formats the part of the running actor's state that the request's field path selects.
   Result<Json> state(const Json& request) const;
   /// Returns the innermost frame of a call stack that is in user code. The request gives each frame's address as an
   /// offset from the function lockstep_gdb_pause().

@@ -22,7 +22,7 @@ PathStep take_field_step(const StateType& type, std::string_view& path) {
   throw StateError(fmt::format("no field is named '{}'; the fields are: {}", name, names));
 }
 
-/// Removes one field name or subscript of a value of `type` from `path`.
+/// Parses and removes the field name or subscript at the start of `path`. `type` is the type that it selects from.
 PathStep take_path_step(const StateDescriptor& descriptor, const StateType& type, std::string_view& path) {
   using Kind = detail::StateReader::Kind;
   const Kind kind = detail::StateReader::kind_of(detail::stored_type(descriptor, type));

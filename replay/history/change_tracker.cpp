@@ -80,7 +80,8 @@ detail::TouchedUnits ChangeTracker::find_touched(const WrittenImage& image) {
       }
     }
   };
-  // Always compare the tracked value's own bytes. They may be in the actor struct, whose writes `image.writes` omits.
+  // Always compare the tracked value's own bytes. They may be in the actor struct, and `image.writes` does not list
+  // writes to that struct.
   add(value_->offset(), value_->type().bytes, true);
   for (const WrittenRange& range : image.writes)
     add(range.offset, range.bytes, range.event != WriteEvent::release && links_[range.offset / unit_bytes] != 0);

@@ -31,7 +31,7 @@ struct WrittenImage {
 
 class ChangeTracker {
  public:
-  /// `path` is the path of the value within the actor. Initially, the value does not exist.
+  /// Tracks the value at `path` in an actor's state. The value counts as absent until update() or follow() sees it.
   explicit ChangeTracker(std::string path = {}) : path_(std::move(path)) {}
 
   /// Returns false if the value is certainly unchanged, so that update() can be skipped. The caller must check

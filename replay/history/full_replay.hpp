@@ -15,7 +15,8 @@ struct FullReplayOptions {
   std::uint64_t from_batch = 0;
   std::uint64_t last_batch = UINT64_MAX;  ///< By default, the end of the journal.
   std::string log_file = {};              ///< Receives the output of Context::log(), unless empty.
-  bool checked = false;                   ///< See docs/reference/checked-mode.md.
+  /// Detects writes that bypass the undo log, and nondeterministic calls (docs/reference/checked-mode.md).
+  bool checked = false;
 };
 
 struct CheckedFindings {

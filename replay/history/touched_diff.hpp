@@ -26,8 +26,8 @@ class TouchedDiff {
   /// is corrupt.
   void compare(const std::optional<StateView>& left, const std::optional<StateView>& right);
 
-  /// These functions return the arena blocks that only the old value owns, or only the new value. A block is in both
-  /// results if the pointer to it has moved.
+  /// removed_blocks() returns the arena blocks that only the old value owns, and added_blocks() those that only the new
+  /// value owns. A block is in both results if the pointer to it is now stored at a different offset.
   [[nodiscard]] std::vector<detail::StateBlock> removed_blocks() { return subtract(left_blocks_, right_blocks_); }
   [[nodiscard]] std::vector<detail::StateBlock> added_blocks() { return subtract(right_blocks_, left_blocks_); }
 
@@ -50,7 +50,8 @@ class TouchedDiff {
   std::string path_;
   Report report_;
   std::vector<const StateEntry*> trail_;  // The entries that lead to the current value, outermost first.
-  Blocks left_blocks_;  // The blocks visited in the old value. Unvisited blocks belong to both values.
+  // The arena blocks that the comparison read in the old (left) and new (right) value. It skips only unchanged blocks.
+  Blocks left_blocks_;
   Blocks right_blocks_;
 };
 

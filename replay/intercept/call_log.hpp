@@ -16,7 +16,7 @@ struct LoggedCall {
   CallKind kind = CallKind::system;
   const char* name = nullptr;              ///< Null for a system call that is known only by its number.
   long number = 0;                         ///< The system call number, if any.
-  std::array<std::uintptr_t, 64> stack{};  ///< An address in each calling instruction, innermost first; then zeros.
+  std::array<std::uintptr_t, 64> stack{};  ///< Addresses of the call sites, innermost first. Unused entries are 0.
 };
 
 class CallLog {

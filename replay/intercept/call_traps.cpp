@@ -36,7 +36,7 @@ constexpr std::uint64_t has_restorer = 0x04000000;  // SA_RESTORER
 constexpr int from_user_dispatch = 2;               // SYS_USER_DISPATCH
 constexpr std::uint64_t trap_signals = 1ULL << (SIGSYS - 1) | 1ULL << (SIGSEGV - 1);
 
-/// The C library's code that returns from every signal handler. Its system call must not be trapped.
+/// Address of the C library's signal return trampoline. Its rt_sigreturn system call must not be intercepted.
 std::uintptr_t signal_restorer = 0;
 constexpr unsigned long signal_restorer_bytes = 16;
 
@@ -150,7 +150,8 @@ void on_fault(int signal, siginfo_t* info, void* context) {
     set_environ_faults(false);
     CallLog::add({.kind = CallKind::environment, .name = "environ"}, instruction);
   } else if (info->si_code == SI_KERNEL && reads_cycle_counter(reinterpret_cast<const std::uint8_t*>(instruction))) {
-    // Force set_counter_faults() to act. A new thread inherits the rdtsc trap (PR_SET_TSC) with this flag still false.
+    // A new thread inherits the rdtsc trap (PR_SET_TSC), but its `counter_faults` starts as false. Set the flag first,
+    // because set_counter_faults(false) would otherwise leave the trap enabled.
     thread_traps.counter_faults = true;
     set_counter_faults(false);
     CallLog::add({.kind = CallKind::clock, .name = "rdtsc"}, instruction);

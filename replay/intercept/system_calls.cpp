@@ -21,7 +21,7 @@ struct NamedSystemCall {
   const char* name;
 };
 
-/// The names only improve reports. A call that is not listed is also forbidden.
+/// Names of common system calls, for reports. Calls that are missing from this list are forbidden in handlers too.
 constexpr NamedSystemCall named_system_calls[] = {
     {SYS_clock_gettime, CallKind::clock, "clock_gettime"},
     {SYS_clock_getres, CallKind::clock, "clock_getres"},

@@ -15,8 +15,8 @@
 namespace lockstep::lint {
 namespace {
 
-/// Parses the signed hexadecimal number at the start of `text`, which is part of a C string. Returns 0 if there is
-/// none.
+/// Parses the signed hexadecimal number at the start of `text`, or returns 0 if there is none. `text` must point into a
+/// null-terminated string.
 std::uint64_t leading_hex(std::string_view text) {
   return text.empty() ? 0 : std::strtoull(text.data(), nullptr, 16);
 }

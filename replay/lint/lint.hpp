@@ -43,7 +43,8 @@ struct Report {
   [[nodiscard]] nlohmann::json json() const;
 };
 
-/// Fails with `incomplete` without debug information or objdump, and on architectures other than x86-64.
+/// Searches the handlers' machine code for nondeterminism. Fails with ErrorCode::incomplete if debug information or
+/// objdump is missing, or if the architecture is not x86-64.
 [[nodiscard]] Result<Report> check(const Application& application);
 
 }  // namespace lockstep::lint

@@ -73,7 +73,8 @@ const SourceFile& ReferenceGraph::source(const std::string& path) {
   return sources_.try_emplace(path, text.str()).first->second;
 }
 
-/// Returns the address of the node that contains `target`, or 0 if `target` is outside the executable.
+/// Returns the address of the graph node (a function or data) that contains `target`, or 0 if `target` is outside the
+/// executable.
 std::uintptr_t ReferenceGraph::node_address(std::uintptr_t target) const {
   const Extent* const section = extent_at(program_.sections, target);
   if (section != nullptr && section->kind == SectionKind::import_stubs) {
@@ -104,7 +105,8 @@ void ReferenceGraph::scan(std::uintptr_t address) {
   if (name.starts_with("typeinfo name "))
     return nodes_[address].hazards.push_back({&rules::compiler_text, "std::type_info::name"});
   if (name.starts_with("typeinfo ")) return;
-  // The executable can have a copy of a shared library's variable, or a replacement for its function.
+  // If a shared library also defines the symbol, check it as an import: the executable may only hold a copy of the
+  // library's variable or a replacement for its function. A template instantiation with no rule is scanned as usual.
   if (dlsym(RTLD_NEXT, symbol->name.c_str()) != nullptr) {
     const bool is_instantiation = symbol->kind == SectionKind::code && name.contains("::") &&
                                   !symbolizer_.inline_boundaries(address, address + 1).empty();

@@ -17,9 +17,9 @@ struct NameGroup {
   std::string_view patterns;
 };
 
-/// Classifies the symbols imported from shared libraries. The first matching group applies, and a null rule marks its
-/// symbols as deterministic. Symbols that match no group are reported too. A group with a rule therefore serves only to
-/// give specific advice, or to make an exception to a later group.
+/// Classifies the symbols imported from shared libraries. The first matching group applies. If its rule is null, the
+/// symbol is deterministic and is allowed. Every other symbol is reported, even if it matches no group. A non-null rule
+/// adds specific advice to the report, and keeps a later group from allowing the symbol.
 constexpr NameGroup import_groups[] = {
     {&rules::clock, "time times clock clock_* gettimeofday timespec_get *sleep std::chrono::*::now"},
     {&rules::entropy, "rand srand random srandom ?rand48 getrandom getentropy arc4random* std::random_device::*"},
@@ -35,7 +35,7 @@ constexpr NameGroup import_groups[] = {
      "?(a|c)@(sin|cos|tan)?(h)?(f|l) @(sincos|atan2|?(c)pow|cbrt|hypot|cabs|erf|erfc|?gamma)?(f|l) "
      "?(c)@(exp|log)?(2|10|m1|1p)?(f|l)"},
     {&rules::unstable_sort, "qsort qsort_r"},
-    // Memory, text and numbers. The locale is "C" unless the program changes it.
+    // Allowed: memory, string and number functions. Some use the locale, but it is "C" unless the program changes it.
     {nullptr,
      "operator?new* operator?delete* malloc calloc realloc free aligned_alloc posix_memalign bcmp bsearch "
      "?(__)?(w)mem@(cpy|pcpy|move|set|cmp|chr|rchr|mem)?(_chk) ?(__)st[rp]?(n)@(len|cmp|casecmp|cpy|cat|dup)?(_chk) "

@@ -33,7 +33,8 @@ inline constexpr Rule writable_static{
     "static", "The variable is not replicated, restored or rolled back. Make it const or a field of the actor."};
 inline constexpr Rule hash_order{
     "hash-order", "The iteration order depends on the standard library. Use lockstep::HashMap or std::map."};
-// Applies only to user code, because the standard library itself iterates to look up a key in a small table.
+// Reports iteration over an unordered container. It applies only to user code, because the standard library itself
+// iterates when it looks up a key in a small hash table.
 inline constexpr Rule hash_iterator{hash_order.name, hash_order.advice, true};
 inline constexpr Rule hash_value{"hash-order", "The hash value depends on the standard library. Use a fixed algorithm.",
                                  true};

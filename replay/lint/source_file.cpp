@@ -36,7 +36,7 @@ std::size_t token_length(std::string_view text) {
   return std::ranges::count(pairs, text.substr(0, 2)) != 0 ? 2 : 1;
 }
 
-/// Returns the index of the last token before `at` that is at most `depth` deep, or 0.
+/// Returns the index of the last token before `at` that is inside at most `depth` pairs of brackets, or 0.
 std::size_t last_at_depth(Tokens code, std::size_t at, int depth) {
   while (at > 0 && code[--at].depth > depth) {
   }
@@ -131,7 +131,7 @@ std::string SourceFile::acceptance(std::uint32_t number, std::string_view rule) 
 
 std::span<const SourceFile::Token> SourceFile::function_at(std::uint32_t first_line) const {
   const auto begin = std::ranges::lower_bound(tokens_, first_line, {}, &Token::line);
-  // A comma or brace follows the closing brace of a member initialiser.
+  // The function ends at its closing brace. A `}` that is followed by `,` or `{` only ends a member initialiser.
   const auto end = std::adjacent_find(begin, tokens_.end(), [&](const Token& token, const Token& next) {
     if (token.depth != begin->depth) return token.depth < begin->depth;
     return token.text == ";" || (token.text == "}" && next.text != "," && next.text != "{");

@@ -28,10 +28,10 @@ struct Release {
   [[nodiscard]] bool is_run_by(const Application& application) const;
 };
 
-/// Returns the build ID of this process as an upgrade record stores it.
+/// Returns the build ID of this executable, in the format that upgrade records use.
 [[nodiscard]] UpgradeRecord::Build own_build_bytes();
 
-/// Returns the activate record in batch `index`, or nullopt if the journal has none there.
+/// Returns the activate record (the switch to a new release) in batch `index`, or nullopt if that batch has none.
 [[nodiscard]] Result<std::optional<Activation>> read_activation(Disk& disk, const std::string& directory,
                                                                 std::uint64_t index);
 /// Returns the activate record that started the release of `genesis`, if the journal has it.
@@ -40,7 +40,7 @@ struct Release {
 
 /// Returns the settings of the newest release, or nullopt if none are readable.
 [[nodiscard]] std::optional<Genesis> newest_genesis(Disk& disk, const std::string& directory);
-/// Returns at least one release, oldest first.
+/// Returns the releases found in the data directory, oldest first. The list is never empty.
 [[nodiscard]] Result<std::vector<Release>> read_releases(Disk& disk, const std::string& directory);
 
 }  // namespace lockstep

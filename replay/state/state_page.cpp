@@ -89,7 +89,7 @@ class StatePageReader {
       const std::size_t step = field.find_last_of(".[");
       field.resize(step == std::string::npos ? 0 : step);
       const std::string path = join_state_path(name_, field);
-      // The '.' or '[' was inside a map key.
+      // Keep shortening the path if it is invalid, which happens when it was cut inside a map key.
       if (!field.empty() && !parse_actor_path(source_.manifest(), path)) continue;
       if (const auto parent = root.find(field)) return fmt::format("{} is {}", path, StateValue::of(*parent).text);
     }

@@ -30,7 +30,7 @@ struct StatePage {
   [[nodiscard]] std::string json() const;
 };
 
-/// Returns a page of what `path` selects (see StateSelection). Calls source.finish().
+/// Returns one page of the part of the state that `path` names (see StateSelection). Calls source.finish().
 [[nodiscard]] Result<StatePage> show_state(StateSource& source, const std::string& path, const Paging& paging = {});
 
 }  // namespace lockstep

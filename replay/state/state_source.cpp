@@ -179,7 +179,8 @@ Result<void> PausedReplay::approach(const std::string& at) {
   const auto directory = LOCKSTEP_TRY(DataDirectory::open(access_.disk, path_));
   target_ = LOCKSTEP_TRY(directory.resolve(at));
   const bool continues = can_continue(directory);
-  std::unique_ptr<ReplayedState> state = std::move(state_);  // A replay is unusable after an error.
+  // Take the replay out of state_ and put it back only on success, because it is unusable after an error.
+  std::unique_ptr<ReplayedState> state = std::move(state_);
   if (!continues) {
     state.reset();
     state = std::make_unique<ReplayedState>(LOCKSTEP_TRY(directory.only(directory.release_at(target_.batch))));

@@ -26,7 +26,7 @@ struct BlameCause {
   std::string actor = {};  ///< Empty, like `message`, if the cause precedes the replayed range.
   DecodedMessage message = {};
   std::optional<InvocationId> firing = {};  ///< The invocation in which the timer fired, if a timer is the cause.
-  /// The invocation that set the timer. Known only for the actor that owns the value.
+  /// The invocation that set the timer. Known only if the timer belongs to the actor at BlameOptions::path.
   std::optional<InvocationId> setter = {};
 };
 
@@ -51,7 +51,8 @@ struct BlameSummary {
   std::optional<std::string> first_value = {};  ///< The text of the value at `from`, if the value exists.
 };
 
-/// Passes each change to `receive`, oldest first. If the replay diverges, omits the changes after the last equal hash.
+/// Passes each change to `receive`, oldest first. If the replay diverges from the recorded state hashes, omits the
+/// changes after the last hash that matched.
 [[nodiscard]] Result<BlameSummary> blame(const DataDirectory& directory, const Application& application,
                                          const BlameOptions& options,
                                          const std::function<void(const BlameEntry&)>& receive);

@@ -111,7 +111,8 @@ class TreeBuilder {
     for (const EffectRecord& effect : record.effects)
       tree.pending += effect.target.empty() || effect.kind == "publish" ? 0U : 1U;
     const bool is_outcome = record.kind == InvocationKind::answered || record.kind == InvocationKind::failed;
-    if (is_outcome && record.trap != TrapKind::none) ++tree.pending;  // The outcome will be retried.
+    // An answered() or failed() handler that traps is retried, so expect one more invocation.
+    if (is_outcome && record.trap != TrapKind::none) ++tree.pending;
     places_[record.id] = {&tree, tree.invocations.size()};
     start_ns_ = std::max(start_ns_ + TracedInvocation::nominal_ns, record.time_ns);
     tree.invocations.push_back({std::move(record), parent_.index, start_ns_});
@@ -131,7 +132,7 @@ class TreeBuilder {
 const char* why_no_handler(RecordKind kind) {
   switch (kind) {
     case RecordKind::message:
-      return "repeats a request that already ran, or its session had ended or had too many open requests";
+      return "is a duplicate request, or came from a session that had ended or had too many open requests";
     case RecordKind::genesis:
       return "holds the initial configuration";
     case RecordKind::session_open:

@@ -99,8 +99,8 @@ bool ValueLocator::may_have_moved(const WrittenImage& image) const {
   });
 }
 
-/// Returns true if the bytes at `offset` equal the key that the path names but the map lacks. The bytes need not belong
-/// to a key, so all reads are bounds-checked.
+/// Returns true if the bytes at `offset` equal `missing_->key`, the map key that the watched path needs but that was
+/// absent. `offset` may point at unrelated data, so all reads are bounds-checked.
 bool ValueLocator::has_missing_key(std::span<const std::byte> image, std::uint64_t offset) const {
   const std::string_view key = missing_->key;
   if (missing_->is_string) {

@@ -16,7 +16,8 @@ class ValueLocator {
   ValueLocator(const StateDescriptor& descriptor, std::vector<PathStep> steps)
       : descriptor_(descriptor), steps_(std::move(steps)) {}
 
-  /// Searches `image`, which is empty if the actor does not exist. Throws StateError if the image is corrupt.
+  /// Returns the value at the path given to the constructor, if it exists. `image` is the actor's memory, and is empty
+  /// if the actor does not exist. Throws StateError if the image is corrupt.
   [[nodiscard]] std::optional<StateView> find(std::span<const std::byte> image);
   /// Returns false if find() need not be repeated: the value is certainly still at the same offset, or still absent.
   /// Must be called for each committed invocation.

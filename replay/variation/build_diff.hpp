@@ -23,7 +23,7 @@ struct BuildDiff {
   std::vector<InvocationDifference> listed = {};
   std::uint64_t not_listed = 0;                      ///< Differing invocations omitted because of the limit.
   std::uint64_t invocations = 0;                     ///< All invocations that differ.
-  std::map<std::string, std::uint64_t> counts = {};  ///< Differing results by DifferingResult::kind.
+  std::map<std::string, std::uint64_t> counts = {};  ///< Number of differing results of each kind, such as "reply".
   bool same_hashes = false;           ///< Whether the final state and all effects are equal byte for byte.
   std::optional<Error> failure = {};  ///< Set if the other build did not reach the end.
 
@@ -32,7 +32,8 @@ struct BuildDiff {
 
 void to_json(nlohmann::json& out, const BuildDiff& diff);
 
-/// Starts a child process of this executable and one of the other build. Both must provide `replay stream`.
+/// Replays the journal in two child processes and compares their results. One child runs this executable, and the other
+/// runs `options.other_build`. Both executables must have the `replay stream` command.
 [[nodiscard]] Result<BuildDiff> diff_builds(const DataDirectory& directory, const BuildDiffOptions& options);
 
 }  // namespace lockstep

@@ -46,9 +46,8 @@ void set_verdict(VariationResult& result, const ComparedReplay& replay) {
   }
 }
 
-/// Removes the differences that the replay `name` found from the results of the later replays. A handler that differs
-/// under unchanged conditions, or that depends on addresses, can differ in any replay. Reporting it again would suggest
-/// a wrong cause.
+/// Keeps later replays from reporting the differences that the replay `name` has already found. A handler that fails
+/// the "repeat" or "addresses" replay can differ in any replay, so reporting it again would suggest a wrong cause.
 void omit_findings_of(std::string_view name, std::span<VariationResult> results) {
   const auto source = std::ranges::find(results, name, [](const auto& result) { return result.variation.name; });
   if (source == results.end()) return;

@@ -22,8 +22,8 @@ struct VariationResult {
   Variation variation;
   Verification::Verdict verdict = Verification::Verdict::incomplete;
   std::string reason = {};  ///< The reason for the verdict, if `findings` do not show it.
-  /// The first entry is the first invocation that differs from the baseline replay. Later entries are client requests
-  /// that differ although their actor had not differed before. Each handler is listed at most once.
+  /// The first entry is the first invocation that differs from the baseline replay. To omit its side effects, later
+  /// entries are limited to client requests whose actor had not differed before. Each handler is listed at most once.
   std::vector<InvocationDifference> findings = {};
   /// The name of another replay that has already reported some of the same findings, or empty. Those findings are
   /// omitted here.

@@ -5,9 +5,9 @@
 /// builds. A child is started as `PROGRAM replay stream SETTINGS` and writes frames to descriptor 3. A frame is the
 /// line `KIND NUMBER BYTES`, followed by a body of that size:
 ///
-///     start VERSION   The batch after which the replay starts.
+///     start VERSION   The body is the index of the batch after which the replay starts.
 ///     batch INDEX     One StreamedInvocation per line, in execution order. Batches without invocations are omitted.
-///                     The variation "calls" lists only the invocations that made a forbidden call.
+///                     The replay named "calls" lists only the invocations that made a forbidden call.
 ///     end 0           A StreamEnd as JSON.
 ///     error CODE      An error message. It can replace any other frame.
 
@@ -67,7 +67,7 @@ struct StreamedInvocation {
   [[nodiscard]] std::string_view key() const { return {actor.data(), seq.data() + seq.size()}; }
 };
 
-/// Splits the body of a batch frame.
+/// Parses the body of a frame that describes one batch, and returns the batch's handler invocations.
 [[nodiscard]] Result<std::vector<StreamedInvocation>> parse_invocations(std::string_view body);
 
 /// One result of an invocation that differs between two replays. `baseline` or `other` is nullopt if that replay lacks

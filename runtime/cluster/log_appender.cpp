@@ -149,8 +149,8 @@ bool LogAppender::extends_own_log(const AppendAction& action) const {
 int LogAppender::send_ahead() {
   if (!std::holds_alternative<AppendAction>(actions_.front())) return 0;
   int sent = 0;
-  // Becomes false at the first overtaken append whose batches are not yet in the local log. Later append requests may
-  // need those batches.
+  // Becomes false once the loop skips a queued journal append whose batches are not yet in the local log. An outgoing
+  // AppendRequest queued after it may need those batches, so it must wait too.
   bool has_batches = true;
   for (auto each = actions_.begin(); each != actions_.end() && !parts_.state.has_ended();) {
     if (std::holds_alternative<InstallAction>(*each)) break;

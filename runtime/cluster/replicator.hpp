@@ -75,8 +75,9 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   };
 
   /// `stored` is the Raft state read from disk; in a new cluster it includes batch 1, not yet written.
-  /// `parts.sequencer` must be at the log's end. `parts.pool` must have `committed` as its commit index. Every later
-  /// batch must be in that pool or in `barriers`. `barriers` must outlive the replicator.
+  /// `parts.sequencer` must be at the log's end. `parts.pool` must have `committed` as its commit index, and must hold
+  /// all uncommitted batches. Leader no-op entries that did not fit in the pool may be in `barriers` instead.
+  /// `barriers` must outlive the replicator.
   Replicator(Parts parts, consensus::StoredState stored, const JournalPosition& committed, BarrierQueue& barriers);
 
   [[nodiscard]] std::string_view name() const override { return "replicator"; }

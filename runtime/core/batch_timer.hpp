@@ -2,7 +2,8 @@
 #pragma once
 
 /// Measures how long batches take to commit and to execute, by watching the cursors of the batch pool. Runs on the
-/// sequencer's thread, after the agent that commits. Any thread may read the histograms.
+/// sequencer's thread, and is polled after the component that advances the commit cursor. Any thread may read the
+/// histograms.
 
 #include <algorithm>
 #include <cstdint>

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Calls a function on its own thread after each interval and after each wake(). Unlike an agent, the function may
-/// block. The destructor waits for a call in progress. wake() is thread-safe and does not wait for the function.
+/// Calls a function on its own thread after each interval and after each wake(). The function may block.
+/// The destructor waits for a call in progress. wake() is thread-safe and does not wait for the function.
 
 #include <pthread.h>
 

@@ -5,8 +5,8 @@
 /// journal records, but is not journaled itself. runtime/executor/read_server.hpp explains when such a read runs.
 ///
 /// Each executor has two rings. One holds the reads that must wait for an earlier write of their connection, so that
-/// they do not delay the reads in the other ring. In each ring, `batch`, `seq`, `time_ns` and `round` never decrease
-/// within one generation. cancel_all() starts a new generation.
+/// they do not delay the reads in the other ring. Between calls of cancel_all(), the reads in each ring are in
+/// nondecreasing order of batch index, sequence number, arrival time and Raft ReadIndex round.
 
 #include <algorithm>
 #include <array>

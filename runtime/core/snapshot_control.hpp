@@ -2,10 +2,12 @@
 #pragma once
 
 /// Shared state that coordinates a snapshot between the SnapshotAgent, sequencer, executors and journal. At most one
-/// snapshot is in progress. Each arrow names the field or data that one component passes to another:
+/// snapshot is in progress. The steps are:
 ///
-///     agent ──wanted──▶ sequencer ──flag of a batch──▶ executors ══state pages══▶ agent ──published──▶ journal
-///       ──────────── written_bytes, abandoned ────────────▶                          ◀────stored─────────
+/// 1. The SnapshotAgent sets `wanted`, and the sequencer flags the batch after which to take the snapshot.
+/// 2. After that batch, the executors send their state pages to the SnapshotAgent, which writes the file. It reports
+///    its progress to the executors in `written_bytes`, and cancels the snapshot by setting `abandoned`.
+/// 3. The SnapshotAgent advances `published`. The journal records the snapshot in its hard state and advances `stored`.
 
 #include <atomic>
 #include <cstdint>

@@ -43,7 +43,8 @@ struct PageEvent {
 
 struct alignas(16) StreamPage {
   StreamPosition start = {};  ///< The position before the page's events.
-  /// `gap` or `reset` if the read had to jump from the requested position to `start`. Otherwise `heartbeat`.
+  /// Why `start` differs from the requested position: `gap` if unread events were dropped, or `reset` if the actor
+  /// stopped or the position does not match this stream. `heartbeat` means that the read continued normally.
   StreamItemKind kind = StreamItemKind::heartbeat;
   wire::WireError error = {};  ///< Nonzero if the read failed. The detail is in the ReplyFrame.
   StreamPosition end = {};     ///< Where the next read starts.

@@ -103,9 +103,9 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
     shard.deselect();
     return TrapKind::none;
   }
-  // Hash the changes now, while they are in the CPU cache. Skip this for a large actor struct: every handler marks the
-  // whole struct dirty, so it would be hashed repeatedly. Also skip it while a stopped actor awaits removal: this call
-  // hashes the whole shard, so that actor's hash would end up in the data recorded for diagnosing divergence.
+  // Hash the shard's changed pages now, while they are in the CPU cache, except in two cases:
+  // * The actor struct is large. Every handler marks the whole struct dirty, so it would be hashed repeatedly.
+  // * A stopped actor awaits removal. It would be hashed too, and its hash would appear in divergence diagnostics.
   if (actor->type->root_bytes <= page_bytes && stopped_.empty()) shard.memory().hash_while_cached(*actor->arena);
   if (!stage_.timers().empty()) index_timers(*actor);
   return TrapKind::none;

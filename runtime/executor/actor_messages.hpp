@@ -3,8 +3,8 @@
 
 /// Transport and buffering of actor-to-actor messages. Messages sent in one delivery round are handled in the next.
 ///
-/// Each executor thread has a ring buffer to every other executor. It carries actor messages, PassReports, and
-/// replies or failures returning to the shard that received the client's request.
+/// Each executor thread has a ring buffer to every other executor. It carries actor messages, and replies or failures
+/// returning to the shard that received the client's request. A PassReport in the ring ends one exchange of messages.
 ///
 /// A Mailbox buffers the messages that an executor receives in one exchange with the others (a "pass"). It sorts them
 /// by (shard, originating journal record, sender, order of sending). That order is independent of the number of

@@ -59,7 +59,7 @@ class ActorMetrics {
   void update(const Actor& actor, const ArenaUse& before) {
     if (ArenaUse(actor) != before) resize(actor, before);
   }
-  /// Enables warnings, and resets the message counts so that they exclude the replay at startup.
+  /// Enables the warnings that an arena is filling up. Resets the message counts to exclude the replay at startup.
   void start_serving();
   /// Returns the number of messages delivered to actors of all types.
   [[nodiscard]] std::uint64_t messages() const;

@@ -108,7 +108,7 @@ class Backlog {
     std::map<std::pair<Address, Address>, Rank> last_ranks;
     std::map<CascadeId, std::uint64_t> cascade_bytes;
     std::uint64_t advanced_pass = 0;  ///< The last pass that ran work from `this_round`.
-    bool is_starved = false;          ///< The previous pass ran no work from `this_round`, so this pass prefers it.
+    bool is_starved = false;          ///< The previous pass ran nothing from `this_round`, which now gets priority.
   };
 
   void pause(std::uint32_t shard);

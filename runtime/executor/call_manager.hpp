@@ -40,7 +40,8 @@ class CallManager {
   static void require_none_open(const ActorCalls& calls);
 
   /// Saves a call's result after the caller failed to handle it, and returns the time of the retry. Returns nullopt if
-  /// an operator skipped the handler, because a retry would crash the node again. Call in a FinalStep scope.
+  /// an operator skipped the handler, because a retry would crash the node again. Call with undo logging
+  /// disabled (see FinalStep).
   [[nodiscard]] std::optional<std::int64_t> postpone(ActorCalls calls, const Delivery& outcome, TrapKind trap);
   /// Builds the message that redelivers a result saved by postpone(). It is valid until the next retry_of().
   [[nodiscard]] Delivery retry_of(const Address& caller, TimerId id, const CallRecord& record);

@@ -82,7 +82,7 @@ void pass_to_previous_handler(int signal, siginfo_t* info, void* registers) {
 }
 
 /// Records the cause and stack of a crash. Returns true if a timeout or stack overflow interrupted a library call. The
-/// thread must then finish that call, and faults again when the call returns.
+/// caller must then let the thread finish the library call. The stack is set up to fault again when that call returns.
 bool note_failure(CrashContext& context, int signal, const siginfo_t& info, const Backtrace& stack) {
   const bool is_overflow = signal == SIGSEGV && thread_signal_stack->is_overflow(info.si_addr);
   context.signal = signal;
@@ -95,7 +95,8 @@ bool note_failure(CrashContext& context, int signal, const siginfo_t& info, cons
   return signal == timeout_signal && stack.fault_on_return();
 }
 
-/// Abandons a failed query or ends the process. Returns only if an interrupted library call must finish first.
+/// Handles a crash or timeout in user code. In a query, jumps back to the executor; otherwise ends the process.
+/// Returns only if the signal interrupted a library call, such as malloc(), that must finish first.
 void handle_failure(CrashContext& context, int signal, const siginfo_t& info, ucontext_t& registers) {
   Backtrace stack;
   run_despite_faults([&] { stack.capture(); });
@@ -199,9 +200,9 @@ fmt::memory_buffer describe_invocation(const Application& application, const Inv
 
 }  // namespace lockstep
 
-// Overrides the C library's exit(), so that a call from user code is treated as a crash. An atexit() handler would run
-// too late to recover from a query, because exit() first destroys the thread-local objects. _exit() is not overridden,
-// because sanitizers intercept it.
+// Overrides the C library's exit(), so that a call from user code is treated as a crash. The process must survive if
+// a query calls exit(). An atexit() handler would run too late for that, because exit() first destroys the thread-local
+// objects. _exit() is not overridden, because sanitizers intercept it.
 extern "C" void exit(int status) noexcept {
   lockstep::crash_if_in_user_code();
   reinterpret_cast<void (*)(int)>(dlsym(RTLD_NEXT, "exit"))(status);

@@ -46,8 +46,8 @@ inline constinit thread_local CrashContext* active_crash_context = nullptr;
 /// nothing. Thread-safe.
 void install_crash_handler();
 
-/// Gives the calling thread a signal stack if the handlers are installed. Returns the thread's kernel ID, or 0 if they
-/// are not. Only the first call on a thread makes system calls.
+/// Gives the calling thread a signal stack and returns the thread's kernel ID. Does nothing and returns 0 if
+/// install_crash_handler() has not been called. Only the first call on a thread makes system calls.
 std::int32_t prepare_thread_for_crashes();
 
 /// Formats an invocation, as in "invocation 812.5.1 (timer bank.Accrue to bank.Branch/3)". Allocates only if the text

@@ -10,7 +10,8 @@
 namespace lockstep {
 namespace {
 
-/// Ring writes become visible to other threads after this many effects, and at the end of every Executor::step().
+/// Queued replies and messages are made visible to the receiving threads in groups of this size, and at the end of
+/// every Executor::step().
 constexpr std::uint32_t publish_interval = 32;
 
 Outcome outcome_of(EffectKind kind) {

@@ -23,8 +23,8 @@
 
 namespace lockstep {
 
-/// Changes to this many bytes at the start of an actor's arena are not recorded. They hold counters and the actor's
-/// clock.
+/// Size of the region at the start of an actor's arena in which changes are not recorded. The region holds counters and
+/// the actor's clock.
 inline constexpr std::uint64_t unrecorded_prefix_bytes = sizeof(ArenaHeader) + offsetof(ActorHeader, timer_slots);
 
 struct EvidenceHeader {
@@ -33,7 +33,7 @@ struct EvidenceHeader {
   std::uint32_t version = 1;
   std::uint32_t host_bytes = 0;  ///< Size of the host description, which consists of lines `NAME=VALUE`.
   std::uint64_t node = 0;
-  std::uint64_t first_batch = 0;  ///< The records of batches first_batch to last_batch are complete.
+  std::uint64_t first_batch = 0;  ///< The file has every EvidenceRecord of batches first_batch to last_batch.
   std::uint64_t last_batch = 0;
 };
 static_assert(sizeof(EvidenceHeader) == 56 && offsetof(EvidenceHeader, node) == 32);

@@ -329,9 +329,9 @@ TEST_CASE("timers fire once, in deadline order, unless cancelled") {
   load.advance(1000);
   run.run(load.seal());
   CHECK(run.replica.next_due_ns() == NextDue::nothing_due);
-  CHECK(alarms(1) == 4);  // Four handler calls: start(), one request, the timer and this request.
+  CHECK(alarms(1) == 4);  // Four handler calls: start(), Op::alarm, the timer and the request in alarms().
   CHECK(alarms(2) == 4);
-  CHECK(alarms(3) == 4);  // Four handler calls: start(), two requests and this request.
+  CHECK(alarms(3) == 4);  // Four handler calls: start(), Op::alarm, Op::cancel and the request in alarms().
 }
 
 TEST_CASE("a timer is removed even if its handler fails") {

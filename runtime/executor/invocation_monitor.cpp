@@ -85,7 +85,7 @@ void InvocationMonitor::leave_query() {
 
 void InvocationMonitor::fail_query(const QueryQuarantine::Source& source, QueryQuarantine::Failure failure) {
   if (std::exchange(context_.is_heap_suspect, false)) {
-    // If the query left the allocator locked, this allocation blocks and the watchdog ends the process.
+    // Test the allocator. If the query left it locked, this allocation blocks and the watchdog ends the process.
     enter(marker_.invocation);
     void* volatile block = std::malloc(4096);
     std::free(block);

@@ -6,8 +6,8 @@
 namespace lockstep {
 namespace {
 
-/// Each query handler has a penalty, measured in time. A failed query adds its running time, multiplied by this factor.
-/// The penalty shrinks in real time.
+/// Each query handler has a penalty, in nanoseconds. A failed query adds its running time, multiplied by this factor.
+/// The penalty decreases by one second every second.
 constexpr std::int64_t penalty_factor = 10;
 /// While a handler's penalty exceeds this value, its queries are refused if their connection recently caused a failure.
 /// While the penalty exceeds twice this value, all of its queries are refused.

@@ -63,8 +63,8 @@ void Scrubber::report() {
     owner = fmt::format("{}/{}", application_.actor(actor.type)->name, actor.key);
   }
   log(LogLevel::error, "executor",
-      "the memory of {} changed by an untracked write, in the page at offset {}; {}; run `replay verify --checked` "
-      "to find a faulty handler, and test the host's memory if there is none",
+      "the memory of {} changed through an untracked write, in the page at offset {}; {}; run "
+      "`replay verify --checked` to find a faulty handler, and test the host's memory if there is none",
       owner, next_.page * page_bytes,
       is_member_ ? "this member will diverge at the next checkpoint" : "restart the node to rebuild its state");
 }

@@ -7,8 +7,8 @@
 /// A new request runs its handler; a retry gets the cached reply. A reply produced in another shard is first forwarded
 /// to the shard that received the request (the origin shard), which holds the cache.
 ///
-/// A request without a durable session, such as a Redis command, is not deduplicated. Its replies take the same path,
-/// and the client I/O thread uses the first one.
+/// A request without a durable session, such as a Redis command, is not deduplicated. Its replies also go through the
+/// origin shard. If it gets several replies, the client I/O thread uses the first one.
 ///
 /// The functions that return output for a durable session have already added it to the shard's output hash. All
 /// returned output is valid until the next ActorHost call. Executor thread only.

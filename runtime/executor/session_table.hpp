@@ -14,7 +14,7 @@
 ///
 /// Cached replies may fill half of the arena, and request entries may fill it to three quarters. The last quarter is
 /// kept for new sessions, because opening a session must succeed in all shards or in none. The session index and the
-/// waiting list are stored outside the arena and rebuilt from it.
+/// list of requests that await a reply are stored outside the arena and rebuilt from it.
 ///
 /// The owning executor calls the table between handlers.
 
@@ -109,7 +109,7 @@ class SessionTable {
 
   /// Marks a request as waiting for a reply from another actor.
   void wait(std::uint64_t session, std::uint64_t request);
-  /// Returns true if take_waiting() has not yet removed every request passed to wait(). Answered requests count too.
+  /// Returns true if any request is marked as waiting. The mark can remain after the request has been answered.
   [[nodiscard]] bool has_waiting() const { return !waiting_.empty(); }
   using Waiting = RequestKey;
   /// Removes and returns the waiting request with the lowest (session, request). Call until it returns nullopt.

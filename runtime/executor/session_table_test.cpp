@@ -144,7 +144,7 @@ TEST_CASE("a reply that does not fit the cache is delivered once, and a retry re
   CHECK(seen == Verdict::lost);
   CHECK(request > 5);
   CHECK(fixture.arena.arena().header().high_water_bytes <= fixture.arena.arena().capacity_bytes() / 2);
-  CHECK(fixture.submit(request + 1, 1) == Verdict::fresh);  // The acknowledgement frees space.
+  CHECK(fixture.submit(request + 1, 1) == Verdict::fresh);  // Acknowledging earlier replies frees space.
   CHECK(fixture.table.reply(5, request + 1, reply(std::string(60'000, 'y'))));
   CHECK(fixture.submit(request + 1, 1) == Verdict::replied);
 }

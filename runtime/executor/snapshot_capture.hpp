@@ -52,7 +52,8 @@ class SnapshotCapture {
     std::uint64_t quota_bytes = 64U << 20U;
     bool quota_grows = false;            ///< If true, the quota is at least a quarter of the executor's state size.
     std::size_t ring_bytes = 4U << 20U;  ///< Size of the ring to the SnapshotAgent; must fit at least four frames.
-    std::size_t pages_per_poll = 64;     ///< Limits one capture() call to this many pages, or 4 times as many frames.
+    /// One capture() call stops after it has sent this many pages of data, or 4 * pages_per_poll frames.
+    std::size_t pages_per_poll = 64;
   };
 
   SnapshotCapture(SnapshotControl& control, const Options& options);
@@ -66,8 +67,8 @@ class SnapshotCapture {
   [[nodiscard]] bool active() const { return step_ != Step::idle; }
   /// Returns true if the next batch must wait until more of the snapshot is written.
   [[nodiscard]] bool is_behind() const { return active() && pool_.used_bytes > allowed_bytes(); }
-  /// Returns true if the journal has requested an immediate snapshot, and consumes that request. See
-  /// SnapshotControl::forced.
+  /// Returns true if an immediate snapshot has been requested, and consumes the request. This happens when a full disk
+  /// keeps the journal from reaching the next checkpoint, where a snapshot would normally start.
   [[nodiscard]] bool take_forced() {
     const std::uint64_t forced = control_.forced.load(std::memory_order_acquire);
     return is_forced() && forced_.exchange(forced, std::memory_order_relaxed) != forced;
@@ -104,9 +105,10 @@ class SnapshotCapture {
   Step step_ = Step::idle;
   std::uint64_t batch_ = 0;
   std::uint64_t quota_bytes_ = 0;
-  std::atomic<std::uint64_t> forced_ = 0;  // Relaxed: publishes no other data.
-  std::deque<Part> parts_;                 // The shards that have not been sent completely, in order.
-  std::uint64_t sent_bytes_ = 0;           // Bytes of state sent by the current capture() call.
+  // The value of control_.forced at the last take_forced(). Relaxed, because it publishes no other data.
+  std::atomic<std::uint64_t> forced_ = 0;
+  std::deque<Part> parts_;        // The shards that have not been sent completely, in order.
+  std::uint64_t sent_bytes_ = 0;  // Bytes of state sent by the current capture() call.
 };
 
 }  // namespace lockstep

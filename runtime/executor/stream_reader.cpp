@@ -47,8 +47,8 @@ void StreamReader::read_actor(const std::byte* root, const Query& query) {
   }
   if (request_.start != StreamStart::position)
     page_.header.start = log.position(request_.start == StreamStart::end ? log.stored().last : log.stored().dropped);
-  // If this page reports a gap or a reset, also include the events that follow it. Otherwise a busy stream could drop
-  // those events before the next read, and the subscriber would get only gaps.
+  // check_position() may move the subscriber to the oldest stored event. In that case, send events in this same page.
+  // Otherwise a busy stream could drop them before each next read, and the subscriber would never get an event.
   const bool has_reached = check_position(log) || page_.header.kind != StreamItemKind::heartbeat;
   page_.header.end = page_.header.start;
   if (has_reached && request_.max_bytes != 0) copy_events(root, query);
@@ -76,9 +76,9 @@ bool StreamReader::check_position(const detail::EventLog& log) {
   return false;
 }
 
-/// An actor can be stopped and created again at the same address. Handles a subscriber's position that belongs to an
-/// earlier or later such actor. `oldest` is the start of the current actor's stream or, if there is no actor, of the
-/// next one's.
+/// Handles a subscriber's position that does not belong to the current actor, for example because the actor was stopped
+/// and created again. Tells the subscriber to restart at `oldest`, the first readable position. Does nothing if this
+/// node may simply lag behind the position, or if the subscriber is still waiting for the actor to be created.
 void StreamReader::check_other_actor(const StreamPosition& oldest) {
   const StreamPosition position = page_.header.start;
   const bool is_ahead =

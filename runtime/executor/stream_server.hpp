@@ -52,7 +52,7 @@ class StreamServer {
   };
   struct Queue {
     ByteRing* ring = nullptr;
-    std::uint64_t turn_end = 0;  // Ring position after the last page that was sent.
+    std::uint64_t turn_end = 0;  // No more events are sent until the client I/O thread has read `ring` up to here.
     std::deque<Read> ready = {};
   };
 

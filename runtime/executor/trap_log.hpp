@@ -32,7 +32,7 @@ class TrapLog {
   [[nodiscard]] TrapSink& sink(std::uint32_t executor) { return sinks_[executor]; }
   /// Starts a thread that logs the results of take_lines(). The destructor logs the remaining counts and joins it.
   void start();
-  /// Returns the lines that are due at the monotonic time `now_ms`. Do not call it after start().
+  /// Returns the log lines to write at the monotonic time `now_ms`. After start(), only the logging thread may call it.
   [[nodiscard]] std::vector<std::string> take_lines(std::int64_t now_ms);
 
  private:

@@ -46,11 +46,11 @@ class Waker {
   }
 
   void wake() {
-    // Releases the caller's writes to begin_sleep() and end_sleep().
+    // Pairs with the acquires in begin_sleep() and end_sleep(), so that the owner sees the caller's writes.
     if (state_.exchange(woken, std::memory_order_acq_rel) != asleep) return;
     wakes_.fetch_add(1, std::memory_order_relaxed);
     const std::uint64_t one = 1;
-    // Ignore the result. The write could fail only if the eventfd's counter overflowed, and the woken thread resets it.
+    // The write cannot fail: the eventfd's counter never overflows, because the woken thread resets it.
     [[maybe_unused]] const ssize_t written = ::write(event_.get(), &one, sizeof one);
   }
 

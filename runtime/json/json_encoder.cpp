@@ -17,7 +17,8 @@ namespace {
 
 using JsonKind = JsonValue::Kind;
 
-/// FlexBuffer values have their own limit per message, because they take about ten times as long to encode as others.
+/// Maximum number of FlexBuffer values in one message. They have a separate limit, because they take about ten times
+/// as long to encode as other values.
 constexpr unsigned max_flex_values = 32'768;
 
 bool is_absent(const JsonValue* value) {

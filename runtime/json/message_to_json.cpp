@@ -267,7 +267,7 @@ class JsonPrinter {
 
   std::string& out_;
   bool is_web_;
-  /// True if the JSON fields cannot reproduce the message. The exact style then adds all of its bytes as "$raw".
+  /// True if the JSON fields cannot reproduce the message. JsonStyle::exact then adds the message's bytes as "$raw".
   bool needs_raw_ = false;
 };
 

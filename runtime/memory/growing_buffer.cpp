@@ -96,8 +96,8 @@ std::byte* grow_mapping(std::span<std::byte> old, std::size_t size) {
 /// Grows a mapping and moves it to a 2 MiB boundary. If the old address is also aligned, the kernel moves each 2 MiB by
 /// updating a single page table entry.
 std::byte* grow_aligned(std::span<std::byte> old, std::size_t size) {
-  // Reserve extra address space for alignment, and also for the growth. mremap(2) counts the growth against `ulimit -v`
-  // in addition to this reservation, so this checks that both fit.
+  // Reserve the new range with room for alignment. mremap(2) will count the added bytes against `ulimit -v` on top of
+  // that range, so briefly reserve those bytes too. If the limit is too low, mmap() then fails instead of mremap().
   const std::size_t spare = huge_buffer_alignment + size - old.size();
   void* const space = ::mmap(nullptr, size + spare, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
   // Grow without alignment if `ulimit -v` leaves no room for the old and new ranges together.

@@ -32,7 +32,7 @@ class LineHashes {
   /// Initially, the first `used_bytes` of the arena count as dirty. All later bytes must be zero.
   explicit LineHashes(std::uint64_t used_bytes);
 
-  /// Makes room for a buffer of `bytes`. Invalidates the result of pages().
+  /// Grows the per-page tables to cover an arena buffer of `bytes` bytes. Invalidates the result of pages().
   void reserve(std::uint64_t bytes);
   [[nodiscard]] const PageState* pages() const { return pages_.data(); }
   [[nodiscard]] std::size_t dirty_count() const { return dirty_count_; }

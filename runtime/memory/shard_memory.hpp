@@ -84,7 +84,8 @@ class ShardMemory final : private ArenaOwner {
     shared_.attach(memory_of(index));
     return shared_;
   }
-  /// Returns an arena's used bytes. Do not use the result to read blocks that the running handler has allocated.
+  /// Returns an arena's used bytes. Do not read blocks that the running handler has allocated through the result,
+  /// because they may be stored outside the arena's buffer until the handler ends.
   [[nodiscard]] std::span<const std::byte> image(std::uint32_t index) const {
     return image_at(slots_[index].buffer.data());
   }

@@ -59,7 +59,7 @@ class ClientAccess {
   std::mutex reload_mutex_;         // Keeps an older version of the file from replacing a newer one.
   mutable std::mutex table_mutex_;  // Guards table_.
   std::shared_ptr<const CredentialTable> table_;
-  std::atomic<const CredentialTable*> current_ = nullptr;  // Relaxed, because it is only compared.
+  std::atomic<const CredentialTable*> current_ = nullptr;  // Relaxed: the pointer is never dereferenced.
   std::atomic<bool> is_stale_ = false;                     // Relaxed, because it publishes no other data.
   std::string loaded_version_;                             // Only the watcher_ thread uses this field and the next.
   std::string seen_version_;

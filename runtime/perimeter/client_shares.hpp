@@ -31,7 +31,8 @@ class ClientShares {
     /// Once this many requests are in flight in total, the node counts as busy. Each connection may then have only its
     /// guaranteed number of requests in flight (ConnectionUsage::window).
     std::uint32_t shared_in_flight = 1024;
-    std::uint32_t max_reply_bytes = 0;  ///< The reply size that is assumed for a new connection.
+    /// Largest reply size. A new connection's limit on in-flight requests assumes that every reply is this large.
+    std::uint32_t max_reply_bytes = 0;
     /// Counts the connections of all client I/O threads of the node. Relaxed, because it guards no data.
     std::shared_ptr<std::atomic<std::uint32_t>> node_count = std::make_shared<std::atomic<std::uint32_t>>(0);
   };

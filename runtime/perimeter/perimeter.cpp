@@ -13,8 +13,8 @@
 namespace lockstep {
 namespace {
 
-/// Connection table entries beyond max_connections. An evicted connection keeps its entry until the network reports it
-/// closed.
+/// The connection table has this many entries in addition to max_connections, because an evicted connection keeps its
+/// entry until the network reports it closed.
 constexpr std::uint32_t closing_slots = 128;
 
 std::span<const std::byte> bytes_of(const std::string& text) {

@@ -205,7 +205,7 @@ bool RespCodec::enqueue(Connection& connection, resp::Command& command, const No
     reply_ = error;
     return false;
   };
-  // Reject commands that change the connection's state immediately, because DISCARD could not undo them.
+  // These commands would change the connection's state before EXEC, and DISCARD could not undo that.
   if (name_ == "SELECT" || name_ == "HELLO" || name_ == "CLIENT" || name_ == "AUTH")
     return reject("-ERR Command not allowed inside a transaction\r\n");
   if (!call_application([&] { application_.translate(command); })) return false;

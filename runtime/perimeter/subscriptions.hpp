@@ -45,7 +45,8 @@ class Subscriptions {
   static constexpr std::uint32_t min_per_connection = 4;
   /// Subscriptions end once this node has not known a leader for this long, so that subscribers move to another node.
   static constexpr std::int64_t leaderless_limit_ns = 3'000'000'000;
-  /// Used as the number of bytes that a subscriber will accept (its credit) if the protocol has only TCP flow control.
+  /// A subscriber's credit is the number of bytes that it will still accept. Protocols that rely on TCP flow control
+  /// alone use this value.
   static constexpr std::int64_t unlimited_credit = INT64_MAX / 2;
 
   struct Request {
@@ -64,8 +65,9 @@ class Subscriptions {
   /// Call at the start of each poll, with the monotonic time.
   void begin_poll(std::int64_t now_ns);
 
-  /// Starts a subscription, or returns the reason for refusing it. A later poll calls `sink` with either an error
-  /// (write_end()) or a first item. The first item is a heartbeat, gap or reset, never an event.
+  /// Starts a subscription, or returns the reason for refusing it. A later poll reports the result to `sink`. On
+  /// failure it calls sink.write_end(). On success it calls sink.write_item() with the starting position, before it
+  /// delivers any event.
   [[nodiscard]] std::optional<wire::ErrorBody> open(Connection& connection, const Request& request, StreamSink& sink);
   void add_credit(const Connection& connection, std::uint64_t id, std::uint32_t bytes);
   void close(const Connection& connection, std::uint64_t id);

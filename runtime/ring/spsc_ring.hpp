@@ -94,7 +94,8 @@ class SpscRing {
     return true;
   }
 
-  /// Pops an item and defers freeing its slot. If the ring is empty, flushes and returns false.
+  /// Like pop(), but returns slots to the producer only once every `lazy_items` items. If the ring is empty, calls
+  /// flush() and returns false.
   [[nodiscard]] bool pop_lazy(T& item) {
     if (is_empty()) {
       flush();

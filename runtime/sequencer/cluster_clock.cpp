@@ -83,7 +83,7 @@ void ClusterClock::update_alarm() {
       "service; if it is right, {}",
       std::abs(ahead_ns) / 1'000'000'000, ahead_ns > 0 ? "ahead of" : "behind",
       ahead_ns > 0 ? "correct the other members' clocks, or run `lockstep clock accept` on a standalone node"
-                   : "a wrong clock has moved cluster time, which cannot move backward");
+                   : "a wrong clock has pushed cluster time ahead, and cluster time cannot move backward");
 }
 
 ClockStatus ClusterClock::status() const {

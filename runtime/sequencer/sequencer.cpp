@@ -187,7 +187,8 @@ bool Sequencer::freeze() {
 void Sequencer::unfreeze() {
   pause_number_.store((pause_number_.load(std::memory_order_relaxed) | 1U) + 1, std::memory_order_relaxed);
   paused_rings_ = 0;
-  if (std::exchange(is_frozen_, false)) clock_lead_ns_ = unknown_lead_ns;  // Restarts the session timeouts.
+  // Make watch_clock() restart the session timeouts, because clients could not submit requests during the pause.
+  if (std::exchange(is_frozen_, false)) clock_lead_ns_ = unknown_lead_ns;
 }
 
 bool Sequencer::seal_upgrade(RecordKind kind, std::span<const std::byte> payload) {
@@ -401,7 +402,8 @@ int Sequencer::expire_sessions(const Now& now) {
 bool Sequencer::make_room_for(const RecordHeader& next) {
   if (next.kind != RecordKind::session_open || next.session != 0) return true;
   while (sessions_.size() >= options_.session_limit) {
-    if (claim(0) == nullptr) return false;  // If the pool is full, no session can be closed, so skip the search.
+    // Closing a session takes a record. If the batch pool has no room for one, do not search for sessions to evict.
+    if (claim(0) == nullptr) return false;
     for (const SessionDirectory::Expired& victim : sessions_.choose_victims())
       if (!close_session(victim, next.timestamp_ns)) return false;
   }

@@ -200,8 +200,8 @@ class Sequencer final : public Agent {
     std::uint64_t batch = 0;
   };
   std::vector<Closed> closed_;  ///< Recently closed sessions, kept in case the log is truncated.
-  /// A snapshot can start only at a checkpoint. If one is still waiting at this monotonic time, pad_to_checkpoint()
-  /// appends filler records to reach the next checkpoint.
+  /// A snapshot can start only at a checkpoint. If a requested snapshot has not started by this monotonic time,
+  /// pad_to_checkpoint() appends filler records to reach the next checkpoint.
   std::optional<std::int64_t> snapshot_due_ns_;
   std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< Wall clock minus monotonic clock at the last poll.
   std::int64_t deadline_ns_ = INT64_MAX;

@@ -141,8 +141,9 @@ Result<int> SnapshotAgent::take() {
   return taken;
 }
 
-/// Writes one frame of an executor's state to the snapshot. A shard ends at the executor's next `shard` or `end` frame.
-/// That frame stays in the ring until its turn, because the next shard may belong to another executor.
+/// Writes one frame from an executor's ring to the snapshot. The executor's next `shard` or `end` frame marks the end
+/// of the current shard. That frame is left in the ring for later, because shards are written in order and the next one
+/// may belong to another executor.
 Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte> bytes) {
   const CaptureFrame& frame = frame_at<CaptureFrame>(bytes);
   switch (frame.kind) {

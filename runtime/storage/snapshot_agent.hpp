@@ -74,7 +74,7 @@ class SnapshotAgent final : public Agent {
     std::uint64_t done = 0;
     std::uint64_t last_index = 0;
     std::string failure;
-    std::uint64_t last_bytes = 0;  ///< Size of the last file that this process wrote.
+    std::uint64_t last_bytes = 0;  ///< Size of the last snapshot that this process wrote.
   };
   [[nodiscard]] Reply reply() const;
 

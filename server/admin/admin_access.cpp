@@ -52,8 +52,8 @@ AdminAccess::AdminAccess(const std::string& directory, int listener)
   write_local_token();
 }
 
-/// A failure is only logged, because a node must start even if its disk is full. refuse() retries the write when a
-/// local request needs the token.
+/// Creates the admin token for local clients and stores it in a file. A failure is only logged, because a node must
+/// start even if its disk is full. refuse() retries the write when a local request needs the token.
 void AdminAccess::write_local_token() {
   const auto token = create_local_token(local_token_path_, listener_);
   if (!token) log(LogLevel::warning, "admin", "cannot store the local admin token: {}", token.error().message);

@@ -41,7 +41,7 @@ HttpResponse get_actor_hashes(const AdminHandlers& handlers, const HttpRequest& 
   const auto after = parse_decimal<std::uint64_t>(parameters["after"]);
   const auto last = parse_decimal<std::uint64_t>(parameters["last"]);
   if (!after || !last || request.query.size() != 2)
-    return {400, "/hash/actors takes the batch indexes 'after' and 'last'\n"};
+    return {400, "/hash/actors requires exactly two query parameters: the batch indexes 'after' and 'last'\n"};
   return json_response(handlers.actor_hashes(*after, *last));
 }
 

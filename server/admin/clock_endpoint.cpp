@@ -30,8 +30,8 @@ std::string handle_clock_accept(ClusterClock& clock, bool leads) {
   };
   if (!leads)
     return reply("rejected",
-                 "this node does not assign timestamps; use the leader's admin address; a clock that differs from the "
-                 "majority of the members' clocks cannot be accepted and must be corrected instead");
+                 "this node does not assign timestamps; use the leader's admin address, or correct this node's clock "
+                 "if it differs from the majority of the members' clocks");
   const std::int64_t ahead_ns = clock.wall_ns() - clock.real_ns();
   const std::int64_t ahead_s = (ahead_ns + 500'000'000) / 1'000'000'000;
   if (ahead_ns < -ClusterClock::tolerance_ns)

@@ -151,7 +151,8 @@ class HttpAcceptor {
   void run() {
     for (;;) {
       if (is_full()) end_slowest_request();
-      std::vector<pollfd> polled;  // poll(2) reports a hangup even if no events are requested.
+      // Sockets with an event mask of 0 are watched only for a hangup or an error, which poll(2) always reports.
+      std::vector<pollfd> polled;
       for (const Accepted& connection : open_)
         polled.push_back({connection.socket.get(), static_cast<short>(connection.server ? 0 : POLLIN), 0});
       polled.push_back({listener_, static_cast<short>(is_full() ? 0 : POLLIN), 0});

@@ -22,7 +22,8 @@ bool is_service_link(std::string_view name) {
   return name.contains("_SERVICE_") || name.contains("_PORT_") || name.ends_with("_PORT");
 }
 
-/// Returns true if the variable `name` starts with the section of `key`, or names `key` but omits the section.
+/// Returns true if the environment variable `name` may be a misspelling of the variable for the configuration `key`
+/// ("section.option"): it starts with the same section, or has the right option but omits the section.
 bool resembles_key(std::string_view name, const std::string& key) {
   const std::size_t after_dot = key.find('.') + 1;
   return name.starts_with(variable_of(key.substr(0, after_dot))) || name == variable_of(key.substr(after_dot));

@@ -18,8 +18,8 @@ namespace lockstep {
 
 class ServiceNotifier {
  public:
-  /// Starts a thread that resets the watchdog while `is_live` returns true. Construct on the thread that opens and
-  /// stops the node.
+  /// Starts a thread that resets systemd's watchdog timer while `is_live` returns true. Construct this object on the
+  /// thread that opens and stops the node.
   explicit ServiceNotifier(std::function<bool()> is_live);
 
   /// Extends the startup timeout until ready() is called, for as long as recovery keeps using the CPU.

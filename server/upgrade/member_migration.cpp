@@ -17,7 +17,7 @@ MemberMigration::MemberMigration(const NodeEnvironment& env, StateMachine& state
   if (order.step != UpgradeStep::rehearse) {
     finish(upgrade_failure("it restarted after the rehearsal; run the command again"));
   } else if (state.snapshots() == nullptr) {
-    finish(upgrade_failure("it is fenced or halted; repair or remove it first"));
+    finish(upgrade_failure("it is fenced (diverged) or halted (by a crashing handler); repair or remove it first"));
   } else if (!env.config.next_release) {
     finish(upgrade_failure("it has no releases directory; set [node] releases and restart it"));
   } else {

@@ -57,7 +57,7 @@ class MemberMigration {
   std::optional<UpgradeMessage> report_;
   std::shared_ptr<NextRelease> next_;
   std::optional<MemorySnapshot> copy_;  // While task_ is valid, only the thread of task_ may use it.
-  // The thread of task_ clears it (release) after its last read of the node's state.
+  // The thread of task_ clears is_copying_, with release ordering, after its last read of the node's state.
   std::atomic<bool> is_copying_{false};
   std::future<Result<UpgradeMessage>> task_;  // Destroyed first, because the task uses the fields above.
 };

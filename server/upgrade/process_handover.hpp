@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What `serve` passes to another release when it calls exec. The descriptors stay open, and a memory file describes
-/// them in CBOR. The variable LOCKSTEP_HANDOVER names that file. Later versions of lockstep may only add keys.
+/// The state and sockets that `serve` passes to another release's executable across exec(). Their file descriptors stay
+/// open, and an in-memory file lists them in a CBOR map. The environment variable LOCKSTEP_HANDOVER identifies that
+/// file. Later versions of lockstep may add keys to the map, but must not change existing ones.
 
 #include <cstdint>
 #include <optional>

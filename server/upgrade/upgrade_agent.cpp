@@ -12,7 +12,8 @@ namespace lockstep {
 namespace {
 
 constexpr std::int64_t upgrade_poll_ns = 1'000'000;
-/// A member frees its copy of the state after this long without an upgrade message from the leader.
+/// A member frees the copy of its state that it made for an upgrade after this long without an upgrade message from
+/// the leader.
 constexpr std::int64_t order_lease_ns = 10'000'000'000;
 /// The leader waits this long before it switches to the new release, so that it can first tell the followers that the
 /// upgrade is committed.

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Takes a running node through online upgrades (docs/internals/cluster.md). It coordinates an attempt if the node is
-/// the leader, carries out the leader's orders, and reports when the node must switch to the next release.
+/// Takes a running node through online upgrades (docs/internals/cluster.md). On the leader, the agent coordinates the
+/// upgrade. On every node, it carries out the leader's orders and reports when to switch to the next release.
 ///
 /// Runs on the sequencer's thread. The functions from request() to wants_switch() are thread-safe.
 
@@ -81,7 +81,7 @@ class UpgradeAgent final : public Agent {
   UpgradeGroup& group_;
   std::int64_t now_ns_ = 0;
   std::int64_t deadline_ns_ = INT64_MAX;
-  std::int64_t paused_since_ns_;  // 0 once the pause has been measured.
+  std::int64_t paused_since_ns_;  // When an upgrade paused writes. 0 if none did, or once they resume.
 
   std::optional<UpgradeCoordinator> coordinator_;
   std::unique_ptr<MemberMigration> migration_;

@@ -117,7 +117,7 @@ void UpgradeCoordinator::compare_reports() {
   }
   if (!progress_.reason.empty()) return;  // The members disagree, so there is no common plan.
   progress_.plan = expected.record.reason;
-  check_exclusions();  // The membership may have changed during the rehearsal.
+  check_exclusions();  // The membership may have changed during the trial migration.
   if (!request_.is_dry_run && progress_.expected_pause_ms > request_.max_pause_ms)
     abandon(
         fmt::format("the expected pause of {} ms exceeds --max-pause; pass --max-pause {}, and give clients a longer "
@@ -127,12 +127,12 @@ void UpgradeCoordinator::compare_reports() {
 
 bool UpgradeCoordinator::freeze() {
   if (request_.is_dry_run) return end(UpgradePhase::rehearsed);
-  // The time limit for the pause starts now, because requests already wait, even if a stalled thread or disk delays the
-  // freeze record in the log.
+  // Count max_pause_ms from now, not from when the record that pauses writes is logged. A stalled thread or disk can
+  // delay that record, and client requests are already waiting during the delay.
   const std::int64_t pause_end_ns = now_ns_ + std::int64_t{request_.max_pause_ms} * 1'000'000;
   deadline_ns_ = std::min(deadline_ns_, pause_end_ns);
   if (now_ns_ >= deadline_ns_) {
-    abandon("the leader could not log the record that pauses writes in time; check its disk and its load");
+    abandon("the leader timed out logging the record that pauses writes; check its disk and its load");
     return end_abandoned();
   }
   if (!sequencer_.freeze()) return true;

@@ -27,7 +27,7 @@
 namespace lockstep {
 
 struct UpgradeRequest {
-  std::uint64_t attempt = 0;  ///< Chosen at random by the caller; not 0.
+  std::uint64_t attempt = 0;  ///< Identifies this upgrade attempt. The caller chooses a random nonzero value.
   std::uint32_t release = 0;
   bool is_dry_run = false;
   /// Longest time for which the upgrade may pause writes. The limit applies both to the pause estimated in advance and

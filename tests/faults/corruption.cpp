@@ -132,7 +132,7 @@ void cut_at_each_byte(Campaign& campaign, const Image& image) {
   }
 }
 
-/// Flips every bit of the written sectors and a sample of the bits in all-zero sectors.
+/// Flips one bit per test case. A long run tries every bit, except in all-zero sectors. Other runs try a sample.
 void flip_each_bit(Campaign& campaign, const Image& image) {
   const std::uint64_t stride = campaign.is_long() ? 1 : 257;
   const std::uint64_t blank_stride = campaign.is_long() ? 397 : 39'019;

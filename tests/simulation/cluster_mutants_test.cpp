@@ -103,8 +103,9 @@ std::vector<Mutant> mutants() {
       // A follower may reject the decreasing timestamp, and stop, before the batch commits.
       mutant_in_node("forgets the previous batch's timestamp", NodeBug::drop_timestamps,
                      {invariant::time_monotonic, invariant::members_stay_up}),
+      // This bug can also lose a reply, which violates `convergence`.
       mutant_in_node("does not deduplicate requests", NodeBug::skip_deduplication,
-                     {invariant::exactly_once, invariant::convergence}),  // The bug can also lose a reply.
+                     {invariant::exactly_once, invariant::convergence}),
       mutant_in_node("serves queries without confirming leadership", NodeBug::skip_leadership_check,
                      {invariant::linearizable}, directed<leaders_are_cut_off>),
       mutant_in_node("ignores state hash mismatches", NodeBug::ignore_checkpoints, {invariant::equal_states}, bias),

@@ -175,7 +175,7 @@ void upgrade_with_fault(Rollout& rollout, std::uint32_t number, std::uint64_t ch
 }
 
 TEST_CASE("an upgrade survives the crash of one member or all, or an election, at each step") {
-  // 14 seeds cover the 28 combinations of step and fault.
+  // Each seed runs two upgrades, so 14 seeds cover all 28 combinations of step and fault.
   const std::uint64_t first = from_environment("LOCKSTEP_FIRST_SEED", 1);
   for (std::uint64_t seed = first; seed < first + from_environment("LOCKSTEP_SEEDS", 14); ++seed) {
     INFO("reproduce with: LOCKSTEP_SEEDS=1 LOCKSTEP_FIRST_SEED=", seed);

@@ -25,7 +25,7 @@ void SecurityFlags::add_to(cli::Command command) {
   command.text("--tls-cert", &given_.certificate, "PEM file with the client certificate");
   command.text("--tls-key", &given_.key, "PEM file with the client certificate's private key");
   command.text("--tls-server-name", &given_.server_name,
-               "Name that the node's certificate must have (default: its host)");
+               "Name that the node's certificate must have (default: the host in the node's address)");
   command.flag("--allow-plaintext-token", &given_.allow_plaintext_token, "Send the token to remote hosts without TLS");
 }
 

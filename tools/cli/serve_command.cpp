@@ -128,7 +128,8 @@ class NodeSupervisor {
         signals_(signals),
         ready_(std::move(ready)) {}
 
-  /// Opens and starts the node. If the journal needs repair, the ready file is not written until the next start().
+  /// Opens and starts the node, and writes the --ready-file the first time that the node serves clients. A node that
+  /// must first repair its journal serves no clients until it is restarted.
   [[nodiscard]] Result<void> start(ProcessHandover inherited = {});
   /// Returns true if a signal interrupted startup.
   [[nodiscard]] bool stopped_at_start() const { return stopped_at_start_; }

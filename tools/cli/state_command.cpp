@@ -94,7 +94,7 @@ Result<ExitCode> state_show(const StateAccess& access, const StateOptions& optio
 }
 
 void print_unconfirmed(const StateOptions& options, const StateDiff& diff) {
-  fmt::print("INCOMPLETE: the replays {}, but a node may have held other values\n",
+  fmt::print("INCOMPLETE: the replays {}, but they are not confirmed to match what the nodes computed\n",
              diff.entries.empty() ? "show no difference" : "differ as listed");
   if ((diff.left.has_diverged() || diff.right.has_diverged()) && options.data.empty() && diff.left.is_replayed &&
       diff.right.is_replayed)

@@ -65,7 +65,7 @@ struct UpgradeCommand {
   void print_text(const OfflineUpgrade& upgrade) const {
     const Activation& record = upgrade.activation;
     if (!upgrade.is_needed)
-      return fmt::print("{} already belongs to this program, as release {}\n", data, record.to.release);
+      return fmt::print("{} needs no upgrade: it already matches this program (release {})\n", data, record.to.release);
     fmt::print("{}: release {} to release {}\n", data, record.from.release, record.to.release);
     for (const std::string& change : upgrade.changes) fmt::print("  {}\n", change);
     if (upgrade.changes.empty()) fmt::print("  only the code changed\n");
@@ -122,7 +122,7 @@ void add_upgrade(cli::Command parent, const Application* application) {
   auto own = std::make_shared<UpgradeCommand>(application);
   cli::Command command = parent.add("upgrade", "Move the data to a new release", [own] { return own->run(); });
   if (const char* const path = std::getenv("LOCKSTEP_CONFIG")) own->config_file = path;
-  command.text("--data", &own->data, "Upgrade this directory of a stopped standalone node to this program");
+  command.text("--data", &own->data, "Data directory of a stopped standalone node, to upgrade to this program");
   command.text("--config", &own->config_file, "The node's TOML file; its [genesis] keys become the new limits");
   command.text(
       "--check", [own](const std::string& path) { own->check = path; },

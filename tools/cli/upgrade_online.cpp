@@ -246,7 +246,8 @@ void OnlineUpgrade::say(const std::string& line) const {
 }  // namespace
 
 void add_online_upgrade_options(cli::Command command, OnlineUpgradeOptions& options) {
-  command.integer("RELEASE", &options.release, "With --admin: number of the release, installed in [node] releases", 1,
+  command.integer("RELEASE", &options.release,
+                  "With --admin: new release number; its executable must be in the [node] releases directory", 1,
                   UINT32_MAX);
   command.list("--admin", &options.admins, "Upgrade running nodes: the admin addresses (HOST:PORT) of all members")
       .comma_separated();

@@ -8,7 +8,7 @@
 
 namespace lockstep {
 
-/// Prints the report to stdout. `application` is null for the standalone tool.
+/// Prints version and build details to stdout. `application` is null for the standalone tool.
 void print_version_report(const Application* application, const Program& program, bool as_json);
 
 }  // namespace lockstep

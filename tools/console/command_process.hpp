@@ -44,7 +44,7 @@ class CommandProcess {
 
   [[nodiscard]] std::uint64_t output_bytes() const;
   [[nodiscard]] std::string output() const;
-  /// Returns the end of stderr.
+  /// Returns the last 16 KiB that the command wrote to stderr.
   [[nodiscard]] std::string errors() const;
   [[nodiscard]] std::uint64_t memory_bytes() const;
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Replaces the generated source in a build without Node.js.
+// A stub for builds without Node.js, which is needed to generate the console's embedded web files.
 #include "tools/console/assets.hpp"
 
 std::string_view lockstep::console::asset(std::string_view /*name*/) {

@@ -104,7 +104,8 @@ inline bool Arena::is_block(Link link, std::uint64_t bytes) const {
 /// Checks each free-list node that the allocator may read for size class `list`. If a node is corrupt, records a trap
 /// and returns false. Does not throw, because destructors and the executor also use the allocator.
 [[gnu::always_inline]] inline bool Arena::check_free_list(std::uint32_t list) const {
-  std::uint32_t least_class = 0;  // Size classes must increase along a chain. This check also detects a cycle.
+  // Each `next_anchor` link must lead to a larger size class. Checking this also detects a cycle in the list.
+  std::uint32_t least_class = 0;
   for (Link link = header().anchors[list % std::size(header().anchors)]; !link.is_null();) {
     if (!is_block(link, sizeof(FreeBlock))) return note_corrupt_free_list();
     const FreeBlock& anchor = free_block(link);
@@ -271,8 +272,8 @@ void Arena::release(Outgrown& block) {
   block = {};
 }
 
-/// Frees the old blocks of grown containers that are in size class `list`, so that allocate() can reuse them. Does
-/// nothing if blocks of that class take at most 1/1024 of the arena's capacity.
+/// Frees the blocks of size class `list` that containers used before they grew, so that allocate() can reuse them. Does
+/// nothing for a small class, whose block size is at most 1/1024 of the arena's capacity.
 [[gnu::noinline]] void Arena::release_outgrown_for(std::uint32_t list) {
   if (class_bytes(list) <= capacity_bytes() / 1024) return;
   for (Outgrown& block : outgrown_) {
@@ -351,8 +352,8 @@ inline bool Arena::save_units(std::uint64_t offset, std::size_t bytes) {
   return true;
 }
 
-/// Copies a range to the undo log, except for any part that the running handler added to the arena. The caller must
-/// have called join(), and must mark the range dirty. Returns false if the log is full.
+/// Copies a range to the undo log, except for any part that the running handler added to the arena. Returns false if
+/// the log is full. The caller must first switch the log to this arena with join(), and must mark the range dirty.
 [[gnu::always_inline]] inline bool Arena::save(const void* address, std::size_t bytes) {
   const std::uint64_t offset = distance_to(address);
   if (offset >= undo_limit_ || barrier_->reused_.contains(reinterpret_cast<std::uintptr_t>(address), bytes))

@@ -326,14 +326,14 @@ class Arena {
   inline static constinit thread_local Arena* current_ = nullptr;
 
   std::byte* base_ = nullptr;
-  std::uint64_t contiguous_bytes_ = 0;     // Lower offsets are relative to base_. Higher offsets are in overflow_.
+  std::uint64_t contiguous_bytes_ = 0;     // Size of the part stored at base_. The rest of the arena is in overflow_.
   std::uint64_t undo_limit_ = not_joined;  // Only writes below this offset are saved for undo, so 0 disables undo.
   WriteBarrier* barrier_;
   ArenaHeader* header_ = nullptr;  // Points to base_, or to a temporary header while a query runs.
   const PageState* pages_ = nullptr;
   std::uint32_t index_ = 0;
   bool in_query_ = false;
-  std::uint64_t outgrown_count_ = 0;  // Number of free_outgrown() calls by the running handler.
+  std::uint64_t outgrown_count_ = 0;  // Number of blocks that growing containers have freed in the running handler.
   Overflow overflow_;
   std::uint64_t memory_bytes_ = 0;
   ArenaOwner* owner_;
@@ -414,7 +414,7 @@ class QueryStep {
  private:
   Arena& arena_;
   CurrentArena current_;
-  ArenaHeader header_{};  // Allocator state of the temporary blocks.
+  ArenaHeader header_{};  // Replaces the arena's allocator state, so that a query's allocations are temporary.
 };
 
 }  // namespace lockstep

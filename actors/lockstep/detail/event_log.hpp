@@ -50,8 +50,8 @@ struct StoredStream {
   std::int64_t dropped_time_ns = 0;  ///< Timestamp of the newest event that was dropped.
 
   [[nodiscard]] bool holds(std::uint64_t number) const { return dropped < number && number <= last; }
-  /// An index after the event buffer locates every index_interval-th event. Returns the offset of the index entry for
-  /// the last such event at or before `number`.
+  /// Returns the offset of the index entry from which to search for event `number`. The index is stored after the
+  /// event buffer, and holds the location of one event in every `index_interval`.
   [[nodiscard]] std::uint64_t index_offset(std::uint64_t number) const {
     return buffer_bytes + number / index_interval * sizeof(std::uint32_t) % (block_bytes - buffer_bytes);
   }
@@ -60,7 +60,8 @@ struct StoredStream {
     offset += static_cast<std::uint32_t>(StoredEvent::bytes_for(length));
     return offset == wrap ? 0 : offset;
   }
-  /// Returns the offset of an event that the stream holds. `load(offset)` must return a 32-bit word of the block.
+  /// Returns the offset of event `number`, which the stream must still hold. `load(offset)` must return the 32-bit word
+  /// at that offset in the stream's storage.
   template <class Load>
   [[nodiscard]] std::uint32_t offset_of(std::uint64_t number, Load&& load) const {
     std::uint64_t at = std::max(number - number % index_interval, dropped + 1);

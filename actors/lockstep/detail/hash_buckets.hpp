@@ -13,7 +13,7 @@
 
 namespace lockstep::detail {
 
-/// The start of each block in a chain.
+/// The header of each entry in a bucket's linked list (its chain).
 struct HashNode {
   Link next;
   std::uint32_t hash;
@@ -72,7 +72,7 @@ class HashBuckets {
   void add_bucket();
   void remove_bucket();
 
-  Link directory_;  // An array of max_segments links to segments.
+  Link directory_;  // Points to an array of max_segments links, each to an array of buckets (a segment).
   std::uint32_t buckets_ = 0;
   std::uint32_t size_ = 0;
   std::uint32_t first_hash_ = 0;  // Hash of the first node in iteration order.

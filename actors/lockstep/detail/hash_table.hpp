@@ -54,7 +54,7 @@ class HashTable {
   [[nodiscard]] Position first() const { return position(buckets_.first()); }
   [[nodiscard]] Position next(Position at) const { return position(buckets_.next(slot_of(at))); }
 
-  /// Adds an entry whose key is absent.
+  /// Adds an entry. The table must not already contain the entry's key.
   Position insert(Link link) {
     const std::uint32_t hash = hash_of(key_of(link));
     buckets_.prepare_insert();

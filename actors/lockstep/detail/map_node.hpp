@@ -4,8 +4,7 @@
 /// The nodes of Map's B+tree. A node is an array of links, each with a label. Unused slots are zero.
 ///
 /// * A leaf links to entries, in key order. A label is one byte of the key's hash. A lookup compares labels first, so
-/// it usually reads only one entry.
-///   This is the fingerprint of FPTree (Oukid et al., SIGMOD 2016).
+///   it usually reads only one entry. FPTree (Oukid et al., SIGMOD 2016) calls such a label a fingerprint.
 /// * An inner node links to children. A label is a lower bound of the child's keys. Searches ignore the first label.
 
 #ifdef __SSE2__

@@ -16,7 +16,8 @@
 
 namespace lockstep {
 
-/// Number of unused bytes after each piece of arena memory. `replay verify --checked` detects overruns in them.
+/// Number of unused bytes after the main memory of an arena and after each overflow extent. `replay verify --checked`
+/// detects out-of-bounds writes to these bytes.
 inline constexpr std::size_t arena_guard_bytes = 256;
 
 class Overflow {

@@ -33,7 +33,7 @@ class StateConverter {
   StateConverter(ConversionPlan& plan, const StateView& old);
   ~StateConverter();
 
-  // In these functions, `at` is the offset of the old value and `to` is the new value.
+  // In these functions, `at` is the offset of the old value and `to` points to the storage for the new value.
   void convert(const Conversion& how, std::uint64_t at, std::byte* to);
   void convert_integer(const Conversion& how, std::uint64_t at, std::byte* to) const;
   void convert_struct(const Conversion& how, std::uint64_t at, std::byte* to);

@@ -269,7 +269,8 @@ std::optional<StateEntry> StateReader::event(std::uint64_t number) const {
   return StateEntry{.value = child(0, block + offset), .index = number};
 }
 
-/// Returns the map entry in a block that holds `prefix_bytes`, a key and a value.
+/// Reads the map entry that the link at `link_at` points to. Its block has a header of `prefix_bytes` bytes, followed
+/// by the key and the value.
 StateEntry StateReader::visit_pair(std::uint64_t link_at, std::uint64_t prefix_bytes) const {
   const std::uint64_t key_at = align_up(prefix_bytes, std::max(part(0).alignment, part(1).alignment));
   const std::uint64_t value_at = align_up(key_at + part(0).bytes, part(1).alignment);

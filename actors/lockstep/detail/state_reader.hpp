@@ -28,8 +28,9 @@ struct StateWalk {
   std::uint64_t target = UINT64_MAX;          ///< An image offset to search for.
   bool met_target = false;                    ///< Set when a visited block contains `target`.
   std::vector<StateBlock>* blocks = nullptr;  ///< If set, receives the visited blocks.
-  const TouchedUnits* touched = nullptr;      ///< If set, maps follow only the links stored in these written bytes.
-  std::uint64_t skipped_links = 0;            ///< Order-independent hash of the links that were not followed.
+  /// The byte ranges that were written. If set, the traversal of a map follows only the links stored in these ranges.
+  const TouchedUnits* touched = nullptr;
+  std::uint64_t skipped_links = 0;  ///< Order-independent hash of the links that were not followed.
 };
 
 class StateReader {
@@ -60,7 +61,7 @@ class StateReader {
   /// Returns the map entry whose key has the stored bytes `key`.
   [[nodiscard]] std::optional<StateEntry> find(std::string_view key) const;
 
-  /// Returns the offset of a container's array, root node or directory, or 0 if it has none.
+  /// Returns the offset of a container's top-level storage, such as its element array or root node, or 0 if none.
   [[nodiscard]] std::uint64_t storage() const;
   /// Returns a Ring's head counter, which increases with each pop_front(). Returns 0 for other types.
   [[nodiscard]] std::uint32_t front() const;

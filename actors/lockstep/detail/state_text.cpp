@@ -16,7 +16,8 @@ __extension__ using WideBits = unsigned __int128;
 
 /// Returns nullopt if `bytes` is not UTF-8.
 std::optional<std::string> json_string(std::string_view bytes) {
-  const std::string terminated(bytes);  // EscapeString() reads past a truncated character.
+  // Make a NUL-terminated copy, because EscapeString() reads past the end if the last UTF-8 character is incomplete.
+  const std::string terminated(bytes);
   std::string text;
   if (!flatbuffers::EscapeString(terminated.c_str(), terminated.size(), &text, false, true)) return std::nullopt;
   return text;
@@ -95,7 +96,7 @@ std::string take_integer(const StateDescriptor& descriptor, const StateType& typ
   }
   if (word.starts_with('-')) bits = -bits;
   std::string bytes(reinterpret_cast<const char*>(&bits), type.bytes);
-  // Formatting the result detects both invalid characters and overflow.
+  // Convert the result back to text and compare it with the input. This detects invalid characters and overflow.
   if (integer_text(type, load_integer(type, bytes)) != padded)
     throw StateError(fmt::format("'{}' is not a valid {}", word, descriptor.name_of(type)));
   return bytes;

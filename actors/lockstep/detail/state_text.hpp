@@ -27,7 +27,7 @@ namespace lockstep::detail {
 [[nodiscard]] std::string take_key(const StateDescriptor& descriptor, const StateType& type, std::string_view& text);
 /// Removes `token` and the spaces before it from the start of `text`. Throws StateError if the token is missing.
 void take_token(std::string_view& text, std::string_view token);
-/// Orders the stored bytes of two keys as a defaulted operator<=> orders the keys.
+/// Compares two keys, given as their stored bytes. The order is that of the key type's defaulted operator<=>.
 [[nodiscard]] std::strong_ordering compare_keys(const StateDescriptor& descriptor, const StateType& type,
                                                 std::string_view a, std::string_view b);
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// StreamType is the type-erased description of one stream of an actor type. StreamTable builds the table at
-/// compile time, and validates PublicStreams and may_read().
+/// StreamType is the type-erased description of one stream of an actor type. StreamTable lists an actor type's
+/// streams at compile time, and checks the actor's access rules: its PublicStreams list and its may_read() functions.
 
 #include <algorithm>
 #include <array>

@@ -88,7 +88,7 @@ class TableEncoder {
   struct UnionField {
     fbs::TypeTable members = nullptr;
     std::uint8_t tag = 0;
-    Position tags = 0;  ///< Set for a vector of unions.
+    Position tags = 0;  ///< For a vector of unions: the vector that holds each element's type tag.
   };
   using UnionValue = flatbuffers::Offset<void>;
   template <class T>

@@ -5,7 +5,8 @@
 /// allocated separately. Operations are O(1). A TimerId combines a serial number and a slot index, so ids increase in
 /// creation order and a stale id never matches.
 ///
-/// Use it only on the thread that runs the actor: in a handler call or, between handlers, in a FinalStep scope.
+/// Use it only on the thread that runs the actor: in a handler call or, between handlers, in a FinalStep scope,
+/// which disables undo logging.
 
 #include <cstddef>
 #include <cstdint>

@@ -31,7 +31,7 @@ struct MigrateHook {
 inline constexpr std::uint32_t max_overloaded_release = 1024;
 
 struct TypeCode {
-  void (*construct)(std::byte* zeros) = nullptr;  ///< Set for a struct.
+  void (*construct)(std::byte* zeros) = nullptr;  ///< Constructs a struct in zeroed memory. Null for other types.
   void (*destroy)(std::byte* object) = nullptr;   ///< Set for a container that can own blocks.
   /// Set for a map. Inserts a key, given as its stored bytes. Returns the address of the new entry's value, or null if
   /// the key already exists.

@@ -88,7 +88,7 @@ class WriteBarrier {
   struct Trailer {          // Ends each undo log entry. Offsets and sizes are in 16-byte units.
     std::uint32_t at;       ///< Offset in the arena.
     std::uint32_t payload;  ///< Size of this entry's saved data, which precedes the trailer.
-    std::uint32_t zeros;    ///< Size of the range of a `zero` entry.
+    std::uint32_t zeros;    ///< For Kind::zero, the size of the range that held only zeros before the write.
     Kind kind;
   };
   static_assert(sizeof(Trailer) == 16);

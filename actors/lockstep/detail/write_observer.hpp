@@ -20,7 +20,7 @@ enum class WriteEvent {
 
 class WriteObserver {
  public:
-  /// The range of `bytes` at arena offset `offset` is within one block. Must not throw.
+  /// Reports `event` for the arena range [offset, offset + bytes), which lies within one allocation. Must not throw.
   virtual void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) = 0;
 
  protected:

@@ -50,7 +50,7 @@ Result<StoredLog> read_log(Disk& disk, const std::string& directory, const HardS
   return read_stored_log(disk, directory, state, choice.snapshot ? &*choice.snapshot : nullptr);
 }
 
-/// Returns the schema of the last batch. Other members would reject a new batch with a different schema.
+/// Returns the schema of the last batch. The new membership batch must use this schema, or peers would reject it.
 Result<std::vector<std::byte>> last_schema(Disk& disk, const std::string& directory, std::uint64_t last_batch) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, last_batch));
   const auto batch = LOCKSTEP_TRY(reader.next());

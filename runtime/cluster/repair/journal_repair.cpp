@@ -259,8 +259,8 @@ void JournalRepair::rewind_to_committed() {
   refetch_from_gap(true);
 }
 
-/// Refetches the log from the first missing batch up to the leader's commit index. Restores as much as possible,
-/// because a Raft leader assumes that a follower never loses acknowledged entries.
+/// Refetches the log from the first missing batch up to the leader's commit index. This restores as many batches as
+/// possible before the node rejoins Raft, whose leader assumes that a follower never loses acknowledged entries.
 void JournalRepair::refetch_from_gap(bool must_truncate) {
   Gap& gap = gaps_.front();
   repair_source_.forget();

@@ -2,7 +2,8 @@
 #pragma once
 
 /// SnapshotFetch downloads an offered snapshot into install.snp, keeping several chunk requests in flight. It then
-/// verifies the file and compares it with the offered manifest. Meanwhile the member keeps its log and votes. Stages:
+/// verifies the file and compares it with the offered manifest. Meanwhile the member keeps its log and can still vote.
+/// Stages:
 ///
 ///     idle ──offer──▶ fetching ──▶ verifying ──▶ whole ──take()──▶ idle
 ///

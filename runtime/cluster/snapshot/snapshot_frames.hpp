@@ -62,7 +62,7 @@ static_assert(sizeof(SnapshotPiece) == 48 && offsetof(SnapshotPiece, index) == 1
 static_assert(offsetof(SnapshotPiece, offset) == 24 && offsetof(SnapshotPiece, length) == 32);
 static_assert(offsetof(SnapshotPiece, rejected) == 36);
 
-/// Encodes an install_request body. The manifest must be valid.
+/// Encodes an install_request body. `request.snapshot.manifest` must hold an encoded SnapshotManifest.
 [[nodiscard]] std::string encode(const consensus::InstallRequest& request);
 [[nodiscard]] Result<consensus::InstallRequest> read_install_request(std::span<const std::byte> body);
 

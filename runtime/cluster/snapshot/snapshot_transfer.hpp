@@ -36,8 +36,8 @@ class SnapshotTransfer final : public SnapshotHandler {
   /// A null `control` disables local snapshots. `newest` is the snapshot the node started from.
   SnapshotTransfer(const Parts& parts, SnapshotControl* control, const std::optional<consensus::Snapshot>& newest);
 
-  /// Adopts a new local snapshot once a majority has confirmed its state hash, then prunes the journal. Adds Raft
-  /// engine actions to `update` and returns the amount of work done.
+  /// Makes a newly written local snapshot the current Raft snapshot once a majority has confirmed its state hash, then
+  /// prunes the journal. Adds Raft engine actions to `update` and returns the amount of work done.
   [[nodiscard]] Result<int> retain(bool lacks_space, consensus::Update& update);
   /// Offers `peer` the newest snapshot if a majority has confirmed its state. Otherwise schedules a new snapshot.
   void offer_to(consensus::NodeId peer);
@@ -78,8 +78,8 @@ class SnapshotTransfer final : public SnapshotHandler {
   SnapshotRetention retention_;
   SnapshotFetch fetch_;
   std::map<consensus::NodeId, Receiver> receivers_;
-  /// When a follower that wants a snapshot asks the leader to append batches up to the next checkpoint. A snapshot
-  /// normally starts at a checkpoint.
+  /// The time at which this follower next asks the leader for a checkpoint. Set only while the follower wants to take a
+  /// snapshot, which normally starts at a checkpoint.
   std::optional<std::uint64_t> ask_at_ms_;
 };
 

@@ -35,11 +35,10 @@ class ClockWatch {
   /// Updates cluster time. `leader` is 0 if unknown. `journal_time_ns` is the last timestamp in the log.
   void check(const consensus::Membership& members, consensus::NodeId leader, std::int64_t journal_time_ns);
 
-  /// Returns true if cluster time was known at the last check().
+  /// Returns true if this member knew the cluster's agreed time (used for timestamps) at the last check().
   [[nodiscard]] bool has_time() const { return has_time_; }
-  /// If a majority of the voters have clocks behind the local wall clock, returns the distance to the closest of them.
-  /// If a majority are ahead, returns that distance as a negative number. Returns 0 if the distance is small or has not
-  /// yet lasted for a grace period.
+  /// Returns how far the local wall clock is ahead of the voters' median clock, or a negative value if it is behind.
+  /// Returns 0 if the difference is within ClusterClock::tolerance_ns or has lasted less than 2 seconds.
   [[nodiscard]] std::int64_t skew_ns() const { return skew_ns_; }
 
  private:
@@ -50,7 +49,8 @@ class ClockWatch {
   };
   /// The earliest and latest possible current time, according to the wall clocks of a majority of all voters.
   struct Majority {
-    ClockOffset median;   ///< A majority of clocks read median.low_ns or later; a majority, median.high_ns or earlier.
+    /// Bounds on the median clock: a majority of the clocks read at least low_ns, and a majority read at most high_ns.
+    ClockOffset median;
     ClockOffset reached;  ///< Bounds on the latest time T such that a majority of the clocks read at least T.
     bool has_all_voters = false;
   };

@@ -155,8 +155,8 @@ struct ProgressBody {
   std::uint64_t term = 0;
   std::uint64_t leader = 0;
   std::uint64_t flags = 0;
-  std::uint64_t disk_ms = 0;       ///< Recent wait for the next journal sync. Idle time does not count.
-  std::uint64_t execution_ms = 0;  ///< Recent wait for the next batch to be executed. Idle time does not count.
+  std::uint64_t disk_ms = 0;       ///< How long the sender's disk recently had work but completed none.
+  std::uint64_t execution_ms = 0;  ///< How long the sender's executors recently had work but finished no batch.
   AcknowledgedIndexes acknowledged = {};
 
   [[nodiscard]] bool has(std::uint64_t flag) const { return (flags & flag) != 0; }

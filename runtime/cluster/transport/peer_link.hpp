@@ -10,8 +10,10 @@
 ///       │ ◀──────── proof ────────── │
 ///       │ ◀─────── messages ───────▶ │
 ///
-/// The handshake also rejects a voter with an empty log, which has lost its votes. It rejects a different build unless
-/// either side enables upgrades. Frame and buffer sizes stay small until the peer is authenticated.
+/// The handshake also rejects a voter whose data directory is empty, because that voter has forgotten how it voted. It
+/// rejects a different build unless either side enables upgrades.
+///
+/// Frame and buffer sizes stay small until the peer is authenticated.
 ///
 /// If the programs differ, the dialer sends its manifest (a description of its types) after the proofs, and the
 /// acceptor reports the differences.

@@ -315,7 +315,8 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::detach(Connection& connection) {
   return taken;
 }
 
-/// Advertises this node's address, clears the last logged fault, and warns once about a different build.
+/// Sends this node's addresses to the peer, and lets the peer's next connection error be logged even if it is a repeat.
+/// Warns once if the peer runs a different build.
 void PeerMesh::finish_handshake(Peer& peer) {
   peer.advertised.clear();
   if (const std::string_view own = advertised_address(self_.hello.node); !own.empty())

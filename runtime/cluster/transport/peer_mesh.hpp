@@ -68,10 +68,11 @@ class PeerMesh {
     std::size_t max_batch_bytes = 1 << 20;
     std::size_t max_output_bytes = 32 << 20;  ///< Per-peer backlog above which messages are dropped.
     std::int64_t handshake_timeout_ns = 2'000'000'000;
-    std::int64_t dial_again_ns = 100'000'000;          ///< Reconnect delay.
-    std::int64_t reverse_dial_delay_ns = 700'000'000;  ///< Time disconnected before dialing a node with a lower ID.
-    std::int64_t keepalive_ns = 200'000'000;           ///< Idle time before a keepalive is sent.
-    std::int64_t silence_ns = 1'000'000'000;           ///< Time without input before a connection is closed.
+    std::int64_t dial_again_ns = 100'000'000;  ///< Reconnect delay.
+    /// Normally the node with the lower ID dials. The other node waits this long after a disconnect before it may dial.
+    std::int64_t reverse_dial_delay_ns = 700'000'000;
+    std::int64_t keepalive_ns = 200'000'000;                  ///< Idle time before a keepalive is sent.
+    std::int64_t silence_ns = 1'000'000'000;                  ///< Time without input before a connection is closed.
     std::function<void(std::span<std::uint8_t>)> draw_nonce;  ///< Fills a buffer with cryptographic random bytes.
   };
 

@@ -64,7 +64,7 @@ struct TlsNetwork::Session {
 
   std::unique_ptr<SSL, Free> ssl;
   std::span<const std::byte> input;  ///< Ciphertext that OpenSSL has yet to read. Set only during decrypt().
-  std::vector<std::byte> queued;     ///< Ciphertext that waits for its turn in the handshake queue.
+  std::vector<std::byte> queued;     ///< Handshake bytes received, which step_handshake() has yet to process.
   bool in_client_handshake = false;
   bool received_any = false;    ///< At least one byte has arrived.
   bool hello_sent = false;      ///< This side opened the connection and has sent its ClientHello.
@@ -72,10 +72,10 @@ struct TlsNetwork::Session {
   std::string fault;            ///< Error message, or empty if the session has not failed.
 
   std::span<const std::byte> unsent;  ///< Plaintext waiting to be encrypted.
-  bool sent_event_pending = false;    ///< The caller is waiting for `sent`.
+  bool sent_event_pending = false;    ///< The caller is waiting for the `sent` event of its last send.
   std::uint32_t records = 0;          ///< Number of TLS records sent.
   std::vector<std::byte> output;      ///< Ciphertext for the next send.
-  std::vector<std::byte> ciphertext;  ///< Send buffer for the underlying network.
+  std::vector<std::byte> ciphertext;  ///< Ciphertext of the send that is in flight.
   bool sending = false;               ///< A send is in flight on the underlying network.
 };
 

@@ -191,7 +191,8 @@ void IoUring::submit_and_gather() {
   if (polled) submit();  // Makes a system call only if the polling thread is asleep.
   if (!polled && io_uring_sq_ready(&ring_) != 0) {
     check("io_uring_submit_and_get_events", io_uring_submit_and_get_events(&ring_));
-    // Submit the entries that did not fit in the queue, until the kernel accepts no more. The next call continues.
+    // Submit the entries that did not fit in the queue, until the kernel accepts no more. Any that remain are
+    // submitted by the next call.
     for (std::size_t before = 0; !waiting_.empty() && waiting_.size() != before;) {
       before = waiting_.size();
       move_waiting();

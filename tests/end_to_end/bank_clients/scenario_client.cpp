@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The C++ client of client_scenario_test.py, which describes the rules.
+// The C++ client that client_scenario_test.py runs. See that script for what the client must do.
 // usage: scenario_client PORT ACCOUNT AUTHORITY
 #include <fmt/format.h>
 #include <poll.h>

@@ -5,7 +5,7 @@
 ///
 /// 1. Stores cents. Has a bug: it accepts a negative deposit.
 /// 2. Rejects a negative deposit, counts the rejections in a new field, and answers the new query GetRejected.
-/// 3. Stores micros, which a hook converts. Messages still carry cents.
+/// 3. Stores micros (1/10,000 of a cent). A migrate() hook converts the old balances. Messages still carry cents.
 
 #include <lockstep/actor.hpp>
 #include <lockstep/application.hpp>
@@ -23,7 +23,7 @@ inline constexpr std::uint64_t branches = 16;
 /// Release 1 throws on a deposit of this amount, or crashes if LEDGER_CRASHES is set.
 inline constexpr std::int64_t fatal_amount = -666;
 
-/// If set, the hook of release 3 adds this function's result to each balance.
+/// If set, the migrate() hook of release 3 adds this function's result to each balance.
 inline std::int64_t (*hook_fault)() = nullptr;
 
 struct Cents {

@@ -48,8 +48,8 @@ std::string example_json(const fbs::Object& type, int depth) {
       const std::string tag = fmt::format(R"("{}")", example_member(field.type).name);
       members.push_back(fmt::format(R"("{}_type": {})", field.name, field.is_vector ? "[]" : tag));
     }
-    // Skip a union's NAME_type field, which the code above writes with the union. The schema marks that field as
-    // required if the union is a required vector.
+    // Skip a union's NAME_type field, because the code above already writes it together with the union. It gets this
+    // far for a required vector of unions, whose NAME_type field is also required.
     if (std::ranges::any_of(type.fields, [&](const fbs::Field& other) {
           return other.type.kind == fbs::Kind::union_value && other.name + "_type" == field.name;
         }))

@@ -120,7 +120,8 @@ Result<void> PosixFiles::write(FileId file, std::uint64_t offset, std::span<cons
       return ::pwrite(descriptor_of(file), bytes.data() + done, bytes.size() - done, static_cast<off_t>(offset + done));
     });
     if (put < 0) return failure(fmt::format("write at {} of", offset + done), file);
-    if (put == 0) return fail(ErrorCode::io, fmt::format("write at {} of {}: nothing written", offset, name_of(file)));
+    if (put == 0)
+      return fail(ErrorCode::io, fmt::format("write at {} of {}: nothing written", offset + done, name_of(file)));
     done += static_cast<std::size_t>(put);
   }
   return {};

@@ -22,9 +22,7 @@ unit() {
 }
 
 unit actors actors/lockstep/{application,context,manifest,state_descriptor}.cpp actors/lockstep/detail/*.cpp
-unit journal base/{assert,clock,digest,eviction,host_limits,log,output_queue,state_digest,system_error}.cpp \
-  journal/{disk,format,read}/*.cpp \
-  journal/snapshot/snapshots.cpp
+unit journal base/*.cpp journal/{disk,format,read}/*.cpp journal/snapshot/snapshots.cpp
 unit runtime runtime/{core,executor,memory}/*.cpp replay/replay.cpp tests/determinism/{no_symbolizer,replay_probe}.cpp
 # Unused functions refer to sources that were not compiled, so the linker must discard them.
 aarch64-linux-gnu-g++ -pthread -Wl,--gc-sections "$cross"/{actors,journal,runtime}.o -o "$probe.aarch64"

@@ -404,7 +404,7 @@ std::string ServingNode::summary() const {
                      end.seq, end.chain.short_hex(), pluralize(env_.layout.executors(), "executor"),
                      env_.layout.moves_executor() ? "on a dedicated thread when busy"
                      : env_.layout.own_threads()  ? "on dedicated threads"
-                                                  : "on the perimeter thread",
+                                                  : "on the client I/O thread",
                      durability_name(config_.durability), env_.reactor().backend());
 }
 

@@ -11,9 +11,10 @@ namespace {
 /// The number of threads to allow for disk I/O, snapshots, HTTP, name resolution and watchdogs.
 constexpr std::uint32_t background_threads = 20;
 
-/// Returns the default number of executors: one per core, after leaving a core to each perimeter and an eighth of the
-/// cores to the kernel. The count is reduced until the node needs at most half of the host's thread limit, and its ring
-/// buffers at most a quarter of the memory. The maximum is 32, because each pair of executors needs two rings.
+/// Returns the default number of executors: one per core, after leaving a core to each client I/O thread (perimeter)
+/// and an eighth of the cores to the kernel. The count is reduced until the node needs at most half of the host's
+/// thread limit, and its ring buffers at most a quarter of the memory. The maximum is 32, because the memory for rings
+/// grows quadratically: each pair of executors needs two.
 std::uint32_t automatic_executors(std::uint32_t perimeters, const HostLimits& host) {
   const auto fits = [&](std::uint64_t count) {
     const std::uint64_t ring_bytes = count * (count + 4ULL * perimeters) * (2 << 20);  // See Execution::memory_bytes().

@@ -260,13 +260,15 @@ class Bisector {
     return {};
   }
 
+  /// Explains why the first differing handler call is unknown. Each text follows "Could not determine ".
   void note_missing_evidence(std::size_t side) {
     if (pair_.has_full_evidence(side)) return;
     const std::string& path = found_.sides[side].path;
     if (!pair_.evidence[side])
       return undetermined(
-          "the invocation and the field: {} has no evidence file (the log of its handlers' writes), and this replay "
-          "does not reproduce its hashes; use that node's divergence bundle, or its build and environment",
+          "which handler call and field diverged: {} has no log of its handlers' writes, and this replay does not "
+          "reproduce its hashes; pass the bundle directory that the node saved when it diverged, or replay with the "
+          "node's build and environment",
           path);
     undetermined("the invocation: {} recorded only the handlers of batches {} to {}; raise [cluster] evidence_bytes",
                  path, evidence(side).header().first_batch, evidence(side).header().last_batch);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Frames exchanged over ByteRings: executors send ReplyFrames to perimeters, and perimeters send QueryFrames to
+/// Frames exchanged over ByteRings: executors send ReplyFrames to client I/O threads, which send QueryFrames to
 /// executors. A frame is a header followed by `length` message bytes. Ring payloads and header sizes are multiples of
 /// 16, so messages are aligned. Frames never leave the process and have no version or checksum.
 ///

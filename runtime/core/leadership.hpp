@@ -41,10 +41,10 @@ struct Leadership {
   /// ordering suffices because the flag is only a hint: the sequencer makes the final decision.
   std::atomic<bool> sequencing{false};
   std::atomic<std::uint64_t> leader{0};  ///< Id of the current leader, or 0 if unknown.
-  /// Counts the times that this node stopped accepting requests. A perimeter that sees a new value disconnects its
-  /// clients, even if the node is the leader again. The perimeter also tags each record that it queues with this count,
-  /// and the sequencer discards records with an old tag. So if a step-down drops a request, no later request of the
-  /// same connection runs.
+  /// Counts the times that this node stopped accepting requests. A client I/O thread that sees a new value disconnects
+  /// its clients, even if the node is the leader again. That thread also tags each record that it queues with this
+  /// count, and the sequencer discards records with an old tag. So if a step-down drops a request, no later request of
+  /// the same connection runs.
   std::atomic<std::uint64_t> step_downs{0};
   ReadRounds reads;
   MemberDirectory members;

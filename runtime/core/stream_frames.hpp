@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The frames with which a perimeter reads an actor's event stream, one page of events at a time. The perimeter sends a
-/// QueryFrame with a StreamRead, and gets exactly one ReplyFrame with a StreamPage. Executors keep no state between
-/// reads, so a page can be discarded and read again.
+/// The frames with which a client I/O thread (perimeter) reads an actor's event stream, one page of events at a time.
+/// The perimeter sends a QueryFrame with a StreamRead, and gets exactly one ReplyFrame with a StreamPage. Executors
+/// keep no state between reads, so a page can be discarded and read again.
 
 #include <cstdint>
 #include <span>

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// NodeFixture combines a real perimeter, sequencer and batch pool with a fake journal and executor. On demand, it
-/// commits the finished batches, opens sessions and echoes requests and queries. PerimeterFixture runs it on a
-/// FakeNetwork.
+/// NodeFixture combines a real perimeter (client I/O), sequencer and batch pool with a fake journal and executor. On
+/// demand, it commits the finished batches, opens sessions and echoes requests and queries. PerimeterFixture runs it on
+/// a FakeNetwork.
 
 #include <cstring>
 #include <map>

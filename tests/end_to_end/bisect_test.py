@@ -186,7 +186,7 @@ def missing_inputs_are_reported(cluster):
     fails(3, ["evidence: the checksum does not match"], cards, "replay", "bisect", *bundles)
     os.remove(f"{bundles[1]}/evidence")
     report = bisect(bundles)
-    assert report["cause"] == "unknown" and "has no evidence" in report["undetermined"][0], report
+    assert report["cause"] == "unknown" and "has no log of its handlers" in report["undetermined"][0], report
 
 
 def run_case(case):

@@ -30,7 +30,7 @@ class SimulatedNode {
   [[nodiscard]] const std::string& rejection() const { return rejection_; }
   [[nodiscard]] const NodeConfig& config() const { return config_; }
   [[nodiscard]] lockstep::Node& node() { return *node_; }
-  /// Returns the network of the perimeter that serves the client with this number.
+  /// Returns the network of the client I/O thread that serves the client with this number.
   [[nodiscard]] FakeNetwork& network(std::uint64_t client = 0) { return networks_[client % networks_.size()]; }
   [[nodiscard]] MemoryDisk& disk() { return disk_; }
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from cluster import Cluster
 from node import Redis, capture, run
-from support import cluster_settings, poison_add, poison_total, private_mounts, run_cases
+from support import cluster_settings, poison_add, poison_total, private_mounts, run_cases, thread_named
 
 poison, lockstep = sys.argv[1:]
 ptrace = ctypes.CDLL(None).ptrace
@@ -42,8 +42,8 @@ def stuck_threads():
     for name, reason in (("executor-0", "its executors have stalled"), ("perimeter", "its thread 'perimeter' is stuck")):
         cluster.wait_healthy()
         leader = cluster.leader()
-        tasks = Path(f"/proc/{cluster.nodes[leader].process.pid}/task")
-        thread = min(int(task.name) for task in tasks.iterdir() if (task / "comm").read_text() == name + "\n")
+        thread = thread_named(cluster.nodes[leader], name)
+        assert thread, f"the node has no thread named {name}"
         if ptrace(ptrace_seize, thread, None, None) != 0:
             return print("skipped: ptrace is not permitted")
         try:

@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 
 from node import Node, Redis, capture, free_ports, run, timeout_s, wait_until
-from support import any_ports, fails, reload, run_cases, serve, with_resp
+from support import any_ports, fails, reload, run_cases, serve, threads, with_resp
 
 program, = sys.argv[1:]
 
@@ -30,8 +30,9 @@ def cpu_set():
     for layout, expected in (("auto", "one"), ("dedicated", "dedicated")):
         with start("--threads", layout, settings={"threads.pin": True}, launcher=("taskset", "-c", str(cpu))) as node:
             assert add(node, 1) == 1
-            for task in Path(f"/proc/{node.process.pid}/task").iterdir():
-                assert (task / "comm").read_text().startswith("iou-") or os.sched_getaffinity(int(task.name)) == {cpu}
+            for thread, name in threads(node).items():
+                with contextlib.suppress(ProcessLookupError):
+                    assert name.startswith("iou-") or os.sched_getaffinity(thread) == {cpu}
             assert node.status()["threads"] == expected
 
 

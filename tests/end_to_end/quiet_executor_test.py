@@ -9,25 +9,19 @@ import tempfile
 from pathlib import Path
 
 from node import Node, Process, timeout_s, wait_until
-from support import load, skip
+from support import load, skip, thread_named
 
 bank = sys.argv[1]
 requests = 1_000_000
-
-
-def thread_named(pid, name):
-    tasks = Path(f"/proc/{pid}/task").iterdir()
-    return next((task.name for task in tasks if (task / "comm").read_text().strip() == name), None)
-
 
 with tempfile.TemporaryDirectory() as work:
     # Spinning threads never sleep, so no system calls are needed to wake them.
     with Node(bank, work + "/data", "--durability", "none", "--threads", "dedicated", "--executors", "1", "--spin-us",
               "1000000") as node:
         counts = work + "/counts"
-        thread = wait_until("the executor starts", lambda: thread_named(node.process.pid, "executor-0"))
+        thread = wait_until("the executor starts", lambda: thread_named(node, "executor-0"))
         load(node, requests // 4)  # Warm up first, because an arena makes system calls while it grows.
-        with Process("strace", "-c", "-o", counts, "-p", thread, env={"LC_ALL": "C"}) as strace:
+        with Process("strace", "-c", "-o", counts, "-p", str(thread), env={"LC_ALL": "C"}) as strace:
             wait_until("strace attaches", lambda: "attached" in strace.log_text() or not strace.running())
             if "Operation not permitted" in strace.log_text():
                 skip("attaching with ptrace is not permitted")

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Helpers shared by the end-to-end tests."""
 
+import contextlib
 import ctypes
 import glob
 import json
@@ -55,6 +56,20 @@ def reload(node, outcome="reloaded the credentials"):
     before = node.log_text().count(outcome)
     node.process.send_signal(signal.SIGHUP)
     node.wait(f"the node logs '{outcome}'", lambda: node.log_text().count(outcome) > before)
+
+
+def threads(node):
+    """Returns the names of the node's threads by thread ID. Omits threads that exit meanwhile, such as io_uring workers."""
+    names = {}
+    for task in Path(f"/proc/{node.process.pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            names[int(task.name)] = (task / "comm").read_text().strip()
+    return names
+
+
+def thread_named(node, name):
+    """Returns the lowest ID of a thread with this name, or None. A new thread starts with the name of its creator."""
+    return min((thread for thread, each in threads(node).items() if each == name), default=None)
 
 
 def set_clock(work, offset):

@@ -40,7 +40,8 @@ class OutputQueue {
 
   int pipe_[2] = {-1, -1};
   std::size_t capacity_bytes_ = 0;
-  std::atomic<bool> is_writing_{false};  // Sequentially consistent. Set before the thread empties the pipe.
+  // Lets flush() wait for text that has left the pipe but is not written yet. Sequentially consistent.
+  std::atomic<bool> is_writing_{false};
   std::atomic<bool> is_failing_{false};
   std::atomic<std::uint64_t> dropped_lines_{0};
 };

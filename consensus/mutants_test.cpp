@@ -119,7 +119,8 @@ bool conflicting_suffix(EngineGroup group) {
   return misled && group.diverged();
 }
 
-/// Node 1 holds an entry that conflicts with the leader's, and heartbeats report that index as committed.
+/// Gives node 1 an uncommitted entry at an index where the new leader has committed another one. Heartbeats then tell
+/// node 1 that this index is committed. Returns true if the nodes diverge.
 bool conflicting_suffix_below_commit(EngineGroup group) {
   group.elect(1);
   isolate(group, 1);

@@ -361,9 +361,9 @@ void RaftCore::start_recovery() {
   refresh();
 }
 
-/// A node that has lost log entries must not campaign until its log reaches a target index. This function lowers that
-/// target to `last_index`. It leaves a target from an earlier term unchanged, because storing any committed entry of a
-/// newer term already ends the recovery.
+/// A node that has lost log entries must not campaign until its log has grown back to a target index. This function
+/// lowers that target to `last_index`. A target that was set in an earlier term need not be lowered, because the node
+/// may campaign again as soon as it stores a committed entry of a newer term.
 void RaftCore::limit_recovery_target(Term term, Index last_index) {
   if (leads() || term != raft_current_term(&raft_) || last_index >= recovery_target_index_) return;
   if (recovery_target_index_ != unknown_recovery_target && recovery_target_term_ != term) return;

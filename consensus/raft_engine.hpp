@@ -33,8 +33,8 @@ struct RaftRules {
   bool settled_changes_only = true;
   /// 7. A sole voter starts a new term on restart, because learners may hold entries that the voter lost in a crash.
   bool sole_voter_new_term = true;
-  /// 8. Snapshot only locally durable entries. Otherwise a crash leaves a gap in the log, and libraft ignores the
-  /// snapshot when voting and appending.
+  /// 8. A snapshot may cover only entries that are durable on this node. Otherwise, after a crash, the log could end
+  /// before the snapshot, and libraft would ignore the snapshot when it votes and appends.
   bool snapshot_within_durable = true;
   /// 9. Skip received entries that the local snapshot covers. Rejecting them would make the leader resend everything.
   bool anchor_at_snapshot = true;
@@ -56,8 +56,9 @@ struct RaftRules {
   /// 15. The target of a leadership transfer delays ElectNow (Raft's TimeoutNow) until its log is durable. Otherwise
   /// libraft would ignore the message, and client requests would block for an election timeout.
   bool campaign_once_durable = true;
-  /// 16. On receiving a membership entry, tell libraft that the previous one is committed. This is safe because a
-  /// leader makes one change at a time. Otherwise libraft reverts both changes if the later one is truncated.
+  /// 16. When a membership entry arrives, tell libraft that the previous membership entry is committed. Otherwise,
+  /// truncating the new entry makes libraft revert both changes. The previous entry must be committed, because a leader
+  /// makes one change at a time.
   bool settle_earlier_change = true;
   /// 17. Run a pre-vote before every term increment. libraft skips it when retrying an election, so a partitioned
   /// candidate keeps raising its term and disrupts the leader when it rejoins.

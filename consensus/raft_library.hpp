@@ -31,7 +31,8 @@ extern "C" {
 
 namespace lockstep::consensus {
 
-// The size of struct raft must match the library's. Debian builds libraft with the legacy v0 fields; we omit them.
+// This code and the libraft binary must agree on the size of struct raft. The size depends on whether libraft was built
+// with the fields of its legacy v0 API, as Debian's package is.
 #if defined(RAFT__LEGACY_no)
 inline constexpr std::size_t raft_bytes = 432;
 #else

@@ -44,7 +44,7 @@ std::string_view fault_of(const AppendRequest& request) {
 std::string_view fault_of(const AppendReply& reply) {
   return reply.term == 0 ? "term is 0"
          : reply.rejected_index != 0 && reply.last_index >= reply.rejected_index
-             ? "retry index is not below the rejected index"
+             ? "a rejection's last_index must be below its rejected_index"
              : "";
 }
 
@@ -235,7 +235,8 @@ Result<void> RaftCore::on(NodeId peer, const AppendReply& reply, Update& update)
   const auto offered = offered_to_.find(peer);
   if (!options_.rules.rejections_of_newer_snapshots || reply.rejected_index == 0 || offered == offered_to_.end())
     return {};
-  // If the peer's log still ends before the snapshot sent to it, report to libraft that the snapshot was rejected.
+  // The peer rejected an append, and its log may still end before the snapshot that was sent to it. If so, the snapshot
+  // never arrived. Give libraft a rejection at the snapshot's index, so that it resends without waiting for a timeout.
   const Index lacks = offered->second;
   if (reply.rejected_index <= lacks || reply.last_index >= lacks) return {};
   return deliver_reply(peer, {reply.term, lacks, reply.last_index}, update);
@@ -283,7 +284,8 @@ Result<void> RaftCore::on(NodeId peer, InstallRequest& request, Update& update) 
   if (request.term == raft_current_term(&raft_) && leads())
     return end(RAFT_SHUTDOWN, "detected two leaders in one term");
   leader_contact_ms_ = now_ms_;
-  const bool forgotten = installing_.has_value();  // During an install, libraft ignores and leaks the request.
+  // While it installs a snapshot, libraft ignores this request and does not free the request's memory.
+  const bool forgotten = installing_.has_value();
   const SnapshotMark& mark = request.snapshot.mark;
   raft_message message{};
   message.type = RAFT_INSTALL_SNAPSHOT;

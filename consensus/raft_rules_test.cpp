@@ -105,7 +105,8 @@ TEST_CASE("votes_for_candidates_only: handling of a late vote reply does not dep
     for (const std::size_t offset : {std::size_t{0x0040}, std::size_t{0x0140}}) {
       ChosenAddress address(offset);
       LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::votes_for_candidates_only, enabled));
-      // Place libraft's next allocation, its copy of the leader's network address, at the chosen heap address.
+      // libraft's next allocation is its copy of the leader's network address. Control where in the heap that copy
+      // goes, because without the workaround the pointer's value affects how the vote reply is handled.
       address.give_next();
       follower.receive(2, AppendRequest{2, 1, 1, 1, {}});
       REQUIRE(address.given());

@@ -36,7 +36,7 @@ std::uint64_t write_journal(MemoryDisk& disk, const Size& size) {
   }
   const HardState identity = load_hard_state(disk, directory).value();
   REQUIRE(HashLog::open(disk, directory, identity.cluster_id, identity.replica_id, history.size()));
-  // Record one skipped message, because read_skips() does not scan a journal that has none.
+  // Make read_skips() scan the whole journal. It does so only if an operator has skipped a message, so record a skip.
   const InvocationId skipped{history.back().index, 0, 1};
   REQUIRE(append_skip(disk, directory, skipped, {skipped}, 0, options));
   return history.size() + 1;

@@ -59,8 +59,9 @@ std::uint64_t first_unmatched_batch(const std::vector<HashSource>& sources, std:
   return first;
 }
 
-/// Describes how two origins differ, or returns "". The genesis (first journal record) is compared last, because it
-/// also differs whenever the cluster or application does.
+/// Explains why two sources' hashes are not comparable: they come from different clusters, programs or initial settings
+/// (the genesis record). Returns "" if there is no such reason. The genesis is checked last, because a different
+/// cluster or program also changes it.
 std::string difference(const HashOrigin& a, const HashOrigin& b) {
   if (a.cluster != b.cluster) return fmt::format("cluster {} and cluster {}", a.cluster.hex(), b.cluster.hex());
   if (a.application == 0 || b.application == 0) return {};

@@ -18,7 +18,8 @@ struct SeqRange {
   [[nodiscard]] bool contains(std::uint64_t seq) const { return seq >= first && seq <= last; }
 };
 
-/// Negative bounds count back from `last_seq`, the end of the journal. Empty text selects all records.
+/// Parses a range of sequence numbers, such as "5..9" or "-10..end". Negative bounds count back from `last_seq`, the
+/// end of the journal. Empty text selects all records.
 [[nodiscard]] Result<SeqRange> parse_seq_range(std::string_view text, std::uint64_t last_seq);
 
 /// Limits `range` to the records of a journal with `since` <= timestamp < `until`. An empty bound is ignored.

@@ -26,7 +26,7 @@ std::string MessageDecoder::name(std::uint32_t message_type) const {
 Result<std::string> MessageDecoder::json(std::uint32_t message_type, std::span<const std::byte> payload) const {
   const fbs::Object* const type = LOCKSTEP_TRY(find(message_type));
   if (!fbs::verify_message(*type, payload))
-    return fail(ErrorCode::corrupt, fmt::format("the payload is not a {}", type->name));
+    return fail(ErrorCode::corrupt, fmt::format("the payload is not a valid {} message", type->name));
   return fbs::message_to_json(*type, payload);
 }
 
@@ -36,7 +36,7 @@ Result<std::vector<std::byte>> MessageDecoder::encode(std::uint32_t message_type
 
 Result<const fbs::Object*> MessageDecoder::find(std::uint32_t message_type) const {
   if (const fbs::Object* const type = types_.find(message_type)) return type;
-  return fail(ErrorCode::incompatible, fmt::format("no message of type {:08x} in the schema", message_type));
+  return fail(ErrorCode::incompatible, fmt::format("the schema has no message type with id {:08x}", message_type));
 }
 
 Result<std::shared_ptr<const MessageDecoder>> attach_decoder(Manifest& manifest) {

@@ -22,7 +22,7 @@ namespace lockstep {
 
 class RecordPrinter {
  public:
-  /// A non-empty `type` selects records whose type name contains it. `actors` selects messages by their target.
+  /// Creates a printer that shows only records whose type name contains `type` and whose target is among `actors`.
   RecordPrinter(std::string type, StateSelection actors, bool json)
       : type_(std::move(type)), actors_(std::move(actors)), json_(json) {}
 

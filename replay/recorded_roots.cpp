@@ -53,7 +53,8 @@ Result<void> RecordedRoots::compare(const Checkpoint& now) {
   }
   const HashEntry& then = content_.entries[next_];
   if (then.index == now.batch) return compare_entry(then, now);
-  if (then.kind == HashKind::resumed) {  // The original run started from a later snapshot.
+  // The node restarted from a snapshot after this batch, so it may never have recorded a hash here.
+  if (then.kind == HashKind::resumed) {
     ++not_recorded_;
     return {};
   }
@@ -94,8 +95,8 @@ Result<void> RecordedRoots::compare_entry(const HashEntry& then, const Checkpoin
   if (advice.empty()) advice = "`replay verify --checked` detects writes that bypass the write barrier";
   return fail(
       ErrorCode::diverged,
-      fmt::format("batch {} (seq {}) differs: recorded root {} effects {} chain {}, now root {} effects {} chain "
-                  "{}; {}; {}",
+      fmt::format("batch {} (seq {}) differs: the recorded hashes are state {}, effects {}, chain {}, but the replay "
+                  "computed state {}, effects {}, chain {}; {}; {}",
                   now.batch, now.seq, then.state_root.short_hex(), then.effects.short_hex(), then.chain.short_hex(),
                   now.root.short_hex(), now.effects.short_hex(), now.chain.short_hex(), last_equal(), advice));
 }

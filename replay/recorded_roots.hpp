@@ -23,8 +23,8 @@ class RecordedRoots {
   [[nodiscard]] static Result<RecordedRoots> open(Disk& disk, const std::string& directory,
                                                   std::uint64_t window = 4096);
 
-  /// Sets a function that returns advice for the error message about a mismatch at a batch. If the function returns "",
-  /// the message recommends `replay verify --checked`.
+  /// Customizes the error for a hash mismatch. `explain` receives the batch and returns advice to include. If it
+  /// returns "", the error recommends `replay verify --checked`.
   void explain_with(std::function<std::string(std::uint64_t batch)> explain) { explain_ = std::move(explain); }
 
   /// Checks the state loaded from a snapshot against the hash log. Call first when replay starts from a snapshot.

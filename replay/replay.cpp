@@ -83,8 +83,9 @@ class ExecutorThreads {
   ExecutorThreads(const ExecutorThreads&) = delete;
   ExecutorThreads& operator=(const ExecutorThreads&) = delete;
 
-  /// Polls the executors, or wakes their threads. `fed` is true if batches were just added to the pool. `last` is the
-  /// newest batch in the pool.
+  /// Lets the executors make progress: runs them on this thread, or wakes them if they have their own threads. In the
+  /// second case, this thread then yields or sleeps, unless it has just queued new batches (`fed`). `last` is the
+  /// newest queued batch.
   void poll_once(bool fed, const BatchHeader& last) {
     if (runners_.empty())
       for (std::uint32_t i = 0; i < execution_.executors(); ++i) execution_.agent(i).do_work({});
@@ -110,7 +111,8 @@ class ExecutorThreads {
  private:
   static constexpr std::uint64_t polls_before_sleep = 64;
   static constexpr std::chrono::microseconds idle_sleep{200};
-  // This many queued records keep one executor busy for longer than idle_sleep.
+  // The feeding thread may sleep once this many records per executor are queued. They take longer than idle_sleep to
+  // execute, so the executors do not run out of work.
   static constexpr std::uint64_t records_per_sleep = 1500;
 
   Execution& execution_;

@@ -47,7 +47,7 @@ struct ReplayResult {
 /// Returns the genesis record, or nullopt for an empty journal.
 [[nodiscard]] Result<std::optional<Genesis>> read_genesis(Disk& disk, const std::string& directory);
 
-/// `reader` and `execution` must both be positioned at `options.from`.
+/// Executes the batches from `reader` on `execution`. Both must start at the position `options.from`.
 [[nodiscard]] Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution, Clock& clock,
                                                   const ReplaySettings& options);
 

@@ -21,7 +21,8 @@ void ShadowImage::refresh(const Arena& arena) {
   for (const std::uint64_t line : touched_lines_) {
     is_touched_[line] = false;
     std::memset(&declared_[line * line_bytes], 0, line_bytes);
-    // copy() skips bytes past the end of the arena, which a rollback may have shrunk, so zero them first.
+    // A rollback may have shrunk the arena, and copy() stops at the arena's end. Zero the line first, so that no old
+    // bytes remain past that end.
     std::memset(&expected_[line * line_bytes], 0, line_bytes);
     copy(arena, {line * line_bytes, line_bytes});
   }
@@ -85,7 +86,8 @@ void ShadowImage::suspect(std::uint64_t offset, std::uint64_t bytes) {
   }
 }
 
-/// Copies the part of `range` that is inside the image. That part must be contiguous in memory.
+/// Updates the copy with the arena's current bytes in `range`, ignoring any part beyond the arena's used size. The
+/// bytes must be contiguous in memory.
 void ShadowImage::copy(const Arena& arena, Range range) {
   const std::uint64_t end = std::min(range.offset + range.bytes, arena.header().high_water_bytes);
   if (range.offset >= end) return;

@@ -15,28 +15,29 @@ namespace lockstep {
 
 class ShadowImage {
  public:
-  /// Copies the whole image. Call only between handlers.
+  /// Replaces the copy with the arena's current contents. Call only between handlers.
   void assign(const Arena& arena);
-  /// Records that the runtime changes a range between handlers, so that refresh() copies the range again.
+  /// Tells the next refresh() to copy this range again, because the framework has changed it between handlers.
   void invalidate(std::uint64_t offset, std::uint64_t bytes) { stale_.push_back({offset, bytes}); }
   /// Brings the copy up to date before the next handler. Copies the invalidated ranges and those that the last handler
   /// touched. Afterwards, no range is declared as writable.
   void refresh(const Arena& arena);
 
   void declare(std::uint64_t offset, std::uint64_t bytes);
-  /// Marks a range as no longer writable, and copies its current bytes. The range must be contiguous in memory.
+  /// Undoes declare() for a range, and takes its current bytes into the copy, so that any later write to it is
+  /// detected. The range must be contiguous in memory.
   void release(const Arena& arena, std::uint64_t offset, std::uint64_t bytes);
   [[nodiscard]] bool is_declared(std::uint64_t offset) const {
     return offset < declared_.size() && declared_[offset] != 0;
   }
 
-  /// Compares a range of the arena with the copy, and restores the bytes that changed without being declared as
-  /// writable. Returns the offset of the first such byte, if any.
+  /// Finds and undoes writes that bypassed write tracking. Compares a range of the arena with this object's copy, and
+  /// restores each changed byte that was not declared as writable. Returns the offset of the first such byte, if any.
   [[nodiscard]] std::optional<std::uint64_t> revert(const Arena& arena, std::uint64_t offset, std::uint64_t bytes);
   /// Like revert(), but checks only the memory in and near the ranges that the running handler has declared as writable
   /// or has freed.
   [[nodiscard]] std::optional<std::uint64_t> revert_nearby(const Arena& arena);
-  /// Adds a range to those that revert_nearby() checks, without declaring it as writable.
+  /// Makes revert_nearby() also check this range for undeclared writes.
   void suspect(std::uint64_t offset, std::uint64_t bytes);
 
  private:

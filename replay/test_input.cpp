@@ -175,7 +175,8 @@ UntrackedWrite TestInput::trace_write(UntrackedWrite write) {
   const auto again = start({});
   WriteChecker checker(again->host(0), write);
   auto next = queries_.begin();
-  // Keep only the last untracked write that the checker finds. Earlier writes to that byte have already been reported.
+  // Run the test's input again to find the code that bypassed the write barrier. Keep only the checker's last finding,
+  // because earlier writes to the same byte have already been reported.
   for (std::size_t batches = 0; batches <= journal_->size(); ++batches) {
     if (batches != 0) again->run(journal_->batch(batches - 1));
     if (checker.has_finding()) write = *checker.take_finding();

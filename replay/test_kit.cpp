@@ -113,7 +113,7 @@ struct TestKitCore::Core {
   }
   void await_reply(const RecordHeader& record) {
     if (record.kind != RecordKind::message) return;
-    // Any shard can be asked, because every shard knows the connection (route) of every durable session.
+    // Look up the client's connection (route). Every shard knows every journaled session, so shard 0 will do.
     const auto route =
         is_durable(record.session) ? live->host(0).shard(0).sessions().route_of(record.session) : record.session;
     if (route) unanswered.emplace(*route, record.request);
@@ -239,7 +239,8 @@ TestKitCore::TestKitCore(const Application& application, const TestKitOptions& o
     : core_(std::make_unique<Core>(application, options)), builder_(core_->journal.genesis().message_bytes) {}
 
 TestKitCore::~TestKitCore() {
-  // Skip the replay during unwinding, so that it does not hide the original failure.
+  // finish() replays the test to check determinism. Skip it while an exception propagates, so that it does not hide the
+  // original failure.
   if (std::uncaught_exceptions() == core_->exceptions) core_->finish();
 }
 

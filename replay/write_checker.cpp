@@ -17,8 +17,8 @@ constexpr std::uint64_t compared_bytes_per_invocation = 16U << 10U;
 /// A handler's first invocations are each followed by a check of the whole actor, however large, so that a short test
 /// fails at the faulty message. These additional checks stop once they have read this many bytes for that handler.
 constexpr std::uint64_t early_bytes_per_handler = 256U << 20U;
-/// When a rerun traces an untracked write, the checker looks up which field contains the written byte. Each lookup
-/// reads the actor's whole memory, so an invocation gets at most this many.
+/// To report a write that bypassed the write barrier, the checker looks up which field contains the written byte. Each
+/// lookup reads the actor's whole memory, so this constant limits the lookups per handler call.
 constexpr int max_owner_lookups = 64;
 
 std::optional<StateLocation> locate_in(const Actor& actor, std::uint64_t offset) {
@@ -40,7 +40,8 @@ struct WriteTarget {
   std::string text;
 };
 
-/// Describes the byte at `offset`. `owner` is the last field that contained the byte, if known.
+/// Describes a handler's untracked write to the byte at `offset`, for the error report. `owner` is the field to which
+/// that byte last belonged, if known.
 WriteTarget describe_target(const Actor& actor, const ShadowImage& shadow, std::uint64_t offset,
                             const std::string& owner) {
   const std::optional<StateLocation> location = locate_in(actor, offset);
@@ -51,8 +52,8 @@ WriteTarget describe_target(const Actor& actor, const ShadowImage& shadow, std::
   WriteTarget target{"", "wrote to memory that no field owns"};
   if (location)
     target = {location->path, (location->in_value ? "wrote to " : "wrote outside the elements of ") + location->path};
-  // To detect an overrun, look up to 8 bytes back for a range that the handler was allowed to write. The first bytes of
-  // the overrun may have equalled the old bytes, and so gone unnoticed.
+  // If memory that the handler was allowed to write ends just before this byte, name that field: the handler probably
+  // wrote past its end. Search 8 bytes back, because an overrun goes unnoticed where it leaves bytes unchanged.
   for (std::uint64_t at = offset; at-- > 0 && offset - at <= 8;) {
     if (!shadow.is_declared(at)) continue;
     if (const auto previous = locate_in(actor, at)) {
@@ -90,8 +91,8 @@ void WriteChecker::before(const Actor& actor, const Handler& handler, const Deli
   begin_user_code();
 }
 
-/// Called after the actor's start(). Marks the ranges that start() was allowed to write as no longer writable. They
-/// would otherwise hide untracked writes in the first handler.
+/// Checks the writes of a new actor's start(), and then forgets which memory start() was allowed to write. Otherwise
+/// the first handler could write to that memory without saving it in the undo log, and the bug would go unnoticed.
 void WriteChecker::started() {
   compare_image();
   compare_guards();

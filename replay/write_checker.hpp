@@ -32,7 +32,7 @@ struct UntrackedWrite {
   std::uint64_t seq = 0;     ///< Sequence number of the journal record that caused the handler call.
   std::string actor = {};    ///< Such as `bank.Branch/3`.
   std::string message = {};
-  std::string field = {};  ///< A path for StateView. Empty if the byte belongs to no field.
+  std::string field = {};  ///< The changed field, such as `accounts[19]`. Empty if the byte belongs to no field.
   std::string text = {};   ///< The complete report, on one line.
 };
 
@@ -81,15 +81,15 @@ class WriteChecker final : private InvocationObserver {
   std::atomic<bool> has_finding_ = false;  // Relaxed, because finding_ is read only after the executor is joined.
   std::map<Address, Tracked> large_actors_;
   Tracked small_actor_;  // Reused for each invocation of a small actor.
-  // The bytes that each handler has used of its early_bytes_per_handler budget. Within that budget, even a large actor
-  // is compared completely after every invocation, instead of only periodically.
+  // A large actor is normally compared in full only periodically. For the first invocations of each handler it is
+  // compared every time, until early_bytes_per_handler bytes have been compared. This map counts those bytes.
   std::map<const Handler*, std::uint64_t> early_bytes_;
 
   // The current invocation.
   const Actor* actor_ = nullptr;
   Tracked* tracked_ = nullptr;
   bool in_user_code_ = false;
-  std::string owner_;  // Path of the field in which the watched byte was last found.
+  std::string owner_;  // Path of the field that most recently contained the byte in watched_.
   bool owner_may_change_ = false;
   int owner_lookups_left_ = 0;
 };

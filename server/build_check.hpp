@@ -24,8 +24,8 @@ namespace lockstep {
 [[nodiscard]] Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis,
                                        const StateMachine::ReplayPlan& plan, HardStateFile& hard_state);
 
-/// Records in `hard_state` whether replay stopped before a handler that keeps crashing. If it did, also records the
-/// state hashes at that point. Call before serving.
+/// Records in `hard_state` whether the node has halted before a handler that keeps crashing, and if so, its state
+/// hashes. This lets admit_build() accept a later build that fixes the crash. Call before serving.
 [[nodiscard]] Result<void> record_halt(StateMachine& state, HardStateFile& hard_state);
 
 }  // namespace lockstep

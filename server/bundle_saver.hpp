@@ -20,7 +20,8 @@ namespace lockstep {
 
 class BundleSaver {
  public:
-  /// Each executor of `state` must have an EvidenceRecorder. `wake_executors` must be thread-safe.
+  /// The saved diagnostics include each executor's log of recent handler writes, so each executor of `state` must have
+  /// an EvidenceRecorder. `wake_executors` must be thread-safe.
   BundleSaver(const NodeConfig& config, StateMachine& state, std::function<void()> wake_executors);
   /// Finishes saving all requested divergence diagnostics. The executor threads must have stopped.
   ~BundleSaver();
@@ -41,8 +42,8 @@ class BundleSaver {
   std::mutex mutex_;  // Guards alarms_ and changes to stopped_.
   std::condition_variable changed_;
   std::deque<cluster::DivergenceAlarm> alarms_;
-  // Set by the destructor, after the executor threads have stopped. thread_ may then call EvidenceRecorder::poll() in
-  // their place. Sequentially consistent.
+  // Set by the destructor, once the executor threads have stopped. They can then no longer call
+  // EvidenceRecorder::poll(), so thread_ may call it instead. Sequentially consistent.
   std::atomic<bool> stopped_{false};
   std::thread thread_;
 };

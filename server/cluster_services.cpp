@@ -26,7 +26,7 @@ namespace {
 /// Interval for resending a snapshot offer. A follower that is already fetching the snapshot ignores the repeat.
 constexpr std::uint32_t install_timeout_ms = 1'000;
 
-/// After boot, getrandom(2) returns up to 256 bytes without blocking or short reads.
+/// Fills `into` with random bytes. One getrandom(2) call suffices, because it always returns up to 256 bytes in full.
 void fill_random(std::span<std::uint8_t> into) {
   const ssize_t drawn = ::getrandom(into.data(), into.size(), 0);
   LOCKSTEP_ASSERT(drawn == static_cast<ssize_t>(into.size()), "getrandom must fill the buffer");

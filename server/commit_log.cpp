@@ -49,8 +49,8 @@ Result<std::unique_ptr<JournalWriter>> open_writer(const NodeEnvironment& env, R
   return JournalWriter::open(env.disk(), std::move(journal), options, env.application.schema());
 }
 
-/// Loads the log entries after the known commit index into the batch pool. If the pool is full, Raft barrier entries (a
-/// new leader's no-op) go to `barriers` instead.
+/// At startup, loads the uncommitted entries from the journal into the batch pool. If the pool is full, the no-op
+/// entries that new leaders append go to `barriers` instead.
 Result<void> load_uncommitted(const NodeEnvironment& env, std::uint64_t commit_index, BatchPool& pool,
                               Sequencer& sequencer, cluster::BarrierQueue& barriers) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), env.config.data, commit_index + 1));
@@ -147,7 +147,9 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
   const NodeConfig& config = env.config;
   JournalPosition committed = state.replay_end();
   pool_ = &state.execution().pool();
-  if (is_log_only) {  // This member executes nothing, so the executors' batch pool would fill up. Use a separate pool.
+  // A member that only stores the log needs its own batch pool. The executors' pool would fill up, because no executor
+  // would ever release a batch.
+  if (is_log_only) {
     const auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), config.data, member_->stored().commit_index + 1));
     committed = reader.position();
     pool_ = &log_only_pool_.emplace(BatchPool::Options{.slabs = config.batch_slabs,

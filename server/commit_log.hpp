@@ -16,8 +16,9 @@ namespace lockstep {
 
 class CommitLog {
  public:
-  /// Opens the journal for appending, unless `mode` is halted (a message keeps crashing the program). A cluster member
-  /// also listens for peers. `env` and `state` must outlive the log.
+  /// Creates the log and opens the journal for appending. A cluster member also starts listening for peers. In
+  /// NodeMode::halted (a message keeps crashing the program), the journal is not opened. `env` and `state` must outlive
+  /// the log.
   [[nodiscard]] static Result<std::unique_ptr<CommitLog>> open(const NodeEnvironment& env, NodeMode mode,
                                                                StateMachine& state, Recovered journal,
                                                                std::unique_ptr<cluster::ClusterServices> member);

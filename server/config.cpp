@@ -33,8 +33,8 @@ struct Key {
   const char* section;
   const char* name;
   const char* help;
-  std::function<std::optional<std::string>(NodeConfig&, const toml::node&)>
-      read;  ///< Stores the value, or returns a description of the valid values.
+  /// Copies a TOML value into the configuration. If the value is invalid, returns a description of the valid values.
+  std::function<std::optional<std::string>(NodeConfig&, const toml::node&)> read;
   std::function<std::string(const NodeConfig&)> print;
 };
 
@@ -451,8 +451,9 @@ Result<void> check_genesis(const NodeConfig& config, const Genesis& existing) {
       compare_key(field.name, field.get(config.genesis), field.get(existing));
   if (differing.empty()) return {};
   return fail(ErrorCode::usage,
-              fmt::format("{}: [genesis] settings cannot change at startup, and the journal has {}; remove these keys "
-                          "from the configuration or apply new limits with `upgrade --data DIR --config FILE`",
+              fmt::format("{}: [genesis] settings cannot change at startup, but the configuration differs from the "
+                          "journal, which has {}; remove these keys from the configuration, or apply new limits "
+                          "with `upgrade --data DIR --config FILE`",
                           config.data, differing));
 }
 

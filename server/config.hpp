@@ -36,8 +36,10 @@ struct NodeConfig {
   std::string resp;                       ///< Listen address for the Redis protocol; empty disables it.
   std::string advertise_resp;             ///< Address given to Redis Sentinel clients; empty is automatic.
   std::string admin = "127.0.0.1:0";      ///< Listen address of the admin HTTP server; empty disables it.
-  std::string trusted_build;              ///< ID of a new build that may serve after the old one's unclean shutdown.
-  std::string releases;                   ///< Directory with the executable of each release; may be empty.
+  /// A new build must prove that it reproduces the previous build's results, which an unclean shutdown can make
+  /// impossible. The build with this ID may start without that proof.
+  std::string trusted_build;
+  std::string releases;  ///< Directory with the executable of each release; may be empty.
   Durability durability = Durability::fsync;
   io::Backend io = io::Backend::automatic;
 
@@ -160,7 +162,8 @@ struct NodeConfig {
 /// is computed again.
 [[nodiscard]] Limits limits_for_upgrade(const NodeConfig& config, const Genesis& current);
 
-/// Computes the size settings left at 0, and raises any that cannot hold the largest message or the program's schema.
+/// Chooses a value for each size setting that is 0 (automatic). Also raises any size that is too small for the largest
+/// message or for the program's schema.
 void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema_bytes);
 
 /// Returns the configuration as commented TOML that parse_config() can read back.

@@ -9,7 +9,9 @@ FileSaver::FileSaver(const NodeEnvironment& env, StateMachine& state, IdleHashes
     : checkpoints_(state.checkpoints()), idle_hashes_(idle_hashes), markers_(state.crash_markers()) {
   const bool executes = !state.halted_before() && !state.fence();
   if (const auto detached = markers_.detach(env.disk(), env.config.data, executes); !detached)
-    log(LogLevel::warning, "node", "{}; a stalled disk will also stall the executors", detached.error().message);
+    log(LogLevel::warning, "node",
+        "{}; the executors must write their crash markers directly to the file, so a stalled disk will block them",
+        detached.error().message);
   thread_.emplace("file-saver", std::chrono::milliseconds(10), [this] { save(); });
   checkpoints_.defer_writes([this] { thread_->wake(); });
 }

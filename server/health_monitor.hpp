@@ -62,7 +62,7 @@ class HealthMonitor final : public Agent {
   StallTimer disk_;
   StallTimer full_disk_;
   StallTimer batches_;
-  StallTimer handlers_;  // Time since an executor last did any work. It also runs while there is no work to do.
+  StallTimer handlers_;  // Time since an executor last did any work, including time spent idle.
 };
 
 }  // namespace lockstep

@@ -14,7 +14,7 @@ namespace lockstep {
 
 class LockedDirectory {
  public:
-  /// Construct before recovery creates any file.
+  /// Notes whether the directory is empty, but does not lock it yet. Construct it before recovery creates any file.
   LockedDirectory(Disk& disk, const std::string& path) : disk_(disk), path_(path), new_directories_(disk, path) {}
   ~LockedDirectory() {
     if (must_clear_) clear_data_directory(disk_, path_);  // The directory was empty at startup, so no data is lost.

@@ -73,7 +73,7 @@ class Node {
   /// if a thread does not stop, as on a frozen file system.
   [[nodiscard]] virtual Result<void> stop() = 0;
 
-  /// Thread-safe. Does not wait for the disk or for a stuck thread.
+  /// Returns the node's current health, without waiting for the disk or for a stuck thread. Thread-safe.
   [[nodiscard]] virtual Health health() const = 0;
   /// Returns true after a fatal error such as a failed write. The node acknowledges nothing more and should be stopped.
   [[nodiscard]] virtual bool failed() const = 0;

@@ -43,8 +43,8 @@ Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env, 
   const auto state = LOCKSTEP_TRY(load_hard_state(env.disk(), env.config.data));
   if (!start && start.error().code == ErrorCode::corrupt && env.is_member() && state.oldest_segment_id != 1) {
     log(LogLevel::warning, "snapshot",
-        "fetching a snapshot from a peer because of the following error, which needs action only if no peer can send "
-        "one: {}",
+        "cannot start from the local data, so fetching a snapshot from a peer; no action is needed unless no peer can "
+        "send one; the error was: {}",
         start.error().message);
     return std::nullopt;
   }
@@ -118,8 +118,8 @@ Result<Recovered> recover_journal(Disk& disk, const RecoveryOptions& options) {
   return recover_and_log(disk, options);
 }
 
-/// Reads the Raft log. The log must start at a snapshot on disk, which peers can fetch. A state that the previous
-/// release handed over in memory cannot serve as that snapshot.
+/// Loads the Raft log from the journal. Raft's snapshot must be a file, so that peers can fetch it. If this node
+/// started from a state that an upgrade passed in memory, the log is therefore read from the last snapshot on disk.
 Result<void> read_member_log(const NodeEnvironment& env, cluster::ClusterServices& member, const Recovered& journal,
                              const StateMachine::ReplayPlan& plan) {
   if (!plan.is_handed_over)

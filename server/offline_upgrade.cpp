@@ -104,8 +104,9 @@ class OfflineUpgrader {
     if (is_halted_)
       return fail(ErrorCode::incomplete,
                   data_ +
-                      ": the node has halted before a handler that crashes; skip that invocation or serve a build that "
-                      "fixes only the crash, stop the node, and run this command again");
+                      ": cannot upgrade, because the node has halted at a handler that keeps crashing; either skip "
+                      "that invocation or start the node with a build that fixes only the crash; then stop the node "
+                      "and run this command again");
     return fail(ErrorCode::incomplete,
                 fmt::format("{}: the state after batch {} was not saved, because {}. Only release {} can compute that "
                             "state. Serve the directory with build {} or with a new build of the same source, stop the "

@@ -28,7 +28,7 @@ struct OfflineUpgradeOptions {
 };
 
 struct OfflineUpgrade {
-  /// If false, the directory already belongs to this program, and `activation` has only `from` and `to`.
+  /// False if the data already matches this program. In that case only `from` and `to` are set in `activation`.
   bool is_needed = false;
   Activation activation = {};
   std::vector<std::string> changes = {};

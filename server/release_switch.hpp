@@ -37,7 +37,8 @@ class ReleaseSwitch {
   /// Returns the state from which replay starts, and migrates it first if necessary. If the data directory needs the
   /// executable of another release, fails without changing the directory.
   [[nodiscard]] Result<ReplayStart> choose_start();
-  /// If `start`, the result of choose_start(), is the first state of a new release, records that in the hard state.
+  /// Call with the result of choose_start(). If replay starts right after an upgrade, records in the hard state that
+  /// the new release has begun.
   [[nodiscard]] Result<void> record_start(const ReplayStart& start, HardStateFile& hard_state) const;
   /// Fails unless this process is the executable of `release`.
   [[nodiscard]] Result<void> require(const Release& release);
@@ -45,7 +46,7 @@ class ReleaseSwitch {
   /// returns an error that tells the caller to run the next release.
   [[nodiscard]] Error leave(const Activation& activation, HardStateFile& hard_state);
 
-  /// Returns true if the previous release passed the start state in memory (ReleaseHandover::state).
+  /// Returns true if replay starts from a state that the previous release handed over in memory during an upgrade.
   [[nodiscard]] bool is_handed_over() const { return is_handed_over_; }
   /// Returns true if the journal already holds an upgrade to a later release. This release then only replays the
   /// journal up to that upgrade, and does not serve clients.

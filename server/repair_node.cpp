@@ -19,7 +19,7 @@ namespace {
 
 class RepairNode final : public Node {
  public:
-  /// The caller must already have called `member->repair()`.
+  /// Creates a node that only repairs its journal from peers. The caller must already have called `member->repair()`.
   RepairNode(const NodeEnvironment& env, const HardState& identity, bool fenced,
              std::unique_ptr<cluster::ClusterServices> member)
       : env_(env),

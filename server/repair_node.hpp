@@ -11,7 +11,7 @@
 
 namespace lockstep {
 
-/// `env` must outlive the node.
+/// Creates a node that only repairs the journal of `recovered` from its peers. `env` must outlive the node.
 [[nodiscard]] Result<std::unique_ptr<Node>> open_repair_node(const NodeEnvironment& env, RecoveredNode recovered);
 
 }  // namespace lockstep

@@ -235,7 +235,8 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.max_payload_bytes = config_.max_frame_bytes;
   options.codec.reply_window = state_->genesis().reply_window;
   options.codec.session_expiry_ms = state_->genesis().session_expiry_ms;
-  // Make connection IDs unique across members. Every member computes every reply and routes it by connection ID.
+  // Make connection IDs unique across members. Every member computes every reply, and sends it if it has a connection
+  // with the request's connection ID. With equal IDs, another member could send the reply to the wrong client.
   options.incarnation = state_->identity().incarnation * (env_.is_member() ? 64 : 1) + config_.cluster_node;
   options.index = static_cast<std::uint8_t>(index);
   options.advertised_resp = advertised_resp_;
@@ -311,9 +312,9 @@ void ServingNode::hold_queries(bool hold) {
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) state_->execution().executor(i).hold_queries(hold);
 }
 
-/// Waits until the first new batch has fired the overdue timers, and then lets queries run. That batch is slow, because
-/// the journal must first create a segment. If the disk is full or stalled, the wait ends without that batch, and
-/// queries read the recovered state.
+/// Delays queries at startup until the timers that expired while the node was down have fired. This takes a while,
+/// because the journal must first create a segment. If the disk is full or stalled, gives up and lets queries read the
+/// recovered state.
 void ServingNode::await_overdue_work() {
   constexpr int max_wait_ms = 10'000;
   const auto has_executed = [&] { return state_->execution().pool().executed_by_all() > state_->replay_end().index; };
@@ -395,7 +396,7 @@ void ServingNode::log_unfinished_work(std::uint64_t unwritten) const {
       "shutdown_timeout_ms expired with {} requests unanswered and {} batches unwritten{}; {}", outstanding, unwritten,
       log_->lacks_space() ? " because the disk is full" : "",
       env_.is_member() ? "batches already replicated may still commit"
-                       : "none were acknowledged; any that reached the disk will execute on the next start");
+                       : "the unanswered requests will execute on the next start if they reached the disk");
 }
 
 std::string ServingNode::summary() const {

@@ -11,7 +11,7 @@
 
 namespace lockstep {
 
-/// `env` must outlive the node.
+/// Creates a node that serves clients from the journal in `recovered`. `env` must outlive the node.
 [[nodiscard]] Result<std::unique_ptr<Node>> open_serving_node(const NodeEnvironment& env, RecoveredNode recovered,
                                                               ReleaseHandover& handover);
 

@@ -193,7 +193,8 @@ Result<void> StateMachine::fence_after_mismatch(ReplayPlan& plan, const Error& d
   return restore(plan);
 }
 
-/// Starts without replay after a state mismatch. The executors stay idle, and the recorded hashes stay readable.
+/// Starts a member whose state has diverged from the majority's. It replays and executes nothing, but loads its
+/// recorded state hashes so that they can still be queried.
 Result<void> StateMachine::open_fenced(const JournalPosition& end, const Execution::Options& options) {
   LOCKSTEP_TRY(Execution::require_capacity(env_.application, genesis_, options));
   execution_ = std::make_unique<Execution>(env_.application, genesis_, options);

@@ -45,7 +45,8 @@ class StateMachine {
     std::uint64_t commit_index = UINT64_MAX;  ///< Last batch to replay.
     std::optional<cluster::Fence> fence;      ///< A previously recorded state mismatch. If set, nothing is replayed.
     StartProgress progress;                   ///< Optional progress callback.
-    /// True if the previous release passed the start state in memory. A snapshot is then taken at once.
+    /// True if replay starts from a state that the previous release handed over in memory during an upgrade. That state
+    /// is not on disk yet, so a snapshot is taken at once.
     bool is_handed_over = false;
   };
 
@@ -57,7 +58,8 @@ class StateMachine {
   /// Executes the remaining committed batches and records the hashes after the last one, so that a replay or another
   /// build can verify all of them. Batches up to `durable_index` are on disk. No executor thread may be running.
   [[nodiscard]] Result<void> record_final_hashes(std::uint64_t durable_index);
-  /// Saves the state for `upgrade --data`, if all batches have run. Call after record_final_hashes().
+  /// Saves the final state at shutdown, so that an offline upgrade (`upgrade --data`) can migrate it. Does nothing
+  /// unless all batches have run. Call after record_final_hashes().
   [[nodiscard]] Result<void> save_shutdown_state();
 
   /// Returns the upgrade record at which the startup replay stopped, if any. The state has then been saved for the next

@@ -29,7 +29,7 @@ struct NodeAgents {
 
 class ThreadLayout {
  public:
-  /// Resolves the automatic settings for the limits of the host.
+  /// Decides which threads the node runs. Settings that `config` leaves automatic are chosen to suit `host`.
   explicit ThreadLayout(const NodeConfig& config, const HostLimits& host = host_limits());
 
   [[nodiscard]] std::uint32_t executors() const { return executors_; }

@@ -38,8 +38,8 @@ Result<void> begin_hash_log(Disk& disk, const std::string& directory, const Hard
   if (state.snapshot_index < fence.batch) {
     for (const HashEntry& entry : old_entries)
       if (entry.index <= state.snapshot_index) LOCKSTEP_TRY(log.append(entry));
-    // The hashes between the snapshot and the majority's hash are omitted. HashKind::resumed tells replay that this gap
-    // is expected.
+    // Add the majority's hash, so that the next replay is checked against it. HashKind::resumed tells the replay that
+    // the hashes between the snapshot and this entry are missing on purpose.
     if (fence.majority) LOCKSTEP_TRY(log.append(hash_entry(*fence.majority, HashKind::resumed, false)));
   }
   return log.sync();
@@ -56,7 +56,8 @@ Result<void> move_snapshots(Disk& disk, const std::string& directory, const std:
   return {};
 }
 
-/// Erases the ID of the build that last ran the journal, so that startup does not compare a fixed build with it.
+/// Erases the hard state's record of which executable last ran the journal. The operator may restart with a corrected
+/// executable, and startup must not require it to reproduce the results of the faulty one.
 Result<void> forget_last_build(Disk& disk, const std::string& directory) {
   auto file = LOCKSTEP_TRY(HardStateFile::open(disk, directory));
   HardState next = file.value();
@@ -99,7 +100,7 @@ Result<Unfenced> unfence(Disk& disk, const std::string& directory) {
   const bool differed = evidence.fence || evidence.is_undecided;
   if (!differed && !poison)
     return fail(ErrorCode::usage,
-                fmt::format("{}: nothing to unfence: the member is neither fenced nor halted", directory));
+                fmt::format("{}: nothing to unfence: no divergence or repeated crash is recorded", directory));
   Unfenced unfenced;
   unfenced.from_snapshot = state.snapshot_index;
   if (poison) unfenced.crashed_at = poison->invocation.id.text();

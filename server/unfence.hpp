@@ -27,7 +27,8 @@ struct Unfenced {
   std::string evidence;             ///< Folder to which the mismatching state was moved, or empty.
 };
 
-/// Fails if the directory is in use, belongs to a standalone node, or records no state mismatch or crashing message.
+/// Prepares a member's data directory so that the member applies the log again at its next start. Fails if the
+/// directory is in use, belongs to a standalone node, or shows neither a state mismatch nor repeated handler crashes.
 [[nodiscard]] Result<Unfenced> unfence(Disk& disk, const std::string& directory);
 
 }  // namespace lockstep::cluster

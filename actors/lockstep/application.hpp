@@ -20,7 +20,8 @@ namespace lockstep {
 
 class Application {
  public:
-  /// `schemas` are binary FlatBuffers schemas (.bfbs). Their bytes and `actors` must outlive this object.
+  /// Describes a program that consists of `actors`. `schemas` are the binary FlatBuffers schemas (.bfbs) of its
+  /// messages. Their bytes and `actors` must outlive this object.
   Application(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas,
               std::uint32_t release_number = 1, std::vector<std::string> retired = {});
 

@@ -15,7 +15,8 @@
 
 namespace lockstep {
 
-/// `K` is the key type of a Map or HashMap. A Pool or Ring uses `Cursor<>`.
+/// The position of an iteration that spans several handler calls. For a Map or HashMap, `K` is the key type. For a Pool
+/// or Ring, use `Cursor<>`.
 template <class K = std::uint32_t>
 struct Cursor {
   Optional<K> last;  ///< Key or position of the last visited element.

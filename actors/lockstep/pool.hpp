@@ -204,7 +204,7 @@ class alignas(8) Pool {
     return object;
   }
 
-  /// Appends a slot. The caller can write to it without calling before_write().
+  /// Appends a slot and saves it in the undo log, so that the caller can write to it without calling before_write().
   Slot* append_slot() {
     const std::uint32_t chunk = chunk_of(high_);
     if (directory_.is_null()) directory_ = detail::allocate_block(max_chunks * sizeof(Link));

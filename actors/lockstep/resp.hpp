@@ -201,7 +201,9 @@ class Command {
 
 /// An actor's reply to a command.
 struct Reply {
-  std::uint32_t shape = 0;  ///< The tag from Command::set_shape(), with which render() chooses a reply format.
+  /// A value that the application attached to the command with Command::set_shape(). It tells the application's
+  /// render() how to format this reply.
+  std::uint32_t shape = 0;
   std::uint32_t message_type = 0;
   const std::byte* payload = nullptr;
   /// Set only in the reply to a MULTI/EXEC transaction. It is the index of the queued message whose result render()

@@ -98,8 +98,8 @@ bool is_valid_type(const StateType& type, const std::vector<StateType>& types) {
   return family == "vector" || family == "ring" || family == "pool";
 }
 
-/// Returns true if a type contains itself by value. Sizes are already validated, so only types with a single field or
-/// element type can form such a cycle.
+/// Detects a malformed descriptor in which a type contains itself by value. Only types with a single field or element
+/// type need checking: a cycle through a type with more fields would already have failed the size checks.
 bool contains_itself(const StateType& start, const std::vector<StateType>& types) {
   const StateType* type = &start;
   for (std::size_t steps = 0; steps < types.size(); ++steps) {

@@ -149,7 +149,7 @@ class StateTable {
   std::vector<TypeCode> code_;
 };
 
-/// Returns the table whose first entry is T.
+/// Returns the table that describes the layout of T and of every type that T contains. T is its first entry.
 template <class T>
 [[nodiscard]] const StateTable& state_table() {
   static const StateTable table = [] {

@@ -122,7 +122,8 @@ class StateLocator {
     reader.for_each([this](const StateEntry& entry) {
       const bool in_key = entry.key && search(*entry.key);
       if (!in_key && !search(entry.value)) return true;
-      if (in_key) trail_.clear();  // A path cannot select a part of a key.
+      // If the byte is inside a map key, end the path at the map entry, because paths cannot name the fields of a key.
+      if (in_key) trail_.clear();
       trail_.push_back(entry);
       return false;
     });

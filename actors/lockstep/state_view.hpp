@@ -56,7 +56,7 @@ class StateView {
   static constexpr std::uint32_t max_depth = 256;
   static constexpr std::uint64_t all = UINT64_MAX;
 
-  /// Views the actor struct.
+  /// Creates a view of an actor's whole state. `image` is the actor's memory, and `descriptor` describes its layout.
   StateView(const StateDescriptor& descriptor, std::span<const std::byte> image);
   /// Views a value of the descriptor's root type that starts `offset` bytes into the image.
   StateView(const StateDescriptor& descriptor, std::span<const std::byte> image, std::uint64_t offset);

@@ -71,11 +71,12 @@ class BasicStream {
   detail::EventLog log_;
 };
 
-/// Drops its oldest events when it is full.
+/// A stream that drops its oldest events when it is full.
 template <std::uint32_t capacity_bytes, class... Events>
 using Stream = BasicStream<false, capacity_bytes, Events...>;
 
-/// Keeps each event until a handler calls release(). Publishing to a full stream traps with TrapKind::stream_full.
+/// A stream that keeps each event until a handler calls release(). Publishing to a full stream fails the handler with
+/// TrapKind::stream_full.
 template <std::uint32_t capacity_bytes, class... Events>
 using HeldStream = BasicStream<true, capacity_bytes, Events...>;
 

@@ -103,8 +103,8 @@ class UpgradePlanner {
       plan_.migrated_actors.push_back(name);
   }
 
-  /// Adds an action, such as a rename, to the plan. Removes the "was removed" and "was added" lines that the action
-  /// accounts for.
+  /// Adds an action, such as a rename, to the plan. The plan's list of changes may already show the same field as
+  /// "was removed" or "was added". Such lines are now redundant, and are deleted.
   void add_action(const std::string& actor, const StateChange& action) {
     constexpr std::string_view renamed = "is renamed to ";
     const std::string prefix = fmt::format("actor {}: ", actor);
@@ -114,8 +114,9 @@ class UpgradePlanner {
     plan_.changes.push_back(prefix + action.text());
   }
 
-  /// Removes the "was removed" and "was added" lines of a renamed field from the plan. Matches the field's name and not
-  /// its full path, because compare() lists a struct that occurs in several places under only one of its paths.
+  /// compare() reports a renamed field as one field removed and another added. This function deletes those two lines
+  /// from the plan. It matches by field name, not by path, because a struct that is used in several places is reported
+  /// under only one of its paths.
   void omit_renamed_field(const std::string& prefix, const std::string& old_name, const std::string& new_name) {
     for (const std::string& change : std::vector(plan_.changes)) {
       const std::string parent = change.substr(0, change.rfind(old_name + " was removed"));
@@ -209,15 +210,17 @@ class UpgradePlanner {
       } else if (now->second != value && !is_replacement(value, now->second)) {
         refuse(
             "type {}: {} changed from '{}' to '{}', so old clients and stored messages would be misread. To keep "
-            "serving old clients, restore it and append a new one under another name. To reject old clients instead, "
-            "{}",
+            "serving old clients, undo the change and append the new definition under another name. To reject old "
+            "clients instead, {}",
             type, name, value, now->second, replacement_advice(type));
       }
     }
     for (const auto& [name, value] : members) {
       if (!has_definition(old_members, value) && (kind.starts_with("struct") || value.contains(", required")))
-        refuse("type {}: old clients and stored messages lack {}; add only optional fields, and only to tables", type,
-               name);
+        refuse(
+            "type {}: {} cannot be added, because old clients and stored messages lack it; a new field must be an "
+            "optional field of a table",
+            type, name);
     }
   }
 

@@ -33,7 +33,8 @@ struct RateSamples {
   std::array<std::vector<double>, percentiles.size()> us;  ///< Latencies, indexed by percentile, then by sample.
   std::vector<double> replies_per_s;
   Histogram all_ns;
-  std::string regimes;  ///< One letter per sample: its inter-core latency class (regime.hpp), or ~ if that changed.
+  /// One letter per sample, which tells how close its CPU cores were (see regime.hpp), or ~ if that changed meanwhile.
+  std::string regimes;
   int overloaded = 0;
 };
 

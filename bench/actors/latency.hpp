@@ -8,7 +8,7 @@
 
 namespace lockstep::bench {
 
-/// Prints the results and adds them to `figures`, which must come from figures_table().
+/// Runs the benchmark, prints its results, and adds them to the summary table `figures` (see figures_table()).
 void compare_latencies(double seconds, const Results& results, Table& figures);
 
 }  // namespace lockstep::bench

@@ -38,7 +38,7 @@ class Connection {
 
   /// Returns the space for the next receive.
   [[nodiscard]] std::span<std::byte> free_space() { return {filling() + filled_, buffer_bytes - filled_}; }
-  /// Processes `bytes` received into free_space(). Returns the number of replies produced.
+  /// Handles the requests in the `bytes` bytes just received into free_space(). Returns the number of replies produced.
   std::size_t received(std::size_t bytes, std::uint64_t work_rounds);
   /// Like received(), but first copies the bytes from another buffer.
   std::size_t take(std::span<const std::byte> bytes, std::uint64_t work_rounds) {

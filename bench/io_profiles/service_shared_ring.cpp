@@ -75,7 +75,8 @@ class SharedRing final : public Service {
   bool serve(const Completion& completion, WorkerCounts& counts) {
     if (completion.result <= 0) return false;
     Connection& connection = state_.connections[completion.connection];
-    if (connection.is_sending()) {  // The kernel ran this receive after the previous send, so the send is complete.
+    // A successful send posts no completion. This receive was linked to run after it, so the send has finished.
+    if (connection.is_sending()) {
       connection.sent();
       connection.released();
     }

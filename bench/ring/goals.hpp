@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Compares the queue benchmark's results with its performance goals, which assume two cores that share a cache.
-/// Samples are grouped by inter-core latency. If no sample ran on such cores, the group with the most samples is
-/// reported instead.
+/// Compares the queue benchmark's results with its performance goals. The goals assume two cores that share a cache, so
+/// only samples that ran on such cores are used. If there are none, the report uses the samples from the most common
+/// core placement.
 
 #include <string>
 

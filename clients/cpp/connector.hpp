@@ -26,7 +26,7 @@ class Connector {
 
   /// Returns nothing while the attempt continues. Call it again when descriptor() is writable, or at deadline().
   [[nodiscard]] std::optional<Outcome> process(Deadline now);
-  /// Returns -1 during the name lookup. process() may close the descriptor.
+  /// Returns the socket to poll, or -1 while the host name is being resolved. process() may close this socket.
   [[nodiscard]] int descriptor() const { return socket_.get(); }
   [[nodiscard]] Deadline deadline() const { return wake_at_; }
 

@@ -20,7 +20,7 @@ using Instant = std::chrono::steady_clock::time_point;
   return timeout < std::chrono::floor<std::chrono::milliseconds>(Instant::max() - now) ? now + timeout : Instant::max();
 }
 
-/// See ClientOptions for the timeouts.
+/// Settings of the search for the leader. ClientOptions documents the timeouts.
 struct SearchOptions {
   std::size_t nodes = 1;
   std::chrono::milliseconds connect_timeout{2'000};
@@ -62,7 +62,7 @@ class LeaderSearch {
     return ConnectAttempt{node_, start, share, has_connected_ ? resume_by : share};
   }
 
-  /// The number of nodes must not decrease.
+  /// Updates the number of nodes to try. The number must not decrease.
   void set_nodes(std::size_t nodes) { options_.nodes = nodes; }
   void skip_node() { node_ = (node_ + 1) % options_.nodes; }
   void on_handshake() {

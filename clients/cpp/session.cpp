@@ -83,7 +83,8 @@ void Session::abandon(std::uint64_t request) {
   transmit();
 }
 
-/// Moves the messages that have never been sent to the output, up to the first request that must wait.
+/// Appends the unsent messages to the output buffer, in order. Stops at a request that would exceed the limit on
+/// requests in flight.
 void Session::transmit() {
   for (; first_unsent_ != pending_.next_number() && is_established() && !is_held(first_unsent_); ++first_unsent_) {
     if (!pending_.contains(first_unsent_)) continue;
@@ -102,7 +103,8 @@ void Session::drop(std::uint64_t request, Response::Kind why) {
 std::optional<Response> Session::next_response() {
   while (dropped_.empty()) {
     const auto frame = reader_.next();
-    // Count the handshake as successful only after all buffered frames are read, since an error may follow hello_ok.
+    // Tell the leader search that the handshake succeeded only once all received frames are read. The node may accept
+    // the handshake and then send an error at once.
     if (!frame && is_established()) search_.on_handshake();
     if (!frame || state_ == State::failed) return std::nullopt;
     const wire::FrameHeader& header = frame->header;

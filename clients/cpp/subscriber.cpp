@@ -11,7 +11,8 @@ namespace {
 /// Flow control limit per subscription: the bytes of events that may be in transit or not yet read by the application.
 constexpr std::int64_t window_bytes = 256 * 1024;
 constexpr std::size_t max_subscriptions = 4096;
-/// Added to the silence timeout, because an idle stream sends only periodic heartbeats. Exceeds their longest interval.
+/// Extra time to wait before a silent connection counts as dead. While a stream has no events, the node sends only
+/// periodic heartbeats, so this time must exceed the longest interval between them.
 constexpr std::chrono::seconds heartbeat_allowance{3};
 
 }  // namespace
@@ -119,9 +120,9 @@ void Subscriber::on_item(Subscription& subscription, const Response& response) {
   wire::StreamItem item;
   std::memcpy(&item, response.payload.data(), sizeof item);
   const std::uint64_t id = response.request;
-  // Report a `start` item before the first item from the node. The node's item may warn that events were dropped (gap)
-  // or that the position is invalid (reset). `start` then gets the requested position, so that a subscriber that
-  // resumes from `start` receives the warning again.
+  // Every subscription begins with a `start` item, which gives a position to resume from. The node's first item may be
+  // a warning that events were dropped (gap) or that the requested position is invalid (reset). In that case, `start`
+  // keeps the requested position, so that a subscriber that resumes from it cannot miss the warning.
   if (!std::exchange(subscription.has_started, true))
     items_.push_back(
         {id, Kind::start, item.kind == StreamItemKind::heartbeat ? item.position : subscription.from.position});

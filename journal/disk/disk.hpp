@@ -81,8 +81,8 @@ class Disk {
   /// Returns the free space that an unprivileged user may use in `directory`, or UINT64_MAX if it is unknown.
   [[nodiscard]] virtual std::uint64_t available_bytes(const std::string& /*directory*/) { return UINT64_MAX; }
 
-  // Optional I/O throttling for work passed to submit_background(). These calls do nothing, except on the Disk object
-  // that runtime/io passes to such work.
+  // Optional I/O throttling for background tasks. These calls have an effect only on the Disk object that a task
+  // receives when submit_background() runs it.
   /// Throttles the calling background task's later reads and writes with `pacer`. They fail once `pacer` is cancelled.
   virtual void pace_with(Pacer& /*pacer*/) {}
   /// Truncates a deleted file in small steps, unless the file still has another hard link or a reader. Freeing a large

@@ -58,11 +58,11 @@ struct JournalPosition {
 };
 
 [[nodiscard]] JournalPosition position_after(const BatchHeader& batch);
-/// Returns a placeholder header, with no records, for the batch that ends at `position`.
+/// Builds a stand-in for the header of the batch that ends at `position`. Used when only the position is known, as
+/// after loading a snapshot. The header describes no records.
 [[nodiscard]] BatchHeader batch_at(const JournalPosition& position);
 
-/// The records from which seal_batch() builds a batch header. Their timestamps range from `first_time_ns` to
-/// `last_time_ns`.
+/// The input of seal_batch(): the encoded records of one batch, and the facts about them that go into its header.
 struct BatchContent {
   std::span<const std::byte> payload;
   std::uint32_t record_count = 0;
@@ -130,9 +130,9 @@ class RecordCursor {
   return record && record->header->kind == kind;
 }
 
-/// Returns true if a batch that holds only a record of this kind runs no actor code, not even timers or deferred
-/// messages. These kinds are a new leader's no-op (barrier) and the steps of an upgrade. Such a batch has schema id 0,
-/// because any release of the program can write it.
+/// Returns true for record kinds that, when alone in a batch, run no actor code at all, not even timers or deferred
+/// messages. They are a new leader's no-op (barrier) and the steps of an upgrade. Such a batch has schema id 0, because
+/// any release of the program can write it.
 [[nodiscard]] constexpr bool is_quiet(RecordKind only_record) {
   using enum RecordKind;
   return only_record == barrier || only_record == freeze || only_record == activate || only_record == abandon;

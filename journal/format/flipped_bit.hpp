@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Corrects bit flips in small headers by trying corrections until one matches the header's 128-bit checksum. The
-/// caller first resets fields with known values, such as the magic number. All functions are pure.
+/// Repairs a small header that has a flipped bit, by flipping each bit in turn until the header matches its 128-bit
+/// checksum. The caller should first restore fields whose values are known, such as the magic number. All functions are
+/// pure.
 
 #include <bit>
 #include <cstddef>
@@ -21,7 +22,8 @@ namespace lockstep {
   return std::popcount(found.low ^ right.low) + std::popcount(found.high ^ right.high) <= corrupt_bits;
 }
 
-/// Flips each bit in bytes [from, to) of `header` in turn. Returns the first candidate that satisfies the predicate.
+/// Tries to repair a single-bit error in bytes [from, to) of `header`. Flips each bit in turn, and returns the first
+/// result that `is_valid` accepts.
 template <class Header, class Predicate>
 [[nodiscard]] std::optional<Header> without_flipped_bit(const Header& header, std::size_t from, std::size_t to,
                                                         Predicate&& is_valid) {

@@ -223,7 +223,8 @@ struct TruncateTarget {
 };
 static_assert(sizeof(TruncateTarget) == 48 && offsetof(TruncateTarget, last_chain) == 32);
 
-/// Returns the size of the header area, including sector hashes and padding.
+/// Returns the size of a block's header, padded to whole sectors. A large block's header includes a hash of each
+/// payload sector.
 [[nodiscard]] constexpr std::uint32_t block_header_bytes(std::size_t payload_bytes) {
   if (payload_bytes <= inline_payload_bytes) return disk_block_bytes;
   const std::size_t sectors = round_up_to_block(payload_bytes) / disk_block_bytes;

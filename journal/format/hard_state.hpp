@@ -98,7 +98,7 @@ struct HardState {
   std::uint32_t zero1 = 0;
   std::uint8_t config[2048] = {};
   LastBuild last_build;
-  /// Index of the batch that activated the newest upgrade that this node has reached, or 0.
+  /// Index of the latest batch at which this node switched to a new application release, or 0 if it never has.
   std::uint64_t activation_index = 0;
   std::uint8_t zero2[3584 - 2320] = {};
   AcknowledgedIndexes acknowledged = {};

@@ -200,7 +200,7 @@ Result<void> HashLog::enable_pruning(Disk& disk, std::function<std::uint64_t()> 
   return {};
 }
 
-/// Replaces the file with a copy of the needed entries. A crash leaves either the old file or the copy.
+/// Drops old entries by replacing the file with a shorter copy. A crash leaves either the old file or the copy.
 Result<void> HashLog::prune() {
   const std::uint64_t first_index = std::min(first_needed_(), last_index_);
   const std::uint64_t middle = entries_ / 2;

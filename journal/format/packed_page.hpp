@@ -36,7 +36,7 @@ struct PackedRun {
 };
 static_assert(sizeof(PackedRun) == 4);
 
-/// Returns the offset of the data in a page.
+/// Returns the offset in a page at which the data starts, after the header and `run_count` PackedRun entries.
 [[nodiscard]] constexpr std::size_t packed_data_offset(std::size_t run_count) {
   return sizeof(PackedPageHeader) + run_count * sizeof(PackedRun);
 }

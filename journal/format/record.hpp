@@ -85,7 +85,7 @@ static_assert(offsetof(RecordHeader, seq) == 48 && offsetof(RecordHeader, timest
   return *reinterpret_cast<const RecordPrefix*>(&header + 1);
 }
 
-/// Returns the low 32 bits of XXH3-64(payload, seed = XXH3-64(header bytes [0, 44))).
+/// Returns a record's checksum: the low 32 bits of XXH3-64(payload, seed = XXH3-64(header bytes [0, 44))).
 [[nodiscard]] inline std::uint32_t record_check(const RecordHeader& header, std::span<const std::byte> payload) {
   const auto covered = std::as_bytes(std::span(&header, 1)).first<offsetof(RecordHeader, check)>();
   return static_cast<std::uint32_t>(xxh3_64(payload, xxh3_64(covered)));

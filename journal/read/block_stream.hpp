@@ -44,9 +44,8 @@ class BlockStream {
   void accept(const BlockExamination& block);
   /// Discards the buffer, so that examine() sees newly written data.
   void refresh();
-  /// Like examine(), but rereads a block that seems invalid, because it may have been buffered before it was written.
-  /// This saves a reader of a live journal from starting a slow search for corruption each time its buffer is merely
-  /// stale.
+  /// Like examine(), but if the block seems invalid, reads it from disk again. A running node may have written the
+  /// block after it was buffered here. Rereading is much cheaper than the search for corruption that would follow.
   [[nodiscard]] BlockExamination examine_current();
 
   [[nodiscard]] std::uint64_t offset() const { return offset_; }

@@ -15,7 +15,8 @@ Digest checksum_of(SegmentHeader header) {
   return header.checksum;
 }
 
-/// Returns the header of segment `id` if it is valid or can be restored.
+/// Returns the header of segment `id`. Returns nullopt if the header cannot be read or reconstructed, or if it belongs
+/// to another segment or cluster.
 std::optional<SegmentHeader> known_header(Disk& disk, const std::string& directory, std::uint64_t id,
                                           const HardState& state) {
   BlockStream segment(disk);

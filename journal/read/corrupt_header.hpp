@@ -14,8 +14,9 @@
 
 namespace lockstep {
 
-/// Restores a header after a single bit flip or any corruption of its constant fields. `stated` is the copy of the
-/// header's checksum in block 1. Returns nullopt if the result matches neither `stated` nor the header's own checksum.
+/// Tries to repair a segment header that has one flipped bit, or damage in fields whose values never vary. The result
+/// must match the header's own checksum or `stated`, the copy of that checksum in the segment's first block. Returns
+/// nullopt otherwise.
 [[nodiscard]] std::optional<SegmentHeader> restored_segment_header(const SegmentHeader& corrupt, const Digest& stated);
 
 /// Builds a replacement header for segment `id` from its blocks and the adjacent segments. If none of them records the

@@ -202,7 +202,7 @@ Result<std::vector<Gap>> GapSearch::run() {
   if (is_next_missing && sealed_) {
     open_gap(next, "the segment is missing");
   } else if (is_next_missing && is_end_ambiguous_ && !open_) {
-    open_gap(last_used, "the end of this segment and the next segment are missing");
+    open_gap(last_used, "the end of this segment is lost, and the next segment is missing");
     open_->is_uncertain = true;
   }
   if (sealed_ && known_durable(hard_state_) > position_.value_or(JournalPosition{}).index)

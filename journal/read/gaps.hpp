@@ -19,7 +19,8 @@ struct Gap {
   enum class Header : std::uint8_t {
     valid,
     restored,  ///< The header is corrupt but its original bytes are known. Repair rewrites only the header.
-    derived,   ///< The header is lost. Repair rewrites the whole segment, since block checksums chain from the header.
+    /// The header is lost. Repair rewrites the whole segment, because each block's checksum depends on the header.
+    derived,
   };
 
   std::uint64_t segment_id = 0;  ///< The segment to repair.

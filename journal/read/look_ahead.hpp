@@ -27,7 +27,8 @@ class LookAhead {
 
   /// Returns true if batch `index`, stored at `batch`, was truncated. Calls must be in ascending journal order.
   [[nodiscard]] bool is_truncated(BlockLocation batch, std::uint64_t index);
-  /// Returns an error if the last is_truncated() result is unreliable because a corrupt block could hide a truncation.
+  /// Returns an error if the last is_truncated() result may be wrong, because a later block is corrupt and could have
+  /// been a TRUNCATE block.
   [[nodiscard]] const std::optional<Error>& corruption_ahead() const { return corruption_ahead_; }
 
  private:

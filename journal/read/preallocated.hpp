@@ -24,8 +24,8 @@ struct PreallocationDefect {
   std::uint64_t segment_id = 0;
   std::string file;
   std::string cause;
-  /// How to classify the defect if the writer might have started using this segment. `torn` means that the defect is
-  /// harmless, because the file held no batches.
+  /// The severity of the defect in case the writer may already have moved on to this segment. `torn` means harmless:
+  /// the file is known to have held no batches.
   TailClass if_used = TailClass::corrupt;
 };
 
@@ -45,7 +45,8 @@ struct PreallocationDefect {
 struct UsedEnd {
   std::uint64_t segment_id = 0;
   JournalPosition position;
-  bool unsealed = false;  ///< The writer provably never finished this segment, so it never used the next one.
+  /// True if this segment is known to have been left unfinished. The later segments then cannot have held any data.
+  bool unsealed = false;
 };
 /// Decides for each corrupt or missing preallocated segment whether data might have been lost.
 [[nodiscard]] std::vector<Finding> check_preallocated_segments(std::vector<PreallocationDefect> defects,

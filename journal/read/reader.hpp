@@ -28,7 +28,8 @@ class JournalReader {
   /// or with ErrorCode::incomplete if the batch was pruned.
   [[nodiscard]] static Result<JournalReader> open(Disk& disk, const std::string& directory,
                                                   std::uint64_t from_index = 1);
-  /// Like open(), but stops at the start of the segment that holds `from_index`. Call pass() to finish the seek.
+  /// Like open(), but lets the caller seek in small steps. Goes only to the start of the segment that holds
+  /// `from_index`. Then call pass() until it returns true.
   [[nodiscard]] static Result<JournalReader> begin(Disk& disk, const std::string& directory, std::uint64_t from_index);
   /// Continues the seek that begin() started, reading about `bytes` bytes. Returns true when the seek is complete.
   [[nodiscard]] Result<bool> pass(std::uint64_t bytes);
@@ -55,7 +56,8 @@ class JournalReader {
   /// Describes any invalid data at the end of the journal. Call it after next() has returned nullopt.
   [[nodiscard]] const std::optional<Finding>& tail() const { return tail_; }
   [[nodiscard]] const HardState& hard_state() const { return hard_state_; }
-  /// Returns an error if a corrupt block further on could be a TRUNCATE block that discards the last batch returned.
+  /// Returns an error if the last batch returned might no longer be part of the log. That is the case if a later block
+  /// is unreadable and could be a log truncation (TRUNCATE block) that discards the batch.
   [[nodiscard]] std::optional<Error> corruption_ahead() const {
     return ahead_ ? ahead_->corruption_ahead() : std::nullopt;
   }
@@ -104,7 +106,8 @@ class JournalReader {
   std::uint64_t commit_index_ = 0;
   std::vector<Schema> schemas_;
   std::uint64_t last_schema_id_ = 0;
-  std::optional<LookAhead> ahead_;  ///< Detects truncated batches. Unset if the journal has no TRUNCATE blocks.
+  /// Reads ahead to find batches that a later TRUNCATE block discards. Unset if the journal has no such blocks.
+  std::optional<LookAhead> ahead_;
   std::optional<Finding> tail_;
 };
 

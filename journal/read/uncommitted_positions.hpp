@@ -16,7 +16,8 @@ namespace lockstep {
 class UncommittedPositions {
  public:
   void start(const JournalPosition& before);
-  /// Records a batch that ends at `position`. `commit_index` comes from its block header.
+  /// Call for each batch read from the journal. `position` is the end of the batch, and `commit_index` is the Raft
+  /// commit index that was stored with it.
   void pass(const JournalPosition& position, std::uint64_t commit_index);
   /// Returns the reason why `target` is not a valid truncation point, if any.
   [[nodiscard]] std::optional<std::string_view> defect_of(const JournalPosition& target) const;

@@ -89,8 +89,8 @@ Result<void> Inspection::scan_hash_log() {
   return {};
 }
 
-/// Adds the hash log's defects to the report. Hashes for batches past the end of the journal are reported as a harmless
-/// (torn) tail of the hash log, unless corruption was already reported.
+/// Adds the hash log's defects to the report. Hashes for batches beyond the end of the journal count as a harmless
+/// leftover of a crash (TailClass::torn). They are not mentioned if the report already lists corruption.
 void Inspection::add_hash_log_findings() {
   const auto corrupt = [](const Finding& finding) { return finding.tail == TailClass::corrupt; };
   if (recorded_index_ > info_.last.index && std::ranges::none_of(info_.findings, corrupt))

@@ -143,9 +143,9 @@ Result<void> GapFiller::collect_valid_blocks() {
   return {};
 }
 
-/// Returns the number of blocks in kept_ that precede the gap. The gap follows a block that ends at journal position
-/// gap_.before, but after a log truncation there can be several such blocks. This function picks the first one whose
-/// successor does not continue from that position. If the end of the gap is unknown, it simply picks the first one.
+/// Returns the index in kept_ at which the missing batches belong. They follow a block that ends at journal position
+/// gap_.before. After a log truncation, several blocks can end there, so choose the first whose next block does not
+/// continue from that position. If the end of the gap is unknown, choose the first of them.
 std::size_t GapFiller::find_gap() const {
   if (gap_.header != Gap::Header::valid || (gap_.chain && !gap_.lacks_batches())) return kept_.size();
   for (std::size_t i = 1; i < kept_.size(); ++i)
@@ -331,7 +331,8 @@ Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bo
   }
   if (!report.left.empty() || !accept_tail) return report;
   const auto info = LOCKSTEP_TRY(inspect_journal(disk, directory, InspectDepth::blocks));
-  // Truncate here only if the corrupt tail may have been acknowledged. The next startup handles all other cases.
+  // A corrupt tail that may hold acknowledged batches needs the operator's consent (`accept_tail`), so truncate it now.
+  // The node discards any other invalid tail by itself at its next startup.
   if (std::ranges::find(info.findings, TailClass::ambiguous, &Finding::tail) == info.findings.end()) return report;
   std::vector<Finding> findings;
   const auto recovered =

@@ -73,8 +73,8 @@ Result<void> check_skippable(Disk& disk, const std::string& directory, const Inv
 Result<void> CrashHistory::require_skippable(const std::string& directory, const InvocationId& id) const {
   if (has_executed(id))
     return fail(ErrorCode::usage,
-                fmt::format("{}: invocation {} was executed and cannot be skipped; run a program that "
-                            "does not crash on it",
+                fmt::format("{}: invocation {} was executed earlier, so it cannot be skipped; restart the node "
+                            "with a build that does not crash on this invocation",
                             directory, id.text()));
   if (poison == id) return {};
   return fail(ErrorCode::usage,

@@ -81,7 +81,8 @@ Result<SnapshotHeader> Install::publish_snapshot() {
   return snapshot.header();
 }
 
-/// Starts a new journal after the snapshot. Storing the hard state makes the old segments obsolete.
+/// Creates a segment that continues from the snapshot, and records it in the hard state as the only segment. From then
+/// on, the old segments are no longer part of the journal.
 Result<void> Install::begin_journal(HardStateFile& state, const SnapshotHeader& header) {
   const auto files = LOCKSTEP_TRY(list_journal(disk_, directory_));
   for (const std::string& temporary_file : files.temporary)  // A crash during segment creation leaves such files.

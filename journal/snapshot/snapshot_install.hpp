@@ -43,8 +43,8 @@ struct InstallPage {
   std::uint64_t index = 0;  ///< Last batch in the snapshot.
   Digest chain;             ///< Chain hash at `index`.
   Digest digest;            ///< Digest of the snapshot file.
-  /// config_index, config_bytes and config encode a LogBase: the index and term of the last batch that log compaction
-  /// discards, and the membership at that batch.
+  /// The next fields describe the last batch that log compaction discards: its index, its term and the cluster
+  /// membership at that point. Together they encode a LogBase.
   std::uint64_t config_index = 0;
   std::uint32_t config_bytes = 0;
   std::uint32_t zero1 = 0;

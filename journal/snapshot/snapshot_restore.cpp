@@ -35,7 +35,8 @@ HardState state_of(const SnapshotHeader& header, const Digest& digest) {
   return state;
 }
 
-/// Creates an empty journal after the snapshot. Uses segment 2, because segment 1 always starts at batch 1.
+/// Creates an empty journal that continues from the snapshot. Its first segment gets id 2, because id 1 would mean that
+/// the journal is complete from batch 1.
 Result<HardState> make_journal(Disk& disk, const std::string& directory, const SnapshotHeader& header,
                                const Digest& digest) {
   constexpr std::uint64_t segment_id = 2;

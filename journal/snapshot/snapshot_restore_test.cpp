@@ -197,8 +197,8 @@ void write_fork(MemoryDisk& disk, const std::string& directory, const Source& fr
   REQUIRE(run->writer().close());
 }
 
-// The T32 cases cover snapshots that an operator restores or copies next to a conflicting journal. The consensus layer
-// handles snapshots sent by a leader.
+// These tests (case T32 in tests/faults/cases.md) cover an operator who restores or copies a snapshot next to a journal
+// that conflicts with it. The consensus layer handles snapshots sent by a leader.
 
 TEST_CASE("T32: restore rejects a non-empty target directory") {
   Source from(30);

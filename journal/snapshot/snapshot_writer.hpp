@@ -4,7 +4,10 @@
 /// Streams a snapshot to disk with direct I/O and computes its state hash in the same pass. The file is named `*.tmp`
 /// until it has been synced, read back and verified. Call order:
 ///
-///     begin_shard → (begin_arena → add_pages …) … → … → seal → verify until true → publish
+///   1. For each shard, begin_shard(). For each arena of that shard, begin_arena() and then add_pages() as needed.
+///   2. seal().
+///   3. verify(), until it returns true.
+///   4. publish().
 ///
 /// Each call except seal() does bounded I/O: at most the size of its input plus 1 MiB. The writer is unusable after an
 /// error. Destroying the writer before publish() removes the file. Blocking; not thread-safe.

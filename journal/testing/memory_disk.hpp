@@ -52,9 +52,8 @@ class MemoryDisk final : public Disk {
 
   /// Returns a random disk state that a power cut could leave now, without locks or open files.
   [[nodiscard]] MemoryDisk after_power_cut(std::uint64_t seed) const;
-  /// Counts the unsynced changes that a power cut could independently keep or lose. A write counts as one change per
-  /// `piece_bytes` bytes. The `survives` predicate of after_power_cut() receives these changes numbered from 0:
-  /// directory changes first, then file changes.
+  /// Returns the number of unsynced changes that a power cut could keep or lose independently. Each `piece_bytes` of a
+  /// write is one change. after_power_cut() numbers the changes from 0, with directory changes before file changes.
   [[nodiscard]] std::size_t unsynced_pieces(std::size_t piece_bytes = device_piece_bytes) const;
   /// Returns the disk state after a power cut that keeps only the unsynced changes selected by `survives`.
   [[nodiscard]] MemoryDisk after_power_cut(const Survival& survives,

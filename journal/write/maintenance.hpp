@@ -39,7 +39,7 @@ struct SegmentStart {
 
 class JournalMaintenance {
  public:
-  /// `segments` lists the used segments in ascending order.
+  /// Takes over the hard state file. `segments` lists the journal's segments in order, without the preallocated ones.
   JournalMaintenance(HardStateFile&& hard_state, std::string directory, std::vector<SegmentStart> segments);
 
   /// Returns the most recently stored hard state.
@@ -53,8 +53,8 @@ class JournalMaintenance {
   void request_prune(std::uint64_t keep_from_index) { keep_from_index_ = keep_from_index; }
   /// Requests the removal of the oldest segment. Returns false if recovery may need that segment.
   [[nodiscard]] bool request_prune_oldest();
-  /// Requests a hard state update that flags the journal as containing TRUNCATE blocks, and records the current durable
-  /// index.
+  /// Call before writing a TRUNCATE block. Requests a hard state update that sets hard_state_has_truncates, which tells
+  /// readers to look for such blocks. The update also records the current durable index.
   void request_truncate_flag() { truncate_flag_pending_ = true; }
   void request_acknowledged(const AcknowledgedIndexes& indexes, bool is_urgent) {
     acknowledged_ = indexes;

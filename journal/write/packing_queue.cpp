@@ -15,9 +15,9 @@ void PackingQueue::add(const SegmentUsage& segment) {
 bool PackingQueue::begin(const HardState& stored) {
   if (current_ || waiting_.empty()) return false;
   std::erase_if(waiting_, [&](const SegmentUsage& segment) { return segment.segment_id < stored.oldest_segment_id; });
-  // Pack a segment only once the hard state records its batches as durable. Recovery normally learns from later blocks
-  // that a batch was durable, but packing can put the batch and those blocks in the same page. Without the hard state's
-  // record, recovery could mistake the loss of that page for a torn write.
+  // Pack a segment (remove its padding) only once the hard state records its batches as durable. Recovery normally
+  // learns that a batch was durable from the blocks after it. Packing can put all of those in one page. If that page
+  // were lost, only the hard state would show that this is corruption and not a torn write.
   for (auto segment = waiting_.end(); segment != waiting_.begin();) {
     if ((--segment)->last_index > stored.durable_index) continue;
     current_ = *segment;

@@ -128,9 +128,9 @@ Result<void> Recovery::sync_segments() {
   return disk_.sync_directory(options_.directory);
 }
 
-/// A faster count_used() for a journal that was just closed cleanly. Counts the segments up to the last one whose first
-/// block is valid. Corruption can make this count too low. check_anchors() then notices that the journal ends before
-/// the last batch index, which the clean close stored in the hard state.
+/// Counts the used segments of a journal that was just closed cleanly. It is faster than count_used(), because it
+/// checks only a segment's first block. Corruption can make the count too low, but check_anchors() detects that: the
+/// journal then ends before the last batch recorded in the hard state.
 Result<std::size_t> Recovery::count_started() {
   std::size_t count = files_.segments.size();
   for (; count > 0; --count) {
@@ -221,7 +221,8 @@ void Recovery::check_preallocated_segments() {
       std::back_inserter(findings_));
 }
 
-/// Checks that the journal covers the recorded snapshot and durable indexes. Does nothing if corruption was found.
+/// Checks that the journal contains the batches that other files refer to: the snapshot's batch, and those recorded as
+/// durable. Does nothing if corruption was already found.
 void Recovery::check_anchors() {
   if (std::ranges::find(findings_, TailClass::corrupt, &Finding::tail) != findings_.end()) return;
   const std::uint64_t first = starts_.empty() ? 1 : starts_.front().first_index;
@@ -290,10 +291,10 @@ Result<void> Recovery::keep_bad_copies() const {
   return {};
 }
 
-/// Removes the previous process's unused preallocated segments. Must run before seal_last() finishes the last used
-/// segment. Otherwise, after a crash, the next recovery would have to assume that a corrupt preallocated segment had
-/// held batches. The hard state is updated first, and the files are then removed durably, highest id first, so that a
-/// crash leaves no gap in the segment ids.
+/// Removes the segments that the previous process preallocated but never used. Updates the hard state first, and then
+/// removes the files from the highest id down, so that a crash leaves no gap in the ids. Must run before seal_last().
+/// Once the last used segment is finished, a later recovery can no longer tell that a corrupt segment after it never
+/// held batches.
 Result<void> Recovery::drop_preallocated() {
   HardState next = hard_state_.value();
   ++next.incarnation;

@@ -42,7 +42,7 @@ struct RecoveryOptions {
   /// Set if this node joins a running cluster. A new journal then starts in RecoveryState::recovering, because an
   /// earlier node with the same id may have acknowledged batches that this node lacks.
   bool joins = false;
-  /// Called after successful verification and before any change. An error aborts recovery.
+  /// Called once the journal is verified, before recovery modifies any file. Returning an error aborts recovery.
   std::function<Result<void>(bool has_gaps)> before_changes = {};
   std::uint64_t seed = 0;  ///< Random seed. 0 uses std::random_device.
   /// Set during a live upgrade, when this process has just closed the journal and reopens it for the new release.

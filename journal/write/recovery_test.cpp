@@ -31,8 +31,8 @@ std::string segment_path(std::uint64_t id) {
 struct Journal {
   explicit Journal(int batches, std::uint64_t seed = 1, bool marked = true) {
     auto run = must(JournalRun::start(disk, directory, history, seed));
-    // Let preallocation finish before appending. It updates the hard state, which must not record any batch as durable
-    // here.
+    // Let preallocation finish before appending. Preallocation rewrites the hard state, and would otherwise record the
+    // appended batches there as durable, which these tests do not want.
     for (int i = 0; i < 10; ++i) run->poll();
     REQUIRE(run->append_durable(batches));
     if (marked) run->advance(10'000'000);

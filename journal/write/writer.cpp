@@ -200,7 +200,7 @@ void JournalWriter::submit_batch(const BatchView& batch, std::uint64_t term) {
   if (const auto defect = continuity_defect(position_, header)) {
     failure_ = Error{
         ErrorCode::corrupt,
-        fmt::format("batch {} does not follow batch {}: {}; it changed in memory after hashing and was not written",
+        fmt::format("batch {} does not follow batch {}: {}; the batch was corrupted in memory, so it was not written",
                     logical.index, position_.index, *defect)};
     return;
   }

@@ -225,8 +225,8 @@ class JournalWriter {
   /// True if a MARK or SEAL block, which records that the preceding data is durable, follows the last submitted data.
   bool tail_marked_ = true;
 
-  // All blocks up to these numbers have been submitted, written and made durable, respectively.
-  // Block n uses slots_[(n - 1) % max_inflight].
+  // The numbers of the last block that was submitted, written and made durable. All earlier blocks have reached the
+  // same stage. While block n is in flight, its state is in slots_[(n - 1) % max_inflight].
   std::uint64_t submitted_ = 0;
   std::uint64_t written_ = 0;
   std::uint64_t durable_ = 0;

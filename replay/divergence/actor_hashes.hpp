@@ -22,8 +22,8 @@ struct ActorHash {
 /// Maps a name such as `bank.Branch/3` to the actor's hashes.
 using ActorHashes = std::map<std::string, ActorHash>;
 
-/// Returns the hashes that a node recorded for each actor that ran in `range`. The state hashes are those after the
-/// last batch of the range, which must be a checkpoint.
+/// Returns the hashes of each actor that ran in `range`, taken from a node's record of handler results (`evidence`).
+/// The range must end at a checkpoint, and the state hashes describe the state at that checkpoint.
 [[nodiscard]] ActorHashes actor_hashes(const Manifest& manifest, const Evidence& evidence, const BatchRange& range);
 /// Like actor_hashes(), but reads the evidence file (the node's record of handler results) from a divergence bundle or
 /// a data directory. Fails with `incomplete` if no such file covers the range.

@@ -16,7 +16,8 @@ namespace {
 
 using RecordPair = std::array<const EvidenceRecord*, 2>;
 
-/// Returns the invocations with different results in the first batch that has any.
+/// Finds the first batch in `range` in which the two nodes recorded different handler results, and returns the
+/// invocations of that batch that differ.
 std::map<InvocationId, RecordPair> differing_invocations(const Evidence& one, const Evidence& other, BatchRange range) {
   std::map<InvocationId, const EvidenceRecord*> of_one;
   for (const EvidenceRecord& record : one.records())
@@ -64,8 +65,8 @@ class Bisector {
     }
     if (!starts_equal_)
       undetermined(
-          "whether the field names and values are exact: this replay already differs from both nodes at batch {}; use "
-          "the build and environment of a node",
+          "whether the field names and values are exact: this replay already differs from both nodes at batch {}; "
+          "repeat the command with the executable and environment of one of the nodes",
           pair_.last_equal.batch);
     return {};
   }
@@ -101,8 +102,8 @@ class Bisector {
     return {};
   }
 
-  /// A node's evidence is its recording of what the handlers wrote and sent, and may be missing. This function makes a
-  /// new recording by replaying the diverging batches, and uses it for each node whose hashes the replay reproduces.
+  /// Recreates a node's missing log of what its handlers wrote and sent (its evidence), by replaying the batches in
+  /// which the nodes diverged. The new log stands in for a node only if the replay reproduces that node's hashes.
   Result<void> replace_missing_evidence() {
     constexpr std::size_t replay_ring_bytes = 256U << 20U;
     LOCKSTEP_TRY(start_replay());
@@ -153,7 +154,8 @@ class Bisector {
     LOCKSTEP_TRY(find_stores(*replayer_, records[0]->batch(), choose));
     if (found_.invocation) return {};
     undetermined(
-        "whether another shard differs earlier in batch {}: this replay and the nodes ran different invocations",
+        "which difference came first in batch {}: this replay ran other handler calls than the nodes, so the order "
+        "between shards is unknown",
         records[0]->batch());
     explain(records, replayer_->image(records[0]->actor()));
     return {};
@@ -187,8 +189,9 @@ class Bisector {
   [[nodiscard]] ValueDifferences differences_before(const RecordPair& records, std::span<const std::byte> image) const {
     auto nodes = node_images(records[0]->actor(), image, records[0]->info.id);
     for (std::size_t side = 0; side < 2; ++side) {
-      // A node records the old values only of the bytes that it wrote. Its other bytes normally come from the replay.
-      // If the replay already differs from the nodes, prefer the old values that the other node recorded.
+      // Reconstruct this node's memory as it was before the invocation. The node recorded only the bytes that it
+      // overwrote, so the replay supplies the remaining bytes. If the replay already differs from both nodes, bytes
+      // that the other node recorded are more reliable than the replay's.
       if (!starts_equal_) nodes[side].load_old_bytes(*records[1 - side]);
       if (starts_equal_ && nodes[side].can_undo_later_writes())
         nodes[side].load_pages([](std::uint64_t) { return true; });
@@ -233,7 +236,7 @@ class Bisector {
           "sessions or in deferred messages",
           range_.after + 1, range_.last);
     } else if (found_.differences.empty()) {
-      undetermined("the field or message: the nodes recorded only a hash of the bytes that differ");
+      undetermined("which field or message differs: the nodes recorded only a hash of the differing bytes");
     }
   }
 
@@ -270,8 +273,10 @@ class Bisector {
           "reproduce its hashes; pass the bundle directory that the node saved when it diverged, or replay with the "
           "node's build and environment",
           path);
-    undetermined("the invocation: {} recorded only the handlers of batches {} to {}; raise [cluster] evidence_bytes",
-                 path, evidence(side).header().first_batch, evidence(side).header().last_batch);
+    undetermined(
+        "which handler call diverged: {} logged its handlers' writes only for batches {} to {}; raise [cluster] "
+        "evidence_bytes to keep a longer log",
+        path, evidence(side).header().first_batch, evidence(side).header().last_batch);
   }
 
   /// Explains why no source line was found for the differing write. Each text follows "Could not determine ".
@@ -305,7 +310,7 @@ class Bisector {
   BatchRange range_;  // The batches in which the nodes' recorded handler results are compared.
   std::unique_ptr<Replayer> replayer_;
   bool starts_equal_ = true;  // True if the replay matches the nodes at their last equal checkpoint.
-  // An empty list, which tells find_stores() that it need not watch the writes to any value.
+  // Always empty. It is given to find_stores() when there are no differing values whose writes need to be traced.
   ValueDifferences nothing_;
 };
 

@@ -31,8 +31,9 @@ struct Bisection {
   };
   struct Side {
     std::string path = {};
-    std::uint64_t node = 0;      ///< 0 if unknown.
-    bool is_reproduced = false;  ///< The replay computed this node's hashes at the first differing checkpoint.
+    std::uint64_t node = 0;  ///< 0 if unknown.
+    /// At the first checkpoint where the nodes differ, the local replay got the same hashes as this node.
+    bool is_reproduced = false;
   };
 
   Cause cause = Cause::none;
@@ -54,8 +55,9 @@ struct Bisection {
 
 void to_json(nlohmann::json& out, const Bisection& found);
 
-/// Each of `paths` is one node's data directory or divergence bundle (bundle.hpp). If `remote` is given, it is used
-/// instead of the second path. `on_progress` receives the sequence number that a replay has reached.
+/// Finds where two nodes diverged. Each of `paths` is one node's data directory, or the diagnostic files that it saved
+/// when it diverged (bundle.hpp). If `remote` is given, it replaces the second path. `on_progress` receives the
+/// sequence number that a replay has reached.
 [[nodiscard]] Result<Bisection> bisect(const Application& application, const std::array<std::string, 2>& paths,
                                        std::optional<RemoteBundle> remote,
                                        const std::function<void(std::uint64_t seq)>& on_progress = {});

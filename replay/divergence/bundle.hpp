@@ -25,9 +25,9 @@ inline constexpr std::uint64_t max_evidence_file_bytes = 13ULL << 30U;
 /// Returns the path of the newest divergence bundle in a data directory, or nullopt if it has none or is unreadable.
 [[nodiscard]] std::optional<std::string> newest_bundle(const std::string& data);
 
-/// Saves a divergence bundle in the data directory and returns its path. Deletes all earlier bundles but the newest.
-/// Hard-links the snapshot if possible. If the journal cannot be copied, the bundle still gets the evidence file (the
-/// record of recent handler calls), and the function returns an error.
+/// Saves the data needed to diagnose a divergence (a bundle) in a subdirectory of `data`, and returns its path. Keeps
+/// only one earlier bundle, the newest. If the journal cannot be copied, still saves `evidence` (the record of recent
+/// handler calls) but returns an error.
 [[nodiscard]] Result<std::string> save_bundle(const std::string& data, std::uint64_t batch, const Evidence& evidence);
 
 /// Reads the evidence file (the recording of recent handler calls) in the divergence bundle `directory`. If `directory`

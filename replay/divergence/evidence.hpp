@@ -19,7 +19,7 @@ class Evidence {
   /// Builds the file from the ring buffers in which a node's executors recorded their handlers. `description` is the
   /// result of describe_host().
   Evidence(std::uint64_t node, std::string description, std::span<const RecordedEvidence> rings);
-  /// Validates untrusted bytes. Fails with `corrupt`, or with `incompatible` for another version.
+  /// Parses a saved recording, which may be untrusted. Fails with `corrupt`, or `incompatible` for another version.
   [[nodiscard]] static Result<Evidence> decode(std::vector<std::byte> file);
 
   [[nodiscard]] std::span<const std::byte> bytes() const { return file_; }

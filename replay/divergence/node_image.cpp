@@ -62,7 +62,8 @@ NodeImage::NodeImage(const Evidence& evidence, const Replayed& replayed, std::ui
     if (record.info.id >= replayed.before) {
       later_.push_back(&record);
     } else if (record.flags != 0) {
-      earlier.clear();  // The actor stopped or made unrecorded writes, so the earlier records may be stale.
+      // The actor stopped, or some of its writes were not recorded. Applying the earlier writes could restore old data.
+      earlier.clear();
     } else {
       earlier.push_back(&record);
       for (const EvidencePart& part : record.parts())
@@ -78,8 +79,8 @@ bool NodeImage::can_undo_later_writes() const {
 
 void NodeImage::load_pages(const std::function<bool(std::uint64_t)>& is_wanted) {
   std::set<std::uint64_t> loaded;
-  // A saved page already contains the writes of earlier records. Go from newest to oldest, so that each page is loaded
-  // before those writes are undone.
+  // A page was saved after some later handlers had written to it. To recover its earlier contents, walk the records
+  // from newest to oldest: load each page when it appears, then undo the writes of that record and the older ones.
   for (auto record = later_.rbegin(); record != later_.rend(); ++record) {
     for (const EvidencePart& part : (*record)->parts()) {
       if (part.kind() != EvidencePart::Kind::page || !is_wanted(part.offset())) continue;

@@ -19,7 +19,7 @@ namespace lockstep {
 
 class NodeImage {
  public:
-  /// The image of an actor in a replay.
+  /// The starting point of the reconstruction: an actor's memory as a local replay computed it.
   struct Replayed {
     Address actor;
     std::span<const std::byte> image;
@@ -27,19 +27,22 @@ class NodeImage {
     InvocationId before;  ///< The image includes the actor's invocations with smaller IDs.
   };
 
-  /// Applies the node's writes in the batches after `after_batch`. `evidence` must outlive this object.
+  /// Builds the actor's memory as one node had it. Copies `replayed.image`, and overwrites the copy with what the
+  /// actor's handlers wrote on that node after batch `after_batch` and before invocation `replayed.before`. `evidence`
+  /// is the node's log of those writes, and must outlive this object.
   NodeImage(const Evidence& evidence, const Replayed& replayed, std::uint64_t after_batch);
 
   /// Returns false if the node's record of the writes made after this image may be incomplete. load_pages() then cannot
   /// undo all of those writes.
   [[nodiscard]] bool can_undo_later_writes() const;
-  /// Overwrites this image with the arena pages that the node saved. The node saved them at a later point, so the
-  /// writes of the later invocations are then undone. `is_wanted` selects the pages by byte offset.
+  /// Loads the memory pages that the node saved, to reveal changes that no handler made. The pages were saved later
+  /// than this image, so the writes of the handlers in between are then undone. `is_wanted` selects pages by offset.
   void load_pages(const std::function<bool(std::uint64_t offset)>& is_wanted);
   /// Returns the newest hash that the node had computed for the page at a byte offset, or 0.
   [[nodiscard]] std::uint64_t page_hash(std::uint64_t offset) const;
 
-  /// These functions set the ranges that an invocation wrote to their contents before it (old) or after it (new).
+  /// Undo or redo one invocation in this image. load_old_bytes() restores the bytes that the invocation overwrote, and
+  /// load_new_bytes() stores the bytes that it wrote.
   void load_old_bytes(const EvidenceRecord& record);
   void load_new_bytes(const EvidenceRecord& record);
 

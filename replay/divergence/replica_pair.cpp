@@ -102,7 +102,8 @@ Result<ReplicaPair> open_replica_pair(Disk& disk, const std::array<std::string, 
                                                    paths[0], paths[1]));
   if (pair.batches().last == 0 && remote)
     return fail(ErrorCode::incomplete,
-                fmt::format("no checkpoint differs between {} and the newest bundle of {}; choose another member",
+                fmt::format("no checkpoint differs between {} and the divergence diagnostics that {} saved last; "
+                            "compare with another member",
                             paths[0], paths[1]));
   if (pair.batches().last == 0) {
     LOCKSTEP_TRY(require_comparable(pair));

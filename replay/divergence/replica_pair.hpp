@@ -16,14 +16,16 @@
 
 namespace lockstep {
 
-/// The hashes and recorded handler results that a remote member sends. The journal comes from the local directory.
+/// The diagnostic data downloaded from a remote member to investigate a divergence: its state hashes and its record of
+/// recent handler calls (`evidence`). The journal is not downloaded, because the local copy is replayed instead.
 struct RemoteBundle {
   HashResponse hashes;
   Evidence evidence;
 };
 
 struct ReplicaPair {
-  std::vector<DataDirectory> directories = {};   ///< Has one element if the second replica is remote.
+  /// The data directories of the two replicas, or only of the first if the second replica is remote.
+  std::vector<DataDirectory> directories = {};
   Checkpoint last_equal = {};                    ///< Its batch is 0 if no checkpoint is equal.
   std::array<Checkpoint, 2> first_unequal = {};  ///< Their batch is 0 if all common checkpoints are equal.
   std::array<std::optional<Evidence>, 2> evidence = {};
@@ -34,8 +36,9 @@ struct ReplicaPair {
   }
 };
 
-/// Fails if the directories belong to different clusters, or if their hashes cannot be compared. `remote`, if
-/// given, replaces the directory `paths[1]`.
+/// Opens the data of two nodes and finds the first checkpoint at which their hashes differ. If `remote` is given, it
+/// supplies the second node's data instead of `paths[1]`. Fails if the nodes belong to different clusters, or if their
+/// hashes cannot be compared.
 [[nodiscard]] Result<ReplicaPair> open_replica_pair(Disk& disk, const std::array<std::string, 2>& paths,
                                                     std::optional<RemoteBundle> remote);
 

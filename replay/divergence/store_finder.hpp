@@ -10,7 +10,8 @@
 
 namespace lockstep {
 
-/// Called before each handler until it returns non-null. The result lists the values to watch during that handler.
+/// Callback that picks the handler call to examine. Returns the values whose writes should be traced during that call,
+/// or null to be asked again before the next handler.
 using ChooseValues = std::function<ValueDifferences*(const InvocationId&, const Actor&, const Delivery&)>;
 
 /// Finds the source lines that write selected values. Replays through `batch`, and calls `choose` before the handlers

@@ -22,7 +22,9 @@ struct Control {
   Goal goal;
   InvocationId goal_id;  ///< Only the batch is set, unless the goal is an invocation.
   std::uint64_t goal_seq;
-  std::uint64_t awaited_offset;  ///< If not 0, the replay pauses with `arena_grew` once the arena includes this offset.
+  /// Lets gdb wait for actor memory that does not exist yet. If not 0, the replay pauses with the event `arena_grew`
+  /// once the actor's arena has grown past this offset.
+  std::uint64_t awaited_offset;
 
   // Written by the replay.
   Event event;
@@ -46,8 +48,8 @@ extern "C" {
 
 namespace {
 
-/// Describes every invocation in lockstep_gdb_control, so that gdb's pretty-printers also work at the user's own
-/// breakpoints. Pauses only at the invocation that gdb asked for (the goal).
+/// Stores a description of each handler call in the global lockstep_gdb_control, which gdb reads. Doing so for every
+/// call lets gdb's pretty-printers work at the user's own breakpoints. Pauses only at the call that gdb asked for.
 class ControlUpdater final : public DeliveryObserver, public InvocationObserver {
  public:
   explicit ControlUpdater(const OnProgress& on_progress) : on_progress_(on_progress) {}

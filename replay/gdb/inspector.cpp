@@ -38,7 +38,8 @@ bool path_contains(std::string_view outer, std::string_view inner) {
          (inner.starts_with(outer) && std::string_view(".[").contains(inner[outer.size()]));
 }
 
-/// Returns [OFFSET, BYTES] for the value at `path` and for each value that contains it. A removed value is omitted.
+/// Locates the value at `path`, and each value that contains it, in the actor's memory (`image`). Returns a JSON array
+/// with the offset and the current bytes of each. Values that no longer exist are omitted.
 nlohmann::json stored_ranges(const StateView& actor, std::span<const std::byte> image, std::string_view path) {
   auto ranges = nlohmann::json::array();
   for (std::size_t end = path.size(); end != 0 && end != std::string_view::npos;

@@ -34,9 +34,9 @@ class Inspector {
 
   /// Converts a journal position, given as text, to the invocation or record at which gdb should stop.
   Result<Json> position(const Json& request) const;
-  /// Describes an invocation. bytes_ holds its message payload.
+  /// Describes a handler call for gdb. The request's binary data (bytes_) is the message that the handler received.
   Result<Json> invocation(const Json& request) const;
-  /// Stores the request's binary data as the copy of the actor's arena that container() and state() read.
+  /// Receives a copy of the actor's memory from gdb, and keeps it for later container() and state() requests.
   Result<Json> image();
   /// Returns a container's size and element offsets, or a scalar's text. The request carries the object's raw bytes.
   Result<Json> container(const Json& request);
@@ -45,7 +45,8 @@ class Inspector {
   /// Returns the innermost frame of a call stack that is in user code. The request gives each frame's address as an
   /// offset from the function lockstep_gdb_pause().
   Result<Json> user_frame(const Json& request);
-  /// Replays to the next invocation that changes the value at a path. No further request may follow this one.
+  /// Finds the next handler call that changes the value at the request's field path, by replaying the journal. This
+  /// must be the last request that the Inspector receives.
   Result<Json> next_change(const Json& request);
 
   [[nodiscard]] Result<ActorPath> path_of(const Json& request) const;
@@ -56,7 +57,8 @@ class Inspector {
   Symbolizer symbolizer_;
   std::FILE* replies_ = nullptr;
   std::vector<std::byte> bytes_;  // The binary data that followed the current request's JSON line.
-  std::vector<std::byte> image_;  // The arena, followed by the object of the last container() request.
+  // A copy of the actor's arena. container() appends the bytes of the container that gdb asked about.
+  std::vector<std::byte> image_;
   std::size_t arena_bytes_ = 0;
 };
 

@@ -30,7 +30,8 @@ class CausalLinks {
   [[nodiscard]] std::size_t timers() const { return timers_.size(); }
 
  private:
-  /// Messages with equal keys are delivered in the order in which they were sent.
+  /// Matches a delivered message to the invocation that sent it. Messages with equal keys are delivered in the order in
+  /// which they were sent, so the oldest entry is the right one.
   struct MessageKey {
     std::uint64_t cause_seq, request;
     Address sender, target;

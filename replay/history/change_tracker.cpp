@@ -24,7 +24,8 @@ std::uint64_t inline_bytes(const StateView& value) {
 bool ChangeTracker::may_have_changed(const WrittenImage& image) const {
   if (!value_) return false;
   if (std::memcmp(&copy_[value_->offset()], &image.bytes[value_->offset()], value_->type().bytes) != 0) return true;
-  if (value_->type().bytes < unit_bytes) return false;  // The value is too small to hold a container.
+  // The value's own bytes are unchanged. A value this small holds no container, so it has no data elsewhere.
+  if (value_->type().bytes < unit_bytes) return false;
   return std::ranges::any_of(image.writes, [this](const WrittenRange& range) {
     return range.offset / unit_bytes < links_.size() && links_[range.offset / unit_bytes] != 0;
   });
@@ -67,8 +68,8 @@ std::string ChangeTracker::apply(const std::optional<StateView>& value, const Wr
   return {};
 }
 
-/// Returns the 16-byte units of the image that may have changed, and the units that hold the pointers leading to them.
-/// A comparison can then find every change by following only the pointers in the returned units.
+/// Lets a comparison of the old and new state skip unchanged data. Returns the 16-byte pieces of the actor's memory
+/// that may have changed, plus those that hold pointers leading to them. Other pointers need not be followed.
 detail::TouchedUnits ChangeTracker::find_touched(const WrittenImage& image) {
   detail::TouchedUnits touched;
   const auto add = [&](std::uint64_t offset, std::uint64_t bytes, bool only_if_changed) {

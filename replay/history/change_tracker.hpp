@@ -31,7 +31,8 @@ struct WrittenImage {
 
 class ChangeTracker {
  public:
-  /// Tracks the value at `path` in an actor's state. The value counts as absent until update() or follow() sees it.
+  /// Creates a tracker for the value at `path` in an actor's state. The tracker initially assumes that the value does
+  /// not exist. Call follow() to give it a starting value.
   explicit ChangeTracker(std::string path = {}) : path_(std::move(path)) {}
 
   /// Returns false if the value is certainly unchanged, so that update() can be skipped. The caller must check
@@ -53,10 +54,11 @@ class ChangeTracker {
   void copy(const WrittenImage& image, std::uint64_t offset, std::uint64_t bytes);
 
   std::string path_;
-  std::optional<StateView> value_;  // Supplies the type and offset of the value in copy_.
+  std::optional<StateView> value_;  // The tracked value's type, and its offset within copy_.
   std::vector<std::byte> copy_;     // Copy of the actor's image. Only the value and its blocks are up to date.
-  // One entry per 16 bytes of copy_. Inside a block of the value, it is the index of the 16 bytes that hold the pointer
-  // to that block. Elsewhere it is 0.
+  // Back pointers, for finding the container that owns a written byte. Indexes and values are offsets into copy_,
+  // divided by 16. For a location inside one of the value's blocks, the entry is the location of the pointer to that
+  // block. All other entries are 0.
   std::vector<std::uint32_t> links_;
   std::vector<bool> is_touched_;  // One flag per 16 bytes of copy_. All false outside find_touched().
 };

@@ -46,7 +46,8 @@ Result<DataDirectory> DataDirectory::open(Disk& disk, const std::string& path, c
         each.genesis.release, view.first_.seq, view.last_.seq);
     return view;
   }
-  return whole.only(whole.release_);  // No release matches. Replayer::open() reports how the programs differ.
+  // No release matches this program. Return a view anyway, so that Replayer::open() can report the differences.
+  return whole.only(whole.release_);
 }
 
 DataDirectory DataDirectory::on_disk(Disk& other) const {

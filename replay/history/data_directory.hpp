@@ -25,7 +25,8 @@ namespace lockstep {
 
 class DataDirectory {
  public:
-  /// Reads the last segment and the snapshot headers. `disk` must outlive the result.
+  /// Opens a data directory for reading, and finds the range of its journal and its snapshots. `disk` must outlive the
+  /// result.
   [[nodiscard]] static Result<DataDirectory> open(Disk& disk, const std::string& path);
   /// Opens only the newest release that `application` can run. Logs a warning if the journal has other releases.
   [[nodiscard]] static Result<DataDirectory> open(Disk& disk, const std::string& path, const Application& application);
@@ -41,8 +42,8 @@ class DataDirectory {
   /// that release's oldest snapshot. To start right after the upgrade instead, pass a snapshot of that state as
   /// `start_file`.
   [[nodiscard]] Result<DataDirectory> only(const Release& one, const std::string& start_file = {}) const;
-  /// Returns a view of one release, as only() does. This view does not reject a journal position in another release:
-  /// resolve() and resolve_before() clamp it to first() or last().
+  /// Like only(), but tolerates journal positions that belong to another release. Instead of failing on such a
+  /// position, resolve() and resolve_before() return first() or last().
   [[nodiscard]] Result<DataDirectory> part(const Release& one, const std::string& start_file) const;
   [[nodiscard]] const std::string& start_file() const { return start_file_; }
 
@@ -102,7 +103,8 @@ class DataDirectory {
   std::vector<Release> releases_;
   Release release_;
   std::string start_file_;
-  std::shared_ptr<const DataDirectory> whole_;  // The unrestricted directory, if part() created this view.
+  // If this object is a view of one release (see part()), the full data directory. Otherwise null.
+  std::shared_ptr<const DataDirectory> whole_;
   Position first_;
   Position last_;
   std::vector<Position> snapshots_;

@@ -36,7 +36,8 @@ DecodedMessage decode_message(const DataDirectory& directory, std::uint32_t type
 }
 
 std::optional<RequestId> request_of(const Delivery& delivery) {
-  // An actor message with a request number but no session was caused by a timer (see Executor::run_timer()).
+  // A message that a timer caused has no client request. Executor::run_timer() marks such messages with a nonzero
+  // request number and no session.
   if (delivery.sender.type != 0 && delivery.session == 0 && delivery.request != 0) return std::nullopt;
   return RequestId{delivery.cause_seq, delivery.session, delivery.request};
 }

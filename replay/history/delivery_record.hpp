@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Converts an executor's messages and timers to the parts of an InvocationRecord.
+/// Helpers that build an InvocationRecord, the readable description of one handler call, from the raw message or timer
+/// that an executor delivered.
 
 #include "replay/history/invocation_record.hpp"
 #include "replay/history/replayer.hpp"

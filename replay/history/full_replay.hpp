@@ -35,8 +35,9 @@ struct FullReplay {
   std::uint32_t parts = 1;  ///< Number of parts that were replayed separately; see replay_in_parallel().
 };
 
-/// Fails with ErrorCode::diverged at the first hash that differs. With `options.checked`, also fails if a handler
-/// bypasses the write barrier or makes a forbidden call, and stores the details in `finding`.
+/// Replays the journal and compares the state hashes with those that the node recorded. Fails with ErrorCode::diverged
+/// at the first difference. With `options.checked`, also fails if a handler bypasses the undo log or makes a
+/// nondeterministic call, and stores the details in `finding`.
 [[nodiscard]] Result<FullReplay> replay_fully(const DataDirectory& directory, const Application& application,
                                               FullReplayOptions options, CheckedFindings& finding);
 

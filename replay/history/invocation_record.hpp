@@ -72,7 +72,8 @@ struct InvocationDigest {
 struct InvocationRecord {
   InvocationId id = {};
   InvocationKind kind = InvocationKind::request;
-  std::uint32_t round = 0;  ///< The round of message delivery within the batch, counted from 0.
+  /// Round of delivery within the batch, from 0. A message is delivered in the round after the one that sent it.
+  std::uint32_t round = 0;
   std::int64_t time_ns = 0;
   Address address = {};
   std::uint32_t message_type = 0;

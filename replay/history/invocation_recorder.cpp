@@ -109,8 +109,8 @@ void InvocationRecorder::track_changes() {
   if (record_.trap == TrapKind::none && is_full) record_.changes = tracked.tracker.update(current_state(), image);
   if (record_.trap == TrapKind::none && !is_full) tracked.tracker.follow(current_state(), image);
   tracked.unrecorded = is_full ? 0 : tracked.unrecorded + 1;
-  // The tracker's copy of the actor must be updated even for invocations that are not recorded. Drop the copy once
-  // those updates have cost about as much as making a new copy would.
+  // The tracker finds changed fields by comparing the actor with a copy. Keeping that copy current costs time even for
+  // invocations that are not recorded, so drop it once that cost is about that of making a new copy.
   if (record_.stopped || (tracked.unrecorded + 1) * small_image_bytes >= image.bytes.size())
     tracked_.erase(record_.address);
 }

@@ -37,13 +37,15 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   InvocationRecorder(const InvocationRecorder&) = delete;
   InvocationRecorder& operator=(const InvocationRecorder&) = delete;
 
-  /// Returns the undelivered messages and pending timers that were created by invocations with RecordDetail::full.
+  /// Returns the messages and timers that recorded handlers have created but that have not run yet. Only handlers
+  /// recorded with RecordDetail::full are included.
   [[nodiscard]] const CausalLinks& pending() const { return links_; }
 
  private:
   struct Tracked {
     ChangeTracker tracker;
-    std::uint64_t unrecorded = 0;  ///< Invocations since the last one that was recorded in full.
+    /// Number of the actor's handler calls since the last one whose field changes were recorded.
+    std::uint64_t unrecorded = 0;
   };
 
   void begin_delivery(const ObservedDelivery& observed) override;

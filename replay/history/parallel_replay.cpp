@@ -40,8 +40,9 @@ class ParallelReplay {
       finding = parts_[first_failed_].finding;
       return parts_[first_failed_].result;
     }
-    // Merge the results from last to first. If a part's snapshot was unusable, the part started from an earlier state.
-    // It then already covers some of the preceding parts, which must not be counted twice.
+    // Each part replayed one range of the journal, starting from a snapshot. If that snapshot was unusable, the part
+    // started earlier and overlaps the preceding parts. Merge from last to first and skip the overlapped parts, so that
+    // nothing is counted twice.
     FullReplay whole = *parts_.back().result;
     for (auto part = parts_.rbegin() + 1; part != parts_.rend(); ++part)
       if (part->end->batch == whole.from.batch) prepend_part(*part->result, whole);

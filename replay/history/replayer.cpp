@@ -84,8 +84,9 @@ Result<void> Replayer::load(std::uint64_t batch) {
   read_ = from.position;
   start_ = position_ = Position::after(read_);
   reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk, path, read_.index + 1)));
-  // A standalone node sets a flag in its hard state before it appends a skip record. If the hard state is as new as the
-  // journal, the flag is reliable and the journal need not be scanned for skip records.
+  // Avoid scanning the whole journal for skip records (an operator's orders to skip a message) if possible. A
+  // standalone node sets a flag in its hard state before it appends one, and that flag can be trusted if the hard state
+  // is as new as the journal.
   const HardState& state = reader_->hard_state();
   const bool is_current =
       state.replica_id == 0 && state.durable_index >= directory_.last().batch && directory_.releases().size() == 1;

@@ -27,8 +27,8 @@ struct ReplayerOptions {
   std::uint32_t executors = 1;
   bool own_threads = false;       ///< Gives each executor a thread. By default, handlers run on the calling thread.
   bool stop_at_mismatch = false;  ///< Fails with ErrorCode::diverged at the first hash that differs from the hash log.
-  /// Always scans the journal for skip records, which tell a node not to run an invocation. By default, the scan may be
-  /// omitted if the hard state says that there are none, which can be wrong after a restore from an older backup.
+  /// Always searches the journal for handler calls that an operator chose to skip. If false, the search may be omitted
+  /// when the hard state says that there are none. A hard state restored from an older backup can be wrong about that.
   bool scan_for_skips = false;
   InvocationId unskip = {};        ///< Runs this invocation even if an operator skipped it.
   std::string snapshot_file = {};  ///< Starts from this snapshot instead of one in the directory.

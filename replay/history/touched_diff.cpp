@@ -82,7 +82,8 @@ void TouchedDiff::compare_slots(const Reader& left, const Reader& right) {
   const auto length = [](const Reader& reader) {
     return static_cast<std::int64_t>(reader.kind() == Reader::Kind::pool ? reader.slots() : reader.size());
   };
-  // Index i on the right is index i + shift on the left. `indexes` holds indexes on the left.
+  // `shift` is how far the front of a Ring has moved: element i of `right` was element i + shift of `left`. All indexes
+  // below are counted as in `left`.
   const std::int64_t shift = static_cast<std::int32_t>(right.front() - left.front());
   const std::int64_t left_end = length(left);
   const std::int64_t right_end = length(right) + shift;

@@ -3,10 +3,10 @@
 
 /// A TouchedDiff compares a value before and after one invocation, and reads only the parts that may differ.
 ///
-/// `touched` is a set of 16-byte units of the arena. It must contain each unit that changed or was freed. If such a
-/// unit is in a block of the old value, `touched` must also contain the pointer (link) to that block. A pointer outside
-/// `touched` therefore leads to unchanged data, and is not followed. A container whose blocks were replaced, as by a
-/// swap or a reallocation, is compared completely.
+/// The caller passes `touched`, the 16-byte units of the arena that may have changed. The set must include every unit
+/// that was written or freed. If such a unit lies in a block of the old value, the set must also include the pointer to
+/// that block. The comparison can then skip all data behind an untouched pointer. A container whose blocks were
+/// replaced, as by a swap or a reallocation, is compared completely.
 
 #include <functional>
 
@@ -18,12 +18,12 @@ class TouchedDiff {
  public:
   using Report = std::function<void(const StateDifference&)>;
 
-  /// `path` is the path of the value. `report` may be empty.
+  /// Prepares to compare the value at `path`. `report`, if set, is called for each difference.
   TouchedDiff(const detail::TouchedUnits& touched, std::string path, Report report)
       : touched_(touched), path_(std::move(path)), report_(std::move(report)) {}
 
-  /// Reports the differences. Pass nullopt for a side on which the value does not exist. Throws StateError if an image
-  /// is corrupt.
+  /// Reports the differences between the old value (`left`) and the new one (`right`). Pass nullopt if the value did
+  /// not exist at that time. Throws StateError if the actor's memory is corrupt.
   void compare(const std::optional<StateView>& left, const std::optional<StateView>& right);
 
   /// removed_blocks() returns the arena blocks that only the old value owns, and added_blocks() those that only the new
@@ -50,7 +50,7 @@ class TouchedDiff {
   std::string path_;
   Report report_;
   std::vector<const StateEntry*> trail_;  // The entries that lead to the current value, outermost first.
-  // The arena blocks that the comparison read in the old (left) and new (right) value. It skips only unchanged blocks.
+  // The arena blocks that the comparison visited in the old (left) and new (right) value. All others are unchanged.
   Blocks left_blocks_;
   Blocks right_blocks_;
 };

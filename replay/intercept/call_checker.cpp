@@ -20,7 +20,7 @@ bool is_exempt_function(const std::string& name) {
       "__asan", "__lsan", "__sanitizer", "__tsan", "__ubsan",
       // Test frameworks.
       "boost::test_tools::", "boost::unit_test::", "Catch::", "doctest::", "testing::internal::",
-      // Context::log() reads the clock to measure how long it waits for the log's writer.
+      // The logger behind Context::log(). It reads the clock only to time its own waits, which cannot affect state.
       "lockstep::ActorLog", "lockstep::RecordLog"};
   const std::string_view plain = std::string_view(name).substr(name.starts_with("__libc_") ? 7 : 0);
   return std::ranges::count(allocators, plain) != 0 || name.contains("operator new") ||
@@ -28,8 +28,8 @@ bool is_exempt_function(const std::string& name) {
          std::ranges::any_of(prefixes, [&](const char* prefix) { return name.starts_with(prefix); });
 }
 
-/// Recognises an allocator library such as libjemalloc by its file name. Function names do not suffice, because a tail
-/// call can leave only the library's unnamed functions on the stack.
+/// Recognises an allocator library such as libjemalloc by its file name. Looking for malloc() on the stack is not
+/// enough: after a tail call, its frame is gone and only the library's unnamed internal functions remain.
 bool is_allocator_library(std::string_view path) {
   const std::string_view file = path.substr(path.rfind('/') + 1);
   return file.contains("malloc") && file.contains(".so");

@@ -50,7 +50,7 @@ class CallChecker final : ChainedObserver {
   struct Site {
     std::vector<std::string> lines;
     bool is_exempt = false;  ///< Calls made from this frame, directly or indirectly, are allowed.
-    bool is_host = false;    ///< The frame belongs to ActorHost, so the backtrace can end here.
+    bool is_host = false;    ///< The frame is the framework's call of the handler, so the backtrace ends here.
   };
 
   void enter(const Actor& actor, const Handler& handler, const Delivery& delivery) override;

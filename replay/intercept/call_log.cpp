@@ -22,8 +22,8 @@ struct LoggedFunction {
   const char* name = symbol;
 };
 
-/// log_and_forward() requires that each function has at most four parameters, and only integer or pointer parameters
-/// and results.
+/// The library functions whose calls are logged. They all go through log_and_forward(), so each may have at most four
+/// parameters, and its parameters and result must be integers or pointers.
 constexpr LoggedFunction logged_functions[] = {
     {CallKind::clock, "clock_gettime"},
     {CallKind::clock, "gettimeofday"},
@@ -96,7 +96,8 @@ std::span<const LoggedCall> CallLog::stop() {
 }
 
 void CallLog::add(LoggedCall call, std::uintptr_t resume_at) {
-  CallLog* const self = std::exchange(started_call_log, nullptr);  // Ignores calls that the unwinder makes.
+  // Turn logging off until the end of this function, so that calls made while capturing the stack are not logged.
+  CallLog* const self = std::exchange(started_call_log, nullptr);
   if (self == nullptr || self->count_ == self->calls_.size()) return;
   capture_stack(call.stack, resume_at);
   if (std::ranges::count(std::span(self->calls_).first(self->count_), call.stack, &LoggedCall::stack) == 0)

@@ -128,7 +128,8 @@ LOCKSTEP_UNINSTRUMENTED void on_system_call(int signal, siginfo_t* info, void* c
   if (!is_harmless_system_call(number, registers[REG_RDI])) {
     log_system_call(number, registers);
     if (!can_run_in_signal_handler(number)) {
-      registers[REG_RIP] -= 2;  // Repeats the syscall instruction.
+      // Step back over the 2-byte syscall instruction, so that the thread repeats it with interception turned off.
+      registers[REG_RIP] -= 2;
       return suspend_traps();
     }
   }
@@ -181,7 +182,8 @@ std::string_view prepare_process_for_traps() {
   if (is_debugged()) return "a debugger is attached";
   struct sigaction unchanged{};
   sigaction(SIGSYS, nullptr, &unchanged);
-  sigaction(SIGSYS, &unchanged, nullptr);  // Makes the C library set sa_restorer, which is read back below.
+  // Find the C library's signal return trampoline: reinstalling the action stores its address in sa_restorer.
+  sigaction(SIGSYS, &unchanged, nullptr);
   KernelAction installed;
   exchange_action(SIGSYS, nullptr, &installed);
   signal_restorer = installed.restorer;

@@ -19,8 +19,8 @@ class ChainedObserver : public InvocationObserver {
  protected:
   ~ChainedObserver() { host_.observe_invocations(next_); }
 
-  /// enter() runs just before the user code, and leave() just after it. The previous observer's before() and after()
-  /// run outside this pair.
+  /// Hooks for the derived class: enter() runs just before the actor's handler, and leave() just after it. The
+  /// previously installed observer is called before enter() and after leave(), so this one does not see its activity.
   virtual void enter(const Actor&, const Handler&, const Delivery&) {}
   virtual void leave() {}
 

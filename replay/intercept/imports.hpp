@@ -19,12 +19,14 @@ struct Redirection {
 /// calls to such a function cannot be redirected.
 [[nodiscard]] void* find_import(const char* symbol);
 
-/// Redirects the calls from all loaded objects, for the lifetime of the process. Calls inside one library usually do
-/// not change. Returns false if a table is not writable. Not thread-safe, but other threads may call the functions.
+/// Makes the executable and all loaded libraries call each `replacement` instead of its `symbol`, until the process
+/// ends. A library's calls to its own functions are usually not affected. Returns false if a global offset table is not
+/// writable. Not thread-safe, but other threads may call the redirected functions meanwhile.
 bool redirect_imports(std::span<const Redirection> redirections);
 
-/// Returns a Redirection of `symbol` to `function`, which receives the original function and then the arguments. The
-/// replacement is null if find_import() fails. Use a different `instance` for each symbol that shares a function.
+/// Prepares to wrap the library function `symbol`. Once redirected, a call to it runs `function(original, args...)`.
+/// The result's `replacement` is null if find_import() fails. Each instantiation stores one original, so use a
+/// different `instance` for each symbol that shares a `function`.
 template <auto function, int instance = 0>
 [[nodiscard]] Redirection wrapper(const char* symbol) {
   static void* original = nullptr;
@@ -35,7 +37,7 @@ template <auto function, int instance = 0>
   return {symbol, original != nullptr ? bind(function) : nullptr};
 }
 
-/// Redirects all of `wrappers`. Redirects none and returns false if a replacement is null.
+/// Like redirect_imports(), but changes nothing and returns false if any `replacement` is null.
 bool wrap_imports(std::initializer_list<Redirection> wrappers);
 
 }  // namespace lockstep

@@ -12,8 +12,8 @@ namespace lockstep {
 /// pointer.
 inline constexpr std::uint8_t garbage_byte = 0xA5;
 
-/// Fills the stack memory that each handler is about to use with one byte value. Install it after the ActorHost's other
-/// observers.
+/// Exposes reads of uninitialised local variables, by filling the unused stack with the byte `fill` before each handler
+/// runs. Create it after the ActorHost's other observers.
 class StackFiller final : ChainedObserver {
  public:
   StackFiller(ActorHost& host, std::uint8_t fill) : ChainedObserver(host), fill_(fill) {}

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What CallTraps needs to know about the system calls of x86-64. All functions except rewrite_vdso() are signal-safe.
+/// Helpers for intercepting a handler's system calls on x86-64 (see CallTraps): they classify, describe and perform a
+/// call. All functions except rewrite_vdso() are signal-safe.
 
 #include <ucontext.h>
 
@@ -18,11 +19,13 @@ namespace lockstep {
 
 /// Returns true for a call that manages memory, waits, or prints to stdout or stderr.
 [[nodiscard]] bool is_harmless_system_call(long number, greg_t first_argument);
-/// Returns false for a system call that a signal handler cannot make on behalf of the interrupted code. Such a call
-/// uses the caller's stack, raises a signal, or would pass the interception settings on to a child.
+/// An intercepted system call is normally executed by the signal handler that caught it. Returns false if that is
+/// unsafe, because the call uses the caller's stack, raises a signal, or creates a child that would inherit the
+/// interception settings.
 [[nodiscard]] bool can_run_in_signal_handler(long number);
 [[nodiscard]] LoggedCall describe_system_call(long number);
-/// Makes the system call that the registers of an interrupted thread describe, and stores its result there.
+/// Runs an intercepted system call on behalf of the interrupted thread. Reads the call's number and arguments from the
+/// saved `registers`, and writes the result back to them.
 void run_system_call(greg_t* registers);
 
 /// Replaces each vDSO function with its system call. Does nothing if the kernel forbids writes to /proc/self/mem.

@@ -35,11 +35,12 @@ std::uint64_t displacement_of(std::string_view operands) {
   return leading_hex(operands.substr(operands.substr(0, at).ends_with('-') ? at - 1 : at));
 }
 
-/// Finds the thread-local variable that an instruction uses. Compilers can first load the thread pointer or the
-/// variable's offset into a register.
+/// Finds the thread-local variable that an instruction uses. An access can span several instructions, so the tracker
+/// remembers which registers hold the thread pointer or a variable's offset.
 class ThreadLocalTracker {
  public:
-  /// Returns the variable's offset from the thread pointer, or 0.
+  /// Call for each instruction in order. If the instruction uses a thread-local variable, returns that variable's
+  /// offset from the thread pointer. Otherwise returns 0.
   std::uint64_t step(std::string_view mnemonic, std::string_view operands) {
     const bool loads_pointer = mnemonic == "mov" && operands.starts_with("%fs:0x0,");
     const bool has_offset = operands.starts_with("$0xffffffff");

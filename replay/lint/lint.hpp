@@ -31,7 +31,7 @@ struct Finding {
   [[nodiscard]] std::string subject() const;
 };
 
-/// Each list is sorted by file and line.
+/// The result of checking the handlers for nondeterminism. Each list is sorted by file and line.
 struct Report {
   std::size_t handlers = 0;
   std::vector<Finding> findings = {};

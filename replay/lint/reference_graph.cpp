@@ -105,8 +105,9 @@ void ReferenceGraph::scan(std::uintptr_t address) {
   if (name.starts_with("typeinfo name "))
     return nodes_[address].hazards.push_back({&rules::compiler_text, "std::type_info::name"});
   if (name.starts_with("typeinfo ")) return;
-  // If a shared library also defines the symbol, check it as an import: the executable may only hold a copy of the
-  // library's variable or a replacement for its function. A template instantiation with no rule is scanned as usual.
+  // If a shared library also defines the symbol, apply the rules for imported symbols. The executable's definition may
+  // be only a copy of the library's variable, or a replacement for its function. The exception is a template
+  // instantiation that no import rule names: its code is scanned like any other function.
   if (dlsym(RTLD_NEXT, symbol->name.c_str()) != nullptr) {
     const bool is_instantiation = symbol->kind == SectionKind::code && name.contains("::") &&
                                   !symbolizer_.inline_boundaries(address, address + 1).empty();

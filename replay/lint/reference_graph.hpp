@@ -25,7 +25,8 @@ using CallChain = std::vector<SourceFrame>;
 struct Hazard {
   const Rule* rule;
   std::string subject;
-  /// Where in the function the rule is broken. Empty if merely using the function or variable breaks the rule.
+  /// The source position of the offending code within the function. Empty if the function or variable as a whole is
+  /// forbidden.
   CallChain position = {};
   SourceLine definition = {};  ///< Set for a variable.
 };
@@ -45,7 +46,7 @@ struct GraphNode {
 
 class ReferenceGraph {
  public:
-  /// The first three arguments must outlive the graph.
+  /// Finds all functions and data that `entry_points` can reach. The first three arguments must outlive the graph.
   ReferenceGraph(const Executable& program, const Instructions& code, Symbolizer& symbolizer,
                  std::span<const std::uintptr_t> entry_points);
 

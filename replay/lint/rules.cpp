@@ -17,9 +17,9 @@ struct NameGroup {
   std::string_view patterns;
 };
 
-/// Classifies the symbols imported from shared libraries. The first matching group applies. If its rule is null, the
-/// symbol is deterministic and is allowed. Every other symbol is reported, even if it matches no group. A non-null rule
-/// adds specific advice to the report, and keeps a later group from allowing the symbol.
+/// Decides which functions and variables from shared libraries a handler may use. The first group that matches a symbol
+/// applies. A group with a null rule allows the symbol. Any other group reports it, with that rule's advice. A symbol
+/// that matches no group is reported too.
 constexpr NameGroup import_groups[] = {
     {&rules::clock, "time times clock clock_* gettimeofday timespec_get *sleep std::chrono::*::now"},
     {&rules::entropy, "rand srand random srandom ?rand48 getrandom getentropy arc4random* std::random_device::*"},

@@ -51,15 +51,17 @@ inline constexpr Rule argument_order{
     "argument-order", "Evaluation order depends on the compiler. Draw each random number in its own statement."};
 
 inline constexpr Rule indirect_call{
-    "indirect-call", "The call's target is unknown. Only functions and vtables that handlers refer to were checked.",
+    "indirect-call", "The target of this call is unknown. It was checked only if handler code refers to it elsewhere.",
     true, true};
 inline constexpr Rule no_debug_info{
-    "no-debug-info", "Only calls, variables and instructions were checked. Compile the function with -g.", true, true};
+    "no-debug-info", "Without debug information, the function was only partly checked. Compile it with -g.", true,
+    true};
 inline constexpr Rule no_source{"no-source", "The source file is unreadable. Run lint where the program was built.",
                                 false, true};
 }  // namespace rules
 
-/// Classifies a symbol of a shared library. A symbol breaks a rule unless it is listed as deterministic.
+/// Returns the determinism rule that a handler breaks by using this symbol from a shared library. Returns null only for
+/// symbols that are known to be deterministic.
 [[nodiscard]] const Rule* import_rule(std::string_view symbol);
 /// Classifies a template or inline function of the standard library.
 [[nodiscard]] const Rule* function_rule(std::string_view function);

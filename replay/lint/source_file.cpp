@@ -81,7 +81,8 @@ std::string enclosing_lambda(Tokens code, std::size_t at) {
   return "";
 }
 
-/// Returns true if token `at` is in a statement that logs or throws. Such text does not reach the state or a reply.
+/// Returns true if token `at` is in a statement that logs or throws. Nondeterministic text is harmless there, because
+/// it reaches neither the actor's state nor a reply.
 bool is_diagnostic(Tokens code, std::size_t at) {
   while (at > 0 && !matches(code[at].text, "; log throw")) --at;
   return matches(code[at].text, "log throw");

@@ -44,7 +44,8 @@ Result<void> check_old_root(const Activation& activation, const Digest& root) {
   if (root == activation.old_root) return {};
   return fail(
       ErrorCode::diverged,
-      fmt::format("release {} ends with state root {}, but batch {} records {}; use the build that ran that release",
+      fmt::format("the replay of release {} ends with state root {}, but the upgrade in batch {} started from {}; "
+                  "replay with the executable that the node ran for that release",
                   activation.from.release, root.short_hex(), activation.position.index,
                   activation.old_root.short_hex()));
 }

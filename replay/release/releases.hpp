@@ -20,11 +20,11 @@ struct Release {
   std::optional<Activation> start = {};  ///< The upgrade to this release. Unset for the first release, or if pruned.
   std::optional<Activation> end = {};    ///< The upgrade to the next release. Unset for the newest release.
 
-  /// The state after each batch from first_batch() to last_batch() has the layout of this release.
+  /// The range of batches, inclusive, after which the actors' state is in this release's format.
   [[nodiscard]] std::uint64_t first_batch() const { return start ? start->position.index : 0; }
   [[nodiscard]] std::uint64_t last_batch() const { return end ? end->position.index - 1 : UINT64_MAX; }
-  /// Returns true if this executable can run the release. If adjacent releases have equal manifests, the build ID
-  /// decides which of them the executable belongs to.
+  /// Returns true if this executable can run this release. Normally it suffices that both declare the same actor and
+  /// message types. If the previous or next release has those types too, the build ID tells the releases apart.
   [[nodiscard]] bool is_run_by(const Application& application) const;
 };
 

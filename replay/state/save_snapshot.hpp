@@ -18,8 +18,9 @@ namespace lockstep {
 /// Writes the state of `replayer`, which must be at the end of a batch, as a snapshot in the existing directory `to`.
 [[nodiscard]] Result<void> save_snapshot(Replayer& replayer, const std::string& to);
 
-/// Replays `from` and saves the state before the batch that contains `seq`. Returns the batch index of the snapshot.
-/// Fails unless the node's recorded hashes confirm that state; the caller must then remove the file.
+/// Replays `from` up to, but not including, the batch that contains `seq`, and saves that state as a snapshot in `to`.
+/// Returns the snapshot's batch index. Fails if the hashes that the node recorded do not confirm the state. The caller
+/// must then remove the snapshot file.
 [[nodiscard]] Result<std::uint64_t> save_snapshot_before(const DataDirectory& from, const Application& application,
                                                          std::uint64_t seq, const std::string& to,
                                                          ReplayerOptions options = {});

@@ -60,7 +60,7 @@ class StateDiffer {
                                 name, changes[0].text()));
     }
     if (has_common_type) return {};
-    return fail(ErrorCode::incompatible, "cannot compare the states of different applications: in the second, " +
+    return fail(ErrorCode::incompatible, "cannot compare states of different applications: in the second state, " +
                                              summarize_changes(left_.manifest(), right_.manifest()));
   }
 

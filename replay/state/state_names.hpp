@@ -18,7 +18,7 @@ namespace lockstep {
 [[nodiscard]] std::string actor_name(const Manifest& manifest, const Address& actor);
 /// Returns the state layout of an actor. Throws StateError if the manifest has no such type.
 [[nodiscard]] const StateDescriptor& actor_descriptor(const Manifest& manifest, const Address& actor);
-/// Appends a StateView path, which may be empty, to `parent`.
+/// Joins two parts of a state path: `a` and `b` give `a.b`, and `a` and `[3]` give `a[3]`. `field` may be empty.
 [[nodiscard]] std::string join_state_path(const std::string& parent, const std::string& field);
 
 /// Selects all actors, the actors of one type, one actor, or one value in an actor.

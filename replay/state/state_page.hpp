@@ -21,7 +21,7 @@ struct StatePage {
 
   StateOrigin origin = {};
   std::string path = {};
-  std::optional<StateValue> value = {};                    ///< Unset for a list of actors.
+  std::optional<StateValue> value = {};                    ///< Unset if the page lists actors instead of a value.
   std::map<std::string, std::uint64_t> actor_counts = {};  ///< By type name. Set only for a list of actors.
   std::uint64_t offset = 0;
   std::uint64_t total = 0;  ///< Number of entries on all pages.

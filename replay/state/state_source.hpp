@@ -62,18 +62,19 @@ struct StateAccess {
 [[nodiscard]] Result<std::unique_ptr<StateSource>> open_state(const StateAccess& access, const std::string& path,
                                                               const std::string& at);
 
-/// Keeps a replay paused shortly before the position that was requested last. A forked process can then reach that
-/// position, or a nearby one, without starting at a snapshot.
+/// Speeds up repeated lookups of nearby journal positions. Keeps a replay paused shortly before the last requested
+/// position, so that a forked process can continue from there instead of replaying from a snapshot.
 class PausedReplay {
  public:
-  /// `access` must have an application.
+  /// Prepares to replay the data directory `path`. Replaying runs actor code, so `access` must include the application.
   PausedReplay(StateAccess access, std::string path);
   ~PausedReplay();
 
-  /// Runs to a batch shortly before `at`. Starts again from a snapshot if the replay is already past `at`.
+  /// Advances the replay and pauses it shortly before the journal position `at`. A replay cannot go backwards, so it
+  /// restarts from a snapshot if it is already past `at`.
   [[nodiscard]] Result<void> approach(const std::string& at);
-  /// Continues the replay to the position passed to the last approach(), which must have succeeded. Call this in the
-  /// forked process.
+  /// Replays the remaining batches up to the position given to approach(), and returns the state there. Call this in a
+  /// forked process, so that the parent's replay stays paused. The last approach() must have succeeded.
   [[nodiscard]] Result<std::unique_ptr<StateSource>> take();
   /// Returns the paused replay, or null if it has already run the batch that contains the target position. Requires a
   /// successful approach().

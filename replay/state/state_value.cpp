@@ -15,7 +15,7 @@
 namespace lockstep {
 namespace {
 
-/// Subtracts the fields and elements of `view`, at any depth, from `budget`. Returns false if they exceed it.
+/// Returns true if `view` has at most `budget` fields and elements, counting nested ones. Deducts them from `budget`.
 bool fits_in_parts(const StateView& view, std::uint64_t& budget) {
   const std::uint64_t size = view.size();
   if (size > budget) return false;

@@ -23,7 +23,9 @@ struct BlameOptions {
 
 /// The client request or timer firing that caused an invocation, directly or through actor messages.
 struct BlameCause {
-  std::string actor = {};  ///< Empty, like `message`, if the cause precedes the replayed range.
+  /// The actor that received the request or timer. This field and `message` are empty if that happened before the
+  /// replayed part of the journal.
+  std::string actor = {};
   DecodedMessage message = {};
   std::optional<InvocationId> firing = {};  ///< The invocation in which the timer fired, if a timer is the cause.
   /// The invocation that set the timer. Known only if the timer belongs to the actor at BlameOptions::path.

@@ -13,8 +13,9 @@ struct TracedInvocation {
   static constexpr std::int64_t nominal_ns = 2000;
 
   InvocationRecord record;
-  std::size_t parent = 0;     ///< Index in the tree. The root is its own parent.
-  std::int64_t start_ns = 0;  ///< The invocation's time, or the end of the previous invocation if that is later.
+  std::size_t parent = 0;  ///< Index in the tree. The root is its own parent.
+  /// Where a timeline draws the invocation: at its timestamp, or later if it would overlap the previous invocation.
+  std::int64_t start_ns = 0;
 };
 
 /// An invocation and the invocations that it caused.

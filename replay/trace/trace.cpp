@@ -53,7 +53,8 @@ Result<TraceRoots> resolve_roots(const DataDirectory& directory, const TraceOpti
   return TraceRoots{after, at, is_tick};
 }
 
-/// Groups the invocations of a replay into trees, and adds the complete trees to a queue.
+/// Builds one tree per request or timer, from the invocations that it caused during a replay. Adds each finished tree
+/// to the queue `complete`.
 class TreeBuilder {
  public:
   TreeBuilder(Replayer& replayer, const TraceRoots& roots, const TraceOptions& options,
@@ -66,8 +67,8 @@ class TreeBuilder {
             replayer, [this](const InvocationRecord& record) { return select(record); },
             [this](InvocationRecord&& record) { add(std::move(record)); }) {}
 
-  /// A tree holds the invocations that one request or timer caused. Moves the complete trees, or with `all` every tree,
-  /// to the output queue. Returns true if no tree remains open. Call between batches.
+  /// Moves each finished tree (the handler calls that one request or timer caused) to the output queue. With `all`,
+  /// moves unfinished trees too. Returns true if no tree remains. Call between batches.
   bool close_trees(bool all = false) {
     const bool awaits_timer = firings_left_ != 0 && recorder_.pending().timers() != 0;
     for (auto tree = open_.begin(); tree != open_.end();) {
@@ -111,7 +112,7 @@ class TreeBuilder {
     for (const EffectRecord& effect : record.effects)
       tree.pending += effect.target.empty() || effect.kind == "publish" ? 0U : 1U;
     const bool is_outcome = record.kind == InvocationKind::answered || record.kind == InvocationKind::failed;
-    // An answered() or failed() handler that traps is retried, so expect one more invocation.
+    // A handler for the result of a call (answered() or failed()) is retried if it traps. Count that retry as pending.
     if (is_outcome && record.trap != TrapKind::none) ++tree.pending;
     places_[record.id] = {&tree, tree.invocations.size()};
     start_ns_ = std::max(start_ns_ + TracedInvocation::nominal_ns, record.time_ns);

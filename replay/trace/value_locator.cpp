@@ -70,13 +70,14 @@ std::optional<StateEntry> ValueLocator::take_step(const StateView& view, const P
     // A pool slot starts with a generation counter, which changes if the slot is reused for another object.
     if (reader.kind() == Kind::pool) require_unchanged(reader.slot_offset(step.index));
   }
-  require_unchanged(view.offset());  // Each container starts with the link to its storage.
+  require_unchanged(view.offset());  // Detect reallocation: a container's first word points to its storage.
   blocks_.push_back(reader.storage());
   return entry;
 }
 
-/// Records how to detect that the entry for `key` is removed or added. An existing entry never moves, so it suffices to
-/// watch for the release of its block. An insertion appears as a write of exactly the size of a key and a value.
+/// Prepares to notice when the map entry for `key` is removed or added. If the entry exists, remembers its memory
+/// block, which is freed only when the entry is removed. Otherwise remembers the size of an entry, because inserting
+/// one shows up as a write of exactly that size.
 void ValueLocator::watch_entry(const StateType& map, std::string_view key, const std::optional<StateEntry>& entry) {
   if (entry) return blocks_.push_back(entry->key->offset());
   const StateType& key_type = descriptor_.type(map.parts[0]);

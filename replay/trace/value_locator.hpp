@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A ValueLocator finds the value at a path in an actor's image, and detects when the search must be repeated.
+/// A ValueLocator tracks where a value, such as `accounts[19]`, is stored in an actor's memory during a replay.
 ///
-/// A search records the conditions under which its result stays valid. Checking them takes a few comparisons per
-/// invocation. Most conditions still hold after other elements of the same containers change. Not thread-safe.
+/// Searching for the value after every invocation would be slow. Each search therefore records a few conditions that
+/// are cheap to check, and is repeated only when one of them fails. Changes to other elements of the same containers
+/// rarely require a new search. Not thread-safe.
 
 #include "replay/history/actor_path.hpp"
 #include "replay/history/change_tracker.hpp"
@@ -24,12 +25,13 @@ class ValueLocator {
   [[nodiscard]] bool may_have_moved(const WrittenImage& image) const;
 
  private:
-  /// A condition that is true while the integer at `offset` is between `low` and `high`.
+  /// An assumption behind the last find(): the integer at `offset` in the actor's memory is between `low` and `high`.
+  /// If a write breaks the assumption, the value may have moved.
   struct Condition {
     std::uint64_t offset, low, high;
     bool is_byte = false;  ///< Otherwise, the integer has 32 bits.
   };
-  /// A map entry that the last search did not find.
+  /// A map key on the path that the last find() did not find. find() must be repeated if a handler inserts that key.
   struct MissingEntry {
     std::string_view key;
     bool is_string;
@@ -45,8 +47,8 @@ class ValueLocator {
   std::vector<PathStep> steps_;
   bool has_actor_ = false;
   std::vector<Condition> conditions_;
-  // An offset in each arena block that the last search for the value relied on. If one of these blocks is freed, the
-  // search must be repeated.
+  // The arena blocks through which the last find() reached the value, each identified by an offset inside it. If one
+  // of them is freed, the value may have moved, so find() must be repeated.
   std::vector<std::uint64_t> blocks_;
   std::optional<MissingEntry> missing_;
 };

@@ -16,11 +16,13 @@ class VerifiedQueue {
  public:
   using Receive = std::function<void(const T&)>;
 
-  /// With `ignore_mismatch`, each result is passed to `receive` at once, without verification.
+  /// Creates a queue that passes each result to `receive` once the replay has matched the recorded hashes up to that
+  /// result. With `ignore_mismatch`, results are passed on at once, without that check.
   VerifiedQueue(Replayer& replayer, bool ignore_mismatch, Receive receive)
       : replayer_(replayer), ignore_mismatch_(ignore_mismatch), receive_(std::move(receive)) {}
 
-  /// Adds a result that depends on the batches up to `batch`.
+  /// Queues a result that the replay computed in `batch`. It is passed to `receive` once a recorded hash has confirmed
+  /// the replay up to that batch.
   void add(std::uint64_t batch, T result) {
     held_.emplace_back(batch, std::move(result));
     release(ignore_mismatch_ ? batch : replayer_.recorded().last_equal_batch());

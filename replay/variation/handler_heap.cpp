@@ -65,7 +65,7 @@ class OrderedHeap {
   [[nodiscard]] std::size_t offset_of(const void* block) const {
     return reinterpret_cast<std::uintptr_t>(block) - reinterpret_cast<std::uintptr_t>(base_);
   }
-  /// The load pairs with the decrement in release().
+  /// Returns true if the chunk holds no allocated blocks. The load pairs with the decrement in release().
   [[nodiscard]] bool is_free(std::size_t chunk) const { return blocks_[chunk].load(std::memory_order_acquire) == 0; }
 
   bool select_chunk(std::size_t first) {

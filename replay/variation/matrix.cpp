@@ -118,7 +118,8 @@ ComparedReplay replay_for(const VariationResult& result, const MatrixOptions& op
   return {name == "build" ? options.other_build : this_program, name, std::move(sink)};
 }
 
-/// Runs `replays` in groups of `options.jobs`. Each group has its own baseline process.
+/// Runs `replays` in parallel, `options.jobs` at a time. Each group is compared with its own run of the baseline, a
+/// replay under normal conditions.
 Result<BaselineReplay> run_in_groups(const DataDirectory& directory, const StreamSettings& settings,
                                      std::span<ComparedReplay> replays, const MatrixOptions& options) {
   BaselineReplay baseline;

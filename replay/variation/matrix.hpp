@@ -22,8 +22,8 @@ struct VariationResult {
   Variation variation;
   Verification::Verdict verdict = Verification::Verdict::incomplete;
   std::string reason = {};  ///< The reason for the verdict, if `findings` do not show it.
-  /// The first entry is the first invocation that differs from the baseline replay. To omit its side effects, later
-  /// entries are limited to client requests whose actor had not differed before. Each handler is listed at most once.
+  /// Handler calls that differ from the baseline replay, earliest first. One difference usually causes many more, so
+  /// after the first, only client requests to actors that had not differed yet are listed, at most one per handler.
   std::vector<InvocationDifference> findings = {};
   /// The name of another replay that has already reported some of the same findings, or empty. Those findings are
   /// omitted here.
@@ -40,7 +40,8 @@ struct MatrixReport {
 
 void to_json(nlohmann::json& out, const MatrixReport& report);
 
-/// Starts child processes of this executable, which must provide the command `replay stream`.
+/// Checks that the handlers are deterministic, by replaying the journal under different conditions and comparing the
+/// results. The replays run as child processes of this executable, which must provide the command `replay stream`.
 [[nodiscard]] Result<MatrixReport> verify_matrix(const DataDirectory& directory, const MatrixOptions& options);
 
 }  // namespace lockstep

@@ -53,7 +53,8 @@ struct StreamEnd {
   [[nodiscard]] static Result<StreamEnd> decode(std::string_view text);
 };
 
-/// One invocation in a batch frame, which is a line of tab-separated columns. The views point into the frame.
+/// One handler call, as reported by a replay in a child process. The child sends one frame per batch, with one line of
+/// tab-separated columns per call. The views point into the frame.
 struct StreamedInvocation {
   std::string_view id;
   std::string_view actor;
@@ -63,7 +64,8 @@ struct StreamedInvocation {
   std::string_view message;  ///< This column and the next are empty unless StreamSettings requests them.
   std::string_view results;  ///< See encode_results().
 
-  /// Identifies the invocation within its batch. Unlike `id`, it does not change when other invocations are added.
+  /// Returns the actor, handler and seq columns, which are used to pair up the invocations of two replays. `id` is
+  /// unsuitable, because it shifts if one replay runs an extra invocation earlier in the batch.
   [[nodiscard]] std::string_view key() const { return {actor.data(), seq.data() + seq.size()}; }
 };
 

@@ -23,8 +23,8 @@ struct Variation {
   std::string_view likely_cause;
 };
 
-/// Each entry is one replay under changed conditions, which is compared with a baseline replay. "repeat" changes
-/// nothing.
+/// The replays that `replay verify --matrix` compares with a baseline replay. Each changes one condition that must not
+/// affect a deterministic handler. "repeat" changes nothing.
 inline constexpr Variation variations[] = {
     {"calls", "forbidden calls are detected", ""},
     {"repeat", "the same conditions again", "the clock, a random source or a thread"},

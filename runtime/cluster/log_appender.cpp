@@ -31,8 +31,9 @@ LogAppender::LogAppender(const Parts& parts, const JournalPosition& committed, c
     : parts_(parts), committed_before_(committed.index), submitted_(parts.sequencer.end().index) {
   LOCKSTEP_ASSERT(parts_.pool.committed().read() == committed.index,
                   "the batch pool must start at the journal's commit index");
-  // Executed batches are committed, so protect them from truncation. The exception is a journal that has lost its tail.
-  // The tail may have held a truncation record, so the batches now at the executed indexes may be obsolete ones.
+  // A batch that this node has executed was committed, so it must never be truncated. This does not hold if the end of
+  // the journal was lost. The lost part may have replaced some batches, so the journal may now hold obsolete batches at
+  // the indexes that were executed.
   const bool is_intact = parts_.writer.hard_state().recovery_state == RecoveryState::normal;
   protected_index_ = is_intact ? std::clamp(executed, committed.index, submitted_) : committed.index;
   uncommitted_.push_back(committed);
@@ -223,8 +224,8 @@ bool LogAppender::truncate_conflicts(AppendAction& action) {
   return true;
 }
 
-/// Stores the entry's batch in the batch pool. If the pool is full, a leader's no-op goes to the barrier queue instead.
-/// Returns false if the caller must retry later.
+/// Adds the batch of one Raft entry to the in-memory log (the batch pool). If the pool is full, a new leader's no-op
+/// entry is kept in a separate queue (BarrierQueue) instead. Returns false if the caller must retry later.
 bool LogAppender::place_entry(const AppendAction& action, std::size_t entry) {
   const consensus::Index index = action.append.first_index + entry;
   if (index <= log_end().index) return true;
@@ -243,8 +244,9 @@ bool LogAppender::place_batch(const BatchView& batch) {
       batch.payload.size() > pool.max_batch_bytes()) {
     parts_.state.fail_with(
         {ErrorCode::diverged,
-         fmt::format("{}: batch {} from the leader does not follow the local journal (chain {}, local {}) or "
-                     "exceeds [batches] max_bytes; compare the two journals",
+         fmt::format("{}: batch {} from the leader does not follow the local journal (it expects chain hash {}, and "
+                     "the journal ends with {}) or exceeds [batches] max_bytes; compare the output of `lockstep "
+                     "journal dump` on both nodes",
                      parts_.directory, header.index, header.prev_chain.short_hex(), end.chain.short_hex())});
     return false;
   }
@@ -254,8 +256,9 @@ bool LogAppender::place_batch(const BatchView& batch) {
   return true;
 }
 
-/// Moves queued no-op entries (barriers) into the batch pool as buffers become free. A barrier stays queued until it is
-/// durable, because the journal writer reads it from the queue's memory.
+/// A new leader's no-op entry (barrier) waits in a separate queue if the batch pool is full. Moves such entries into
+/// the pool as buffers become free. An entry moves only once it is durable, because the journal writer reads it from
+/// the queue.
 int LogAppender::move_barriers_to_pool() {
   for (int moved = 0;; ++moved) {
     const consensus::Index index = parts_.sequencer.end().index + 1;
@@ -274,19 +277,20 @@ bool LogAppender::run(const InstallAction& action) {
   return false;
 }
 
-/// Sends a Raft message. An append request carries at least the commit index read from the journal at startup. Raft
-/// forgets that index on restart, but a lagging follower needs it to apply batches and free their buffers.
+/// Sends a Raft message. Raft forgets its commit index on restart, so this function raises an append request's commit
+/// index to at least the one read from the journal at startup. A lagging follower needs that index to apply its batches
+/// and free their buffers.
 bool LogAppender::run(consensus::Message& message) {
   if (auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr) {
     request->commit_index = std::max(request->commit_index, committed_before_);
     if (!request->entries.empty() && request->commit_index >= uncommitted_.front().index)
-      cancel_hint();  // The entries carry the commit index to all peers, so no separate broadcast is needed.
+      cancel_hint();  // The new entries go to every peer with the commit index, so do not send that index separately.
   }
   parts_.peers.send(message, parts_.catch_up.source_for(message.peer));
   return true;
 }
 
-/// Returns the last index up to which the stored batches match the Raft log, excluding any that await truncation.
+/// Returns the index up to which the local journal agrees with the Raft log. Later batches may still be truncated.
 consensus::Index LogAppender::agreed_end() const {
   // Exclude batches that replace truncated ones until the truncation is durable. A crash before then would bring back
   // the old batches, so the new ones must not be executed yet.

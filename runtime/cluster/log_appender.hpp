@@ -53,9 +53,9 @@ class LogAppender {
     consensus::Ticket newest = 0;
   };
 
-  /// All batches after `committed`, up to the sequencer's last batch, must already be loaded into the batch pool.
-  /// `executed` is the last batch that this node executed before it restarted. It can be past `committed`, because the
-  /// commit index on disk may lag.
+  /// Creates an appender for a recovered log that is known to be committed up to `committed`. All later batches, up to
+  /// the sequencer's last one, must already be in the batch pool. `executed` is the last batch that this node executed
+  /// before it restarted. It can be past `committed`, because the commit index on disk may lag.
   LogAppender(const Parts& parts, const JournalPosition& committed, consensus::Index executed);
 
   /// Writes the first batch of a new cluster. Returns true once all of `stored` is durable.
@@ -69,7 +69,8 @@ class LogAppender {
 
   /// Shortens `request` to the entries that fit in the free batch buffers. The leader resends the others later.
   void fit(consensus::AppendRequest& request, std::vector<BatchView>& batches) const;
-  /// Moves the actions in `update` to the queue. `batches` came from the leader and start at index `first_batch`.
+  /// Queues the actions that the Raft engine requested in `update`, for run_actions(). On a follower, `batches` holds
+  /// the data received from the leader, starting at log index `first_batch`.
   void queue(consensus::Update& update, const std::vector<BatchView>& batches = {}, consensus::Index first_batch = 0);
   /// Runs queued actions until one blocks. Returns the number completed.
   int run_actions();
@@ -136,7 +137,8 @@ class LogAppender {
   consensus::Index protected_index_ = 0;     ///< Last batch committed before startup. It must never be truncated.
   consensus::Index truncated_to_ = 0;        ///< Last batch that the latest truncation kept.
   consensus::Index submitted_ = 0;           ///< Index of the last batch added to the Raft log.
-  /// The journal position after each batch, starting at the last committed one.
+  /// The points at which Raft may still truncate the journal: the end of the last committed batch and of each later
+  /// one.
   std::deque<JournalPosition> uncommitted_;
   std::int64_t hint_due_ns_ = INT64_MAX;
 };

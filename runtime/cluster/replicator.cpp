@@ -254,10 +254,9 @@ int Replicator::keep_snapshots() {
   return kept.value_or(0) + run_actions();
 }
 
-/// Trims the in-memory Raft log of a member that only stores the log and votes, and so takes no snapshots. The engine
-/// trims its log only after a snapshot, so this function reports an empty snapshot to it. That snapshot is never sent,
-/// because this member never leads.
-/// The trimmed entries stay on disk.
+/// Bounds the in-memory Raft log of a member that stores and votes but does not execute. The engine trims its log only
+/// after a snapshot, and this member takes none, so this function reports a fake, empty one. The fake is never sent to
+/// a peer, because this member never leads. The trimmed entries stay on disk.
 int Replicator::compact_engine_log() {
   const consensus::Index remembered = consensus::Index{4} * parts_.pool.slabs();
   const consensus::Index applied = parts_.engine.status().applied_index;
@@ -302,7 +301,7 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   if (index > parts_.pool.committed().read() + parts_.pool.slabs() - parts_.pool.slabs() / 4) return std::nullopt;
   const auto given = parts_.engine.change_membership(state_.now_ms(), members, update_);
   if (!given) {
-    // If a learner cannot be promoted because it is disconnected, say so. Raft's own error says only that it lags.
+    // Raft refuses to promote a disconnected learner with an error that says only that it lags. Report the real cause.
     const auto is_away = [&](const consensus::Member& member) {
       const consensus::Member* const before = consensus::find_member(parts_.engine.membership(), member.id);
       return member.role == consensus::MemberRole::voter && before != nullptr &&

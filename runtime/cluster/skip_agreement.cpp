@@ -135,8 +135,8 @@ Result<void> SkipAgreement::adopt(const InvocationId& id) {
   return {};
 }
 
-/// On the leader, appends a record for each skipped handler call that the log does not record yet. Does so once per
-/// term. Duplicates are harmless.
+/// On the leader, writes to the log each handler call that an operator chose to skip and that is not logged yet. Runs
+/// once per term. Logging the same skip twice is harmless.
 int SkipAgreement::append_records() {
   const consensus::Term term = parts_.engine.status().term;
   if (term == appended_term_ || !parts_.leadership.sequencing.load(std::memory_order_relaxed)) return 0;

@@ -54,8 +54,8 @@ class SkipAgreement final : public SkipHandler {
   /// that they have not executed it, or only a majority of the voters if `ignore_unreachable` is set.
   [[nodiscard]] std::future<Result<void>> request(const InvocationId& id, bool ignore_unreachable);
 
-  /// Advances the operator's pending request. On the leader, also appends a record for each call that the cluster has
-  /// agreed to skip. Returns the number of batches appended.
+  /// Makes progress on a pending request(). On the leader, also appends a skip record to the log for each handler call
+  /// that the members have agreed to skip. Returns the number of batches appended.
   int poll();
   /// Looks for records that skip a handler call in the batches up to `committed`, and puts those skips into effect.
   /// Call before the executors may run those batches.

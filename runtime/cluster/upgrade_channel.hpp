@@ -32,10 +32,10 @@ class UpgradeChannel final : public UpgradeGroup, public UpgradeHandler {
 
   explicit UpgradeChannel(const Parts& parts) : parts_(parts) {}
 
-  /// Stops this member from appending batches that another release of the application wrote. Truncates `request` at the
-  /// first such batch that the member has not already committed. An existing member receives the dropped entries again
-  /// after it switches to that release. A member with an empty log cannot replay the batches of older releases, so it
-  /// asks `leader` for a snapshot.
+  /// Keeps this member from appending batches that a different release of the application wrote, by cutting `request`
+  /// off at the first such batch that is not yet committed here. The leader sends them again after this member has
+  /// switched to that release. A new member with an empty log can never replay the batches of older releases, so it
+  /// asks `leader` for a snapshot instead.
   void drop_other_releases(consensus::NodeId leader, consensus::AppendRequest& request,
                            std::vector<BatchView>& batches);
 

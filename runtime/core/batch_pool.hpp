@@ -61,8 +61,8 @@ class BatchPool {
   [[nodiscard]] BatchHeader& header(std::uint64_t index) { return headers_[index & mask_]; }
   /// Returns the flag that requests a snapshot after batch `index`. Set it before publish_sealed().
   [[nodiscard]] bool& snapshot_wanted(std::uint64_t index) { return flags_[index & mask_].snapshot_wanted; }
-  /// Prefetches the header and first record of batch `index` for writing, because other cores may still cache that
-  /// memory. Call once per batch, with the index of the next batch.
+  /// Brings the start of the next batch's buffer into this core's cache, so that the first writes to it do not stall.
+  /// Other cores may still cache that memory from an earlier batch. Call once per batch, with the next batch's index.
   void prefetch(std::uint64_t index) {
     prefetch_for_write(payload(index));
     prefetch_for_write(payload(index) + 64);
@@ -80,7 +80,8 @@ class BatchPool {
 
   // Reader interface.
 
-  /// Returns published batch `index`. The caller must not have released it yet by advancing its cursor to `index`.
+  /// Returns published batch `index`. The caller's progress cursor must still be below `index`, because the batch's
+  /// buffer may be reused after that.
   [[nodiscard]] BatchView view(std::uint64_t index) const;
   /// Returns the payload offsets of the records of a published batch that `executor` must read, in order: the messages
   /// for its shards and all control records. Returns nullopt if there is only one executor, which reads every record.

@@ -15,7 +15,7 @@
 
 namespace lockstep {
 
-/// The highest value of message_bytes.
+/// The largest value to which Limits::message_bytes, the maximum message size, may be set.
 inline constexpr std::uint32_t message_bytes_limit = 32U << 20U;
 
 struct Genesis : Limits {

@@ -10,9 +10,10 @@
 
 namespace lockstep {
 
-/// A linearizable query waits for a ReadIndex round that starts after its arrival (runtime/cluster/read_index.hpp).
-/// Round numbers keep increasing across leader changes. All accesses are sequentially consistent. So if join() reads N
-/// as the latest round to start, round N + 1 starts after the query arrived.
+/// Numbers the leader's checks that it still leads (ReadIndex rounds; see runtime/cluster/read_index.hpp). A
+/// linearizable query must wait for a round that starts after the query arrives. If join() sees that round N has
+/// started, round N + 1 is such a round, because all accesses are sequentially consistent. Round numbers keep
+/// increasing across leader changes.
 class alignas(128) ReadRounds {
  public:
   /// Requests a new round and returns its number. A query that arrives now must wait for that round.
@@ -23,7 +24,7 @@ class alignas(128) ReadRounds {
   }
   /// Starts the next round. Replicator thread only.
   void begin() { ++begun_; }
-  /// Completes the round that started last. Replicator thread only.
+  /// Records that the latest ReadIndex round has succeeded, so its queries may run. Replicator thread only.
   void pass() { passed_ = begun(); }
 
   [[nodiscard]] std::uint64_t wanted() const { return wanted_; }
@@ -41,10 +42,10 @@ struct Leadership {
   /// ordering suffices because the flag is only a hint: the sequencer makes the final decision.
   std::atomic<bool> sequencing{false};
   std::atomic<std::uint64_t> leader{0};  ///< Id of the current leader, or 0 if unknown.
-  /// Counts the times that this node stopped accepting requests. A client I/O thread that sees a new value disconnects
-  /// its clients, even if the node is the leader again. That thread also tags each record that it queues with this
-  /// count, and the sequencer discards records with an old tag. So if a step-down drops a request, no later request of
-  /// the same connection runs.
+  /// Counts the times that this node stopped accepting requests. A step-down can drop a request, and later requests of
+  /// the same connection must then not run. A client I/O thread therefore disconnects its clients when the count
+  /// changes, even if the node is the leader again. It also tags each record that it queues with the count, and the
+  /// sequencer discards records with an old tag.
   std::atomic<std::uint64_t> step_downs{0};
   ReadRounds reads;
   MemberDirectory members;

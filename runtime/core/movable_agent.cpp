@@ -7,7 +7,7 @@ int MovableAgent::poll(const Now& now) {
   constexpr std::int64_t shared_period_ns = 100'000'000;
   constexpr std::int64_t own_period_ns = 1'000'000'000;
   if (has_moved_.load(std::memory_order_relaxed)) has_moved_.store(false, std::memory_order_relaxed);
-  // An idle poll is not timed, which avoids reading the clock.
+  // If the agent has no work, do not measure how long it runs. That saves two clock reads.
   if (!agent_.may_have_work()) return agent_.do_work(now);
 
   const bool is_shared = active_.load(std::memory_order_relaxed) == &shared_;

@@ -39,7 +39,7 @@ class MovableAgent {
     }
 
    private:
-    // Pairs with the release store in poll().
+    // Returns true if this thread currently owns the agent. Pairs with the release store in poll().
     [[nodiscard]] bool is_active() const { return movable_.active_.load(std::memory_order_acquire) == this; }
 
     MovableAgent& movable_;
@@ -52,7 +52,8 @@ class MovableAgent {
   Proxy shared_{*this};
   Proxy own_{*this};
   std::atomic<const Proxy*> active_ = &shared_;
-  // True from a move until the agent's next poll. The release store to active_ makes it visible to the new thread.
+  // Set when the agent changes threads and cleared by its next poll, so that the new thread is woken to poll it. The
+  // release store to active_ makes the flag visible to that thread.
   std::atomic<bool> has_moved_ = false;
   alignas(64) std::int64_t period_start_ns_ = 0;
   std::int64_t busy_ns_ = 0;

@@ -42,7 +42,8 @@ class ReadQueue {
     for (std::uint32_t i = 0; i < 2 * executors; ++i)
       rings_.emplace_back(ring_bytes, sizeof(ReadFrame) + max_message_bytes);
   }
-  /// Makes reads wait for a ReadIndex round. Call on a cluster member, before the threads start.
+  /// Makes reads linearizable in a cluster: a read then waits until Raft's ReadIndex check has confirmed that this node
+  /// is still the leader. Call before the threads start.
   void confirm_with(ReadRounds& rounds) { rounds_ = &rounds; }
 
   /// Returns false if the ring is full. Sequencer thread only.
@@ -81,8 +82,9 @@ class ReadQueue {
 
   std::deque<ByteRing> rings_;
   ReadRounds* rounds_ = nullptr;
-  // cancel_all() increments this counter, which cancels every read queued with an older value. Relaxed ordering
-  // suffices: an executor loads the commit index before it runs a later batch, which makes the new value visible.
+  // Each queued read stores this counter's value, so cancel_all() cancels all reads by incrementing it. Relaxed
+  // ordering suffices: before an executor runs a later batch, it loads the commit index, and that load also makes the
+  // increment visible.
   std::atomic<std::uint32_t> generation_ = 0;
   // Ids of recently closed connections. Relaxed: publishes no other data.
   std::array<std::atomic<std::uint64_t>, 4096> closed_{};

@@ -37,7 +37,7 @@ struct SnapshotControl {
   std::atomic<bool> checkpoint_wanted{false};
   /// True while the disk of a standalone node is full and a new snapshot would let it delete old journal segments.
   std::atomic<bool> journal_stalled{false};
-  /// A peer needs a snapshot of this batch or a later one.
+  /// Requests a snapshot to send to a peer. The snapshot must include at least the batch with this index.
   std::atomic<std::uint64_t> needed{0};
   /// Batch index of the newest snapshot that this process has restored or stored.
   std::atomic<std::uint64_t> verified_index{0};

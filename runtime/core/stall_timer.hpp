@@ -11,7 +11,8 @@ namespace lockstep {
 
 class StallTimer {
  public:
-  /// `completed` is any number that changes when the stage completes work. `now_ms` must not decrease.
+  /// Samples the stage's progress; call it regularly. `completed` is any number that changes when the stage completes
+  /// work. `now_ms` must not decrease.
   void update(std::uint64_t now_ms, bool has_work, std::uint64_t completed) {
     if (!had_work_) since_ms_ = now_ms;
     if (completed != completed_ || (had_work_ && !has_work)) {

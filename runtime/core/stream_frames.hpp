@@ -26,7 +26,8 @@ struct StreamRead {
   /// Limit on the total size of the events to examine. The first event may exceed it. If 0, the read returns only the
   /// start position and no events.
   std::uint32_t max_bytes = 0;
-  bool is_first = true;  ///< The first read of a subscription does not wait for events.
+  /// True for a subscription's first read, which is answered at once. Later reads wait for new events.
+  bool is_first = true;
 };
 
 /// Header of each event in the reply to a stream read. The event's message follows it, padded to 16 bytes.
@@ -43,8 +44,9 @@ struct PageEvent {
 
 struct alignas(16) StreamPage {
   StreamPosition start = {};  ///< The position before the page's events.
-  /// Why `start` differs from the requested position: `gap` if unread events were dropped, or `reset` if the actor
-  /// stopped or the position does not match this stream. `heartbeat` means that the read continued normally.
+  /// Tells the subscriber whether it missed anything before `start`. `heartbeat` means that it did not. `gap` means
+  /// that unread events were dropped. `reset` means that the actor stopped, or that the requested position does not
+  /// belong to this stream.
   StreamItemKind kind = StreamItemKind::heartbeat;
   wire::WireError error = {};  ///< Nonzero if the read failed. The detail is in the ReplyFrame.
   StreamPosition end = {};     ///< Where the next read starts.

@@ -44,11 +44,12 @@ struct UpgradeRecord {
 struct Activation : UpgradeRecord {
   JournalPosition position = {};  ///< The end of the record's batch.
 };
-/// Returns nullopt if `batch` is not an activate record.
+/// Decodes the record in `batch` that activates a new release. Returns nullopt if the batch has no such record.
 [[nodiscard]] Result<std::optional<Activation>> activation_in(const BatchView& batch);
 
-/// Returns the settings of the release that follows `current`. The new release number is the larger of `current.release
-/// + 1` and `declared_release`. Fails if `limits` are invalid. plan_upgrade() decides whether the limits may change.
+/// Builds the settings that will replace `current` after an upgrade. The release number increases by 1, or to
+/// `declared_release` if that is higher. Fails if `limits` are invalid. Whether an upgrade may change them is checked
+/// separately, by plan_upgrade().
 [[nodiscard]] Result<Genesis> next_release(const Genesis& current, const Limits& limits, std::uint64_t application,
                                            std::uint32_t declared_release, std::uint64_t frozen_batch);
 

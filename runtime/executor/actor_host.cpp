@@ -119,7 +119,8 @@ void ActorHost::remove_stopped() {
   stopped_.clear();
 }
 
-/// Replaces a failed handler's output with a failure report for the calling actor, if any, or else for the client.
+/// Discards a failed handler's replies and messages, and queues a failure report instead. The report goes to the actor
+/// that made the call, or to the client if the message was not a call.
 void ActorHost::stage_failure(const Delivery& delivery, const Home& home, TrapKind trap) {
   const std::uint64_t request = delivery.session != 0 ? delivery.request : 0;
   TrapReporter::Source source{delivery.target, delivery.message_type, delivery.cause_seq, request};
@@ -250,8 +251,8 @@ TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const 
   return trap;
 }
 
-/// Runs a query for a nonexistent actor on a newly constructed temporary one. The temporary actor borrows scratch
-/// memory from one of the shard's internal arenas.
+/// Answers a query for an actor that does not exist yet, by running it on a temporary actor in its initial state. That
+/// actor has no arena of its own, so it is allocated in one of the shard's internal arenas.
 TrapKind ActorHost::query_initial_state(Shard& shard, const Handler& handler, const Delivery& query) {
   const ActorType& type = *application_.actor(query.target.type);
   const auto needs_actor = [](const Handler& each) { return !each.is_query() && !each.creates; };

@@ -45,8 +45,8 @@ class ActorHost {
   /// report if it failed. The result is already included in the shard's output hash and is valid until the next call.
   [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, const Home& home, std::uint64_t batch);
 
-  /// Fails `delivery` without running the handler. Returns the effect that reports the failure. If `delivery`
-  /// comes from a periodic timer whose previous firing was also rejected, cancels that timer.
+  /// Treats a message as failed without running its handler, and returns the encoded failure report. A periodic timer
+  /// is cancelled if two of its firings in a row are rejected in this way.
   [[nodiscard]] std::span<const std::byte> reject(const Delivery& delivery, const Home& home, TrapKind kind);
 
   /// What a query does if its actor does not exist: fail, or run on a temporary, newly constructed actor. The query

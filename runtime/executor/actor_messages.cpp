@@ -42,7 +42,8 @@ void Mailbox::add(std::uint32_t shard, std::span<const std::byte> frame) {
 }
 
 void Mailbox::sort(bool out_of_order) {
-  // If a shard sent messages out of journal order, ignore cause_seq: sorting by it could reorder one sender's messages.
+  // Messages are normally sorted by the journal record that caused them (cause_seq). If a shard sent them in another
+  // order, ignore that key, because one sender's messages must arrive in the order sent.
   if (out_of_order)
     for (Entry& entry : entries_) entry.cause_seq = 0;
   const auto is_before = [](const Entry& a, const Entry& b) {
@@ -50,7 +51,7 @@ void Mailbox::sort(bool out_of_order) {
            std::tie(b.shard, b.cause_seq, b.sender, b.arrival_index);
   };
   if (entries_.size() < shard_ends_.size() / 4) return std::sort(entries_.begin(), entries_.end(), is_before);
-  // The messages for one shard mostly arrive in order, so grouping leaves little to sort.
+  // Group by shard first, then sort each group only if needed. A shard's messages usually arrive already in order.
   group_by_shard();
   Entry* first = entries_.data();
   for (const std::size_t end : shard_ends_) {

@@ -42,11 +42,15 @@ struct CascadeSize {
 
 /// Sent to every other executor thread to end a pass, which is one exchange of actor messages (see backlog.hpp).
 struct PassReport {
-  CascadeSize largest;  ///< The request or timer with the most queued message bytes in one shard.
-  /// Bytes of queued messages caused by the request or timer that was `largest` in the previous pass.
+  /// The request or timer whose resulting messages have the most queued bytes in any one shard.
+  CascadeSize largest;
+  /// Used to detect a request or timer whose messages multiply without end. Counts the queued message bytes of the one
+  /// that was `largest` in the previous pass; merge() sums the counts of all executors.
   std::uint64_t measured_bytes = 0;
-  bool sent = false;              ///< Some shard sent a message. Also true whenever `round_unfinished` is.
-  bool out_of_order = false;      ///< A shard sent messages out of the order of the records that caused them.
+  bool sent = false;  ///< Some shard sent a message. Also true whenever `round_unfinished` is.
+  /// Some shard sent its messages in a different order than the journal records that caused them, so the receivers
+  /// must not sort the messages by record. That would change the order in which one sender's messages arrive.
+  bool out_of_order = false;
   bool round_unfinished = false;  ///< Backpressure delayed some work, so another pass is needed.
 
   void merge(const PassReport& other) {

@@ -10,16 +10,18 @@ namespace {
 
 constexpr std::uint64_t warning_percents[] = {50, 80, 95};
 
-/// Estimates the size of the actor's largest container, because the arena does not record it. A container that grew by
-/// doubling has freed about as many bytes as it now holds, so the estimate is normally the arena's freed bytes. An
-/// arena with few blocks may hold one container that was sized with reserve(), so there the estimate is all live bytes.
+/// Estimates the size of the actor's largest container, which the arena does not record. A container that grew by
+/// doubling has freed about as many bytes as it now holds, so the arena's freed bytes are normally a good estimate. A
+/// container that was sized with reserve() has freed nothing. To cover that case, an arena with few blocks is assumed
+/// to hold a single container.
 std::uint64_t largest_container_bytes(const Actor& actor, const ArenaUse& use) {
   constexpr std::uint32_t few_blocks = 16;
   const std::uint64_t bytes = use.live_bytes - std::min<std::uint64_t>(use.live_bytes, actor.type->root_bytes);
   return use.blocks <= few_blocks ? bytes : std::min(bytes, use.used_bytes - use.live_bytes);
 }
 
-/// Returns the percentage of `arena_bytes` that the actor will have used after its largest container doubles.
+/// Estimates how close an actor is to its memory limit, as a percentage of `arena_bytes`. The estimate includes the new
+/// block that the actor's largest container would need in order to double.
 std::uint64_t percent_of_arena(const Actor& actor, const ArenaUse& use) {
   const std::uint64_t bytes = use.used_bytes + 2 * largest_container_bytes(actor, use);
   if (bytes * 100 < actor.type->arena_bytes) return 0;  // Fast path: most actors use less than 1%.
@@ -48,7 +50,8 @@ std::uint64_t ActorMetrics::messages() const {
   return total;
 }
 
-/// Adds an actor to the totals. The counters wrap, so a `times` of UINT64_MAX subtracts the actor.
+/// Adds an actor and its memory use to the metrics of its type if `times` is 1. Subtracts them if `times` is
+/// UINT64_MAX, which acts as -1 in unsigned arithmetic.
 void ActorMetrics::count(const Actor& actor, std::uint64_t times) {
   ActorTypeMetrics& type = of(*actor.type);
   const ArenaUse use(actor);

@@ -24,10 +24,11 @@ struct alignas(64) ActorTypeMetrics {
   Counter actors;
   Counter used_bytes;  ///< Total size of the arenas, including freed blocks.
   Counter live_bytes;  ///< Total size of the blocks in use.
-  /// Histogram of arena fullness. Element p counts the actors that would use p% of `arena_bytes` (rounded down) if
-  /// their largest container doubled.
+  /// Histogram of how close the actors are to their memory limit (`arena_bytes`). Element p counts the actors at p%,
+  /// rounded down. An actor's usage includes the space needed to double its largest container.
   std::array<Counter, 101> by_percent;
-  std::uint64_t warned_percent = 100;  ///< No warning is logged at or below this fullness. Executor thread only.
+  /// Highest fullness, in percent, already checked for a warning, so that no warning repeats. Executor thread only.
+  std::uint64_t warned_percent = 100;
 
   [[nodiscard]] std::uint64_t fullest_percent() const;
 };
@@ -48,14 +49,14 @@ class ActorMetrics {
  public:
   explicit ActorMetrics(std::span<const ActorType> types) : types_(types), by_type_(types.size()) {}
 
-  /// `type` must be an element of the constructor's `types`.
+  /// Returns the metrics of an actor type. `type` must refer to an element of the span given to the constructor.
   [[nodiscard]] ActorTypeMetrics& of(const ActorType& type) {
     return by_type_[static_cast<std::size_t>(&type - types_.data())];
   }
 
   void add(const Actor& actor) { count(actor, 1); }
   void remove(const Actor& actor) { count(actor, UINT64_MAX); }
-  /// Records the changes to the actor's arena since `before`.
+  /// Updates the memory metrics after the actor may have grown or shrunk. `before` is its earlier usage.
   void update(const Actor& actor, const ArenaUse& before) {
     if (ArenaUse(actor) != before) resize(actor, before);
   }

@@ -70,13 +70,15 @@ class Backlog {
   /// backlog.
   [[nodiscard]] std::optional<Work> take();
 
-  /// Returns the status to send to the other executors. It is complete once take() has returned nullopt.
+  /// Returns the summary of this pass, such as whether any message was sent, which the executors exchange when the pass
+  /// ends. It is complete once take() has returned nullopt.
   [[nodiscard]] const PassReport& report() const { return report_; }
   /// Call after each exchange of messages between the executors, to start the next pass. `all` combines the report() of
   /// every executor.
   void next_pass(const PassReport& all);
 
-  /// Calls keep(shard, frame) for each waiting message, in delivery order, and clears the backlog.
+  /// Ends the batch and clears the backlog. Passes each undelivered message to keep(shard, frame), in delivery order,
+  /// so that the caller can save it for the next batch.
   template <class Keep>
   void end_batch(Keep&& keep) {
     for (const auto& [shard, queue] : queues_)
@@ -100,15 +102,17 @@ class Backlog {
     friend auto operator<=>(const Rank&, const Rank&) = default;
   };
   struct Queue {
-    /// Work of the current delivery round. The round ends when no shard has any left.
+    /// Timers, requests and messages that must still run in the current round of message delivery. The round ends when
+    /// this map is empty in every shard.
     std::map<Rank, Work> this_round;
     /// Messages that were sent during the current round and must wait for the next one.
     std::map<Rank, Work> next_round;
     /// Sort key of the newest message for each (sender, target). Keeps each pair's messages in order.
     std::map<std::pair<Address, Address>, Rank> last_ranks;
     std::map<CascadeId, std::uint64_t> cascade_bytes;
-    std::uint64_t advanced_pass = 0;  ///< The last pass that ran work from `this_round`.
-    bool is_starved = false;          ///< The previous pass ran nothing from `this_round`, which now gets priority.
+    std::uint64_t advanced_pass = 0;  ///< The last pass (message exchange) that ran work from `this_round`.
+    /// True if the previous pass ran nothing from `this_round`. That queue then goes first, so that the round can end.
+    bool is_starved = false;
   };
 
   void pause(std::uint32_t shard);

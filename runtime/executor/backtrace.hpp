@@ -30,8 +30,8 @@ class Backtrace {
   [[nodiscard]] bool is_in_allocator() const { return allocator_depth() != 0; }
   /// Returns true if the thread was inside the allocator or a shared library.
   [[nodiscard]] bool is_in_library() const { return library_depth() != 0; }
-  /// Makes the interrupted library call raise SIGSEGV when it returns to the program, by zeroing its return address.
-  /// Returns false if that is not possible. Implemented for x86-64 only.
+  /// Postpones a failure until the interrupted library call, such as malloc(), has finished. Zeroes the call's return
+  /// address, so that it raises SIGSEGV when it returns. Returns false if that is not possible. For x86-64 only.
   bool fault_on_return() const;
 
   /// Returns the frames, each on a new line: the function, and the source position if there is debug information.

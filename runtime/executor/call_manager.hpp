@@ -27,23 +27,23 @@ class CallManager {
  public:
   explicit CallManager(const Application& application) : application_(application) {}
 
-  /// `outcome` is the result of a call. Returns the handler that passes it to the calling actor's answered() or
-  /// failed().
+  /// Returns the handler that delivers a call's result (`outcome`) to the calling actor's answered() or failed().
   [[nodiscard]] const Handler& handler_of(const Delivery& outcome) const;
 
-  /// Starts tracking whether the handler answers the incoming call `request`. The result is valid until the next call
-  /// is delivered.
+  /// Call before running the handler for `request`, a call() from another actor. Returns the object that records
+  /// whether the handler has answered. It is valid until the next call is delivered.
   [[nodiscard]] IncomingCall* expect_answer(const Delivery& request);
   /// Runs `handler` for an incoming call, or for the result of a call that the actor made. Throws if the handler fails.
   void run(const Handler& handler, const Delivery& delivery, ActorCalls calls, std::byte* root, Context& cx);
   /// Traps if the actor has an open call. Call before the actor is deleted.
   static void require_none_open(const ActorCalls& calls);
 
-  /// Saves a call's result after the caller failed to handle it, and returns the time of the retry. Returns nullopt if
-  /// an operator skipped the handler, because a retry would crash the node again. Call with undo logging
-  /// disabled (see FinalStep).
+  /// Schedules a retry after the calling actor's answered() or failed() handler has failed. Saves the call's result and
+  /// returns the time of the retry. Returns nullopt if an operator skipped the handler because it crashes the node;
+  /// such a handler is not retried automatically. Call with undo logging disabled (see FinalStep).
   [[nodiscard]] std::optional<std::int64_t> postpone(ActorCalls calls, const Delivery& outcome, TrapKind trap);
-  /// Builds the message that redelivers a result saved by postpone(). It is valid until the next retry_of().
+  /// Builds the message that gives a call's result to the caller again, after its answered() or failed() handler
+  /// trapped (see postpone()). The message is valid until the next retry_of().
   [[nodiscard]] Delivery retry_of(const Address& caller, TimerId id, const CallRecord& record);
   /// Records that a retried answered() or failed() handler succeeded.
   void retry_committed() { stuck_.set(stuck() - 1); }
@@ -58,7 +58,8 @@ class CallManager {
 
   const Application& application_;
   IncomingCall incoming_;
-  // Copy of the request for answered() or failed(). The original is freed before they run.
+  // answered() and failed() receive the call's request. This is a copy, because the stored one is freed before they
+  // run.
   std::vector<std::byte> request_;
   std::vector<std::byte> answer_;
   Counter stuck_;

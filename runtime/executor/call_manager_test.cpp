@@ -204,8 +204,8 @@ MemoryJournal random_payments(const Genesis& genesis, std::mt19937_64& random) {
     add.operator()<Bump>(1 + random() % purses, 0);
     add.operator()<Deposit>(1 + random() % purses, 1U, 0);
   }
-  // Alarm makes a purse log its balance. Send it twice: the first also triggers retries of skipped handlers, so only
-  // the second logs the final balance.
+  // An Alarm message makes a purse actor log its balance. The first Alarm also makes the purse retry any handlers that
+  // were skipped, which can change the balance. Send a second Alarm to log the final balance.
   for (int audit = 0; audit < 2; ++audit) {
     for (int tick = 0; tick < 4; ++tick) seal(1min);
     for (std::uint64_t key = 1; key <= purses; ++key) add.operator()<Alarm>(key, 0U);

@@ -36,7 +36,8 @@ constinit thread_local SignalStack* thread_signal_stack = nullptr;
 constinit thread_local volatile bool is_handling_signal = false;
 constinit thread_local sigjmp_buf* volatile nested_fault = nullptr;
 
-/// Runs `step`, which reads memory that the failed code may have corrupted. Returns false if it raises a signal.
+/// Runs `step` inside the signal handler, and survives if `step` itself crashes, in which case it returns false. That
+/// can happen because `step` reads memory that the crashed code may have corrupted.
 template <class Step>
 bool run_despite_faults(const Step& step) {
   sigjmp_buf landing;
@@ -81,8 +82,9 @@ void pass_to_previous_handler(int signal, siginfo_t* info, void* registers) {
   std::abort();
 }
 
-/// Records the cause and stack of a crash. Returns true if a timeout or stack overflow interrupted a library call. The
-/// caller must then let the thread finish the library call. The stack is set up to fault again when that call returns.
+/// Records the cause and stack of a crash. A timeout or stack overflow may interrupt a library call, such as malloc(),
+/// that holds a lock. This function then arranges a second fault for when that call returns, and returns true. The
+/// caller must resume the thread, so that the call can finish.
 bool note_failure(CrashContext& context, int signal, const siginfo_t& info, const Backtrace& stack) {
   const bool is_overflow = signal == SIGSEGV && thread_signal_stack->is_overflow(info.si_addr);
   context.signal = signal;
@@ -104,7 +106,8 @@ void handle_failure(CrashContext& context, int signal, const siginfo_t& info, uc
   if (context.signal == 0) run_despite_faults([&] { stack.retry_from_caller(registers); });
   registers.uc_mcontext = interrupted;
   if (context.signal == 0 && note_failure(context, signal, info, stack)) return;
-  // Jumping out of the allocator could leave it locked, so keep running until the watchdog's next timeout signal.
+  // Abandoning a timed-out handler inside malloc() could leave the allocator locked. Let it continue instead; the
+  // watchdog will send another timeout signal.
   if (signal == timeout_signal && stack.is_in_allocator() && context.recovery != nullptr) return;
   context.is_heap_suspect = stack.is_in_allocator();
   if (context.recovery == nullptr) report_and_die(context);
@@ -164,7 +167,8 @@ void install_crash_handler() {
     Backtrace::prepare();
     struct sigaction action{};
     action.sa_sigaction = on_crash_signal;
-    // SA_NODEFER leaves the signal mask unchanged, so sigsetjmp() needs no system call to save it.
+    // After a crash in a query, the signal handler jumps back to the executor. SA_NODEFER leaves the signal mask
+    // unchanged meanwhile, so sigsetjmp() need not save the mask, which would take a system call.
     action.sa_flags = SA_SIGINFO | SA_ONSTACK | SA_NODEFER | SA_RESTART;
     for (const auto& [signal, cause] : crash_causes)
       sigaction(signal, &action, &previous_actions[static_cast<std::size_t>(signal)]);

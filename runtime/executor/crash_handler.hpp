@@ -30,7 +30,8 @@ struct CrashContext {
   const Application* application = nullptr;
   CrashMarker* marker = nullptr;
   sigjmp_buf* recovery = nullptr;  ///< Where to continue after a failure. If null, a failure ends the process.
-  int postponements = 0;           ///< Number of timeout signals ignored during an Uninterruptible section.
+  /// Counts the timeout signals that were ignored because the code was in a section that must not be interrupted.
+  int postponements = 0;
 
   // Set by the signal handler. The executor resets `signal` and `cause` after it recovers from a failed query.
   int signal = 0;

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Records what an executor is running. A node keeps its markers in a file that survives a process crash (see
-/// crash_markers.hpp). Only the executor's thread and its signal handlers use the fields that are not atomic.
+/// A crash marker records which handler an executor is running, so that a crash can be attributed to it. A node keeps
+/// its markers in a file that survives a process crash (see crash_markers.hpp). Only the executor's thread and its
+/// signal handlers use the fields that are not atomic.
 
 #include <atomic>
 #include <cstddef>
@@ -51,7 +52,8 @@ struct alignas(128) CrashMarker {
   InvocationInfo invocation;
   std::atomic<std::uint64_t> steps{0};         ///< Incremented before and after user code, so odd while it runs.
   std::atomic<std::uint64_t> overdue_step{0};  ///< Value of `steps` when the watchdog last detected a timeout.
-  std::uint64_t next_batch = 0;                ///< All earlier batches are complete. 0 if no executor uses the marker.
+  /// The first batch that the executor has not finished. 0 if no executor uses the marker.
+  std::uint64_t next_batch = 0;
   std::atomic<TimeLimit> limit{TimeLimit::handler};
   std::atomic<std::int32_t> thread{0};  ///< Kernel ID of the executor's thread.
   std::uint32_t has_crashed = 0;        ///< 1 if the handler call in `invocation` crashed the process.

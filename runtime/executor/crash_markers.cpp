@@ -49,8 +49,8 @@ class CrashMarkers::Store final : public CrashMarkerStore {
 
   void save() override {
     while (is_saving_.test_and_set(std::memory_order_acquire)) std::this_thread::yield();  // Pairs with clear().
-    // True if no more handlers can run, because execution is disabled or a handler has crashed or hung. The saved
-    // markers then cannot become out of date.
+    // The file records whether its markers may lag behind the executors. They cannot lag if no more handlers will run,
+    // because execution is disabled or a handler has crashed or hung.
     bool is_stopped = !executes_;
     for (std::uint32_t i = 0; i < executors_limit; ++i) {
       CrashMarker& saved = saved_.slots()[i];

@@ -9,9 +9,9 @@
 /// directory. The file survives a process crash but may be stale after a power failure. A file that is invalid or has
 /// another version is reset.
 ///
-/// A store to a mapped page blocks while the file system is stalled. A node therefore moves the markers to ordinary
-/// memory before it serves clients, and saves them periodically and on a crash. The file's `lags` field is 1 if the
-/// executors may have run more batches than the file records.
+/// Writing to a mapped page blocks while the file system is stalled, which would stall the executors. Before serving
+/// clients, a node therefore moves the markers to ordinary memory, and from then on copies them to the file
+/// periodically and on a crash. The `lags` field is 1 if the file may be behind the executors.
 ///
 ///      0       8         12     16         24                   3712       3840
 ///     +-------+---------+------+----------+--------------------+----------+----------+--
@@ -43,7 +43,8 @@ class CrashMarkers {
     std::uint64_t count = 0;
   };
 
-  /// Maps the file and counts one crash for each invocation that ended the previous process.
+  /// Opens and memory-maps the marker file. If the file shows that a handler call crashed the previous process, adds
+  /// one to that call's crash count.
   [[nodiscard]] static Result<CrashMarkers> open(Disk& disk, const std::string& directory);
   /// Like open(), but works on an in-memory copy and never modifies the file.
   [[nodiscard]] static Result<CrashMarkers> inspect(Disk& disk, const std::string& directory);
@@ -57,22 +58,25 @@ class CrashMarkers {
   [[nodiscard]] std::span<const InvocationInfo> interrupted() const { return interrupted_; }
   /// Returns the last batch that an earlier process completed on all its executors.
   [[nodiscard]] std::uint64_t executed_batch() const;
-  /// Lowers executed_batch() to `last_batch`, the end of the journal, because new batches will reuse higher indexes.
+  /// Caps executed_batch() at `last_batch`, the end of the journal. Any higher indexes will be reused for new batches,
+  /// which must not count as already executed.
   void truncate(std::uint64_t last_batch);
 
-  /// Returns an array of executors_limit markers, valid for the lifetime of this object.
+  /// Returns the array in which each executor records what it is running. The array has executors_limit entries and
+  /// lives as long as this object.
   [[nodiscard]] CrashMarker* slots();
 
-  /// Replaces the file mapping with ordinary memory at the same address, so that a write to a marker cannot block on
-  /// the disk. The caller must then call save() periodically. Pass false for `executes` if only queries will run.
-  /// `disk` must be a real disk, and no executor may be running.
+  /// Keeps a stalled disk from blocking the executors when they update their crash markers. Replaces the memory-mapped
+  /// file with ordinary memory at the same address, so the caller must then call save() periodically. `executes` is
+  /// false if the node will run only queries. `disk` must be a real disk, and no executor may be running.
   [[nodiscard]] Result<void> detach(Disk& disk, const std::string& directory, bool executes);
   /// After detach(), copies the markers to the file. The destructor also does this. May block on the disk. Thread-safe.
   void save() {
     if (store_) store_->save();
   }
-  /// Call at startup. If the previous process was killed after detach(), the file may understate how far it executed.
-  /// In that case, raises executed_batch() to `committed_batch`, because any committed request may have been answered.
+  /// Call at startup. After detach(), the file is saved only periodically, so a killed process may have executed more
+  /// batches than the file shows. In that case, this function assumes that all batches up to `committed_batch` were
+  /// executed, because clients may have received their replies.
   void assume_executed(std::uint64_t committed_batch);
 
  private:

@@ -106,7 +106,7 @@ TEST_CASE("after a kill, committed batches count as executed unless an invocatio
   CHECK(executed_after_kill() == 9);
   SUBCASE("a hang") {
     live->save();
-    CHECK(executed_after_kill() == 9);  // A handler counts as hung only after many more save() calls.
+    CHECK(executed_after_kill() == 9);  // The handler does not count as hung yet. That takes many more save() calls.
     for (int i = 0; i < 100; ++i) live->save();
   }
   SUBCASE("a crash") {

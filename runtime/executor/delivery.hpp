@@ -17,7 +17,8 @@ struct Delivery {
   std::uint64_t cause_seq = 0;
   std::int64_t stamp_ns = 0;  ///< Time that the handler sees as now(), unless the actor already saw a later time.
   Address sender = {};
-  /// The originating request or timer exceeded cascade_bytes. The handler may then send only one new message.
+  /// True if the original request or timer has caused more undelivered messages than Limits::cascade_bytes allows. To
+  /// stop that growth, the handler may send only one new message.
   bool is_runaway = false;
   std::uint64_t session = 0;
   std::uint64_t request = 0;
@@ -28,7 +29,8 @@ struct Delivery {
   std::uint64_t call = 0;             ///< Id of the call within the calling actor, or of the timer that fired.
   Principal principal = anonymous;
 
-  /// Returns true for the outcome of a call. `message_type` is then that of the request, and `payload` is the answer.
+  /// Returns true if this message brings the result of a Context::call() back to the caller. `payload` then holds the
+  /// answer, but `message_type` is the type of the request that the caller sent.
   [[nodiscard]] bool is_outcome() const { return role == MessageRole::outcome || role == MessageRole::retry; }
 };
 

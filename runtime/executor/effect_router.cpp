@@ -76,8 +76,8 @@ bool EffectRouter::put(const EffectHeader& effect) {
     return put_frame({.route = effect.request, .replies = is_solicited ? 1U : 0U}, effect);
   }
   if (effect.session == 0) return true;  // No client is waiting, as when a timer caused the reply.
-  // Forward the reply to the shard that received the request. If several actors reply, that shard decides
-  // deterministically which reply is first.
+  // Several actors may reply to one request, and only the first reply counts. Forward this reply to the shard that
+  // received the request, which chooses the first one deterministically.
   if (effect.origin != outbox_.shard) return put_message(effect);
   if (is_durable(effect.session)) return put_session_reply(effect);
   session_manager_.note_reply(effect);

@@ -65,12 +65,12 @@ class EffectRouter {
   [[nodiscard]] std::uint64_t progress() const { return progress_; }
 
  private:
-  /// The rings to and from another executor, and the number of message exchanges (passes) that it has finished.
+  /// The link to another executor. `passes_closed` counts the exchanges of actor messages that it has finished.
   struct Peer {
     ByteRing* inbound = nullptr;
     ByteRing* outbound = nullptr;
     std::uint64_t passes_closed = 0;
-    PassReport reports[2] = {};  ///< That executor's last two reports, indexed by pass mod 2.
+    PassReport reports[2] = {};  ///< The last two PassReports from the other executor. Pass N uses element N % 2.
   };
 
   [[nodiscard]] bool put(const EffectHeader& effect);

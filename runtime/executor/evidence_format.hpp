@@ -50,7 +50,7 @@ struct EvidencePart {
     page_hash,        ///< Low 64 bits of the hash of a page.
     actor_hash,       ///< Low 64 bits of the hash of the actor's whole arena.
     page,             ///< Contents of a page when the evidence file was saved.
-    corrupt_page,     ///< No data. The page did not match its checksum.
+    corrupt_page,     ///< Marks a page that did not match its checksum. This kind carries no data.
   };
   std::uint32_t at = 0;              ///< Offset in the actor's arena, in 16-byte units.
   std::uint32_t bytes_and_kind = 0;  ///< The size of the data times 256, plus the kind.
@@ -65,7 +65,7 @@ struct EvidencePart {
 };
 static_assert(sizeof(EvidencePart) == 8);
 
-/// The fields of an EffectHeader that the handler chooses.
+/// Describes one recorded output of a handler, such as a reply or a message to an actor. The payload follows it.
 struct EvidenceEffect {
   std::uint32_t length;
   EffectKind kind;

@@ -75,8 +75,8 @@ class PartWriter {
   }
 
  private:
-  /// Compares the arena's first block, which holds the actor struct, with its old contents 16 bytes at a time, and
-  /// records the differences.
+  /// Records the handler's changes to the actor struct, which is the arena's first block. Finds them by comparing the
+  /// old and new contents, 16 bytes at a time.
   void add_struct(const std::byte* old, const std::byte* now, std::size_t bytes) {
     end_ += record_share_bytes;
     for (std::size_t at = unrecorded_prefix_bytes - sizeof(ArenaHeader); at < bytes; at += 16)

@@ -48,8 +48,9 @@ class EvidenceRecorder final : private HashObserver {
   /// Records that a page of an actor did not match its checksum.
   void record_corrupt_page(const Address& actor, std::uint64_t page);
 
-  /// Moves the recorded data out, and continues with an empty ring buffer. If `pages_after` is set, the result also has
-  /// copies of the arena pages that changed after that batch, up to twice the size of the ring. Call between handlers.
+  /// Returns everything recorded so far, and starts an empty recording. If `pages_after` names a batch, the result also
+  /// includes the pages of actor memory that changed after that batch, limited to twice the size of the recording
+  /// buffer. Call between handlers.
   [[nodiscard]] RecordedEvidence take(std::optional<std::uint64_t> pages_after);
   /// Asks the executor's thread to run take() in its next poll(), and returns a future for the result. Any thread may
   /// call this, but only one request may be outstanding.
@@ -74,15 +75,18 @@ class EvidenceRecorder final : private HashObserver {
   void serve_request();
 
   ActorHost& host_;
-  std::byte* top_ = nullptr;          // End of the newest record.
-  std::byte* last_start_ = nullptr;   // A record that starts above this address may not fit in the chunk.
+  std::byte* top_ = nullptr;  // End of the newest record.
+  // Highest address in the current chunk at which a record of maximum size still fits.
+  std::byte* last_start_ = nullptr;
   EvidenceRecord* hashes_ = nullptr;  // The record of the actor that is being hashed, or null.
   std::uint64_t batch_;
   std::size_t chunk_ = 0;
   std::vector<std::uint64_t> newest_batch_;  // For each chunk of the ring buffer, the last batch recorded in it.
   RecordedEvidence ring_;                    // Circular buffer of records. Its `chunks` are in address order.
 
-  std::atomic<bool> requested_{false};  // Set (release) after request() writes the next two fields.
+  // Tells the executor that another thread wants a copy of the records. request() sets it with release ordering, after
+  // writing the next two fields.
+  std::atomic<bool> requested_{false};
   std::optional<std::uint64_t> pages_after_;
   std::promise<RecordedEvidence> result_;
 };

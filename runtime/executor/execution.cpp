@@ -44,8 +44,9 @@ Result<void> Execution::require_capacity(const Application& application, const G
   if (bytes > host_limits().memory_bytes / memory_share)
     return fail(
         ErrorCode::usage,
-        fmt::format("{} and {} ([threads]) with {} batches of {} bytes ([batches]) need {} of memory for "
-                    "batches and rings, more than half of this host's {}; use fewer executors, perimeters or batches",
+        fmt::format("{} and {} with {} batch buffers of {} bytes need {} of memory, more than half of this host's {}; "
+                    "configure fewer executors or perimeters (client I/O threads) in [threads], or fewer or smaller "
+                    "buffers in [batches]",
                     pluralize(options.executors, "executor"), pluralize(options.perimeters, "perimeter"), options.slabs,
                     options.max_batch_bytes, gib(bytes), gib(host_limits().memory_bytes)));
   return {};

@@ -37,7 +37,7 @@ class Execution {
     CrashMarker* crash_markers = nullptr;  ///< Optional array where each executor records the message it is running.
     /// Snapshot settings for each executor. A `quota_bytes` of 0 disables snapshots.
     SnapshotCapture::Options capture{.quota_bytes = 0};
-    std::uint64_t last_index = 0;  ///< Batch index of the snapshot to restore(), or 0.
+    std::uint64_t last_index = 0;  ///< Index of the last batch in the snapshot given to restore(), or 0.
     bool sparse_slabs = false;     ///< See BatchPool::Options::sparse.
   };
 
@@ -46,7 +46,7 @@ class Execution {
   [[nodiscard]] static Result<void> require_capacity(const Application& application, const Genesis& genesis,
                                                      const Options& options);
 
-  /// `application` must outlive this object.
+  /// Creates the executors and their queues, but starts no thread. `application` must outlive this object.
   Execution(const Application& application, const Genesis& genesis, const Options& options);
   Execution(const Execution&) = delete;
   Execution& operator=(const Execution&) = delete;
@@ -65,8 +65,8 @@ class Execution {
   [[nodiscard]] const Executor& executor(std::uint32_t executor) const { return *executors_[executor]; }
   [[nodiscard]] Executor& executor(std::uint32_t executor) { return *executors_[executor]; }
   [[nodiscard]] TrapReporter& traps(std::uint32_t executor) { return executors_[executor]->traps(); }
-  /// Returns the number of calls between actors in which the caller failed to handle the result, and will retry.
-  /// Thread-safe.
+  /// Returns the number of calls between actors whose answered() or failed() handler trapped and is waiting to be
+  /// retried. Thread-safe.
   [[nodiscard]] std::uint64_t stuck_calls() const {
     std::uint64_t sum = 0;
     for (const auto& each : executors_) sum += each->stuck_calls();
@@ -86,7 +86,7 @@ class Execution {
   [[nodiscard]] ByteRing& queries(std::uint32_t executor, std::uint32_t perimeter) {
     return *queries_[executor * options_.perimeters + perimeter];
   }
-  /// Returns null if there are no client I/O threads.
+  /// Returns the queue that carries queries from the sequencer to the executors, or null if no clients are served.
   [[nodiscard]] ReadQueue* reads() { return reads_.get(); }
   /// Returns the executor that owns `actor`.
   [[nodiscard]] std::uint32_t owner(const Address& actor) const {

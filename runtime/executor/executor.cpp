@@ -65,7 +65,8 @@ void Executor::begin(const BatchView& batch) {
     phase_ = Phase::checkpoint;
     return;
   }
-  // If a breakpoint is set, read the records of all executors, because the breakpoint may be on any of them.
+  // An executor normally reads only its own records. If a replay must pause at a given record (pause_seq_), read all
+  // records, because that one may belong to another executor.
   const bool reads_all = options_.pool == nullptr || pause_seq_ != 0;
   records_ = {batch.payload, reads_all ? std::nullopt : options_.pool->records_for(batch_.index, options_.index)};
   batch_round_ = 0;
@@ -171,8 +172,8 @@ bool Executor::run_records() {
   return true;
 }
 
-/// Runs the remaining queued queries that must run before the batch's last record. run_records() can miss some, because
-/// it skips the records of other executors.
+/// Runs the queued queries that are ordered before the batch's last record. Queries normally run just before the record
+/// that follows them, but this executor skips records that belong to other executors, so some may be left.
 bool Executor::run_overtaken_reads() {
   return reads_.run_before(batch_.first_seq - 1 + batch_.record_count, batch_.last_time_ns);
 }
@@ -287,8 +288,8 @@ void Executor::settle() {
 }
 
 bool Executor::checkpoint() {
-  // Run the queries that are ordered before the batch's last record. This normally happens after run_records(), but a
-  // batch that runs no handlers skips that phase.
+  // Queries that arrived before the batch's last record must not see later batches, so run them now. Usually they have
+  // already run after run_records(), but a batch that runs no handlers skips that step.
   if (!run_overtaken_reads()) return false;
   host_.remove_stopped();
   if (options_.collector != nullptr && is_checkpoint_) {
@@ -325,8 +326,8 @@ void Executor::resume(const JournalPosition& position) {
 
 void Executor::publish_due() {
   if (options_.due == nullptr) return;
-  // Ask for another batch at once if actor messages are undelivered or a request still waits for its reply. A request
-  // that no handler answers gets an empty reply, but only after all actor messages have been delivered.
+  // Ask for another batch at once if there is unfinished work: actor messages to deliver, or a request without a reply.
+  // Such a request gets an empty reply at the end of the first batch that leaves no actor message undelivered.
   const bool due_now = !deferred_.empty() || session_manager_.has_waiting();
   const std::int64_t due_ns = due_now ? NextDue::messages_deferred : host_.earliest_deadline_ns();
   // Pairs with the acquire load in Sequencer::earliest_due_ns().

@@ -72,7 +72,8 @@ class Executor {
   /// returns false for the batch that completes an upgrade, because only the new release may continue past it.
   [[nodiscard]] bool step(const BatchView& batch, bool take_snapshot = false);
 
-  /// These three functions load a snapshot into a new executor. Restore every shard first, then call resume().
+  /// To load a snapshot into a new executor, call restore_arena() for each arena and restore_effects() for each shard.
+  /// Then call resume().
   [[nodiscard]] Result<void> restore_arena(std::uint32_t number, std::uint32_t actor_type, std::uint64_t key,
                                            std::uint64_t image_bytes, GrowingBuffer buffer) {
     return host_.restore_arena(number, actor_type, key, image_bytes, std::move(buffer));
@@ -103,7 +104,7 @@ class Executor {
   [[nodiscard]] bool has_blocked_output() const;
   /// Stops running queries while `hold` is true. They stay queued. Thread-safe.
   void hold_queries(bool hold) { queries_.store(hold ? Queries::stopping : Queries::served); }
-  /// Returns true once the executor has seen hold_queries(true), so that no query is running. Thread-safe.
+  /// Returns true once hold_queries(true) has taken effect, which guarantees that no query is running. Thread-safe.
   [[nodiscard]] bool has_stopped_queries() const { return queries_.load() == Queries::stopped; }
 
   /// Advances the current snapshot capture and returns the amount of work done. May be called during a batch. That

@@ -27,7 +27,8 @@ class ExecutorAgent final : public Agent {
     return std::min(
         {wants_idle_hash() ? next_hash_ns_ : INT64_MAX, executor_.streams().deadline_ns(), next_scrub_ns()});
   }
-  /// Makes the agent record its shards' hashes in `hashes` when it is idle. Call before its thread starts.
+  /// Makes the executor store the state hashes of its shards in `hashes` when it is idle. If the process is killed, a
+  /// new build of the program can verify its replay against them. Call before the executor's thread starts.
   void hash_when_idle(IdleHashes& hashes) { idle_hashes_ = &hashes; }
   /// Returns the number of batches that had to wait for a snapshot. Thread-safe.
   [[nodiscard]] std::uint64_t delayed_batches() const { return delayed_batches_.value(); }
@@ -35,7 +36,8 @@ class ExecutorAgent final : public Agent {
  private:
   /// Limits the batches executed per poll, so that other components on the same thread are not starved.
   static constexpr int batches_per_poll = 4;
-  /// Rate limit for hashing the state when idle: one hash per interval on average, in bursts of up to hash_burst.
+  /// An executor hashes its state when it runs out of batches. To limit the cost, it does so at most once per
+  /// hash_interval_ns on average, and at most hash_burst times in quick succession.
   static constexpr std::int64_t hash_interval_ns = 100'000'000;
   static constexpr std::int64_t hash_burst = 64;
 

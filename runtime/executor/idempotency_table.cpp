@@ -103,7 +103,8 @@ bool IdempotencyTable::remove_if_expired(RequestKey id, std::int64_t now_ns) {
   return true;
 }
 
-/// Removes a few expired keys, and more if the request would otherwise lack room for a large reply.
+/// Spreads the cleanup of expired idempotency keys over requests. Normally removes up to four of the oldest keys, but
+/// continues for as long as this client has no room to cache a 1 MiB reply.
 void IdempotencyTable::remove_expired(const Attempt& attempt) {
   constexpr int usual_removals = 4;
   remove_if_expired(attempt.id, attempt.time_ns);

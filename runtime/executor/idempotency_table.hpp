@@ -37,21 +37,21 @@ class IdempotencyTable {
     std::uint64_t route = 0;
   };
 
-  /// The table's Root struct occupies root_bytes at `root_offset` in the arena's first block. Those bytes must be zero
-  /// for a new table.
+  /// Opens the table that is stored in `arena`. Its header (Root) takes root_bytes at `root_offset` in the arena's
+  /// first block. If those bytes are all zero, the table is empty.
   IdempotencyTable(Arena& arena, std::uint32_t root_offset, const Genesis& genesis)
       : arena_(arena),
         root_offset_(root_offset),
         window_ns_(std::int64_t{genesis.idempotency_window_ms} * 1'000'000),
         max_bytes_(genesis.idempotency_bytes) {}
 
-  /// Checks whether a request is a duplicate. If the request is new or still running, also remembers its connection for
-  /// take_waiter().
+  /// Checks whether a request is a duplicate. If the request is new or still running, also remembers its connection, so
+  /// that take_waiter() can later tell where to send the reply.
   [[nodiscard]] RequestAdmission admit(const Attempt& attempt);
   /// Caches the reply to a running request. Returns false if the request is not running.
   [[nodiscard]] bool reply(const RequestKey& id, const CachedReply& reply);
-  /// Removes and returns one connection that awaits the reply to `id`. Returns nullopt if there is none, or if the
-  /// request is still running.
+  /// Once request `id` has finished, returns one of the connections that are waiting for its reply, and removes it from
+  /// the waiting list. Returns nullopt if no connection is waiting or the request is still running.
   [[nodiscard]] std::optional<std::uint64_t> take_waiter(const RequestKey& id);
 
   [[nodiscard]] bool is_running(const RequestKey& id) const;
@@ -70,7 +70,7 @@ class IdempotencyTable {
     std::uint32_t message_type = 0;
     TrapKind trap = TrapKind::none;
     EffectKind kind = EffectKind::nothing;
-    Verdict verdict = Verdict::attached;  ///< Result of admit() for a retry: attached, replied or lost.
+    Verdict verdict = Verdict::attached;  ///< What admit() returns if the client retries this request.
   };
   struct Root {
     HashMap<RequestKey, Entry> entries;

@@ -37,7 +37,8 @@ void IdleHashes::save() {
   const std::vector<Entry> newest = unsaved_->entries;
   lock.unlock();
   for (std::size_t shard = 0; shard < newest.size(); ++shard) {
-    // The fences order the stores, so that a kill cannot leave the hash of one batch with the index of another.
+    // The process may be killed between these stores. Invalidate the entry first and set its batch index last, so that
+    // the file never pairs one batch's hash with another batch's index. The fences keep the stores in this order.
     Entry& entry = entries_[shard];
     entry.batch = 0;
     std::atomic_signal_fence(std::memory_order_seq_cst);

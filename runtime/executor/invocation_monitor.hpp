@@ -46,7 +46,8 @@ class InvocationMonitor {
     return batch_has_skips_ && std::ranges::binary_search(options_.skips, id);
   }
 
-  // The fences order these stores with respect to signal handlers on this thread.
+  // enter() and leave() tell the crash handler which handler call is running. The fences keep the compiler from
+  // reordering the stores, because a signal can interrupt this thread at any point.
   void enter(const InvocationInfo& invocation) {
     marker_.invocation = invocation;
     marker_.step();

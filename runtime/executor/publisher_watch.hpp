@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Reports which watched actors have published an event or stopped. Actors are grouped into buckets by the hash of
-/// their address, so that the check after each handler is a single bit test, regardless of the number of subscribers.
-/// Executor thread only.
+/// Reports when an actor whose stream has waiting subscribers publishes an event or stops. Actors are grouped into
+/// buckets by the hash of their address, so that the check after each handler is a single bit test, regardless of the
+/// number of subscribers. Executor thread only.
 
 #include <bitset>
 #include <cstdint>
@@ -15,8 +15,8 @@ class PublisherWatch {
  public:
   using Bucket = std::uint16_t;
 
-  /// Starts watching the actor whose address hash is `hash`, and returns its hash bucket. The watch ends when any actor
-  /// in that bucket publishes an event or stops.
+  /// Asks for one notification when an actor next publishes an event or stops. `hash` is the hash of its address.
+  /// Actors are watched per hash bucket, so another actor may trigger the notification. Returns the actor's bucket.
   Bucket watch(std::uint64_t hash) {
     changed_.reserve(watched_.size());
     watched_[bucket_of(hash)] = true;
@@ -27,7 +27,8 @@ class PublisherWatch {
     watched_[bucket_of(hash)] = false;
     changed_.push_back(bucket_of(hash));
   }
-  /// Calls visit(bucket) for each watched bucket in which an actor has published or stopped since the last call.
+  /// Reports the watched actors that have published an event or stopped since the last call. Actors are tracked by hash
+  /// bucket, so this calls visit(bucket) for each affected bucket.
   template <class Visit>
   void take_changes(Visit&& visit) {
     for (const Bucket bucket : changed_) visit(bucket);

@@ -9,8 +9,8 @@ namespace {
 /// Each query handler has a penalty, in nanoseconds. A failed query adds its running time, multiplied by this factor.
 /// The penalty decreases by one second every second.
 constexpr std::int64_t penalty_factor = 10;
-/// While a handler's penalty exceeds this value, its queries are refused if their connection recently caused a failure.
-/// While the penalty exceeds twice this value, all of its queries are refused.
+/// Above this penalty, a handler is unavailable to the connections whose queries recently failed. Above twice this
+/// penalty, it is unavailable to all connections.
 constexpr std::int64_t tolerated_penalty_ns = 2'500'000'000;
 constexpr std::int64_t backtrace_interval_ns = 60'000'000'000;
 

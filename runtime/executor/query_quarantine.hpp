@@ -20,8 +20,8 @@ namespace lockstep {
 class QueryQuarantine {
  public:
   static constexpr std::int64_t leak_limit_bytes = 256 << 20;
-  /// After a query times out, its handler runs under a shorter time limit for a probation period. The period is the
-  /// query's run time multiplied by this factor.
+  /// After a query times out, later queries of the same type get a shorter time limit for a while. That period lasts
+  /// this many times as long as the failed query ran.
   static constexpr std::int64_t probation_factor = 30;
 
   struct Source {
@@ -31,7 +31,8 @@ class QueryQuarantine {
   struct Failure {
     std::int64_t duration_ns = 0;
     std::int64_t leaked_bytes = 0;
-    bool used_full_limit = false;  ///< The query timed out under the normal time limit, not the shortened one.
+    /// The query ran for the whole normal time limit, not the shorter one that applies after an earlier timeout.
+    bool used_full_limit = false;
   };
   /// What the caller should log about a failure.
   enum class Report { nothing, backtrace, disabled };
@@ -47,8 +48,8 @@ class QueryQuarantine {
  private:
   struct History {
     std::int64_t probation_end_ns = 0;
-    /// A failed query moves this time forward in proportion to how long the query ran. The handler refuses queries
-    /// while this time is more than a few seconds in the future.
+    /// Limits the time that failing queries can waste. Each failure adds a penalty, proportional to the query's run
+    /// time, to this timestamp. The handler's queries are refused while it is more than a few seconds in the future.
     std::int64_t penalty_end_ns = 0;
     std::int64_t next_report_ns = 0;
     std::int64_t leaked_bytes = 0;
@@ -56,7 +57,8 @@ class QueryQuarantine {
     std::uint64_t failures = 0;
   };
 
-  // Bit (handler % 64) is set once a handler has failed. Relaxed, because the mutex guards the data in `handlers_`.
+  // Lets the queries of a handler that has never failed skip the mutex. Bit (handler % 64) is set at the handler's
+  // first failure. Relaxed, because the mutex guards the data in `handlers_`.
   std::atomic<std::uint64_t> failed_bits_{0};
   std::mutex mutex_;
   std::map<std::uint32_t, History> handlers_;

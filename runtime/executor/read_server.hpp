@@ -27,7 +27,7 @@ namespace lockstep {
 
 class ReadServer {
  public:
-  /// `queue` is null if the executor serves no clients.
+  /// Creates a server that runs the queries arriving on `queue`, which is null if the executor serves no clients.
   ReadServer(ReadQueue* queue, std::uint32_t executor, std::uint32_t shards, ActorHost& host, EffectRouter& router);
 
   /// Runs reads that are ready after the batch `executed`. Returns their count. Call between batches.
@@ -40,12 +40,13 @@ class ReadServer {
     return seq <= first_seq_ || run_overtaken(seq, time_ns);
   }
 
-  /// Notes that backpressure delays request `seq`. Later reads of the shard then wait for that request.
+  /// Call when request `seq` is postponed because its shard has sent too many messages. Later reads of that shard then
+  /// wait until the request has run.
   void note_delayed(std::uint32_t shard, std::uint64_t seq);
   /// Notes that a request which backpressure had delayed has now run. Call run_resumed() before the next handler.
   void note_resumed(std::uint32_t shard, const RecordHeader& request);
-  /// Runs the reads that waited for the request last passed to note_resumed(). Returns false, and must be called again,
-  /// if a reply ring is full.
+  /// Runs the reads that had to wait for a delayed request, once note_resumed() has reported that request. Returns
+  /// false, and must be called again, if a reply ring is full.
   [[nodiscard]] bool run_resumed();
 
   /// Returns true if a read is queued. Thread-safe.
@@ -54,8 +55,9 @@ class ReadServer {
  private:
   using Frames = std::deque<std::vector<std::byte>>;
   struct DelayedShard {
-    std::uint64_t last_seq = 0;             ///< Sequence number of the newest request delayed by backpressure.
-    std::map<std::uint64_t, Frames> reads;  ///< Waiting reads, keyed by the seq of the request they wait for.
+    std::uint64_t last_seq = 0;  ///< Sequence number of the newest request delayed by backpressure.
+    /// Reads that must run after a delayed request, keyed by that request's sequence number.
+    std::map<std::uint64_t, Frames> reads;
   };
 
   [[nodiscard]] std::span<const std::byte> peek(ByteRing& ring);
@@ -68,8 +70,10 @@ class ReadServer {
   std::uint32_t shards_;
   ActorHost& host_;
   EffectRouter& router_;
-  std::uint64_t first_seq_ = 0;  // A lower bound on the `seq` of the queued reads. Reset for each batch.
-  int cancelled_ = 0;            // Reads dropped since the last run_ready().
+  // Records up to this sequence number can run without checking for queued reads that must run first. Reset for each
+  // batch.
+  std::uint64_t first_seq_ = 0;
+  int cancelled_ = 0;  // Reads dropped since the last run_ready().
   std::map<std::uint32_t, DelayedShard> delayed_;
   Frames resumed_;
   std::int64_t resumed_ns_ = 0;

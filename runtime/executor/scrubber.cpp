@@ -19,7 +19,8 @@ void Scrubber::step(std::int64_t now_ns) {
   constexpr std::int64_t step_interval_ns = 10'000'000;
   constexpr std::int64_t rest_ns = 1'000'000'000;
   constexpr std::uint64_t step_bytes = 256U << 10U;
-  // Each page counts as at least this much of step_bytes, because even a tiny arena costs a few cache misses.
+  // Each step checks about step_bytes of memory. A smaller page is charged as this many bytes, because checking even a
+  // tiny arena costs a few cache misses.
   constexpr std::uint64_t min_cost_bytes = 1024;
   next_step_ns_ = now_ns + step_interval_ns;
   for (std::uint64_t bytes = 0; bytes < step_bytes; ++next_.page) {
@@ -71,7 +72,8 @@ void Scrubber::report() {
 
 void Scrubber::before_checkpoint() {
   const std::optional<Place> place = std::exchange(finding_, std::nullopt);
-  // The arena may have been renumbered since the corrupt page was found. If so, the next scan finds the page again.
+  // `place` identifies the corrupt page by its arena's number, which can change when an actor is deleted. In that case
+  // do nothing: the next scan finds the page again.
   if (!place || !exists(*place)) return;
   Shard& shard = shard_at(*place);
   if (shard.memory().is_intact(place->arena, place->page)) return;

@@ -28,7 +28,7 @@ class Scrubber {
   void start(bool is_member);
   /// Returns the monotonic time at which step() is due, or INT64_MAX.
   [[nodiscard]] std::int64_t deadline_ns() const { return next_step_ns_; }
-  /// Verifies the next few pages.
+  /// Checks the next few pages of actor memory against their checksums.
   void step(std::int64_t now_ns);
   /// On a cluster member, rehashes the last corrupt page found, if any. The state hash then differs from that of the
   /// other members, so the cluster detects the corruption. Call before hashing a checkpoint.

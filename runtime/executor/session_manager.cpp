@@ -43,7 +43,7 @@ wire::WireError rejection_of(Verdict verdict) {
   }
 }
 
-/// Returns true if any of the effects completes the request.
+/// Returns true if a handler's output contains a result for the client, and not only messages to other actors.
 bool has_reply(std::span<const std::byte> effects) {
   while (!effects.empty()) {
     const auto& effect = *reinterpret_cast<const EffectHeader*>(effects.data());
@@ -187,8 +187,8 @@ void SessionManager::forget_answered() {
   next_sessionless_ = 0;
 }
 
-/// Copies a reply to the output buffer. A reply to a durable session is the same on every replica, so it is also added
-/// to the shard's output hash.
+/// Copies a reply to the output buffer. If the client's session is stored in the journal (durable), every replica
+/// produces the same reply, so the reply is also added to the output hash that replicas compare.
 std::span<const std::byte> SessionManager::stage(const EffectHeader& effect, std::span<const std::byte> payload) {
   EffectStage& output = host_.begin_own_effects();
   output.add_bytes(effect, payload);
@@ -232,7 +232,8 @@ const SessionManager::Recipient* SessionManager::recipient(const EffectHeader& e
     return take_waiter(effect) ? &*recipient_ : &recipient_.emplace(0U, 0U);
   }
   const auto to = table(effect.origin).reply(effect.session, effect.request, reply_of(effect));
-  // Copy field by field: copying the freshly written struct would stall on store forwarding.
+  // Copy field by field, for speed. The fields were just stored separately, and reading them with one wide load would
+  // stall the CPU (failed store-to-load forwarding).
   return to ? &recipient_.emplace(to->route, to->replies) : nullptr;
 }
 

@@ -38,27 +38,31 @@ class SessionManager {
   /// an empty span if another executor is responsible for them (see home_of()).
   [[nodiscard]] std::span<const std::byte> apply_record(const RecordView& record);
 
-  /// Returns true if the request should run. Otherwise admission_reply() holds the response, if any.
+  /// Checks a request against its session or idempotency key, and returns true if the request is new and should run.
+  /// Otherwise admission_reply() holds the cached reply or an error, or is empty if the original is still running.
   [[nodiscard]] bool admit(const RecordHeader& record, std::uint32_t shard);
   [[nodiscard]] std::span<const std::byte> admission_reply() const { return admission_reply_; }
 
-  /// Call after a request's handler has run. Returns `effects`, or an empty reply if the handler emitted nothing.
+  /// Call after a request's handler has run, with the handler's output in `effects`. Returns the output to deliver. If
+  /// the handler produced none, that is a "no reply" result, so that the client does not keep waiting.
   [[nodiscard]] std::span<const std::byte> settle(const Delivery& delivery, std::span<const std::byte> effects);
 
-  /// Accepts a reply or failure that another shard produced for a request which this executor received. Returns the
-  /// effect to send to the client, or an empty span if the request is already complete.
+  /// Completes a client request that this executor received, but that an actor on another shard answered or failed.
+  /// Returns the response to send to the client, or an empty span if the request is already complete.
   [[nodiscard]] std::span<const std::byte> accept_forwarded_reply(const EffectHeader& effect);
 
-  /// Completes the next unanswered request and returns its "no reply" result. Returns an empty span when none remain.
-  /// Call at the end of a batch, and only if all actor messages have been delivered.
+  /// Finds the next request that no handler replied to, marks it as complete, and returns a "no reply" result for its
+  /// client. Returns an empty span when none remain. Call at the end of a batch, and only if all actor messages have
+  /// been delivered, because an undelivered message could still lead to a reply.
   [[nodiscard]] std::span<const std::byte> next_outstanding();
-  /// Recomputes has_waiting() after a snapshot is restored.
+  /// Call after restoring a snapshot. Determines whether any restored request is still waiting for its reply.
   void resume();
   /// Returns true if a request's reply may depend on an actor message that has not been delivered yet.
   [[nodiscard]] bool has_waiting() const { return has_waiting_; }
 
-  /// Returns the connection to send a reply to, or null. Call on the shard that received the request. The first call
-  /// caches the reply; further calls return the same recipient until next_recipient().
+  /// Returns the connection that should receive the reply `effect`, or null. The first call also stores the reply, so
+  /// that a retried request gets the same one. Further calls return the same connection until next_recipient(). Call on
+  /// the shard that received the request.
   [[nodiscard]] const Recipient* recipient(const EffectHeader& effect);
   /// Call after sending the reply. Returns true if another connection waits for the same reply, because it used the
   /// same idempotency key. recipient() then returns that connection.
@@ -67,7 +71,7 @@ class SessionManager {
     return is_keyed(effect.session) && take_waiter(effect);
   }
 
-  /// Marks a request from a client without a resumable session as answered.
+  /// Records that `effect` answers a request, if that request came from a client that has no resumable session.
   void note_reply(const EffectHeader& effect) {
     if (!sessionless_.empty()) mark_answered(effect);
   }

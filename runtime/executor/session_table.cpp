@@ -15,7 +15,7 @@ namespace {
 constexpr std::size_t initial_slots = 64;
 constexpr std::size_t first_waiting = 1024;
 
-/// Returns the index of the first request that is not below `request`.
+/// Returns the index of the first entry whose request number is at least `request`.
 std::uint32_t lower_bound(const Ring<SessionRequest>& requests, std::uint64_t request) {
   auto end = static_cast<std::uint32_t>(requests.size());
   if (end == 0) return 0;
@@ -296,9 +296,9 @@ Session* SessionTable::session_of(std::uint64_t number) {
 }
 
 void SessionTable::add_slot(const Slot& slot) {
-  // Every shard holds the same sessions, so with a fixed load factor all shards would rehash in the same batch. To
-  // spread that work, derive the load factor from the table's address. This is safe for determinism, because the size
-  // of the hash table affects no result.
+  // Vary the maximum load factor between shards, using this table's address. Every shard holds the same sessions, so
+  // otherwise all of them would rehash in the same batch. Execution stays deterministic, because the size of the hash
+  // table affects no result.
   const std::size_t load_in_256ths = 128 + xxh3_64(object_bytes(reinterpret_cast<std::uintptr_t>(this))) % 64;
   if (256 * (size() + 1) > load_in_256ths * slots_.size()) grow_slots();
   std::size_t at = home_of(slot.number);

@@ -46,7 +46,7 @@ struct SessionRequest {
   Link payload = {};  ///< Cached reply payload, or null if the payload fits in `small_payload`.
   std::uint32_t length = 0;
   std::uint32_t message_type = 0;
-  std::uint32_t epoch = 0;    ///< Session::epoch at the last attempt. A mismatch means the client has reconnected.
+  std::uint32_t epoch = 0;    ///< Session::epoch when this request last arrived. Used to detect a reconnect.
   std::uint16_t waiters = 0;  ///< Times the connection sent this request, including retries, while awaiting the reply.
   TrapKind trap = TrapKind::none;
   EffectKind kind = EffectKind::nothing;
@@ -76,8 +76,8 @@ class SessionTable {
   SessionTable& operator=(const SessionTable&) = delete;
 
   [[nodiscard]] std::size_t size() const { return sessions().size(); }
-  /// Returns the table that deduplicates requests by idempotency key instead of by session. If such a request waits for
-  /// another actor, SessionTable::wait() still tracks it.
+  /// Returns the table that deduplicates requests by idempotency key instead of by session. A request with such a key
+  /// must still be registered with wait() while it awaits a reply from another actor.
   [[nodiscard]] IdempotencyTable& keys() { return keys_; }
 
   /// Opens a session. Returns false if max_sessions are already open.
@@ -109,7 +109,7 @@ class SessionTable {
 
   /// Marks a request as waiting for a reply from another actor.
   void wait(std::uint64_t session, std::uint64_t request);
-  /// Returns true if any request is marked as waiting. The mark can remain after the request has been answered.
+  /// Returns true if take_waiting() has a request to return. That request may have been answered since wait().
   [[nodiscard]] bool has_waiting() const { return !waiting_.empty(); }
   using Waiting = RequestKey;
   /// Removes and returns the waiting request with the lowest (session, request). Call until it returns nullopt.

@@ -43,7 +43,7 @@ struct Actor {
 
 class Shard {
  public:
-  /// `barrier` is shared by all shards of the executor.
+  /// Creates a shard without actors. `barrier` is the executor's undo log, which all of its shards share.
   Shard(std::uint32_t number, const Genesis& genesis, WriteBarrier& barrier);
   Shard(const Shard&) = delete;
   Shard& operator=(const Shard&) = delete;
@@ -55,7 +55,7 @@ class Shard {
   [[nodiscard]] Actor* find(const Address& address, std::uint64_t hash) {
     return selected_.type != nullptr && selected_.address == address ? &selected_ : look_up(address, hash);
   }
-  /// Returns true if the actor exists, even if it has stopped.
+  /// Returns true if the shard has this actor. A stopped actor counts until it is removed at the end of the batch.
   [[nodiscard]] bool contains(const Address& address, std::uint64_t hash) const {
     return directory_.find(address, hash).has_value();
   }
@@ -100,8 +100,9 @@ class Shard {
   }
 
  private:
-  struct ActorMessageHeader {  // Locates the messages deferred to the next batch. Stored first in their arena.
-    Link first;                // Each block holds a message followed by the Link to the next block.
+  // The linked list of messages deferred to the next batch. It is stored at the start of the arena that holds them.
+  struct ActorMessageHeader {
+    Link first;  // Each block holds a message followed by the Link to the next block.
     Link last;
   };
 
@@ -120,7 +121,9 @@ class Shard {
   ShardMemory memory_;
   Arena& messages_;
   std::optional<SessionTable> sessions_;
-  ActorDirectory directory_;  // Actor n uses arena own_arenas + n. The lower arenas hold the shard's own data.
+  // Maps each actor's address to a number n. That actor's memory is arena own_arenas + n, because the first arenas hold
+  // the shard's internal data.
+  ActorDirectory directory_;
   Actor selected_;
 };
 

@@ -22,7 +22,8 @@ class SignalStack {
 
   /// Returns true if a fault at `address` indicates a stack overflow. This function and the next two are signal-safe.
   [[nodiscard]] bool is_overflow(const void* address) const;
-  /// Unprotects the last 64 KiB of the thread's stack. Returns false if they were not protected, as on the main thread.
+  /// Makes the reserved last 64 KiB of the stack usable, so that a function that overflowed the stack can return.
+  /// Returns false if no reserve is available, as on the main thread.
   bool open_reserve();
   void close_reserve();
 

@@ -35,9 +35,9 @@ void SnapshotCapture::begin(const BatchHeader& batch, ActorHost& host) {
   step_ = Step::begin;
 }
 
-/// Returns the memory that page copies may use before batches must wait. The limit rises from a quarter of the quota to
-/// the full quota as the snapshot is written. A copy is freed only once its page is sent. So with a fixed limit, copies
-/// of pages near the end of the snapshot could block all batches until the snapshot ends.
+/// Returns how much memory the copy-on-write page copies may use before execution pauses. A copy is freed only when the
+/// snapshot reaches its page, which may be near the end. With a fixed limit, execution could stay paused until then.
+/// The limit therefore rises with the snapshot's progress, from a quarter of the quota to all of it.
 std::uint64_t SnapshotCapture::allowed_bytes() const {
   const std::uint64_t written = control_.written_bytes.load(std::memory_order_relaxed);
   const std::uint64_t total = std::max(control_.total_bytes.load(std::memory_order_relaxed), written + 1);

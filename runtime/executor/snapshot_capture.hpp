@@ -67,8 +67,8 @@ class SnapshotCapture {
   [[nodiscard]] bool active() const { return step_ != Step::idle; }
   /// Returns true if the next batch must wait until more of the snapshot is written.
   [[nodiscard]] bool is_behind() const { return active() && pool_.used_bytes > allowed_bytes(); }
-  /// Returns true if an immediate snapshot has been requested, and consumes the request. This happens when a full disk
-  /// keeps the journal from reaching the next checkpoint, where a snapshot would normally start.
+  /// Returns true, once per request, if a snapshot must start now instead of at the next checkpoint. Such a request is
+  /// made when a full disk keeps the journal from reaching that checkpoint.
   [[nodiscard]] bool take_forced() {
     const std::uint64_t forced = control_.forced.load(std::memory_order_acquire);
     return is_forced() && forced_.exchange(forced, std::memory_order_relaxed) != forced;
@@ -105,7 +105,8 @@ class SnapshotCapture {
   Step step_ = Step::idle;
   std::uint64_t batch_ = 0;
   std::uint64_t quota_bytes_ = 0;
-  // The value of control_.forced at the last take_forced(). Relaxed, because it publishes no other data.
+  // Number of requests for an immediate snapshot (control_.forced) that take_forced() has consumed. Relaxed, because it
+  // publishes no other data.
   std::atomic<std::uint64_t> forced_ = 0;
   std::deque<Part> parts_;        // The shards that have not been sent completely, in order.
   std::uint64_t sent_bytes_ = 0;  // Bytes of state sent by the current capture() call.

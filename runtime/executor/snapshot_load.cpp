@@ -17,8 +17,9 @@ bool is_worth_mapping(const SnapshotReader& snapshot, const SnapshotArena& arena
          arena.image_bytes >= std::max(SharedMemory::min_mapped_bytes, snapshot.header().image_bytes / max_images);
 }
 
-/// Frees the parts of an in-memory snapshot that were copied, and keeps the arenas that were mapped in place. Without
-/// this step, those mappings would keep the whole snapshot allocated.
+/// Frees the parts of an in-memory snapshot that are no longer needed after loading. Large arenas stay mapped from the
+/// snapshot's memory, and small ones were copied out. Without this step, the mappings would keep the small ones
+/// allocated too.
 void discard_copied_images(const SnapshotReader& snapshot) {
   std::map<std::uint64_t, std::uint64_t> mapped;
   for (const SnapshotArena& arena : snapshot.arenas()) {

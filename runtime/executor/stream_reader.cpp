@@ -47,8 +47,8 @@ void StreamReader::read_actor(const std::byte* root, const Query& query) {
   }
   if (request_.start != StreamStart::position)
     page_.header.start = log.position(request_.start == StreamStart::end ? log.stored().last : log.stored().dropped);
-  // check_position() may move the subscriber to the oldest stored event. In that case, send events in this same page.
-  // Otherwise a busy stream could drop them before each next read, and the subscriber would never get an event.
+  // If the subscriber has fallen behind, check_position() moves it to the oldest stored event. Send events from there
+  // right away. If they waited for the next read, a busy stream could drop them first, again and again.
   const bool has_reached = check_position(log) || page_.header.kind != StreamItemKind::heartbeat;
   page_.header.end = page_.header.start;
   if (has_reached && request_.max_bytes != 0) copy_events(root, query);
@@ -76,9 +76,9 @@ bool StreamReader::check_position(const detail::EventLog& log) {
   return false;
 }
 
-/// Handles a subscriber's position that does not belong to the current actor, for example because the actor was stopped
-/// and created again. Tells the subscriber to restart at `oldest`, the first readable position. Does nothing if this
-/// node may simply lag behind the position, or if the subscriber is still waiting for the actor to be created.
+/// Called when the subscriber's position was not issued by the current actor, for example because the actor was stopped
+/// and created again. Tells the subscriber to restart at `oldest`, the first readable position. Does nothing if the
+/// position may come from a batch that this node has not executed yet, or if the actor has yet to be created.
 void StreamReader::check_other_actor(const StreamPosition& oldest) {
   const StreamPosition position = page_.header.start;
   const bool is_ahead =

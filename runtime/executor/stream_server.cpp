@@ -66,7 +66,7 @@ bool StreamServer::must_wait(const Read& read, const StreamPage& page) const {
   return !has_news && !read.request.is_first && read.expiry_ns == next_expiry_ns_;
 }
 
-/// Returns false if the ring is full.
+/// Queues the reply to a stream read, with the events in `page`. Returns false if the ring is full.
 bool StreamServer::send(ByteRing& ring, const Read& read, const StreamReader::Page& page) {
   constexpr std::size_t events_at = sizeof(ReplyFrame) + sizeof(StreamPage);
   StreamPage header = page.header;

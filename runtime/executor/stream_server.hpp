@@ -21,10 +21,10 @@ namespace lockstep {
 
 class StreamServer {
  public:
-  /// `replies` has one ring per client I/O thread.
+  /// Serves the streams of the actors in `host`. Sends the results through `replies`, one ring per client I/O thread.
   StreamServer(ActorHost& host, std::span<ByteRing* const> replies);
 
-  /// Queues a QueryFrame that holds a StreamRead.
+  /// Queues a subscriber's request for the next events of a stream. `frame` is a QueryFrame that holds a StreamRead.
   void add(std::span<const std::byte> frame);
   [[nodiscard]] bool has_reads() const { return reads_ != 0; }
   /// Returns true if a read is ready for serve(), as opposed to waiting for an event.
@@ -38,8 +38,8 @@ class StreamServer {
   [[nodiscard]] std::int64_t deadline_ns() const { return has_reads() ? next_expiry_ns_ : INT64_MAX; }
 
  private:
-  /// One serve() call examines about this many bytes of events for each client I/O thread. Each read counts as at
-  /// least `min_read_bytes`.
+  /// Limits the work of one serve() call to about this many bytes of events per client I/O thread. A read that finds
+  /// few or no events still takes time, so it is charged at least `min_read_bytes`.
   static constexpr std::size_t turn_bytes = 64U << 10U;
   static constexpr std::size_t min_read_bytes = 2U << 10U;
 
@@ -52,7 +52,8 @@ class StreamServer {
   };
   struct Queue {
     ByteRing* ring = nullptr;
-    std::uint64_t turn_end = 0;  // No more events are sent until the client I/O thread has read `ring` up to here.
+    // Position in `ring` that the client I/O thread must read up to before it is sent more events.
+    std::uint64_t turn_end = 0;
     std::deque<Read> ready = {};
   };
 

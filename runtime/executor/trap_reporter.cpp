@@ -19,7 +19,7 @@ std::string_view bounded_what(const char* what) {
 }
 
 struct LimitRemedy {
-  std::string_view limit;  ///< The TrapError::what of the limit.
+  std::string_view limit;  ///< Name of the exceeded limit, as it appears in TrapError::what.
   std::string_view action;
   bool is_genesis_key = true;
 };

@@ -21,7 +21,8 @@ namespace lockstep {
 
 class Watchdog {
  public:
-  /// A hang is detected within 1.25 times its limit. `handler_timeout_ms` also limits queries.
+  /// Starts the thread that watches `executors`. It detects a hung handler or query after at most 1.25 times the
+  /// timeout. Queries are subject to both timeouts.
   Watchdog(std::span<CrashMarker> executors, std::uint32_t handler_timeout_ms, std::uint32_t query_timeout_ms);
   ~Watchdog();
   Watchdog(const Watchdog&) = delete;

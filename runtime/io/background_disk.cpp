@@ -61,8 +61,8 @@ Result<void> BackgroundDisk::write(FileId file, std::uint64_t offset, std::span<
 }
 
 void BackgroundDisk::free_gradually(FileId file) {
-  // Wait 100 ms before checking for other users of the file. Another process may still be inside an open() that began
-  // before the file was deleted.
+  // The deleted file may be truncated only if no other process has it open. Wait 100 ms before checking that, so that
+  // an open() which began before the deletion can finish.
   for (int i = 0; i < 20 && is_paced(); ++i) std::this_thread::sleep_for(std::chrono::milliseconds(5));
   if (!is_paced() || !is_last_reference(descriptor_of(file))) return;
   pacer_->forget_lag();

@@ -15,7 +15,8 @@ namespace lockstep::io {
 class EventQueue {
  public:
   [[nodiscard]] bool empty() const { return gathered_.empty(); }
-  /// Returns true if the last take() returned any events. Their receive buffers stay in use until the next take().
+  /// Returns true if the caller may still be using events from the last take(). The receive buffers of those events
+  /// cannot be reused until the next take().
   [[nodiscard]] bool has_delivered() const { return !delivered_.empty(); }
 
   /// Returns true if an undelivered event has this kind.
@@ -25,8 +26,8 @@ class EventQueue {
 
   void push(const NetworkEvent& event) { gathered_.push_back(event); }
 
-  /// Returns the events pushed since the last call. First calls `release(data)` for each `received` event that the last
-  /// call returned.
+  /// Returns the events pushed since the previous call. The events that the previous call returned become invalid, so
+  /// `release(data)` is first called to free the buffer of each `received` event among them.
   template <class Release>
   [[nodiscard]] std::span<const NetworkEvent> take(Release&& release) {
     for (const NetworkEvent& event : delivered_) {

@@ -89,8 +89,8 @@ class Network {
   /// Stops accepting on a listener and returns its socket, once all its `accepted` events have been delivered. The
   /// socket stays open, so new connections wait in the kernel's listen queue.
   [[nodiscard]] virtual std::optional<Descriptor> release_listener(std::uint32_t /*index*/) { return Descriptor(); }
-  /// Returns the socket of a connection, and appends its undelivered data to `input`. The connection must be paused and
-  /// have no send in flight. It still gets a `closed` event.
+  /// Gives up a connection and returns its socket, still open. Appends to `input` the data that was received but not
+  /// yet delivered. The connection must be paused and have no send in flight. A `closed` event still follows.
   [[nodiscard]] virtual std::optional<Descriptor> release(ConnectionId, std::string& /*input*/) { return Descriptor(); }
   /// Starts reading from a connected socket. Returns ConnectionId::none at the connection limit.
   [[nodiscard]] virtual ConnectionId adopt(Descriptor) { return ConnectionId::none; }

@@ -40,7 +40,7 @@ class NetworkSplit {
     std::optional<Descriptor> release(ConnectionId id, std::string& input) override {
       return split_.network_.release(id, input);
     }
-    /// An adopted connection always belongs to first(), regardless of which side adopts it.
+    /// Takes over a connected socket. Its events always go to first(), even if this function is called on second().
     ConnectionId adopt(Descriptor socket) override { return split_.network_.adopt(std::move(socket)); }
 
    private:

@@ -50,7 +50,7 @@ std::uint16_t port_of(const sockaddr_storage& address) {
   return ntohs(reinterpret_cast<const sockaddr_in&>(address).sin_port);
 }
 
-/// `get` is getsockname or getpeername.
+/// Returns the socket's local or remote address, depending on whether `get` is getsockname or getpeername.
 Endpoint read_endpoint(int socket, int (*get)(int, sockaddr*, socklen_t*)) {
   sockaddr_storage storage{};
   auto* const address = reinterpret_cast<sockaddr*>(&storage);

@@ -126,8 +126,8 @@ class JsonDocument::Builder {
   }
 
   bool open(Is kind) {
-    // Each nested FlatBuffers table takes at most two JSON levels: an array and an object. The factor 3 leaves
-    // additional levels for nested structs.
+    // A message has at most max_message_depth nested tables. In JSON, a table takes up to two levels (an array and an
+    // object). Allow three per table, to leave room for nested structs.
     if (depth_ == 3 * max_message_depth) return reject("is nested too deeply");
     if (!add(kind)) return false;
     open_ = values_.size() - 1;

@@ -237,7 +237,8 @@ Position JsonEncoder::pop_offsets(std::size_t count) {
   return vector;
 }
 
-/// Writes the object that a field refers to. Returns 0 if the field is absent or inline.
+/// Writes a field's value that is stored outside its table, such as a string or a vector, and returns its position.
+/// Returns 0 if the field is absent or is stored in the table itself.
 JsonResult<Position> JsonEncoder::write_child(const Object& object, std::size_t id, const JsonValue& parent,
                                               std::size_t first) {
   const Field& field = object.fields[id];

@@ -35,7 +35,7 @@ bool declares(const Enum& enumeration, std::uint64_t bits) {
   return bits == 0;
 }
 
-/// Returns nullopt unless `in` is a number or a decimal string within the range.
+/// Converts a JSON number or decimal string to an integer. Returns nullopt if it is invalid or outside `range`.
 std::optional<std::uint64_t> integer_within(const IntegerRange& range, const JsonValue& in) {
   if (in.kind == JsonValue::Kind::negative || in.text.starts_with('-')) {
     const auto number = in.text.empty() ? static_cast<std::int64_t>(in.bits) : parse_decimal<std::int64_t>(in.text);

@@ -17,7 +17,7 @@ struct IntegerRange {
 };
 [[nodiscard]] IntegerRange range_of(const Type& integer);
 
-/// Returns the sign-extended bits of an integer, bool or enum.
+/// Parses a JSON value as an integer, bool or enum of `type`. A negative result is sign-extended to 64 bits.
 [[nodiscard]] JsonResult<std::uint64_t> parse_integer(const Type& type, const JsonValue& in, JsonStyle style);
 /// Returns a number that fits the floating-point `type`.
 [[nodiscard]] JsonResult<double> parse_real(const Type& type, const JsonValue& in, JsonStyle style);

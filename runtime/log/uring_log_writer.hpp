@@ -75,8 +75,8 @@ class UringLogWriter final : public LogWriter {
   io::IoUring ring_;
 };
 
-/// Checks that io_uring's polling thread can have `cpu` to itself: `allowed` must contain it and have more CPUs than
-/// `busy_threads`. Sharing that CPU causes stalls of one scheduler slice (about 4 ms).
+/// Checks that io_uring's polling thread can have `cpu` to itself, because sharing a CPU causes stalls of about 4 ms.
+/// `allowed` lists the usable CPUs. It must contain `cpu`, and have more entries than `busy_threads`.
 [[nodiscard]] Result<void> check_polling_cpu(int cpu, std::span<const int> allowed, std::size_t busy_threads);
 
 }  // namespace lockstep

@@ -31,14 +31,16 @@ struct CopyPool {
 
 class FrozenMemory final : private MemoryObserver {
  public:
-  /// `memory` must not have changed since its last digest() call. Both arguments must outlive this object.
+  /// Starts a copy-on-write view of the current contents of `memory`, whose hashes must be up to date (call digest()
+  /// first). Page copies are allocated from `pool`. Both arguments must outlive this object.
   FrozenMemory(ShardMemory& memory, CopyPool& pool);
   ~FrozenMemory() { memory_.observe(nullptr); }
   FrozenMemory(const FrozenMemory&) = delete;
   FrozenMemory& operator=(const FrozenMemory&) = delete;
 
   [[nodiscard]] bool done() const { return rank() == arena_count_; }
-  /// Returns the index of the arena being read, as of the start of the snapshot. Removing an arena renumbers another.
+  /// Returns the number that the arena being read had when the snapshot began. Its current number may differ, because
+  /// deleting an arena gives that arena's number to the last one.
   [[nodiscard]] std::uint32_t rank() const { return next_.first; }
   /// Returns the number of bytes that remain in the arena being read.
   [[nodiscard]] std::uint64_t left_bytes() const { return image_of(rank()).size() - next_.second * page_bytes; }

@@ -17,7 +17,7 @@ namespace lockstep {
 
 namespace {
 
-/// Bytes that this thread has passed to free() and has not allocated again.
+/// Heap bytes that this thread has freed and not reused. When there are enough, they are returned to the kernel.
 constinit thread_local std::size_t idle_heap_bytes = 0;
 
 /// The number of buffers allocated with mmap() rather than on the heap. Relaxed: it publishes no other data.
@@ -96,8 +96,8 @@ std::byte* grow_mapping(std::span<std::byte> old, std::size_t size) {
 /// Grows a mapping and moves it to a 2 MiB boundary. If the old address is also aligned, the kernel moves each 2 MiB by
 /// updating a single page table entry.
 std::byte* grow_aligned(std::span<std::byte> old, std::size_t size) {
-  // Reserve the new range with room for alignment. mremap(2) will count the added bytes against `ulimit -v` on top of
-  // that range, so briefly reserve those bytes too. If the limit is too low, mmap() then fails instead of mremap().
+  // Reserve the destination, plus slack for alignment, plus the size of the growth. The last part only tests `ulimit
+  // -v`: mremap(2) will need that much on top of the destination. It is better to fail here, where there is a fallback.
   const std::size_t spare = huge_buffer_alignment + size - old.size();
   void* const space = ::mmap(nullptr, size + spare, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
   // Grow without alignment if `ulimit -v` leaves no room for the old and new ranges together.

@@ -27,9 +27,9 @@ class GrowingBuffer {
 
   GrowingBuffer() = default;
   explicit GrowingBuffer(std::size_t size) { reserve(size); }
-  /// Takes over the pages of `memory` that hold `size` bytes from `offset`, which must be the start of a page. The
-  /// pages are never copied, and the destructor removes them from `memory`. A forked process shares them with its
-  /// parent.
+  /// Creates a buffer that uses `size` bytes of the shared `memory` in place, without copying them. `offset` must be
+  /// page-aligned. The buffer owns those pages, and its destructor frees them. After fork(), parent and child share
+  /// them.
   GrowingBuffer(const SharedMemory& memory, std::size_t offset, std::size_t size);
   GrowingBuffer(GrowingBuffer&& other) noexcept { *this = std::move(other); }
   GrowingBuffer& operator=(GrowingBuffer&& other) noexcept {

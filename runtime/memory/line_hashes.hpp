@@ -29,7 +29,8 @@ static_assert(dirty_line_bytes == state_line_bytes && page_bytes == state_page_b
 
 class LineHashes {
  public:
-  /// Initially, the first `used_bytes` of the arena count as dirty. All later bytes must be zero.
+  /// Starts with nothing hashed: the first update() hashes the first `used_bytes` of the arena. All later bytes must be
+  /// zero.
   explicit LineHashes(std::uint64_t used_bytes);
 
   /// Grows the per-page tables to cover an arena buffer of `bytes` bytes. Invalidates the result of pages().
@@ -43,8 +44,8 @@ class LineHashes {
     PageState& state = pages_[page];
     if (state.dirty_lines == 0) dirty_pages_[dirty_count_++] = static_cast<std::uint32_t>(page);
     state.dirty_lines |= lines;
-    // A zero checksum means that the clean lines of the page are all zero, so there is no old hash to subtract. Avoid
-    // reading them, which could cause an extra page fault.
+    // Subtract the old hashes of these lines from the totals. A zero checksum means that the unchanged lines of the
+    // page are all zero, so there is nothing to subtract, and reading them could cause a needless page fault.
     if (state.checksum == 0) return;
     const Digest old = hash_lines(memory + page * page_bytes, page * page_bytes, lines);
     state.checksum -= old.low;
@@ -60,8 +61,8 @@ class LineHashes {
   /// Recomputes the checksum of a page, excluding its dirty lines. Returns the difference from the stored checksum,
   /// which is 0 if the page is intact.
   [[nodiscard]] std::uint64_t checksum_error(std::span<const std::byte> memory, std::uint64_t page) const;
-  /// Call for a corrupt page. Adds its checksum_error() to the page's checksum and to the arena's hash. The page then
-  /// passes later checks, but the arena's hash shows that its state has changed.
+  /// Accepts the contents of a corrupt page, so that the page is not reported again. Also changes the arena's hash, so
+  /// that comparing state hashes with other nodes reveals the corruption.
   void absorb_error(std::span<const std::byte> memory, std::uint64_t page);
 
  private:

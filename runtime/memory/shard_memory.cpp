@@ -34,7 +34,8 @@ ArenaMemory ShardMemory::append(std::uint64_t capacity_bytes, std::uint64_t byte
   slot.buffer.reserve(bytes);
   Arena::format(slot.buffer.data(), capacity_bytes);
   reserve(slot, bytes);
-  if (index == peak_count_) {  // A reused arena number is already queued for rehashing in stale_.
+  // Queue the new arena for hashing. If its number was in use since the last digest(), it is already queued.
+  if (index == peak_count_) {
     digests_.reserve(++peak_count_);
     stale_.reserve(peak_count_);
     stale_[stale_count_++] = index;

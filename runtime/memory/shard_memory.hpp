@@ -36,12 +36,14 @@ namespace lockstep {
   return image.subspan(page * page_bytes, std::min(page_bytes, image.size() - page * page_bytes));
 }
 
-/// The copy-on-write hooks of a ShardMemory. They must not write to any arena.
+/// Lets a snapshot in progress save the contents of a page or arena before ShardMemory changes or removes it
+/// (copy-on-write). The callbacks must not write to any arena.
 class MemoryObserver {
  public:
   /// Called before the first change to a page since the last ShardMemory::digest().
   virtual void before_change(std::uint32_t index, std::uint64_t page) = 0;
-  /// Called when arena `index` is removed and arena `last` takes its number. `buffer` holds the removed image.
+  /// Called when arena `index` is removed. The last arena, numbered `last`, is renumbered to `index` to fill the gap.
+  /// `buffer` hands over the memory of the removed arena.
   virtual void on_remove(std::uint32_t index, std::uint32_t last, GrowingBuffer buffer) = 0;
 
  protected:
@@ -60,7 +62,7 @@ class HashObserver {
 
 class ShardMemory final : private ArenaOwner {
  public:
-  /// `limit_bytes` limits the total image size of the actors' arenas.
+  /// Creates a shard's memory, with no arenas yet. The actors' arenas may use at most `limit_bytes` in total.
   ShardMemory(std::uint64_t limit_bytes, WriteBarrier& barrier);
   ShardMemory(const ShardMemory&) = delete;
   ShardMemory& operator=(const ShardMemory&) = delete;
@@ -78,7 +80,8 @@ class ShardMemory final : private ArenaOwner {
   [[nodiscard]] Result<void> restore(std::uint32_t index, std::uint64_t image_bytes, GrowingBuffer buffer);
 
   [[nodiscard]] std::uint32_t arena_count() const { return static_cast<std::uint32_t>(slots_.size()); }
-  /// Returns an arena's handle. An actor's handle is valid until remove() or until this is called for another actor.
+  /// Returns the Arena object for arena `index`. All actors share one such object, so the result for an actor is valid
+  /// only until remove() is called or another actor's arena is requested.
   [[nodiscard]] Arena& arena(std::uint32_t index) {
     if (index < internal_.size()) return *internal_[index];
     shared_.attach(memory_of(index));
@@ -127,7 +130,7 @@ class ShardMemory final : private ArenaOwner {
   struct Slot {
     GrowingBuffer buffer;
     std::unique_ptr<LineHashes> lines;  ///< Incremental hash state. Null while the buffer is at most one page.
-    /// Replaces `lines` for a one-page buffer, which is marked dirty and hashed as a whole.
+    /// Hash state for a buffer of at most one page. Such a buffer is rehashed as a whole after any write.
     PageState only_page{UINT64_MAX};
   };
 

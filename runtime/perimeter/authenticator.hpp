@@ -28,7 +28,7 @@ class Authenticator {
   [[nodiscard]] bool allows_anonymous() const { return access_ == nullptr || access_->allows_anonymous(); }
   [[nodiscard]] bool has_queued_handshakes() const { return tls_ && tls_->has_queued_handshakes(); }
 
-  /// Sets the initial state of a new connection.
+  /// Initializes a new connection. It starts as authenticated only if TLS is off and anonymous clients are allowed.
   void admit(Connection& connection) const;
   /// Authenticates a connection by its certificate, if possible. Call when its TLS handshake is complete.
   void finish_handshake(Connection& connection);

@@ -56,12 +56,13 @@ class ClientAccess {
 
   Options options_;
   std::optional<io::TlsCredentials> tls_;
-  std::mutex reload_mutex_;         // Keeps an older version of the file from replacing a newer one.
+  std::mutex reload_mutex_;         // Serializes reloads, so that a slow one cannot undo a newer one.
   mutable std::mutex table_mutex_;  // Guards table_.
   std::shared_ptr<const CredentialTable> table_;
-  std::atomic<const CredentialTable*> current_ = nullptr;  // Relaxed: the pointer is never dereferenced.
-  std::atomic<bool> is_stale_ = false;                     // Relaxed, because it publishes no other data.
-  std::string loaded_version_;                             // Only the watcher_ thread uses this field and the next.
+  // A copy of table_.get(), so that is_current() needs no lock. Relaxed, because the pointer is only compared.
+  std::atomic<const CredentialTable*> current_ = nullptr;
+  std::atomic<bool> is_stale_ = false;  // The last reload failed. Relaxed, because it publishes no other data.
+  std::string loaded_version_;          // Only the watcher_ thread uses this field and the next.
   std::string seen_version_;
   std::optional<PeriodicThread> watcher_;
 };

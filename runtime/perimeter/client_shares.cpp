@@ -70,8 +70,8 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
 }
 
 std::uint32_t ClientShares::allowance(const Connection& connection, std::uint64_t total, std::int64_t now_ns) {
-  // Forget the requests of closed connections after one second without a change. Some of them are never answered, for
-  // example after a change of leader.
+  // abandoned_ counts the unanswered requests of closed connections, which still use up the shared limit. Some are
+  // never answered, for example after a change of leader, so reset the count once it is unchanged for one second.
   if (now_ns - abandoned_changed_ns_ > 1'000'000'000) abandoned_ = 0;
   const auto used = static_cast<std::uint32_t>(std::min<std::uint64_t>(total + abandoned_, limits_.shared_in_flight));
   return std::clamp(connection.in_flight + limits_.shared_in_flight - used, connection.usage.window,

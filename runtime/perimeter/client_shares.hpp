@@ -64,15 +64,16 @@ class ClientShares {
   /// Returns how many requests the connection may have in flight now. `total` is the number of requests in flight on
   /// all open connections.
   [[nodiscard]] std::uint32_t allowance(const Connection& connection, std::uint64_t total, std::int64_t now_ns);
-  /// Raises the connection's in-flight limits (`window` and `burst`) after a reply of `bytes`. Both are capped, so that
-  /// the replies to all in-flight requests would fit in `window_bytes` if they had this size.
+  /// Lets the connection have more requests in flight after each reply. This raises its limits for a busy node
+  /// (`window`) and for an idle node (`burst`). Both are capped, so that a full set of replies as large as this one
+  /// (`bytes`) would fit in `window_bytes`.
   static void note_reply(Connection& connection, std::uint32_t bytes) {
     ConnectionUsage& usage = connection.usage;
     usage.burst += burst_step;
     if (std::uint64_t{usage.burst} * (bytes + 1) > window_bytes) usage.burst = replies_that_fit(bytes);
     usage.window = std::min(usage.window + 1, usage.burst);
   }
-  /// Call when a reply arrives for a closed connection. Its request then stops counting as in flight.
+  /// Call when a reply arrives after its connection has closed. Until then, the request still counted as in flight.
   void note_orphan(std::int64_t now_ns) {
     if (abandoned_ == 0) return;
     --abandoned_;

@@ -18,7 +18,7 @@ namespace lockstep {
 struct KeptConnection {
   Descriptor socket;
   std::string input;               ///< Bytes that were received but not yet decoded.
-  std::uint32_t resp_version = 0;  ///< 0 for HTTP, and for a native connection that has not begun its handshake.
+  std::uint32_t resp_version = 0;  ///< The Redis protocol version in use, or 0 if this is not a Redis connection.
   std::uint32_t database = 0;
   std::string name = {};
   std::string transaction = {};  ///< The commands of the open MULTI transaction.

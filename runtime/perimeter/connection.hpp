@@ -96,7 +96,7 @@ struct Connection {
   Principal principal = anonymous;
   bool authenticated = false;  ///< The client may send requests, possibly as `anonymous`.
   TlsState tls = TlsState::off;
-  std::string credential;   ///< The Credential::id from which `principal` derives, or empty.
+  std::string credential;   ///< Credential::id of the token or certificate that authenticated the client, or empty.
   std::string certificate;  ///< The Credential::id of the client's certificate, or empty.
   std::string token;        ///< The last accepted token, so that a repeated token needs no hashing.
 
@@ -117,7 +117,8 @@ struct Connection {
 
 class ConnectionTable {
  public:
-  /// Session ids embed `incarnation` (the node's start count) and `perimeter` (the index of the client I/O thread).
+  /// Creates an empty table. To keep session ids unique across restarts and threads, each id includes `incarnation`
+  /// (the node's start count) and `perimeter` (the index of the client I/O thread).
   ConnectionTable(std::uint32_t max_connections, std::uint64_t incarnation, std::uint8_t perimeter);
 
   /// Adds a connection and assigns its session id. Returns nullptr at the connection limit.

@@ -104,7 +104,8 @@ class Intake {
   [[nodiscard]] bool follow_disk();
   /// Publishes accepted messages to the other threads. Call once per poll.
   void flush();
-  /// Returns a number that changes when the node pauses, resumes, steps down, or finds or loses a leader. Thread-safe.
+  /// Lets a client I/O thread detect that the node's status has changed. Returns a number that changes when the node
+  /// pauses or resumes requests for an upgrade, steps down, or finds or loses a leader. Thread-safe.
   [[nodiscard]] std::uint64_t node_version() const;
   /// Returns true if a query still waits to be forwarded, or if the sequencer's request to pause or resume has not been
   /// handled yet.

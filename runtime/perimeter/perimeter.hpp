@@ -159,8 +159,8 @@ class Perimeter final : public Agent {
   bool hands_over_ = false;
   ClientSockets kept_;
   std::vector<KeptConnection> inherited_;
-  /// After an upgrade, Redis and HTTP requests wait for this node to become leader, but not beyond this time. INT64_MAX
-  /// if requests need not wait.
+  /// Just after an upgrade, Redis and HTTP requests are held back until this node becomes the leader. This is the
+  /// deadline for that wait, or INT64_MAX if requests are not being held back.
   std::int64_t leader_by_ns_ = INT64_MAX;
 };
 

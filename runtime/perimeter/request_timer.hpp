@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Measures the latency of one connection's requests in fixed memory. Requests that arrive together form a group, and
-/// replies are matched with the oldest group. When all groups are in use, new requests join the newest group, whose
-/// time becomes their mean arrival time. Client I/O thread only.
+/// Measures the latency of one connection's requests without storing a time for each request. Requests that arrive
+/// together share one timestamp, and each reply is assumed to answer the oldest request. If all timestamps are in use,
+/// new requests are averaged into the newest one. Client I/O thread only.
 
 #include <algorithm>
 #include <array>

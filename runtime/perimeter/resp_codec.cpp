@@ -20,7 +20,8 @@ constexpr std::uint32_t local_commands_per_poll = 4096;
 constexpr std::string_view oversized_transaction =
     "-ERR the transaction is larger than [genesis] message_bytes; split it, or pipeline without MULTI\r\n";
 
-/// Derives the command size limit, allowing for RESP framing around each argument.
+/// Returns the parser's size limits. A command may be larger than the largest message, because RESP adds framing to
+/// each argument.
 RespLimits limits_for(std::size_t max_payload_bytes) {
   RespLimits limits;
   limits.max_command_bytes = 2 * max_payload_bytes + limits.max_inline_bytes;
@@ -120,7 +121,7 @@ void RespCodec::restore(Connection& connection, const KeptConnection& kept, cons
   connection.output.clear();
 }
 
-/// Returns false, with an error in reply_, if `call` throws.
+/// Runs application code. If that code throws, puts an error for the client in reply_ and returns false.
 template <class Call>
 bool RespCodec::call_application(const Call& call) {
   try {
@@ -215,8 +216,8 @@ bool RespCodec::enqueue(Connection& connection, resp::Command& command, const No
     if ((!command.has_reply() && !run_built_in(connection, command, now)) || command.is_malformed()) return false;
     transaction.add_reply(reply_);
   }
-  // This is only a rough bound: the factor 4 allows for padding and unused vector capacity. exec() checks the exact
-  // size.
+  // Limit the memory that an open transaction can hold. The factor 4 allows for padding and unused vector capacity.
+  // exec() later checks the exact message size.
   return transaction.memory_bytes() <= 4 * intake_.max_payload_bytes() || reject(oversized_transaction);
 }
 
@@ -345,7 +346,7 @@ std::string_view RespCodec::uppercase_name(std::string_view name) {
 
 std::string RespCodec::rejection_reply(wire::WireError error) {
   metrics_.errors_total[static_cast<std::size_t>(error)].add();
-  // READONLY makes Redis clients look for the new leader.
+  // A Redis replica rejects writes with READONLY. Use that error here, because it makes clients look for the leader.
   return fmt::format("-{} {}\r\n", error == wire::WireError::not_leader ? "READONLY" : "ERR", rejection_text(error));
 }
 

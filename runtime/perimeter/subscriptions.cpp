@@ -110,8 +110,8 @@ int Subscriptions::send_reads() {
   return sent;
 }
 
-/// Returns how many bytes of events the subscription's next read may return. The subscriptions share 4 MiB equally. A
-/// subscription's limit grows with the bytes that it has already received, up to eight times its share.
+/// Returns how many bytes of events the subscription may fetch in its next read. The limit starts at an equal share of
+/// 4 MiB among all subscriptions. It grows to eight times that share as the subscription receives more data.
 std::uint32_t Subscriptions::page_limit(const Subscription& subscription) const {
   const std::uint64_t share = (4U << 20U) / all_.size();
   const std::uint64_t earned = std::clamp(subscription.sent_bytes / 8, share, 8 * share);

@@ -27,7 +27,8 @@ namespace lockstep {
 /// Encodes the output of subscriptions in one protocol. Implementations must not call back into Subscriptions.
 class StreamSink {
  public:
-  /// `message` is 16-byte aligned. It is empty unless the item is an event.
+  /// Sends an event or a status notice to the subscriber. `message` is the event's 16-byte aligned payload, and is
+  /// empty for a notice.
   virtual void write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,
                           std::uint32_t message_type, std::span<const std::byte> message) = 0;
   /// Reports why the subscription has ended. Returns true if the connection must then close.
@@ -45,8 +46,8 @@ class Subscriptions {
   static constexpr std::uint32_t min_per_connection = 4;
   /// Subscriptions end once this node has not known a leader for this long, so that subscribers move to another node.
   static constexpr std::int64_t leaderless_limit_ns = 3'000'000'000;
-  /// A subscriber's credit is the number of bytes that it will still accept. Protocols that rely on TCP flow control
-  /// alone use this value.
+  /// Disables a subscription's own flow control, for protocols that rely on TCP's. Normally, the credit is the number
+  /// of bytes that the subscriber is still willing to receive.
   static constexpr std::int64_t unlimited_credit = INT64_MAX / 2;
 
   struct Request {

@@ -40,8 +40,8 @@ class ByteRing {
   static constexpr std::size_t min_capacity_bytes = 32;
   static constexpr std::size_t max_capacity_bytes = std::size_t{1} << 31;
 
-  /// Rounds `capacity_bytes` up to a power of two, then allocates and prefaults the buffer. The ring accepts frames of
-  /// `frame_bytes` even if they exceed half the capacity.
+  /// Rounds `capacity_bytes` up to a power of two, then allocates and prefaults the buffer. A frame is normally limited
+  /// to about half the capacity. To allow larger frames, pass their maximum size as `frame_bytes`.
   explicit ByteRing(std::size_t capacity_bytes, std::size_t frame_bytes = 0)
       : storage_(allocate(std::bit_ceil(std::max(capacity_bytes, min_capacity_bytes)))), large_bytes_(frame_bytes) {
     LOCKSTEP_ASSERT(capacity_bytes <= max_capacity_bytes, "byte ring capacity must not exceed 2 GiB");

@@ -115,7 +115,7 @@ class SpscRing {
     return run(consumer_, std::min<std::uint64_t>(items, consumer_.available()));
   }
 
-  /// Frees the first `items` slots of the last peek.
+  /// Consumes the first `items` items that peek() returned, so that the producer can reuse their slots.
   void release(std::size_t items) {
     LOCKSTEP_ASSERT(items <= consumer_.available(), "release() must not exceed the peeked items");
     consumer_.next += items;

@@ -15,7 +15,8 @@ namespace lockstep::spsc_ring_test {
 
 using Ring = SpscRing<std::uint64_t>;
 
-/// Checks a ring against a deque on one thread. Calls publish() before each pop and flush() before each push.
+/// Checks that a ring behaves like a std::deque, on one thread. Calls publish() before each pop and flush() before each
+/// push, so that each side of the ring sees all progress of the other side.
 class Model {
  public:
   explicit Model(std::size_t capacity) : ring_(capacity) {}

@@ -61,7 +61,7 @@ void ClusterClock::steer(const ClockOffset& reference, const JumpPolicy& policy)
     const std::int64_t target_ns = offset_ns() + error_ns;
     if (!jump_ || std::abs(target_ns - jump_->offset_ns) > max_jitter_ns) jump_ = Jump{target_ns, now_ns};
     if (now_ns - jump_->since_ns < policy.delay_ns || std::abs(error_ns) > policy.max_ns) return;
-    if (error_ns > 0) return step_forward(error_ns, "the clock jump has persisted");
+    if (error_ns > 0) return step_forward(error_ns, "the reference clock jumped ahead and has stayed there");
   }
   move_by(std::clamp(error_ns, -max_slew_ns, max_slew_ns));
 }

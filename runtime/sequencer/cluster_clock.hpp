@@ -45,10 +45,11 @@ class ClusterClock final : public Clock {
  public:
   static constexpr std::int64_t tolerance_ns = 5'000'000'000;
   static constexpr std::int64_t check_interval_ns = 500'000'000;
-  /// Limit on clock readings, in the year 2223. It keeps the arithmetic on offsets from overflowing.
+  /// The latest supported time, which is in the year 2223. The limit prevents overflow in clock offset calculations.
   static constexpr std::int64_t max_time_ns = 8'000'000'000'000'000'000;
 
-  /// `policy` applies when cluster time follows the local wall clock, in steer_to_wall().
+  /// Creates a clock that derives cluster time from `host`. `policy` decides which jumps of the local wall clock
+  /// steer_to_wall() accepts, and after what delay.
   explicit ClusterClock(Clock& host, const JumpPolicy& policy = {}) : host_(host), policy_(policy) {}
 
   /// Returns cluster time, at the cost of one reading of the host's clock. Returns 0 before set().
@@ -58,10 +59,10 @@ class ClusterClock final : public Clock {
   [[nodiscard]] std::int64_t wall_ns();
   [[nodiscard]] ClockOffset wall_offset();
 
-  /// Returns true if the clock was set and has not expired.
+  /// Returns true if cluster time is running: set() has been called, and no expire_after() deadline has passed.
   [[nodiscard]] bool is_set() { return is_set_ && boot_ns() <= expiry_ns_.load(std::memory_order_relaxed); }
-  /// Steps cluster time to the nearest value in `range`. If the clock is not set, uses the value in `range` that is
-  /// nearest to the wall clock.
+  /// Sets cluster time from a reading of another clock, whose true value lies within `range`. Makes the smallest change
+  /// that brings cluster time into that range. If cluster time is not set, starts from the wall clock.
   void set(const ClockOffset& range);
   /// Makes cluster time stop advancing `after_ns` from now. The next set() restarts it. Calling this function again
   /// replaces the deadline, and nullopt removes it.
@@ -72,7 +73,7 @@ class ClusterClock final : public Clock {
   /// the local wall clock instead.
   void steer(const ClockOffset& reference, const JumpPolicy& policy);
   void steer_to_wall() { steer(wall_offset(), policy_); }
-  /// Compares the wall clock with cluster time, and raises or clears the alarm.
+  /// Measures how far the local wall clock is from cluster time. Logs when the two start or stop disagreeing.
   void update_alarm();
 
   /// Asks the next steer() to move cluster time forward to the local wall clock. `false` withdraws the request.

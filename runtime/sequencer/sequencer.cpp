@@ -329,9 +329,9 @@ void Sequencer::watch_clock(const Now& now) {
   clock_lead_ns_ = lead_ns;
 }
 
-/// Returns the index of the inbound ring that gets to fill the next batch first. A result of inbound_.size() means the
-/// client I/O code on the sequencer's own thread. The priority rotates, because otherwise one client I/O thread could
-/// take every buffer that becomes free in a full pool.
+/// Chooses the client I/O thread whose requests go into the next batch first. The choice rotates, so that one thread
+/// cannot starve the others when batch buffers are scarce. The result is an index into inbound_, or inbound_.size() for
+/// the sequencer's own thread.
 std::size_t Sequencer::first_source() const {
   return index_ % (inbound_.size() + 1);
 }
@@ -433,7 +433,8 @@ void Sequencer::schedule_wakeup(std::int64_t real_ns, const Now& now) {
 }
 
 int Sequencer::stamp_tick(const Now& now) {
-  // Timer deadlines may be out of date until every batch has executed, because a pending batch may fire the timers.
+  // This function emits an empty batch to fire due timers or deliver leftover actor messages. Wait until every batch
+  // has executed, because a pending batch may already do that work.
   if (due_.empty() || pool_.executed_by_all() != index_) return 0;
   const std::int64_t due_ns = earliest_due_ns();
   if (due_ns == NextDue::nothing_due) return 0;

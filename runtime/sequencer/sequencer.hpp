@@ -37,7 +37,8 @@
 
 namespace lockstep {
 
-/// Record kind of a message that failed verification after it was copied into the ring. The sequencer ignores it.
+/// Record kind that cancels a queued record. A client I/O thread verifies a message after copying it into the ring to
+/// the sequencer, and sets this kind if the message is invalid. Such a record is never journaled.
 inline constexpr RecordKind void_record{0};
 /// Record kind that a client I/O thread uses to pass a read-only query to the sequencer. The payload is a ReadFrame and
 /// the query message. It is never journaled.
@@ -46,7 +47,8 @@ inline constexpr RecordKind read_record{255};
 class Sequencer final : public Agent {
  public:
   struct Options {
-    /// While this many batches are uncommitted, the open batch is published only once it is full.
+    /// Controls group commit. While this many batches await commit, the sequencer keeps adding records to the current
+    /// batch, and passes it on only if it becomes full.
     std::uint32_t seal_depth = 2;
     std::uint32_t spare_slabs = 0;             ///< Batch buffers reserved for Raft records, such as a leader's no-op.
     std::uint64_t schema_id = 0;               ///< Application schema id, written to every batch.
@@ -56,14 +58,15 @@ class Sequencer final : public Agent {
     std::uint64_t checkpoint_interval = 1024;  ///< Number of records between state hashes.
   };
 
-  /// Continues the journal after `end`. `pool` must treat batch end.index as its last written and executed batch.
+  /// Creates a sequencer whose first batch will follow `end`, the current end of the journal. `pool` must start at the
+  /// same point, with batch end.index as its last written and executed batch.
   Sequencer(BatchPool& pool, const JournalPosition& end, const Options& options);
 
   /// Registers a ring that carries requests from a separate client I/O thread. Call before do_work().
   void add_inbound(ByteRing& ring) { inbound_.push_back(&ring); }
   /// Registers the variable in which an executor publishes its next timer deadline. Call before do_work().
   void add_due(const NextDue& due) { due_.push_back(&due); }
-  /// Sets the queue for add_read(). Call before do_work().
+  /// Sets the queue through which add_read() passes queries to the executors. Call before do_work().
   void send_reads_to(ReadQueue* reads) { reads_ = reads; }
   /// Stops creating batches for timers, so that a shutdown can execute and hash every batch. Thread-safe. The flag is
   /// relaxed, because it publishes no data.
@@ -83,8 +86,9 @@ class Sequencer final : public Agent {
   /// come from `header`.
   void commit(const RecordHeader& header, std::int64_t arrival_ns);
 
-  /// Orders a read after all records so far and before all later records. Returns false if the read queue is full or an
-  /// upgrade delays requests; retry on a later poll. The read is cancelled if another leader changes the log.
+  /// Queues a read-only query, which will see the effects of all records appended so far and of no later record.
+  /// Returns false if the read queue is full or an upgrade delays requests; retry on a later poll. The read is
+  /// cancelled if another leader changes the log.
   [[nodiscard]] bool add_read(ReadFrame& read, std::span<const std::byte> message);
 
   /// Appends the first record of a journal (genesis), which holds its fixed settings. No record may precede it.
@@ -101,8 +105,9 @@ class Sequencer final : public Agent {
   /// log's last timestamp. Sequencing must be disabled, except in a new journal, where the record joins the first
   /// batch. Returns false if the pool is full.
   [[nodiscard]] bool seal_control(RecordKind kind, std::span<const std::byte> payload);
-  /// Makes the log grow by one batch: publishes the batch being filled, after adding no-op records if it is empty. Does
-  /// nothing if sequencing is disabled, an upgrade has paused requests, or the batch pool is full.
+  /// Appends a batch even if no request is waiting, so that the followers have something to acknowledge. An empty batch
+  /// is filled with no-op records. Does nothing if sequencing is disabled, an upgrade has paused requests, or the batch
+  /// pool is full.
   void seal_padding();
   /// Logs the decision to skip handler call `id`. Sequencing must be enabled. Returns false if the batch pool is full.
   [[nodiscard]] bool seal_skip(const InvocationId& id);
@@ -118,8 +123,8 @@ class Sequencer final : public Agent {
 
   // Called during an upgrade, on the sequencer's thread.
 
-  /// Stops accepting requests and creating empty batches for timers. Returns false, and must be called again, until the
-  /// other client I/O threads have paused and their rings are empty.
+  /// Pauses writes for an upgrade: stops accepting requests and firing timers. Call it repeatedly until it returns
+  /// true, which means that the other client I/O threads have paused and their queued requests have been taken.
   [[nodiscard]] bool freeze();
   void unfreeze();
   [[nodiscard]] bool is_frozen() const { return is_frozen_; }

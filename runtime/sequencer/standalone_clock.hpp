@@ -16,8 +16,9 @@ namespace lockstep {
 
 class StandaloneClock final : public Agent {
  public:
-  /// `journal_time_ns` is the journal's last timestamp. `expected_ns` is the previous run's cluster time plus the
-  /// downtime, if that is known.
+  /// Sets the initial time of `clock`, which is never before `journal_time_ns`, the journal's last timestamp.
+  /// `expected_ns`, if known, is the previous run's cluster time plus the downtime. A wall clock that is far ahead of
+  /// both is treated as having jumped.
   StandaloneClock(ClusterClock& clock, std::int64_t journal_time_ns, std::optional<std::int64_t> expected_ns = {});
 
   [[nodiscard]] std::string_view name() const override { return "clock"; }
@@ -28,7 +29,9 @@ class StandaloneClock final : public Agent {
   static constexpr JumpPolicy startup_policy{.delay_ns = 10'000'000'000};
 
   ClusterClock& clock_;
-  bool doubts_wall_ = false;  ///< The wall clock jumped ahead before startup, and is still ahead of cluster time.
+  /// True if the wall clock jumped forward while the node was stopped, and the node's timestamps have not yet caught up
+  /// with it.
+  bool doubts_wall_ = false;
   std::int64_t next_check_ns_ = 0;
 };
 

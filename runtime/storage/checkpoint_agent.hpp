@@ -30,8 +30,9 @@ class CheckpointAgent final : public Agent {
   /// Number of recent checkpoints kept in memory.
   static constexpr std::size_t kept = 1024;
 
-  /// `durable` tracks the last batch synced to the local journal; if it is null, no batch counts as synced. Execution
-  /// can be ahead of that batch, because other members can form the commit quorum.
+  /// Creates an agent that appends the checkpoints from `collector` to `log`. Each entry notes whether its batch is
+  /// synced to the local journal, which can lag behind execution when other members form the quorum. `durable` is the
+  /// last synced batch; if it is null, no batch counts as synced.
   CheckpointAgent(CheckpointCollector& collector, HashLog& log, const SharedCursor* durable)
       : collector_(collector), log_(log), durable_(durable) {}
 
@@ -41,7 +42,8 @@ class CheckpointAgent final : public Agent {
   /// Sets a callback that runs on the agent's thread for each checkpoint. Call before do_work().
   void set_listener(std::function<void(const Checkpoint&)> listener) { listener_ = std::move(listener); }
 
-  /// Makes do_work() call `request_save` instead of writing to the file. An empty function restores direct writes.
+  /// Lets another thread write the hash log: do_work() then only calls `request_save`, and that thread calls save().
+  /// Pass an empty function to make do_work() write the log itself again.
   void defer_writes(std::function<void()> request_save) { request_save_ = std::move(request_save); }
   /// Appends the pending checkpoints to the hash log. May block on the disk.
   void save();

@@ -27,8 +27,8 @@ int JournalAgent::do_work(const Now& now) {
   return done + store_snapshots() + force_snapshot();
 }
 
-/// A snapshot normally starts at a checkpoint. If a full disk keeps the journal from reaching one, this function starts
-/// the requested snapshot at the last durable batch instead.
+/// Lets a requested snapshot start even though the disk is full. A snapshot normally waits for the next checkpoint, but
+/// the batches up to that checkpoint cannot be written. The snapshot is then taken at the last durable batch instead.
 int JournalAgent::force_snapshot() {
   if (snapshots_ == nullptr) return 0;
   const bool stalled = lacks_space() && !writer_.can_append() && appended_ != 0 &&

@@ -124,7 +124,8 @@ int SnapshotAgent::begin(std::int64_t now_ns) {
 }
 
 Result<int> SnapshotAgent::take() {
-  // Until the sequencer picks the batch to snapshot, new snapshot requests can share this snapshot.
+  // The pending snapshot also satisfies requests that arrive later, as long as the sequencer has not yet chosen the
+  // batch at which to take it.
   const std::uint64_t requested = requested_.load(std::memory_order_acquire);  // Must be read before `wanted`.
   if (stage_ == Stage::requested && control_.wanted.load(std::memory_order_relaxed)) covered_requests_ = requested;
   int taken = 0;
@@ -224,8 +225,8 @@ Result<int> SnapshotAgent::verify(const Now& now) {
   return 1;
 }
 
-/// Decides how much of the journal before the new snapshot is kept. The amount kept never exceeds the disk space that
-/// is free and not reserved.
+/// Decides how much old journal to keep now that a new snapshot covers it. Keeps less than the configured retention if
+/// the disk is short of space.
 void SnapshotAgent::plan_pruning(const Now& now) {
   measure_space(now.steady_ns);
   if (!has_room_for_previous()) {

@@ -60,16 +60,19 @@ class SnapshotAgent final : public Agent {
     std::uint64_t segment_bytes = 0;  ///< Size of a journal segment.
   };
 
-  /// `execution` must have snapshots enabled. All references must outlive the agent.
+  /// Creates the agent that writes snapshots of the actors in `execution`, which must have snapshots enabled. All
+  /// references must outlive the agent.
   SnapshotAgent(Disk& disk, Execution& execution, Options options);
 
   [[nodiscard]] std::string_view name() const override { return "snapshots"; }
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
 
-  /// Requests a snapshot and returns a request number. The attempt has ended once reply().done reaches that number.
+  /// Asks for a snapshot without waiting, and returns the request's number. The snapshot has been written, or has
+  /// failed, once reply().done is at least that number.
   std::uint64_t request_snapshot() { return requested_.fetch_add(1, std::memory_order_relaxed) + 1; }
-  /// Status of snapshot requests: all up to number `done` have finished. `failure` is set if the last attempt failed.
+  /// The progress of request_snapshot() calls. Requests numbered up to `done` have finished. `failure` is the error of
+  /// the last attempt, or empty.
   struct Reply {
     std::uint64_t done = 0;
     std::uint64_t last_index = 0;

@@ -19,7 +19,8 @@ namespace lockstep {
 
 class ActorMigrator final : private ArenaOwner {
  public:
-  /// `plan` must have found the two releases compatible. `old` and `application` must outlive the migrator.
+  /// Prepares to convert actors from the release that `old` describes to `application`. Both must outlive the migrator.
+  /// Requires plan.is_compatible().
   ActorMigrator(const Manifest& old, const Application& application, const UpgradePlan& plan);
 
   /// Converts `image`, the used bytes of one arena, and updates the size and digest in `entry`. Returns either `image`,
@@ -33,7 +34,7 @@ class ActorMigrator final : private ArenaOwner {
     std::string_view name;
     const StateDescriptor* state = nullptr;
     const ActorType* now = nullptr;                     ///< The type in the new release, or null if it was removed.
-    std::optional<detail::ConversionPlan> conversions;  ///< Set if the actors must be rebuilt.
+    std::optional<detail::ConversionPlan> conversions;  ///< Set if the actors' state must be converted.
   };
 
   // These functions throw on failure. migrate() catches the exception and returns it as an error.

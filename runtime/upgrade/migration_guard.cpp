@@ -10,7 +10,8 @@ namespace {
 
 constexpr std::uint32_t migration_watch_ms = 100;
 
-/// Tells the signal handlers that this thread runs user code.
+/// While this object exists, the signal handlers blame a crash or timeout of this thread on the application's
+/// migration code.
 class MigrationScope {
  public:
   explicit MigrationScope(CrashContext& context) : context_(context) {
@@ -41,8 +42,8 @@ void MigrationGuard::run(const SnapshotArena& actor, const std::function<void()>
   sigjmp_buf landing;
   const MigrationScope scope(context_);
   if (sigsetjmp(landing, 0) != 0) {
-    // The migration failed inside the allocator, which may still be locked. If that causes a deadlock, the alarm ends
-    // the process.
+    // If the migration failed inside malloc(), the heap may still be locked, and reporting the error could deadlock.
+    // Set an alarm that ends the process in that case.
     if (context_.is_heap_suspect) ::alarm(20);
     throw StateError(describe_failure());
   }

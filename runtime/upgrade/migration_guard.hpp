@@ -32,7 +32,8 @@ class MigrationGuard {
   CrashMarker marker_;
   CrashContext context_;
   std::atomic<std::uint64_t> limit_ms_{0};  // Relaxed: the watchdog rereads the value at every check.
-  std::uint64_t watched_step_ = 0;          // Only the watchdog uses this field and the next.
+  // The marker's step count at the watchdog's last check, and how long it has been unchanged. Watchdog thread only.
+  std::uint64_t watched_step_ = 0;
   std::uint64_t watched_ms_ = 0;
   std::optional<PeriodicThread> watchdog_;
 };

@@ -161,7 +161,7 @@ Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Applicat
 Result<void> require_same_migration(const Digest& first_root, const Digest& second_root) {
   if (first_root == second_root) return {};
   return fail(ErrorCode::incompatible,
-              fmt::format("the migration is not deterministic: two runs gave the state roots {} and {}; migrate() "
+              fmt::format("the migration is not deterministic: two runs gave the state hashes {} and {}; migrate() "
                           "hooks and field initialisers must depend only on the old state",
                           first_root.short_hex(), second_root.short_hex()));
 }

@@ -51,7 +51,7 @@ struct UpgradeMessage {
 
 /// Encodes a message. Truncates `record.reason` to 32 KiB.
 [[nodiscard]] std::vector<std::byte> encode(const UpgradeMessage& message);
-/// Reads and validates untrusted, 16-byte aligned bytes.
+/// Decodes and validates a message. `bytes` may be untrusted, and must be 16-byte aligned.
 [[nodiscard]] Result<UpgradeMessage> decode_upgrade_message(std::span<const std::byte> bytes);
 
 }  // namespace lockstep

@@ -307,8 +307,8 @@ std::string AdminApi::snapshot(bool request) const {
   SnapshotAgent* const snapshots = state_.snapshots();
   nlohmann::json page{{"schema", "lockstep.snapshot/1"}, {"data", env_.config.data}};
   if (snapshots == nullptr) {
-    page["failure"] =
-        state_.fence() ? "cannot take a snapshot: the member is fenced" : "cannot take a snapshot: the node is halted";
+    page["failure"] = state_.fence() ? "cannot take a snapshot: the member is fenced, because its state has diverged"
+                                     : "cannot take a snapshot: the node is halted, because a handler keeps crashing";
     return json_text(page);
   }
   if (request) page["requested"] = snapshots->request_snapshot();

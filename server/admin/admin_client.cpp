@@ -70,7 +70,7 @@ httplib::Result send_call(const AdminCall& call) {
   return call.is_post ? client->Post(call.path) : client->Get(call.path);
 }
 
-/// Returns the path of the local token file, which a response with status 401 gives after its first line.
+/// Extracts the path of the node's token file from the body of a 401 response. The path follows the first line.
 std::string named_token_file(std::string body) {
   body.erase(0, body.find('\n') + 1);
   if (body.ends_with('\n')) body.pop_back();

@@ -19,7 +19,7 @@ struct AdminAddress {
   bool uses_tls;
 };
 
-/// The files needed to access a node on another host. Over TLS, an empty path is taken from an environment variable.
+/// The files needed to access a node on another host. The environment variables below are used only with TLS.
 struct AdminCredentials {
   std::string token_file;  ///< Defaults to LOCKSTEP_ADMIN_TOKEN_FILE.
   std::string ca_file;     ///< Defaults to LOCKSTEP_ADMIN_CA_FILE, and then to the system's CAs.

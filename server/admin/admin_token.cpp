@@ -70,13 +70,14 @@ Result<std::string> create_local_token(const std::string& path, int listener) {
 
 Result<LocalToken> read_local_token(const std::string& path, const io::Endpoint& server) {
   if (!path.ends_with(fmt::format("/{}", local_token_name)))
-    return fail(ErrorCode::usage, "the server did not name a local token file");
+    return fail(ErrorCode::usage, "the server's response does not give the path of its admin token file");
   const std::string text = LOCKSTEP_TRY(read_untrusted_line(path));
   const auto address = parse_endpoint(text.substr(text.find('@') + 1));
   if (!text.starts_with(local_token_prefix) || !address)
     return fail(ErrorCode::usage, fmt::format("{:?} contains no token", path));
   if (!names_listener(server, *address))
-    return fail(ErrorCode::usage, fmt::format("the token in {:?} is only for {}", path, address->text()));
+    return fail(ErrorCode::usage,
+                fmt::format("the token in {:?} is valid only for the admin server at {}", path, address->text()));
   return LocalToken{text, {listens_on_all_interfaces(*address) ? "127.0.0.1" : address->host, address->port}};
 }
 

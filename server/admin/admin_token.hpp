@@ -29,8 +29,8 @@ struct LocalToken {
 /// Generates a token for the server on the socket `listener`, and writes it to a new file that only its owner can read.
 [[nodiscard]] Result<std::string> create_local_token(const std::string& path, int listener);
 
-/// Reads the token file whose path `server` gave in its 401 response. Fails unless the address in the token is an
-/// address of `server`.
+/// Reads the local token from `path`, which `server` named in its 401 response. Fails unless the token was generated
+/// for an address of `server`, so that one server cannot obtain the token of another.
 [[nodiscard]] Result<LocalToken> read_local_token(const std::string& path, const io::Endpoint& server);
 
 /// Reads a token that the operator generated. Fails if it is short, or if other users can read the file.

@@ -57,7 +57,7 @@ Result<HttpResponse> read_bundle(const std::filesystem::path& bundle, const Http
 
 HttpResponse answer_bundle_request(const std::string& data, const HttpRequest& request) {
   const auto bundle = newest_bundle(data);
-  if (!bundle) return {410, "the node has no divergence bundle; its log reports each bundle that it saves\n"};
+  if (!bundle) return {410, "the node has no divergence bundle (diagnostics saved when state hashes differ)\n"};
   auto response = read_bundle(*bundle, request);
   return response ? std::move(*response) : HttpResponse{410, response.error().message + '\n'};
 }

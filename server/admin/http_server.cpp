@@ -186,7 +186,7 @@ class HttpAcceptor {
       tcp_info info{};
       socklen_t bytes = sizeof info;
       if (connection.is_reading) ::getsockopt(connection.socket.get(), IPPROTO_TCP, TCP_INFO, &info, &bytes);
-      // Until the server first sends data, tcpi_last_data_sent is the time since the TCP handshake.
+      // Use tcpi_last_data_sent as the connection's age: until the server sends data, it counts from the TCP handshake.
       if (info.tcpi_last_data_sent < crowded_timeout_ms) continue;
       connection.is_reading = false;
       ::shutdown(connection.socket.get(), SHUT_RD);

@@ -17,7 +17,7 @@ Result<void> decide_skip(Replicator& replicator, std::map<std::string, std::stri
     return fail(ErrorCode::usage, "skip takes invocation=BATCH.SHARD.ORDINAL and optionally ignore_unreachable=yes");
   auto outcome = replicator.request_skip(*id, !ignore.empty());
   if (outcome.wait_for(patience) == std::future_status::ready) return outcome.get();
-  return fail(ErrorCode::incomplete, "the skip is not decided yet; run the command again");
+  return fail(ErrorCode::incomplete, "the cluster has not yet agreed to skip this invocation; run the command again");
 }
 
 }  // namespace

@@ -10,7 +10,8 @@
 
 namespace lockstep {
 
-/// Prepares the process for its rlimits and returns the result of `command`. Call before any thread starts.
+/// Adjusts the resource limits of the process, then runs `command` and returns its result. Call before any thread
+/// starts.
 ///
 /// Raises the soft limit on open files, and makes an oversized file a write error instead of a signal. Every thread
 /// gets at least 8 MiB of stack, so that a handler that ran on one host does not overflow its stack on another.

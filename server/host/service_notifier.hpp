@@ -22,7 +22,8 @@ class ServiceNotifier {
   /// thread that opens and stops the node.
   explicit ServiceNotifier(std::function<bool()> is_live);
 
-  /// Extends the startup timeout until ready() is called, for as long as recovery keeps using the CPU.
+  /// Keeps systemd from timing out a long recovery. Until ready() is called, extends the startup timeout for as long as
+  /// the process keeps using the CPU.
   void recovering();
   void ready(std::string_view status);
   void reloading() const;

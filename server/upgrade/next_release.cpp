@@ -55,7 +55,8 @@ Result<void> require_memory_for(const UpgradePlan& plan, std::uint64_t state_byt
                           copies, state_bytes >> 20U, host_limits().memory_bytes >> 20U));
 }
 
-/// Checks the configuration, and then times the same migration and restore as in the real upgrade.
+/// Does a trial run of an upgrade: checks the configuration, and measures how long migrating and loading the state
+/// take.
 Result<UpgradeMessage> rehearse_upgrade(const Application& application, NodeConfig config, Disk& disk, Clock& clock,
                                         const MigrationTask& task) {
   const std::string& path = task.snapshot_path;

@@ -23,9 +23,9 @@ struct MigrationTask {
   MemorySnapshot* state = nullptr;  ///< A copy of the node's state, migrated in place; null in a rehearsal.
 };
 
-/// Runs the migration and returns the report for the leader. `application` and `config` belong to the next release.
-/// In a trial run, the report includes the hash of the new state only if the migration ran actor code. Blocking; writes
-/// no file.
+/// Converts the actors' state to the next release and returns the result to report to the leader. `application` and
+/// `config` are those of the next release. A trial run reports the new state's hash only if the conversion ran
+/// application code. Blocking; writes no file.
 [[nodiscard]] Result<UpgradeMessage> run_migration_task(const Application& application, const NodeConfig& config,
                                                         Disk& disk, Clock& clock, const MigrationTask& task);
 
@@ -36,7 +36,8 @@ class NextRelease {
   virtual ~NextRelease() = default;
   /// Runs `job` on another thread. Destroying the future waits for that thread.
   [[nodiscard]] virtual std::future<Result<UpgradeMessage>> start(Job job) = 0;
-  /// Runs run_migration_task() in the next release, and waits for the result. Call from a job passed to start().
+  /// Has the next release's executable migrate the state with run_migration_task(), and waits for the result. Call from
+  /// a job passed to start().
   [[nodiscard]] virtual Result<UpgradeMessage> migrate(const MigrationTask& task) = 0;
   /// Makes migrate() fail soon. Thread-safe.
   virtual void cancel() {}

@@ -19,7 +19,7 @@ constexpr std::int64_t order_lease_ns = 10'000'000'000;
 /// upgrade is committed.
 constexpr std::int64_t leader_linger_ns = 10'000'000;
 
-/// Fails if another build has been installed under the number of the running release.
+/// Fails if the executable that `directory` holds for the running release is not the build that is running.
 Result<void> require_installed_build(const std::string& directory, std::uint32_t release) {
   const auto installed = LOCKSTEP_TRY(ReleaseExecutable::find(directory, release));
   if (!installed || installed->build() == cluster::own_build()) return {};

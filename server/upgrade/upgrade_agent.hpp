@@ -23,8 +23,8 @@ namespace lockstep {
 /// What a node passes to the next release.
 struct PendingSwitch {
   Activation activation = {};
-  /// The migrated state. It is empty on a member that did not migrate while writes were paused. Such a member migrates
-  /// during recovery instead.
+  /// The state, migrated to the next release. Normally a member migrates it while the upgrade pauses writes. If this
+  /// member did not, the field is empty and the migration runs when the member restarts.
   std::optional<MemorySnapshot> state = {};
   std::shared_ptr<NextRelease> migrated_by = {};
   /// Monotonic time at which writes were paused, if this node led the upgrade; otherwise 0.
@@ -58,7 +58,8 @@ class UpgradeAgent final : public Agent {
   /// must then stop the node and call take_switch().
   [[nodiscard]] bool wants_switch() const { return wants_switch_.load(std::memory_order_acquire); }
   [[nodiscard]] PendingSwitch take_switch() { return std::move(switch_); }
-  /// Waits until no other thread reads the node's state. Call after the agent's thread has stopped.
+  /// Ends any state migration, and waits until its background work has stopped reading the node's state. Call after the
+  /// agent's thread has stopped.
   void stop() { migration_.reset(); }
 
   [[nodiscard]] std::string_view name() const override { return "upgrade"; }
@@ -85,7 +86,8 @@ class UpgradeAgent final : public Agent {
 
   std::optional<UpgradeCoordinator> coordinator_;
   std::unique_ptr<MemberMigration> migration_;
-  std::atomic<bool> was_ordered_{false};  // True while migration_ exists. Relaxed: it is only a hint.
+  // Lets other threads see whether migration_ exists. Relaxed, because it is only a hint.
+  std::atomic<bool> was_ordered_{false};
   std::uint64_t ordered_by_ = 0;
   std::int64_t discard_at_ns_ = 0;
   std::future<void> discarding_;

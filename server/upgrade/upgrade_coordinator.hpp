@@ -38,7 +38,7 @@ struct UpgradeRequest {
   std::set<std::uint64_t> without = {};
 };
 
-/// Returns a value for --max-pause, with a margin of at least 50%.
+/// Returns the --max-pause value to suggest to the operator, in seconds: the expected pause plus at least 50%.
 [[nodiscard]] constexpr std::uint64_t suggested_max_pause_s(std::uint64_t expected_pause_ms) {
   return expected_pause_ms * 3 / 2000 + 1;
 }
@@ -58,7 +58,7 @@ struct UpgradeProgress {
 
 class UpgradeCoordinator {
  public:
-  /// `group.leads()` must be true.
+  /// Starts one upgrade attempt. This node must be the leader of `group`.
   UpgradeCoordinator(UpgradeGroup& group, Sequencer& sequencer, UpgradeRequest request, std::int64_t now_ns);
 
   void on_report(std::uint64_t sender, const UpgradeMessage& report);

@@ -22,7 +22,7 @@ struct Scenario {
   std::vector<std::uint32_t> before;  ///< Size of the single record in each batch that is already durable.
   bool idle;  ///< If true, the writer idles long enough to record on disk that the `before` batches are durable.
   std::vector<std::uint32_t> in_flight;  ///< Record sizes of the in-flight batches.
-  std::size_t completed;                 ///< Number of in-flight batches written but not synced.
+  std::size_t completed;                 ///< Number of disk operations that may complete before the disk stalls.
   std::size_t schema_bytes;
 };
 

@@ -38,7 +38,7 @@ struct Scenario {
   bool (*prepare)(ScenarioState&);
   /// Runs the procedure until it completes or the fault stops it.
   void (*act)(ScenarioState&);
-  /// Checks the disk state after the fault.
+  /// Checks the disk that the fault left behind (`left`). Returns the name of the outcome, or the violation.
   Result<std::string> (*check)(const ScenarioState&, MemoryDisk& left);
 };
 

@@ -333,7 +333,8 @@ TEST_CASE("a corrupt truncation record is repaired while the log is still shorte
     if (status().last_index >= lost || truncate_blocks(fixture.members.at(first).disk()).empty()) continue;
     covered = true;
     const std::uint64_t replaced = status().last_index;
-    // Shut down cleanly. This stores the state hash of the last batch, which reuses the index of a truncated batch.
+    // Shut down cleanly, so that the node stores a state hash for its last batch. That batch has replaced a truncated
+    // one, so the journal file holds two batches with this index.
     REQUIRE(fixture.wait([&] { return fixture.members.poll_shutdown(first); }));
     fixture.test_clients.on_member_crash(first);
     fixture.members.stop(first);

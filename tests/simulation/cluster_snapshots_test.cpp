@@ -142,7 +142,7 @@ TEST_CASE("a member without a usable snapshot fetches one, even if the snapshots
     for (std::uint32_t i = 0; i < corrupt_members; ++i) corrupt_snapshots(members.at(i).disk());
     members.kill(0);
     members.start(0);
-    // The clients are idle, so no member takes a periodic snapshot.
+    // Keep the clients idle, so that no periodic snapshot replaces the corrupt ones.
     REQUIRE_MESSAGE(members.wait([&] { return reopen_pending(members, test_clients), is_close(members, 0); }),
                     members.describe());
     check_all(members, test_clients);

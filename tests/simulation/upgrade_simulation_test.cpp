@@ -25,7 +25,8 @@ struct Branch {
   using Receives = lockstep::Receives<bank::Accrue>;
   using Schema = bank::Branch::Schema;
 
-  std::int64_t units = 0;  // One account's balance times the release number N. Each client has its own actor.
+  // The balance, stored multiplied by the release number N so that each upgrade must migrate it. One actor per client.
+  std::int64_t units = 0;
   std::int64_t ticks = 0;
 
   void migrate(From<N == 1 ? 1 : N - 1>, StateView)

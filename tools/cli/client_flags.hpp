@@ -17,7 +17,7 @@ namespace lockstep {
 
 class ClientFlags {
  public:
-  /// This object must outlive the parser.
+  /// Adds the connection options to `command`. Their values are stored in this object, which must outlive the parser.
   void add_to(cli::Command command);
   [[nodiscard]] Result<ClientOptions> resolve(int timeout_ms = 10'000) const;
   /// Converts a client library error into a command-line error. The message names `actor` and the `operation` that

@@ -162,8 +162,8 @@ void print_actor_comparison(const ActorComparison& comparison) {
   const auto directory = [](const std::string& source, const char* placeholder) {
     return parse_admin_address(source) ? placeholder : shell_word(source);
   };
-  fmt::print("next, with the nodes' program: replay bisect {} {}\n", directory(one, "BUNDLE_A"),
-             directory(other, "BUNDLE_B"));
+  fmt::print("to find the cause, run your application's executable with: replay bisect {} {}\n",
+             directory(one, "BUNDLE_A"), directory(other, "BUNDLE_B"));
 }
 
 std::string_view verdict_name(HashVerdict::Kind kind) {

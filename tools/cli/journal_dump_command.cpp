@@ -58,7 +58,7 @@ class RecordLines {
     return range_.last > last_seq_;
   }
 
-  /// Fails if the requested type or range is not in the journal. Call after reading.
+  /// Fails if the user filtered on an unknown message type, or on a range that has no records. Call after reading.
   [[nodiscard]] Result<void> check_filters(const JournalDumpOptions& options) const {
     if (first_seq_ == 0) return {};
     LOCKSTEP_TRY(printer_.check_type());

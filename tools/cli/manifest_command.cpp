@@ -31,7 +31,7 @@ Result<Manifest> chosen_manifest(const Application* application, const std::stri
   if (!path.empty()) return read_manifest(disk, path);
   if (application != nullptr) return application->manifest();
   return fail(ErrorCode::usage,
-              "this tool has no manifest of its own; name a data directory or a snapshot file, or run your "
+              "this tool contains no application to describe; name a data directory or a snapshot file, or run your "
               "application's executable");
 }
 

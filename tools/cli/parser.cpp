@@ -141,8 +141,8 @@ void Command::flag(const char* name, bool* target, const char* help) {
 }
 
 void Command::data_directory(std::string* target, const char* help, std::string* next) {
-  // Given `RANGE --data DIR`, CLI11 takes RANGE for the positional DIR, so this option receives two values. The last is
-  // the directory, and the first belongs to `next`.
+  // The directory can be given as the first positional argument or with --data. In `RANGE --data DIR`, CLI11 therefore
+  // assigns both RANGE and DIR to this option. Keep DIR, and move RANGE to the next positional argument.
   CLI::callback_t store = [target, next](const CLI::results_t& values) {
     *target = values.back();
     if (next != nullptr && values.size() == 2) *next = values.front();

@@ -35,7 +35,7 @@ class Option {
   Option required();
   /// Lets a list be separated by commas as well as spaces.
   Option comma_separated();
-  /// Limits a list to one value.
+  /// Makes an option that was declared with list() accept exactly one value.
   Option single();
   /// Shows the bound variable's initial value as the default in the help text.
   Option show_default();

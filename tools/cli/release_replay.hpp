@@ -22,7 +22,7 @@ struct ReleaseOptions {
   void add_to(cli::Command command);
   /// Returns " --releases DIR", to append to a command that is suggested to the user. Returns "" without that option.
   [[nodiscard]] std::string argument() const;
-  /// Opens the data directory. In a child process, only the batches of release `part` are visible.
+  /// Opens the data directory. A child process that replays a single release (`part`) sees only that release's batches.
   [[nodiscard]] Result<DataDirectory> open(Disk& disk, const std::string& data) const;
 };
 
@@ -33,7 +33,7 @@ struct ReleaseReplay {
   };
   std::string data;
   std::function<Result<Batches>(const DataDirectory&)> batches;  ///< Returns the batches that the command covers.
-  const char* json_schema = nullptr;                             ///< Null for text output.
+  const char* json_schema = nullptr;                             ///< Schema name of the JSON output; null for text.
   bool repeats_migrations = false;  ///< Reruns each upgrade's migration, even if a snapshot holds its result.
   /// Optional filter, called with the manifest of each release. If it returns an error, that release is skipped.
   std::function<Result<void>(const Manifest&)> applies_to = {};
@@ -54,7 +54,8 @@ struct ReleaseReplay {
                                                                       const std::string& releases,
                                                                       const std::string& data, const std::string& at);
 
-/// Adds the internal command with which a child process saves the first or last state of its release.
+/// Adds the internal command `replay boundary`, which saves the state at the start or end of one release's part of the
+/// journal. A replay across an upgrade uses it to pass the state from one release's executable to the next.
 void add_replay_boundary(cli::Command replay, const Application& application);
 
 }  // namespace lockstep

@@ -151,7 +151,8 @@ Result<ExitCode> replay_and_print(const Application& application, ReplayCommandO
   settings.replayer.on_progress = [&](std::uint64_t seq) { progress.update(seq); };
   install_crash_handler();
   if (settings.checked && !CallTraps::why_unavailable().empty())
-    fmt::print(stderr, "note: only known library functions are checked, because {}\n", CallTraps::why_unavailable());
+    fmt::print(stderr, "note: only known library functions are checked, not direct system calls, because {}\n",
+               CallTraps::why_unavailable());
   const FullReplay run =
       LOCKSTEP_TRY(replay_in_parallel(directory, application, settings, std::max(options.jobs, 1U), finding));
   progress.finish();

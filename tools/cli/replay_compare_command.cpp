@@ -19,7 +19,8 @@ namespace {
 
 constexpr std::size_t max_printed_results = 12;
 
-/// Opens the directory and calls `compare` with a progress bar. With `json`, prints the result or the error.
+/// Runs `compare` on the data directory `data` and shows a progress bar. If `json` is set, also prints the result or
+/// the error as JSON.
 template <class Report, class Options>
 Result<Report> run_comparison(Result<Report> (*compare)(const DataDirectory&, const Options&),
                               const Application& application, const std::string& data, Options options, bool json) {

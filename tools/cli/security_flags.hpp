@@ -14,7 +14,7 @@ namespace lockstep {
 
 class SecurityFlags {
  public:
-  /// This object must outlive the parser.
+  /// Adds the token and TLS options to `command`. The parser stores their values here, so this object must outlive it.
   void add_to(cli::Command command);
   /// Combines the options with the LOCKSTEP_* environment variables, and checks that the token and TLS files load.
   [[nodiscard]] Result<ClientSecurity> resolve() const;

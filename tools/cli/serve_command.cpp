@@ -212,8 +212,9 @@ Result<void> NodeSupervisor::exec_release(std::uint32_t release) {
   return exec(*executable, {});
 }
 
-/// Stops the node for an upgrade. If the state is already migrated, executes the new release and passes the state to
-/// it. Otherwise restarts the node, whose recovery saves the old state and then asks for the new executable.
+/// Stops the node and switches to the new release. If the state is already migrated, calls exec() on the new executable
+/// and passes the state to it. Otherwise restarts the node in this process. Its startup then replays the journal up to
+/// the upgrade, saves the old state and requests the new executable.
 Result<void> NodeSupervisor::switch_release() {
   keep_addresses();
   options_.console->set_suspended(true);  // A pending web console request would delay the upgrade.
@@ -318,7 +319,7 @@ ExitCode serve_command(const Application& application, ServeOptions& options) {
   return ExitCode::equal;
 }
 
-/// Flags override the environment, which overrides the configuration file.
+/// The command-line flags of `serve`. They override environment variables, which override the configuration file.
 struct ServeFlags {
   std::string config_file;
   bool dump_config = false;
@@ -380,7 +381,7 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   setting("--resp", "node.resp", "HOST:PORT for the Redis protocol");
   setting("--http", "http.listen", "HOST:PORT for requests, queries and streams over HTTP");
   setting("--http-origins", "http.origins", "Origins of the web pages that may use --http, separated by commas");
-  setting("--http-hosts", "http.hosts", "Host names under which anonymous clients may use --http, separated by commas");
+  setting("--http-hosts", "http.hosts", "Host headers that --http accepts from anonymous clients, separated by commas");
   setting("--admin", "node.admin", "HOST:PORT for the admin HTTP server (default 127.0.0.1:0)");
   setting("--monitoring", "node.monitoring", "HOST:PORT that serves only /metrics, /livez and /readyz");
   setting("--credentials", "clients.credentials", "Require a token or client certificate that this file lists");

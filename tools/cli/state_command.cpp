@@ -132,7 +132,7 @@ Result<StatePair> open_compared_states(const StateAccess& access, const StateOpt
     return open_replicas(access, options.left, options.right, options.at);
   }
   if (!options.at.empty())
-    return fail(ErrorCode::usage, "--at cannot be used with --data, because A and B are then the positions");
+    return fail(ErrorCode::usage, "--at cannot be used with --data; give the two positions to compare as arguments");
   LOCKSTEP_TRY(exec_release_at(options.installed.releases, options.data, options.right));
   StatePair pair;
   pair.left = LOCKSTEP_TRY(open_release_state(access, options.installed.releases, options.data, options.left));

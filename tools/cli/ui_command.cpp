@@ -85,7 +85,7 @@ void add_ui(cli::Command parent, const Application* application) {
   command.text("--listen", &own->listen, "Loopback HOST:PORT to serve DIR on; port 0 picks a free port").show_default();
   command.text("--releases", &own->releases, "Directory with an executable NAME-N for each release N in the journal");
   command.text("--admin", &own->admin,
-               "Print the console's address, with the token, for the node at this admin address");
+               "Admin address of a running node; prints its web console's URL, including the access token");
   add_admin_options(command);
   command.json_flag(&own->json);
 }

@@ -110,7 +110,7 @@ Result<void> OnlineUpgrade::upgrade() {
   return {};
 }
 
-/// Sets leader_, and stops watching the nodes that are unreachable or excluded.
+/// Waits until one of the nodes is the leader. Then removes from nodes_ those that are unreachable or in --without.
 Result<void> OnlineUpgrade::find_leader() {
   while (std::ranges::none_of(nodes_, &WatchedNode::leads)) {
     LOCKSTEP_TRY(refresh());

@@ -22,7 +22,9 @@ constexpr const char* command_variable = "LOCKSTEP_CONSOLE_COMMAND";
 
 Result<Descriptor> create_output_file(const char* name) {
   Descriptor file = LOCKSTEP_TRY(create_memory_file(name));
-  ::fcntl(file.get(), F_SETFL, O_APPEND);  // After send() truncates the file, the child writes at offset 0.
+  // send() empties the file before each command. O_APPEND makes the child then write from the start of the file,
+  // instead of at its old offset.
+  ::fcntl(file.get(), F_SETFL, O_APPEND);
   return file;
 }
 

@@ -66,7 +66,7 @@ class QueryCommand {
     } else if (query == "bisect") {
       const std::string other = take("other");
       if (std::ranges::count(replicas_, other) == 0)
-        return fail(ErrorCode::usage, "the parameter 'other' must name a configured replica");
+        return fail(ErrorCode::usage, "the parameter 'other' must name one of the replicas that the console lists");
       add_admin_command({"replay", "bisect"});
       add_operands({subject_.is_offline ? data : newest_bundle(data).value_or(data), other});
       command_.replays = true;

@@ -8,7 +8,8 @@
 namespace lockstep::testing {
 namespace {
 
-/// The time interval between the earliest end and the latest start of the operations that wrote or read one value.
+/// Summarizes the operations that wrote or read one value: when the first of them ended, and when the last began. If
+/// first_end_ns < last_begin_ns, the register must have held the value for the whole time in between.
 struct Zone {
   std::int64_t value = 0;
   std::int64_t first_end_ns = RegisterHistory::never;

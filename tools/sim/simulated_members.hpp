@@ -156,7 +156,7 @@ class SimulatedMembers {
 
   /// Returns the Raft status of a running member.
   [[nodiscard]] std::optional<consensus::Status> status(std::uint32_t member) const;
-  /// Returns the leader that accepts requests. If there are several, picks the highest term.
+  /// Returns the leader that accepts requests. If several members claim that, returns the one with the highest term.
   [[nodiscard]] std::optional<std::uint32_t> leader() const;
   /// Returns true if there is a leader and all members have applied the whole log.
   [[nodiscard]] bool all_caught_up() const;

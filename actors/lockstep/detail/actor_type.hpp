@@ -69,7 +69,7 @@ struct ActorType {
   std::span<const StreamType> streams;
 
   [[nodiscard]] StateDescriptor describe() const { return StateDescriptor(table().types()); }
-  /// Returns null if the message is not listed in Calls.
+  /// Returns the entry for this request type in the actor's `Calls` list (the calls that it may make), or null.
   [[nodiscard]] const CallType* find_call(std::uint32_t request_type) const {
     const auto found = std::ranges::find(calls, request_type, &CallType::request_type);
     return found == calls.end() ? nullptr : &*found;

@@ -104,7 +104,8 @@ inline bool Arena::is_block(Link link, std::uint64_t bytes) const {
 /// Checks each free-list node that the allocator may read for size class `list`. If a node is corrupt, records a trap
 /// and returns false. Does not throw, because destructors and the executor also use the allocator.
 [[gnu::always_inline]] inline bool Arena::check_free_list(std::uint32_t list) const {
-  // Each `next_anchor` link must lead to a larger size class. Checking this also detects a cycle in the list.
+  // The first free block of each size class (its anchor) links to that of a larger class. Requiring the classes to
+  // increase also detects a cycle in these links.
   std::uint32_t least_class = 0;
   for (Link link = header().anchors[list % std::size(header().anchors)]; !link.is_null();) {
     if (!is_block(link, sizeof(FreeBlock))) return note_corrupt_free_list();
@@ -207,8 +208,8 @@ void Arena::charge_quota(std::uint64_t bytes) {
   quota_->used_bytes += bytes;
 }
 
-/// Grows the arena's memory, and copies the blocks from overflow_ into the new space. If the handler was rolled back,
-/// only discards those blocks.
+/// Makes the arena contiguous again after a handler. Blocks that did not fit while the handler ran are in overflow_, so
+/// this grows the memory and copies them in. If the handler was rolled back, the blocks are only discarded.
 void Arena::absorb_overflow() {
   if (header().high_water_bytes > contiguous_bytes_) {
     attach(owner_->grow(index_, header().high_water_bytes));
@@ -232,9 +233,8 @@ void Arena::free(Link link, std::uint32_t bytes) noexcept {
     inspect_free_list(list);
     notify(WriteEvent::inspect, at(link), class_bytes(list));
   }
-  // Freeing a large block now would copy it to the undo log, so postpone the free until commit. The exception is an
-  // arena that is over half full and is too small to overflow the undo log: there the copy is safe, and the handler may
-  // need the space.
+  // Freeing a block copies it to the undo log, so a large block is normally freed at commit instead. Free it now only
+  // if the handler may need the space (the arena is over half full) and the arena is too small to overflow the log.
   const bool has_room = header().high_water_bytes <= capacity_bytes() / 2;
   if (!fresh && bytes > large_block_bytes && (has_room || can_fill_log())) {
     notify(WriteEvent::release, at(link), bytes);
@@ -272,8 +272,8 @@ void Arena::release(Outgrown& block) {
   block = {};
 }
 
-/// Frees the blocks of size class `list` that containers used before they grew, so that allocate() can reuse them. Does
-/// nothing for a small class, whose block size is at most 1/1024 of the arena's capacity.
+/// When a container grows, its old block is not freed at once. This function frees such blocks of size class `list`, so
+/// that allocate() can reuse them. It skips small blocks, of at most 1/1024 of the arena's capacity.
 [[gnu::noinline]] void Arena::release_outgrown_for(std::uint32_t list) {
   if (class_bytes(list) <= capacity_bytes() / 1024) return;
   for (Outgrown& block : outgrown_) {

@@ -45,12 +45,13 @@ struct Link {
   [[nodiscard]] bool is_null() const { return units == 0; }
 };
 
-/// The first 16 bytes of a free block. The rest of the block is zero. The oldest free block of each size class is
-/// called the anchor of that class. The class's other free blocks form a stack that starts at the anchor's `next`. The
-/// anchors are linked in lists that start at ArenaHeader::anchors.
+/// The header of a free block; the rest of the block is zero. Free blocks are kept in a two-level list. The oldest free
+/// block of each size class represents that class, and is called its anchor. ArenaHeader::anchors and `next_anchor`
+/// link the anchors. The other free blocks of a class form a stack that starts at its anchor's `next`.
 struct FreeBlock {
   Link next = {};
-  Link next_anchor = {};         ///< Set only in an anchor. Links to the next anchor, which has a larger size class.
+  /// Set only in a size class's oldest free block (its anchor). Links to the anchor of a larger size class.
+  Link next_anchor = {};
   std::uint32_t size_class = 0;  ///< Set only in an anchor.
   std::uint32_t zero = 0;
 };
@@ -92,8 +93,8 @@ struct ArenaMemory {
 /// Provides the memory of arenas, and records which of their 64-byte lines have changed.
 class ArenaOwner {
  public:
-  /// Sets the bits `lines` in the page's dirty_lines. Called before those 64-byte lines change, and only for lines that
-  /// are not yet dirty.
+  /// Records that parts of `page` in arena `index` are about to change. `lines` has one bit for each 64-byte line of
+  /// the page, and includes only lines that are not marked as dirty yet.
   virtual void mark_dirty(std::uint32_t index, std::uint64_t page, std::uint64_t lines) = 0;
   /// Moves the arena to memory of at least `bytes`.
   [[nodiscard]] virtual ArenaMemory grow(std::uint32_t index, std::uint64_t bytes) = 0;
@@ -165,16 +166,17 @@ class Arena {
   [[nodiscard]] bool should_defer_disposal(std::uint64_t bytes) const {
     return (bytes > 1024 || barrier_->has_discarded_much()) && can_fill_log();
   }
-  /// Returns true if a container should allocate a new block instead of overwriting `bytes` of its old one, because
-  /// saving the old contents could fill the undo log. The decision depends on how much the handler has discarded so
-  /// far, and this call adds large sizes to that total.
+  /// Returns true if a container should allocate a new block instead of overwriting `bytes` of its old one. Overwriting
+  /// saves the old contents in the undo log, which could fill it. Each call with a large size adds that size to a total
+  /// for the running handler, and returns true once the total exceeds an eighth of the log.
   [[nodiscard]] bool should_replace(std::uint64_t bytes) {
     if (bytes <= large_block_bytes || !can_fill_log() || !join()) return false;
     barrier_->discarded_bytes_ += bytes;
     return barrier_->has_discarded_much();
   }
-  /// Schedules `dispose` to run on a copy of `object` when the handler commits, with undo logging disabled. If the undo
-  /// log has no room for the copy, WriteBarrier::raised() reports the failure.
+  /// Postpones the destruction of `object` until the handler commits, so that its contents need not be saved for
+  /// rollback. Copies the object's own bytes to the undo log, and passes that copy to `dispose` at commit. If the log
+  /// is full, WriteBarrier::raised() reports the failure.
   void dispose_at_commit(std::span<const std::byte> object, void (*dispose)(const void* copy)) noexcept;
 
   /// Returns true if allocate(bytes) would reuse a free block.
@@ -326,8 +328,9 @@ class Arena {
   inline static constinit thread_local Arena* current_ = nullptr;
 
   std::byte* base_ = nullptr;
-  std::uint64_t contiguous_bytes_ = 0;     // Size of the part stored at base_. The rest of the arena is in overflow_.
-  std::uint64_t undo_limit_ = not_joined;  // Only writes below this offset are saved for undo, so 0 disables undo.
+  std::uint64_t contiguous_bytes_ = 0;  // Size of the part stored at base_. The rest of the arena is in overflow_.
+  // A write is saved in the undo log only if its offset is below this limit. 0 disables undo logging.
+  std::uint64_t undo_limit_ = not_joined;
   WriteBarrier* barrier_;
   ArenaHeader* header_ = nullptr;  // Points to base_, or to a temporary header while a query runs.
   const PageState* pages_ = nullptr;
@@ -338,7 +341,8 @@ class Arena {
   std::uint64_t memory_bytes_ = 0;
   ArenaOwner* owner_;
   MemoryQuota* quota_;
-  Outgrown outgrown_[8];  // Circular buffer of the latest blocks passed to free_outgrown().
+  // The blocks that growing containers freed most recently, as a circular buffer. Used to detect stale writes to them.
+  Outgrown outgrown_[8];
 };
 
 inline bool WriteBarrier::enter(Arena& arena) {
@@ -414,7 +418,8 @@ class QueryStep {
  private:
   Arena& arena_;
   CurrentArena current_;
-  ArenaHeader header_{};  // Replaces the arena's allocator state, so that a query's allocations are temporary.
+  // During the query, the arena uses this header instead of its own, so the query's allocations leave no trace.
+  ArenaHeader header_{};
 };
 
 }  // namespace lockstep

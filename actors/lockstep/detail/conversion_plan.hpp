@@ -41,7 +41,7 @@ struct Conversion {
   Step step = Step::structure;
   std::vector<Part> parts = {};
   decltype(MigrateHook::run) hook = nullptr;
-  WideInt scale = 1;  ///< Multiplies a stored integer whose unit has become smaller, as from seconds to ms.
+  WideInt scale = 1;  ///< Factor that converts a stored integer to its new unit, such as 1000 from seconds to ms.
   /// Set if an enum's values changed. Maps each old value that is still valid to its new value.
   std::optional<std::map<std::int64_t, std::int64_t>> renumbered = {};
 };
@@ -53,7 +53,8 @@ class ConversionPlan {
   ConversionPlan(const ConversionPlan&) = delete;
   ConversionPlan& operator=(const ConversionPlan&) = delete;
 
-  /// Returns the conversion of an old type to the root type of `table`. The result is unusable if there are problems().
+  /// Plans how to convert a value of the old type `was` to the new type that `table` describes. Do not run the returned
+  /// conversion unless problems() is empty.
   const Conversion& add(const StateType& was, const StateTable& table) { return plan(was, {&table}, "", nullptr); }
 
   /// Returns the changes that would lose or misread data. Each entry says how to fix the problem.
@@ -75,7 +76,7 @@ class ConversionPlan {
   const StateDescriptor& old_;
   std::uint32_t from_;
   std::uint32_t to_;
-  // The key is the old type, the new type and the struct whose Retires and Renames apply.
+  // The conversions planned so far, keyed by old type, new type and the struct whose Retires and Renames lists apply.
   std::map<std::tuple<const StateType*, const TypeCode*, const TypeCode*>, Conversion> conversions_;
   std::set<const StateType*> reordered_keys_;
   std::vector<StateChange> problems_;

@@ -8,8 +8,9 @@ namespace {
 
 constexpr std::uint32_t min_event_block_bytes = 256;
 
-/// Returns the number of bytes of a block that hold events. The remainder holds the index. An event takes at least 32
-/// bytes and every 32nd event has a 4-byte index entry, so 4 KiB of events need at most 16 bytes of index.
+/// Returns how many bytes of a stream's block are available for events. The end of the block is reserved for an index,
+/// which has a 4-byte entry for every 32nd event. An event takes at least 32 bytes, so 16 bytes of index are enough for
+/// 4 KiB of events.
 constexpr std::uint32_t event_buffer_bytes(std::uint32_t block_bytes) {
   return (block_bytes / 16 - block_bytes / 4096 - 1) * 16;
 }

@@ -77,7 +77,8 @@ struct StreamRetention {
   bool is_held = false;  ///< If true, publishing to a full stream traps instead of dropping old events.
 };
 
-/// Reads and writes a stream in this thread's current arena.
+/// Stores the events that an actor has published to one stream. They live in the actor's arena, which must be this
+/// thread's current arena.
 class EventLog {
  public:
   EventLog() = default;
@@ -87,7 +88,7 @@ class EventLog {
 
   [[nodiscard]] const StoredStream& stored() const { return stored_; }
   [[nodiscard]] std::uint64_t size() const { return stored_.last - stored_.dropped; }
-  /// Returns an event that the log holds.
+  /// Returns the event with this number, which must still be in the log.
   [[nodiscard]] const StoredEvent& at(std::uint64_t number) const { return event_at(offset_of(number)); }
   /// Returns the position after event `number`. That event must be in the log, or be the last one that was dropped.
   [[nodiscard]] StreamPosition position(std::uint64_t number) const;

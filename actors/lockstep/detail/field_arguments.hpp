@@ -161,7 +161,7 @@ inline constexpr bool is_whole_message = sizeof...(Args) == 1 && (std::same_as<s
 
 }  // namespace detail
 
-/// True if `Args` match the fields of `M` in id order, or are one complete `M`.
+/// True if a message `M` can be built from `Args`: either one argument per field, in field id order, or one whole `M`.
 template <class M, class... Args>
 inline constexpr bool encodable = [] {
   if constexpr (TableMessage<M>) {

@@ -197,7 +197,8 @@ constexpr bool is_identifier_char(char c) {
          static_cast<unsigned char>(c) >= 0x80;
 }
 
-/// g++ and clang both print the field's name as the last identifier before the last '}' of the signature.
+/// Extracts a field's name from this function's own signature (__PRETTY_FUNCTION__). With both g++ and clang, the name
+/// is the last identifier before the last '}'.
 template <class T, auto Field>
 consteval std::string_view name_in_signature() {
   const std::string_view signature = __PRETTY_FUNCTION__;

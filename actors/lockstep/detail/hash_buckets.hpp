@@ -20,7 +20,8 @@ struct HashNode {
 };
 static_assert(sizeof(HashNode) == 8);
 
-/// Returns the bits of `hash` that select one of `buckets` buckets. A bucket that has been split uses one more bit.
+/// Returns the mask that maps `hash` to a bucket index. The table grows by splitting one bucket at a time (linear
+/// hashing), so the mask is one bit wider if the hash's bucket has already been split.
 [[nodiscard]] inline std::uint32_t bucket_mask(std::uint32_t hash, std::uint32_t buckets) {
   const std::uint32_t high = std::bit_floor(buckets);
   return (high << static_cast<int>((hash & (high - 1)) < buckets - high)) - 1;

@@ -49,7 +49,7 @@ class HashTable {
     return position(link.is_null() ? buckets_.next_chain(hash) : link);
   }
 
-  /// Returns `at`. Traps if the entry is not in the table.
+  /// Checks that an iterator's position still refers to an entry of this table, and returns it. Traps otherwise.
   [[nodiscard]] Position checked(Position at) const { return {slot_of(at), at.hash}; }
   [[nodiscard]] Position first() const { return position(buckets_.first()); }
   [[nodiscard]] Position next(Position at) const { return position(buckets_.next(slot_of(at))); }
@@ -75,7 +75,7 @@ class HashTable {
   [[nodiscard]] static std::uint32_t hash_of(Key key) { return static_cast<std::uint32_t>(Traits::hash(key)); }
   [[nodiscard]] static Position position(Link link) { return {link, link.is_null() ? 0 : node(link).hash}; }
 
-  /// Returns the link that refers to an entry.
+  /// Returns the link that points to the entry at `at`: the head of its bucket, or the previous node's `next`.
   [[nodiscard]] const Link& slot_of(Position at) const {
     require(!at.link.is_null(), "HashMap iterator is at the end");
     if (size() != 0) {

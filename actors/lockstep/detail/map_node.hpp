@@ -15,7 +15,8 @@
 
 namespace lockstep::detail {
 
-/// Every function that modifies a node first saves the node for undo.
+/// A node of the B+ tree that implements Map. Every function that modifies a node first copies it to the undo log, so
+/// that a failed handler can be rolled back.
 template <class Label, std::uint32_t Capacity>
 struct MapNode {
   static constexpr std::uint32_t capacity = Capacity;

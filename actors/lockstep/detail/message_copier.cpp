@@ -58,7 +58,8 @@ Position MessageCopier::copy_table(TypeTable type, const TableView& table) {
   return writer_.EndTable(start);
 }
 
-/// Copies the object that a field refers to. Returns 0 if the field is absent or inline.
+/// Copies the string, vector or table that field `id` points to, and returns the position of the copy. Returns 0 if the
+/// field is absent or is stored in the table itself.
 Position MessageCopier::copy_child(TypeTable type, const TableView& table, std::size_t id) {
   const std::byte* const field = table.field(id);
   if (field == nullptr) return 0;

@@ -25,7 +25,7 @@ using TypeTable = const flatbuffers::TypeTable*;
 
 class MessageCopier {
  public:
-  /// `stack` is working storage. Its existing elements are preserved.
+  /// Creates a copier that writes to `writer`. It pushes temporary entries on `stack`, and leaves existing ones intact.
   MessageCopier(FlatWriter& writer, std::vector<Position>& stack) : writer_(writer), stack_(stack) {}
 
   /// Copies a verified table, struct, string or union. `tag` selects the member of a union.

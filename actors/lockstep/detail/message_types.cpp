@@ -53,8 +53,9 @@ bool is_valid_table(const Object& object) {
   return true;
 }
 
-/// Returns true if `object` has only a few fields, all of them scalars, structs or strings. Such a message cannot
-/// exceed max_message_expansion even if its fields overlap, so the generated verifier is sufficient for it.
+/// Returns true if the verifier that flatc generates is sufficient for `object`. That verifier does not detect a small
+/// message that expands to a huge one by referring to the same data many times (see max_message_expansion). A table
+/// with only a few scalars, structs and strings cannot expand that much.
 bool has_simple_fields(const Object& object) {
   return object.fields.size() <= max_message_expansion / 2 &&
          std::ranges::all_of(object.fields, [](const Field& field) {

@@ -25,7 +25,7 @@ enum class Kind : std::uint8_t {
   unsigned_integer,
   real,
   structure,
-  // Stored as an offset.
+  // A field of the following kinds holds an offset to its value, not the value itself.
   string,
   table,
   union_value,
@@ -62,7 +62,8 @@ struct Object {
   std::string name;  ///< Fully qualified.
   Type type;
   std::vector<Field> fields;  ///< Indexed by field id.
-  bool is_simple = false;     ///< True if flatc's faster generated verifier can replace verify_message().
+  /// True if the fields are simple enough for flatc's generated verifier, which is faster than verify_message().
+  bool is_simple = false;
 };
 
 /// An enum or a union.

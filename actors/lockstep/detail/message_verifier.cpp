@@ -205,7 +205,8 @@ class FlatVerifier {
     if (!buffer_.visit(at, offset_bytes, offset_bytes)) return false;
     const std::size_t first = at + offset_bytes;
     const std::size_t count = VectorView(buffer_.at(at)).size();
-    if (count != 0 && !elements(type, first, count)) return false;  // Builders do not align an empty vector.
+    // Skip this check for an empty vector, because FlatBuffers builders do not align its (absent) elements.
+    if (count != 0 && !elements(type, first, count)) return false;
     if (type.is_inline()) return true;
     const bool is_union = type.kind == Kind::union_value;
     if (is_union && tags.size() != count) return false;

@@ -16,8 +16,8 @@ void Overflow::append(std::uint64_t offset, std::uint64_t bytes) {
   constexpr std::uint64_t first_extent_bytes = 16U << 10U;
   const detail::Uninterruptible section;
   if (extents_.empty()) add_extent(first_extent_bytes);
-  // Give a large block its own allocation (extent). The block's unwritten tail is then at the end of the extent, where
-  // for_each_written() can skip it.
+  // Give a large block its own heap allocation (extent). Such a block is often a container's mostly unused capacity,
+  // and for_each_written() can skip unwritten bytes only at the end of an extent.
   if (bytes > std::max(first_extent_bytes, used_bytes_ / 8)) add_extent(bytes);
   if (bytes > extents_.back().size - extents_.back().used) add_extent(std::max(bytes, used_bytes_));
   Extent& last = extents_.back();

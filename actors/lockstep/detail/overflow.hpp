@@ -28,12 +28,13 @@ class Overflow {
 
   /// Returns the address of an arena offset, which must be inside a block.
   [[nodiscard, gnu::pure]] std::byte* at(std::uint64_t offset) const noexcept;
-  /// Returns the contiguous bytes that start at an arena offset, up to the last used byte of that allocation (extent).
+  /// Returns the bytes from an arena offset onwards, as far as they are contiguous in memory and belong to blocks.
   [[nodiscard]] std::span<std::byte> piece_at(std::uint64_t offset) const noexcept;
   /// Returns the arena offset of `address`, or UINT64_MAX if no block contains the address.
   [[nodiscard, gnu::pure]] std::uint64_t offset_of(const void* address) const noexcept;
 
-  /// Call this function before each write to a block. It ignores addresses outside the blocks.
+  /// Records how much of a large block has been written, so that for_each_written() can skip the rest. Call before each
+  /// write to a block. Addresses outside the blocks are ignored.
   void note_write(const void* address, std::uint64_t bytes) {
     if (has_large_block_) [[unlikely]]
       extend_written(address, bytes);

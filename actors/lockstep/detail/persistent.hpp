@@ -33,8 +33,8 @@ namespace lockstep {
 template <class T>
 inline constexpr bool allow_floating_point = false;
 
-/// Specialised for each container. `kind` is its name and layout version, `parameter` is a numeric template argument,
-/// and `Elements` lists the element types.
+/// Describes a container that may be used in actor state. Each container specialises it with `kind` (its name and
+/// layout version), `parameter` (its numeric template argument, if any) and `Elements` (its element types).
 template <class T>
 struct ContainerTraits;
 
@@ -183,7 +183,8 @@ consteval StateFault fault_of() {
   }
 }
 
-/// Returns true if the bytes of T include a `mutable` member. Elements that are stored in other blocks do not count.
+/// Returns true if T, or anything stored inline in T, has a `mutable` member. Ignores container elements that are
+/// allocated separately.
 template <class T>
 consteval bool has_mutable_member();
 
@@ -214,7 +215,8 @@ consteval bool has_mutable_member() {
 template <class T>
 concept Persistent = detail::fault_of<T, false>() == StateFault::none;
 
-/// A type that a lockstep container can hold. Floats pass here; the check of the whole actor type may reject them.
+/// A type that a lockstep container can hold. Floating-point types are accepted here, because whether they are allowed
+/// is decided later, when the whole actor type is checked.
 template <class T>
 concept PersistentElement = detail::fault_of<T, true>() == StateFault::none;
 

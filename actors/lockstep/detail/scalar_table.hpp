@@ -27,7 +27,8 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
   using Create = Table (*)(flatbuffers::FlatBufferBuilder&, Fields...);
 
  public:
-  /// `fbb` must be empty and have ForceDefaults set. It is left in that state.
+  /// Builds the sample message that write() copies, using `fbb` as scratch space. `fbb` must be empty and have
+  /// ForceDefaults set. It is left in that state.
   ScalarTable(Create create, flatbuffers::FlatBufferBuilder& fbb) {
     bytes_ = build(create, fbb, image_, Fields{}...);
     find_fields(create, fbb, std::index_sequence_for<Fields...>());
@@ -63,7 +64,7 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
     return static_cast<std::uint32_t>(bytes);
   }
 
-  /// Returns a value in which every byte is nonzero.
+  /// Returns a marker value with no zero byte, which find_fields() can recognize in an encoded message.
   template <class Field>
   static Field distinct() {
     if constexpr (std::is_same_v<Field, bool>) {

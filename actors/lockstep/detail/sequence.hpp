@@ -18,7 +18,7 @@ struct SequenceOrigin {
   std::uint32_t head = 0;  ///< Increases by one, modulo 2^32, for each element removed from the front of a Ring.
 };
 
-/// `Owner` and `T` are const in a const_iterator.
+/// An iterator over the container `Owner`, whose elements have type `T`. In a const_iterator, both types are const.
 template <class Owner, class T>
 class SequenceIterator {
  public:

@@ -19,7 +19,7 @@ struct ConversionFailure {
   std::string path;  ///< Such as `.accounts[19].cents`.
   std::string reason;
 
-  /// Describes the exception that is being handled.
+  /// Converts the current exception to a ConversionFailure. Call only inside a catch block.
   [[nodiscard]] static ConversionFailure current();
 };
 

@@ -93,7 +93,8 @@ std::uint64_t StateReader::follow(Link link) const {
   return std::uint64_t{link.units} << 4;
 }
 
-/// Returns true if the traversal is limited to the ranges in walk_.touched and the link at `link_at` is outside them.
+/// Returns true if the link stored at offset `link_at` should not be followed. That is the case if the traversal visits
+/// only the memory that was written (walk_.touched), and this link was not written.
 bool StateReader::skips(std::uint64_t link_at) const {
   if (walk_.touched == nullptr || !walk_.touched->within(link_at, sizeof(Link)).empty()) return false;
   walk_.skipped_links += hash_fixed_key(&link_at, sizeof link_at);

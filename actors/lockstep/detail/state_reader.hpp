@@ -28,7 +28,8 @@ struct StateWalk {
   std::uint64_t target = UINT64_MAX;          ///< An image offset to search for.
   bool met_target = false;                    ///< Set when a visited block contains `target`.
   std::vector<StateBlock>* blocks = nullptr;  ///< If set, receives the visited blocks.
-  /// The byte ranges that were written. If set, the traversal of a map follows only the links stored in these ranges.
+  /// If set, limits the traversal of a map to the parts that may have changed: a link is followed only if it is stored
+  /// in one of these byte ranges.
   const TouchedUnits* touched = nullptr;
   std::uint64_t skipped_links = 0;  ///< Order-independent hash of the links that were not followed.
 };
@@ -36,7 +37,7 @@ struct StateWalk {
 class StateReader {
  public:
   enum class Kind { number, string, structure, array, optional, vector, ring, pool, map, hash_map, stream, event };
-  /// Returns false to end the iteration.
+  /// A callback for each field or element of the value. It returns false to end the iteration.
   using Visit = std::function<bool(const StateEntry&)>;
 
   StateReader(const StateView& view, StateWalk& walk);
@@ -67,7 +68,8 @@ class StateReader {
   [[nodiscard]] std::uint32_t front() const;
   /// Returns the header of a stream.
   [[nodiscard]] StoredStream stream() const;
-  /// Returns the number of array slots or buckets, including the free ones of a Ring or Pool.
+  /// Returns the number of element slots in the container, or of buckets in a HashMap. For a Ring or Pool, unused slots
+  /// count too.
   [[nodiscard]] std::uint64_t slots() const;
   /// Returns the offset of a Pool slot or a HashMap bucket.
   [[nodiscard]] std::uint64_t slot_offset(std::uint64_t index) const;
@@ -78,9 +80,10 @@ class StateReader {
   [[nodiscard]] std::vector<StateEntry> touched_entries() const;
 
   [[nodiscard]] static Kind kind_of(const StateType& type);
-  /// Returns a view of the same type and offset in another image.
+  /// Returns a view like `view` that reads from `image`, another copy of the actor's memory, at the same offset.
   [[nodiscard]] static StateView in_image(StateView view, std::span<const std::byte> image);
-  /// Orders two entries of containers of the same type by key, or by index and generation.
+  /// Returns true if entry `a` sorts before `b`. Their containers must have the same type. Map entries compare by key.
+  /// Other entries compare by index, and then by generation (in a Pool).
   [[nodiscard]] static bool precedes(const StateEntry& a, const StateEntry& b);
 
  private:

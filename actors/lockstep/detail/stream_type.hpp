@@ -28,7 +28,7 @@ struct StreamType {
   bool is_public = false;
   bool is_held = false;
   std::span<const EventType> events = {};
-  /// Calls the actor's may_read() for the whole stream. May be null.
+  /// Asks the actor's may_read() whether a client is allowed to subscribe to this stream. May be null.
   bool (*may_read)(const std::byte* root, std::string_view stream, const Query&) = nullptr;
 
   [[nodiscard]] const detail::EventLog& log_in(const std::byte* root) const {

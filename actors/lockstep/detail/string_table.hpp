@@ -42,7 +42,8 @@ class StringTable<M, std::tuple<Fields...>> {
   using Value = std::conditional_t<is_scalar_field<Field>, Field, std::string_view>;
 
  public:
-  /// `writer` must be empty and have ForceDefaults set. It is left in that state.
+  /// Builds the two sample layouts that write() copies, using `writer` as scratch space. `writer` must be empty and
+  /// have ForceDefaults set. It is left in that state.
   StringTable(fbs::FlatWriter& writer, EncoderScratch& scratch)
       : layouts_{build(writer, scratch, ""), build(writer, scratch, "four")} {}
 
@@ -88,7 +89,8 @@ class StringTable<M, std::tuple<Fields...>> {
     }
   }
 
-  /// Returns the layout of a message in which all strings but the first are empty.
+  /// Finds where each field is stored by encoding a sample message. The sample's first string is `first`, and its other
+  /// strings are empty.
   [[gnu::cold]] static Layout build(fbs::FlatWriter& writer, EncoderScratch& scratch,
                                     [[maybe_unused]] std::string_view first) {
     const auto encode = [&](const auto&... values) {

@@ -22,7 +22,8 @@
 
 namespace lockstep::detail {
 
-/// Returns a dummy value for a field, so that the generated Create function does not omit the field.
+/// Returns a dummy argument for a Create function that flatc generated. find_field_ids() needs every field to be
+/// written, and Create would omit a field whose argument is null or empty.
 template <class Field>
 Field placeholder(fbs::Position any_object) {
   if constexpr (std::is_pointer_v<Field>) {
@@ -133,8 +134,8 @@ class TableEncoder {
     }
   }
 
-  /// Adds a field to the open table if the field is `width` bytes wide. A struct field is treated as 4 bytes wide, like
-  /// an offset.
+  /// Adds a field to the table being built, but only if it is `width` bytes wide. The caller makes one pass per width,
+  /// so that the widest fields come first. Structs are added in the 4-byte pass, together with offsets.
   template <std::size_t width, class Field>
   void add(std::size_t id, const Field& field) {
     if constexpr (instance_of<Field, std::optional>) {
@@ -150,7 +151,8 @@ class TableEncoder {
     }
   }
 
-  /// Converts an argument to a field or a vector element, and writes the object that it refers to, if any.
+  /// Converts a caller's argument to the value that FlatBuffers stores in a field or vector element. A string, vector
+  /// or table is first written to the buffer, and the result is then its offset.
   template <class Field, class Arg>
   Field make(const Arg& value, const UnionField& context) {
     if constexpr (std::is_pointer_v<Arg>) {
@@ -192,7 +194,8 @@ class TableEncoder {
       return std::apply([&](const auto&... args) { return this->write_table<typename Arg::Table>(args...); },
                         value.fields);
     } else {
-      needs_check_ = true;  // Copying drops unknown union members, which can leave a required field absent.
+      // The copy omits union values of unknown type. Such a field may be required, so verify the result.
+      needs_check_ = true;
       return fbs::MessageCopier(writer_, scratch_.positions).copy(Arg::MiniReflectTypeTable(), &value);
     }
   }
@@ -332,7 +335,8 @@ class TableEncoder {
   fbs::FlatWriter& writer_;
   EncoderScratch& scratch_;
   std::size_t max_bytes_;
-  bool needs_check_ = false;  ///< Set once something is written that may be invalid, such as an absent field.
+  /// True if the finished table must be verified, for example because an omitted field may be a required one.
+  bool needs_check_ = false;
 };
 
 }  // namespace lockstep::detail

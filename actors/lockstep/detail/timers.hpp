@@ -44,7 +44,7 @@ class ActorTimers {
   ActorTimers(Arena& arena, ActorHeader& header) : arena_(arena), header_(header) {}
 
   /// Creates a timer, which is periodic unless `period_ns` is 0. Throws TrapError if the arena or the undo log is full.
-  /// The stored payload is extended by `spare_bytes` zeros.
+  /// Reserves `spare_bytes` of zeroed space after the stored payload, for the caller to fill later.
   TimerId set(std::int64_t deadline_ns, std::int64_t period_ns, std::uint32_t message_type,
               std::span<const std::byte> payload, std::uint32_t spare_bytes = 0);
   /// Changes the deadline of a pending timer.
@@ -52,9 +52,9 @@ class ActorTimers {
   /// Records that a due timer fires at `now_ns`. Moves a periodic timer to its first deadline after `now_ns` and
   /// returns that deadline. Removes any other timer.
   std::optional<std::int64_t> fire(TimerId id, std::int64_t now_ns);
-  /// Records that the timer's latest firing was skipped by an operator. Two consecutive skips cancel a periodic timer.
-  /// TimerSlot::next_free detects them: a skip sets it to 2 and each firing decrements it, so it is nonzero here only
-  /// if the previous firing was also skipped.
+  /// Records that an operator skipped the timer's latest firing, and cancels a periodic timer that is skipped twice in
+  /// a row. To detect that, TimerSlot::next_free serves as a countdown: a skip sets it to 2, and each firing decrements
+  /// it. It is therefore still nonzero at the next skip only if no other firing came in between.
   void note_skip(TimerId id);
   /// Returns false if the timer is not pending.
   bool cancel(TimerId id);

@@ -32,7 +32,7 @@ inline constexpr std::uint32_t max_overloaded_release = 1024;
 
 struct TypeCode {
   void (*construct)(std::byte* zeros) = nullptr;  ///< Constructs a struct in zeroed memory. Null for other types.
-  void (*destroy)(std::byte* object) = nullptr;   ///< Set for a container that can own blocks.
+  void (*destroy)(std::byte* object) = nullptr;   ///< Frees a container's memory. Null for other types.
   /// Set for a map. Inserts a key, given as its stored bytes. Returns the address of the new entry's value, or null if
   /// the key already exists.
   std::byte* (*insert)(std::byte* map, std::string_view key) = nullptr;

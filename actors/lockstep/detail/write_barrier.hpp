@@ -30,7 +30,8 @@ class Arena;
 
 class WriteBarrier {
  public:
-  /// `log` must outlive the barrier and be 16-byte aligned. Its size must be in [min_log_bytes, 4 GiB).
+  /// Creates a barrier that keeps its undo log in the buffer `log`. The buffer must outlive the barrier and be 16-byte
+  /// aligned. Its size must be in [min_log_bytes, 4 GiB).
   explicit WriteBarrier(std::span<std::byte> log);
   WriteBarrier(const WriteBarrier&) = delete;
   WriteBarrier& operator=(const WriteBarrier&) = delete;
@@ -42,7 +43,8 @@ class WriteBarrier {
   void commit();
   /// Rolls back the handler's writes and clears the undo log.
   void undo();
-  /// Ends a query of `arena`: restores the bytes that it saved with Arena::preserve(), and clears the undo log.
+  /// Call after a query, which must leave `arena` unchanged. Restores the bytes that Arena::preserve() saved during the
+  /// query, and clears the undo log.
   void undo_query(Arena& arena);
 
   /// Returns the handler's first trap, or `none`. This includes traps that did not throw, such as those from
@@ -70,7 +72,8 @@ class WriteBarrier {
   [[nodiscard]] const std::byte* oldest_saved() const {
     return begin_ + (sizeof(Enter) + 15) / 16 * 16 + sizeof(Trailer);
   }
-  /// Returns true if commit() will free blocks. The writes that free them do not appear in the undo log.
+  /// Returns true if the handler discarded blocks that commit() has yet to free. Freeing them changes the arena without
+  /// adding entries to the undo log.
   [[nodiscard]] bool has_disposals() const { return last_disposal_ != nullptr; }
 
  private:
@@ -138,9 +141,9 @@ class WriteBarrier {
   [[nodiscard]] bool fits_exactly(std::size_t bytes) const {
     return exact_end_ - top_ >= static_cast<std::ptrdiff_t>(bytes + sizeof(Trailer));
   }
-  /// Returns true if the handler has freed or replaced more bytes than an eighth of the undo log. Allocation decisions
-  /// must use this function and not used_bytes(). That value depends on the compiler's evaluation order, so it can
-  /// differ between replicas.
+  /// Returns true if the handler has freed or replaced more bytes than an eighth of the undo log. Containers use this
+  /// to guess that the log may fill up. They must not use used_bytes() for that, because it depends on the compiler's
+  /// evaluation order, and so could make replicas allocate differently.
   [[nodiscard]] bool has_discarded_much() const { return discarded_bytes_ > budget_bytes() / 8; }
   /// Returns the slot of saved_chunks_ that holds `chunk`, or the empty slot for it. Returns null if the log is full.
   [[nodiscard]] const std::byte** chunk_slot(const std::byte* chunk);

@@ -123,7 +123,9 @@ TEST_SUITE("write_barrier") {
     TwinState<Everything> twins(8192 * kib, 256 * kib);
     twins.step(true, fill);
     twins.step(true, [](Everything& state) { state.ring[2] = std::string(5000, 'a'); });
-    std::size_t accesses = 2000;  // Only the first of the two copies of the state gets these extra accesses.
+    // step() runs the function on two copies of the state. The first run uses up this counter, so only that copy gets
+    // the extra accesses.
+    std::size_t accesses = 2000;
     twins.step(true, [&](Everything& state) {
       for (; accesses != 0; --accesses) static_cast<void>(state.ring[accesses % 2]);
       state.hash_map[0].clear();

@@ -14,7 +14,7 @@ class Arena;
 enum class WriteEvent {
   declare,   ///< The handler may write to the range until a `release` event or until the handler ends.
   inspect,   ///< The allocator is about to read or zero the range.
-  preserve,  ///< The handler must not write to the range. It is saved for rollback in case the handler does.
+  preserve,  ///< The range is read-only, but is saved so that a faulty write to it can be rolled back.
   release,   ///< The range no longer holds an element. It must not change until the next `declare` event.
 };
 

@@ -70,12 +70,14 @@ TEST_CASE("the verdict is undecided once no state hash can reach a majority") {
   CheckpointAgreement left(1, {1, 2, 3});
   for (const consensus::NodeId node : {1U, 2U, 3U}) (void)left.note(node, at(10, node == 3 ? 99 : 7));
   CHECK(left.note(1, at(20, 1)).kind == Agreement::pending);
-  CHECK(left.note(2, at(20, 2)).kind == Agreement::undecided);  // Node 3 stopped reporting after its mismatch.
+  // Nodes 1 and 2 disagree, and node 3 cannot break the tie, because it diverged at batch 10.
+  CHECK(left.note(2, at(20, 2)).kind == Agreement::undecided);
 
   CheckpointAgreement halted(1, {1, 2, 3});
   halted.note_log_only(3, true);
   CHECK(halted.note(1, at(10, 1)).kind == Agreement::pending);
-  CHECK(halted.note(2, at(10, 2)).kind == Agreement::undecided);  // Node 3 reports no hash to break the tie.
+  // Nodes 1 and 2 disagree. Node 3 only stores the log, so it has no hash to break the tie.
+  CHECK(halted.note(2, at(10, 2)).kind == Agreement::undecided);
   halted.note_log_only(3, false);
   CHECK(halted.note(1, at(20, 1)).kind == Agreement::pending);
   CHECK(halted.note(2, at(20, 2)).kind == Agreement::pending);

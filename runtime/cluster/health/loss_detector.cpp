@@ -34,8 +34,8 @@ void LossDetector::update() {
                                  : parts_.engine.progress(member.id).value_or(consensus::PeerProgress{}).match_index;
     next[member.id] = std::max(acknowledged_[member.id], std::min(stored, status.commit_index));
   }
-  // Disable the loss check for a sole member. After `cluster force-reconfigure`, its log is authoritative even if
-  // batches were lost.
+  // If this is the only member, forget which batches it has acknowledged, so that it never reports them as lost. An
+  // operator who runs `cluster force-reconfigure` accepts the remaining log even if batches are missing.
   if (members.size() == 1 && members[0].id == parts_.self) next[parts_.self] = 0;
   acknowledged_ = next;
   check_own_log();
@@ -46,8 +46,8 @@ bool LossDetector::may_be_erased() const {
   return parts_.engine.status().last_index == 1 && (awaited_member() != 0 || std::ranges::max(acknowledged_) > 1);
 }
 
-/// Returns a member that has not yet reported its acknowledged indexes, or 0. The first election waits for all such
-/// reports. A term above 1 means that the first election has already begun, so the result is then 0.
+/// Returns a member that a new cluster is still waiting for, or 0. The first election starts only after every member
+/// has reported which log entries it knows to be acknowledged. A term above 1 means that this election has begun.
 consensus::NodeId LossDetector::awaited_member() const {
   if (parts_.engine.status().term > 1) return 0;
   for (const consensus::Member& member : parts_.engine.membership())
@@ -81,17 +81,17 @@ void LossDetector::check_own_log() {
   parts_.engine.start_recovery();
 }
 
-/// Persists each member's acknowledged index, normally every 10 s. After a peer connects, the interval starts short and
-/// doubles up to 10 s. Writes at once if a peer has no persisted index yet, or if this member has lost batches. Also
-/// writes at once if a peer has disconnected, because it may return with an older copy of its data.
+/// Saves the last index that each member has acknowledged, so that a member that later loses data can be detected.
+/// Normally writes every 10 s, and more often just after a peer connects. Writes at once if a peer has no saved index
+/// yet, if this member has lost batches, or if a peer has disconnected (it may return with older data).
 void LossDetector::store() {
   const auto interval_ms = std::min<std::uint64_t>(parts_.state.now_ms() - connected_ms_, 10'000);
   const AcknowledgedIndexes& stored = parts_.writer.hard_state().acknowledged;
   bool is_urgent = has_lost_batches_ && stored[parts_.self] <= parts_.engine.status().last_index && lacks_batches();
   for (consensus::NodeId node = 1; node < stored.size(); ++node) {
     if (node == parts_.self || stored[node] == acknowledged_[node]) continue;
-    // Store at once if the stored index is at most 1. Such an index could not prove that the member has lost data,
-    // because a member with an erased directory recreates batch 1 itself.
+    // An index of 0 or 1 on disk is useless for detecting data loss, because a member with an erased directory
+    // recreates batch 1 itself. Replace such an index at once.
     is_urgent =
         is_urgent || stored[node] <= 1 || !parts_.peers.is_connected(node) || parts_.state.now_ms() >= next_store_ms_;
   }

@@ -47,14 +47,14 @@ class LossDetector {
   /// Asks the journal writer to persist each member's acknowledged index. Call periodically.
   void store();
   void on_connected();
-  /// Returns true if a peer has connected since the last call. A leader must then append a batch, which the peer
-  /// acknowledges. If the peer is later restored from an older backup, the missing batch reveals the loss.
+  /// Returns true if a peer has connected since the last call. A leader must then append a batch, so that the peer's
+  /// log grows beyond any earlier backup of it. If such a backup is restored, the missing batch reveals the loss.
   [[nodiscard]] bool take_batch_request() { return std::exchange(wants_batch_, false); }
 
   [[nodiscard]] const AcknowledgedIndexes& acknowledged() const { return acknowledged_; }
   /// Returns true from the detection of a loss until the member has caught up with a leader.
   [[nodiscard]] bool has_lost_batches() const { return has_lost_batches_; }
-  /// Returns true while batches that are known to be lost have not been stored again.
+  /// Returns true if this member lost batches that it had acknowledged, and has not yet stored them all again.
   [[nodiscard]] bool lacks_batches() const {
     return has_lost_batches_ && parts_.engine.status().durable_index < acknowledged_[parts_.self];
   }

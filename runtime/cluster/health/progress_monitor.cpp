@@ -99,8 +99,8 @@ std::vector<consensus::NodeId> ProgressMonitor::working_followers() const {
   return working;
 }
 
-/// Returns the voters that can lead and are four times as fast as this leader, whose last sync or batch took `own_ms`.
-/// Returns an empty list unless a quorum is that fast.
+/// Returns the voters that could replace this leader if it is slow. `own_ms` is how long its last disk sync or batch
+/// took. A replacement must be at least four times as fast. The list is empty unless a quorum is that fast.
 std::vector<consensus::NodeId> ProgressMonitor::faster_candidates(std::uint64_t own_ms) const {
   if (parts_.engine.status().role != consensus::Role::leader || own_ms <= options_.election_ms / 4) return {};
   std::vector<consensus::NodeId> faster = working_followers();
@@ -123,8 +123,8 @@ consensus::NodeId ProgressMonitor::choose_successor() {
     step_down_at_ms_ = transfers_ = 0;
     return 0;
   }
-  // Wait before stepping down. The peers may have just finished the same slow sync or batch, so this member may
-  // be about to finish too. The wait equals its delay so far, but is between 3 and 20 election timeouts.
+  // This leader is slower than its peers, but do not step down yet: the peers may have only just finished the same slow
+  // sync or batch. Wait as long again as the leader has been stalled, limited to 3 to 20 election timeouts.
   if (step_down_at_ms_ == 0)
     step_down_at_ms_ = now_ms + std::clamp(own_ms, 3 * options_.election_ms, 20 * options_.election_ms);
   if (now_ms < step_down_at_ms_ || parts_.engine.status().transferring_to != 0) return 0;

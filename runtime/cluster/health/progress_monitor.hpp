@@ -33,7 +33,7 @@ struct ProgressOptions {
   std::function<std::uint64_t()> messages = [] { return std::uint64_t{0}; };
   /// Returns a number that changes whenever the executors do work that only this member does, such as queries.
   std::function<std::uint64_t()> local_work = [] { return std::uint64_t{0}; };
-  /// The executors do not count as slow for this long after `local_work` has changed.
+  /// For this long after `local_work` changes, slow execution is not a reason to give up leadership.
   std::uint64_t local_work_ms = 0;
 };
 
@@ -100,8 +100,8 @@ class ProgressMonitor final : public ProgressHandler {
   ProgressOptions options_;
   StallTimer disk_;
   StallTimer execution_;  ///< Measures how long the executors take to finish a batch.
-  /// Measures how long the executors take to deliver a message. Updated only once per report, to limit reads of
-  /// counters that the executor threads write.
+  /// Measures how long the executors take to deliver a message, which tells a long batch from a stall. It is updated
+  /// only with each report to the peers, to limit reads of counters that the executor threads write.
   StallTimer delivery_;
   std::uint64_t local_work_ = 0;
   std::uint64_t local_work_until_ms_ = 0;

@@ -20,7 +20,7 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Checks the preconditions without modifying the directory.
+/// Checks that this data directory can become the cluster's only member. Changes nothing on disk.
 Result<void> check_member(Disk& disk, const ForceReconfigureRequest& request) {
   const std::string& directory = request.directory;
   const auto fence = LOCKSTEP_TRY(read_fence(disk, directory));

@@ -36,7 +36,7 @@ namespace lockstep::cluster {
 /// Soft limit on frame size, small enough not to delay heartbeats. No batch is added once a frame reaches it.
 inline constexpr std::size_t batch_piece_bytes = 256U << 10U;
 
-/// The requester needs a snapshot.
+/// Flag in a request for batches (BatchFetch): the requesting member needs a snapshot.
 inline constexpr std::uint32_t batch_fetch_snapshot = 1;
 /// Flag: uncommitted batches may also be sent. The requester can verify them, because it knows the chain hash of batch
 /// `last`.
@@ -70,7 +70,8 @@ struct BatchPiece {
 static_assert(sizeof(BatchPiece) == 48 && offsetof(BatchPiece, committed) == 8 && offsetof(BatchPiece, term) == 16);
 static_assert(offsetof(BatchPiece, last_index) == 24 && offsetof(BatchPiece, batches) == 32);
 static_assert(offsetof(BatchPiece, flags) == 36 && offsetof(BatchPiece, zero) == 40);
-static_assert(sizeof(BatchPiece) <= sizeof(AppendRequestBody), "the largest batch must also fit in a batch_piece");
+static_assert(sizeof(BatchPiece) <= sizeof(AppendRequestBody),
+              "a batch that fits in an append request must also fit in a batch_piece frame");
 
 [[nodiscard]] Result<BatchFetch> read_batch_fetch(std::span<const std::byte> body);
 
@@ -99,7 +100,7 @@ struct BatchPieceView {
   BatchPiece piece;
   std::vector<StoredBatch> batches;
 };
-/// `body` must be aligned to peer_body_alignment.
+/// Parses the batches that a peer sent for a journal repair. `body` must be aligned to peer_body_alignment.
 [[nodiscard]] Result<BatchPieceView> read_batch_piece(std::span<const std::byte> body);
 
 }  // namespace lockstep::cluster

@@ -93,7 +93,8 @@ void JournalRepair::restart_fetch() {
   segment_bytes_ = segment_bytes_of(disk_, recovered_.directory, gap).value_or(0);
 }
 
-/// Returns false if the index of the first missing batch is unknown, because all earlier batches were pruned.
+/// Returns true if it is known at which batch the first gap starts. That is unknown if the gap is at the very start of
+/// a pruned journal, where no earlier batch remains.
 bool JournalRepair::knows_segment_start() const {
   return gaps_.front().before.index != 0 || state().oldest_segment_id == 1;
 }
@@ -276,8 +277,8 @@ void JournalRepair::refetch_from_gap(bool must_truncate) {
   publish_progress("requesting the journal tail");
 }
 
-/// Records the repaired journal's last batch in the hard state. The batch recorded there before may have been
-/// truncated.
+/// Updates the hard state's last durable batch to the end of the repaired journal. The old value may refer to a batch
+/// that the repair truncated.
 bool JournalRepair::note_end() {
   HardState next = state();
   next.durable_index = end_->index;
@@ -373,7 +374,7 @@ void JournalRepair::send_request() {
 /// Publishes why the repair is stalled, and logs the reason if the stall persists.
 void JournalRepair::wait(bool is_alone) {
   const std::string_view waits = is_alone          ? "waiting for another member"
-                                 : needs_batches() ? "waiting for a member that has the batches"
+                                 : needs_batches() ? "waiting for a member that has the missing batches"
                                  : leader_status_  ? "waiting for peers to take a snapshot at their next checkpoint"
                                                    : "waiting for a leader";
   publish_progress(waits);

@@ -56,7 +56,8 @@ class JournalRepair final : public Agent,
   static constexpr std::int64_t retry_ns = 1'000'000'000;  ///< Timeout before trying another peer.
   static constexpr std::int64_t backoff_ns = 100'000'000;  ///< Backoff after all peers were tried.
 
-  /// `recovered` must list at least one range of missing batches. `left` is the Raft state that is still readable.
+  /// Prepares to fetch the journal's missing batches from peers. `recovered` must list at least one missing range.
+  /// `left` holds the membership and commit index that could still be read from the corrupt journal.
   JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, CorruptLog left);
 
   [[nodiscard]] std::string_view name() const override { return "journal repair"; }
@@ -129,10 +130,13 @@ class JournalRepair final : public Agent,
   RepairSource repair_source_;
   SnapshotFetch fetch_;
   std::deque<Gap> gaps_;
-  /// First missing range found by the last journal scan. The repair fails if the next scan finds the same range.
+  /// The first range of missing batches that the last journal scan found. If the next scan finds it again, the repair
+  /// has made no progress and fails.
   Gap first_gap_;
   Strategy strategy_ = Strategy::fill;
-  bool up_to_snapshot_ = false;         ///< Fetch only up to the local snapshot, as later batches cannot be verified.
+  /// True if the gap is fetched only up to the local snapshot's batch. The snapshot supplies the chain hash that
+  /// verifies those batches; no such hash is known for later ones.
+  bool up_to_snapshot_ = false;
   std::optional<JournalPosition> end_;  ///< New end of the journal, if the tail was lost.
   std::uint64_t segment_bytes_ = 0;     ///< Size of the segment file under repair; 0 if unknown.
   JournalPosition position_;            ///< Position after the last fetched batch.

@@ -31,7 +31,8 @@ void SnapshotFetch::offer(consensus::NodeId peer, consensus::InstallRequest requ
     offer_ = std::move(made);  // The same snapshot was offered again. Continue downloading it, from this peer.
     return;
   }
-  // Keep the current download across a leader change, even if the new leader offers a different snapshot.
+  // A different snapshot was offered. Save that offer for later, and continue any download in progress. If the leader
+  // has changed, update the download's term and leader.
   if (offer_ && made.request.term > offer_->request.term)
     offer_->request.term = made.request.term, offer_->leader = peer;
   newer_ = std::move(made);

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SnapshotManifest identifies an offered snapshot, so that a peer can fetch and verify it. It is opaque to the
-/// consensus engine and is sent unchanged in an install_request. Layout, with byte offsets:
+/// SnapshotManifest describes a snapshot that the leader offers to a follower, so that the follower can download and
+/// verify it. `chain` is the hash of the journal up to batch `index`, and `root` is the hash of the saved state. Raft
+/// sends the manifest as opaque bytes in its InstallSnapshot message (install_request). Layout, with byte offsets:
 ///
 ///      0       8            16             32      48      64
 ///     +-------+------------+--------------+-------+-------+

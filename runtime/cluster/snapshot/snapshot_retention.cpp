@@ -47,7 +47,8 @@ Result<int> SnapshotRetention::keep(consensus::Engine& engine, std::uint64_t agr
 Result<void> SnapshotRetention::finish(consensus::Engine& engine, std::uint64_t now_ms, consensus::Update& update) {
   const SnapshotMark& named = control_->mark;
   const SnapshotManifest manifest{named.index, control_->file_bytes, named.digest, named.chain, control_->root};
-  // Keep the previous snapshot's last entry too, so that a peer at that index can catch up from the log.
+  // Tell Raft to keep the log entries back to and including the last entry of the previous snapshot. A peer that has
+  // only reached that snapshot can then catch up from the log.
   const consensus::Index trailing = std::min(named.index - named.previous_index + 1, trailing_limit);
   consensus::Snapshot snapshot{*std::exchange(storing_, std::nullopt), encode(manifest)};
   LOCKSTEP_TRY(engine.snapshot_taken(now_ms, snapshot, trailing, update));

@@ -21,12 +21,13 @@ class SnapshotRetention {
   /// further is sent the snapshot.
   static constexpr consensus::Index trailing_limit = 1U << 18U;
 
-  /// A null `control` disables snapshots. `newest` is the snapshot the node started from.
+  /// `control` reports each newly written snapshot, and is null if snapshots are disabled. `newest` is the snapshot
+  /// that the node started from, if any.
   SnapshotRetention(SnapshotControl* control, JournalWriter& writer, const std::optional<consensus::Snapshot>& newest);
 
-  /// Records a newly written snapshot and prunes the journal. `agreed` is the last batch whose state hash a majority
-  /// has confirmed. Nothing is recorded until `agreed` reaches the snapshot's batch. Adds Raft actions to `update` and
-  /// returns the amount of work done.
+  /// If a new snapshot has been written, stores its index in the hard state and prunes the journal. Waits until
+  /// `agreed`, the last batch whose state hash a majority has confirmed, reaches the snapshot's batch. Adds Raft
+  /// actions to `update` and returns the amount of work done.
   [[nodiscard]] Result<int> keep(consensus::Engine& engine, std::uint64_t agreed, std::uint64_t now_ms,
                                  consensus::Update& update);
   /// Returns the newest stored snapshot.

@@ -52,8 +52,8 @@ Result<int> SnapshotTransfer::retain(bool lacks_space, consensus::Update& update
   return retention_.keep(parts_.engine, waits ? 0 : parts_.divergence.agreed_batch(), parts_.state.now_ms(), update);
 }
 
-/// Returns true while a peer is still catching up from an older snapshot, which must not be replaced or pruned yet. The
-/// wait ends when the peer reaches the new snapshot or stops making progress.
+/// Returns true if pruning must wait, because a peer is still using an older snapshot to catch up. The wait ends when
+/// that peer's log reaches the new snapshot, or when the peer stops making progress.
 bool SnapshotTransfer::awaits_receiver() {
   if (control_ == nullptr || receivers_.empty()) return false;
   const std::uint64_t now_ms = parts_.state.now_ms();
@@ -76,8 +76,8 @@ void SnapshotTransfer::ask_for_checkpoint() {
   const consensus::Status& status = parts_.engine.status();
   const std::uint64_t now_ms = parts_.state.now_ms();
   if (status.role != consensus::Role::follower || status.leader == 0 || now_ms < ask_at_ms_.value_or(0)) return;
-  // The first call only starts the timer and sends nothing, because a busy leader soon reaches a checkpoint without
-  // being asked.
+  // Ask the leader to advance its log to a checkpoint, but only after a delay: a busy leader soon reaches one without
+  // being asked. The first call therefore only starts the timer.
   if (std::exchange(ask_at_ms_, now_ms + checkpoint_request_ms))
     parts_.peers.send(status.leader, PeerFrameKind::batch_fetch,
                       object_bytes(BatchFetch{.first = 1, .flags = batch_fetch_checkpoint}));
@@ -106,8 +106,8 @@ void SnapshotTransfer::offer_to(consensus::NodeId peer) {
   }
 }
 
-/// Returns true if the newest snapshot may be offered to peers. The hard state records a snapshot only after a majority
-/// has agreed on its state. A member that has stopped applying the log offers no snapshot.
+/// Returns true if the newest snapshot may be offered to peers. A majority must have agreed on its state hash, which is
+/// the case once the hard state lists the snapshot. A member that has stopped applying the log offers none.
 bool SnapshotTransfer::has_agreed_snapshot() const {
   return !parts_.divergence.is_fenced() && !parts_.state.is_log_only() && retention_.newest() &&
          retention_.newest()->mark.index <= parts_.writer.hard_state().snapshot_index;

@@ -33,7 +33,8 @@ class SnapshotTransfer final : public SnapshotHandler {
     const DivergenceMonitor& divergence;
   };
 
-  /// A null `control` disables local snapshots. `newest` is the snapshot the node started from.
+  /// `control` connects to the thread that writes this node's snapshots, and is null if the node takes none. `newest`
+  /// is the snapshot from which the node started.
   SnapshotTransfer(const Parts& parts, SnapshotControl* control, const std::optional<consensus::Snapshot>& newest);
 
   /// Makes a newly written local snapshot the current Raft snapshot once a majority has confirmed its state hash, then
@@ -61,9 +62,10 @@ class SnapshotTransfer final : public SnapshotHandler {
  private:
   /// A peer that is catching up from a snapshot of this member.
   struct Receiver {
-    std::pair<std::uint64_t, std::uint64_t> fetched;  ///< The highest (snapshot index, offset) requested.
+    /// How far the peer's download has got: the snapshot's batch index and the highest file offset requested.
+    std::pair<std::uint64_t, std::uint64_t> fetched;
     consensus::Index match_index = 0;
-    std::uint64_t hold_until_ms = 0;  ///< Pruning waits for the peer until this time.
+    std::uint64_t hold_until_ms = 0;  ///< Until this time, keep the old journal data that the peer needs.
   };
 
   void on_snapshot_fetch(consensus::NodeId peer, const SnapshotPiece& wanted) override;

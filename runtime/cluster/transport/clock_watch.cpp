@@ -39,7 +39,8 @@ void ClockWatch::check(const consensus::Membership& members, consensus::NodeId l
   const bool is_alone = consensus::voter_count(members) == 1;
   clock_.expire_after(is_alone ? std::nullopt : std::optional(ClusterClock::tolerance_ns));
   clock_.raise_to(journal_time_ns);
-  // This node's wall clock disagrees with the majority, so cancel any pending `lockstep clock accept`.
+  // `lockstep clock accept` moves cluster time to this node's wall clock. Cancel such a request if that clock disagrees
+  // with the majority.
   if (skewed_since_ns_) clock_.request_accept(false);
   if (steers) is_alone ? clock_.steer_to_wall() : clock_.steer(majority->median, majority_policy);
   clock_.update_alarm();
@@ -64,8 +65,8 @@ std::optional<ClockWatch::Majority> ClockWatch::find_majority(const consensus::M
   return Majority{{lows[reached], highs[quorum - 1]}, {lows[reached], highs[reached]}, lows.size() == voters};
 }
 
-/// Sets the clock of a leader that does not know cluster time. If the voters report different times, picks the
-/// earliest. A clock that is behind can jump forward later, but timestamps must never go back.
+/// Initialises the clock used for timestamps (cluster time) on a leader that does not know it yet. Takes the earliest
+/// time that a voter reports, because the clock can jump forward later but must never go back.
 void ClockWatch::start_time(const consensus::Membership& members, const Majority& majority) {
   std::optional<ClockOffset> known;
   for (const auto& [node, sample] : samples_)

@@ -47,11 +47,13 @@ class ClockWatch {
     ClockOffset wall;
     std::optional<ClockOffset> cluster;
   };
-  /// The earliest and latest possible current time, according to the wall clocks of a majority of all voters.
+  /// Estimates of the current time, from the wall clocks of a majority of all voters. Each estimate is an interval,
+  /// because network delay makes a peer's clock reading uncertain.
   struct Majority {
     /// Bounds on the median clock: a majority of the clocks read at least low_ns, and a majority read at most high_ns.
     ClockOffset median;
-    ClockOffset reached;  ///< Bounds on the latest time T such that a majority of the clocks read at least T.
+    /// Bounds on the latest time that a majority of the clocks have reached. Used as the initial cluster time.
+    ClockOffset reached;
     bool has_all_voters = false;
   };
 

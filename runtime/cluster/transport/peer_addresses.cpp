@@ -33,8 +33,8 @@ consensus::Membership with_advertised_addresses(const consensus::Membership& mem
   for (consensus::Member& member : moved)
     if (const std::string_view address = peers.advertised_address(member.id); !address.empty())
       member.address = address;
-  // Give each member with a duplicate address its old address back. That can create another duplicate, so repeat. One
-  // pass per member is enough.
+  // Addresses must stay unique, so undo the change for a member whose new address another member also has. The restored
+  // address can collide in turn, so repeat. Each member is restored at most once, which bounds the passes.
   for (std::size_t pass = 0; pass < moved.size(); ++pass)
     for (std::size_t i = 0; i < moved.size(); ++i)
       if (std::ranges::count(moved, moved[i].address, &consensus::Member::address) > 1)

@@ -11,7 +11,7 @@
 namespace lockstep::cluster {
 
 struct PeerAddresses {
-  std::vector<PeerAddress> peers;    ///< Union of the newest and the committed membership.
+  std::vector<PeerAddress> peers;    ///< The other members, from both the newest and the committed membership.
   std::vector<RemovedPeer> removed;  ///< Former members whose removal is committed.
 };
 

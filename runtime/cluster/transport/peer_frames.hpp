@@ -257,7 +257,8 @@ static_assert(sizeof(TermBody) == 16 && offsetof(TermBody, round) == 8);
   return sizeof(AppendRequestBody) + entry_bytes(max_batch_bytes < (1U << 20U) ? 1U << 20U : max_batch_bytes);
 }
 
-/// Supplies the batches for outgoing append requests. A view is valid until the next call.
+/// Supplies the batch contents for outgoing AppendRequests, because Raft entries hold only metadata. A returned
+/// BatchView is valid until the next batch() call.
 class BatchSource {
  public:
   virtual ~BatchSource() = default;

@@ -14,7 +14,8 @@ namespace {
 /// Size limit for handshake frames. It exceeds the size of PeerHello, so that later versions can add fields.
 constexpr std::size_t max_handshake_bytes = 1024;
 
-/// Returns true if the length field is really the start of a TLS handshake or alert record (type, then version 3.x).
+/// Detects a peer that speaks TLS on a plaintext link. What was read as a frame length is then the start of a TLS
+/// handshake or alert record (type, then version 3.x).
 bool is_tls(std::uint32_t length) {
   const std::uint32_t kind_and_version = length & 0xffffU;
   return length > max_handshake_bytes && (kind_and_version == 0x0316 || kind_and_version == 0x0315);

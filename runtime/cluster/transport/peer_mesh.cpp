@@ -11,7 +11,8 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Passes a decoded body to `take` unless `handler` is null, or returns the decoding error.
+/// Delivers the body of a received frame by calling take(*handler, *body). If `handler` is null, the frame is ignored.
+/// Fails if the body could not be decoded.
 template <class Body, class Handler, class Take>
 Result<bool> dispatch(const Result<Body>& body, Handler* handler, Take take) {
   if (!body) return std::unexpected(body.error());
@@ -315,8 +316,8 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::detach(Connection& connection) {
   return taken;
 }
 
-/// Sends this node's addresses to the peer, and lets the peer's next connection error be logged even if it is a repeat.
-/// Warns once if the peer runs a different build.
+/// Sends this node's addresses to a newly connected peer, and warns once if the peer runs a different build. Also
+/// forgets the last error logged for the peer, so that the same error is logged if it happens again.
 void PeerMesh::finish_handshake(Peer& peer) {
   peer.advertised.clear();
   if (const std::string_view own = advertised_address(self_.hello.node); !own.empty())

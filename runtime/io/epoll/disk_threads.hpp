@@ -18,8 +18,8 @@
 
 namespace lockstep::io {
 
-/// Allows one thread each for preallocating segments, removing their padding and writing Raft's term and vote. Storing
-/// a vote therefore never waits for a free thread.
+/// There is one thread for each kind of background job: preallocating a segment, removing a segment's padding, and
+/// storing Raft's term and vote. Storing a vote therefore never waits for a free thread.
 inline constexpr unsigned background_disk_threads = 3;
 
 class DiskThreads {

@@ -16,8 +16,9 @@ namespace lockstep::io {
 
 namespace {
 
-/// A connection with more queued handshake input than this is processed at once, without waiting for its turn. Such
-/// input can be legitimate, because a client may send requests right after its last handshake message.
+/// Client handshakes are processed in turn, and their input is buffered meanwhile. A connection that exceeds this many
+/// buffered bytes is processed at once. It is not closed, because a client may legitimately send many requests right
+/// after its last handshake message.
 constexpr std::size_t max_queued_bytes = 32U << 10U;
 /// After a send completes, a client connection frees its send buffer if the buffer is larger than this.
 constexpr std::size_t idle_buffer_bytes = 4096;
@@ -269,7 +270,7 @@ void TlsNetwork::end(const NetworkEvent& event) {
   Session& session = *found->second;
   if (session.fault.empty() && !session.closed_locally && session.hello_sent && !session.received_any)
     session.fault =
-        fmt::format("peer closed the connection during the TLS handshake and may not use TLS; {}", tls_mismatch_hint);
+        fmt::format("peer closed the connection during the TLS handshake and might not use TLS; {}", tls_mismatch_hint);
   NetworkEvent& closed_event = events_.emplace_back(event);
   if (!session.fault.empty()) {
     closed_event.error = EPROTO;

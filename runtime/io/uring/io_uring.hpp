@@ -45,7 +45,7 @@ class IoUring {
   IoUring(const IoUring&) = delete;
   IoUring& operator=(const IoUring&) = delete;
 
-  /// Returns 0, or -errno from the last attempt. Uses smaller queues if locked memory is insufficient.
+  /// Creates the ring, and retries with smaller queues if too little memory can be locked. Returns 0 or -errno.
   [[nodiscard]] int open(std::uint32_t submission_entries, std::uint32_t completion_entries);
   /// Opens the ring with an SQPOLL thread on `cpu` that sleeps after `idle_ms` without submissions. `idle_ms` must be
   /// at least 1, because the kernel treats 0 as one second.

@@ -15,7 +15,8 @@ namespace lockstep::io {
 
 class UringDisk final : public PosixFiles {
  public:
-  /// A worker thread calls `notify` after each background job to wake the reactor.
+  /// Creates a Disk that submits its asynchronous I/O to `ring`. Background jobs run on a worker thread, which calls
+  /// `notify` after each job to wake the reactor.
   UringDisk(IoUring& ring, const std::function<void()>& notify);
 
   void close(FileId file) override { operations_.close(file); }

@@ -29,7 +29,8 @@ namespace lockstep::io {
 
 class UringNetwork final : public Network {
  public:
-  /// `ring` must stay valid while this object is in use. Close `ring` before destroying this object.
+  /// Creates a network that submits its I/O to `ring`. Call ring.close() before destroying the network, so that the
+  /// kernel no longer uses the network's buffers.
   UringNetwork(IoUring& ring, const ReactorOptions& options, ReactorCounts& counts);
   ~UringNetwork() override;
   UringNetwork(const UringNetwork&) = delete;
@@ -54,7 +55,8 @@ class UringNetwork final : public Network {
   /// Returns recycled buffers to the kernel and restarts stalled receives and accepts. Call before submitting I/O.
   void prepare();
   [[nodiscard]] std::int64_t deadline_ns() const { return backoff_until_ns_; }
-  /// Returns true if poll() must run before sleeping, to deliver events or to free buffers for waiting connections.
+  /// Returns true if the event loop must call poll() again before it sleeps: events are pending, or a connection is
+  /// waiting for the receive buffers that poll() will recycle.
   [[nodiscard]] bool wants_poll() const { return !events_.empty() || (!starved_.empty() && events_.has_delivered()); }
 
  private:
@@ -92,8 +94,8 @@ class UringNetwork final : public Network {
   void add_connection(int fd, std::uint32_t listener);
   void peer_ended(std::uint32_t slot, int error);
   void end(std::uint32_t slot, int error);
-  /// Records that one of the connection's operations has finished. Returns true if the connection is closing. If this
-  /// was its last operation, the connection has then been removed from the table.
+  /// Call when one of the connection's io_uring operations has finished. Returns true if the connection is closing. A
+  /// closing connection is removed from the table when its last operation finishes.
   bool settle(std::uint32_t slot);
 
   IoUring& ring_;

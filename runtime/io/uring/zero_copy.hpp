@@ -17,7 +17,9 @@ namespace lockstep::io {
 struct ZeroCopyReceiveTrial {
   struct Interface {
     std::string name;
-    int error = 0;  ///< The probe's errno. ERANGE (no such queue) means that zero-copy receive is supported.
+    /// The errno from registering a nonexistent receive queue. ERANGE means that the interface supports zero-copy
+    /// receive and rejected only the queue number.
+    int error = 0;
   };
   bool known = false;  ///< The kernel supports RECV_ZC (Linux 6.15 or newer).
   std::vector<Interface> interfaces;

@@ -3,9 +3,8 @@
 
 /// Serves an application's requests, queries and streams over HTTP, as described in docs/guides/http.md.
 ///
-/// The bytes of a request are consumed only when it is submitted or refused. Until then, they stay in
-/// Connection::input. The timeout for incomplete input therefore covers them, and an upgrade hands them to the new
-/// executable.
+/// A request's bytes stay in Connection::input until the request is submitted or refused. As a result, the usual
+/// timeout for incomplete input also applies to HTTP, and a partly received request survives an upgrade.
 ///
 /// Client I/O thread only.
 

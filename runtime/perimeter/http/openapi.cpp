@@ -66,7 +66,7 @@ Json component(const std::string& path) {
   return {{"$ref", "#/components/" + path}};
 }
 
-/// Returns the schema of a reply or an event of one type.
+/// Returns the JSON schema of the {"type", "body"} object that wraps a reply or event of message type `name`.
 Json tagged_schema(const std::string& name) {
   return {{"type", "object"},
           {"required", Json::array({"type", "body"})},

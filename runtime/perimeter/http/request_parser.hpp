@@ -39,7 +39,7 @@ struct Request {
   bool is_http_1_0 = false;
   bool keeps_alive = false;
   bool expects_continue = false;  ///< The client waits for "100 Continue" before it sends the body.
-  std::uint32_t present = 0;      ///< One bit for each Header.
+  std::uint32_t present = 0;      ///< Bit n is set if the request contains Header n.
   std::string target;
   std::array<std::string, header_names.size()> headers;
   std::string body;
@@ -56,7 +56,7 @@ class RequestParser {
  public:
   static constexpr std::uint32_t max_header_bytes = 16U << 10U;
 
-  /// Writes into `request`, which must outlive the parser.
+  /// Creates a parser that stores its results in `request`, which must outlive it.
   RequestParser(Request& request, std::size_t max_body_bytes);
   ~RequestParser();
 

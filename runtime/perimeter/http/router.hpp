@@ -44,7 +44,8 @@ class Router {
   [[nodiscard]] Checked<std::string_view> unescape(std::string_view text, char plus = '+');
 
   const Application& application_;
-  std::string decoded_;  ///< Reserved before decoding, so that views into it stay valid.
+  /// Holds the percent-decoded parts of the URL. Its capacity is reserved up front, so that views into it stay valid.
+  std::string decoded_;
   std::vector<fbs::JsonDocument::Member> parameters_;
 };
 

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// An actor that never runs. `lint` must report exactly the lines that have a comment of the form "LIST: RULE", where
-/// LIST is the part of the report in which the line must appear.
+/// An actor that never runs. `lint` must report exactly the lines marked with a comment "REPORT_SECTION: RULE".
 
 #include <fmt/format.h>
 #include <sys/resource.h>

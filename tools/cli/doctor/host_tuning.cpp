@@ -21,7 +21,8 @@ namespace fs = std::filesystem;
 // CPU isolation is suggested only on hosts with at least this many CPUs. A smaller host cannot dedicate a CPU to the
 // operating system.
 constexpr std::size_t min_cpus_for_isolation = 4;
-// Linux defaults to 6 MiB (receive) and 4 MiB (send). Replicating a large batch needs about that much.
+// The smallest acceptable limit on a TCP socket buffer. Replicating a large batch needs about this much. The Linux
+// defaults are 6 MiB (receive) and 4 MiB (send).
 constexpr std::int64_t min_buffer_bytes = std::int64_t{4} << 20;
 
 std::vector<int> cpus_without(const std::vector<int>& cpus, const std::set<int>& taken) {
@@ -78,7 +79,7 @@ Capability check_irqbalance(const TuningFacts& facts) {
     return {feature, true, "irqbalance is running but avoids isolated CPUs", "", ""};
   if (!can_isolate(facts)) return {feature, true, "irqbalance is running; " + too_few_cpus(facts), "", ""};
   return {feature, false, "irqbalance is running", "interrupts on any CPU",
-          "systemctl disable --now irqbalance, or IRQBALANCE_BANNED_CPULIST= in /etc/default/irqbalance"};
+          "run systemctl disable --now irqbalance, or set IRQBALANCE_BANNED_CPULIST in /etc/default/irqbalance"};
 }
 
 Capability check_isolation(const TuningFacts& facts) {

@@ -92,7 +92,7 @@ TEST_CASE("with four or more CPUs, doctor suggests isolating all but the first")
 
 TEST_CASE("timer ticks and RCU callbacks on isolated CPUs are flagged") {
   TuningFacts facts = eight_cpus();
-  CHECK(row(facts, "nohz_full").good);  // With no isolated CPUs, only the isolcpus check fails.
+  CHECK(row(facts, "nohz_full").good);  // This check passes if no CPU is isolated.
   facts.isolated = {6, 7};
   const Capability ticking = row(facts, "nohz_full");
   CHECK(!ticking.good);

@@ -22,6 +22,9 @@ def shutdown_transfers_leadership(cluster):
         cluster.restart(i, {"cluster.election_ms": 60000})
         term = cluster.status(cluster.leader(seconds=50))["term"]
         cluster.wait("the member rejoins", lambda: cluster.status(i)["term"] >= term and cluster.status(i)["leader"])
+        # The next election may need this member's vote, so it must also be connected to the other follower.
+        cluster.wait("the member reaches both peers",
+                     lambda: sum(member.get("connected", False) for member in cluster.status(i)["members"]) == 2)
 
 
 def status_reports_quorum(cluster):

@@ -7,7 +7,7 @@ import sys
 import tempfile
 
 from cluster import Cluster
-from node import ExactlyOnceClient, run
+from node import ExactlyOnceClient, capture
 from support import cluster_settings, run_json
 
 bank, lockstep, client_program = sys.argv[1:]
@@ -26,7 +26,8 @@ with tempfile.TemporaryDirectory() as work, Cluster(bank, work, cluster_settings
     assert report["node"] == 1 and report["removed"] == [2, 3], report
     cluster.start(0)
     assert cluster.leader() == 0
-    run(lockstep, "cluster", "status", "--admin", cluster.admin(0))
+    cluster.wait("the survivor is healthy",
+                 lambda: capture(lockstep, "cluster", "status", "--admin", cluster.admin(0)).returncode == 0)
 
     cluster.add_voter(1, node_id=4)
     cluster.add_voter(2, node_id=5)

@@ -102,7 +102,7 @@ def loss_known_to_one_member():
     cluster.change("transfer", 1)
     cluster.wait_healthy()
     cluster.stop(1)
-    shutil.copytree(cluster.data(2), work + "/copy")
+    shutil.copytree(cluster.data(2), work + "/copy", ignore=shutil.ignore_patterns("*.tmp"))  # The node renames them.
     poison_add(cluster, 1)
     lost = cluster.status(cluster.leader())
     cluster.wait("node 1 executes the write", lambda: saved_batch(0) >= lost["last_batch"])

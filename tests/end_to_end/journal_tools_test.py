@@ -19,6 +19,7 @@ from support import any_ports, contents, fails, flip_bit, load, run_json, serve
 
 bank, lockstep = sys.argv[1:]
 header_bytes = 256
+session_open, session_close = 3, 4  # Record kinds.
 
 
 def info(directory, status=0):
@@ -34,9 +35,19 @@ def blocks(path):
 
 
 def load_until_marked(node, data, requests):
-    """Sends requests, then waits for the MARK block that records the last batch as durable."""
+    """Sends requests, then waits for the MARK block that records the last batch as durable. `bench` exits before the
+    node has journaled the end of its sessions."""
+    def is_marked():
+        try:
+            found = blocks(first_segment(data))
+        except AssertionError:  # The node is writing a block.
+            return False
+        kinds = [record["kind"] for block in found if block.kind == batch_block
+                 for record in journal_reader.records(block.payload)]
+        return found[-1].kind == mark_block and kinds.count(session_open) == kinds.count(session_close)
+
     load(node, requests)
-    node.wait("the journal ends with a MARK block", lambda: blocks(first_segment(data))[-1].kind == mark_block)
+    node.wait("the sessions are closed and the journal ends with a MARK block", is_marked)
 
 
 def follow_live(data):

@@ -38,6 +38,7 @@ def unfence(cluster):
 
 
 def check_convergence(cluster, total):
+    cluster.wait_converged()  # Until a restarted peer has answered, the leader may still step down.
     assert poison_add(cluster, 1, 40) == total + 40
     cluster.wait_converged()
     cluster.wait("all sums are equal", lambda: all(poison_total(node) == total + 40 for node in cluster.nodes))

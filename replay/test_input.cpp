@@ -120,8 +120,10 @@ BatchView TestInput::take_recorded() {
   const auto batch = or_fail_test(reader_->next());
   if (!batch) throw TestFailure(fmt::format("lockstep test kit: {} was truncated during the test", directory_->path()));
   if (is_only(*batch, RecordKind::activate))
-    throw TestFailure(fmt::format("lockstep test kit: batch {} of {} starts another release", batch->header->index,
-                                  directory_->path()));
+    throw TestFailure(
+        fmt::format("lockstep test kit: batch {} in {} upgrades the application to another release; "
+                    "replay only the batches before it",
+                    batch->header->index, directory_->path()));
   ++recorded_batches_;
   return journal_->copy(*batch);
 }

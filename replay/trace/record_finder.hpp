@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A RecordFinder reads journal records by sequence number. It caches the most recently used batches, so roughly
-/// ascending lookups need only one pass over the journal. Not thread-safe.
+/// A RecordFinder reads journal records by sequence number. It caches the most recently used batches, so it reads
+/// the journal only once if the lookups are in roughly ascending order. Not thread-safe.
 
 #include <list>
 

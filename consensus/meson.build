@@ -5,7 +5,7 @@ consensus_sources = files(
   'entry.cpp',
 )
 if get_option('cluster')
-  consensus_sources += files('raft_core.cpp', 'raft_library.cpp', 'raft_receive.cpp', 'raft_update.cpp')
+  consensus_sources += files('raft_adapter.cpp', 'raft_core.cpp', 'raft_library.cpp', 'raft_receiver.cpp')
 else
   consensus_sources += files('raft_engine_absent.cpp')
 endif

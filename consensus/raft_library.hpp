@@ -3,7 +3,7 @@
 
 /// Version checks, type conversions and RAII wrappers for libraft. Include only from raft_*.cpp. Not thread-safe.
 ///
-/// RaftCore uses libraft's accessors where they exist. The following fields of struct raft have no accessor and are
+/// The engine uses libraft's accessors where they exist. The following fields of struct raft have no accessor and are
 /// used directly. Any release can change their layout or meaning, so the build accepts only libraft 0.22.x. Review each
 /// use, and RaftRules, before upgrading.
 ///
@@ -56,7 +56,7 @@ enum RaftUpdateFlag : unsigned {
   raft_update_commit = (RAFT_UPDATE_COMMIT_INDEX),
 };
 
-// raft_state() and raft_leader() only read, but take a non-const pointer.
+// raft_state(), raft_leader() and raft_last_index() only read, but take a non-const pointer.
 [[nodiscard]] inline auto state_of(const ::raft& node) {
   return raft_state(const_cast<::raft*>(&node));
 }

@@ -1,14 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// RaftCore message handlers. Messages are validated first because libraft either asserts on invalid input or does not
-// check it.
+#include "consensus/raft_receiver.hpp"
+
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <tuple>
 #include <utility>
-
-#include "consensus/raft_core.hpp"
-#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::consensus {
 
@@ -62,10 +59,9 @@ std::string_view fault_of(const ElectNow& request) {
 
 }  // namespace
 
-Result<void> RaftCore::receive(std::uint64_t now_ms, Message message, Update& update) {
-  LOCKSTEP_TRY(begin_call(now_ms));
+Result<void> RaftReceiver::receive(Message message, Update& update) {
   const NodeId peer = message.peer;
-  const auto taken = std::visit(
+  return std::visit(
       [&](auto& body) -> Result<void> {
         std::string_view fault = fault_of(body);
         if (peer == 0 || peer == options_.id) fault = "sender id is 0 or this node's id";
@@ -74,43 +70,35 @@ Result<void> RaftCore::receive(std::uint64_t now_ms, Message message, Update& up
         return on(peer, body, update);
       },
       message.body);
-  if (!taken) return taken;
-  return finish(update);
 }
 
-Result<void> RaftCore::deliver(NodeId peer, raft_message& message, Update& update) {
-  const Member* const member = find_member(membership_, peer);
-  message.server_id = peer;
-  message.server_address = member == nullptr ? "" : member->address.c_str();
-  raft_event event{};
-  event.type = RAFT_RECEIVE;
-  event.receive.message = &message;
-  return step(event, "cannot process Raft message", update);
+Result<void> RaftReceiver::start_deferred_election(Update& update) {
+  if (!deferred_election_ || raft_.durable_index() < deferred_election_->request.last_index) return {};
+  const DeferredElection election = *std::exchange(deferred_election_, std::nullopt);
+  if (raft_.now_ms() >= election.until_ms) return {};
+  return on(election.leader, election.request, update);
 }
 
-bool RaftCore::has_active_leader() const {
-  if (leads()) return true;
-  return state_of(raft_) == RAFT_FOLLOWER && leader_of(raft_) != 0 &&
-         now_ms_ - leader_contact_ms_ < raft_.election_timeout;
+bool RaftReceiver::has_active_leader() const {
+  if (raft_.leads()) return true;
+  return raft_.role() == Role::follower && leader_of(raft_.state()) != 0 &&
+         raft_.now_ms() - leader_contact_ms_ < raft_.state().election_timeout;
 }
 
-bool RaftCore::is_behind(Index last_index, Term last_term) {
-  const Index own = raft_last_index(&raft_);
-  return std::tuple(last_term, last_index) < std::tuple(term_of(own), own);
+bool RaftReceiver::is_behind(Index last_index, Term last_term) const {
+  const Index own = raft_.last_index();
+  return std::tuple(last_term, last_index) < std::tuple(raft_.term_of(own), own);
 }
 
-Result<void> RaftCore::on(NodeId peer, const VoteRequest& request, Update& update) {
+Result<void> RaftReceiver::on(NodeId peer, const VoteRequest& request, Update& update) {
   const RaftRules& rules = options_.rules;
-  const bool below_recovery_target =
-      recovery_target_index_ != 0 &&
-      std::tuple(request.last_term, request.last_index) < std::tuple(recovery_target_term_, recovery_target_index_);
-  const bool lower_pre_vote =
-      rules.reply_to_stale_pre_votes && request.pre_vote && request.term < raft_current_term(&raft_);
+  const bool below_recovery_target = raft_.is_below_recovery_target(request.last_term, request.last_index);
+  const bool lower_pre_vote = rules.reply_to_stale_pre_votes && request.pre_vote && request.term < raft_.term();
   if (below_recovery_target || lower_pre_vote) {
-    update.messages.push_back({peer, VoteReply{raft_current_term(&raft_), false, request.pre_vote}});
+    update.messages.push_back({peer, VoteReply{raft_.term(), false, request.pre_vote}});
     return {};
   }
-  const Member* const self = find_member(membership_, options_.id);
+  const Member* const self = find_member(raft_.membership(), options_.id);
   if (rules.vote_before_promotion && self != nullptr && self->role != MemberRole::voter)
     return vote_before_promotion(peer, request, update);
 
@@ -118,17 +106,17 @@ Result<void> RaftCore::on(NodeId peer, const VoteRequest& request, Update& updat
   message.type = RAFT_REQUEST_VOTE;
   message.request_vote = {newest_message_version, request.term,    peer, request.last_index, request.last_term,
                           request.disrupt_leader, request.pre_vote};
-  return deliver(peer, message, update);
+  return raft_.deliver(peer, message, update);
 }
 
 /// Handles a vote request on a non-voter. libraft would always refuse, but the candidate's log may already have
 /// promoted this node, so this function applies Raft's voting rules itself and uses libraft only to update the term.
 /// The vote is refused if a leader sent a message within the election timeout, except in a leadership transfer.
-Result<void> RaftCore::vote_before_promotion(NodeId peer, const VoteRequest& request, Update& update) {
-  const bool wanted = (request.disrupt_leader || !has_active_leader()) && request.term >= raft_current_term(&raft_) &&
-                      !installing_ && !is_behind(request.last_index, request.last_term);
+Result<void> RaftReceiver::vote_before_promotion(NodeId peer, const VoteRequest& request, Update& update) {
+  const bool wanted = (request.disrupt_leader || !has_active_leader()) && request.term >= raft_.term() &&
+                      !raft_.is_installing() && !is_behind(request.last_index, request.last_term);
   if (request.pre_vote || !wanted) {
-    const Term term = request.pre_vote ? request.term : raft_current_term(&raft_);
+    const Term term = request.pre_vote ? request.term : raft_.term();
     update.messages.push_back({peer, VoteReply{term, wanted, request.pre_vote}});
     return {};
   }
@@ -137,34 +125,33 @@ Result<void> RaftCore::vote_before_promotion(NodeId peer, const VoteRequest& req
   message.type = RAFT_REQUEST_VOTE;
   message.request_vote = {newest_message_version, request.term, peer, request.last_index,
                           request.last_term,      true,         false};
-  LOCKSTEP_TRY(deliver(peer, message, update));
-  if (state_of(raft_) != RAFT_FOLLOWER || (raft_voted_for(&raft_) != 0 && raft_voted_for(&raft_) != peer)) return {};
-  raft_.voted_for = peer;
-  take_vote(update);
+  LOCKSTEP_TRY(raft_.deliver(peer, message, update));
+  if (raft_.role() != Role::follower || (raft_voted_for(&raft_.state()) != 0 && raft_voted_for(&raft_.state()) != peer))
+    return {};
+  raft_.vote_for(peer, update);
   update.messages.resize(replies);
-  update.messages.push_back({peer, VoteReply{raft_current_term(&raft_), true, false}});
+  update.messages.push_back({peer, VoteReply{raft_.term(), true, false}});
   return {};
 }
 
-Result<void> RaftCore::on(NodeId peer, const VoteReply& reply, Update& update) {
-  if (options_.rules.votes_for_candidates_only && state_of(raft_) != RAFT_CANDIDATE) return {};
-  if (!may_campaign()) return {};
+Result<void> RaftReceiver::on(NodeId peer, const VoteReply& reply, Update& update) {
+  if (options_.rules.votes_for_candidates_only && raft_.role() != Role::candidate) return {};
+  if (!raft_.may_campaign()) return {};
   raft_message message{};
   message.type = RAFT_REQUEST_VOTE_RESULT;
   message.request_vote_result = {newest_message_version, reply.term, reply.granted, reply.pre_vote, 0, 0};
-  return deliver(peer, message, update);
+  return raft_.deliver(peer, message, update);
 }
 
-Result<void> RaftCore::on(NodeId peer, AppendRequest& request, Update& update) {
-  if (request.term < raft_current_term(&raft_)) {
+Result<void> RaftReceiver::on(NodeId peer, AppendRequest& request, Update& update) {
+  if (request.term < raft_.term()) {
     // Reject the old-term request here, because libraft's rejection would contain an uninitialised last index.
     const Index rejected = std::max<Index>(request.previous_index, 1);
-    update.messages.push_back({peer, AppendReply{raft_current_term(&raft_), rejected, rejected - 1}});
+    update.messages.push_back({peer, AppendReply{raft_.term(), rejected, rejected - 1}});
     return {};
   }
-  if (request.term == raft_current_term(&raft_) && leads())
-    return end(RAFT_SHUTDOWN, "detected two leaders in one term");
-  leader_contact_ms_ = now_ms_;
+  if (request.term == raft_.term() && raft_.leads()) return raft_.stop("detected two leaders in one term");
+  leader_contact_ms_ = raft_.now_ms();
   if (options_.rules.anchor_at_snapshot) anchor_at_snapshot(request);
   ack_committed_prefix(peer, request, update);
   Index previous_index = request.previous_index;
@@ -185,75 +172,75 @@ Result<void> RaftCore::on(NodeId peer, AppendRequest& request, Update& update) {
     previous_term = rest[count - 1].term;
     rest = rest.subspan(count);
     // Stop if these entries were not appended, because the rest of the request would be rejected too.
-  } while (term_of(previous_index) == previous_term);
+  } while (raft_.term_of(previous_index) == previous_term);
   return {};
 }
 
-Result<void> RaftCore::settle_earlier_change(Index previous_index, Term previous_term, Update& update) {
-  const Index earlier = raft_.configuration_uncommitted_index;
-  if (!options_.rules.settle_earlier_change || installing_ || earlier == 0 || earlier > previous_index) return {};
-  if (term_of(previous_index) != previous_term || !log_.holds(earlier)) return {};
-  return note_change(earlier, update);
+Result<void> RaftReceiver::settle_earlier_change(Index previous_index, Term previous_term, Update& update) {
+  const Index earlier = raft_.uncommitted_membership_index();
+  if (!options_.rules.settle_earlier_change || raft_.is_installing() || earlier == 0 || earlier > previous_index)
+    return {};
+  if (raft_.term_of(previous_index) != previous_term || !raft_.log().holds(earlier)) return {};
+  return raft_.commit_membership(earlier, update);
 }
 
 /// If `request` is a heartbeat that will be rejected because the local log is too short, first acknowledges the entries
 /// that are both committed and durable here. The leader thus still learns this node's progress. This is safe because
 /// Raft guarantees that the leader has all committed entries.
-void RaftCore::ack_committed_prefix(NodeId peer, const AppendRequest& request, Update& update) {
-  const Index known = std::min<Index>(commit_index_, raft_.last_stored);
-  if (!options_.rules.ack_before_rejection || installing_ || known == 0) return;
-  if (!request.entries.empty() || request.previous_index <= raft_last_index(&raft_)) return;
+void RaftReceiver::ack_committed_prefix(NodeId peer, const AppendRequest& request, Update& update) {
+  const Index known = std::min<Index>(raft_.commit_index(), raft_.durable_index());
+  if (!options_.rules.ack_before_rejection || raft_.is_installing() || known == 0) return;
+  if (!request.entries.empty() || request.previous_index <= raft_.last_index()) return;
   update.messages.push_back({peer, AppendReply{request.term, 0, known}});
 }
 
-Result<void> RaftCore::deliver_entries(NodeId peer, const AppendRequest& request, Index previous_index,
-                                       Term previous_term, std::span<const Entry> entries, Update& update) {
+Result<void> RaftReceiver::deliver_entries(NodeId peer, const AppendRequest& request, Index previous_index,
+                                           Term previous_term, std::span<const Entry> entries, Update& update) {
   RaftEntries received(entries);
   raft_message message{};
   message.type = RAFT_APPEND_ENTRIES;
   message.append_entries = {
       0, request.term, previous_index, previous_term, request.commit_index, received.data(), received.size()};
   received.release_contents();  // libraft takes ownership even on failure.
-  return deliver(peer, message, update);
+  return raft_.deliver(peer, message, update);
 }
 
 /// Removes from `request` the entries that the local snapshot covers. They are committed, so they match the leader's
 /// log.
-void RaftCore::anchor_at_snapshot(AppendRequest& request) const {
-  const Index snapshot = raft_.trail.snapshot.index;
-  if (installing_ || raft_.trail.offset == 0) return;
-  if (request.previous_index > raft_.trail.offset || request.previous_index >= snapshot) return;
+void RaftReceiver::anchor_at_snapshot(AppendRequest& request) const {
+  const Index snapshot = raft_.state().trail.snapshot.index;
+  if (raft_.is_installing() || raft_.state().trail.offset == 0) return;
+  if (request.previous_index > raft_.state().trail.offset || request.previous_index >= snapshot) return;
   const auto known =
       static_cast<std::ptrdiff_t>(std::min<std::uint64_t>(request.entries.size(), snapshot - request.previous_index));
   request.entries.erase(request.entries.begin(), request.entries.begin() + known);
   request.previous_index = snapshot;
-  request.previous_term = raft_.trail.snapshot.term;
+  request.previous_term = raft_.state().trail.snapshot.term;
 }
 
-Result<void> RaftCore::on(NodeId peer, const AppendReply& reply, Update& update) {
+Result<void> RaftReceiver::on(NodeId peer, const AppendReply& reply, Update& update) {
   LOCKSTEP_TRY(deliver_reply(peer, reply, update));
-  const auto offered = offered_to_.find(peer);
-  if (!options_.rules.rejections_of_newer_snapshots || reply.rejected_index == 0 || offered == offered_to_.end())
-    return {};
+  const Index sent = raft_.snapshot_sent_to(peer);
+  if (!options_.rules.rejections_of_newer_snapshots || reply.rejected_index == 0 || sent == 0) return {};
   // The peer rejected an append, and its log may still end before the snapshot that was sent to it. If so, the snapshot
   // never arrived. Give libraft a rejection at the snapshot's index, so that it resends without waiting for a timeout.
-  const Index lacks = offered->second;
-  if (reply.rejected_index <= lacks || reply.last_index >= lacks) return {};
-  return deliver_reply(peer, {reply.term, lacks, reply.last_index}, update);
+  if (reply.rejected_index <= sent || reply.last_index >= sent) return {};
+  return deliver_reply(peer, {reply.term, sent, reply.last_index}, update);
 }
 
 /// Returns true if, for two election timeouts, `peer` has kept rejecting entries that it acknowledged earlier. A single
 /// rejection may just be a delayed message.
-bool RaftCore::has_lost_entries(NodeId peer, const AppendReply& reply, Index matched) {
+bool RaftReceiver::has_lost_entries(NodeId peer, const AppendReply& reply, Index matched) {
   if (reply.last_index >= matched) rejects_since_ms_.erase(peer);
   if (reply.rejected_index == 0 || reply.rejected_index > matched) return false;
-  const std::uint64_t since_ms = rejects_since_ms_.emplace(peer, now_ms_).first->second;
-  return options_.rules.step_down_on_lost_entries && now_ms_ - since_ms >= 2 * std::uint64_t{raft_.election_timeout};
+  const std::uint64_t since_ms = rejects_since_ms_.emplace(peer, raft_.now_ms()).first->second;
+  return options_.rules.step_down_on_lost_entries &&
+         raft_.now_ms() - since_ms >= 2 * std::uint64_t{raft_.state().election_timeout};
 }
 
-Result<void> RaftCore::deliver_reply(NodeId peer, const AppendReply& reply, Update& update) {
+Result<void> RaftReceiver::deliver_reply(NodeId peer, const AppendReply& reply, Update& update) {
   Term term = reply.term;
-  if (const auto known = progress(peer); leads() && known && term == raft_current_term(&raft_)) {
+  if (const auto known = raft_.progress(peer); raft_.leads() && known && term == raft_.term()) {
     // If the peer lost entries, pass libraft a higher term. The leader then steps down and forgets all match indexes.
     if (has_lost_entries(peer, reply, known->match_index))
       ++term;
@@ -264,59 +251,40 @@ Result<void> RaftCore::deliver_reply(NodeId peer, const AppendReply& reply, Upda
   raft_message message{};
   message.type = RAFT_APPEND_ENTRIES_RESULT;
   message.append_entries_result = {newest_message_version, term, reply.rejected_index, reply.last_index, 0, 0};
-  const auto before = progress(peer);
-  const Index committed = commit_index_;
-  LOCKSTEP_TRY(deliver(peer, message, update));
+  const auto before = raft_.progress(peer);
+  const Index committed = raft_.commit_index();
+  LOCKSTEP_TRY(raft_.deliver(peer, message, update));
   // If a slow peer has just stored the last entry, and that entry is already committed, send the commit index now.
   // Otherwise the peer could not apply the entry until the next heartbeat.
-  const auto after = progress(peer);
-  const bool is_late = leads() && before && after && before->match_index < after->match_index &&
-                       after->match_index == raft_last_index(&raft_) && after->match_index <= committed;
-  if (is_late) hint_to(peer, update);
+  const auto after = raft_.progress(peer);
+  const bool is_late = raft_.leads() && before && after && before->match_index < after->match_index &&
+                       after->match_index == raft_.last_index() && after->match_index <= committed;
+  if (is_late) raft_.send_commit_index(peer, update);
   return {};
 }
 
-Result<void> RaftCore::on(NodeId peer, InstallRequest& request, Update& update) {
-  if (request.term < raft_current_term(&raft_)) {
-    update.messages.push_back({peer, AppendReply{raft_current_term(&raft_), 0, 0}});
+Result<void> RaftReceiver::on(NodeId peer, InstallRequest& request, Update& update) {
+  if (request.term < raft_.term()) {
+    update.messages.push_back({peer, AppendReply{raft_.term(), 0, 0}});
     return {};
   }
-  if (request.term == raft_current_term(&raft_) && leads())
-    return end(RAFT_SHUTDOWN, "detected two leaders in one term");
-  leader_contact_ms_ = now_ms_;
-  // While it installs a snapshot, libraft ignores this request and does not free the request's memory.
-  const bool forgotten = installing_.has_value();
-  const SnapshotMark& mark = request.snapshot.mark;
-  raft_message message{};
-  message.type = RAFT_INSTALL_SNAPSHOT;
-  message.install_snapshot.term = request.term;
-  message.install_snapshot.last_index = mark.index;
-  message.install_snapshot.last_term = mark.term;
-  message.install_snapshot.conf = to_raft(mark.membership);
-  message.install_snapshot.conf_index = mark.membership_index;
-  message.install_snapshot.data = {raft_malloc(1), 1};
-  raft_install_snapshot given = message.install_snapshot;
-  offered_ = std::move(request.snapshot);
-  auto taken = deliver(peer, message, update);
-  if (forgotten) {
-    raft_free(given.data.base);
-    raft_configuration_close(&given.conf);
-  }
-  return taken;
+  if (request.term == raft_.term() && raft_.leads()) return raft_.stop("detected two leaders in one term");
+  leader_contact_ms_ = raft_.now_ms();
+  return raft_.deliver_snapshot(peer, std::move(request), update);
 }
 
-Result<void> RaftCore::on(NodeId peer, const ElectNow& request, Update& update) {
-  if (!may_campaign()) return {};
-  if (options_.rules.campaign_once_durable && raft_.last_stored < request.last_index) {
+Result<void> RaftReceiver::on(NodeId peer, const ElectNow& request, Update& update) {
+  if (!raft_.may_campaign()) return {};
+  if (options_.rules.campaign_once_durable && raft_.durable_index() < request.last_index) {
     // Postpone the election until the local log is durable. Give up after an election timeout, because the leader then
     // abandons the leadership transfer.
-    deferred_election_ = {peer, request, now_ms_ + raft_.election_timeout};
+    deferred_election_ = {peer, request, raft_.now_ms() + raft_.state().election_timeout};
     return {};
   }
   raft_message message{};
   message.type = RAFT_TIMEOUT_NOW;
   message.timeout_now = {0, request.term, request.last_index, request.last_term};
-  return deliver(peer, message, update);
+  return raft_.deliver(peer, message, update);
 }
 
 }  // namespace lockstep::consensus

@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Validates the Raft messages of peers, applies the workarounds in RaftRules, and passes the messages to libraft.
+/// libraft itself either asserts on invalid input or does not check it. Not thread-safe.
+
+#include <map>
+
+#include "consensus/raft_adapter.hpp"
+
+namespace lockstep::consensus {
+
+class RaftReceiver {
+ public:
+  /// `options` and `raft` must outlive this object.
+  RaftReceiver(const RaftOptions& options, RaftAdapter& raft) : options_(options), raft_(raft) {}
+
+  /// Handles one message. An invalid message changes nothing and returns ErrorCode::corrupt.
+  Result<void> receive(Message message, Update& update);
+  /// Call when more entries are durable. Starts the election of a leadership transfer that was waiting for them.
+  Result<void> start_deferred_election(Update& update);
+  /// Call when this node becomes leader. The rejections of an earlier term must not count as signs of lost entries.
+  void forget_rejections() { rejects_since_ms_.clear(); }
+
+ private:
+  /// A request to campaign (leadership transfer) that waits until the local log is durable.
+  struct DeferredElection {
+    NodeId leader = 0;
+    ElectNow request;
+    std::uint64_t until_ms = 0;
+  };
+
+  Result<void> on(NodeId peer, const VoteRequest& request, Update& update);
+  Result<void> on(NodeId peer, const VoteReply& reply, Update& update);
+  Result<void> on(NodeId peer, AppendRequest& request, Update& update);
+  Result<void> on(NodeId peer, const AppendReply& reply, Update& update);
+  Result<void> on(NodeId peer, InstallRequest& request, Update& update);
+  Result<void> on(NodeId peer, const ElectNow& request, Update& update);
+  Result<void> deliver_entries(NodeId peer, const AppendRequest& request, Index previous_index, Term previous_term,
+                               std::span<const Entry> entries, Update& update);
+  Result<void> deliver_reply(NodeId peer, const AppendReply& reply, Update& update);
+  [[nodiscard]] bool has_lost_entries(NodeId peer, const AppendReply& reply, Index matched);
+  void anchor_at_snapshot(AppendRequest& request) const;
+  void ack_committed_prefix(NodeId peer, const AppendRequest& request, Update& update);
+  [[nodiscard]] Result<void> settle_earlier_change(Index previous_index, Term previous_term, Update& update);
+  [[nodiscard]] bool has_active_leader() const;
+  [[nodiscard]] bool is_behind(Index last_index, Term last_term) const;
+  Result<void> vote_before_promotion(NodeId peer, const VoteRequest& request, Update& update);
+
+  const RaftOptions& options_;
+  RaftAdapter& raft_;
+  std::uint64_t leader_contact_ms_ = 0;  ///< Time of the last message from a leader.
+  std::optional<DeferredElection> deferred_election_;
+  std::map<NodeId, std::uint64_t> rejects_since_ms_;  ///< When each peer began rejecting entries it had acknowledged.
+};
+
+}  // namespace lockstep::consensus

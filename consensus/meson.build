@@ -25,5 +25,6 @@ if get_option('cluster')
     'testing/simulated_cluster.cpp',
     'testing/simulated_disk.cpp',
     'testing/simulated_node.cpp',
+    'testing/simulated_world.cpp',
   )
 endif

@@ -35,224 +35,220 @@ std::uint64_t chain_in(const Snapshot& snapshot) {
 
 }  // namespace
 
-void SimulatedCluster::boot() {
-  Membership members;
-  for (NodeId id = 1; id <= nodes_.size(); ++id) members.push_back({id, fmt::format("node-{}", id), MemberRole::voter});
-  for (auto& node : nodes_) {
-    node->disk.format(bootstrap_state(members));
-    start(*node);
-  }
-}
-
-void SimulatedCluster::start(Node& node) {
+void SimulatedNode::start() {
   RaftOptions options;
-  options.id = node.id;
-  options.address = fmt::format("node-{}", node.id);
-  options.seed = static_cast<std::uint32_t>(random_());
+  options.id = id;
+  options.address = fmt::format("node-{}", id);
+  options.seed = static_cast<std::uint32_t>(world_.random());
   options.election_timeout_ms = election_timeout_ms;
   options.heartbeat_ms = 20;
   options.install_timeout_ms = 1000;
-  options.in_flight_entries = in_flight_entries_;
-  options.pre_vote = pre_vote_;
-  options.rules = options_.rules;
-  auto engine = make_raft_engine(options);
-  if (!engine) return violate(engine.error().message);
-  node.engine = std::move(*engine);
-  node.up = true;
-  ++node.incarnation;
-  node.armed_ms = 0;
-  node.seen_commit = node.seen_role_term = 0;
-  StoredState state = node.disk.read();
-  state.recovery_target_index = node.recovery_target_index;
-  node.log.reset(state.first_index);
-  node.log.replace_from(state.first_index, state.entries);
-  node.memberships.clear();
-  if (state.snapshot)
-    node.memberships.emplace_back(state.snapshot->mark.membership_index, state.snapshot->mark.membership);
-  note_memberships(node, state.first_index, state.entries);
-  node.applied = state.snapshot ? state.snapshot->mark.index : 0;
-  node.chain = state.snapshot ? chain_in(*state.snapshot) : 0;
-  node.engine->may_lead(node.may_lead);
-  process_update(node, node.engine->start(now_ms(), std::move(state), node.update));
+  options.in_flight_entries = world_.in_flight_entries;
+  options.pre_vote = world_.pre_vote;
+  options.rules = world_.options.rules;
+  auto created = make_raft_engine(options);
+  if (!created) return world_.violate(created.error().message);
+  engine = std::move(*created);
+  up = true;
+  ++incarnation_;
+  armed_ms_ = 0;
+  seen_commit_ = seen_role_term_ = 0;
+  StoredState state = disk.read();
+  state.recovery_target_index = recovery_target_index;
+  log.reset(state.first_index);
+  log.replace_from(state.first_index, state.entries);
+  memberships_.clear();
+  if (state.snapshot) memberships_.emplace_back(state.snapshot->mark.membership_index, state.snapshot->mark.membership);
+  note_memberships(state.first_index, state.entries);
+  applied = state.snapshot ? state.snapshot->mark.index : 0;
+  chain_ = state.snapshot ? chain_in(*state.snapshot) : 0;
+  engine->may_lead(may_lead);
+  process_update(engine->start(world_.now_ms(), std::move(state), update));
 }
 
-void SimulatedCluster::crash(Node& node) {
-  ++stats_.crashes;
-  node.up = false;
-  ++node.incarnation;
-  node.recovery_target_index = node.engine->status().recovering ? node.recovery_target_index : 0;
-  node.disk.crash(random_);
-  node.disk_busy_until_us = 0;
-  if (!node.disk.fault().empty()) violate(fmt::format("node {}: {}", node.id, node.disk.fault()));
-  node.engine.reset();
-  node.update.clear();
-  node.outbox.clear();
-  node.pending_snapshot.reset();
-  node.submitted.clear();
+void SimulatedNode::crash() {
+  ++world_.stats.crashes;
+  up = false;
+  ++incarnation_;
+  recovery_target_index = engine->status().recovering ? recovery_target_index : 0;
+  disk.crash(world_.random);
+  disk_busy_until_us_ = 0;
+  if (!disk.fault().empty()) world_.violate(fmt::format("node {}: {}", id, disk.fault()));
+  engine.reset();
+  update.clear();
+  outbox_.clear();
+  pending_snapshot_.reset();
+  submitted.clear();
 }
 
-/// Performs the actions in the node's pending Update, in order.
-void SimulatedCluster::process_update(Node& node, Result<void> done) {
-  if (!done) return violate(fmt::format("node {}: {}", node.id, done.error().message));
-  Update update = std::exchange(node.update, {});
+void SimulatedNode::schedule(std::uint64_t at_us, SimulationEvent::Kind kind, std::shared_ptr<Message> message) {
+  world_.push({at_us, kind, id, incarnation_, std::move(message)});
+}
+
+void SimulatedNode::handle(const SimulationEvent& event) {
+  // Unlike other events, messages survive a restart of their target.
+  if (event.kind == SimulationEvent::message ? !up : !is_current(event)) return;
+  switch (event.kind) {
+    case SimulationEvent::message:
+      if (std::holds_alternative<InstallRequest>(event.received->body))
+        return schedule(world_.now_us + world_.below(50'000), SimulationEvent::fetched, event.received);
+      [[fallthrough]];
+    case SimulationEvent::fetched:
+      return process_update(engine->receive(world_.now_ms(), *event.received, update));
+    case SimulationEvent::disk:
+      return disk_event();
+    case SimulationEvent::snapshot:
+      return snapshot_event();
+    case SimulationEvent::timer:
+      if (world_.now_ms() < engine->status().deadline_ms) return;
+      armed_ms_ = 0;
+      return process_update(engine->timeout(world_.now_ms(), update));
+    default:
+      return;
+  }
+}
+
+void SimulatedNode::process_update(Result<void> result) {
+  if (!result) return world_.violate(fmt::format("node {}: {}", id, result.error().message));
+  Update actions = std::exchange(update, {});
   const auto write = [&](auto what) {
-    node.disk_busy_until_us = std::max(node.disk_busy_until_us, now_us_ + 100 + below(disk_us_) + node.slow_us);
-    node.disk.begin(node.disk_busy_until_us, std::move(what));
-    push(node.disk_busy_until_us, EventKind::disk, node.id);
+    disk_busy_until_us_ = std::max(disk_busy_until_us_, world_.now_us + 100 + world_.below(world_.disk_us) + slow_us);
+    disk.begin(disk_busy_until_us_, std::move(what));
+    schedule(disk_busy_until_us_, SimulationEvent::disk);
   };
-  if (update.vote) write(*update.vote);
-  for (Append& append : update.appends) {
-    if (append.first_index > node.log.last_index() + 1) node.log.reset(append.first_index);
-    node.log.replace_from(append.first_index, append.entries);
-    while (!node.memberships.empty() && node.memberships.back().first >= append.first_index)
-      node.memberships.pop_back();
-    note_memberships(node, append.first_index, append.entries);
+  if (actions.vote) write(*actions.vote);
+  for (Append& append : actions.appends) {
+    if (append.first_index > log.last_index() + 1) log.reset(append.first_index);
+    log.replace_from(append.first_index, append.entries);
+    while (!memberships_.empty() && memberships_.back().first >= append.first_index) memberships_.pop_back();
+    note_memberships(append.first_index, append.entries);
     write(std::move(append));
   }
-  if (update.install) {
-    node.log.reset(update.install->mark.index + 1);
-    node.memberships = {{update.install->mark.membership_index, update.install->mark.membership}};
-    node.pending_snapshot.reset();
-    write(std::move(*update.install));
+  if (actions.install) {
+    log.reset(actions.install->mark.index + 1);
+    memberships_ = {{actions.install->mark.membership_index, actions.install->mark.membership}};
+    pending_snapshot_.reset();
+    write(std::move(*actions.install));
   }
-  for (Message& message : update.messages) send(node, std::move(message));
-  check_status(node);
-  if (const std::uint64_t deadline = node.engine->status().deadline_ms; deadline != node.armed_ms) {
-    node.armed_ms = deadline;
-    push(std::max(deadline * 1000, now_us_ + 1000), EventKind::timer, node.id);
+  for (Message& message : actions.messages) send(std::move(message));
+  check_status();
+  if (const std::uint64_t deadline = engine->status().deadline_ms; deadline != armed_ms_) {
+    armed_ms_ = deadline;
+    schedule(std::max(deadline * 1000, world_.now_us + 1000), SimulationEvent::timer);
   }
-  apply(node);
+  apply();
 }
 
-void SimulatedCluster::note_memberships(Node& node, Index first, std::span<const Entry> entries) {
+void SimulatedNode::note_memberships(Index first, std::span<const Entry> entries) {
   for (Index index = first; const Entry& entry : entries) {
-    const bool newer = node.memberships.empty() || node.memberships.back().first < index;
-    if (entry.kind == EntryKind::membership && newer) node.memberships.emplace_back(index, entry.membership);
+    const bool newer = memberships_.empty() || memberships_.back().first < index;
+    if (entry.kind == EntryKind::membership && newer) memberships_.emplace_back(index, entry.membership);
     ++index;
   }
 }
 
-void SimulatedCluster::check_status(Node& node) {
-  const Status& status = node.engine->status();
-  if (!status.installing && !node.memberships.empty() && node.engine->membership() != node.memberships.back().second)
-    violate(fmt::format("node {}: active membership differs from the latest in its log", node.id));
-  if (status.commit_index < node.seen_commit)
-    violate(
-        fmt::format("node {}: commit index decreased from {} to {}", node.id, node.seen_commit, status.commit_index));
-  node.seen_commit = status.commit_index;
-  if (status.durable_index > node.disk.last_index())
-    violate(fmt::format("node {}: durable index is {} but the log on disk ends at {}", node.id, status.durable_index,
-                        node.disk.last_index()));
+void SimulatedNode::check_status() {
+  const Status& status = engine->status();
+  if (!status.installing && !memberships_.empty() && engine->membership() != memberships_.back().second)
+    world_.violate(fmt::format("node {}: active membership differs from the latest in its log", id));
+  if (status.commit_index < seen_commit_)
+    world_.violate(fmt::format("node {}: commit index decreased from {} to {}", id, seen_commit_, status.commit_index));
+  seen_commit_ = status.commit_index;
+  if (status.durable_index > disk.last_index())
+    world_.violate(fmt::format("node {}: durable index is {} but the log on disk ends at {}", id, status.durable_index,
+                               disk.last_index()));
   if (status.role != Role::leader) return;
-  if (std::exchange(node.seen_role_term, status.term) != status.term && chance(0.5))
-    push(now_us_ + below(3000), EventKind::operate_after_election, node.id);
-  const auto [known, first] = leader_of_.emplace(status.term, node.id);
-  if (known->second != node.id)
-    violate(fmt::format("nodes {} and {} are both leaders in term {}", known->second, node.id, status.term));
+  if (std::exchange(seen_role_term_, status.term) != status.term && world_.chance(0.5))
+    schedule(world_.now_us + world_.below(3000), SimulationEvent::operate_after_election);
+  const auto [known, first] = world_.leader_of.emplace(status.term, id);
+  if (known->second != id)
+    world_.violate(fmt::format("nodes {} and {} are both leaders in term {}", known->second, id, status.term));
 }
 
-void SimulatedCluster::apply(Node& node) {
-  const Index before = node.applied;
-  while (violation_.empty() && !node.engine->status().installing && node.applied < node.engine->status().commit_index) {
-    const Index index = node.applied + 1;
-    if (!node.log.holds(index)) return violate(fmt::format("node {}: committed entry {} is missing", node.id, index));
-    const Entry& entry = node.log.at(index);
-    node.applied = index;
-    node.chain = chained(node.chain, entry);
-    const auto [known, first] = history_.emplace(index, node.chain);
-    if (known->second != node.chain)
-      return violate(fmt::format("node {}: applied a conflicting entry at index {}", node.id, index));
-    if (const auto mine = node.submitted.find(index); mine != node.submitted.end()) {
+void SimulatedNode::apply() {
+  const Index before = applied;
+  while (world_.ok() && !engine->status().installing && applied < engine->status().commit_index) {
+    const Index index = applied + 1;
+    if (!log.holds(index)) return world_.violate(fmt::format("node {}: committed entry {} is missing", id, index));
+    const Entry& entry = log.at(index);
+    applied = index;
+    chain_ = chained(chain_, entry);
+    const auto [known, first] = world_.history.emplace(index, chain_);
+    if (known->second != chain_)
+      return world_.violate(fmt::format("node {}: applied a conflicting entry at index {}", id, index));
+    if (const auto mine = submitted.find(index); mine != submitted.end()) {
       if (mine->second.term == entry.term && mine->second.batch == entry.descriptor.batch) {
-        ++stats_.acknowledged;
-        acknowledged_index_ = std::max(acknowledged_index_, index);
+        ++world_.stats.acknowledged;
+        world_.acknowledged_index = std::max(world_.acknowledged_index, index);
       }
-      node.submitted.erase(mine);
+      submitted.erase(mine);
     }
   }
-  if (node.applied == before || !violation_.empty()) return;
-  process_update(node, node.engine->applied(now_ms(), node.applied, node.update));
-  if (node.up) take_snapshot(node);
+  if (applied == before || !world_.ok()) return;
+  process_update(engine->applied(world_.now_ms(), applied, update));
+  if (up) take_snapshot();
 }
 
-void SimulatedCluster::take_snapshot(Node& node) {
-  const Index last = node.disk.snapshot() ? node.disk.snapshot()->mark.index : 0;
-  if (snapshot_every_ == 0 || node.pending_snapshot || node.engine->status().installing ||
-      node.applied < last + snapshot_every_)
+void SimulatedNode::take_snapshot() {
+  const Index last = disk.snapshot() ? disk.snapshot()->mark.index : 0;
+  if (world_.snapshot_every == 0 || pending_snapshot_ || engine->status().installing ||
+      applied < last + world_.snapshot_every)
     return;
-  node.pending_snapshot = Node::PendingSnapshot{node.applied, node.chain};
-  push(now_us_ + 500 + 2 * below(disk_us_), EventKind::snapshot, node.id);
+  pending_snapshot_ = PendingSnapshot{applied, chain_};
+  schedule(world_.now_us + 500 + 2 * world_.below(world_.disk_us), SimulationEvent::snapshot);
 }
 
-void SimulatedCluster::snapshot_event(Node& node) {
-  const Index last = node.disk.snapshot() ? node.disk.snapshot()->mark.index : 0;
-  if (!node.pending_snapshot || node.pending_snapshot->index <= last) return node.pending_snapshot.reset();
-  auto mark = node.engine->mark(node.pending_snapshot->index);
+void SimulatedNode::snapshot_event() {
+  const Index last = disk.snapshot() ? disk.snapshot()->mark.index : 0;
+  if (!pending_snapshot_ || pending_snapshot_->index <= last) return pending_snapshot_.reset();
+  auto mark = engine->mark(pending_snapshot_->index);
   if (!mark && mark.error().code == ErrorCode::busy)
-    return push(now_us_ + 500 + disk_us_, EventKind::snapshot, node.id);
-  if (!mark) return violate(mark.error().message);
-  ++stats_.snapshots;
-  Snapshot snapshot{std::move(*mark), std::vector<std::byte>(sizeof(node.chain))};
-  std::memcpy(snapshot.manifest.data(), &node.pending_snapshot->chain, sizeof(node.chain));
-  node.pending_snapshot.reset();
-  node.disk.keep(snapshot, trailing_);
-  process_update(node, node.engine->snapshot_taken(now_ms(), std::move(snapshot), trailing_, node.update));
+    return schedule(world_.now_us + 500 + world_.disk_us, SimulationEvent::snapshot);
+  if (!mark) return world_.violate(mark.error().message);
+  ++world_.stats.snapshots;
+  Snapshot snapshot{std::move(*mark), std::vector<std::byte>(sizeof(chain_))};
+  std::memcpy(snapshot.manifest.data(), &pending_snapshot_->chain, sizeof(chain_));
+  pending_snapshot_.reset();
+  disk.keep(snapshot, world_.trailing);
+  process_update(engine->snapshot_taken(world_.now_ms(), std::move(snapshot), world_.trailing, update));
 }
 
-void SimulatedCluster::disk_event(Node& node) {
-  while (node.up && violation_.empty() && node.disk.is_done(now_us_)) {
-    const SimulatedDisk::Write write = node.disk.finish();
-    if (!node.disk.fault().empty()) return violate(fmt::format("node {}: {}", node.id, node.disk.fault()));
+void SimulatedNode::disk_event() {
+  while (up && world_.ok() && disk.is_done(world_.now_us)) {
+    const SimulatedDisk::Write write = disk.finish();
+    if (!disk.fault().empty()) return world_.violate(fmt::format("node {}: {}", id, disk.fault()));
     if (const auto* const append = std::get_if<Append>(&write.what)) {
       // Sometimes report several completed appends with one persisted() call.
-      if (node.disk.is_done(now_us_) && node.disk.next_is_append() && chance(0.5)) continue;
-      process_update(node, node.engine->persisted(now_ms(), append->ticket, node.update));
+      if (disk.is_done(world_.now_us) && disk.next_is_append() && world_.chance(0.5)) continue;
+      process_update(engine->persisted(world_.now_ms(), append->ticket, update));
     } else if (const auto* const snapshot = std::get_if<Snapshot>(&write.what)) {
-      ++stats_.installs;
-      node.applied = snapshot->mark.index;
-      node.chain = chain_in(*snapshot);
-      node.submitted.clear();
-      const auto known = history_.find(node.applied);
-      if (known != history_.end() && known->second != node.chain)
-        return violate(
-            fmt::format("node {}: snapshot at index {} conflicts with the committed log", node.id, node.applied));
-      process_update(node, node.engine->installed(now_ms(), node.update));
-    } else if (!node.disk.vote_in_flight()) {
-      for (auto& message : std::exchange(node.outbox, {})) transmit(node.id, message);
+      ++world_.stats.installs;
+      applied = snapshot->mark.index;
+      chain_ = chain_in(*snapshot);
+      submitted.clear();
+      const auto known = world_.history.find(applied);
+      if (known != world_.history.end() && known->second != chain_)
+        return world_.violate(
+            fmt::format("node {}: snapshot at index {} conflicts with the committed log", id, applied));
+      process_update(engine->installed(world_.now_ms(), update));
+    } else if (!disk.vote_in_flight()) {
+      for (auto& message : std::exchange(outbox_, {})) world_.transmit(id, message);
     }
   }
 }
 
-void SimulatedCluster::send(Node& node, Message message) {
+void SimulatedNode::send(Message message) {
   if (const auto* const reply = std::get_if<AppendReply>(&message.body);
       reply != nullptr && reply->rejected_index == 0) {
     const Index index = reply->last_index;
-    const bool in_snapshot = node.disk.snapshot() && index <= node.disk.snapshot()->mark.index;
-    if (!in_snapshot && index != 0 &&
-        (index > node.disk.last_index() || node.disk.term_of(index) != node.log.at(index).term))
-      violate(fmt::format("node {} acknowledged entry {} before it was durable", node.id, index));
+    const bool in_snapshot = disk.snapshot() && index <= disk.snapshot()->mark.index;
+    if (!in_snapshot && index != 0 && (index > disk.last_index() || disk.term_of(index) != log.at(index).term))
+      world_.violate(fmt::format("node {} acknowledged entry {} before it was durable", id, index));
   }
-  if (!node.outbox.empty() || node.disk.vote_in_flight())
-    node.outbox.push_back(std::move(message));
+  if (!outbox_.empty() || disk.vote_in_flight())
+    outbox_.push_back(std::move(message));
   else
-    transmit(node.id, message);
-}
-
-void SimulatedCluster::transmit(NodeId from, const Message& message) {
-  ++stats_.messages;
-  const NodeId to = message.peer;
-  if (to == 0 || to == from || to > nodes_.size())
-    return violate(fmt::format("node {} sent message type {} to invalid peer {}", from, message.body.index(), to));
-  if (cut_.contains({from, to}) || chance(loss_)) return;
-  auto arriving = std::make_shared<Message>(message);
-  arriving->peer = from;
-  std::uint64_t at_us = now_us_ + 200 + below(network_us_);
-  if (!options_.reorder) {
-    std::uint64_t& last = last_arrival_us_[{from, to}];
-    at_us = last = std::max(last, at_us);
-  }
-  if (chance(duplication_)) push(at_us + below(20'000), EventKind::message, to, arriving);
-  push(at_us, EventKind::message, to, std::move(arriving));
+    world_.transmit(id, message);
 }
 
 }  // namespace lockstep::consensus::testing

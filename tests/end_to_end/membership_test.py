@@ -36,7 +36,7 @@ def replace_member(cluster):
     assert added["outcome"] == "done" and added["batch"] > 1, added
     assert change(cluster, "add", "4", cluster.peers[3])["message"] == "no change needed"
     cluster.change("promote", 4)
-    change(cluster, "remove", "3")
+    cluster.change("remove", 3)
     removed = cluster.wait_exit(2)
     assert removed.process.returncode != 0
     assert "node 3 was removed from the cluster" in removed.log_text(), removed.log_text()

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs nodes and commands as child processes, for the end-to-end tests, the demo and the benchmarks."""
 
+import atexit
 import contextlib
 import http.client
 import json
@@ -9,6 +10,7 @@ import socket
 import subprocess
 import tempfile
 import time
+from pathlib import Path
 
 timeout_s = 120  # This timeout only detects hangs. It must be long enough for a heavily loaded machine.
 _reservations = []
@@ -117,6 +119,9 @@ class Node(Process):
         self._token_file = os.path.join(os.fsdecode(data), "admin.token")
         self.addresses = None  # Set once the node is ready.
         self._namespace, self._ready_file = namespace, tempfile.mktemp(prefix="lockstep-ready-")
+        # A node that is killed while it starts leaves its ready file, or the temporary file that precedes it.
+        for suffix in "", ".tmp":
+            atexit.register(Path(self._ready_file + suffix).unlink, missing_ok=True)
         with namespace():
             super().__init__(*launcher, program, "serve", "--data", data, "--listen", listen, "--admin", admin,
                              "--ready-file", self._ready_file, *arguments, env=env)

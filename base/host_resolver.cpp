@@ -62,7 +62,7 @@ std::future<HostAddresses> start_host_lookup(const std::string& host) {
 HostResolver::HostResolver(std::string host, StartLookup start)
     : host_(std::move(host)),
       start_(std::move(start)),
-      known_(unresolved(ErrorCode::busy, host_, "the name service has not answered")) {}
+      known_(unresolved(ErrorCode::busy, host_, "the name service has not responded")) {}
 
 void HostResolver::refresh() {
   addresses();

@@ -75,7 +75,7 @@ Result<OutputQueue*> start_log_file(const std::string& path) {
     if (const auto file = open_log_file(path))
       ::dup3(file->get(), target, O_CLOEXEC);
     else
-      log(LogLevel::error, "log", "{}; the old file stays in use", file.error().message);
+      log(LogLevel::error, "log", "{}; logging continues in the old file", file.error().message);
   });
 }
 

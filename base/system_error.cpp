@@ -12,15 +12,15 @@ namespace {
 struct ErrnoMapping {
   int error;
   ErrorCode code;
-  const char* remedy;
+  const char* remedy;  ///< Follows "OPERATION OBJECT: ERRNO (DESCRIPTION); ".
 };
 
 constexpr ErrnoMapping errno_mappings[] = {
     {ENOSPC, ErrorCode::full, "free space on that file system"},
     {EDQUOT, ErrorCode::full, "raise the disk quota"},
     {EFBIG, ErrorCode::full, "raise the file size limit (ulimit -f)"},
-    {EMFILE, ErrorCode::full, "raise the descriptor limit of the process (ulimit -n)"},
-    {ENFILE, ErrorCode::full, "raise the descriptor limit of the host (fs.file-max)"},
+    {EMFILE, ErrorCode::full, "raise the file descriptor limit of the process (ulimit -n)"},
+    {ENFILE, ErrorCode::full, "raise the file descriptor limit of the host (fs.file-max)"},
     {ENOMEM, ErrorCode::full, "free memory, or raise the locked-memory limit (ulimit -l)"},
     {EADDRINUSE, ErrorCode::busy, "another process is listening on this address; choose another port"},
     {EADDRNOTAVAIL, ErrorCode::usage, "choose an address assigned to this host"},

@@ -33,7 +33,7 @@ void lose_entries_of(EngineGroup& group, NodeId from) {
 }
 
 /// Returns true if node `id` wins an election. Restarts `voter` first, because a node that still follows a leader
-/// refuses to vote.
+/// rejects vote requests.
 bool campaign(EngineGroup& group, NodeId id, NodeId voter) {
   group.restart(voter);
   return group.campaign(id);

@@ -16,7 +16,8 @@ namespace lockstep::consensus {
 /// Workarounds for libraft, always enabled in production. raft_rules_test.cpp disables each one to reproduce the
 /// failure it prevents.
 struct RaftRules {
-  /// 1. A completed write does not mark entries durable if a later append or snapshot has replaced them.
+  /// 1. When a disk write completes, do not count its entries as durable if a later append or snapshot has replaced
+  /// them. Otherwise a follower would acknowledge entries that it has not stored yet.
   bool clamp_in_flight = true;
   /// 2. Keep the commit index monotonic. libraft lowers it on a delayed AppendRequest.
   bool monotonic_commit = true;

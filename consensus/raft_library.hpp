@@ -40,7 +40,7 @@ inline constexpr std::size_t raft_bytes = 992;
 #endif
 static_assert(sizeof(::raft) == raft_bytes, "struct raft must have the libraft 0.22.1 layout");
 static_assert(RAFT_VERSION_NUMBER >= 2201 && RAFT_VERSION_NUMBER < 2300,
-              "RaftRules requires libraft 0.22.x, at least 0.22.1");
+              "lockstep requires libraft 0.22.x, at least 0.22.1");
 
 /// Checks that the loaded library's struct layout matches the header. The library does not export
 /// raft_version_number(), so the check sets fields through the API and reads them back directly.

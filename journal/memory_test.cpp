@@ -86,7 +86,7 @@ Peaks measure(const Size& size) {
   return peaks;
 }
 
-/// Allowance for per-segment metadata, such as the name and index range.
+/// Heap usage may grow by this much for each segment, to hold metadata such as its name and index range.
 constexpr std::uint64_t bytes_for_a_segment = 1024;
 constexpr std::uint64_t slack_bytes = 16 << 10;
 

@@ -118,7 +118,8 @@ TEST_CASE("a re-created actor repeats no random number") {
 
 TEST_CASE("the timer of a stopped actor does not fire, even if a new actor has a timer with the same id") {
   Lists kit;
-  // Actor 2's timer is due first. While it is pending, the executor's timer index keeps the stale entry for actor 1.
+  // The executor drops a stopped actor's timer from its index only when that timer becomes the earliest. Give actor 2
+  // an earlier timer, so that the stale entry is still there when actor 1 is created again.
   kit.ask(2, set_timer, 1);
   kit.ask(1, set_timer, 2);
   kit.ask(1, stop);

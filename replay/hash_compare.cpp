@@ -70,8 +70,9 @@ std::string difference(const HashOrigin& a, const HashOrigin& b) {
         "same cluster, but the programs differ in actors, messages or state layout (application {:016x} and {:016x})",
         a.application, b.application);
   if (a.genesis == b.genesis) return {};
-  return fmt::format("same cluster, but the genesis differs in shards, limits, checkpoint interval or seed ({} and {})",
-                     a.genesis.short_hex(), b.genesis.short_hex());
+  return fmt::format(
+      "same cluster, but the [genesis] settings differ in shards, limits, checkpoint interval or seed ({} and {})",
+      a.genesis.short_hex(), b.genesis.short_hex());
 }
 
 /// Returns the reason the sources cannot be compared, or "".

@@ -50,7 +50,7 @@ TEST_CASE("invalid UTF-8 is printed as base64") {
   CHECK(printed("\xc3\xbc") == R"("ü"})");
   CHECK(printed("\xff") == R"({"base64": "/w=="}})");
   CHECK(printed("\n\"\\\xff\x01") == R"({"base64": "CiJc/wE="}})");                    // Mixed escapes.
-  CHECK(printed("\xc3\xbc\xf0\x9f\x99\x82\x80") == R"({"base64": "w7zwn5mCgA=="}})");  // Includes a surrogate pair.
+  CHECK(printed("\xc3\xbc\xf0\x9f\x99\x82\x80") == R"({"base64": "w7zwn5mCgA=="}})");  // Valid UTF-8, then 0x80.
 }
 
 TEST_CASE("a payload that does not match its type is rejected") {

@@ -24,7 +24,7 @@ class ShadowImage {
   void refresh(const Arena& arena);
 
   void declare(std::uint64_t offset, std::uint64_t bytes);
-  /// Undoes declare() for a range, and takes its current bytes into the copy, so that any later write to it is
+  /// Marks a range as no longer writable and updates the copy with its current bytes, so that any later write to it is
   /// detected. The range must be contiguous in memory.
   void release(const Arena& arena, std::uint64_t offset, std::uint64_t bytes);
   [[nodiscard]] bool is_declared(std::uint64_t offset) const {

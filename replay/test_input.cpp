@@ -161,8 +161,8 @@ std::string TestInput::first_difference() {
     const Checkpoint a = one->end();
     const Checkpoint b = other->end();
     if (a == b) continue;
-    std::string where =
-        fmt::format("first in batch {}, {}", batch.header->index, a.root != b.root ? "in state" : "in effects only");
+    std::string where = fmt::format("the difference appears first in batch {}, {}", batch.header->index,
+                                    a.root != b.root ? "in state" : "only in the handlers' output");
     RecordCursor records(batch.payload);
     while (const auto record = records.next()) {
       where += fmt::format(", seq {} {} to key {}", record->header->seq,

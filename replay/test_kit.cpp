@@ -100,8 +100,8 @@ struct TestKitCore::Core {
   void run_recorded(std::uint64_t last_batch, std::uint64_t reply_seq = 0) {
     if (last_batch < journal.end().index + (reply_seq != 0 ? 1 : 0))
       return fail(fmt::format(
-          "lockstep test kit: the requested position has already run; the kit replays whole batches, and has reached "
-          "seq {}",
+          "lockstep test kit: the replay has already passed the requested position; the kit replays whole batches, and "
+          "has reached seq {}",
           journal.last_seq()));
     while (journal.end().index < last_batch) {
       const BatchView batch = input.take_recorded();

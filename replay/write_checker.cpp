@@ -37,7 +37,7 @@ std::optional<StateLocation> locate_in(const Actor& actor, std::uint64_t offset)
 
 struct WriteTarget {
   std::string field;
-  std::string text;
+  std::string text;  ///< Completes "untracked write in ACTOR: the handler of MESSAGE at seq N ...".
 };
 
 /// Describes a handler's untracked write to the byte at `offset`, for the error report. `owner` is the field to which
@@ -63,8 +63,8 @@ WriteTarget describe_target(const Actor& actor, const ShadowImage& shadow, std::
     break;
   }
   target.text +=
-      ", bypassing the write barrier; check for mutable, const_cast, a dangling reference or a write past the end of "
-      "an element";
+      ", bypassing lockstep's change tracking; check for mutable, const_cast, a dangling reference or a write past "
+      "the end of an element";
   return target;
 }
 
@@ -181,7 +181,8 @@ void WriteChecker::compare_image() {
   tracked_->uncompared = 0;
 }
 
-/// Detects a write past the end of each contiguous piece of the arena. The guard bytes there must stay zero.
+/// Detects out-of-bounds writes. Each contiguous part of the arena's memory is followed by unused guard bytes, which
+/// must stay zero.
 void WriteChecker::compare_guards() {
   static constexpr std::byte zeros[arena_guard_bytes] = {};
   for (std::uint64_t end = 0; end < actor_->arena->header().high_water_bytes;) {

@@ -89,7 +89,7 @@ class WriteChecker final : private InvocationObserver {
   const Actor* actor_ = nullptr;
   Tracked* tracked_ = nullptr;
   bool in_user_code_ = false;
-  std::string owner_;  // Path of the field that most recently contained the byte in watched_.
+  std::string owner_;  // The field, such as `accounts[19]`, that last held the byte whose write is being traced.
   bool owner_may_change_ = false;
   int owner_lookups_left_ = 0;
 };

@@ -168,7 +168,7 @@ std::vector<Key> make_config_keys() {
           "Disconnect the slowest clients if all client buffers together exceed this size. 0 is automatic."),
       integer(
           "limits", "frame_timeout_ms", [](auto& c) -> auto& { return c.frame_timeout_ms; }, 100, 86'400'000,
-          "Time for a client to finish a frame or its handshake, or to read 1 MiB of replies, before it is dropped."),
+          "Disconnect a client that takes longer to finish a frame or its handshake, or to read 1 MiB of replies."),
       integer(
           "batches", "slabs", [](auto& c) -> auto& { return c.batch_slabs; }, 4, 1024,
           "Number of batch buffers. Must be a power of two."),
@@ -272,7 +272,7 @@ std::vector<Key> make_config_keys() {
           "0 means a quarter of the state's size."),
       integer(
           "snapshots", "journal_bytes", [](auto& c) -> auto& { return c.journal_kept_bytes; }, 0, any,
-          "Journal bytes to retain for replay, beyond those the snapshots need, if the disk has room."),
+          "Journal bytes to retain for replay, beyond those the snapshots need, if the disk has space."),
       integer(
           "snapshots", "journal_hours", [](auto& c) -> auto& { return c.journal_kept_hours; }, 0, 1'000'000,
           "Maximum age of journal records retained only for replay. 0 means no limit."),

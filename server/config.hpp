@@ -36,10 +36,10 @@ struct NodeConfig {
   std::string resp;                       ///< Listen address for the Redis protocol; empty disables it.
   std::string advertise_resp;             ///< Address given to Redis Sentinel clients; empty is automatic.
   std::string admin = "127.0.0.1:0";      ///< Listen address of the admin HTTP server; empty disables it.
-  /// A new build must prove that it reproduces the previous build's results, which an unclean shutdown can make
-  /// impossible. The build with this ID may start without that proof.
+  /// ID of a build that may start even if the node cannot verify that it computes the same results as the previous
+  /// build, as after an unclean shutdown. See build_check.hpp.
   std::string trusted_build;
-  std::string releases;  ///< Directory with the executable of each release; may be empty.
+  std::string releases;  ///< Directory with the executable of each release, for upgrades; empty if there is none.
   Durability durability = Durability::fsync;
   io::Backend io = io::Backend::automatic;
 
@@ -75,7 +75,7 @@ struct NodeConfig {
   /// Peer addresses: "1=db1:7100 2=10.0.0.2:7100". Only a new cluster takes its membership from this list.
   std::string cluster_members;
   std::string cluster_listen;       ///< Listen address for peers; empty uses this node's entry in `cluster_members`.
-  std::string cluster_key;          ///< Path of the shared secret.
+  std::string cluster_key;          ///< Path of the shared secret with which members authenticate each other.
   std::string cluster_certificate;  ///< Path of the TLS certificate; empty disables TLS.
   std::string cluster_certificate_key;  ///< Path of the private key.
   std::string cluster_authority;        ///< Path of the CA certificates.
@@ -103,9 +103,11 @@ struct NodeConfig {
   std::shared_ptr<ClientAccess> client_access;
 
   std::string http;            ///< Listen address for the application's HTTP interface; empty disables it.
-  std::string advertise_http;  ///< URL to which other members redirect; empty is automatic.
+  std::string advertise_http;  ///< URL at which other members tell HTTP clients to reach this node; empty is automatic.
   std::string http_origins;    ///< Origins of the web pages that may call the node.
-  std::string http_hosts;      ///< Additional values of the Host header that anonymous clients may use.
+  /// Extra host names that anonymous clients without TLS may send in the Host header. The node checks that header to
+  /// prevent DNS rebinding attacks.
+  std::string http_hosts;
 
   std::string admin_token_file;       ///< Path of the token for remote access to the admin server.
   std::string admin_certificate;      ///< Path of the admin server's TLS certificate; empty disables TLS.

@@ -73,13 +73,13 @@ void HealthMonitor::sample() {
 std::string HealthMonitor::find_stuck_thread(std::uint64_t limit_ms) const {
   for (std::uint32_t i = 0; i < env_.config.perimeters; ++i)
     if (runners_[i]->due_ns() < now_ns_ - static_cast<std::int64_t>(limit_ms) * 1'000'000)
-      return fmt::format("its thread '{}' is stuck", runners_[i]->name());
+      return fmt::format("thread '{}' is stuck", runners_[i]->name());
   return {};
 }
 
 std::string HealthMonitor::find_stall() const {
-  if (disk_.current_ms() >= stall_limit_ms) return "its disk has stalled";
-  if (batches_.current_ms() >= stall_limit_ms) return "its executors have stalled";
+  if (disk_.current_ms() >= stall_limit_ms) return "the disk has stalled";
+  if (batches_.current_ms() >= stall_limit_ms) return "the executors have stalled";
   return find_stuck_thread(stall_limit_ms);
 }
 
@@ -91,22 +91,22 @@ std::string HealthMonitor::why_not_live() const {
   const std::uint64_t handler_ms = env_.config.handler_timeout_ms;
   const std::uint64_t limit_ms = std::max<std::uint64_t>(handler_ms, 10'000) * 3 / 2;
   const bool may_run_handlers = handler_ms == 0 || handlers_.current_ms() < limit_ms;
-  if (!may_run_handlers && batches_.current_ms() >= limit_ms) return "its executors are stuck";
+  if (!may_run_handlers && batches_.current_ms() >= limit_ms) return "the executors are stuck";
   const bool shares_thread = !env_.layout.own_threads() || env_.layout.moves_executor();
   return may_run_handlers && shares_thread ? "" : find_stuck_thread(limit_ms);
 }
 
 std::string HealthMonitor::why_not_ready() const {
-  if (is_stopping_) return "it is stopping";
-  if (state_.fence()) return "it is fenced";
-  if (state_.halted_before()) return "it is halted";
-  if (log_.lacks_space()) return "its disk is full";
+  if (is_stopping_) return "the node is stopping";
+  if (state_.fence()) return "the node is fenced";
+  if (state_.halted_before()) return "the node is halted";
+  if (log_.lacks_space()) return "the disk is full";
   if (std::string stall = find_stall(); !stall.empty() || log_.member() == nullptr) return stall;
   const cluster::Replicator& replicator = *log_.member()->replicator();
-  if (replicator.wants_reopening()) return "it is restarting";
+  if (replicator.wants_reopening()) return "the node is restarting";
   const cluster::MemberHealth member = replicator.health();
-  if (member.is_stale(now_ns_)) return "its replicator is not running, so its status is out of date";
-  return std::string(replicator.fetching() ? "it is fetching a snapshot" : member.problem);
+  if (member.is_stale(now_ns_)) return "replication is not running, so the status is out of date";
+  return std::string(replicator.fetching() ? "the node is fetching a snapshot" : member.problem);
 }
 
 }  // namespace lockstep

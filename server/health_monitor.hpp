@@ -28,7 +28,7 @@ class HealthMonitor final : public Agent {
       : env_(env), state_(state), log_(commit_log), runners_(runners) {}
 
   [[nodiscard]] std::string_view name() const override { return "health"; }
-  /// Logs the start and end of each stall.
+  /// Checks the node's progress periodically. Logs the start and end of each stall (see is_stalled()).
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return next_sample_ns_; }
 

@@ -43,7 +43,7 @@ Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env, 
   const auto state = LOCKSTEP_TRY(load_hard_state(env.disk(), env.config.data));
   if (!start && start.error().code == ErrorCode::corrupt && env.is_member() && state.oldest_segment_id != 1) {
     log(LogLevel::warning, "snapshot",
-        "cannot start from the local data, so fetching a snapshot from a peer; no action is needed unless no peer can "
+        "cannot start from the local data; fetching a snapshot from a peer instead; no action is needed if a peer can "
         "send one; the error was: {}",
         start.error().message);
     return std::nullopt;

@@ -104,13 +104,13 @@ class OfflineUpgrader {
     if (is_halted_)
       return fail(ErrorCode::incomplete,
                   data_ +
-                      ": cannot upgrade, because the node has halted at a handler that keeps crashing; either skip "
-                      "that invocation or start the node with a build that fixes only the crash; then stop the node "
-                      "and run this command again");
+                      ": cannot upgrade, because the node has halted at a handler that keeps crashing; either run "
+                      "`lockstep skip` and start the node, or start it with a build that fixes only the crash; then "
+                      "stop the node and run this command again");
     return fail(ErrorCode::incomplete,
                 fmt::format("{}: the state after batch {} was not saved, because {}. Only release {} can compute that "
-                            "state. Serve the directory with build {} or with a new build of the same source, stop the "
-                            "node with SIGTERM, and run this command again",
+                            "state. Run `serve` on the directory with build {} or with a new build of the same source, "
+                            "stop the node with SIGTERM, and run this command again",
                             data_, end_.index, reason, record_.from.release,
                             std::bit_cast<cluster::BuildId>(record_.old_build).text()));
   }

@@ -30,13 +30,13 @@ void begin_release(HardState& state, std::uint64_t index) {
   if (state.last_build.start_index < index) state.last_build = {.id = own_build_bytes(), .start_index = index};
 }
 
-/// Returns advice on how to upgrade the data to this program. If the upgrade would be refused, the text starts with the
-/// first reason.
+/// Returns advice on how to upgrade the data to this program. If the upgrade would be rejected, the text starts with
+/// the first reason.
 std::string checked_upgrade_advice(const NodeConfig& config, const Result<Manifest>& old,
                                    const Application& application) {
   const UpgradePlan plan = old ? plan_upgrade(*old, application) : UpgradePlan{};
   if (plan.is_compatible()) return upgrade_advice(config);
-  const std::string refusal = "An upgrade would be refused: " + plan.problems.front();
+  const std::string refusal = "An upgrade would be rejected: " + plan.problems.front();
   return plan.to < plan.from ? refusal : fmt::format("{}. Correct that first. {}", refusal, upgrade_advice(config));
 }
 
@@ -136,7 +136,7 @@ Error ReleaseSwitch::leave(const Activation& activation, HardStateFile& hard_sta
 Error ReleaseSwitch::ask_for(std::uint32_t release, const std::string& reason) {
   handover_.needed_release = release;
   return {ErrorCode::incompatible,
-          fmt::format("{0}: needs release {1}, because {2}; start that executable, or install it as NAME-{1} in {3}",
+          fmt::format("{0}: needs release {1}, because {2}; run its executable, or install it as NAME-{1} in {3}",
                       config_.data, release, reason,
                       config_.releases.empty() ? "a directory and set [node] releases" : config_.releases)};
 }

@@ -49,7 +49,7 @@ class RepairNode final : public Node {
   }
 
   Health health() const override {
-    return failed() ? Health{failure().message, failure().message} : Health{{}, "it is repairing its journal"};
+    return failed() ? Health{failure().message, failure().message} : Health{{}, "the node is repairing its journal"};
   }
   bool failed() const override { return repair_.failed(); }
   const Error& failure() const override { return repair_.failure(); }

@@ -141,7 +141,8 @@ class ServingNode final : public Node {
   mutable HealthMonitor health_{env_, *state_, *log_, runners_};
   std::optional<FileSaver> files_;  // Set while the threads run.
   std::optional<BundleSaver> bundles_;
-  std::atomic<std::int64_t> admin_expiry_s_ = 0;  // Relaxed: read for the metrics, and publishes no other data.
+  // Expiry time of the admin server's TLS certificate, for the metrics. Relaxed: it publishes no other data.
+  std::atomic<std::int64_t> admin_expiry_s_ = 0;
   std::unique_ptr<AdminServer> admin_;
 };
 

@@ -7,7 +7,8 @@
 ///
 ///     diverged-64/hashlog           the old hash log
 ///     diverged-64/snap-*.snp        snapshots not confirmed by a majority
-///     diverged-64/diverged          moved last, so an interrupted run leaves the member fenced
+///     diverged-64/diverged          the marker file that stops the member from applying the log. It is moved last,
+///                                   so it remains in effect if this operation is interrupted.
 ///
 /// The member must be stopped. Blocking; single-threaded.
 

@@ -50,7 +50,8 @@ struct Retires {
   static constexpr std::array<std::string_view, sizeof...(Names)> names{Names.text...};
 };
 
-/// Lists pairs of an old and a new name, for fields of this struct and for enumerators of those fields.
+/// Lists the names that changed since the previous release, so that an upgrade keeps the values. Each old name is
+/// followed by its new name. A name is a field of this struct or an enumerator of such a field.
 template <detail::NameLiteral... Names>
 struct Renames {
   static_assert(sizeof...(Names) % 2 == 0, "lockstep: Renames takes pairs of an old name and a new name");

@@ -199,7 +199,7 @@ StateView::StateView(const StateDescriptor& descriptor, std::span<const std::byt
 StateView::StateView(const StateDescriptor& descriptor, std::span<const std::byte> image, std::uint64_t offset)
     : descriptor_(&descriptor), image_(image), type_(&descriptor.root()), offset_(offset) {
   if (image.size() < offset_ + type_->bytes)
-    throw StateError(fmt::format("an image of {} bytes is too small for the actor struct", image.size()));
+    throw StateError(fmt::format("the actor's memory ({} bytes) is smaller than its struct", image.size()));
 }
 
 std::optional<StateView> StateView::find(std::string_view path) const {

@@ -13,7 +13,8 @@
 
 namespace lockstep {
 
-/// The default value is the position before the first event that the actor ever publishes.
+/// A point between two events of an actor's stream, from which a subscriber can resume. The default value is the
+/// position before the first event that the actor ever publishes.
 struct StreamPosition {
   /// Index of the batch that created the actor. If the actor did not exist yet (see has_actor()), a lower bound on that
   /// index.

@@ -29,7 +29,7 @@ enum class TrapKind : std::uint16_t {
   open_calls = 15,       ///< The actor called stop() while it still awaited the result of a call().
   query_crashed = 17,    ///< The query handler raised a fatal signal or called exit().
   query_timeout = 18,    ///< The query handler exceeded its time limit.
-  query_suspended = 19,  ///< The node refused the query, because its handler has crashed or timed out too often.
+  query_suspended = 19,  ///< The node rejected the query, because its handler has crashed or timed out too often.
   message_flood = 20,    ///< The undelivered messages caused by one request or timer exceeded cascade_bytes.
   stream_full = 21,      ///< A HeldStream is full, or one event is larger than its stream.
   held_events = 22,      ///< The actor called stop() while a HeldStream was not empty.

@@ -162,6 +162,7 @@ class UpgradePlanner {
       if (call == nullptr) continue;
       const std::uint64_t old_bytes = number_after(answer, " at most ");
       has_grown = has_grown || call->answer_bytes > old_bytes;
+      // `answer` is the manifest's text "answer TYPE of at most N bytes".
       if (call->answer_bytes < old_bytes || !answer.starts_with(fmt::format("answer {} ", call->answer_name)))
         refuse(
             "actor {}: calls of {} that are in progress expect an {}; keep that answer type and size in Calls, or use "

@@ -16,7 +16,7 @@ struct UpgradePlan {
   std::uint32_t from = 0;  ///< The old release.
   std::uint32_t to = 0;
   std::vector<std::string> changes = {};
-  std::vector<std::string> problems = {};         ///< The reasons to refuse the upgrade, each with a remedy.
+  std::vector<std::string> problems = {};         ///< The reasons to reject the upgrade, each with a remedy.
   std::vector<std::string> migrated_actors = {};  ///< The actor types whose state is rebuilt. Others are unchanged.
 
   [[nodiscard]] bool is_compatible() const { return problems.empty(); }

@@ -22,7 +22,8 @@ struct Transaction {
 };
 
 inline constexpr std::size_t account_count = 1024;
-/// Low enough that some transactions are rejected, which makes the result depend on their order.
+/// Each account's starting balance. It is low enough that some transactions are rejected, which makes the result depend
+/// on their order.
 inline constexpr std::int64_t initial_balance = 500;
 
 /// The account balances for the CAF, oneTBB and mutex pool runtimes. The lockstep runtime stores its own.

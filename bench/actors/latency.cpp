@@ -33,7 +33,7 @@ struct RateSamples {
   std::array<std::vector<double>, percentiles.size()> us;  ///< Latencies, indexed by percentile, then by sample.
   std::vector<double> replies_per_s;
   Histogram all_ns;
-  /// One letter per sample, which tells how close its CPU cores were (see regime.hpp), or ~ if that changed meanwhile.
+  /// One letter per sample for its inter-core latency class (see regime.hpp), or ~ if the class changed in the sample.
   std::string regimes;
   int overloaded = 0;
 };

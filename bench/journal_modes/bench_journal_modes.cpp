@@ -31,7 +31,7 @@ using WhenFull = RecordLogOptions::WhenFull;
 
 constexpr std::size_t reports_per_run = 200'000;
 constexpr std::uint64_t flow_seed = 42;
-constexpr std::size_t shared_cpu_writes = 500;       // Shorter run for when SQPOLL shares a CPU and is slow.
+constexpr std::size_t shared_cpu_writes = 500;       // Fewer writes, for the slow case in which SQPOLL shares a CPU.
 constexpr std::size_t large_ring_bytes = 32 << 20;   // Holds all reports of a run and their 16-byte headers.
 constexpr std::size_t small_ring_bytes = 128 << 10;  // Holds about 900 reports.
 

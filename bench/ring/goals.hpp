@@ -12,7 +12,7 @@
 
 namespace lockstep::bench {
 
-/// Compares lockstep with the best other queue. `at_least` is the target ratio.
+/// Compares the throughput of lockstep's ring with that of the fastest other queue. `at_least` is the target ratio.
 [[nodiscard]] std::string compare_throughput(const Series& series, double at_least);
 
 /// Compares each queue's round-trip time with the minimum: two threads signalling each other through atomic flags.

@@ -13,8 +13,8 @@ namespace lockstep::bench {
 /// Describes the CPUs, kernel, compiler and timer, and measures jitter for 0.2 s.
 [[nodiscard]] std::string describe_machine();
 
-/// Samples are classified by the latency between the two CPUs at the time (see Regime). Reports how often each class
-/// was observed, and its median round-trip time.
+/// The latency between the benchmark's two CPUs can change, so each sample is put in a latency class (see Regime).
+/// Reports how often each class occurred, and its median round-trip time.
 [[nodiscard]] std::string describe_regimes(const Series& series);
 
 /// Returns one row per benchmark case, with the median, best value and sample count per inter-core latency class.

@@ -35,7 +35,7 @@ struct UslFit {
   [[nodiscard]] std::optional<double> peak() const;
 };
 
-/// Distinct concurrency levels needed for a meaningful fit.
+/// A meaningful fit needs measurements at this many different concurrency levels.
 inline constexpr std::size_t usl_min_points = 6;
 
 /// Returns nullopt if there are too few points or they do not determine the parameters.

@@ -63,8 +63,8 @@ void Requester::on_response(const Response& response) {
 
 void Requester::give_up(std::span<const std::uint64_t> requests) {
   for (const std::uint64_t request : requests) completions_.push_back({request, std::unexpected(failure_of(request))});
-  // Abandon the newest request first. Abandoning an older one first would make room to send the newer ones, which have
-  // just been reported as failed.
+  // Abandon the newest request first. Abandoning an older one first would let the session send the newer ones, which
+  // have just been reported as failed.
   for (auto request = requests.rbegin(); request != requests.rend(); ++request) link_.session().abandon(*request);
 }
 

@@ -54,6 +54,7 @@ ClientError Response::to_error() const {
     result.trap = static_cast<TrapKind>(error.detail);
     result.message += fmt::format(" (trap {}: {})", trap_name(result.trap), trap_text(result.trap));
   }
+  // Both texts below follow the node's message "this node is not the leader".
   if (error.code == WireError::not_leader && error.detail != 0)
     result.message += fmt::format("; the leader is node {}", error.detail);
   if (error.code == WireError::not_leader && error.detail == 0)
@@ -103,8 +104,8 @@ void Session::drop(std::uint64_t request, Response::Kind why) {
 std::optional<Response> Session::next_response() {
   while (dropped_.empty()) {
     const auto frame = reader_.next();
-    // Tell the leader search that the handshake succeeded only once all received frames are read. The node may accept
-    // the handshake and then send an error at once.
+    // A node may accept the handshake and then immediately send an error. So report the handshake to the leader search
+    // as a success only after all received frames have been read.
     if (!frame && is_established()) search_.on_handshake();
     if (!frame || state_ == State::failed) return std::nullopt;
     const wire::FrameHeader& header = frame->header;

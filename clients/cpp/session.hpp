@@ -109,8 +109,8 @@ class Session {
   [[nodiscard]] Instant silence_deadline() const { return search_.silence_deadline(silent_since_); }
   /// Disconnects and selects the next node.
   void fail_over(std::string reason);
-  /// Disconnects from a node that responds but refuses to serve, and selects the next node. Unlike fail_over(), this
-  /// delays the next attempt once every node has refused.
+  /// Disconnects from a node that is reachable but rejects the client, and selects the next node. Unlike fail_over(),
+  /// this delays the next attempt once every node has rejected the client.
   void leave_node(std::string reason);
   /// Asks each node for the addresses of the members. take_members() returns each answer once.
   void discover_members() { discovers_ = true; }
@@ -154,12 +154,15 @@ class Session {
   std::string token_;
   PendingRequests pending_;
   std::uint64_t first_unsent_ = 1;
-  std::vector<Response> dropped_;  ///< Local failures that next_response() has yet to report.
+  /// Requests that the client itself failed, because they are too large or their session expired. next_response() has
+  /// yet to report them.
+  std::vector<Response> dropped_;
   bool discovers_ = false;
   std::string members_;
   wire::HelloOk node_;
   std::uint64_t id_ = 0;
-  /// Requests with lower numbers were sent before the node's schema last changed.
+  /// Number of the first request sent since the node was last upgraded, which shows as a changed schema id. If the node
+  /// rejects an earlier request, the outcome is unknown, because the previous release may have executed it.
   std::uint64_t first_request_of_release_ = 0;
   bool needs_session_ = false;
   Instant last_request_at_;

@@ -30,7 +30,7 @@ Transport::~Transport() {
 
 void Transport::start_tls(const TlsContext& context, const std::string& host) {
   if (context.exposes_token(host))
-    error_ = fmt::format("refusing to send the token to {} without TLS; enable TLS, or allow a plaintext token", host);
+    error_ = fmt::format("cannot send the token to {} without TLS; enable TLS, or allow a plaintext token", host);
   if (context.openssl == nullptr) return;
   ssl_ = SSL_new(context.openssl.get());
   LOCKSTEP_ASSERT(ssl_ != nullptr, "OpenSSL is out of memory");

@@ -119,7 +119,7 @@ spec:
           image: bank:1  # Built from deploy/container/Containerfile.
           command: [app, serve, --config, /etc/bank/config/node.toml, --data, /data]
           # This ConfigMap decides what a member does with an empty volume. It exists only while you create the cluster
-          # or replace a member. Without it, such a member refuses to start, so lost volumes never form a second cluster.
+          # or replace a member. Without it, such a member fails to start, so lost volumes never form a second cluster.
           envFrom:
             - configMapRef: {name: bank-first-start, optional: true}
           env:

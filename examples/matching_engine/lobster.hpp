@@ -79,8 +79,10 @@ class StaleOrders {
   };
   void erase(std::int64_t order);
 
-  std::map<std::int64_t, Open> open_;                       ///< By order id.
-  std::set<std::pair<std::int64_t, std::int64_t>> ranked_;  ///< Rank and order id: bids, then asks, each best first.
+  std::map<std::int64_t, Open> open_;  ///< By order id.
+  /// Pairs of (signed price, order id). A bid's price is negated, so bids sort before asks and each side starts with
+  /// its best price.
+  std::set<std::pair<std::int64_t, std::int64_t>> ranked_;
 };
 
 }  // namespace matching

@@ -4,10 +4,11 @@
 namespace matching {
 namespace {
 
-// The stream consists of shuffled blocks of 40 messages. A message's position before shuffling (its slot) selects:
+// The generated order flow consists of blocks of 40 messages, and each block is shuffled. A message's position in its
+// block before shuffling (its slot) decides what the message does:
 //   0 … 16   enter an order that lasts lifetimes[slot] blocks
 //   17 … 33  cancel the order entered by (slot - 17) at the end of its lifetime
-//   34, 35   reduce the orders of reduced_slots halfway through their lifetime
+//   34, 35   reduce the order entered by reduced_slots[slot - 34] halfway through its lifetime
 //   36 … 39  enter a marketable order
 constexpr std::uint64_t block_messages = 40;
 constexpr std::uint64_t limit_slots = 17;

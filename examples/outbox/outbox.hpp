@@ -15,7 +15,8 @@
 
 namespace shop {
 
-/// The worker must be principal 1. On a node without credentials, all clients are anonymous.
+/// Returns true if `client` may act as the worker, which must be client number 1 in the node's credentials file.
+/// Anonymous clients are accepted too, because on a node without credentials all clients are anonymous.
 inline bool is_worker(lockstep::Principal client) {
   return client == 1 || client == lockstep::anonymous;
 }

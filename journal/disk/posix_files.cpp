@@ -119,9 +119,10 @@ Result<void> PosixFiles::write(FileId file, std::uint64_t offset, std::span<cons
     const ssize_t put = retry_on_eintr([&] {
       return ::pwrite(descriptor_of(file), bytes.data() + done, bytes.size() - done, static_cast<off_t>(offset + done));
     });
-    if (put < 0) return failure(fmt::format("write at {} of", offset + done), file);
+    if (put < 0) return failure(fmt::format("write at offset {} of", offset + done), file);
     if (put == 0)
-      return fail(ErrorCode::io, fmt::format("write at {} of {}: nothing written", offset + done, name_of(file)));
+      return fail(ErrorCode::io,
+                  fmt::format("write at offset {} of {}: no bytes were written", offset + done, name_of(file)));
     done += static_cast<std::size_t>(put);
   }
   return {};

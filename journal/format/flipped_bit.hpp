@@ -15,7 +15,7 @@
 namespace lockstep {
 
 /// Returns true if `found` differs from the expected checksum `right` in at most 8 bits. The caller can then assume
-/// that only the stored checksum is damaged, not the data. An unrelated checksum passes this test with a probability
+/// that only the stored checksum is corrupt, not the data. An unrelated checksum passes this test with a probability
 /// below 1e-25.
 [[nodiscard]] inline bool is_corrupt_checksum(const Digest& found, const Digest& right) {
   constexpr int corrupt_bits = 8;

@@ -27,7 +27,7 @@
 ///     +--------+---------------------+----+--------------------+------------+
 ///
 /// Padding is 0xA5, so a written block has no all-zero 512-byte piece outside its payload. In an invalid block, 512
-/// zero bytes therefore indicate a torn write, and any other damage indicates corruption. A block is valid if its
+/// zero bytes therefore indicate a torn write, and any other defect indicates corruption. A block is valid if its
 /// header checksum, payload digest and padding are correct and it continues from the previous block and batch. Sector
 /// hashes serve only to locate and classify errors.
 ///

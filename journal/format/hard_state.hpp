@@ -50,8 +50,8 @@ enum class RecoveryState : std::uint8_t {
   repairing = 2,   ///< Acknowledged batches are missing and must be fetched from peers.
 };
 
-/// The value of recovery_target_index for a new member. Such a member cannot know which batches an earlier node with
-/// the same id acknowledged.
+/// Means that a member does not know how far its log must reach before it may vote. A new member starts with this
+/// recovery_target_index, because it cannot know which batches an earlier node with the same id acknowledged.
 inline constexpr std::uint64_t unknown_recovery_target = UINT64_MAX;
 
 /// The build of the program that last executed the journal.
@@ -60,7 +60,8 @@ struct LastBuild {
   Id id = {};  ///< Prefix of the GNU build ID, or zero if any build may execute the journal.
   /// 1 if the node halted before a batch that crashes the program, and has not served clients since then.
   std::uint64_t halted = 0;
-  /// If this build started from a snapshot that another build wrote, that snapshot's batch index. Otherwise 0.
+  /// If this build started from a snapshot that another build wrote, that snapshot's batch index. Otherwise 0. This
+  /// build did not execute the batches up to that index, so its replay of them may give different results.
   std::uint64_t start_index = 0;
 };
 static_assert(sizeof(LastBuild) == 32);

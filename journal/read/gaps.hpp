@@ -28,7 +28,8 @@ struct Gap {
   std::uint64_t last_index = 0;  ///< Index of the last missing batch; a lower bound if the gap's end is unknown.
   /// Chain hash at last_index, taken from the block after the gap. Unset if the gap extends to the end of the journal.
   std::optional<Digest> chain;
-  std::uint64_t term_after = 0;  ///< Raft term of the first batch after the gap.
+  /// Raft term of the first batch after the gap, or 0. No batch that fills the gap may have a higher term.
+  std::uint64_t term_after = 0;
   /// Position and segment of the last batch known to be committed before the gap (index 0 if none). Later batches
   /// cannot be trusted, because the lost blocks might have recorded their truncation.
   JournalPosition committed;

@@ -38,7 +38,8 @@ class LookAhead {
   };
   struct Corruption {
     BlockLocation at;
-    std::uint64_t commit_index = 0;  ///< Commit index known before the corrupt block.
+    /// Commit index known before the corrupt block. That block cannot have truncated batches up to this index.
+    std::uint64_t commit_index = 0;
     Error error;
   };
 

@@ -24,8 +24,8 @@ struct PreallocationDefect {
   std::uint64_t segment_id = 0;
   std::string file;
   std::string cause;
-  /// The severity of the defect in case the writer may already have moved on to this segment. `torn` means harmless:
-  /// the file is known to have held no batches.
+  /// How to classify the defect if the previous segment is finished, so that the writer may have started using this
+  /// one. `torn` means harmless: the file is known to have held no batches.
   TailClass if_used = TailClass::corrupt;
 };
 

@@ -95,7 +95,9 @@ class JournalReader {
   bool sealed_ = true;  ///< The open segment's final block has been read, or no segment is open.
   /// Offset of the invalid block that at_end() last classified. Cached to avoid rescanning the rest of the segment.
   std::uint64_t classified_offset_ = 0;
-  bool begins_journal_ = false;           ///< The reader is at the oldest remaining segment of a pruned journal.
+  /// The open segment is the oldest one left after pruning. Its first block was once durable, so an invalid first block
+  /// there is corruption, not the end of the journal.
+  bool begins_journal_ = false;
   std::uint64_t reported_header_id_ = 0;  ///< Segment whose corrupt header was already reported.
   std::optional<Error> pending_error_;    ///< Corruption found while seeking; next() returns it.
   bool gap_ = false;                      ///< The last error was caused by an intact block that was out of sequence.

@@ -29,7 +29,8 @@ struct ScanContext {
   bool check_records = false;  ///< Also verify each record's checksum.
   /// The positions to which a TRUNCATE block may rewind the log. If null, any TRUNCATE block is an error.
   UncommittedPositions* uncommitted = nullptr;
-  /// Batches known to be durable. The scan stores the chain hash that it finds for each of them.
+  /// Batches whose chain hash is also recorded outside the journal. The scan stores the hash that it finds for each, so
+  /// that the caller can compare the two.
   std::span<Anchor> anchors;
 };
 

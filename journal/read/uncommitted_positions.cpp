@@ -16,11 +16,12 @@ void UncommittedPositions::pass(const JournalPosition& position, std::uint64_t c
 
 std::optional<std::string_view> UncommittedPositions::defect_of(const JournalPosition& target) const {
   if (begins_open_ && target.index < positions_.front().index) return std::nullopt;
-  if (positions_.empty() || target.index < positions_.front().index) return "TRUNCATE discards committed batches";
-  if (target.index > positions_.back().index) return "TRUNCATE target is past the end of the journal";
+  if (positions_.empty() || target.index < positions_.front().index)
+    return "the TRUNCATE block discards committed batches";
+  if (target.index > positions_.back().index) return "the TRUNCATE block's target is past the end of the journal";
   const JournalPosition& passed = positions_[target.index - positions_.front().index];
   if (passed.index != target.index || passed.chain != target.chain || passed.seq != target.seq)
-    return "TRUNCATE target does not match the batch at that index";
+    return "the TRUNCATE block's target does not match the batch at that index";
   return std::nullopt;
 }
 

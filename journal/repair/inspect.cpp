@@ -189,7 +189,7 @@ Result<void> Inspection::scan(std::size_t at) {
   if (at > 0 && ids_[at] != ids_[at - 1] + 1 && !info.preallocated) reset_position();
   if (info.preallocated) {
     const auto unused_defect = preallocation_defect(segment, ids_[at], info_.hard_state);
-    segment.refresh();  // A running node may have started using the segment since count_used().
+    segment.refresh();  // A running node may have started using the segment since it was classified as unused.
     if (unused_defect && !holds_block(segment)) defects_.push_back(*unused_defect);
   } else if (!segment.header_known()) {
     corrupt(segment.path(), std::string(defect->cause) + "; the segment is unreadable");

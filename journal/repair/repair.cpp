@@ -331,8 +331,9 @@ Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bo
   }
   if (!report.left.empty() || !accept_tail) return report;
   const auto info = LOCKSTEP_TRY(inspect_journal(disk, directory, InspectDepth::blocks));
-  // A corrupt tail that may hold acknowledged batches needs the operator's consent (`accept_tail`), so truncate it now.
-  // The node discards any other invalid tail by itself at its next startup.
+  // The node does not discard a corrupt tail that may hold acknowledged batches. The operator has consented to that
+  // loss (`accept_tail`), so truncate such a tail here. The node discards any other invalid tail by itself at its next
+  // startup.
   if (std::ranges::find(info.findings, TailClass::ambiguous, &Finding::tail) == info.findings.end()) return report;
   std::vector<Finding> findings;
   const auto recovered =

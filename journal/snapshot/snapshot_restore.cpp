@@ -22,7 +22,7 @@ Result<void> check_empty(Disk& disk, const std::string& directory) {
   return fail(
       ErrorCode::usage,
       fmt::format("{} is not empty ({}, …); specify a new or empty directory{}", directory, names.front(),
-                  interrupted ? "; it was left by an interrupted restore or `journal cut` and can be removed" : ""));
+                  interrupted ? "; an interrupted restore or `journal cut` left files that can be removed" : ""));
 }
 
 HardState state_of(const SnapshotHeader& header, const Digest& digest) {

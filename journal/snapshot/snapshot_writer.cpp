@@ -110,8 +110,8 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header, std::span<const std::by
   if (root != header.root || effects_root(effects) != header.effects)
     return fail(ErrorCode::diverged,
                 fmt::format("the snapshot of batch {} has state hash {} and output hash {}, but executing that batch "
-                            "gave {} and {}: a write to actor memory bypassed the write barrier; run `replay verify "
-                            "--checked` to find it",
+                            "gave {} and {}: actor memory was changed by a write that lockstep did not track; run "
+                            "`replay verify --checked` to find the write",
                             index_, root.hex(), effects_root(effects).hex(), header.root.hex(), header.effects.hex()));
   LOCKSTEP_TRY(flush());
   header.index = index_;

@@ -25,10 +25,12 @@ namespace lockstep {
 struct SnapshotMark {
   std::uint64_t index = 0;  ///< Last batch included in the newest snapshot.
   std::uint64_t term = 0;
-  Digest chain;                      ///< Journal chain hash at `index`.
-  Digest digest;                     ///< Digest of the newest snapshot file.
-  std::uint64_t previous_index = 0;  ///< Last batch in the oldest snapshot that must stay usable, or 0.
-  LogBase base = {};                 ///< Raft metadata that must survive pruning. Unused on a standalone node.
+  Digest chain;   ///< Journal chain hash at `index`.
+  Digest digest;  ///< Digest of the newest snapshot file.
+  /// Last batch included in the previous snapshot, which is kept as a fallback; 0 if there is none. Equals `index` if
+  /// the disk has no space to keep the previous snapshot.
+  std::uint64_t previous_index = 0;
+  LogBase base = {};  ///< Raft metadata that must survive pruning. Unused on a standalone node.
 };
 
 /// The starting point of a segment that has not been pruned.

@@ -137,7 +137,7 @@ Result<void> pack_segment(Disk& disk, const std::string& directory, std::uint64_
   const std::string path = directory + "/" + segment_name(segment_id);
   const std::string temporary = path + ".tmp";
   if (disk.available_bytes(directory) < used_bytes)
-    return fail(ErrorCode::full, "the disk has no room for a packed copy of the segment; free disk space");
+    return fail(ErrorCode::full, "the disk has no space for a packed copy of the segment; free disk space");
   const auto source = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::write_direct));
   Result<void> result = write_packed_copy(disk, source.id(), used_bytes, temporary);
   if (result) result = verify_packed_copy(disk, temporary);

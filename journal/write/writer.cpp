@@ -555,6 +555,7 @@ Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
   return {};
 }
 
+// `what` follows "cannot ", as in "write block 7 at offset 8192 of PATH: REASON".
 void JournalWriter::fail_with(const std::string& what) {
   failure_ = Error{ErrorCode::io, fmt::format("cannot {}; batches after batch {} are not durable and will not be "
                                               "acknowledged; the node is stopping; check the disk before restarting",

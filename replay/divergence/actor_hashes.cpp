@@ -56,8 +56,8 @@ ActorHashes actor_hashes(const Manifest& manifest, const Evidence& evidence, con
 Result<ActorHashes> read_actor_hashes(const std::string& directory, const BatchRange& range) {
   const auto evidence = LOCKSTEP_TRY(read_bundle_evidence(directory, range.last));
   if (!evidence || !range.is_covered_by(*evidence))
-    return fail(ErrorCode::incomplete,
-                fmt::format("{} has no bundle that covers batches {} to {}", directory, range.after + 1, range.last));
+    return fail(ErrorCode::incomplete, fmt::format("{} has no divergence bundle that covers batches {} to {}",
+                                                   directory, range.after + 1, range.last));
   PosixDisk disk;
   const Manifest manifest = LOCKSTEP_TRY(read_manifest(disk, directory));
   return actor_hashes(manifest, *evidence, range);

@@ -74,6 +74,7 @@ class Bisector {
  private:
   [[nodiscard]] bool is_covered() const { return pair_.has_full_evidence(0) && pair_.has_full_evidence(1); }
   [[nodiscard]] const Evidence& evidence(std::size_t side) const { return pair_.evidence[side].value(); }
+  /// Records something that the search could not find out. The text is printed after "Could not determine ".
   template <class... Args>
   void undetermined(fmt::format_string<Args...> format, Args&&... args) {
     found_.undetermined.push_back(fmt::format(format, std::forward<Args>(args)...));
@@ -154,7 +155,7 @@ class Bisector {
     LOCKSTEP_TRY(find_stores(*replayer_, records[0]->batch(), choose));
     if (found_.invocation) return {};
     undetermined(
-        "which difference came first in batch {}: this replay ran other handler calls than the nodes, so the order "
+        "which difference came first in batch {}: this replay and the nodes ran different handler calls, so the order "
         "between shards is unknown",
         records[0]->batch());
     explain(records, replayer_->image(records[0]->actor()));
@@ -214,7 +215,8 @@ class Bisector {
     });
   }
 
-  /// Compares the state of one differing actor at the end of range_, which the replay must have reached.
+  /// Finds the values in which one actor's state differs between the two nodes at the first differing checkpoint. The
+  /// replay must have reached that checkpoint.
   void compare_checkpoint() {
     const auto actor = std::ranges::find_if(found_.actors, [&](const DifferingActor& each) {
       return each.state && (found_.actor.empty() || each.name == found_.actor);

@@ -62,7 +62,8 @@ NodeImage::NodeImage(const Evidence& evidence, const Replayed& replayed, std::ui
     if (record.info.id >= replayed.before) {
       later_.push_back(&record);
     } else if (record.flags != 0) {
-      // The actor stopped, or some of its writes were not recorded. Applying the earlier writes could restore old data.
+      // The actor stopped, or this record lacks some of the handler's writes. Discard the earlier records, because
+      // applying them could put back bytes that this handler has since overwritten.
       earlier.clear();
     } else {
       earlier.push_back(&record);

@@ -32,8 +32,8 @@ class NodeImage {
   /// is the node's log of those writes, and must outlive this object.
   NodeImage(const Evidence& evidence, const Replayed& replayed, std::uint64_t after_batch);
 
-  /// Returns false if the node's record of the writes made after this image may be incomplete. load_pages() then cannot
-  /// undo all of those writes.
+  /// Returns true if the node recorded every write that the actor made after the point that this image shows.
+  /// load_pages() needs those writes to roll the node's saved pages back to that point.
   [[nodiscard]] bool can_undo_later_writes() const;
   /// Loads the memory pages that the node saved, to reveal changes that no handler made. The pages were saved later
   /// than this image, so the writes of the handlers in between are then undone. `is_wanted` selects pages by offset.

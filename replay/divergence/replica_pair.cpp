@@ -97,8 +97,8 @@ Result<ReplicaPair> open_replica_pair(Disk& disk, const std::array<std::string, 
   LOCKSTEP_TRY(find_first_unequal(pair, HashLogCursor(pair.directories[0]),
                                   remote ? seek_remote : HashLogCursor(pair.directories[1])));
   if (pair.batches().last == 0 && pair.last_equal.batch == 0 && remote)
-    return fail(ErrorCode::incomplete, fmt::format("cannot compare {} with the newest bundle of {}: they have no "
-                                                   "checkpoint in common",
+    return fail(ErrorCode::incomplete, fmt::format("cannot compare {} with the newest divergence bundle of {}: they "
+                                                   "have no checkpoint in common",
                                                    paths[0], paths[1]));
   if (pair.batches().last == 0 && remote)
     return fail(ErrorCode::incomplete,

@@ -44,7 +44,7 @@ class Commands:
         self._move(self._navigator.previous, parse_count(count))
 
     def watch(self, path):
-        """Run to the next committed change of a value, and stop after the store.
+        """Run to the next committed change of a value, and stop after the instruction that writes it.
         Usage: lockstep watch [PATH]
         PATH is like bank.Branch/3.accounts[19], or accounts[19] for the running actor. The default is the last PATH.
         For a new PATH, the search begins at the start of the running handler."""
@@ -57,7 +57,7 @@ class Commands:
         print(self._inspector.ask_about_arena("state", path=path, actor=running_handler().actor, limit=element_limit()))
 
     def message(self, _argument=""):
-        """Print the running invocation and its message."""
+        """Print the running handler's invocation ID, actor and message."""
         control = running_handler()
         heading = self._inspector.ask("invocation", read(control.payload, control.payload_bytes), id=str(control.id),
                                       actor=control.actor, kind=control.kind, message_type=control.message_type)

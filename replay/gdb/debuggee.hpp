@@ -10,8 +10,8 @@
 
 namespace lockstep::gdb {
 
-/// Progress callback. Receives the sequence number that the replay has reached, or nullopt just before gdb prints
-/// output.
+/// Progress callback. Receives the sequence number that the replay has reached. Receives nullopt when the replay pauses
+/// for gdb, so that a progress display can be cleared before gdb prints.
 using OnProgress = std::function<void(std::optional<std::uint64_t> seq)>;
 
 extern "C" void lockstep_gdb_pause();

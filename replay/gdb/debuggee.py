@@ -104,8 +104,8 @@ class Inspector:
         finally:
             if not line:
                 self.close()
-        reply = json.loads(line) if line else {"error": "the inspector process ended; if a handler crashed it, "
-                                                        "`continue` stops at that crash"}
+        reply = json.loads(line) if line else {"error": "lockstep's helper process ended; if a replayed handler "
+                                                        "crashed it, `continue` stops at that crash"}
         if "error" in reply:
             raise gdb.GdbError(reply["error"])
         return reply["result"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Moves the replay to a handler or to a store. Moving backwards restarts the replay from a snapshot."""
+"""Moves the replay to a handler or to a memory write. Moving backwards restarts the replay from a snapshot."""
 
 import contextlib
 import re
@@ -119,7 +119,7 @@ class Navigator:
 
     def watch(self, path):
         if not (path or self._watched):
-            raise gdb.GdbError("name a field, as in `lockstep watch accounts[19]`")
+            raise gdb.GdbError("no value is being watched yet; name one, as in `lockstep watch accounts[19]`")
         control = running_handler()
         try:
             change = self._inspector.ask("next_change", path=path or self._watched, actor=control.actor,
@@ -189,7 +189,7 @@ class Navigator:
         """Runs from `before_handler` to the first line of the user's handler."""
         with internal_breakpoint(f"*{read_control().handler}"):
             if self._resume() is not None:
-                raise Interrupted("the handler did not run, because the actor's constructor or start() trapped")
+                raise Interrupted("the handler did not run, because the actor's constructor or start() failed")
         with user_breakpoints_disabled():
             entry_stack = int(gdb.newest_frame().read_register("sp"))
             for _ in range(MAX_STEPS_TO_HANDLER):
@@ -198,7 +198,7 @@ class Navigator:
                 if int(gdb.newest_frame().read_register("sp")) > entry_stack:
                     break
                 self._execute("stepi")
-        raise Interrupted("the handler has no code of its own in this build; compile it with -O0 -g to stop in it")
+        raise Interrupted("cannot find the handler's code, which may be optimised away; compile it with -O0 -g")
 
     def _select_handler(self, block):
         # At the start of an inlined function, `step` enters its frame without running any code.
@@ -220,8 +220,9 @@ class Navigator:
                 self._execute("nexti")
 
     def _run_to_store(self, ranges):
-        """`ranges` lists (arena offset, final bytes). Runs until the first range that differs from its final bytes has
-        them. An arena moves only between handlers, so a watchpoint on a fixed address suffices."""
+        """Runs to the instruction that writes a watched value. `ranges` lists (arena offset, bytes after the handler).
+        Picks the first range that does not hold its final bytes yet, and runs until it does. An arena moves only
+        between handlers, so a watchpoint on a fixed address suffices."""
         for offset, final in ranges:
             address = running_handler().address_of(offset)
             current = read(address, len(final)) if address else bytes(len(final))

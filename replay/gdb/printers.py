@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Pretty-printers for the SDK containers and for messages. The inspector locates the elements, and gdb prints them."""
+"""Pretty-printers for the SDK containers and for messages.
+
+A helper process (Inspector in debuggee.py) locates the elements, and gdb prints them."""
 
 import re
 import struct

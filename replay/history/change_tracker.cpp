@@ -24,7 +24,9 @@ std::uint64_t inline_bytes(const StateView& value) {
 bool ChangeTracker::may_have_changed(const WrittenImage& image) const {
   if (!value_) return false;
   if (std::memcmp(&copy_[value_->offset()], &image.bytes[value_->offset()], value_->type().bytes) != 0) return true;
-  // The value's own bytes are unchanged. A value this small holds no container, so it has no data elsewhere.
+  // The value's own bytes are unchanged, but a container in it may have changed its elements, which are stored in
+  // separate arena blocks. A value smaller than unit_bytes cannot hold a container. For a larger value, check whether
+  // any write starts in one of its blocks.
   if (value_->type().bytes < unit_bytes) return false;
   return std::ranges::any_of(image.writes, [this](const WrittenRange& range) {
     return range.offset / unit_bytes < links_.size() && links_[range.offset / unit_bytes] != 0;

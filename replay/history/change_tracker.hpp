@@ -56,9 +56,9 @@ class ChangeTracker {
   std::string path_;
   std::optional<StateView> value_;  // The tracked value's type, and its offset within copy_.
   std::vector<std::byte> copy_;     // Copy of the actor's image. Only the value and its blocks are up to date.
-  // Back pointers, for finding the container that owns a written byte. Indexes and values are offsets into copy_,
-  // divided by 16. For a location inside one of the value's blocks, the entry is the location of the pointer to that
-  // block. All other entries are 0.
+  // Back pointers, for finding the container that owns a written byte. There is one entry for each 16 bytes of copy_.
+  // If those bytes lie in a memory block of the tracked value, the entry is the offset (divided by 16) of the pointer
+  // to that block. All other entries are 0.
   std::vector<std::uint32_t> links_;
   std::vector<bool> is_touched_;  // One flag per 16 bytes of copy_. All false outside find_touched().
 };

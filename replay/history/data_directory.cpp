@@ -72,8 +72,9 @@ Result<DataDirectory> DataDirectory::only(const Release& one, const std::string&
                 [&](const Position& at) { return at.batch < one.first_batch() || at.batch > one.last_batch(); });
   if (one.first_batch() > first_.batch) {
     if (start_file.empty() && view.snapshots_.empty())
-      return fail(ErrorCode::incomplete, fmt::format("{}: release {} has no snapshot; `replay verify`, `trace` and "
-                                                     "`blame` can compute its first state with --releases",
+      return fail(ErrorCode::incomplete, fmt::format("{}: release {} has no snapshot to start from; to replay through "
+                                                     "the upgrade, use `replay verify`, `trace` or `blame` with "
+                                                     "--releases",
                                                      path_, one.genesis.release));
     view.first_ = start_file.empty() ? view.snapshots_.front() : Position::after(one.start->position);
   }
@@ -218,7 +219,7 @@ Result<std::uint64_t> DataDirectory::search_segments(const IsBefore& is_before) 
   return std::min(batch, last_.batch);
 }
 
-/// Returns the position of record `seq` or the last position up to `time_ns`, whichever comes first.
+/// Returns the last journal position whose sequence number is at most `seq` and whose time is at most `time_ns`.
 Result<Position> DataDirectory::scan(std::uint64_t seq, std::int64_t time_ns) const {
   const auto is_before = [&](const auto& position) { return position.seq < seq && position.time_ns <= time_ns; };
   const std::uint64_t nearby = LOCKSTEP_TRY(search_segments(is_before));

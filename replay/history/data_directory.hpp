@@ -33,7 +33,8 @@ class DataDirectory {
   /// Returns a copy that reads through `other`, for use on another thread.
   [[nodiscard]] DataDirectory on_disk(Disk& other) const;
 
-  /// Returns the releases whose states are available, oldest first.
+  /// Returns the application's releases, oldest first. Omits those that ended before the part of the journal that can
+  /// still be replayed.
   [[nodiscard]] const std::vector<Release>& releases() const { return releases_; }
   /// Returns the release that manifest() describes and that a Replayer runs. By default it is the newest.
   [[nodiscard]] const Release& release() const { return release_; }
@@ -72,8 +73,9 @@ class DataDirectory {
   /// Fails if the journal ends before a batch that the hash log records as durable.
   [[nodiscard]] Result<void> require_durable_batches() const;
 
-  /// Parses a sequence number, a timestamp, an InvocationId, "start" or "end". These three functions read about one
-  /// segment. They fail with the available range if the position is not between first() and last().
+  /// Returns the journal position that `text` names: a sequence number, a timestamp, an InvocationId, "start" or "end".
+  /// This function and the next two each read about one segment file. If the position is not between first() and
+  /// last(), they fail with an error that states the available range.
   [[nodiscard]] Result<Position> resolve(std::string_view text) const;
   [[nodiscard]] Result<Position> at_seq(std::uint64_t seq) const;
   [[nodiscard]] Result<Position> after_batch(std::uint64_t batch) const;

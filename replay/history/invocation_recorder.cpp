@@ -115,7 +115,8 @@ void InvocationRecorder::track_changes() {
     tracked_.erase(record_.address);
 }
 
-/// Records the events that the handler published as effects, and removes them from the list of field changes.
+/// Lists each stream event that the handler published among the record's effects. A stream is part of the actor's
+/// state, so the events would also appear as field changes. Those duplicates are removed.
 void InvocationRecorder::track_events() {
   const CurrentArena current(*actor_->arena);
   auto last = last_events_.begin();

@@ -102,8 +102,9 @@ class ParallelReplay {
     if (!result || !part.end || result->hashes == *part.end) return result;
     return fail(
         ErrorCode::diverged,
-        fmt::format("{} differs from a replay of batches {} to {}: stored root {} effects {}, now root {} effects {}; "
-                    "use the build that wrote the journal, or run `replay verify --matrix`",
+        fmt::format("{} differs from a replay of batches {} to {}: the snapshot's hashes are state {}, effects {}, but "
+                    "the replay computed state {}, effects {}; use the build that wrote the journal, or run "
+                    "`replay verify --matrix`",
                     snapshot_path(part.end->batch), result->from.batch + 1, part.end->batch, part.end->root.short_hex(),
                     part.end->effects.short_hex(), result->hashes.root.short_hex(),
                     result->hashes.effects.short_hex()));

@@ -34,7 +34,7 @@ Result<ReplayStart> start_in_release(const DataDirectory& directory, std::uint64
   return fail(
       ErrorCode::incomplete,
       fmt::format("{}: release {} has no usable snapshot up to batch {}, and this command cannot replay through an "
-                  "upgrade; `replay verify`, `trace` and `blame` can, with --releases",
+                  "upgrade; use `replay verify`, `trace` or `blame` with --releases",
                   directory.path(), release.genesis.release, batch));
 }
 

@@ -58,7 +58,8 @@ class Replayer {
 
   [[nodiscard]] const Position& start() const { return start_; }
   [[nodiscard]] const Position& position() const { return position_; }
-  /// Returns a sentence about the work that is pending at a position inside a batch. Empty at the end of a batch.
+  /// If position() is inside a batch, returns a sentence that tells the user what has not run yet, such as undelivered
+  /// actor messages. Returns an empty string at the end of a batch.
   [[nodiscard]] std::string pending_work() const;
   /// Returns the hashes at the end of the last complete batch.
   [[nodiscard]] const Checkpoint& hashes() const { return hashes_; }

@@ -127,7 +127,8 @@ void TouchedDiff::compare_maps(const StateView& left, const StateView& right) {
   if (before.kind() == Reader::Kind::map || before.storage() == after.storage()) {
     std::vector<StateEntry> lefts = before.touched_entries();
     std::vector<StateEntry> rights = after.touched_entries();
-    // If both traversals skipped the same pointers, the entries that were not visited are the same in both maps.
+    // touched_entries() follows only the pointers that the handler may have written. If it skipped the same pointers in
+    // both maps, the entries behind them are unchanged, so comparing the visited entries is enough.
     if (left_walk.skipped_links == right_walk.skipped_links) return merge(std::move(lefts), std::move(rights));
   }
   left_walk = {.blocks = &left_blocks_};

@@ -35,6 +35,7 @@ bool is_allocator_library(std::string_view path) {
   return file.contains("malloc") && file.contains(".so");
 }
 
+/// Returns the text that follows "forbidden call in ACTOR: the handler of MESSAGE at seq N ".
 std::string explain_call(const LoggedCall& call) {
   switch (call.kind) {
     case CallKind::clock:

@@ -50,7 +50,8 @@ KernelAction previous_sigsegv;
 alignas(4096) char* environ_copy[8192];
 
 struct ThreadTraps {
-  volatile char selector = SYSCALL_DISPATCH_FILTER_ALLOW;  ///< The kernel reads it on each system call.
+  /// Turns the interception of system calls on or off. The kernel reads this byte on each system call.
+  volatile char selector = SYSCALL_DISPATCH_FILTER_ALLOW;
   bool exists = false;
   bool counter_faults = false;
   bool environ_faults = false;

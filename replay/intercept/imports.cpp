@@ -49,8 +49,8 @@ class LoadedObject {
     return 0;
   }
 
-  /// Returns the address in a dynamic entry. The loader has already added the base address to the entry, unless the
-  /// dynamic section is read-only.
+  /// Returns the address that the ELF dynamic section stores under `tag`. The loader normally adds the object's base
+  /// address to the entry. If the section is read-only, the loader cannot, so this function adds it.
   template <class T>
   [[nodiscard]] const T* pointer(int tag) const {
     return reinterpret_cast<const T*>(value(tag) < base_ ? base_ + value(tag) : value(tag));

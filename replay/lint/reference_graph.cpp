@@ -129,7 +129,9 @@ void ReferenceGraph::scan_function(const Extent& function, const std::string& na
   if (is_sdk_function(name)) return;
   const auto boundaries = symbolizer_.inline_boundaries(function.begin, function.begin + function.bytes);
   if (boundaries.empty()) {
-    if (import_rule(name) == nullptr) return;  // A deterministic function of a statically linked runtime library.
+    // The function has no debug information. Ignore it if it is a known deterministic function of a runtime library
+    // that was linked statically.
+    if (import_rule(name) == nullptr) return;
     const Rule* const rule = SourceFrame{name}.is_library() ? function_rule(name) : &rules::no_debug_info;
     if (rule != nullptr) nodes_[function.begin].hazards.push_back({rule, qualified_name(name)});
   }

@@ -20,7 +20,8 @@ struct Release {
   std::optional<Activation> start = {};  ///< The upgrade to this release. Unset for the first release, or if pruned.
   std::optional<Activation> end = {};    ///< The upgrade to the next release. Unset for the newest release.
 
-  /// The range of batches, inclusive, after which the actors' state is in this release's format.
+  /// The batches that belong to this release, inclusive. After each of them, the actors' state has this release's
+  /// layout.
   [[nodiscard]] std::uint64_t first_batch() const { return start ? start->position.index : 0; }
   [[nodiscard]] std::uint64_t last_batch() const { return end ? end->position.index - 1 : UINT64_MAX; }
   /// Returns true if this executable can run this release. Normally it suffices that both declare the same actor and

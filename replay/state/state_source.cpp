@@ -167,7 +167,7 @@ bool PausedReplay::can_continue(const DataDirectory& current) {
   const Position& last = state_->replayer().directory().last();
   const std::uint64_t paused = state_->position().batch;
   if (target_.completed_batch() < paused || target_.batch > last.batch) return false;
-  // Since the replay started, a new leader may have replaced the last batches.
+  // Start again if a new leader has replaced the journal's last batches since the replay started.
   if (current.last() != last && current.after_batch(last.batch).value_or(Position{}) != last) return false;
   return std::ranges::none_of(current.snapshots(), [&](const Position& snapshot) {
     return snapshot.batch > paused && snapshot.batch <= target_.completed_batch();

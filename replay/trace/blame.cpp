@@ -55,7 +55,7 @@ class TimerCauses {
     std::optional<InvocationId> setter;
   };
 
-  std::vector<Setter> setters_;  // Indexed like the actor's timer table.
+  std::vector<Setter> setters_;  // The invocation that set each timer, at index (timer id % size).
   std::deque<Firing> firings_;   // Newest first.
 };
 
@@ -225,7 +225,8 @@ void to_json(nlohmann::json& out, const BlameSummary& summary) {
          {"verification", summary.verification}};
   if (summary.value) out["value_text"] = *summary.value;
   if (!summary.follows_migration) return;
-  // An array, because the summaries of several releases can be merged.
+  // "migrations" is an array, because `--releases` concatenates the summaries of several releases, each of which may
+  // start with a migration.
   nlohmann::json& migration = out["migrations"].emplace_back();
   migration["seq"] = summary.from.seq;
   if (summary.first_value) migration["value_text"] = *summary.first_value;

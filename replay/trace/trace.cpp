@@ -130,6 +130,7 @@ class TreeBuilder {
   InvocationRecorder recorder_;
 };
 
+/// Returns the end of the sentence "seq N ran no handler: the record ...".
 const char* why_no_handler(RecordKind kind) {
   switch (kind) {
     case RecordKind::message:
@@ -141,9 +142,9 @@ const char* why_no_handler(RecordKind kind) {
     case RecordKind::session_close:
       return "closes a client session";
     case RecordKind::skip:
-      return "skips an invocation";
+      return "is an operator's instruction to skip a handler call";
     case RecordKind::barrier:
-      return "is a barrier";
+      return "is a no-op, such as the first record of a leader's term";
     case RecordKind::freeze:
     case RecordKind::activate:
     case RecordKind::abandon:

@@ -29,7 +29,7 @@ class ValueLocator {
   /// If a write breaks the assumption, the value may have moved.
   struct Condition {
     std::uint64_t offset, low, high;
-    bool is_byte = false;  ///< Otherwise, the integer has 32 bits.
+    bool is_byte = false;  ///< True if the integer has 8 bits, false if it has 32.
   };
   /// A map key on the path that the last find() did not find. find() must be repeated if a handler inserts that key.
   struct MissingEntry {

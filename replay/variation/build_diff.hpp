@@ -11,7 +11,7 @@ namespace lockstep {
 
 struct BuildDiffOptions {
   std::string other_build = {};
-  std::string from = "start";  ///< See settings_for_range().
+  std::string from = "start";  ///< `from` and `to` are the journal range to replay; see settings_for_range().
   std::string to = "end";
   bool only_replies = false;  ///< Lists only replies and traps. The counts still include all results.
   std::uint64_t limit = 20;   ///< Maximum number of listed invocations.

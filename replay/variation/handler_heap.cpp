@@ -14,7 +14,8 @@
 namespace lockstep {
 namespace {
 
-/// A bump allocator. A chunk is reused when all its blocks are free.
+/// The heap that handlers use under a HandlerHeap. It hands out blocks in ascending or descending address order, from
+/// 1 MiB chunks. A chunk is reused once all its blocks are free.
 class OrderedHeap {
  public:
   bool open(const HandlerHeap::Options& options) {
@@ -132,7 +133,9 @@ bool HandlerHeap::install(const Options& options) {
                     wrapper<free_ordered, 3>("_ZdaPv"), wrapper<free_ordered, 4>("_ZdaPvm")}))
     wrap_imports({wrapper<allocate_ordered, 1>("_Znwm"), wrapper<allocate_ordered, 2>("_Znam")});
   uses_ordered_heap = true;
-  void* (*const volatile allocate)(std::size_t) = ::operator new;  // Prevents the compiler from moving the call.
+  // Check that operator new really is redirected. Calling it through a volatile pointer keeps the compiler from moving
+  // the call past the changes to uses_ordered_heap.
+  void* (*const volatile allocate)(std::size_t) = ::operator new;
   void* const probe = allocate(1);
   uses_ordered_heap = false;
   const bool is_effective = ordered_heap.contains(probe);

@@ -40,14 +40,15 @@ void set_verdict(VariationResult& result, const ComparedReplay& replay) {
     result.verdict = MatrixVerdict::diverged;
   } else if (end && !replay.same_hashes && result.variation.name != "calls") {
     result.verdict = MatrixVerdict::diverged;
-    result.reason = "the final hashes differ, but all invocations matched; use --checked to find an untracked write";
+    result.reason = "the final hashes differ, but all handler calls matched; use --checked to find an untracked write";
   } else if (result.reason.empty()) {
     result.verdict = MatrixVerdict::equal;
   }
 }
 
-/// Keeps later replays from reporting the differences that the replay `name` has already found. A handler that fails
-/// the "repeat" or "addresses" replay can differ in any replay, so reporting it again would suggest a wrong cause.
+/// Removes from the later results the handlers that the replay `name` has already reported. For example, a handler
+/// whose result changes when the replay is merely repeated can differ in every other replay too. Reporting it there
+/// would suggest a wrong cause.
 void omit_findings_of(std::string_view name, std::span<VariationResult> results) {
   const auto source = std::ranges::find(results, name, [](const auto& result) { return result.variation.name; });
   if (source == results.end()) return;
@@ -89,10 +90,10 @@ Result<std::vector<VariationResult>> select_variations(const MatrixOptions& opti
   }
   for (const std::string& name : options.skipped)
     if (std::ranges::count(variations, name, &Variation::name) == 0)
-      return fail(ErrorCode::usage, fmt::format("unknown variation '{}'; the variations are {}", name,
+      return fail(ErrorCode::usage, fmt::format("--skip: unknown replay '{}'; the replays are {}", name,
                                                 join(variations, ", ", &Variation::name)));
   if (selected.empty())
-    return fail(ErrorCode::usage, "nothing to verify: all variations are skipped; keep at least one");
+    return fail(ErrorCode::usage, "nothing to verify: --skip omits every replay; keep at least one");
   return selected;
 }
 

@@ -10,7 +10,7 @@
 namespace lockstep {
 
 struct MatrixOptions {
-  std::string from = "start";  ///< See settings_for_range().
+  std::string from = "start";  ///< `from` and `to` are the journal range to replay; see settings_for_range().
   std::string to = "end";
   std::string other_build = {};           ///< Another build to compare with. If empty, that comparison is skipped.
   std::vector<std::string> skipped = {};  ///< Names of the entries in `variations` that are not run.

@@ -50,8 +50,9 @@ Result<void> ReplayProcess::start(const std::string& program, const StreamSettin
   posix_spawn_file_actions_addopen(&files, STDOUT_FILENO, "/dev/null", O_WRONLY, 0);
   posix_spawn_file_actions_adddup2(&files, fileno(error_output_.get()), STDERR_FILENO);
   posix_spawn_file_actions_adddup2(&files, write_end.get(), record_stream_descriptor);
-  // Disable address randomisation, except in the "addresses" replay. If a container forbids personality(), all children
-  // have random addresses. A handler that depends on addresses is then reported by the "repeat" replay.
+  // Disable address space randomisation in the child, except in the "addresses" variation, which tests whether a
+  // handler depends on memory addresses. If a container forbids personality(), all children have random addresses. Such
+  // a handler is then reported by the "repeat" variation, which otherwise changes nothing.
   const auto own = static_cast<unsigned long>(personality(0xFFFFFFFF));
   constexpr unsigned long fixed_addresses = ADDR_NO_RANDOMIZE;
   personality(settings.variation == "addresses" ? own & ~fixed_addresses : own | fixed_addresses);

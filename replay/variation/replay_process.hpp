@@ -37,7 +37,8 @@ class ReplayProcess {
   [[nodiscard]] std::uint64_t start_batch() const { return start_batch_.value_or(0); }
   /// Returns the index of the current batch, or no_batch at the end.
   [[nodiscard]] std::uint64_t batch() const { return batch_; }
-  /// Returns the invocations of the current batch. They are valid until advance(). A second call returns nothing.
+  /// Returns the child's encoded records of the handler calls in the current batch (see record_stream.hpp). The view is
+  /// valid until advance(). A second call returns an empty view.
   [[nodiscard]] std::string_view take_body() { return std::exchange(body_, {}); }
   [[nodiscard]] const StreamEnd& end() const { return end_; }
 

@@ -29,7 +29,7 @@ void send_frame(std::string_view kind, std::uint64_t number, std::string_view bo
   }
 }
 
-/// Sends the invocations of a Replayer as batch frames.
+/// Reports the handler calls of a replay to the parent process, in one frame per batch (see record_stream.hpp).
 class BatchStreamer {
  public:
   BatchStreamer(Replayer& replayer, const StreamSettings& settings)
@@ -90,7 +90,8 @@ class BatchStreamer {
   std::map<std::uint64_t, std::string> bodies_;
 };
 
-/// Saves the state in a temporary directory and executes this program again. Returns only after an error.
+/// Saves the state as a snapshot in a temporary directory, and restarts this program with exec() to continue the replay
+/// from that snapshot. Returns only after an error.
 Result<void> continue_in_new_process(Replayer& replayer, StreamSettings settings) {
   const std::string directory = LOCKSTEP_TRY(make_temporary_directory("lockstep-restore"));
   auto saved = save_snapshot(replayer, directory);

@@ -19,8 +19,8 @@ namespace lockstep {
 
 struct Variation {
   std::string_view name;
-  std::string_view change;
-  std::string_view likely_cause;
+  std::string_view change;        ///< How this replay differs from the baseline replay.
+  std::string_view likely_cause;  ///< Completes the advice "look for ...", which is printed after a difference.
 };
 
 /// The replays that `replay verify --matrix` compares with a baseline replay. Each changes one condition that must not

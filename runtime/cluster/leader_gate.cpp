@@ -9,7 +9,7 @@
 namespace lockstep::cluster {
 
 /// Returns why this node may not accept writes, or null if it may. Being leader is not enough: a sole voter is elected
-/// even if it has stopped applying the log.
+/// even if it has stopped applying the log. The text completes the log line "this node stepped down ... because ...".
 const char* LeaderGate::find_obstacle() const {
   const consensus::Status& status = parts_.engine.status();
   if (parts_.divergence.is_fenced()) return "it is fenced";
@@ -20,8 +20,8 @@ const char* LeaderGate::find_obstacle() const {
   if (status.transferring_to != 0) return "it is transferring leadership";
   if (status.role != consensus::Role::leader)
     return status.term != led_term_ ? "a new term has begun"
-                                    : "no quorum answered within [cluster] election_ms, or it is no longer a voter";
-  return status.settled ? nullptr : "it has not yet applied a batch of its term";
+                                    : "no quorum replied within [cluster] election_ms, or it is no longer a voter";
+  return status.settled ? nullptr : "it has not yet applied a log entry from the current term";
 }
 
 void LeaderGate::update_candidacy() {
@@ -72,8 +72,8 @@ void LeaderGate::watch_clock(const Now& now) {
     is_clock_off_ = ahead_ns != 0;
     if (is_clock_off_)
       log(LogLevel::error, "cluster",
-          "this node's clock is {} s {} the majority; it cannot lead until the clock is corrected, check its time "
-          "service",
+          "this node's clock is {} s {} the majority; it cannot lead until the clock is corrected; check this "
+          "host's time service",
           std::abs(ahead_ns) / 1'000'000'000, ahead_ns > 0 ? "ahead of" : "behind");
     else
       log(LogLevel::info, "cluster", "this node's clock agrees with the majority again");

@@ -20,7 +20,8 @@ namespace {
 using consensus::AppendRequest;
 using consensus::EntryKind;
 
-/// Limit on batches buffered while the journal is busy. Above it, incoming entries are dropped.
+/// Limit on the total size of received batches that wait in memory while the journal is busy. Above it, incoming
+/// entries are dropped.
 constexpr std::size_t kept_bytes_limit = 16U << 20U;
 /// Limit on actions queued behind a stalled disk. Above it, outgoing messages are dropped, which Raft tolerates.
 constexpr std::size_t queued_actions_limit = 1024;

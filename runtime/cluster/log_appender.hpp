@@ -89,7 +89,8 @@ class LogAppender {
   [[nodiscard]] std::int64_t hint_due_ns() const { return hint_due_ns_; }
 
  private:
-  /// A pending append. Each entry is a local batch, a batch from the leader, or a no-op whose batch is not built yet.
+  /// Raft entries that are waiting to be written to the journal. Each is a batch that this node built, a batch from the
+  /// leader, or a new leader's no-op entry, whose batch is not built yet.
   struct AppendAction {
     consensus::Append append;
     std::size_t placed = 0;               ///< Number of entries already passed to the journal writer.
@@ -134,9 +135,11 @@ class LogAppender {
   std::size_t kept_bytes_ = 0;  ///< Batch bytes buffered in actions_.
   std::deque<Placed> placed_;
   const consensus::Index committed_before_;  ///< The journal's commit index at startup.
-  consensus::Index protected_index_ = 0;     ///< Last batch committed before startup. It must never be truncated.
-  consensus::Index truncated_to_ = 0;        ///< Last batch that the latest truncation kept.
-  consensus::Index submitted_ = 0;           ///< Index of the last batch added to the Raft log.
+  /// Last batch that was committed before startup, which must never be truncated. It can exceed committed_before_,
+  /// because the node may have executed batches whose commit the journal does not record yet.
+  consensus::Index protected_index_ = 0;
+  consensus::Index truncated_to_ = 0;  ///< Last batch that the latest truncation kept.
+  consensus::Index submitted_ = 0;     ///< Index of the last batch added to the Raft log.
   /// The points at which Raft may still truncate the journal: the end of the last committed batch and of each later
   /// one.
   std::deque<JournalPosition> uncommitted_;

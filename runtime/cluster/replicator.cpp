@@ -21,7 +21,8 @@ using consensus::Role;
 /// A leader normally sends its commit index along with new entries. If there are none for this long, it sends the
 /// index in a message of its own.
 constexpr std::int64_t hint_after_ns = 100'000;
-/// A follower wakes its executors at most this often, unless its batch pool is filling up.
+/// A follower passes committed batches to its executors at most this often, unless the batch pool is filling up. Waking
+/// the executors for every batch would delay the follower's journal writes.
 constexpr std::int64_t follower_execution_interval_ns = 1'000'000;
 
 }  // namespace
@@ -72,8 +73,8 @@ int Replicator::do_work(const Now& now) {
                                   .upgrades = &upgrades_});
   if (state_.is_working()) done += advance(now);
   parts_.peers.flush();
-  // Count a change of leadership as work done. The caller then wakes the other client I/O threads, so that they notice
-  // the change.
+  // Count a change of leadership as work done. A thread that has done work wakes the other client I/O threads, which
+  // then notice the change.
   return done + (gate_.changes() != changes_before ? 1 : 0);
 }
 
@@ -301,7 +302,7 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   if (index > parts_.pool.committed().read() + parts_.pool.slabs() - parts_.pool.slabs() / 4) return std::nullopt;
   const auto given = parts_.engine.change_membership(state_.now_ms(), members, update_);
   if (!given) {
-    // Raft refuses to promote a disconnected learner with an error that says only that it lags. Report the real cause.
+    // If the learner to promote is disconnected, Raft's error says only that the learner lags. Report the real cause.
     const auto is_away = [&](const consensus::Member& member) {
       const consensus::Member* const before = consensus::find_member(parts_.engine.membership(), member.id);
       return member.role == consensus::MemberRole::voter && before != nullptr &&
@@ -309,12 +310,13 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
     };
     const auto away = std::ranges::find_if(members, is_away);
     if (away == members.end()) return std::unexpected(given.error());
-    return fail(given.error().code, fmt::format("node {} is not connected; check that it is running", away->id));
+    return fail(given.error().code,
+                fmt::format("cannot promote node {}: it is not connected; check that it is running", away->id));
   }
   LOCKSTEP_ASSERT(*given == index, "a membership entry's Raft index must equal its batch index");
   sequencer.set_sequencing(false);
   const bool sealed = sequencer.seal_control(RecordKind::membership, payload);
-  LOCKSTEP_ASSERT(sealed, "the batch pool must have room for the membership batch");
+  LOCKSTEP_ASSERT(sealed, "the batch pool must have a free buffer for the membership batch");
   sequencer.set_sequencing(parts_.leadership.sequencing.load(std::memory_order_relaxed));
   appender_.adopt_last_batch();
   accept({});

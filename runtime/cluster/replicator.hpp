@@ -74,7 +74,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
     ProgressOptions progress = {};
   };
 
-  /// `stored` is the Raft state read from disk; in a new cluster it includes batch 1, not yet written.
+  /// `stored` is the Raft state read from disk. In a new cluster, it also holds batch 1, which is not on disk yet.
   /// `parts.sequencer` must be at the log's end. `parts.pool` must have `committed` as its commit index, and must hold
   /// all uncommitted batches. Leader no-op entries that did not fit in the pool may be in `barriers` instead.
   /// `barriers` must outlive the replicator.

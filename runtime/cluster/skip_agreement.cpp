@@ -65,7 +65,7 @@ void SkipAgreement::count_answers() {
   if (!silent.empty() && parts_.state.now_ms() < proposal_->deadline_ms) return;
   const bool has_majority = votes > consensus::voter_count(members) / 2;
   if (has_majority && (silent.empty() || proposal_->ignore_unreachable)) return end_proposal(adopt(proposal_->id));
-  end_proposal(fail(ErrorCode::incomplete, fmt::format("{} did not answer and may have executed invocation {}; {}",
+  end_proposal(fail(ErrorCode::incomplete, fmt::format("{} did not reply and may have executed invocation {}; {}",
                                                        silent, proposal_->id.text(),
                                                        has_majority ? "start all members, or pass --ignore-unreachable"
                                                                     : "start at least a majority of the voters")));

@@ -2,8 +2,8 @@
 #pragma once
 
 /// Lets a cluster agree to skip an invocation (one handler call) that keeps crashing the program. The decision cannot
-/// go through the Raft log. After repeated crashes, a member halts (stops executing) just before the call, and a halted
-/// member never becomes leader.
+/// go through the Raft log, because the cluster may have no leader: after repeated crashes, a member halts (stops
+/// executing) just before the call, and a halted member never becomes leader.
 ///
 /// 1. The operator asks a halted member, which polls all others. If none has executed the call, the skip is decided.
 /// 2. Each member that learns of the skip stores it in a file, restarts and replays the journal without the call.

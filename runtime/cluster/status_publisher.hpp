@@ -43,7 +43,7 @@ class StatusPublisher {
 
  private:
   Parts parts_;
-  consensus::Term led_term_ = 0;       ///< Last term with a known leader.
+  consensus::Term led_term_ = 0;       ///< Last term with a known leader. Used to count leader changes.
   std::uint64_t next_refresh_ms_ = 0;  ///< Next refresh of members_.
   ReplicatorCounters counters_;
   std::atomic<bool> lacks_space_{false};  // Relaxed: publishes no other data.

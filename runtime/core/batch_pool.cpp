@@ -19,7 +19,8 @@ Region allocate_slabs(const BatchPool::Options& options) {
   return std::move(*memory);
 }
 
-/// Returns the bytes needed to list the offset of every record of a full batch, plus a cache line for the count.
+/// For each batch, the pool lists the records that each executor must handle. Returns the size of one such list: an
+/// offset for every record of a full batch, plus a cache line for the count.
 std::size_t record_list_bytes(const BatchPool::Options& options) {
   return options.max_batch_bytes / sizeof(RecordHeader) * sizeof(std::uint32_t) + 64;
 }

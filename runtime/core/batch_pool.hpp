@@ -116,7 +116,8 @@ class BatchPool {
   Options options_;
   std::uint64_t mask_;
   Region memory_;
-  // For each batch buffer and executor, the offsets of that executor's records, preceded by their count.
+  // Lets each executor read only its own records. For each batch buffer and executor, holds the number of those
+  // records, followed by their offsets.
   Region record_lists_;
   struct Flags {
     bool snapshot_wanted = false;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Measures how long batches take to commit and to execute, by watching the cursors of the batch pool. Runs on the
-/// sequencer's thread, and is polled after the component that advances the commit cursor. Any thread may read the
-/// histograms.
+/// Measures how long batches take to commit and to execute, by watching the last committed and last executed batch
+/// indexes in the BatchPool. Runs on the sequencer's thread, and is polled after the component that commits batches.
+/// Any thread may read the histograms.
 
 #include <algorithm>
 #include <cstdint>

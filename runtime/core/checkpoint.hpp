@@ -59,7 +59,7 @@ class CheckpointCollector {
   // Executor interface. Each executor calls open() and publish() for every checkpoint, in order.
 
   /// Storage for one checkpoint. Each executor fills in the digests of its own shards; executor 0 also fills in
-  /// `batch`. open() returns nullopt if all slots are full.
+  /// `batch`. open() returns nullopt if every slot holds a checkpoint that the consumer has not taken yet.
   struct Slot {
     BatchHeader* batch = nullptr;
     std::span<ShardDigests> shards;

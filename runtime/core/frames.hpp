@@ -20,7 +20,7 @@ enum class Outcome : std::uint8_t {
   reply = 1,        ///< The payload is a message of message_type.
   trapped = 2,      ///< The handler failed and was rolled back; `detail` is the TrapKind.
   no_reply = 3,     ///< The handler ran without replying.
-  rejected = 4,     ///< The request was refused, or is a retry whose reply was lost; `detail` is the wire::WireError.
+  rejected = 4,     ///< The request was rejected, or is a retry whose reply was lost; `detail` is the wire::WireError.
   session = 5,      ///< A session changed state; `request` is the session id and `detail` is the SessionEvent.
   incomplete = 6,   ///< The handler took effect, but a handler that it triggered failed; `detail` is the TrapKind.
   stream_page = 7,  ///< The payload is a StreamPage and its events (see stream_frames.hpp).

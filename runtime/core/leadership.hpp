@@ -22,7 +22,7 @@ class alignas(128) ReadRounds {
     for (std::uint64_t seen = wanted(); seen < round && !wanted_.compare_exchange_weak(seen, round);) continue;
     return round;
   }
-  /// Starts the next round. Replicator thread only.
+  /// Starts the next ReadIndex round. Replicator thread only.
   void begin() { ++begun_; }
   /// Records that the latest ReadIndex round has succeeded, so its queries may run. Replicator thread only.
   void pass() { passed_ = begun(); }

@@ -26,8 +26,11 @@ namespace lockstep {
 /// `query.length` message bytes follow the header.
 struct alignas(16) ReadFrame {
   QueryFrame query = {};
-  std::uint64_t batch = 0;   ///< The last batch whose effects the read must see. Set by the sequencer.
-  std::uint64_t seq = 0;     ///< The last record whose effects the read may see. Set by the sequencer.
+  /// The read must wait until this batch has run: the last committed batch at arrival, or the newest batch if
+  /// `follows_write` is set. Set by the sequencer.
+  std::uint64_t batch = 0;
+  /// The newest record at arrival. The read must run before any later record. Set by the sequencer.
+  std::uint64_t seq = 0;
   std::int64_t time_ns = 0;  ///< Arrival time.
   std::uint32_t generation = 0;
   std::uint16_t executor = 0;
@@ -86,7 +89,8 @@ class ReadQueue {
   // ordering suffices: before an executor runs a later batch, it loads the commit index, and that load also makes the
   // increment visible.
   std::atomic<std::uint32_t> generation_ = 0;
-  // Ids of recently closed connections. Relaxed: publishes no other data.
+  // A hash table of recently closed connections, whose queued reads the executors skip. A collision overwrites the
+  // older entry. Relaxed: publishes no other data.
   std::array<std::atomic<std::uint64_t>, 4096> closed_{};
 };
 

@@ -25,7 +25,7 @@ class StallTimer {
   }
 
   [[nodiscard]] bool has_work() const { return had_work_; }
-  /// Returns the length of the stall at the last update, or 0 for an idle stage.
+  /// Returns how long the stage had work without completing any, as of the last update(). Returns 0 if it was idle.
   [[nodiscard]] std::uint64_t current_ms() const { return current_ms_; }
   /// Returns the longer of the current stall and the previous one.
   [[nodiscard]] std::uint64_t recent_ms() const { return std::max(current_ms_, previous_ms_); }
@@ -38,7 +38,7 @@ class StallTimer {
   std::uint64_t previous_ms_ = 0;
 };
 
-/// A node reports a stall of this length as a fault.
+/// A node reports itself as unhealthy once its disk or its executors have stalled for this long.
 inline constexpr std::uint64_t stall_limit_ms = 2000;
 
 }  // namespace lockstep

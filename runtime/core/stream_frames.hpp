@@ -15,7 +15,7 @@ namespace lockstep {
 
 /// A request to read stream events reaches the executor as a QueryFrame with this message_type.
 inline constexpr std::uint32_t stream_read_type = 0;
-/// An executor answers a stream read within this time, even if the stream has no new events.
+/// An executor replies to a stream read within this time, even if the stream has no new events.
 inline constexpr std::int64_t stream_wait_ns = 1'000'000'000;
 
 struct StreamRead {

@@ -25,12 +25,12 @@ struct UpgradeRecord {
   using Build = std::array<std::uint8_t, 16>;  ///< Prefix of a GNU build ID, or zero if unknown.
 
   Genesis from = {};
-  Genesis to = {};  ///< The result of next_release().
+  Genesis to = {};  ///< The new release's settings, as built by next_release().
   Build old_build = {};
   Build new_build = {};
-  Digest old_root = {};     ///< State root before the migration. Only in an activate record.
-  Digest new_root = {};     ///< State root after the migration. Only in an activate record.
-  std::string reason = {};  ///< Only in an abandon record.
+  Digest old_root = {};     ///< State hash before the migration. Only in an activate record.
+  Digest new_root = {};     ///< State hash after the migration. Only in an activate record.
+  std::string reason = {};  ///< Why the upgrade was cancelled. In the journal, only an abandon record has it.
 
   friend bool operator==(const UpgradeRecord&, const UpgradeRecord&) = default;
 };

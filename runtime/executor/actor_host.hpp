@@ -56,8 +56,9 @@ class ActorHost {
   [[nodiscard]] std::span<const std::byte> reply(const Delivery& query, const Home& home,
                                                  IfMissing if_missing = IfMissing::trap);
 
-  /// Runs one of lockstep's own handlers, rather than an application's, as a query on `actor`. Returns the kind of
-  /// failure, or TrapKind::none. Discards any replies.
+  /// Runs a function supplied by lockstep as a query on `actor`, so that failures in any application code that it calls
+  /// are caught. Stream reads use this to call may_read(). Returns the kind of failure, or TrapKind::none. Discards any
+  /// replies.
   [[nodiscard]] TrapKind inspect(const Actor& actor, const Handler& handler, const Delivery& query);
   [[nodiscard]] PublisherWatch& publishers() { return publishers_; }
 

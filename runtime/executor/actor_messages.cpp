@@ -42,8 +42,9 @@ void Mailbox::add(std::uint32_t shard, std::span<const std::byte> frame) {
 }
 
 void Mailbox::sort(bool out_of_order) {
-  // Messages are normally sorted by the journal record that caused them (cause_seq). If a shard sent them in another
-  // order, ignore that key, because one sender's messages must arrive in the order sent.
+  // Messages are normally sorted by the journal record that caused them (cause_seq). `out_of_order` means that a shard
+  // sent its messages in a different order. Ignore cause_seq then, because one sender's messages must arrive in the
+  // order sent.
   if (out_of_order)
     for (Entry& entry : entries_) entry.cause_seq = 0;
   const auto is_before = [](const Entry& a, const Entry& b) {

@@ -44,8 +44,8 @@ struct CascadeSize {
 struct PassReport {
   /// The request or timer whose resulting messages have the most queued bytes in any one shard.
   CascadeSize largest;
-  /// Used to detect a request or timer whose messages multiply without end. Counts the queued message bytes of the one
-  /// that was `largest` in the previous pass; merge() sums the counts of all executors.
+  /// Total queued bytes of the messages caused by the request or timer that was `largest` in the previous pass. merge()
+  /// adds up the bytes of all executors. The sum reveals a request or timer whose messages multiply without end.
   std::uint64_t measured_bytes = 0;
   bool sent = false;  ///< Some shard sent a message. Also true whenever `round_unfinished` is.
   /// Some shard sent its messages in a different order than the journal records that caused them, so the receivers

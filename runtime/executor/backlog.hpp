@@ -61,9 +61,9 @@ class Backlog {
   }
   [[nodiscard]] bool empty() const { return queues_.empty(); }
 
-  /// Adds a timer or a request.
+  /// Queues a due timer or a client request that must wait because its shard is paused (see must_wait()).
   void add(std::uint32_t shard, std::uint64_t seq, Work work);
-  /// Adds a copy of an actor message.
+  /// Queues a copy of an actor message that cannot run yet because its target `shard` is paused.
   void add_message(std::uint32_t shard, std::span<const std::byte> frame, std::int64_t stamp_ns);
   /// Removes and returns the next item that may run in this pass (before the executors next exchange messages). Call
   /// only after every timer, request and message that arrived for this pass has either run or been added to the
@@ -92,7 +92,9 @@ class Backlog {
   struct Usage {
     std::uint64_t pass = 0;
     std::uint64_t sent_bytes = 0;
-    std::uint64_t cause_seq = 0;  ///< Journal record that caused the shard's latest message.
+    /// Sequence number of the journal record that caused the shard's latest message. Used to detect messages that are
+    /// sent out of journal order.
+    std::uint64_t cause_seq = 0;
   };
   struct Rank {
     std::uint64_t seq = 0;
@@ -105,13 +107,16 @@ class Backlog {
     /// Timers, requests and messages that must still run in the current round of message delivery. The round ends when
     /// this map is empty in every shard.
     std::map<Rank, Work> this_round;
-    /// Messages that were sent during the current round and must wait for the next one.
+    /// Messages that were sent during the current round, and so belong to the next one. They need not run before the
+    /// current round ends.
     std::map<Rank, Work> next_round;
-    /// Sort key of the newest message for each (sender, target). Keeps each pair's messages in order.
+    /// Sort key of the newest queued message for each (sender, target). The pair's next message gets a higher key, so
+    /// that messages from one actor to another stay in order.
     std::map<std::pair<Address, Address>, Rank> last_ranks;
     std::map<CascadeId, std::uint64_t> cascade_bytes;
     std::uint64_t advanced_pass = 0;  ///< The last pass (message exchange) that ran work from `this_round`.
-    /// True if the previous pass ran nothing from `this_round`. That queue then goes first, so that the round can end.
+    /// True if the previous pass ran nothing from `this_round`. Older work in `next_round` can normally run first.
+    /// While this flag is set, `this_round` has priority instead, so that the round eventually ends.
     bool is_starved = false;
   };
 
@@ -122,7 +127,8 @@ class Backlog {
   Limits limits_;
   std::vector<Usage> usage_;               // Indexed by shard.
   std::map<std::uint32_t, Queue> queues_;  // One per shard that has waiting work or has reached its send limit.
-  std::uint32_t next_shard_ = 0;           // The shard at which take() continues. next_pass() resets it.
+  // take() skips the shards below this number, because they can run nothing more in the current pass.
+  std::uint32_t next_shard_ = 0;
   std::uint64_t pass_ = 1;
   bool is_first_pass_ = true;
   std::uint64_t arrivals_ = 0;

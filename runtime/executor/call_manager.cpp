@@ -11,7 +11,9 @@ namespace {
 std::int64_t outcome_retry_delay_ns(std::uint16_t attempts) {
   constexpr std::int64_t first_ns = 10'000'000;
   constexpr std::int64_t longest_ns = 60'000'000'000;
-  constexpr int max_doublings = 16;  // Enough for the delay to reach longest_ns.
+  // The retry delay starts at 10 ms and doubles with each attempt, up to one minute. Limiting the number of doublings
+  // keeps the shift from overflowing.
+  constexpr int max_doublings = 16;
   return std::min(first_ns << std::min(attempts - 1, max_doublings), longest_ns);
 }
 

@@ -47,7 +47,8 @@ class CallManager {
   [[nodiscard]] Delivery retry_of(const Address& caller, TimerId id, const CallRecord& record);
   /// Records that a retried answered() or failed() handler succeeded.
   void retry_committed() { stuck_.set(stuck() - 1); }
-  /// Counts the actor's calls whose result handler awaits a retry. Call for each actor that is loaded from a snapshot.
+  /// Adds to stuck() the actor's calls whose answered() or failed() handler awaits a retry. Call for each actor that is
+  /// loaded from a snapshot.
   void restore(const ActorCalls& calls);
 
   /// Returns the number of calls whose answered() or failed() handler has failed and awaits a retry.
@@ -58,8 +59,8 @@ class CallManager {
 
   const Application& application_;
   IncomingCall incoming_;
-  // answered() and failed() receive the call's request. This is a copy, because the stored one is freed before they
-  // run.
+  // A copy of the call's request, which answered() and failed() receive as an argument. The original, in the actor's
+  // memory, is freed before they run.
   std::vector<std::byte> request_;
   std::vector<std::byte> answer_;
   Counter stuck_;

@@ -16,7 +16,8 @@ namespace lockstep::call_manager_test {
 using namespace testing;
 using namespace std::chrono_literals;
 
-/// Two Purse actors that hold 1000 each. Failures injected into answered() and failed() last for ten minutes.
+/// Two Purse actors that hold 1000 each. If a test makes their answered() or failed() handler throw, the handler keeps
+/// throwing for the first ten minutes.
 struct TwoPurses {
   TwoPurses() {
     for (const std::uint64_t key : {1U, 2U}) {

@@ -17,8 +17,8 @@ enum class InvocationKind : std::uint32_t {
   request,
   message,  ///< A message or call from another actor.
   timer,
-  answered,  ///< The handler for the answer to a call.
-  failed,    ///< The handler for a failed call.
+  answered,  ///< The caller's answered() handler, which receives the result of a Context::call().
+  failed,    ///< The caller's failed() handler, which runs if the called actor's handler failed.
   query,
 };
 
@@ -33,7 +33,8 @@ struct InvocationInfo {
 };
 static_assert(sizeof(InvocationInfo) == 48 && offsetof(InvocationInfo, actor_type) == 32);
 
-/// Selects the time limit that the watchdog applies.
+/// The time limit that the watchdog thread enforces on the running code. `reduced_query` is a shorter limit for a query
+/// handler that has failed recently (see query_quarantine.hpp).
 enum class TimeLimit : std::uint32_t { handler, query, reduced_query };
 
 /// Saves the in-memory crash markers to their file.

@@ -17,8 +17,9 @@ namespace {
 
 constexpr std::uint64_t crash_markers_magic = 0x4d555243'4b434f4c;  // ASCII "LOCKCRUM"
 constexpr std::uint32_t crash_markers_version = 2;
-/// A handler is considered hung if this many consecutive save() calls (about one second) find it still running. Until
-/// then, it may just be slow, and may still finish and reply.
+/// A handler is considered hung if this many consecutive save() calls (about one second) find it still running. save()
+/// then marks the file as up to date, because no more handlers will run. Until then, the handler may just be slow, and
+/// may still finish and reply.
 constexpr std::uint64_t saves_before_hang = 100;
 
 }  // namespace

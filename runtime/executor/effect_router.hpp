@@ -65,7 +65,8 @@ class EffectRouter {
   [[nodiscard]] std::uint64_t progress() const { return progress_; }
 
  private:
-  /// The link to another executor. `passes_closed` counts the exchanges of actor messages that it has finished.
+  /// The rings to and from another executor. Executors exchange actor messages in steps called passes (see
+  /// backlog.hpp). `passes_closed` counts the passes that the other executor has finished.
   struct Peer {
     ByteRing* inbound = nullptr;
     ByteRing* outbound = nullptr;
@@ -87,7 +88,8 @@ class EffectRouter {
   std::uint32_t unpublished_ = 0;
   std::uint64_t progress_ = 0;
 
-  // Messages sent in pass n are buffered in mailbox n mod 2 and delivered in pass n + 1.
+  // Number of the current pass, that is, of message exchanges between the executors (see backlog.hpp). Messages sent in
+  // pass n are buffered in mailbox n mod 2 and delivered in pass n + 1.
   std::uint64_t pass_ = 0;
   Mailbox mailboxes_[2] = {Mailbox(shards_), Mailbox(shards_)};
   std::size_t next_report_ = 0;

@@ -23,8 +23,8 @@
 
 namespace lockstep {
 
-/// Size of the region at the start of an actor's arena in which changes are not recorded. The region holds counters and
-/// the actor's clock.
+/// Size of the region at the start of an actor's arena whose changes are left out of the evidence. The region holds
+/// lockstep's own bookkeeping, such as counters and the time of the actor's last handler call.
 inline constexpr std::uint64_t unrecorded_prefix_bytes = sizeof(ArenaHeader) + offsetof(ActorHeader, timer_slots);
 
 struct EvidenceHeader {

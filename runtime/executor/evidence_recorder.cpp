@@ -14,8 +14,8 @@ namespace {
 
 using PartKind = EvidencePart::Kind;
 
-/// A record has this much room for each of its three sections: effects, container writes and actor struct writes. A
-/// section may also use the room that the earlier sections left.
+/// The record of one handler call has three sections: replies and messages, writes to containers, and writes to the
+/// actor struct. Each section may use this many bytes, plus any that the earlier sections left unused.
 constexpr std::size_t record_share_bytes = 64U << 10U;
 constexpr std::size_t max_evidence_record_bytes = 3 * record_share_bytes + 128;
 
@@ -121,7 +121,8 @@ class PartWriter {
   std::uint64_t omitted_ = 0;
 };
 
-/// Copies arena pages into the recorded data, to reveal differences between replicas that no recorded write explains.
+/// Adds copies of actor memory pages to the recording of handler writes. The copies reveal differences between replicas
+/// that no recorded write explains.
 class PageCopier {
  public:
   PageCopier(ActorHost& host, RecordedEvidence& evidence, std::size_t limit_bytes)

@@ -33,8 +33,8 @@ struct RecordedEvidence {
 
 class EvidenceRecorder final : private HashObserver {
  public:
-  /// Records the batches after `last_batch` that `host` executes, in a ring buffer of `ring_bytes` (at least 2 MiB).
-  /// `host` must outlive the recorder.
+  /// Records what the handlers on `host` write and send, starting after batch `last_batch`. The records are kept in a
+  /// ring buffer of `ring_bytes` (at least 2 MiB). `host` must outlive the recorder.
   EvidenceRecorder(ActorHost& host, std::size_t ring_bytes, std::uint64_t last_batch);
   ~EvidenceRecorder() { attach(nullptr); }
   EvidenceRecorder(const EvidenceRecorder&) = delete;
@@ -78,7 +78,7 @@ class EvidenceRecorder final : private HashObserver {
   std::byte* top_ = nullptr;  // End of the newest record.
   // Highest address in the current chunk at which a record of maximum size still fits.
   std::byte* last_start_ = nullptr;
-  EvidenceRecord* hashes_ = nullptr;  // The record of the actor that is being hashed, or null.
+  EvidenceRecord* hashes_ = nullptr;  // The record that collects the hashes of the actor being hashed, or null.
   std::uint64_t batch_;
   std::size_t chunk_ = 0;
   std::vector<std::uint64_t> newest_batch_;  // For each chunk of the ring buffer, the last batch recorded in it.

@@ -121,7 +121,7 @@ Result<void> Execution::restore(SnapshotReader& snapshot) {
                 fmt::format("snapshot {}: restored output hash is {}, expected {}", snapshot.path(),
                             restored.effects.hex(), snapshot.header().effects.hex()));
   if (restored.root == snapshot.header().root) return {};
-  return fail(ErrorCode::diverged, fmt::format("snapshot {}: restored state hashes to {}, expected {}", snapshot.path(),
+  return fail(ErrorCode::diverged, fmt::format("snapshot {}: restored state hash is {}, expected {}", snapshot.path(),
                                                restored.root.hex(), snapshot.header().root.hex()));
 }
 

@@ -38,7 +38,7 @@ class Execution {
     /// Snapshot settings for each executor. A `quota_bytes` of 0 disables snapshots.
     SnapshotCapture::Options capture{.quota_bytes = 0};
     std::uint64_t last_index = 0;  ///< Index of the last batch in the snapshot given to restore(), or 0.
-    bool sparse_slabs = false;     ///< See BatchPool::Options::sparse.
+    bool sparse_slabs = false;     ///< Only the used part of each batch buffer takes memory. Disables huge pages.
   };
 
   /// Checks that the host has enough memory, because the constructor aborts if an allocation fails. The error states
@@ -99,7 +99,7 @@ class Execution {
   /// Discards the replies queued for one client I/O thread. Used during replay, when no client is waiting.
   void discard_replies(std::uint32_t perimeter);
 
-  /// Returns the last activity timestamp of each durable session. All executors must be idle.
+  /// Returns the last activity timestamp of each resumable client session, by session id. All executors must be idle.
   [[nodiscard]] std::map<std::uint64_t, std::int64_t> sessions();
 
   /// Computes the state hash after batch `last`, even if no checkpoint is due. All executors must be idle.

@@ -35,7 +35,7 @@ Executor::Executor(const Options& options)
 
 bool Executor::step(const BatchView& batch, bool take_snapshot) {
   if (phase_ == Phase::idle) {
-    if (!router_.flush()) return false;  // A query reply may still be pending.
+    if (!router_.flush()) return false;  // Wait until the reply to the last query has been delivered.
     if (is_quiet(batch) && is_only(batch, RecordKind::activate)) [[unlikely]]
       return false;
     take_snapshot_ = take_snapshot;
@@ -178,7 +178,8 @@ bool Executor::run_overtaken_reads() {
   return reads_.run_before(batch_.first_seq - 1 + batch_.record_count, batch_.last_time_ns);
 }
 
-/// Deduplicates a request in journal order, then runs it, or queues it if its shard is under backpressure.
+/// Runs a client request unless it is a duplicate. If the target shard is paused by backpressure, queues the request
+/// instead. The duplicate check comes first, so that it always happens in journal order.
 void Executor::accept_request(const RecordView& record) {
   const RecordHeader& header = *record.header;
   const Home home = home_of({header.actor_type, 0, header.key}, options_.genesis.shards);

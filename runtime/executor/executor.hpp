@@ -94,7 +94,7 @@ class Executor {
 
   /// Runs pending queries and returns their count. Does nothing during a batch.
   int serve_queries();
-  /// Answers some of the stream reads that serve_queries() has queued, and returns their count. `now_ns` is monotonic.
+  /// Serves some of the stream reads that serve_queries() has queued, and returns their count. `now_ns` is monotonic.
   int serve_streams(std::int64_t now_ns);
   [[nodiscard]] const StreamServer& streams() const { return streams_; }
   /// Returns true if another thread has queued a query, asked for queries to stop, or forced a snapshot. New batches do
@@ -209,7 +209,7 @@ class Executor {
   DeliveryObserver* observer_ = nullptr;
   InvocationId pause_invocation_;
   std::uint64_t pause_seq_ = 0;
-  bool is_observed_ = false;  // There is an observer_ or a pause_invocation_.
+  bool is_observed_ = false;  // True if observer_ or pause_invocation_ is set.
   bool is_paused_ = false;
 
   EffectHeader empty_reply_;

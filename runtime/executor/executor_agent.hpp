@@ -56,7 +56,8 @@ class ExecutorAgent final : public Agent {
   BatchPool& pool_;
   std::uint32_t index_;
   std::uint64_t executed_;
-  std::uint64_t delayed_ = 0;  // Value of executed_ when a batch last waited for a snapshot.
+  // Value of executed_ when a batch last waited for a snapshot. Used to count each delayed batch only once.
+  std::uint64_t delayed_ = 0;
   Counter delayed_batches_;
   std::atomic<bool> is_blocked_ = false;  // Relaxed: see Agent::may_have_work().
   IdleHashes* idle_hashes_ = nullptr;

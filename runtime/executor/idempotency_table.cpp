@@ -8,7 +8,7 @@
 namespace lockstep {
 namespace {
 
-/// A new key is accepted only if there is room for a reply of this size. A reply up to this size is therefore always
+/// A new key is accepted only if there is space for a reply of this size. A reply up to this size is therefore always
 /// cached.
 constexpr std::uint32_t assured_reply_bytes = 4096;
 
@@ -103,8 +103,8 @@ bool IdempotencyTable::remove_if_expired(RequestKey id, std::int64_t now_ns) {
   return true;
 }
 
-/// Spreads the cleanup of expired idempotency keys over requests. Normally removes up to four of the oldest keys, but
-/// continues for as long as this client has no room to cache a 1 MiB reply.
+/// Removes expired idempotency keys, a few per request so that no request is delayed for long. Normally removes up to
+/// four, oldest first. Removes more while the requesting client lacks the space to cache a 1 MiB reply.
 void IdempotencyTable::remove_expired(const Attempt& attempt) {
   constexpr int usual_removals = 4;
   remove_if_expired(attempt.id, attempt.time_ns);

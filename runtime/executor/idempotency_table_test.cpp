@@ -21,7 +21,7 @@ struct Keys {
   Verdict admit(std::uint64_t key, std::uint64_t principal = 1, std::uint64_t fingerprint = 0) {
     return table.keys().admit({{keyed_bit, key}, ++seq, now_ns, principal, fingerprint, 1}).verdict;
   }
-  /// Runs a request to completion if it is fresh.
+  /// Admits a request and, unless it is a duplicate or is rejected, stores a reply for it.
   Verdict run(std::uint64_t key, std::uint64_t principal = 1, std::size_t reply_bytes = 32) {
     const Verdict verdict = admit(key, principal);
     if (verdict != Verdict::fresh) return verdict;

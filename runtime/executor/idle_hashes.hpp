@@ -31,7 +31,7 @@ class IdleHashes {
   /// Copies the recorded hashes to the file. May block on the disk.
   void save();
   /// Returns the batches after which the stored hashes were computed. Each shard's hash may be from a different batch.
-  /// A shard without a hash contributes 0.
+  /// The set includes 0 if some shard has no stored hash.
   [[nodiscard]] std::set<std::uint64_t> batches() const;
   /// Compares `shards` with the stored hashes that were taken at `batch`. Returns the first shard that differs, if any.
   [[nodiscard]] std::optional<std::uint32_t> find_difference(std::uint64_t batch,

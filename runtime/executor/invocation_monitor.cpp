@@ -53,7 +53,7 @@ void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connectio
                       .used_full_limit = context_.signal == timeout_signal && limit == TimeLimit::query});
 }
 
-/// Returns false if the crash handler abandoned the query.
+/// Runs a query handler. Returns false if it crashed or timed out, in which case the signal handler jumps back here.
 bool InvocationMonitor::try_query(const QueryCall& call, TimeLimit limit) {
   marker_.thread.store(prepare_thread_for_crashes(), std::memory_order_relaxed);
   marker_.limit.store(limit, std::memory_order_relaxed);
@@ -85,7 +85,8 @@ void InvocationMonitor::leave_query() {
 
 void InvocationMonitor::fail_query(const QueryQuarantine::Source& source, QueryQuarantine::Failure failure) {
   if (std::exchange(context_.is_heap_suspect, false)) {
-    // Test the allocator. If the query left it locked, this allocation blocks and the watchdog ends the process.
+    // The query was interrupted inside the memory allocator and may have left it locked. Test that with an allocation.
+    // If it blocks, the watchdog ends the process.
     enter(marker_.invocation);
     void* volatile block = std::malloc(4096);
     std::free(block);

@@ -22,7 +22,7 @@ class InvocationMonitor {
   /// The targets of the pointers must outlive the monitor.
   struct Options {
     std::vector<InvocationId> skips = {};   ///< Handler calls that an operator chose to skip, in ascending order.
-    CrashMarker* marker = nullptr;          ///< If null, crashes are logged but not counted.
+    CrashMarker* marker = nullptr;          ///< Records a crash for the next start. If null, it is only logged.
     QueryQuarantine* quarantine = nullptr;  ///< If null, a query has no time limit and its crash ends the process.
   };
 

@@ -6,8 +6,8 @@
 namespace lockstep {
 namespace {
 
-/// Each query handler has a penalty, in nanoseconds. A failed query adds its running time, multiplied by this factor.
-/// The penalty decreases by one second every second.
+/// To limit the executor time that failing queries can take, each query handler accumulates a penalty, in nanoseconds.
+/// A failed query adds its running time, multiplied by this factor. The penalty decreases by one second every second.
 constexpr std::int64_t penalty_factor = 10;
 /// Above this penalty, a handler is unavailable to the connections whose queries recently failed. Above twice this
 /// penalty, it is unavailable to all connections.

@@ -41,7 +41,7 @@ class QueryQuarantine {
   [[nodiscard]] bool may_have_failed(std::uint32_t handler) const {
     return (failed_bits_.load(std::memory_order_relaxed) >> handler % 64 & 1U) != 0;
   }
-  /// Returns the time limit for a query, or nullopt if the query must be refused. `now_ns` is monotonic.
+  /// Returns the time limit for a query, or nullopt if the query must be rejected. `now_ns` is monotonic.
   [[nodiscard]] std::optional<TimeLimit> admit(const Source& source, std::int64_t now_ns);
   Report note_failure(const Source& source, const Failure& failure, std::int64_t now_ns);
 
@@ -49,7 +49,7 @@ class QueryQuarantine {
   struct History {
     std::int64_t probation_end_ns = 0;
     /// Limits the time that failing queries can waste. Each failure adds a penalty, proportional to the query's run
-    /// time, to this timestamp. The handler's queries are refused while it is more than a few seconds in the future.
+    /// time, to this timestamp. The handler's queries are rejected while it is more than a few seconds in the future.
     std::int64_t penalty_end_ns = 0;
     std::int64_t next_report_ns = 0;
     std::int64_t leaked_bytes = 0;

@@ -70,10 +70,10 @@ class ReadServer {
   std::uint32_t shards_;
   ActorHost& host_;
   EffectRouter& router_;
-  // Records up to this sequence number can run without checking for queued reads that must run first. Reset for each
-  // batch.
+  // No queued read has to run before a record with this sequence number or a lower one, so run_before() skips its
+  // search for those records. Reset for each batch.
   std::uint64_t first_seq_ = 0;
-  int cancelled_ = 0;  // Reads dropped since the last run_ready().
+  int cancelled_ = 0;  // Cancelled reads discarded since the last run_ready(), which counts them as work done.
   std::map<std::uint32_t, DelayedShard> delayed_;
   Frames resumed_;
   std::int64_t resumed_ns_ = 0;

@@ -227,8 +227,9 @@ const SessionManager::Recipient* SessionManager::recipient(const EffectHeader& e
   if (recipient_) return &*recipient_;
   if (is_keyed(effect.session)) [[unlikely]] {
     if (!table(effect.origin).keys().reply({effect.session, effect.request}, reply_of(effect))) return nullptr;
-    // Return a dummy recipient, not null, if no connection is waiting. Whether the result is null must be the same on
-    // all replicas, but their lists of waiting connections differ, for example after a restart.
+    // The request has an idempotency key. If no connection awaits its reply, return a dummy recipient instead of null.
+    // Whether the result is null must be the same on all replicas, but their lists of waiting connections differ, for
+    // example after a restart.
     return take_waiter(effect) ? &*recipient_ : &recipient_.emplace(0U, 0U);
   }
   const auto to = table(effect.origin).reply(effect.session, effect.request, reply_of(effect));

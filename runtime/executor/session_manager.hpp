@@ -31,7 +31,8 @@ class SessionManager {
 
   SessionManager(ActorHost& host, const Genesis& genesis) : host_(host), genesis_(genesis) {}
 
-  /// Returns the shard that emits the session's open and close events.
+  /// Every shard tracks every session, but only one tells the client that the session has opened or closed. Returns
+  /// that shard.
   [[nodiscard]] std::uint32_t home_of(std::uint64_t session) const;
 
   /// Opens, resumes or closes a session in all of this executor's shards. Returns the notifications for the client, or
@@ -71,7 +72,8 @@ class SessionManager {
     return is_keyed(effect.session) && take_waiter(effect);
   }
 
-  /// Records that `effect` answers a request, if that request came from a client that has no resumable session.
+  /// Marks the request that `effect` replies to as complete, so that next_outstanding() does not also complete it.
+  /// Applies only to requests from clients that have no resumable session.
   void note_reply(const EffectHeader& effect) {
     if (!sessionless_.empty()) mark_answered(effect);
   }

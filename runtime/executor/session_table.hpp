@@ -47,7 +47,7 @@ struct SessionRequest {
   std::uint32_t length = 0;
   std::uint32_t message_type = 0;
   std::uint32_t epoch = 0;    ///< Session::epoch when this request last arrived. Used to detect a reconnect.
-  std::uint16_t waiters = 0;  ///< Times the connection sent this request, including retries, while awaiting the reply.
+  std::uint16_t waiters = 0;  ///< Copies of the reply to send: one for each time the connection sent this request.
   TrapKind trap = TrapKind::none;
   EffectKind kind = EffectKind::nothing;
   State state = State::running;
@@ -62,7 +62,7 @@ struct Session {
   std::uint64_t route = 0;            ///< Connection that receives replies (see frames.hpp).
   std::int64_t last_activity_ns = 0;  ///< Timestamp of the session's last record in this shard.
   std::uint64_t ack_below = 0;        ///< The client has acknowledged all lower request numbers.
-  std::uint32_t epoch = 0;            ///< Incremented whenever the client resumes the session.
+  std::uint32_t epoch = 0;            ///< Counts how often the client resumed the session. Detects reconnects.
   std::uint32_t reply_bytes = 0;      ///< Total size of the cached replies.
   Ring<SessionRequest> requests;      ///< Unacknowledged requests, sorted by request number.
 };
@@ -109,10 +109,12 @@ class SessionTable {
 
   /// Marks a request as waiting for a reply from another actor.
   void wait(std::uint64_t session, std::uint64_t request);
-  /// Returns true if take_waiting() has a request to return. That request may have been answered since wait().
+  /// Returns true if any request that wait() marked has yet to be removed by take_waiting(). Such a request may have
+  /// received its reply in the meantime.
   [[nodiscard]] bool has_waiting() const { return !waiting_.empty(); }
   using Waiting = RequestKey;
-  /// Removes and returns the waiting request with the lowest (session, request). Call until it returns nullopt.
+  /// Removes and returns one of the requests passed to wait(), lowest (session, request) first. Call until it returns
+  /// nullopt.
   [[nodiscard]] std::optional<Waiting> take_waiting();
 
   /// Calls visit(number, last_activity_ns) for each session.

@@ -72,7 +72,7 @@ class Shard {
   /// Running hash of the shard's output: replies, actor messages and failures.
   Digest effects;
 
-  /// Appends a message to the queue for the next batch.
+  /// Stores an actor message that the current batch could not deliver, so that the next batch delivers it.
   void defer(std::span<const std::byte> frame);
   /// Returns the oldest deferred message, or an empty span. drop_deferred() removes that message.
   [[nodiscard]] std::span<const std::byte> deferred() const;

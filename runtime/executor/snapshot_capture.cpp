@@ -63,7 +63,7 @@ int SnapshotCapture::capture() {
   return static_cast<int>(frames);
 }
 
-/// Sends one frame. Returns false if the ring is full or the capture has ended.
+/// Queues the next frame of the snapshot for writing. Returns false if the ring is full or the capture has ended.
 bool SnapshotCapture::advance() {
   if (step_ == Step::shard && parts_.empty()) stop_capture();
   switch (step_) {

@@ -18,8 +18,8 @@ bool is_worth_mapping(const SnapshotReader& snapshot, const SnapshotArena& arena
 }
 
 /// Frees the parts of an in-memory snapshot that are no longer needed after loading. Large arenas stay mapped from the
-/// snapshot's memory, and small ones were copied out. Without this step, the mappings would keep the small ones
-/// allocated too.
+/// snapshot's shared memory, and small ones were copied out. Any mapping keeps the whole shared memory allocated, so
+/// the ranges that were copied must be freed explicitly.
 void discard_copied_images(const SnapshotReader& snapshot) {
   std::map<std::uint64_t, std::uint64_t> mapped;
   for (const SnapshotArena& arena : snapshot.arenas()) {

@@ -54,9 +54,9 @@ void StreamReader::read_actor(const std::byte* root, const Query& query) {
   if (has_reached && request_.max_bytes != 0) copy_events(root, query);
 }
 
-/// Returns true if the requested position is valid in the actor's event log. Otherwise sets the page to report a gap
-/// (events were dropped) or a reset (the position is not from this log). If this node has not yet reached the position,
-/// the page stays empty.
+/// Returns true if the requested position is valid in the actor's event log. Otherwise makes the response (page_)
+/// report a gap (events were dropped) or a reset (the position is not from this log). If this node has not yet reached
+/// the position, the response stays empty.
 bool StreamReader::check_position(const detail::EventLog& log) {
   StreamPosition& position = page_.header.start;
   const StreamPosition oldest = log.position(log.stored().dropped);

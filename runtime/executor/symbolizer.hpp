@@ -21,8 +21,9 @@ struct SourceLine {
 
 struct StaticVariable {
   SourceLine definition;
-  bool is_const = false;                 ///< True if the variable, and anything it points to, is const.
-  std::uint32_t next_line = UINT32_MAX;  ///< Line of the next static variable in the same file.
+  bool is_const = false;  ///< True if the variable, and anything it points to, is const.
+  /// Line of the next static variable in the same file. This variable's initialiser is assumed to end before that line.
+  std::uint32_t next_line = UINT32_MAX;
 };
 
 /// A position in a function, which may be inlined.

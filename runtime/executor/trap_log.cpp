@@ -24,7 +24,7 @@ std::uint64_t hash_without_digits(std::string_view text) {
 }  // namespace
 
 bool TrapLog::Group::count_if_in_use() {
-  // Both reads pair with the exchange in take_lines().
+  // Both acquire operations below pair with the exchange in take_lines(), which resets `traps` to 0.
   std::uint64_t seen = traps.load(std::memory_order_acquire);
   return seen != 0 && traps.compare_exchange_strong(seen, seen + 1, std::memory_order_acquire);
 }

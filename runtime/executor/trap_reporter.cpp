@@ -19,8 +19,8 @@ std::string_view bounded_what(const char* what) {
 }
 
 struct LimitRemedy {
-  std::string_view limit;  ///< Name of the exceeded limit, as it appears in TrapError::what.
-  std::string_view action;
+  std::string_view limit;   ///< Name of the exceeded limit, as it appears in TrapError::what.
+  std::string_view action;  ///< Advice that is appended to the trap's log line, after a semicolon.
   bool is_genesis_key = true;
 };
 
@@ -71,10 +71,10 @@ void TrapReporter::note_exception(Code code) {
     throw;
   } catch (const TrapError& error) {
     detail::note_trap(row_of(error.kind) != 0 ? error.kind : TrapKind::misuse, error.what, error.limit);
-  } catch (const std::bad_array_new_length& error) {  // Unlike std::bad_alloc, this exception is deterministic.
+  } catch (const std::bad_array_new_length& error) {  // An ordinary trap: all replicas throw it, unlike bad_alloc.
     note_text(error.what());
   } catch (const std::bad_alloc& error) {
-    LOCKSTEP_ASSERT(code == Code::query, "host ran out of memory in a handler");
+    LOCKSTEP_ASSERT(code == Code::query, "the host ran out of memory in a handler; give the node more memory");
     note_text(error.what());
   } catch (const std::exception& error) {
     note_text(error.what());

@@ -42,8 +42,8 @@ void Watchdog::watch() {
   };
   pthread_setname_np(pthread_self(), "watchdog");
   std::vector<Seen> seen(executors_.size());
-  // After a timeout, queries get a shorter time limit for a while. This is the remaining time for which the watchdog
-  // checks more often to enforce that limit.
+  // After a timeout, queries get a shorter time limit for a while, so the watchdog must check more often. `probation`
+  // is how much longer it does so.
   Interval probation{0};
   std::unique_lock guard(mutex_);
   for (;;) {

@@ -22,7 +22,7 @@ namespace lockstep {
 class Watchdog {
  public:
   /// Starts the thread that watches `executors`. It detects a hung handler or query after at most 1.25 times the
-  /// timeout. Queries are subject to both timeouts.
+  /// timeout. The timeout of a query is the smaller of the two arguments.
   Watchdog(std::span<CrashMarker> executors, std::uint32_t handler_timeout_ms, std::uint32_t query_timeout_ms);
   ~Watchdog();
   Watchdog(const Watchdog&) = delete;

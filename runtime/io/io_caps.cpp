@@ -26,6 +26,7 @@ RingEnvironment read_environment() {
           static_cast<int>(status_field("Seccomp").value_or(0))};
 }
 
+/// Completes the message "io_uring unavailable: ... -> WHAT. Fix: REMEDY, or run with --io=epoll."
 struct Cause {
   std::string what;
   std::string remedy;

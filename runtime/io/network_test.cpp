@@ -150,7 +150,8 @@ TEST_CASE("random pauses and resumes keep the stream intact") {
     std::mt19937 random(4);
     bool paused = false;
     server.until([&] {
-      if (random() % 2 == 0) server.reactor().run_once();  // Queue events before the pause.
+      // Sometimes let events queue up first, to check that a pause holds them back too.
+      if (random() % 2 == 0) server.reactor().run_once();
       const std::size_t before = server.received[id].size();
       if (random() % 3 == 0) {
         paused ? server.network().resume(id) : server.network().pause(id);

@@ -147,7 +147,7 @@ class JsonDocument::Builder {
   std::vector<JsonValue>& values_;
   std::size_t open_ = 0;  ///< Index of the innermost unfinished array or object.
   unsigned depth_ = 0;
-  std::string_view name_;  ///< Name of the next value.
+  std::string_view name_;  ///< The object key under which the next parsed value is stored.
   JsonError error_;
 };
 

@@ -65,7 +65,7 @@ class JsonDocument {
 
   explicit JsonDocument(std::size_t max_values = UINT32_MAX) : max_values_(max_values) {}
 
-  /// Replaces the document.
+  /// Parses JSON text, and replaces the document's previous contents with the result.
   [[nodiscard]] JsonResult<void> parse(std::string_view text);
   /// Replaces the document with an object that has these members.
   [[nodiscard]] JsonResult<void> parse(std::span<const Member> members);

@@ -67,7 +67,8 @@ class FrozenMemory final : private MemoryObserver {
   std::uint64_t image_bytes_ = 0;  // Size of the arena that is being read. Valid once its first page has been read.
   std::pmr::map<PageId, std::pmr::vector<std::byte>> copies_{&pool_.memory};
   std::pmr::map<std::uint32_t, GrowingBuffer> removed_{&pool_.memory};  // Deleted arenas that are still unread.
-  // Map between an arena's current number (index) and its number when the snapshot began (rank), if they differ.
+  // Deleting an arena renumbers another one. These two maps translate between a renumbered arena's current number
+  // (index) and the number that it had when the snapshot began (rank).
   std::pmr::map<std::uint32_t, std::uint32_t> rank_by_index_{&pool_.memory};
   std::pmr::map<std::uint32_t, std::uint32_t> index_by_rank_{&pool_.memory};
 };

@@ -69,8 +69,8 @@ class ShardMemory final : private ArenaOwner {
 
   /// Appends an internal arena and returns its handle. Call before the first create().
   Arena& create_internal(std::uint64_t capacity_bytes);
-  /// Appends an empty arena for an actor, with room for an initial allocation of `first_block_bytes`. Returns false if
-  /// the quota is too small.
+  /// Appends an empty arena for an actor, with space for an initial allocation of `first_block_bytes`. Returns false
+  /// if the quota is too small.
   [[nodiscard]] bool create(std::uint64_t capacity_bytes, std::uint32_t first_block_bytes);
   /// Removes an actor's arena. The last arena is renumbered to fill the gap.
   void remove(std::uint32_t index);
@@ -87,14 +87,14 @@ class ShardMemory final : private ArenaOwner {
     shared_.attach(memory_of(index));
     return shared_;
   }
-  /// Returns an arena's used bytes. Do not read blocks that the running handler has allocated through the result,
-  /// because they may be stored outside the arena's buffer until the handler ends.
+  /// Returns an arena's used bytes. Blocks that the running handler has allocated may be stored outside the arena's
+  /// buffer until the handler ends, so do not use the result to read them.
   [[nodiscard]] std::span<const std::byte> image(std::uint32_t index) const {
     return image_at(slots_[index].buffer.data());
   }
   /// Returns the total number of bytes that the actors' arenas use.
   [[nodiscard]] std::uint64_t used_bytes() const { return quota_.used_bytes; }
-  /// Returns used_bytes() plus the bytes that the internal arenas use.
+  /// Returns used_bytes() plus the bytes used by the shard's internal arenas, such as the one for client sessions.
   [[nodiscard]] std::uint64_t total_bytes() const {
     std::uint64_t bytes = used_bytes();
     for (const auto& handle : internal_) bytes += handle->header().high_water_bytes;
@@ -155,7 +155,9 @@ class ShardMemory final : private ArenaOwner {
   GrowingArray<Digest> digests_;       // The hash of each arena, or zero if the arena is listed in stale_.
   GrowingArray<std::uint32_t> stale_;  // The arena numbers whose contents changed since the last digest().
   std::uint32_t stale_count_ = 0;
-  std::uint32_t peak_count_ = 0;  // The highest arena_count() since the last digest().
+  // The highest arena_count() since the last digest(). A new arena with a lower number reuses the number of a removed
+  // one, which is already listed in stale_.
+  std::uint32_t peak_count_ = 0;
   MemoryObserver* observer_ = nullptr;
   HashObserver* hash_observer_ = nullptr;
 };

@@ -64,9 +64,9 @@ class ClientShares {
   /// Returns how many requests the connection may have in flight now. `total` is the number of requests in flight on
   /// all open connections.
   [[nodiscard]] std::uint32_t allowance(const Connection& connection, std::uint64_t total, std::int64_t now_ns);
-  /// Lets the connection have more requests in flight after each reply. This raises its limits for a busy node
-  /// (`window`) and for an idle node (`burst`). Both are capped, so that a full set of replies as large as this one
-  /// (`bytes`) would fit in `window_bytes`.
+  /// Call for each reply, with its size in `bytes`. Raises the connection's two limits on in-flight requests: `window`
+  /// applies while the node is busy, and `burst` otherwise. Both limits are capped at the number of replies of this
+  /// size that fit in `window_bytes`, which bounds the memory for the connection's replies.
   static void note_reply(Connection& connection, std::uint32_t bytes) {
     ConnectionUsage& usage = connection.usage;
     usage.burst += burst_step;

@@ -98,7 +98,8 @@ struct Connection {
   TlsState tls = TlsState::off;
   std::string credential;   ///< Credential::id of the token or certificate that authenticated the client, or empty.
   std::string certificate;  ///< The Credential::id of the client's certificate, or empty.
-  std::string token;        ///< The last accepted token, so that a repeated token needs no hashing.
+  /// The last accepted token. If the client presents it again, it need not be hashed and looked up.
+  std::string token;
 
   Connection();
   ~Connection();

@@ -29,7 +29,8 @@ class Outbox {
   Outbox(io::Network& network, std::size_t max_output_bytes, std::int64_t send_timeout_ns)
       : network_(network), max_output_bytes_(max_output_bytes), deadlines_(send_timeout_ns) {}
 
-  /// Returns the connection's output buffer, valid until flush().
+  /// Returns the buffer to which the caller appends output for the connection. The next flush() sends that output and
+  /// invalidates the reference.
   [[nodiscard]] std::string& open(Connection& connection) {
     if (!connection.dirty) mark(connection);
     return connection.output;

@@ -216,7 +216,7 @@ int Perimeter::take_events() {
   return static_cast<int>(events.size()) + (authenticator_.has_queued_handshakes() ? 1 : 0);
 }
 
-/// Adds a new connection, or closes it and returns null.
+/// Registers a new connection. If the node is stopping or has no capacity for it, closes it and returns null.
 Connection* Perimeter::admit(io::ConnectionId id, CodecKind codec) {
   Connection* const connection = stop_ == Stop::no ? connections_.open(id) : nullptr;
   if (connection == nullptr) {

@@ -33,13 +33,13 @@ RespLimits limits_for(std::size_t max_payload_bytes) {
 std::string_view exceeded_limit(TrapKind kind) {
   switch (kind) {
     case TrapKind::effect_bytes:
-      return ": its output exceeds [genesis] message_bytes or handler_effect_bytes; request less data at a time";
+      return ": the output exceeds [genesis] message_bytes or handler_effect_bytes; request less data at a time";
     case TrapKind::too_many_effects:
-      return ": it exceeds [genesis] handler_effects; split the command";
+      return ": the command exceeds [genesis] handler_effects; split it";
     case TrapKind::write_budget:
-      return ": it exceeds [genesis] handler_write_bytes; split the command";
+      return ": the command exceeds [genesis] handler_write_bytes; split it";
     case TrapKind::message_flood:
-      return ": it exceeds [genesis] cascade_bytes; split the command";
+      return ": the command exceeds [genesis] cascade_bytes; split it";
     case TrapKind::arena_exhausted:
       return ": the actor has reached its arena_bytes; delete data";
     case TrapKind::shard_full:

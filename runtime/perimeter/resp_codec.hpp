@@ -35,13 +35,14 @@ class RespCodec {
   RespCodec(AddressOf address_of, Authenticator& authenticator, Intake& intake, Outbox& outbox,
             PerimeterMetrics& metrics, const CodecLimits& limits, const resp::Application& application);
 
-  /// Call at the start of each poll iteration.
+  /// Resets the per-poll limit on commands that need no actor, such as PING. Call at the start of each poll iteration.
   void begin_poll() { local_commands_ = 0; }
   /// Consumes complete commands from the start of `bytes`.
   [[nodiscard]] Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now);
   /// Writes a reply, or buffers it until earlier commands complete. Returns false if the command already has a reply.
   [[nodiscard]] bool send_reply(Connection& connection, const ReplyFrame& reply, const std::byte* payload);
-  /// Answers every pending command with an error. Later replies to those commands are ignored.
+  /// Sends a disk-full error for every command that still awaits its reply. Those commands may still execute later, but
+  /// their replies are then ignored.
   void report_full_disk(Connection& connection);
   /// Restores the protocol state of a connection that the previous executable handed over during an upgrade.
   void restore(Connection& connection, const KeptConnection& kept, const Now& now);

@@ -75,7 +75,7 @@ TEST_CASE_FIXTURE(Connected, "out-of-order replies are sent in command order") {
   fixture.send_and_poll(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\nPING\r\nDEPOSIT 1 3\r\nECHO last\r\n", 2);
   const auto records = fixture.waiting();
   REQUIRE(records.size() == 3);
-  CHECK(records[2].ack_distance == 3);  // Three earlier commands are outstanding.
+  CHECK(records[2].ack_distance == 3);  // The three commands before this one still await their replies.
   fixture.reply_amount(records[2], 3);
   fixture.poll_times(2);
   CHECK(fixture.network.client_reads(client).empty());
@@ -134,7 +134,7 @@ TEST_CASE_FIXTURE(Connected, "a failed handler returns an error and a handler th
   fixture.send_reply(records[1], {}, Outcome::no_reply);
   fixture.poll_times(2);
   CHECK(fixture.network.client_reads(client) ==
-        "-ERR the operation failed and changed no state (trap effect_bytes): its output exceeds [genesis] "
+        "-ERR the operation failed and changed no state (trap effect_bytes): the output exceeds [genesis] "
         "message_bytes or handler_effect_bytes; request less data at a time\r\n+OK\r\n");
 }
 

@@ -80,15 +80,18 @@ struct RespSession {
 
   std::unique_ptr<RespTransaction> transaction;  ///< Set between MULTI and EXEC.
   resp::Protocol protocol = resp::Protocol::resp2;
-  /// The commands of `transaction` as received. After an upgrade, the new executable replays them.
+  /// The raw bytes of the commands queued in `transaction`. If an upgrade hands the connection to a new executable,
+  /// that executable parses them again to rebuild the transaction.
   std::string transcript;
   RespScan scan;
   std::uint32_t database = 0;
-  std::string name;                ///< Set by CLIENT SETNAME.
-  std::uint64_t first = 1;         ///< Request number of the oldest pending command.
-  std::uint64_t last_ordered = 0;  ///< Request number of the newest write, or of the newest read queued behind a write.
-  std::size_t count = 0;           ///< Number of pending commands.
-  std::size_t early_bytes = 0;     ///< Total size of buffered replies.
+  std::string name;         ///< Set by CLIENT SETNAME.
+  std::uint64_t first = 1;  ///< Request number of the oldest pending command.
+  /// Request number of the newest write, or of the newest read that waits for a write. While that command is pending,
+  /// a new read must wait too, so that the connection's commands run in order.
+  std::uint64_t last_ordered = 0;
+  std::size_t count = 0;        ///< Number of pending commands.
+  std::size_t early_bytes = 0;  ///< Total size of the replies that wait for earlier commands to complete.
 
  private:
   static constexpr std::size_t largest_kept_bytes = 4096;

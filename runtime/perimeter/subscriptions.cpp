@@ -8,7 +8,8 @@ namespace {
 
 /// If a connection has this much unsent output, its subscriptions read no more events until a send completes.
 constexpr std::size_t subscriber_pause_bytes = 16U << 10U;
-/// If a connection has this much unsent output, events that arrive from executors are discarded and read again later.
+/// If a connection has this much unsent output, events already read for its subscriptions are discarded, to bound its
+/// memory. None is lost: the subscription keeps its position and reads them again later.
 constexpr std::size_t subscriber_discard_bytes = 1U << 20U;
 
 }  // namespace

@@ -66,7 +66,7 @@ class Subscriptions {
   /// Call at the start of each poll, with the monotonic time.
   void begin_poll(std::int64_t now_ns);
 
-  /// Starts a subscription, or returns the reason for refusing it. A later poll reports the result to `sink`. On
+  /// Starts a subscription, or returns the reason for rejecting it. A later poll reports the result to `sink`. On
   /// failure it calls sink.write_end(). On success it calls sink.write_item() with the starting position, before it
   /// delivers any event.
   [[nodiscard]] std::optional<wire::ErrorBody> open(Connection& connection, const Request& request, StreamSink& sink);
@@ -78,7 +78,8 @@ class Subscriptions {
   void resume(const Connection& connection);
   /// Encodes the events that an executor returned for a subscription. Returns true if the connection must close.
   [[nodiscard]] bool deliver(const ReplyFrame& reply, std::span<const std::byte> payload);
-  /// Sends the pending reads to the executors and returns their count. Call once per poll.
+  /// Asks the executors for the next events of each subscription that is ready for more. Returns the number of reads
+  /// sent. Call once per poll.
   int send_reads();
   [[nodiscard]] bool has_unsent_reads() const { return !ready_.empty(); }
 

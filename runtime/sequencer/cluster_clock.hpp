@@ -65,7 +65,8 @@ class ClusterClock final : public Clock {
   /// that brings cluster time into that range. If cluster time is not set, starts from the wall clock.
   void set(const ClockOffset& range);
   /// Makes cluster time stop advancing `after_ns` from now. The next set() restarts it. Calling this function again
-  /// replaces the deadline, and nullopt removes it.
+  /// replaces the deadline, and nullopt removes it. A member renews the deadline regularly, so that a jump of its boot
+  /// clock cannot move cluster time far.
   void expire_after(std::optional<std::int64_t> after_ns);
   /// Ensures that cluster time is at least `time_ns`, the journal's last timestamp.
   void raise_to(std::int64_t time_ns);

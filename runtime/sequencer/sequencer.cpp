@@ -15,7 +15,7 @@
 namespace lockstep {
 namespace {
 
-/// Pads the last block of a payload. The journal reader verifies the padding.
+/// The byte that pads a batch's payload to a whole number of disk blocks. The journal reader verifies the padding.
 constexpr int block_padding_byte = 0xA5;
 /// A snapshot can start only at a checkpoint, which comes every checkpoint_interval records. If a snapshot has been
 /// waiting this long, an idle sequencer adds empty records to reach the next checkpoint.
@@ -312,7 +312,7 @@ int Sequencer::do_work(const Now& now) {
   if (record_count_ != 0) {
     if (index_ - pool_.committed().read() < options_.seal_depth) {
       seal();
-      // Expire sessions again, because the batch just finished may have had no room for their close records.
+      // Expire sessions again, because the batch just finished may have had no space for their close records.
       done += 1 + expire_sessions(now);
     }
     return done;
@@ -410,7 +410,7 @@ bool Sequencer::make_room_for(const RecordHeader& next) {
   return true;
 }
 
-/// Returns false if the batch pool is full.
+/// Appends the record that closes an idle session. Returns false if the batch pool is full.
 bool Sequencer::close_session(const SessionDirectory::Expired& idle, std::int64_t now_ns) {
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateSessionClose(fbb, control::CloseReason::expired, idle.last_activity_ns));

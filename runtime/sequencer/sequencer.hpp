@@ -75,8 +75,8 @@ class Sequencer final : public Agent {
   /// Registers a recovered session. Call before do_work().
   void add_session(std::uint64_t session, std::int64_t last_activity_ns) { sessions_.touch(session, last_activity_ns); }
 
-  /// Closes idle sessions if `next` opens a session beyond the limit. Call before claiming space for a session record.
-  /// Returns false if the pool is full; retry on a later poll.
+  /// If the record `next` would open a session beyond the session limit, closes idle sessions first. Call before
+  /// claiming space for a session record. Returns false if the batch pool is full; retry on a later poll.
   [[nodiscard]] bool make_room_for(const RecordHeader& next);
 
   /// Reserves 16-byte aligned payload space in the open batch. Returns nullptr if the pool is full; retry on a later
@@ -111,7 +111,7 @@ class Sequencer final : public Agent {
   void seal_padding();
   /// Logs the decision to skip handler call `id`. Sequencing must be enabled. Returns false if the batch pool is full.
   [[nodiscard]] bool seal_skip(const InvocationId& id);
-  /// Copies a complete batch, such as one from the leader, to the end of the log. The pool must have room for it.
+  /// Copies a complete batch, such as one from the leader, to the end of the log. The pool must have space for it.
   void follow(const BatchView& next);
   /// Sets the number of times that this node has lost leadership. Client I/O threads put that number in the `seq` field
   /// of each record that they queue. The sequencer discards records with any other value (see Leadership::step_downs).
@@ -204,11 +204,12 @@ class Sequencer final : public Agent {
     std::int64_t last_activity_ns = 0;
     std::uint64_t batch = 0;
   };
-  std::vector<Closed> closed_;  ///< Recently closed sessions, kept in case the log is truncated.
+  /// Sessions whose close record may not be committed yet. If that record is truncated, the session is restored.
+  std::vector<Closed> closed_;
   /// A snapshot can start only at a checkpoint. If a requested snapshot has not started by this monotonic time,
   /// pad_to_checkpoint() appends filler records to reach the next checkpoint.
   std::optional<std::int64_t> snapshot_due_ns_;
-  std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< Wall clock minus monotonic clock at the last poll.
+  std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< Wall minus monotonic time at the last poll. Detects jumps.
   std::int64_t deadline_ns_ = INT64_MAX;
   std::optional<Activation> activation_;
   std::size_t paused_rings_ = 0;

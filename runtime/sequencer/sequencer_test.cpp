@@ -202,7 +202,8 @@ TEST_CASE("the sequencer publishes one empty batch when a timer becomes due") {
   CHECK(fixture.work(200) == 0);
   due.time_ns.store(300);
   CHECK(fixture.work(200) == 0);
-  CHECK(fixture.sequencer.deadline_ns() == 100 + 100);  // In this test the monotonic clock reads half the wall clock.
+  // The monotonic clock reads half the wall clock, so 100. The timer is due 300 - 200 = 100 ns later.
+  CHECK(fixture.sequencer.deadline_ns() == 100 + 100);
   CHECK(fixture.work(320) == 1);
   const BatchView tick = fixture.pool.view(4);
   CHECK(batch_defect(tick) == std::nullopt);

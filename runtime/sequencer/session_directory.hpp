@@ -35,7 +35,7 @@ class SessionDirectory {
   /// Removes the session. Returns its last activity time, or nullopt if it is unknown.
   std::optional<std::int64_t> remove(std::uint64_t session);
 
-  /// Restarts all timeouts at `start_ns`.
+  /// Restarts the expiry timeout of every session, so that idle time before `start_ns` does not count.
   void start(std::int64_t start_ns) { start_ns_ = start_ns; }
 
   struct Expired {
@@ -46,7 +46,7 @@ class SessionDirectory {
   [[nodiscard]] std::optional<Expired> find_expired(std::int64_t now_ns);
   /// Returns sessions to close early so that a new one fits (see base/eviction.hpp). Requires size() > 0.
   [[nodiscard]] std::vector<Expired> choose_victims() const;
-  /// Returns a lower bound on the next expiry time in O(1), or INT64_MAX if none is queued.
+  /// Returns a time before which no session expires, or INT64_MAX if no expiry is scheduled. Takes O(1) time.
   [[nodiscard]] std::int64_t next_expiry_ns() const { return queue_.empty() ? INT64_MAX : queue_.front().due_ns; }
   [[nodiscard]] std::size_t size() const { return size_; }
 

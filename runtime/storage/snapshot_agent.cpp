@@ -85,7 +85,7 @@ std::uint64_t SnapshotAgent::spare_bytes() const {
   return available - std::min(available, control_.reserved_bytes.load(std::memory_order_relaxed));
 }
 
-/// Returns true if the disk has room to keep the previous snapshot and still add a journal segment. Call after the new
+/// Returns true if the disk has space to keep the previous snapshot and still add a journal segment. Call after the new
 /// snapshot file is complete.
 bool SnapshotAgent::has_room_for_previous() const {
   const auto snapshots = list_snapshots(disk_, options_.directory);
@@ -125,8 +125,9 @@ int SnapshotAgent::begin(std::int64_t now_ns) {
 
 Result<int> SnapshotAgent::take() {
   // The pending snapshot also satisfies requests that arrive later, as long as the sequencer has not yet chosen the
-  // batch at which to take it.
-  const std::uint64_t requested = requested_.load(std::memory_order_acquire);  // Must be read before `wanted`.
+  // batch at which to take it. The sequencer clears `wanted` when it chooses. Read the request count first, so that if
+  // `wanted` is still set, every counted request arrived before that choice.
+  const std::uint64_t requested = requested_.load(std::memory_order_acquire);
   if (stage_ == Stage::requested && control_.wanted.load(std::memory_order_relaxed)) covered_requests_ = requested;
   int taken = 0;
   for (std::size_t bytes = 0; bytes < bytes_per_poll && shard_ < options_.shards;) {
@@ -142,9 +143,9 @@ Result<int> SnapshotAgent::take() {
   return taken;
 }
 
-/// Writes one frame from an executor's ring to the snapshot. The executor's next `shard` or `end` frame marks the end
-/// of the current shard. That frame is left in the ring for later, because shards are written in order and the next one
-/// may belong to another executor.
+/// Writes one frame from an executor's ring to the snapshot. A `shard` or `end` frame also means that the executor's
+/// previous shard is complete. Such a frame may be left in the ring for later, because shards are written in order and
+/// the next one may belong to another executor.
 Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte> bytes) {
   const CaptureFrame& frame = frame_at<CaptureFrame>(bytes);
   switch (frame.kind) {

@@ -121,7 +121,7 @@ class SnapshotAgent final : public Agent {
   std::uint64_t newest_index_;
 
   // State of the current snapshot.
-  std::uint64_t covered_requests_ = 0;  // Highest request number that this snapshot satisfies.
+  std::uint64_t covered_requests_ = 0;  // This snapshot satisfies the request_snapshot() calls up to this number.
   std::uint64_t index_ = 0;
   Checkpoint checkpoint_;
   std::optional<SnapshotWriter> writer_;

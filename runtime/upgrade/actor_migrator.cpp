@@ -91,16 +91,16 @@ std::span<const std::byte> ActorMigrator::migrate_actor(OldActorType& type, Snap
     return {};
   }
   if (!type.now->handlers.empty() && !type.now->handlers[0].keys.contains(entry.actor_key))
-    throw StateError("its key is outside the new release's Keys range; widen the range, or stop the actor first");
+    throw StateError("the actor's key is outside the new release's Keys range; widen it, or stop the actor first");
   check_timers(entry.actor_type, image);
   auto& header = *reinterpret_cast<ArenaHeader*>(image.data());
   const bool must_rebuild = type.conversions.has_value();
   if (!must_rebuild && header.capacity_bytes == type.now->arena_bytes) return image;
 
   // Verify the old image first, because the digest of the migrated image would hide any corruption.
-  if (arena_digest(image) != entry.digest) throw StateError("its memory does not match the state hash");
+  if (arena_digest(image) != entry.digest) throw StateError("the actor's memory does not match the state hash");
   if (!must_rebuild && image.size() > type.now->arena_bytes)
-    throw StateError(fmt::format("its state uses {} bytes, but arena_bytes is {}; raise arena_bytes", image.size(),
+    throw StateError(fmt::format("the state uses {} bytes, but arena_bytes is {}; raise arena_bytes", image.size(),
                                  type.now->arena_bytes));
   if (!must_rebuild) header.capacity_bytes = type.now->arena_bytes;
   const std::span<const std::byte> result = must_rebuild ? rebuild(type, entry, image) : image;

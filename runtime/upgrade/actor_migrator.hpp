@@ -46,8 +46,8 @@ class ActorMigrator final : private ArenaOwner {
   void require_call(std::uint32_t actor_type, std::uint32_t request_type) const;
   [[nodiscard]] std::string old_name(std::uint32_t id) const;
 
-  // The scratch arena is preallocated, so grow() has nothing to do. It is always hashed in full, so mark_dirty() simply
-  // marks the whole page.
+  // ArenaOwner functions for the scratch arena, in which each actor's new state is built. That arena is preallocated,
+  // so grow() has nothing to do. It is always hashed in full, so mark_dirty() simply marks the whole page.
   void mark_dirty(std::uint32_t, std::uint64_t page, std::uint64_t) override { pages_[page].dirty_lines = UINT64_MAX; }
   ArenaMemory grow(std::uint32_t, std::uint64_t) override { return {scratch_.bytes(), pages_.data()}; }
 

@@ -63,9 +63,9 @@ std::string MigrationGuard::describe_failure() const {
   std::string frames = context_.backtrace.text();
   if (const auto framework = frames.find(" lockstep::detail::StateConverter::"); framework != std::string::npos)
     frames.resize(frames.rfind('\n', framework));
-  if (context_.signal != timeout_signal) return fmt::format("its migration code crashed: {}{}", context_.cause, frames);
+  if (context_.signal != timeout_signal) return fmt::format("the migration code crashed: {}{}", context_.cause, frames);
   return fmt::format(
-      "its migration code ran for more than {} ms; raise [threads] handler_timeout_ms if it needs more time{}",
+      "the migration code ran for more than {} ms; raise [threads] handler_timeout_ms if it needs more time{}",
       limit_ms_.load(std::memory_order_relaxed), frames);
 }
 

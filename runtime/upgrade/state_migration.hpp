@@ -18,9 +18,10 @@ using MigrationProgress = std::function<void(std::uint64_t read_bytes, std::uint
 [[nodiscard]] UpgradePlan plan_upgrade(const Manifest& old, const Limits& old_limits, const Application& application,
                                        const Limits& limits);
 
-/// Verifies and migrates one arena at a time, and adds the results to `out` unless it is null. Returns the old header
-/// updated with the new state hash and settings, which the caller passes to SnapshotWriter::seal(). Fails with
-/// ErrorCode::incompatible if the plan or a stored value does not allow the upgrade.
+/// Converts a snapshot of the previous release for `application`. Verifies and migrates one arena at a time, and writes
+/// the results to `out` unless it is null. Returns the old header updated with the new state hash and settings, which
+/// the caller passes to SnapshotWriter::seal(). Fails with ErrorCode::incompatible if the upgrade plan or a stored
+/// value does not allow the upgrade.
 [[nodiscard]] Result<SnapshotHeader> migrate_snapshot(SnapshotReader& old, const Application& application,
                                                       const Genesis& genesis, SnapshotWriter* out,
                                                       const MigrationProgress& progress = {});

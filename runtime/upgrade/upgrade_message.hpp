@@ -15,11 +15,11 @@ namespace lockstep {
 
 enum class UpgradeStep : std::uint32_t {
   // Orders from the leader. They have no payload.
-  rehearse = 1,
+  rehearse = 1,  ///< Run a trial migration on a snapshot, while the cluster still accepts writes.
   migrate = 2,
   cancel = 3,
   // Reports to the leader.
-  rehearsed = 4,        ///< The payload is an UpgradeRecord, whose `reason` holds the upgrade plan as text.
+  rehearsed = 4,        ///< The trial succeeded. The payload is an UpgradeRecord with the upgrade plan in `reason`.
   migrated = 5,         ///< The payload is an UpgradeRecord with the state hashes before and after migration.
   failed = 6,           ///< The payload is the text of the error.
   snapshot_needed = 7,  ///< A new member asks for a snapshot, because its release cannot replay the oldest batches.
@@ -46,7 +46,7 @@ struct UpgradeMessage {
   [[nodiscard]] bool is_order() const { return header.step <= UpgradeStep::cancel; }
 };
 
-/// Returns a `failed` report.
+/// Builds the message that tells the leader that an upgrade step failed, and why.
 [[nodiscard]] UpgradeMessage upgrade_failure(std::string reason);
 
 /// Encodes a message. Truncates `record.reason` to 32 KiB.

@@ -44,10 +44,10 @@ void add_perimeter_samples(AdminApi::Perimeters perimeters, std::vector<Sample>&
   add(Kind::gauge, "lockstep_subscriptions", "Open stream subscriptions.", &M::subscriptions);
   add(Kind::counter, "lockstep_stream_events_sent_total", "Events sent to subscribers.", &M::stream_events_total);
   add(Kind::counter, "lockstep_stream_gaps_total", "Times that a subscriber missed events.", &M::stream_gaps_total);
-  add(Kind::counter, "lockstep_requests_total", "Requests passed to the sequencer.", &M::requests_total);
+  add(Kind::counter, "lockstep_requests_total", "Requests accepted for the journal.", &M::requests_total);
   add(Kind::counter, "lockstep_queries_total", "Queries accepted.", &M::queries_total);
   add(Kind::counter, "lockstep_session_records_total",
-      "Session open, resume and close records passed to the sequencer.", &M::session_records_total);
+      "Session open, resume and close records accepted for the journal.", &M::session_records_total);
   add(Kind::counter, "lockstep_replies_total", "Replies sent.", &M::replies_total);
   add(Kind::counter, "lockstep_replies_orphaned_total", "Replies dropped because the client had disconnected.",
       &M::orphans_total);

@@ -33,7 +33,7 @@ struct AdminHandlers {
   std::function<std::string()> hash;
   std::function<std::string(bool request)> snapshot;  ///< Returns snapshot status; `request` also starts a snapshot.
   ClusterHandler cluster = {};                        ///< Serves /cluster. If empty, /cluster returns 404.
-  /// Serves /hash/actors?after=BATCH&last=BATCH.
+  /// Serves /hash/actors?after=BATCH&last=BATCH, which returns the hashes of each actor that ran in that range.
   std::function<std::string(std::uint64_t after, std::uint64_t last)> actor_hashes = {};
   std::function<Health()> health = {};                                          ///< Serves /livez and /readyz.
   std::function<std::string()> accept_clock = {};                               ///< Serves POST /clock/accept.
@@ -45,7 +45,8 @@ struct AdminHandlers {
 
 class AdminServer {
  public:
-  /// Binds `config.admin`, writes the local token to the data directory and starts serving. Port 0 picks a free port.
+  /// Binds `config.admin` and starts serving. Port 0 picks a free port. Also writes an access token for clients on this
+  /// host to the data directory (see admin_token.hpp).
   [[nodiscard]] static Result<std::unique_ptr<AdminServer>> start(const NodeConfig& config, AdminHandlers handlers);
   [[nodiscard]] const io::Endpoint& endpoint() const { return endpoint_; }
 

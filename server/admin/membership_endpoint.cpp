@@ -89,7 +89,8 @@ std::string handle_membership_request(MembershipChanger& changer, const std::str
   }
   return print(*request_id,
                changer.reply(*request_id)
-                   .value_or(MembershipReply{Outcome::unknown, "a newer change overwrote this result", 0, 0}));
+                   .value_or(MembershipReply{Outcome::unknown,
+                                             "a newer change overwrote this result; check 'cluster status'", 0, 0}));
 }
 
 }  // namespace lockstep::cluster

@@ -15,13 +15,13 @@ namespace lockstep {
 MemberMigration::MemberMigration(const NodeEnvironment& env, StateMachine& state, const UpgradeMessageHeader& order)
     : env_(env), state_(state), order_(order) {
   if (order.step != UpgradeStep::rehearse) {
-    finish(upgrade_failure("it restarted after the rehearsal; run the command again"));
+    finish(upgrade_failure("the node restarted after the trial migration; run the command again"));
   } else if (state.snapshots() == nullptr) {
-    finish(upgrade_failure("it is fenced (diverged) or halted (by a crashing handler); repair or remove it first"));
+    finish(upgrade_failure("the node is fenced (diverged) or halted (a handler crashes); repair or remove it first"));
   } else if (!env.config.next_release) {
-    finish(upgrade_failure("it has no releases directory; set [node] releases and restart it"));
+    finish(upgrade_failure("the node has no releases directory; set [node] releases and restart it"));
   } else {
-    log(LogLevel::info, "upgrade", "rehearsing the upgrade to release {}", order.release);
+    log(LogLevel::info, "upgrade", "starting a trial migration to release {}", order.release);
     next_ = env.config.next_release();
     if (env.is_member()) previous_snapshot_ = state.snapshots()->reply().last_index;
     snapshot_request_ = state.snapshots()->request_snapshot();
@@ -38,7 +38,7 @@ void MemberMigration::on_order(const UpgradeMessageHeader& order) {
   if (report_ && report_->header.step == UpgradeStep::rehearsed)
     report_.reset();
   else
-    finish(upgrade_failure("it restarted after the rehearsal; run the command again"));
+    finish(upgrade_failure("the node restarted after the trial migration; run the command again"));
 }
 
 bool MemberMigration::poll() {

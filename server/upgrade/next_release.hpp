@@ -36,8 +36,8 @@ class NextRelease {
   virtual ~NextRelease() = default;
   /// Runs `job` on another thread. Destroying the future waits for that thread.
   [[nodiscard]] virtual std::future<Result<UpgradeMessage>> start(Job job) = 0;
-  /// Has the next release's executable migrate the state with run_migration_task(), and waits for the result. Call from
-  /// a job passed to start().
+  /// Runs `task` in the next release's executable (see run_migration_task()) and waits for the result. Call from a job
+  /// passed to start().
   [[nodiscard]] virtual Result<UpgradeMessage> migrate(const MigrationTask& task) = 0;
   /// Makes migrate() fail soon. Thread-safe.
   virtual void cancel() {}

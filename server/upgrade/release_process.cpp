@@ -79,8 +79,8 @@ Result<UpgradeMessage> ReleaseProcess::rehearse(const MigrationTask& task) const
 }
 
 Result<Digest> ReleaseProcess::run_trial(const std::string& snapshot_path, const Genesis& genesis) {
-  // The executable must not be opened as descriptor 3 or 4, which the child overwrites. It gets a higher number here,
-  // because two files are opened before it: the caller's snapshot and `input`.
+  // The child is started through the executable's file descriptor. That must not be 3 or 4, which the child uses for
+  // its report and its input. The number is higher, because the caller's snapshot and `input` are opened first.
   const Descriptor input = LOCKSTEP_TRY(create_memory_file("genesis"));
   LOCKSTEP_TRY(write_memory_file(input.get(), encode(genesis)));
   ReleaseProcess process("");

@@ -20,7 +20,7 @@ std::string participant_name(std::uint64_t id) {
   return id == 0 ? "the node" : fmt::format("node {}", id);
 }
 
-/// Explains how the reports of two members differ. Returns an empty string if they agree.
+/// Explains how the reports of two members differ, as text that follows "nodes 1 and 2 ". Empty if they agree.
 std::string report_difference(const UpgradeRecord& one, const UpgradeRecord& other) {
   if (one.to.application != other.to.application || one.new_build != other.new_build)
     return "have different executables of the new release; install the same file on all members";
@@ -66,8 +66,8 @@ void UpgradeCoordinator::abandon(std::string reason) {
 void UpgradeCoordinator::on_report(std::uint64_t sender, const UpgradeMessage& report) {
   if (report.header.attempt != request_.attempt) return;
   if (report.header.step == UpgradeStep::failed)
-    abandon(fmt::format("the {} failed on {}: {}", is_frozen() ? "migration" : "rehearsal", participant_name(sender),
-                        report.record.reason));
+    abandon(fmt::format("the {} failed on {}: {}", is_frozen() ? "migration" : "trial migration",
+                        participant_name(sender), report.record.reason));
   else if (report.header.step == (is_frozen() ? UpgradeStep::migrated : UpgradeStep::rehearsed))
     reports_[sender] = report;
 }
@@ -98,7 +98,7 @@ bool UpgradeCoordinator::has_all_reports() {
       abandon(fmt::format("node {0} is unreachable; start it, or pass --without {0}", each.id));
     if (now_ns_ >= deadline_ns_)
       abandon(fmt::format("{} did not finish the {}", participant_name(each.id),
-                          is_frozen() ? "migration within --max-pause" : "rehearsal within --timeout-ms"));
+                          is_frozen() ? "migration within --max-pause" : "trial migration within --timeout-ms"));
   }
   if (are_connected) all_connected_ns_ = now_ns_;
   return has_all;
@@ -117,7 +117,7 @@ void UpgradeCoordinator::compare_reports() {
   }
   if (!progress_.reason.empty()) return;  // The members disagree, so there is no common plan.
   progress_.plan = expected.record.reason;
-  check_exclusions();  // The membership may have changed during the trial migration.
+  check_exclusions();  // Validate --without again, because the membership may have changed during the trial migration.
   if (!request_.is_dry_run && progress_.expected_pause_ms > request_.max_pause_ms)
     abandon(
         fmt::format("the expected pause of {} ms exceeds --max-pause; pass --max-pause {}, and give clients a longer "
@@ -132,7 +132,7 @@ bool UpgradeCoordinator::freeze() {
   const std::int64_t pause_end_ns = now_ns_ + std::int64_t{request_.max_pause_ms} * 1'000'000;
   deadline_ns_ = std::min(deadline_ns_, pause_end_ns);
   if (now_ns_ >= deadline_ns_) {
-    abandon("the leader timed out logging the record that pauses writes; check its disk and its load");
+    abandon("the leader could not pause writes within --max-pause or --timeout-ms; check its disk and its load");
     return end_abandoned();
   }
   if (!sequencer_.freeze()) return true;

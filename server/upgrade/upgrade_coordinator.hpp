@@ -90,7 +90,7 @@ class UpgradeCoordinator {
   UpgradeRecord freeze_;
   std::int64_t now_ns_;
   std::int64_t deadline_ns_;       // End of the time allowed for the current phase.
-  std::int64_t all_connected_ns_;  // The last time at which all participants were connected.
+  std::int64_t all_connected_ns_;  // When all participants were last connected. Starts the reconnect timeout.
   std::int64_t next_order_ns_ = 0;
   bool has_ended_ = false;
 };

@@ -197,7 +197,7 @@ void Actor::on(const ErrorText&, Context&) {
   for (const char letter : std::string_view(__PRETTY_FUNCTION__)) fold(letter);
 }
 
-/// Stands for two versions of a program in one cluster, and for a fix.
+/// Computes a different fee in the second build, like a program whose code changed between two versions.
 void Actor::on(const Fee&, Context& cx) {
   sum += CORPUS_SECOND_BUILD && sum == 20 ? 7 : 10;
   cx.reply<Sum>(sum);

@@ -177,7 +177,7 @@ def commands_verify_the_node_and_files_reload():
         fails(7, ["cannot verify"], *query, "--tls-ca", "tool.pem")
         for name in ("other.test", "127.0.0.2"):
             fails(7, ["mismatch"], *trusting, "--tls-server-name", name)
-        fails(7, ["refusing to send the token"], *query[:-1], f"0.0.0.0:{node.port('listen')}", "--token-file", "token")
+        fails(7, ["cannot send the token"], *query[:-1], f"0.0.0.0:{node.port('listen')}", "--token-file", "token")
 
         established, valid = connect(node.port("listen")), Path("credentials").read_text()
         Path("credentials").write_text(f"1 {token}\n")

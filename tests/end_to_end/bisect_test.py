@@ -151,7 +151,7 @@ def the_majority_has_overwritten_its_evidence(cluster):
     send_event(leader, "branch", 20_000)
     cluster.start(2)
     bundles = take_bundles(cluster)
-    fails(1, ["has no bundle that covers"], cards, "hash", "compare", *bundles)
+    fails(1, ["has no divergence bundle that covers"], cards, "hash", "compare", *bundles)
     expect(bisect(bundles), "handler", "cards.Faults/1.plain", "07")
     assert "evidence_bytes" in bisect(bundles, salt=3)["undetermined"][0]
 

@@ -39,7 +39,7 @@ def wait_replaced(leader, reason):
 
 
 def stuck_threads():
-    for name, reason in (("executor-0", "its executors have stalled"), ("perimeter", "its thread 'perimeter' is stuck")):
+    for name, reason in (("executor-0", "the executors have stalled"), ("perimeter", "thread 'perimeter' is stuck")):
         cluster.wait_healthy()
         leader = cluster.leader()
         thread = thread_named(cluster.nodes[leader], name)
@@ -80,7 +80,7 @@ def frozen_disk():
     node, total = cluster.nodes[0], poison_add(cluster, 1)
     run("fsfreeze", "--freeze", cluster.data(0))
     try:
-        wait_replaced(0, "its disk has stalled")
+        wait_replaced(0, "the disk has stalled")
         # The frozen disk must not block queries or the liveness check.
         assert poison_total(node) >= total and node.get("/livez") == "ok\n"
         node.process.terminate()

@@ -50,7 +50,7 @@ def fenced_member_votes(cluster):
     cluster.wait("node 3 is fenced", lambda: "fenced" in cluster.nodes[faulty].try_status())
     assert cluster.nodes[faulty].metrics()["lockstep_cluster_fenced"] == 1
     assert cluster.status(faulty)["applied_batch"] == cluster.nodes[faulty].status()["fenced"]["at_batch"] > 0
-    assert "it is fenced" in cluster.nodes[faulty].get("/readyz", 503)
+    assert "the node is fenced" in cluster.nodes[faulty].get("/readyz", 503)
     cluster.wait("the leader reports the divergence",
                  lambda: cluster.nodes[cluster.leader()].metrics().get('lockstep_cluster_peer_diverged{node="3"}') == 1)
     fails(1, [f"lockstep cluster unfence --data {cluster.data(faulty)}"],

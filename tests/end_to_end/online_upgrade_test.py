@@ -59,7 +59,7 @@ def failures_leave_the_old_release():
         with fault(cluster, 1, "crash-migration"):
             fails(5, ["the migration failed on node 2", "crashed"], *cluster.upgrade_command(2))
         with fault(cluster, 1, "hang-rehearsal"):
-            fails(5, ["rehearsal within --timeout-ms"], *cluster.upgrade_command(2, "--timeout-ms", "1000"))
+            fails(5, ["trial migration within --timeout-ms"], *cluster.upgrade_command(2, "--timeout-ms", "1000"))
         with fault(cluster, 1, "hang-migration") as reached, Process(*cluster.upgrade_command(2)) as command:
             reached()
             assert cluster.query(4, "ledger.GetTotal")["requests"] > 0, "queries must run while writes are paused"

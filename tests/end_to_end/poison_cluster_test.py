@@ -74,7 +74,7 @@ def halted_cluster_resumes(cluster):
 def absent_members_agree(cluster):
     cluster.stop(2)
     invocation = halt(cluster)
-    fails(5, ["node 3 did not answer"], lockstep, "skip", invocation, "--admin", cluster.admin(0))
+    fails(5, ["node 3 did not reply"], lockstep, "skip", invocation, "--admin", cluster.admin(0))
     skip(cluster, invocation, "--ignore-unreachable")
     assert poison_add(cluster, 1) == 3
     cluster.start(2)  # This member would crash if it executed the invocation.

@@ -218,7 +218,7 @@ void fill_each_sector_at_random(Campaign& campaign, const Image& image) {
       });
 }
 
-/// Copies each written sector over every other one, to simulate misdirected writes.
+/// Simulates misdirected writes: for each pair of written sectors, copies one over the other.
 void copy_sectors(Campaign& campaign, const Image& image) {
   struct Place {
     std::string file;

@@ -329,7 +329,7 @@ TEST_CASE("a corrupt truncation record is repaired while the log is still shorte
     fixture.members.fabric().heal();
     REQUIRE(
         fixture.wait([&] { return fixture.members.all_caught_up() && status().durable_index == status().last_index; }));
-    // Skip seeds where the log regrew to its old length, or the discarded batches never reached the disk.
+    // The test needs a truncation record on disk, and a log that is still shorter than before. Skip other seeds.
     if (status().last_index >= lost || truncate_blocks(fixture.members.at(first).disk()).empty()) continue;
     covered = true;
     const std::uint64_t replaced = status().last_index;

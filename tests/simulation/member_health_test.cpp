@@ -53,18 +53,18 @@ struct Fixture {
 };
 
 TEST_CASE_FIXTURE(Fixture, "a leader that makes no progress is replaced and reports why") {
-  std::string reason = "it has no working leader";
+  std::string reason = "no working leader is known";
   SUBCASE("frozen disk") {
-    members.set_disk(leader, Pace::stopped), reason = "its disk has stalled";
+    members.set_disk(leader, Pace::stopped), reason = "the disk has stalled";
   }
   SUBCASE("slow disk") {
     members.set_disk(leader, Pace::very_slow), reason = "";
   }
   SUBCASE("stuck executor") {
-    members.pause_executors(leader, 100 * election_ns), reason = "its executors have stalled";
+    members.pause_executors(leader, 100 * election_ns), reason = "the executors have stalled";
   }
   SUBCASE("stuck replicator") {
-    members.pause(leader, 100 * election_ns), reason = "its replicator is not running, so its status is out of date";
+    members.pause(leader, 100 * election_ns), reason = "replication is not running, so the status is out of date";
   }
   SUBCASE("cannot send") {
     members.fabric().cut(leader, second), members.fabric().cut(leader, third);
@@ -95,7 +95,7 @@ TEST_CASE_FIXTURE(Fixture, "a leader keeps leading if no quorum would be faster 
   }
   SUBCASE("the followers' disks are frozen") {
     members.set_disk(second, Pace::stopped), members.set_disk(third, Pace::stopped);
-    reason = "no quorum has confirmed its progress recently";
+    reason = "the leader has not heard from a quorum of working voters recently";
   }
   run_for(15 * election_ns);
   CHECK(members.status(leader)->term == term);
@@ -121,7 +121,7 @@ TEST_CASE_FIXTURE(Fixture, "a voter that lost batches does not help to elect a m
   members.start(second);
   members.start(third);
   CHECK_FALSE(members.wait([&] { return members.leader().has_value(); }, 10 * election_ns));
-  CHECK(not_ready(third) == "it has lost acknowledged batches");
+  CHECK(not_ready(third) == "the node has lost acknowledged batches");
   members.start(leader);
   heal_and_check();
   kill(*members.leader() == third ? second : *members.leader());
@@ -143,7 +143,7 @@ TEST_CASE_FIXTURE(Fixture, "a copy from an idle cluster is detected once its mem
   members.start(second);
   members.start(third);
   CHECK_FALSE(members.wait([&] { return members.leader().has_value(); }, 10 * election_ns));
-  CHECK(not_ready(third) == "it has lost acknowledged batches");
+  CHECK(not_ready(third) == "the node has lost acknowledged batches");
   members.start(leader);
   heal_and_check();
 }
@@ -153,10 +153,10 @@ TEST_CASE_FIXTURE(Fixture, "two erased members that still have bootstrap set do 
   for (const std::uint32_t member : {second, third}) members.replace_disk(member, MemoryDisk()), members.start(member);
   const auto elects = [&] { return members.wait([&] { return members.leader().has_value(); }, 6 * election_ns); };
   CHECK_FALSE(elects());
-  CHECK(not_ready(second) == "it waits for all initial members to connect");
+  CHECK(not_ready(second) == "the node is waiting for all initial members to connect");
   members.start(leader);
   CHECK_FALSE(elects());
-  CHECK(not_ready(second) == "it has lost acknowledged batches");
+  CHECK(not_ready(second) == "the node has lost acknowledged batches");
   CHECK(members.violation() == "");
 }
 

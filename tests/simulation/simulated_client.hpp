@@ -89,7 +89,7 @@ class SimulatedClient {
  private:
   [[nodiscard]] bool is_ready() const { return session_.state() == client::Session::State::ready; }
 
-  /// Sends and receives pending bytes. If disconnected for any reason, reconnects at random. Returns is_ready().
+  /// Sends and receives pending bytes. If disconnected, reconnects with probability 1/3. Returns is_ready().
   bool poll(FakeNetwork& network) {
     read(network);
     if (!session_.is_connected() && below(3) == 0) {

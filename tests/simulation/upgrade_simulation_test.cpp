@@ -201,7 +201,7 @@ TEST_CASE("a migration that fails on one member is abandoned, and a later attemp
     CHECK((rollout.agent().status().progress.frozen_batch != 0) == when_frozen);
     rollout.check(1);
   };
-  expect("the rehearsal failed on node 3", false, HookFault::throws);
+  expect("the trial migration failed on node 3", false, HookFault::throws);
   expect("the hook failed", true, HookFault::throws);
   expect("nodes 1 and 3 computed different states", true, HookFault::differs);
   expect("node 3 did not finish the migration", true, HookFault::none, fail(ErrorCode::busy, "hangs"));

@@ -35,7 +35,7 @@ void print_store(const SourceFrame& frame) {
 
 void print_first_difference(const Application& application, const Bisection& found) {
   if (found.invocation) {
-    fmt::print("\nThe first result that differs is that of {}\n",
+    fmt::print("\nThe results first differ in {}\n",
                fmt::to_string(describe_invocation(application, *found.invocation)));
     if (!found.message.empty()) fmt::print("  {:.500}\n", found.message);
   }
@@ -96,7 +96,7 @@ ExitCode bisect_command(const Application& application, const BisectOptions& opt
 
 void add_bisect(cli::Command group, const Application& application) {
   auto options = std::make_shared<BisectOptions>();
-  cli::Command command = group.add("bisect", "Find the invocation, field and source line at which two nodes diverged",
+  cli::Command command = group.add("bisect", "Find the handler call, field and source line where two nodes diverged",
                                    [options, &application] { return bisect_command(application, *options); });
   command.text("A", &options->paths.front(), "Divergence bundle or data directory of one node").required();
   command.text("B", &options->paths.back(), "Divergence bundle, data directory or admin address of another node")

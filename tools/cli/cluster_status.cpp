@@ -170,9 +170,9 @@ std::string member_problem(const ClusterRow& row) {
   constexpr std::uint64_t max_lag = 64;  // Allows for the batches that are in flight under load.
   if (row.error) return row.error->message;
   if (!row.not_ready.empty()) return row.not_ready;
-  if (row.has_clock_alarm) return "its clock disagrees with cluster time";
-  if (row.is_disk_full) return "its disk is full";
-  if (row.role == repairing_role || !row.lag || *row.lag > max_lag) return "it has not caught up with the leader";
+  if (row.has_clock_alarm) return "the clock disagrees with cluster time";
+  if (row.is_disk_full) return "the disk is full";
+  if (row.role == repairing_role || !row.lag || *row.lag > max_lag) return "not caught up with the leader";
   return {};
 }
 

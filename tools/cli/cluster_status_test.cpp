@@ -195,8 +195,8 @@ TEST_CASE("a leader that is stalled, stuck or deposed does not make the cluster 
   MemberState follower{.node = 2};
   std::string reason = "no reachable leader";
   SUBCASE("stalled") {
-    page["not_ready"] = "its disk has stalled";
-    reason = "the leader, node 1, is not ready: its disk has stalled";
+    page["not_ready"] = "the disk has stalled";
+    reason = "the leader, node 1, is not ready: the disk has stalled";
   }
   SUBCASE("stuck") {
     page["cluster"]["stale"] = true;

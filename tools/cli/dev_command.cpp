@@ -206,7 +206,7 @@ Result<void> DevCluster::watch(DevNode& node) {
   }
   if (node.is_serving || ::access(directory_.node_path(node.id, ".json").c_str(), F_OK) != 0) return {};
   node.is_serving = true;
-  // The node has started, so rewrite its configuration file without `bootstrap`.
+  // The node has data now, so remove `bootstrap` (permission to create a new cluster) from its configuration file.
   LOCKSTEP_TRY(directory_.write_config(node.id, addresses(admin_port)));
   if (!is_announced_) return {};
   return say("restarted", {{"node", node.id}, {"pid", node.process.pid()}},

@@ -65,7 +65,7 @@ class RecordLines {
     if (in_range_) return {};
     return fail(ErrorCode::usage, fmt::format("{} has no records in the range {}; its sequence numbers run from {} {}",
                                               options.data, options.range, first_seq_,
-                                              range_.last < first_seq_ ? "on" : fmt::format("to {}", last_seq_)));
+                                              range_.last < first_seq_ ? "onward" : fmt::format("to {}", last_seq_)));
   }
   [[nodiscard]] Result<void> check_type() const { return printer_.check_type(); }
   [[nodiscard]] bool corrupt() const { return corrupt_; }
@@ -200,7 +200,9 @@ Result<SeqRange> range_of_newest(Disk& disk, const JournalDumpOptions& options, 
 }
 
 Result<ExitCode> dump(const JournalDumpOptions& options) {
-  constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Used as the last seq, to avoid scanning for the real one.
+  // Finding the journal's last sequence number takes a scan. Use this placeholder instead, unless the range counts from
+  // the end.
+  constexpr std::uint64_t unbounded = UINT64_MAX / 2;
   PosixDisk disk;
   const bool counts_from_end = options.range.find('-') != std::string::npos;
   const auto last_seq = LOCKSTEP_TRY(counts_from_end ? last_readable_seq(disk, options.data) : unbounded);

@@ -37,7 +37,7 @@ void print_lint_report(const lint::Report& result) {
   fmt::print("checked {}: {}, {} accepted, {} not followed\n", pluralize(result.handlers, "handler"),
              pluralize(result.findings.size(), "finding"), result.accepted.size(), result.not_followed.size());
   if (!result.findings.empty())
-    fmt::print("to accept a finding, write above its line: // lockstep-lint: allow {}: REASON\n",
+    fmt::print("to accept a finding, add this comment above its line: // lockstep-lint: allow {}: REASON\n",
                result.findings.front().rule->name);
 }
 
@@ -57,7 +57,7 @@ void add_lint(cli::Command parent, const Application& application) {
                                     [&application, json] { return lint_command(application, *json); });
   command.json_flag(json.get());
   command.set_footer(
-      "To accept a finding, write above its line: // lockstep-lint: allow RULE: REASON\n"
+      "To accept a finding, add this comment above its line: // lockstep-lint: allow RULE: REASON\n"
       "Exit status: 0 no findings; 1 findings; 5 debug information, source files or objdump are missing.");
 }
 

@@ -26,7 +26,7 @@ CLI::Validator integer_in_range(std::uint64_t lowest, std::uint64_t highest) {
           "", "whole"};
 }
 
-/// Validates a rate per second. CLI::Range would accept NaN.
+/// Validates a rate per second. CLI::Range would accept NaN. CLI11 prints the option's name before the message.
 CLI::Validator valid_rate() {
   return {[](const std::string& text) {
             double number = 0;

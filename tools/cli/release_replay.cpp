@@ -163,7 +163,8 @@ class ReleaseRunner {
                             release.genesis.release));
   }
 
-  /// Returns true if a replay of the release can start at or before `batch` without a migration.
+  /// Returns true if a state is available from which to replay `release` up to `batch`, so that the migration from the
+  /// previous release need not be repeated.
   [[nodiscard]] bool has_state(const Release& release, std::uint64_t batch) const {
     if (release.first_batch() <= directory_.first().batch || !activation_file(states_, release).empty()) return true;
     return std::ranges::any_of(directory_.snapshots(), [&](const Position& at) {

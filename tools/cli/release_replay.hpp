@@ -16,8 +16,8 @@ namespace lockstep {
 
 struct ReleaseOptions {
   std::string releases = {};  ///< The directory that holds the executable of each release.
-  std::uint32_t part = 0;     ///< In a child process: the release to run.
-  std::string states = {};    ///< In a child process: the temporary directory for snapshots.
+  std::uint32_t part = 0;     ///< In a child process: the release whose batches it replays.
+  std::string states = {};    ///< In a child process: the directory in which children pass state to each other.
 
   void add_to(cli::Command command);
   /// Returns " --releases DIR", to append to a command that is suggested to the user. Returns "" without that option.

@@ -57,7 +57,7 @@ void print_text(const ReplayCommandOptions& options, const DataDirectory& direct
     fmt::print("replayed {} journal ranges in {} jobs; the snapshots between the ranges match\n", run.parts,
                std::min(run.parts, options.jobs));
   if (run.parts < options.jobs)
-    fmt::print("note: too few usable snapshots to split the journal among all jobs; raise `keep` in [snapshots]\n");
+    fmt::print("note: too few usable snapshots to split the journal among all jobs; raise [snapshots] keep\n");
   if (options.replay.checked) fmt::print("checked mode found no untracked writes or forbidden calls\n");
   if (directory.tail()) fmt::print("note: {}\n", describe(*directory.tail()));
   if (!options.verify) {

@@ -194,7 +194,7 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
     if (hangup.wait(0)) service_.reload(*node_);
     if (node_->upgrades() != nullptr && node_->upgrades()->wants_switch()) LOCKSTEP_TRY(switch_release());
     if (!node_->wants_reopening()) continue;
-    log(LogLevel::info, "node", "restarting the node in this process: reopening the data directory");
+    log(LogLevel::info, "node", "restarting the node within the same process to reopen the data directory");
     keep_addresses();
     LOCKSTEP_TRY(stop());
     node_.reset();
@@ -279,7 +279,7 @@ Result<void> migrate_for_node(const Application& application, ServeOptions& opti
   LOCKSTEP_TRY(open_client_access(options.config));
   LOCKSTEP_TRY(fit_to_host(options.config, host_limits()));
   if (!options.config.resp.empty() && options.program.resp == nullptr)
-    return fail(ErrorCode::usage, "the node serves the Redis protocol, but this release does not support it");
+    return fail(ErrorCode::usage, "the node serves the Redis protocol, but the new release does not support it");
   return run_migration_process(application, options.config);
 }
 

@@ -67,7 +67,7 @@ Result<void> skip_through_member(const std::string& admin, const InvocationId& i
   if (options.json) {
     print_json_line({{"schema", "lockstep.skip/2"}, {"invocation", id.text()}, {"admin", admin}});
   } else {
-    fmt::print("the cluster skips invocation {}; its members resume automatically\n", id.text());
+    fmt::print("the cluster will skip invocation {}; its members will resume automatically\n", id.text());
   }
   return {};
 }

@@ -149,8 +149,8 @@ Result<nlohmann::json> take(const SnapshotTakeOptions& options) {
   while (page->value("done", std::uint64_t{0}) < request_id) {
     if (std::chrono::steady_clock::now() > deadline)
       return fail(ErrorCode::incomplete,
-                  fmt::format("{}: no snapshot within {} ms; the node keeps trying; a large state needs a longer "
-                              "--timeout-ms, and a cluster needs a leader and a majority",
+                  fmt::format("{}: the snapshot did not finish within {} ms, but the node keeps trying; a large state "
+                              "needs a longer --timeout-ms, and a cluster needs a leader and a majority",
                               options.admin, options.timeout_ms));
     std::this_thread::sleep_for(std::chrono::milliseconds(20));
     page = parse_page(admin_get(at, "/snapshot", options.timeout_ms), options.admin);

@@ -52,7 +52,7 @@ Result<CheckedUpgrade> check_upgrade_from(const Application* application, const 
 void print_checked_upgrade(const CheckedUpgrade& checked) {
   const UpgradePlan& plan = checked.plan;
   fmt::print("{}", plan.text());
-  if (!plan.is_compatible()) return fmt::print("INCOMPATIBLE: correct the refused changes\n");
+  if (!plan.is_compatible()) return fmt::print("INCOMPATIBLE: correct the problems listed above\n");
   if (plan.from == plan.to && !plan.changes.empty())
     fmt::print("to upgrade running nodes, pass {{.release = {}}} to lockstep::run()\n", plan.from + 1);
   fmt::print("compatible: {}\n", checked.has_tried_migration ? "the trial migration of the snapshot succeeded"

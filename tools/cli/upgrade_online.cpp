@@ -78,7 +78,7 @@ ExitCode OnlineUpgrade::run() {
   // Retry if the leader changed during the rehearsal (the trial migration). Writes are not yet paused at that stage, so
   // a retry does not affect clients.
   for (int retries = 3; retries > 0 && std::exchange(lost_leadership_, false); --retries) {
-    say("the leader changed during the rehearsal; starting again");
+    say("the leader changed during the trial migration; starting again");
     nodes_.clear();
     attempt_ += 2;
     began_ = std::chrono::steady_clock::now();
@@ -102,7 +102,7 @@ Result<void> OnlineUpgrade::upgrade() {
     say(fmt::format("release {} is already running; the next release is {}", from_, from_ + 1));
     return {};
   }
-  say(fmt::format("rehearsing the upgrade from release {} to {} on a new snapshot", from_, options_.release));
+  say(fmt::format("running a trial migration from release {} to {} on a new snapshot", from_, options_.release));
   LOCKSTEP_TRY(await_decision());
   result_["outcome"] = is_dry_run_ ? "rehearsed" : "upgraded";
   if (!is_dry_run_) return await_members();
@@ -163,8 +163,8 @@ Result<void> OnlineUpgrade::await_decision() {
     }
     for (const WatchedNode& node : nodes_) {
       if (node.release() == options_.release) return {};
-      // A new or restarted leader that still runs the old release accepts requests only if its log has no record that
-      // activates the new release. The upgrade has therefore been abandoned.
+      // The upgrade has been abandoned if a new or restarted leader accepts requests while it runs the old release. It
+      // would not accept them if its log held the record that activates the new release.
       if (node.leads() && (node.term() > term_ || (&node == leader_ && !is_known)))
         return abandoned("the leader changed or restarted; run the command again", is_known);
     }
@@ -230,7 +230,7 @@ Result<void> OnlineUpgrade::abandoned(const std::string& reason, bool by_electio
   lost_leadership_ = by_election && !result_.contains("plan") && !was_interrupted_;
   result_["outcome"] = "abandoned";
   return fail(ErrorCode::incomplete,
-              fmt::format("the upgrade was abandoned, and release {} continues: {}", from_, reason));
+              fmt::format("the upgrade was abandoned, and release {} is still running: {}", from_, reason));
 }
 
 /// Returns true if the node has not replied for much longer than it takes to switch to the new executable.

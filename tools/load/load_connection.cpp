@@ -53,7 +53,7 @@ Result<std::vector<LoadConnection>> LoadConnection::open_all(const LoadOptions& 
   return connections;
 }
 
-/// Connects to the leader by trying each node in turn. If a node answers not_leader, an election may be in progress, so
+/// Connects to the leader by trying each node in turn. If a node replies not_leader, an election may be in progress, so
 /// the search repeats for up to 10 s.
 Result<LoadConnection> LoadConnection::open_on_leader(const LoadOptions& options, Search& search) {
   const client::Deadline deadline = std::chrono::steady_clock::now() + std::chrono::seconds(10);

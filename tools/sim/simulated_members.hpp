@@ -208,8 +208,8 @@ class SimulatedMembers {
   void open(std::uint32_t member, const resp::Application* resp, NodeConfig config, io::Network* peers);
   void poll_once(std::uint32_t member);
   Result<void> switch_release(std::uint32_t member);
-  /// Returns the latest timestamp that a batch may have. One wrong clock must not affect timestamps, so the limit is
-  /// based on the member clock that was second furthest ahead, plus an allowance for drift.
+  /// Returns the highest batch timestamp that the simulation accepts as correct. The cluster must tolerate one wrong
+  /// clock, so the limit is based on the member clock that was second furthest ahead, plus an allowance for drift.
   [[nodiscard]] std::int64_t latest_plausible_ns();
 
   /// Passes the member's newly recorded state hashes to ClusterOracle, which compares them across members.

@@ -23,7 +23,8 @@
 
 namespace lockstep {
 
-/// Dispatches one message type to one actor type. Exactly one of `handle` and `reply` is set.
+/// Dispatches one message type to one actor type. `reply` is set for a read-only query, and `handle` for any other
+/// message.
 struct Handler {
   std::uint32_t message_type = 0;
   const char* message_name = nullptr;

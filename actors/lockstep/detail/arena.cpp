@@ -104,8 +104,8 @@ inline bool Arena::is_block(Link link, std::uint64_t bytes) const {
 /// Checks each free-list node that the allocator may read for size class `list`. If a node is corrupt, records a trap
 /// and returns false. Does not throw, because destructors and the executor also use the allocator.
 [[gnu::always_inline]] inline bool Arena::check_free_list(std::uint32_t list) const {
-  // The first free block of each size class (its anchor) links to that of a larger class. Requiring the classes to
-  // increase also detects a cycle in these links.
+  // Several size classes share one entry of header().anchors. That entry starts a list of the first free block of each
+  // such class (its anchor), in ascending class order. Checking that order also detects a cycle in the list.
   std::uint32_t least_class = 0;
   for (Link link = header().anchors[list % std::size(header().anchors)]; !link.is_null();) {
     if (!is_block(link, sizeof(FreeBlock))) return note_corrupt_free_list();
@@ -272,8 +272,9 @@ void Arena::release(Outgrown& block) {
   block = {};
 }
 
-/// When a container grows, its old block is not freed at once. This function frees such blocks of size class `list`, so
-/// that allocate() can reuse them. It skips small blocks, of at most 1/1024 of the arena's capacity.
+/// When a container grows, its old block stays allocated for a while, so that a write through a stale reference can be
+/// detected. This function frees such blocks of size class `list` early, so that allocate() can reuse them. It skips
+/// small blocks, of at most 1/1024 of the arena's capacity.
 [[gnu::noinline]] void Arena::release_outgrown_for(std::uint32_t list) {
   if (class_bytes(list) <= capacity_bytes() / 1024) return;
   for (Outgrown& block : outgrown_) {

@@ -80,7 +80,8 @@ static_assert(offsetof(ArenaHeader, blocks) == 4 && offsetof(ArenaHeader, anchor
 /// they are stored together in one CPU cache line.
 struct PageState {
   std::uint64_t dirty_lines = 0;  ///< Bit i is set if the i-th 64-byte line may have changed since the last hashing.
-  std::uint64_t checksum = 0;     ///< Checksum of the lines that are not dirty. Only the ArenaOwner uses it.
+  /// Checksum of the 64-byte lines that are not dirty. The ArenaOwner uses it to detect memory corruption.
+  std::uint64_t checksum = 0;
 };
 
 /// The current location of an arena.
@@ -244,7 +245,7 @@ class Arena {
   [[nodiscard]] std::uint32_t index() const { return index_; }
   /// The block that holds the actor struct.
   static constexpr Link first_block{sizeof(ArenaHeader) / 16};
-  /// Returns the address of the actor struct, like at(first_block). The arena must have been created with room for it.
+  /// Returns the address of the actor struct, like at(first_block). The arena must have been created to fit it.
   [[nodiscard]] std::byte* first_block_data() const { return base_ + sizeof(ArenaHeader); }
 
  private:
@@ -258,7 +259,8 @@ class Arena {
   struct Outgrown {
     Link link;  ///< Null in an unused slot.
     std::uint32_t bytes = 0;
-    std::uint64_t hash = 0;  ///< Hash of the block at the time of free_outgrown(). Used to detect later writes.
+    /// Hash of the block when its container moved out of it. A later change reveals a write through a stale reference.
+    std::uint64_t hash = 0;
   };
 
   [[nodiscard]] std::uint64_t distance_to(const void* address) const {
@@ -332,7 +334,9 @@ class Arena {
   // A write is saved in the undo log only if its offset is below this limit. 0 disables undo logging.
   std::uint64_t undo_limit_ = not_joined;
   WriteBarrier* barrier_;
-  ArenaHeader* header_ = nullptr;  // Points to base_, or to a temporary header while a query runs.
+  // Normally points to the header at base_. A query uses a separate header, so that allocating its temporary containers
+  // does not change the actor's state.
+  ArenaHeader* header_ = nullptr;
   const PageState* pages_ = nullptr;
   std::uint32_t index_ = 0;
   bool in_query_ = false;
@@ -341,7 +345,8 @@ class Arena {
   std::uint64_t memory_bytes_ = 0;
   ArenaOwner* owner_;
   MemoryQuota* quota_;
-  // The blocks that growing containers freed most recently, as a circular buffer. Used to detect stale writes to them.
+  // The old blocks of the containers that grew most recently, as a circular buffer. They are freed only later, so that
+  // a write through a stale reference can be detected.
   Outgrown outgrown_[8];
 };
 

@@ -108,6 +108,7 @@ const Conversion& ConversionPlan::plan(const StateType& was, TargetType is, cons
   const bool is_possible = is_struct                  ? plan_struct(result, path)
                            : container_step(is->kind) ? plan_container(result, path, owner)
                                                       : plan_number(result, path, owner);
+  // The text of each problem and action in this file follows "state field PATH ". See StateChange::text().
   if (!is_possible)
     problems_.push_back({path, fmt::format("cannot be converted from {} to {} automatically; list the field in Retires "
                                            "and set it in `void migrate(lockstep::From<{}>, lockstep::StateView old)`",

@@ -28,7 +28,7 @@ struct TargetType {
 
 struct Conversion {
   enum class Step { copy, integer, real, string, structure, array, optional, vector, ring, pool, map, stream };
-  /// Converts a field, or the keys or elements of a container.
+  /// Describes how to convert one part of a value: a struct's field, or a container's keys or elements.
   struct Part {
     const Conversion* conversion = nullptr;
     std::uint32_t old_offset = 0;

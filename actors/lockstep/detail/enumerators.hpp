@@ -19,8 +19,8 @@ namespace lockstep::detail {
 /// Maps names to values. An unsigned 64-bit value with its highest bit set is stored as a negative number.
 using Enumerators = std::map<std::string, std::int64_t, std::less<>>;
 
-/// The values to test when searching for an enum's enumerators: `first` to `last`, then the next `powers` powers of
-/// two.
+/// The values for which the compiler is asked for a name: every integer from `first` to `last`, followed by the powers
+/// of two above `last`. `powers` is the number of those powers.
 struct EnumCandidates {
   std::int64_t first, last;
   int powers;

@@ -48,7 +48,7 @@ void EventLog::make_room(std::uint64_t bytes, StreamRetention retention) {
   if (!fits_at_tail(bytes)) stored_.wrap = std::exchange(stored_.tail, 0U);
 }
 
-/// Moves the events to a larger block. If the arena has no room for that block and the stream may drop old events, the
+/// Moves the events to a larger block. If the arena has no space for that block and the stream may drop old events, the
 /// stream keeps its current block instead.
 void EventLog::grow(std::uint64_t bytes, StreamRetention retention) {
   std::uint32_t larger = retention.capacity_bytes;

@@ -41,7 +41,7 @@ struct StoredStream {
 
   Link data = {};
   std::uint32_t block_bytes = 0;
-  std::uint32_t buffer_bytes = 0;  ///< Size of the circular buffer, and offset of the index.
+  std::uint32_t buffer_bytes = 0;  ///< Size of the circular buffer. The index of event offsets follows the buffer.
   std::uint32_t head = 0;
   std::uint32_t tail = 0;
   std::uint32_t wrap = 0;

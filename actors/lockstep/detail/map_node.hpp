@@ -68,7 +68,7 @@ struct MapNode {
 using MapLeaf = MapNode<std::uint8_t, 48>;
 static_assert(sizeof(MapLeaf) == 256 && offsetof(MapLeaf, labels) == 16 && offsetof(MapLeaf, links) == 64);
 
-/// Returns a mask with bit i set if entry i of the leaf has the given label.
+/// Returns a mask with bit i set if entry i of the leaf has the given label (one byte of the hash of the entry's key).
 [[nodiscard]] inline std::uint64_t match_labels(const MapLeaf& leaf, std::uint8_t label) {
   std::uint64_t matches = 0;
 #ifdef __SSE2__

@@ -110,7 +110,8 @@ class MapTree {
     leaf.insert(leaf.count, label_of(key_of(link)), link);
     ++size_;
   }
-  /// Unlinks the entry at `at`, which must be up to date (see checked()). The caller frees the entry.
+  /// Removes an entry from the tree, but does not free it. The leaf and index cached in `at` must be current, which
+  /// checked() ensures.
   void erase(Position at) {
     auto& leaf = const_cast<MapLeaf&>(*at.leaf);
     leaf.erase(at.index);
@@ -130,7 +131,8 @@ class MapTree {
   }
 
  private:
-  // False for struct keys: their operator< may ignore some fields, so equivalent keys may have different hashes.
+  // True if equal keys have equal bytes, so that find() can rule out a key by its hash alone. False for struct keys:
+  // their operator< may ignore some fields, so equivalent keys may have different hashes.
   static constexpr bool has_bytewise_equality = std::is_scalar_v<K> || std::is_same_v<K, String>;
 
   struct Step {
@@ -149,7 +151,7 @@ class MapTree {
   }
   [[nodiscard]] static Key key_of(Link link) { return Traits::view(entry(link).first); }
   [[nodiscard]] static std::uint8_t label_of(Key key) {
-    if constexpr (std::is_scalar_v<K>) {  // Fibonacci hashing maps consecutive keys to different bytes.
+    if constexpr (std::is_scalar_v<K>) {  // Fibonacci hashing gives consecutive keys different one-byte labels.
       return static_cast<std::uint8_t>(static_cast<std::uint64_t>(key) * 0x9E3779B97F4A7C15U >> 56);
     }
     return static_cast<std::uint8_t>(Traits::hash(key) >> 56);
@@ -191,9 +193,9 @@ class MapTree {
     (right.is_null() ? last_ : writable(leaf_at(right).prev)) = left;
   }
 
-  /// Inserts a label and a link into `node`. If `node` is full, splits it and returns the new right sibling. When
-  /// appending to the last node of a level, the split leaves `node` full instead of half full, so that ascending
-  /// inserts waste no space.
+  /// Inserts `link` into `node`, with its search key or key fingerprint (`label`, see map_node.hpp). If `node` is full,
+  /// splits it and returns the new right sibling. When appending to the last node of a level, the split leaves `node`
+  /// full instead of half full, so that ascending inserts waste no space.
   template <class Node, class Label>
   static Link insert_or_split(Node& node, std::uint32_t index, Label label, Link link, bool is_last) {
     if (node.count < Node::capacity) {

@@ -62,7 +62,8 @@ struct Object {
   std::string name;  ///< Fully qualified.
   Type type;
   std::vector<Field> fields;  ///< Indexed by field id.
-  /// True if the fields are simple enough for flatc's generated verifier, which is faster than verify_message().
+  /// True if the object has only a few scalars, structs and strings. Such a message cannot expand to a huge size by
+  /// referring to the same data many times, so flatc's generated verifier can replace the slower verify_message().
   bool is_simple = false;
 };
 

@@ -100,7 +100,8 @@ class FlexVerifier {
     return true;
   }
 
-  /// A map's values are preceded by the offset of its keys, the width of its keys, and its length.
+  /// Verifies the keys of a FlexBuffers map whose `count` values start at `at`. The values are preceded by three
+  /// fields: the offset of the keys, the width of the keys, and the map's length.
   bool map_keys(std::size_t at, std::size_t width, std::size_t count) {
     if (at < 3 * width) return false;
     const std::size_t keys_at = target(at - 3 * width, width);

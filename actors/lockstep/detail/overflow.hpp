@@ -42,7 +42,8 @@ class Overflow {
   /// Calls visit(offset, bytes) for ranges that together hold all non-zero bytes. Does not read the unwritten end of a
   /// large block, so the time does not depend on the space that a container has only reserved.
   void for_each_written(const std::function<void(std::uint64_t, std::span<const std::byte>)>& visit) const;
-  /// Discards all blocks. Keeps the first extent, so that a small overflow needs no allocation.
+  /// Discards all blocks. Keeps the first extent's memory, so that later handlers can add small blocks without
+  /// allocating.
   void clear();
 
  private:

@@ -235,7 +235,7 @@ consteval auto printable_field_name() {
   return name;
 }
 
-/// Returns the index of the first field that padding follows, and the size of that padding.
+/// Returns the index of the first field that is followed by padding, and the size of that padding (0 if T has none).
 template <class T, class... Fields>
 consteval std::pair<std::size_t, std::size_t> find_padding(TypeList<Fields...>) {
   constexpr std::size_t sizes[] = {sizeof(Fields)...};
@@ -332,8 +332,8 @@ consteval bool check_state() {
   return detail::check_part<T, 0, T, false>();
 }
 
-/// Like check_state(), but for the elements of any container, including a local one. Accepts floats, because
-/// allow_floating_point is checked on the enclosing type.
+/// Fails to compile unless a container can hold T. Floating-point types are accepted here, because the container may be
+/// a local variable. If it is part of an actor's state, check_state() decides whether they are allowed.
 template <class T>
 consteval bool check_element() {
   detail::check_part<T, 0, T, true>();

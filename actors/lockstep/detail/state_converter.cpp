@@ -41,7 +41,8 @@ Stored stored_header(const StateReader& container) {
   return header;
 }
 
-/// Element i of a sequence is in slot `(head + i) & mask`.
+/// Maps an element's index to its position in the container's storage. A Ring starts at `head` and wraps around. The
+/// defaults describe an array or a Vector, where the position equals the index.
 struct SequenceSlots {
   std::uint64_t head = 0;
   std::uint64_t mask = UINT64_MAX;

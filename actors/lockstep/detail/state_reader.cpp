@@ -60,8 +60,8 @@ StateView StateReader::in_image(StateView view, std::span<const std::byte> image
 
 void StateReader::require(bool condition, const char* fault) const {
   if (condition) return;
-  throw StateError(fmt::format("cannot read the {} at offset {} of the image: {}", view_.descriptor().name_of(type_),
-                               view_.offset_, fault));
+  throw StateError(fmt::format("cannot read the {} at offset {} of the actor's memory: {}",
+                               view_.descriptor().name_of(type_), view_.offset_, fault));
 }
 
 std::string_view StateReader::read(std::uint64_t offset, std::uint64_t count) const {
@@ -114,7 +114,8 @@ std::uint64_t StateReader::visit_block(std::uint64_t link_at, std::uint64_t coun
   return offset;
 }
 
-/// Checks the container's header and visits its arrays. Tree nodes and map entries are visited during iteration.
+/// Validates the container's header, and calls visit_block() for the arrays that it owns. Tree nodes and map entries
+/// are checked later, during iteration.
 void StateReader::visit_storage() const {
   if (kind_ == Kind::string) {
     const auto text = header<StoredString>();
@@ -135,7 +136,7 @@ void StateReader::visit_storage() const {
     visit_segments();
   } else if (kind_ == Kind::stream) {
     const StoredStream log = stream();
-    require(size() == 0 || log.buffer_bytes < log.block_bytes, "the stream's block has no room for its event index");
+    require(size() == 0 || log.buffer_bytes < log.block_bytes, "the stream's block has no space for its event index");
     require(log.dropped <= log.last && size() <= log.buffer_bytes / StoredEvent::bytes_for(1),
             "the size exceeds the capacity");
     visit_block(view_.offset_, log.block_bytes);

@@ -31,7 +31,9 @@ struct StateWalk {
   /// If set, limits the traversal of a map to the parts that may have changed: a link is followed only if it is stored
   /// in one of these byte ranges.
   const TouchedUnits* touched = nullptr;
-  std::uint64_t skipped_links = 0;  ///< Order-independent hash of the links that were not followed.
+  /// Order-independent hash of the offsets of the links that `touched` excluded. If two traversals have the same hash,
+  /// they skipped the same parts of the map.
+  std::uint64_t skipped_links = 0;
 };
 
 class StateReader {

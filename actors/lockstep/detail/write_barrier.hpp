@@ -72,8 +72,8 @@ class WriteBarrier {
   [[nodiscard]] const std::byte* oldest_saved() const {
     return begin_ + (sizeof(Enter) + 15) / 16 * 16 + sizeof(Trailer);
   }
-  /// Returns true if the handler discarded blocks that commit() has yet to free. Freeing them changes the arena without
-  /// adding entries to the undo log.
+  /// Returns true if the handler discarded blocks that commit() has yet to free. The undo log then does not list every
+  /// change to the arena, because freeing those blocks adds no entries.
   [[nodiscard]] bool has_disposals() const { return last_disposal_ != nullptr; }
 
  private:
@@ -145,7 +145,8 @@ class WriteBarrier {
   /// to guess that the log may fill up. They must not use used_bytes() for that, because it depends on the compiler's
   /// evaluation order, and so could make replicas allocate differently.
   [[nodiscard]] bool has_discarded_much() const { return discarded_bytes_ > budget_bytes() / 8; }
-  /// Returns the slot of saved_chunks_ that holds `chunk`, or the empty slot for it. Returns null if the log is full.
+  /// Looks up whether the undo log has already saved the 512-byte chunk at address `chunk`. Returns the entry of the
+  /// hash set saved_chunks_ that holds the address, or the empty entry for it. Returns null if the undo log is full.
   [[nodiscard]] const std::byte** chunk_slot(const std::byte* chunk);
   [[nodiscard]] bool add_disposal(Arena& arena, std::span<const std::byte> object, void (*dispose)(const void*));
   void run_disposals();
@@ -160,9 +161,12 @@ class WriteBarrier {
   Range last_;
   // The large block most recently taken from a free list. Writes to it need no undo entry, because undo() zeroes it.
   Range reused_;
-  Enter* last_enter_ = nullptr;  // The newest `enter` entry in the log. Each one links to the one before.
+  // The newest undo log entry that marks a switch to another arena. Each such entry links to the one before.
+  Enter* last_enter_ = nullptr;
   Disposal* last_disposal_ = nullptr;
-  std::uint64_t discarded_bytes_ = 0;  // Size of the old contents that the handler has freed or replaced.
+  // Bytes of existing state that the running handler has freed or replaced. has_discarded_much() uses this total to
+  // predict that the undo log will fill up.
+  std::uint64_t discarded_bytes_ = 0;
   std::byte* begin_;
   std::byte* end_;
   std::byte* exact_end_;  // Once the undo log is filled to here, it saves 512-byte chunks, not exact ranges.

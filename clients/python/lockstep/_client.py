@@ -33,7 +33,7 @@ class Client:
     timeout          The time limit of a call, including retries.
     silence_timeout  The client tries another member after this long without data. Must exceed the 2 s between the
                      heartbeats of a subscription.
-    discover         Also use the URLs that the members report. Turn this off behind a proxy."""
+    discover         Also use the URLs of other members, which the cluster reports. Turn this off behind a proxy."""
 
     def __init__(self, urls: str | Iterable[str], *, token: str | Callable[[], str] | None = None,
                  tls: ssl.SSLContext | None = None, timeout: float = 30, silence_timeout: float = 5,
@@ -138,7 +138,8 @@ class _Call:
             # The cluster detects duplicates only during the idempotency window. Retry only in its first half, to allow
             # for network delay and for clock differences between leaders.
             if self._in_doubt and self._in_doubt.elapsed() >= self._members.idempotency_window / 2:
-                raise OutcomeUnknown(f"a retry of {self._path} could arrive after the idempotency window", self._key)
+                raise OutcomeUnknown(f"{self._path} was not retried, because a retry could arrive after the "
+                                     "idempotency window and execute twice", self._key)
             reply = json.load(self._members.send(connection, "POST", url + self._path, self._headers, self._body))
         except BaseException as error:
             connection.close()

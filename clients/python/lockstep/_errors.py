@@ -34,7 +34,7 @@ class OutcomeUnknown(Error):
 
 
 class RequestFailed(Error):
-    """The server answered with an error.
+    """The server responded with an error.
 
     `code` is a stable name, such as "invalid_field". `field` is the path of an invalid field, and `trap` tells how a
     handler failed. `status` is the HTTP status, or 200 if the error ended a running subscription."""
@@ -46,7 +46,7 @@ class RequestFailed(Error):
             self.code, self.message, self.executed = error["code"], error["message"], error["executed"]
         except (ValueError, KeyError, TypeError):  # Not a lockstep error body, so probably from a proxy.
             error = {}
-            self.code, self.message = "unexpected_response", f"HTTP status {status} without a lockstep error"
+            self.code, self.message = "unexpected_response", f"HTTP status {status} without a lockstep error body"
             self.executed = "no" if 400 <= status < 500 else "unknown"
         self.status = status
         self.field, self.trap, self.leader = error.get("field"), error.get("trap"), error.get("leader")

@@ -54,7 +54,10 @@ export class Call {
     // network delay and for clock differences between leaders.
     const earlier = this.inDoubtMs;
     if (earlier && earlier() >= this.members.idempotencyWindowMs / 2)
-      throw new OutcomeUnknown(`a retry of ${this.path} could arrive after the idempotency window`, key!);
+      throw new OutcomeUnknown(
+        `${this.path} was not retried, because a retry could arrive after the idempotency window and execute twice`,
+        key!,
+      );
     const headers: Record<string, string> = { "Content-Type": "application/json" };
     if (key === undefined) {
       headers["Lockstep-Read"] = stale ? "stale" : "linearizable";

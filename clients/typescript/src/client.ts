@@ -69,7 +69,8 @@ function pathOf(actor: string, key: Key, ...names: string[]): string {
 function encode(fields: unknown): string {
   return JSON.stringify(fields ?? {}, (name, value) => {
     // Reject NaN and infinity. JSON.stringify() would write them as null, which the node treats as an absent field.
-    if (typeof value === "number" && !Number.isFinite(value)) throw new RangeError(`the field '${name}' is ${value}`);
+    if (typeof value === "number" && !Number.isFinite(value))
+      throw new RangeError(`the field '${name}' is ${value}, but must be a finite number`);
     return typeof value === "bigint" ? String(value) : value;
   });
 }

@@ -24,7 +24,7 @@ export class OutcomeUnknown extends LockstepError {
   }
 }
 
-/** The server answered with an error. `status` is the HTTP status, or 200 if the error ended a running subscription. */
+/** The server returned an error. `status` is the HTTP status, or 200 if the error ended a running subscription. */
 export class RequestFailed extends LockstepError {
   name = "RequestFailed";
   /** A stable name, such as "invalid_field". */
@@ -55,7 +55,7 @@ function parseError(status: number, body: string) {
     // The body is not a lockstep error, so the response is probably from a proxy.
   }
   const executed = status >= 400 && status < 500 ? "no" : "unknown";
-  return { code: "unexpected_response", message: `HTTP status ${status} without a lockstep error`, executed };
+  return { code: "unexpected_response", message: `HTTP status ${status} without a lockstep error body`, executed };
 }
 
 /** Returns true if neither waiting nor trying another member can help. */

@@ -21,7 +21,7 @@ export interface ClientOptions {
    * subscription. Default: 5,000.
    */
   silenceTimeoutMs?: number;
-  /** Also use the URLs that the members report. Turn this off behind a proxy. Default: true. */
+  /** Also use the URLs of other members, which the cluster reports. Turn this off behind a proxy. Default: true. */
   discover?: boolean;
   /** Replaces the global fetch(). See tlsFetch() in "lockstep-client/node". */
   fetch?: Fetch;
@@ -57,7 +57,7 @@ export class Members {
       throw new TypeError("the token would cross the network in plaintext; use https:// or allowPlaintextToken");
   }
 
-  /** Asks the member at `url` for the other members and the idempotency window, unless the last answer is recent. */
+  /** Asks the member at `url` for the other members and the idempotency window, unless the last reply is recent. */
   async refresh(url: string, signal: AbortSignal): Promise<void> {
     if (performance.now() < this.#refreshAt) return;
     const description = await (await this.send(`${url}/v1`, {}, signal)).json();

@@ -46,8 +46,9 @@ bool LossDetector::may_be_erased() const {
   return parts_.engine.status().last_index == 1 && (awaited_member() != 0 || std::ranges::max(acknowledged_) > 1);
 }
 
-/// Returns a member that a new cluster is still waiting for, or 0. The first election starts only after every member
-/// has reported which log entries it knows to be acknowledged. A term above 1 means that this election has begun.
+/// Returns a member whose report of acknowledged log indexes is still missing, or 0. A new cluster delays its first
+/// election until all members have reported, because the reports reveal an old cluster in which some disks were
+/// erased. A term above 1 means that the first election has already begun.
 consensus::NodeId LossDetector::awaited_member() const {
   if (parts_.engine.status().term > 1) return 0;
   for (const consensus::Member& member : parts_.engine.membership())

@@ -60,24 +60,24 @@ bool ProgressMonitor::update_verdict(bool is_clock_off) {
 }
 
 std::string_view ProgressMonitor::find_stall() const {
-  if (disk_.current_ms() >= stall_limit_ms) return "its disk has stalled";
-  return std::min(execution_.current_ms(), delivery_.current_ms()) >= stall_limit_ms ? "its executors have stalled"
+  if (disk_.current_ms() >= stall_limit_ms) return "the disk has stalled";
+  return std::min(execution_.current_ms(), delivery_.current_ms()) >= stall_limit_ms ? "the executors have stalled"
                                                                                      : "";
 }
 
 std::string_view ProgressMonitor::find_problem() const {
   const consensus::Status& status = parts_.engine.status();
-  if (parts_.losses.has_lost_batches()) return "it has lost acknowledged batches";
+  if (parts_.losses.has_lost_batches()) return "the node has lost acknowledged batches";
   if (const std::string_view stall = find_stall(); !stall.empty()) return stall;
-  if (parts_.losses.may_be_erased()) return "it waits for all initial members to connect";
-  if (status.recovering) return "it has not caught up with a leader";
+  if (parts_.losses.may_be_erased()) return "the node is waiting for all initial members to connect";
+  if (status.recovering) return "the node has not caught up with a leader";
   if (status.role != consensus::Role::leader) {
     const ProgressBody* const leader = recent_report(status.leader);
-    return leader != nullptr && leader->has(ProgressBody::is_confirmed_leader) ? "" : "it has no working leader";
+    return leader != nullptr && leader->has(ProgressBody::is_confirmed_leader) ? "" : "no working leader is known";
   }
   if (2 * (working_followers().size() + 1) <= consensus::voter_count(parts_.engine.membership()))
-    return "no quorum has confirmed its progress recently";
-  return status.settled ? "" : "it has not yet applied a batch of its term";
+    return "the leader has not heard from a quorum of working voters recently";
+  return status.settled ? "" : "the new leader has not yet applied its first log entry";
 }
 
 /// Returns the peer's report if it is recent and names this member's term and leader, or else null.

@@ -29,16 +29,18 @@ namespace lockstep::cluster {
 
 struct ProgressOptions {
   std::uint64_t election_ms = 150;
-  /// Returns a number that changes with each message that the executors deliver.
+  /// Returns a number that changes with each message that the executors deliver. It shows that they are making
+  /// progress, even within one long batch.
   std::function<std::uint64_t()> messages = [] { return std::uint64_t{0}; };
   /// Returns a number that changes whenever the executors do work that only this member does, such as queries.
   std::function<std::uint64_t()> local_work = [] { return std::uint64_t{0}; };
-  /// For this long after `local_work` changes, slow execution is not a reason to give up leadership.
+  /// For this long after `local_work` changes, slow execution is not a reason to give up leadership, because that
+  /// work explains the delay. The node sets this slightly above the time limit of a query.
   std::uint64_t local_work_ms = 0;
 };
 
 struct MemberHealth {
-  std::string_view problem = "it is starting";  ///< Why the member is unhealthy, or empty. A string literal.
+  std::string_view problem = "the node is starting";  ///< Why the member is unhealthy, or empty. A string literal.
   bool has_lost_batches = false;
   std::optional<std::uint64_t> expires_ms = {};  ///< Monotonic time after which the published status is out of date.
   std::bitset<64> wrong_clocks = {};  ///< Bit N is set if node N reports that its clock differs from the majority's.
@@ -100,8 +102,9 @@ class ProgressMonitor final : public ProgressHandler {
   ProgressOptions options_;
   StallTimer disk_;
   StallTimer execution_;  ///< Measures how long the executors take to finish a batch.
-  /// Measures how long the executors take to deliver a message, which tells a long batch from a stall. It is updated
-  /// only with each report to the peers, to limit reads of counters that the executor threads write.
+  /// Measures how long the executors take to deliver one message. If a batch is slow but messages are still being
+  /// delivered, the executors have not stalled. This timer is updated only with each report to the peers, to limit
+  /// reads of counters that the executor threads write.
   StallTimer delivery_;
   std::uint64_t local_work_ = 0;
   std::uint64_t local_work_until_ms_ = 0;

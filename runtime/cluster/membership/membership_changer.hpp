@@ -63,7 +63,7 @@ class MembershipChanger {
     std::uint64_t retry_timeout_ms = 8'000;
     std::uint64_t commit_timeout_ms = 10'000;  ///< Time to wait for the commit before replying `unknown`.
     std::uint64_t catch_up_interval_ms = 200;
-    int leadership_transfers = 5;  ///< Maximum transfer attempts per request. Each one stalls clients.
+    int leadership_transfers = 5;  ///< Maximum attempts to transfer leadership per request. Each one stalls clients.
   };
 
   explicit MembershipChanger(consensus::NodeId self) : MembershipChanger(self, Options()) {}
@@ -105,7 +105,7 @@ class MembershipChanger {
   consensus::Term term_ = 0;      ///< Term in which the request was last attempted.
   consensus::Index index_ = 0;    ///< The change is done once this index is applied.
   bool is_no_op_ = false;         ///< The log already has the requested membership.
-  int leadership_transfers_ = 0;  ///< Transfers tried for the current request.
+  int leadership_transfers_ = 0;  ///< Leadership transfers tried for the current request.
   std::uint64_t next_catch_up_ms_ = 0;
 };
 

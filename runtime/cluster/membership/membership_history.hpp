@@ -43,7 +43,7 @@ class MembershipHistory {
  private:
   std::deque<Change> changes_;                    ///< The last committed change, then uncommitted ones.
   std::size_t committed_ = 0;                     ///< Number of committed elements in changes_.
-  std::set<consensus::NodeId> all_time_members_;  ///< Members of any committed membership.
+  std::set<consensus::NodeId> all_time_members_;  ///< Every node that a committed membership has ever listed.
 };
 
 }  // namespace lockstep::cluster

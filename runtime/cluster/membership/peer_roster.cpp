@@ -34,8 +34,9 @@ void PeerRoster::update() {
   const consensus::Status& status = parts_.engine.status();
   if (membership_.commit(std::min(status.commit_index, parts_.sequencer.end().index))) membership_changed_ = true;
   const consensus::NodeId self = parts_.agreement.self();
-  // Require recent traffic from the leader, because a non-voter keeps `status.leader` set after that leader has gone.
-  // The node would then keep refusing connections from a new leader that its log does not list yet.
+  // `status.leader` alone does not show that there is a leader: on a non-voter, it stays set after the leader has gone.
+  // So also require recent traffic. A node that believes it has a leader rejects connections from unknown nodes, and
+  // would thus never hear from a new leader that its log does not list yet.
   const bool follows_leader = status.leader != 0 && parts_.peers.is_connected(status.leader) && has_recent_append();
   parts_.peers.set_local_state({.is_empty = parts_.sequencer.end().index == 0,
                                 .has_leader_contact = follows_leader,

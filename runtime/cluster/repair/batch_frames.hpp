@@ -53,9 +53,10 @@ struct BatchFetch {
 };
 static_assert(sizeof(BatchFetch) == 24 && offsetof(BatchFetch, last) == 8 && offsetof(BatchFetch, flags) == 16);
 
-/// The sender's journal is intact, so its committed batches override conflicting batches on the receiver.
+/// Flag of a BatchPiece: the sender's journal is intact, so its committed batches override conflicting batches on the
+/// receiver.
 inline constexpr std::uint32_t batch_piece_intact = 1;
-/// The sender has pruned the requested batches.
+/// Flag of a BatchPiece: the sender has pruned the requested batches.
 inline constexpr std::uint32_t batch_piece_pruned = 2;
 
 struct BatchPiece {

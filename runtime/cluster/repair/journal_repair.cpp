@@ -128,9 +128,10 @@ void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& r
   for (const StoredBatch& given : reply.batches) {
     if (is_filled()) break;
     const BatchView& batch = given.batch;
-    // Decide whether to trust the batch. A committed batch is trusted if the sender's journal is intact, or if we know
-    // the hash that the missing range must end with. An uncommitted batch is trusted only if this reply ends with that
-    // hash, because a sender with a corrupt journal may still serve batches that Raft has truncated.
+    // Decide whether to trust the batch. A sender with a corrupt journal may still serve batches that Raft truncated.
+    // * A committed batch is trusted if the sender's journal is intact. It is also trusted if we know the chain hash
+    //   that the missing range must end with, because that hash will verify it.
+    // * An uncommitted batch is trusted only if this reply ends with that hash.
     const bool is_committed = batch.header->index <= reply.piece.committed;
     const bool is_proven = (is_committed ? has_end : reaches_end) && matches_chain(*batch.header);
     if (!(is_intact && is_committed) && !is_proven) return static_cast<void>(tried_peers_.insert(peer));
@@ -260,8 +261,9 @@ void JournalRepair::rewind_to_committed() {
   refetch_from_gap(true);
 }
 
-/// Refetches the log from the first missing batch up to the leader's commit index. This restores as many batches as
-/// possible before the node rejoins Raft, whose leader assumes that a follower never loses acknowledged entries.
+/// Refetches the log from the first missing batch up to the leader's commit index. The node must restore as many
+/// batches as possible before it rejoins Raft, because a Raft leader assumes that a follower never loses entries that
+/// it has acknowledged.
 void JournalRepair::refetch_from_gap(bool must_truncate) {
   Gap& gap = gaps_.front();
   repair_source_.forget();
@@ -344,7 +346,8 @@ void JournalRepair::finish() {
 /// Sends the next request. Peers are tried in order, with one request outstanding.
 void JournalRepair::send_request() {
   if (has_ended()) return;
-  // Send no request while a snapshot is downloading from a connected peer, unless the leader's status is still needed.
+  // While a snapshot is downloading from a connected peer, a request is needed only to learn the leader's term and last
+  // index (leader_status_).
   const auto fetching = fetch_.progress();
   if (strategy_ == Strategy::install && leader_status_ && fetching && peers_.is_connected(fetching->peer)) return;
   if (asked_ != 0) {

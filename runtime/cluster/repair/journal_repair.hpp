@@ -134,8 +134,8 @@ class JournalRepair final : public Agent,
   /// has made no progress and fails.
   Gap first_gap_;
   Strategy strategy_ = Strategy::fill;
-  /// True if the gap is fetched only up to the local snapshot's batch. The snapshot supplies the chain hash that
-  /// verifies those batches; no such hash is known for later ones.
+  /// True if the journal has lost its end, including the batch of the local snapshot. Batches are then fetched only up
+  /// to that batch, because the snapshot's chain hash can verify them. No such hash is known for later batches.
   bool up_to_snapshot_ = false;
   std::optional<JournalPosition> end_;  ///< New end of the journal, if the tail was lost.
   std::uint64_t segment_bytes_ = 0;     ///< Size of the segment file under repair; 0 if unknown.

@@ -23,7 +23,8 @@ void RepairResponder::on_batch_fetch(consensus::NodeId peer, const BatchFetch& w
   if (!parts_.state.is_working()) return;
   if ((wanted.flags & batch_fetch_checkpoint) != 0) return parts_.snapshots.request_checkpoint();
   const consensus::Status& status = parts_.engine.status();
-  // Read the commit index from the batch pool, because the Raft engine forgets its own on restart.
+  // Serve only durable batches, and report how many of them are committed. Take the commit index from the batch pool,
+  // because the Raft engine forgets its own on restart.
   const consensus::Index end = parts_.writer.truncating() ? 0 : parts_.writer.durable_index();
   const consensus::Index committed = std::min(parts_.pool.committed().read(), end);
   BatchPiece local_status{.committed = committed, .flags = batch_piece_intact};

@@ -57,7 +57,7 @@ class RepairResponder final : public RepairHandler {
   Parts parts_;
   RepairSource source_;
   bool is_corrupt_ = false;                     ///< Local corruption was found while reading batches for a peer.
-  std::uint64_t next_corruption_check_ms_ = 0;  ///< reopen_if_corrupt() does nothing before this time.
+  std::uint64_t next_corruption_check_ms_ = 0;  ///< Earliest time for the next attempt to start a journal repair.
   std::uint64_t next_leader_query_ms_ = 0;      ///< When a recovering node next asks the leader for its last index.
 };
 

@@ -21,9 +21,9 @@ class RepairSource {
   RepairSource(Disk& disk, std::string directory, std::size_t max_body)
       : disk_(disk), directory_(std::move(directory)), max_body_(max_body) {}
 
-  /// Writes a reply with the `wanted` batches to `body`. Normally sends only batches up to `local_status.committed`. If
-  /// the peer can verify uncommitted batches by their hash, sends batches up to `end`. Returns an error on local
-  /// corruption or a read failure; `body` is still a valid reply.
+  /// Writes a reply with the `wanted` batches to `body`. The reply also reports `local_status`, the state of this
+  /// node's log. Normally sends only committed batches. If the peer can verify uncommitted batches by their hash, sends
+  /// batches up to index `end`. Returns an error on local corruption or a read failure; `body` is still a valid reply.
   [[nodiscard]] Result<void> take(consensus::NodeId peer, const BatchFetch& wanted, BatchPiece local_status,
                                   std::uint64_t end, std::string& body);
   /// Discards the cached readers. Must be called when the journal is truncated or rewritten.

@@ -132,7 +132,7 @@ void SnapshotFetch::reject_file(const Error& error, const Ask& ask) {
 }
 
 std::string SnapshotFetch::fault_of(const SnapshotReader& snapshot) const {
-  if (snapshot.header().cluster_id != cluster_) return "it belongs to another cluster";
+  if (snapshot.header().cluster_id != cluster_) return "the snapshot belongs to another cluster";
   if (manifest_of(snapshot) != offer_->manifest) return "the downloaded file does not match the offered manifest";
   return {};
 }

@@ -37,8 +37,9 @@ struct FetchProgress {
 class SnapshotFetch {
  public:
   static constexpr std::uint64_t window_bytes = std::uint64_t{8} * snapshot_piece_bytes;
-  static constexpr std::int64_t retry_ns = 500'000'000;      ///< Time without data before requests are resent.
-  static constexpr std::int64_t give_up_ns = 3'000'000'000;  ///< Time without data before trying a newer offer.
+  static constexpr std::int64_t retry_ns = 500'000'000;  ///< Time without data before requests are resent.
+  /// A download that receives no data for this long is abandoned, if a peer has since offered another snapshot.
+  static constexpr std::int64_t give_up_ns = 3'000'000'000;
 
   SnapshotFetch(Disk& disk, std::string directory, const ClusterId& cluster)
       : disk_(disk), directory_(std::move(directory)), cluster_(cluster), buffer_(snapshot_piece_bytes) {}

@@ -15,8 +15,9 @@ namespace {
 
 /// A peer's download counts as inactive after this long without progress.
 constexpr std::uint64_t fetch_pause_ms = 1'000;
-/// After its download, a peer verifies and loads the snapshot without showing progress. Pruning waits for that peer for
-/// install_ms + (file size / install_bytes_per_ms) milliseconds.
+/// After its download, a peer verifies and loads the snapshot without showing progress. It then needs the log entries
+/// that follow the snapshot, so this node postpones pruning them for install_ms + (file size / install_bytes_per_ms)
+/// milliseconds.
 constexpr std::uint64_t install_ms = 5'000;
 constexpr std::uint64_t install_bytes_per_ms = 20'000;
 /// A snapshot can start only at a checkpoint. A follower that wants one asks the leader at this interval to advance the
@@ -76,8 +77,8 @@ void SnapshotTransfer::ask_for_checkpoint() {
   const consensus::Status& status = parts_.engine.status();
   const std::uint64_t now_ms = parts_.state.now_ms();
   if (status.role != consensus::Role::follower || status.leader == 0 || now_ms < ask_at_ms_.value_or(0)) return;
-  // Ask the leader to advance its log to a checkpoint, but only after a delay: a busy leader soon reaches one without
-  // being asked. The first call therefore only starts the timer.
+  // A snapshot can start only at a checkpoint, so ask the leader to advance its log to one. A busy leader soon reaches
+  // one without being asked, so the first call only starts a timer.
   if (std::exchange(ask_at_ms_, now_ms + checkpoint_request_ms))
     parts_.peers.send(status.leader, PeerFrameKind::batch_fetch,
                       object_bytes(BatchFetch{.first = 1, .flags = batch_fetch_checkpoint}));
@@ -87,7 +88,8 @@ void SnapshotTransfer::request_checkpoint() {
   if (control_ != nullptr) control_->checkpoint_wanted.store(true, std::memory_order_relaxed);
 }
 
-/// Schedules a new snapshot if the newest one, of batch `index`, could not be transferred intact.
+/// Called when the snapshot of batch `index` was unreadable here or arrived corrupt at `peer`. If that is the newest
+/// snapshot, schedules a new one to send instead.
 void SnapshotTransfer::replace(std::uint64_t index, consensus::NodeId peer) {
   if (control_ == nullptr || !retention_.newest() || retention_.newest()->mark.index != index) return;
   receivers_[peer] = {.fetched = {index, UINT64_MAX}};
@@ -116,8 +118,8 @@ bool SnapshotTransfer::has_agreed_snapshot() const {
 void SnapshotTransfer::on_snapshot_fetch(consensus::NodeId peer, const SnapshotPiece& wanted) {
   if (!parts_.state.is_working()) return;
   if (wanted.rejected != 0) return replace(wanted.index, peer);
-  // Postpone pruning only when the peer makes progress. Otherwise a download that keeps restarting would block pruning
-  // forever.
+  // The journal is not pruned while a peer downloads a snapshot. Extend that pause only when the peer makes progress.
+  // Otherwise a download that keeps restarting would block pruning forever.
   if (Receiver& receiver = receivers_[peer]; std::pair(wanted.index, wanted.offset) > receiver.fetched) {
     const auto& newest = retention_.newest();
     const std::uint64_t end = wanted.offset + wanted.length;

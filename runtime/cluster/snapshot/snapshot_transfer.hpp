@@ -33,8 +33,8 @@ class SnapshotTransfer final : public SnapshotHandler {
     const DivergenceMonitor& divergence;
   };
 
-  /// `control` connects to the thread that writes this node's snapshots, and is null if the node takes none. `newest`
-  /// is the snapshot from which the node started.
+  /// `control` is the state shared with the thread that writes this node's snapshots, or null if the node takes none.
+  /// `newest` is the snapshot from which the node started.
   SnapshotTransfer(const Parts& parts, SnapshotControl* control, const std::optional<consensus::Snapshot>& newest);
 
   /// Makes a newly written local snapshot the current Raft snapshot once a majority has confirmed its state hash, then

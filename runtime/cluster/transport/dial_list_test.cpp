@@ -28,7 +28,7 @@ struct Fixture {
 TEST_CASE("a peer's name is resolved again on reconnect, and a failed lookup keeps the last address") {
   Fixture peer;
   peer.list.set({{"a", 7}, {"a", 7}});
-  CHECK(peer.next() == "cannot resolve a: the name service has not answered");
+  CHECK(peer.next() == "cannot resolve a: the name service has not responded");
   peer.answer("a", {});
   CHECK(peer.next() == "unknown");
   peer.answer("a", {"10.0.0.1"});

@@ -155,8 +155,10 @@ struct ProgressBody {
   std::uint64_t term = 0;
   std::uint64_t leader = 0;
   std::uint64_t flags = 0;
-  std::uint64_t disk_ms = 0;       ///< How long the sender's disk recently had work but completed none.
-  std::uint64_t execution_ms = 0;  ///< How long the sender's executors recently had work but finished no batch.
+  /// The longer of the sender's current and previous disk stall. A stall is a period in which work is pending but none
+  /// completes.
+  std::uint64_t disk_ms = 0;
+  std::uint64_t execution_ms = 0;  ///< Like disk_ms, for the time its executors take to finish a batch.
   AcknowledgedIndexes acknowledged = {};
 
   [[nodiscard]] bool has(std::uint64_t flag) const { return (flags & flag) != 0; }

@@ -109,7 +109,7 @@ void PeerLink::take_hello(std::span<const std::byte> body) {
                     hello.node));
   const bool same_program = hello.frozen_batch == own.frozen_batch && !has_conflicting_program(hello);
   if (has_conflicting_program(hello) && self_.manifest == nullptr)
-    return fail_with(fmt::format("node {} runs another program", hello.node));
+    return fail_with(fmt::format("node {} runs another program; use the same executable on all members", hello.node));
   if (same_program && hello.genesis != own.genesis)
     return fail_with(fmt::format("node {} has another genesis (first log entry): {}, expected {}", hello.node,
                                  hello.genesis.short_hex(), own.genesis.short_hex()));
@@ -137,7 +137,7 @@ void PeerLink::send_proof() {
 
 void PeerLink::take_proof(std::span<const std::byte> body) {
   PeerProof proof;
-  if (body.size() != sizeof proof) return fail_with("proof frame has the wrong length");
+  if (body.size() != sizeof proof) return fail_with("authentication frame has the wrong length");
   std::memcpy(&proof, body.data(), sizeof proof);
   const PeerSide other = side_ == PeerSide::dialer ? PeerSide::acceptor : PeerSide::dialer;
   if (!is_equal(proof, prove(self_.key, other, peer_, hello_)))

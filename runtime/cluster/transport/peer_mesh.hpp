@@ -42,7 +42,8 @@ struct PeerAddress {
   }
 };
 
-/// A former member and the index of a committed membership that excludes it.
+/// A former member. If it connects, it is told that it was removed. That notice includes `index`, the log index of a
+/// committed membership that excludes it.
 struct RemovedPeer {
   consensus::NodeId node = 0;
   consensus::Index index = 0;
@@ -84,7 +85,7 @@ class PeerMesh {
 
   /// Replaces the peer set. Must not be called from a PeerHandlers callback.
   void set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer> removed);
-  /// Local state that controls dialing and future handshakes.
+  /// Facts about this node that decide which peers it connects to, and what it reports in later handshakes.
   struct State {
     bool is_empty = false;
     bool has_leader_contact = true;  ///< Another node is known to be the leader.
@@ -135,9 +136,11 @@ class PeerMesh {
     DialList dial_list;
     std::unique_ptr<Connection> connection;  ///< Null unless connected or connecting.
     std::int64_t dial_at_ns = 0;
-    std::int64_t first_failure_ns = 0;  ///< When dialing first failed immediately (as in a failed name lookup), or 0.
-    std::int64_t lost_ns = 0;           ///< Time of the last disconnect.
-    bool is_non_member = false;         ///< Not a known member; erased on disconnect.
+    /// Time of the first connection attempt that could not even start, or 0. While a host name lookup is still running,
+    /// such failures are not logged until handshake_timeout_ns after this time.
+    std::int64_t first_failure_ns = 0;
+    std::int64_t lost_ns = 0;    ///< Time of the last disconnect.
+    bool is_non_member = false;  ///< Not a known member; erased on disconnect.
     LoggedFault logged;
     BuildId logged_build;  ///< The peer's build ID when a build mismatch was last logged.
   };

@@ -17,7 +17,7 @@ class HandshakeQueue {
   void push(const std::string& host, ConnectionId id) { by_host_[host].push_back(id); }
   [[nodiscard]] bool empty() const { return by_host_.empty(); }
 
-  /// Removes the oldest connection of the next host. The queue must not be empty.
+  /// Removes and returns the oldest connection of one host, taking the hosts in turn. The queue must not be empty.
   ConnectionId pop() {
     auto next = by_host_.upper_bound(last_host_);
     if (next == by_host_.end()) next = by_host_.begin();

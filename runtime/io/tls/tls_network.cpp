@@ -74,7 +74,7 @@ struct TlsNetwork::Session {
 
   std::span<const std::byte> unsent;  ///< Plaintext waiting to be encrypted.
   bool sent_event_pending = false;    ///< The caller is waiting for the `sent` event of its last send.
-  std::uint32_t records = 0;          ///< Number of TLS records sent.
+  std::uint32_t records = 0;          ///< Number of TLS records sent. Decides when to update the key.
   std::vector<std::byte> output;      ///< Ciphertext for the next send.
   std::vector<std::byte> ciphertext;  ///< Ciphertext of the send that is in flight.
   bool sending = false;               ///< A send is in flight on the underlying network.

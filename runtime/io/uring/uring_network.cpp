@@ -102,7 +102,7 @@ void UringNetwork::stop_listening() {
 }
 
 /// Submits accept requests until accepts_per_poll are in flight. A multishot accept is not used, because it would
-/// accept the whole listen queue at once.
+/// accept the whole listen queue at once, and a flood of connections could then use up the file descriptors.
 void UringNetwork::arm_accept(std::uint32_t listener) {
   if (listeners_[listener].releasing) return;
   for (int& accepting = listeners_[listener].accepting; accepting < accepts_per_poll; ++accepting) {

@@ -18,7 +18,7 @@ namespace lockstep::http {
 struct Exchange {
   enum class Stage : std::uint8_t {
     reading,
-    encoded,      ///< `request.body` holds the encoded message, which waits for room in the node's queue.
+    encoded,      ///< `request.body` holds the encoded message, which waits for space in the node's queue.
     running,      ///< The message was submitted and awaits its reply.
     subscribing,  ///< The subscription is open. The response headers will be sent with its first item.
     streaming,
@@ -38,8 +38,8 @@ struct Exchange {
   RequestParser parser;
   Stage stage = Stage::reading;
   bool is_origin_allowed = false;  ///< The response needs CORS headers.
-  std::uint64_t requests = 0;      ///< The last request number that was assigned.
-  std::uint64_t awaited = 0;       ///< The request number that the reply will carry.
+  std::uint64_t requests = 0;      ///< Counter from which this connection's requests get their numbers.
+  std::uint64_t awaited = 0;       ///< Number of the running request. A reply with another number is ignored.
 };
 
 }  // namespace lockstep::http

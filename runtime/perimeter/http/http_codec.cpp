@@ -197,7 +197,7 @@ Problem HttpCodec::refusal(const Request& request, Admission admission) const {
   if (admission == Admission::disk_full) return {problems::unavailable, std::string(disk_full_text)};
   if (admission != Admission::not_leader) return problem_of({rejection(admission)});
   if (const std::uint64_t leader = intake_.leader(); leader == 0 || leader == options_.member)
-    return {problems::not_leader, "this node knows no leader that accepts requests; try again shortly"};
+    return {problems::not_leader, "this node does not know of a leader that accepts requests; try again shortly"};
   const std::string url = leader_url();
   if (url.empty()) return {problems::not_leader, "the leader does not serve HTTP; set [http] listen on every member"};
   Problem problem{.kind = problems::not_leader,

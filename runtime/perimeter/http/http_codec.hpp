@@ -61,7 +61,9 @@ class HttpCodec {
   MessageBodies bodies_;
   EventStream events_;
   std::string openapi_;
-  std::size_t polled_bytes_ = 0;  ///< Size of the requests and immediate responses since begin_poll().
+  /// Bytes of requests and immediate responses handled in this poll iteration. Limited, so that HTTP clients cannot
+  /// occupy the thread indefinitely.
+  std::size_t polled_bytes_ = 0;
 };
 
 }  // namespace lockstep::http

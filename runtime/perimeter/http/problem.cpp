@@ -46,7 +46,7 @@ Problem problem_of(const wire::ErrorBody& error) {
       return {problems::key_mismatch, "this Idempotency-Key was already used for a different message; use a new key"};
     case WireError::window:
       return {problems::keys_full,
-              "the actor's shard has no room for more Idempotency-Keys from this client; retry later, or raise "
+              "the actor's shard has no capacity for more Idempotency-Keys from this client; retry later, or raise "
               "[genesis] idempotency_bytes"};
     default:
       return {{problems::unavailable.status, problems::unavailable.code, error.code}, text};

@@ -60,7 +60,7 @@ function Actors({ metrics }: { metrics: Metrics | undefined }) {
         </tbody>
       </table>
       <p class="note traps">
-        {traps.length === 0 ? "No handler has failed" : `Traps: ${traps.map(([kind, total]) => `${count(total)} ${kind}`).join(", ")}`} since
+        {traps.length === 0 ? "No handler has failed" : `Traps (failed handlers): ${traps.map(([kind, total]) => `${count(total)} ${kind}`).join(", ")}`} since
         the node started.
       </p>
     </>

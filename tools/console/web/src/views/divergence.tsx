@@ -7,7 +7,7 @@ import type { Records } from "./journal";
 
 const causes = {
   handler: "A handler computed different results from the same state and message.",
-  memory: "The state changed without a write by a handler.",
+  memory: "The state changed, but no handler made a recorded write to it.",
   journal: "The two journals hold different records.",
   unknown: "The recorded data does not show the cause.",
 };
@@ -97,7 +97,7 @@ function Members({ info, node }: { info: Info; node?: string }) {
           return (
             <Empty title="No other member is reachable">
               <p>List the members' admin addresses in <code>[admin] members</code>.</p>
-              <p>Or copy two bundles to one machine, and run <code>{info.program} ui BUNDLE_A BUNDLE_B</code>.</p>
+              <p>Or copy the divergence bundles (the <code>bundle-*</code> folders in the data directories) of two members to one machine, and run <code>{info.program} ui BUNDLE_A BUNDLE_B</code>.</p>
             </Empty>
           );
         return (
@@ -106,7 +106,7 @@ function Members({ info, node }: { info: Info; node?: string }) {
               Compare node {info.node} with
               {others.map((each) => <a class="button" aria-current={each === other} href={link("divergence", { node: each.node })}>Node {each.node}</a>)}
             </nav>
-            {!members.some(({ fenced_at }) => fenced_at) && <Notice>This is the last divergence that the node recorded. No reachable member is fenced now.</Notice>}
+            {!members.some(({ fenced_at }) => fenced_at) && <Notice>This is the last divergence that the node recorded. No reachable member is currently fenced (stopped after diverging).</Notice>}
             <Bisect other={other.admin} />
           </>
         );
@@ -118,11 +118,11 @@ function Members({ info, node }: { info: Info; node?: string }) {
 export function Divergence({ info, given }: { info: Info; given: Given }) {
   if (info.mode === "offline" && info.replicas.length > 1) return <Bisect other={info.replicas[1]} />;
   if (info.mode !== "member")
-    return <Empty title="Nothing to compare"><p>To compare two data directories or bundles, run <code>{info.program} ui DIR OTHER</code>.</p></Empty>;
+    return <Empty title="Nothing to compare"><p>To compare two data directories or divergence bundles, run <code>{info.program} ui DIR OTHER</code>.</p></Empty>;
   if (info.has_bundle) return <Members info={info} node={given.node} />;
   return (
     <Empty title="This node has recorded no divergence">
-      <p>The members compare their hashes at every checkpoint. If the hashes differ, each member saves a bundle, and this page shows the cause.</p>
+      <p>The members compare their hashes at every checkpoint. If the hashes differ, each member saves diagnostic files (a divergence bundle), and this page shows the cause.</p>
       <p><a href={link("cluster")}>Show the checkpoint hashes</a></p>
     </Empty>
   );

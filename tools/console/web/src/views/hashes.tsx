@@ -59,7 +59,7 @@ export function HashRows({ list, nameOf }: { list: HashList; nameOf: (source: st
         </table>
       </div>
       <p class="note legend">
-        <span class="hash equal">equal on most replicas that list it</span><span class="hash differs">differs</span><span class="hash alone">not compared</span>
+        <span class="hash equal">equal on most replicas that report this batch</span><span class="hash differs">differs</span><span class="hash alone">not compared</span>
       </p>
     </>
   );

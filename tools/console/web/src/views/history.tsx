@@ -11,7 +11,7 @@ const maxChanges = 10;
 function Row({ path, invocation: { id, time, actor, kind, message, changes, request, cause, created, stopped } }: { path: string; invocation: Invocation }) {
   return (
     <tr>
-      <td class="number"><a href={link("trace", { at: request?.seq ?? id })} title="Show the causal tree">{request ? count(request.seq) : "timer"}</a></td>
+      <td class="number"><a href={link("trace", { at: request?.seq ?? id })} title="Show all handler calls of this request or timer">{request ? count(request.seq) : "timer"}</a></td>
       <td><a class="note" href={link("state", { path, at: id })} title="Show the value after this change">{timeText(time)}</a></td>
       <td class="half">
         {(created || stopped) && <div class="note">The actor is {stopped ? "deleted" : "new"}.</div>}

@@ -28,7 +28,7 @@ function InvocationCard({ invocation }: { invocation: Invocation }) {
         {invocation.timers_cancelled?.map(timer("cancel timer"))}
         {invocation.timers_set?.map(timer("set timer"))}
         {trap && row("trap", <><b>{trap.kind}</b> <Code text={trap.what} /></>)}
-        {effects.map(({ kind, message, target }) => row(kind, kind === "failure" ? `The trap is reported to ${target ?? "the client"}.`
+        {effects.map(({ kind, message, target }) => row(kind, kind === "failure" ? `The failure is reported to ${target ?? "the client"}.`
           : <><MessageText message={message} />{target && <> to <code>{target}</code></>}</>))}
         {invocation.stopped && row("stop", "The actor is deleted.")}
       </dl>
@@ -69,12 +69,12 @@ export function Trace({ given: { at = "end", timers } }: { given: Given }) {
       <Result query={query} target={seq}>
         {({ trees, note, verification }) => (
           <>
-            {trees.length === 0 && verification.verdict !== "diverged" && <Empty title="No invocation found"><p>{note && sentence(note)}</p></Empty>}
+            {trees.length === 0 && verification.verdict !== "diverged" && <Empty title="No handler call found"><p>{note && sentence(note)}</p></Empty>}
             {trees.map(({ invocations, pending, truncated }) => (
               <>
-                <p class="note">{timeText(invocations[0].time)} UTC · {plural(invocations.length, "invocation")}</p>
+                <p class="note">{timeText(invocations[0].time)} UTC · {plural(invocations.length, "handler call")}</p>
                 <ul class="tree"><Subtree root={invocations[0]} all={invocations} depth={0} /></ul>
-                {truncated && <Notice>The tree has more invocations. The command <code>replay trace</code> lists them all.</Notice>}
+                {truncated && <Notice>Some handler calls are not shown. The command <code>replay trace</code> lists them all.</Notice>}
                 {!truncated && pending > 0 && <Notice>The journal ends with {plural(pending, "message")} pending.</Notice>}
                 {!timers && invocations.some(({ timers_set }) => timers_set) && <p><Step href={link("trace", { at, timers: 10 })}>Follow the timers</Step></p>}
               </>

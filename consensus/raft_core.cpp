@@ -104,7 +104,7 @@ Result<void> RaftCore::installed(std::uint64_t now_ms, Update& update) {
 Result<void> RaftCore::timeout(std::uint64_t now_ms, Update& update) {
   LOCKSTEP_TRY(raft_.begin_call(now_ms));
   // Pass the timeout to libraft even if this node may not campaign. Otherwise libraft would keep following its old
-  // leader and refuse to vote for others. RaftAdapter drops the resulting vote requests. A sole voter that may not
+  // leader and deny its vote to others. RaftAdapter drops the resulting vote requests. A sole voter that may not
   // campaign gets no timeout, because it would elect itself without sending any request.
   if (raft_.may_campaign() || raft_.leads() || !is_sole_voter(raft_.membership())) LOCKSTEP_TRY(raft_.timeout(update));
   return finish(update);

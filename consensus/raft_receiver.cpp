@@ -109,9 +109,9 @@ Result<void> RaftReceiver::on(NodeId peer, const VoteRequest& request, Update& u
   return raft_.deliver(peer, message, update);
 }
 
-/// Handles a vote request on a non-voter. libraft would always refuse, but the candidate's log may already have
+/// Handles a vote request on a non-voter. libraft would always reject it, but the candidate's log may already have
 /// promoted this node, so this function applies Raft's voting rules itself and uses libraft only to update the term.
-/// The vote is refused if a leader sent a message within the election timeout, except in a leadership transfer.
+/// The vote is denied if a leader sent a message within the election timeout, except in a leadership transfer.
 Result<void> RaftReceiver::vote_before_promotion(NodeId peer, const VoteRequest& request, Update& update) {
   const bool wanted = (request.disrupt_leader || !has_active_leader()) && request.term >= raft_.term() &&
                       !raft_.is_installing() && !is_behind(request.last_index, request.last_term);

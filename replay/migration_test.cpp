@@ -87,7 +87,7 @@ struct Saved {
 };
 
 template <class A>
-std::string refusal(const TestKitOptions& options) {
+std::string rejection(const TestKitOptions& options) {
   try {
     const TestKit<A> kit(options);
     return "";
@@ -115,17 +115,17 @@ TEST_CASE_FIXTURE(Saved, "a deferred or stuck call completes once after a migrat
 }
 
 TEST_CASE_FIXTURE(Saved, "a migration fails if a stored message has no handler or a hook is not deterministic") {
-  CHECK(refusal<Broken>(after(set_timers)).contains("meter/1: meter no longer handles the pending timer lockstep."));
-  CHECK(refusal<Broken>(after(call_next)).contains("open call of lockstep.testing.Bump"));
-  CHECK(refusal<Broken>(after(grow)).contains("two migrations gave different states"));
+  CHECK(rejection<Broken>(after(set_timers)).contains("meter/1: meter no longer handles the pending timer lockstep."));
+  CHECK(rejection<Broken>(after(call_next)).contains("open call of lockstep.testing.Bump"));
+  CHECK(rejection<Broken>(after(grow)).contains("two migrations gave different states"));
 }
 
 TEST_CASE_FIXTURE(Saved, "a retired actor type is deleted unless its messages are in transit") {
   TestKitOptions options = after(set_timers);
   options.retired_actors = {"meter"};
-  CHECK(refusal<Other>(options) == "");
+  CHECK(rejection<Other>(options) == "");
   options.snapshot = after(call_next, 0, 1).snapshot;
-  CHECK(refusal<Other>(options).contains("cannot migrate a shard: meter"));
+  CHECK(rejection<Other>(options).contains("cannot migrate a shard: meter"));
 }
 
 TEST_CASE_FIXTURE(Saved, "limits change with a release if the state fits") {
@@ -134,19 +134,19 @@ TEST_CASE_FIXTURE(Saved, "limits change with a release if the state fits") {
   kit.expect_no_reply();
 
   TestKitOptions options = after(grow, 140'000);
-  CHECK(refusal<Small>(options).contains("raise arena_bytes"));
+  CHECK(rejection<Small>(options).contains("raise arena_bytes"));
   options.limits = {.shards = 2, .shard_memory_bytes = 1 << 20};
-  CHECK(refusal<Old>(options) == "");
-  CHECK(refusal<New>(options).contains("raise shard_memory_bytes"));
+  CHECK(rejection<Old>(options) == "");
+  CHECK(rejection<New>(options).contains("raise shard_memory_bytes"));
   options.limits = {.shards = 3, .reply_window = 1};
-  CHECK(refusal<Old>(options).contains("shards cannot change"));
-  CHECK(refusal<Old>(options).contains("reply_window cannot decrease"));
+  CHECK(rejection<Old>(options).contains("shards cannot change"));
+  CHECK(rejection<Old>(options).contains("reply_window cannot decrease"));
 }
 
 TEST_CASE_FIXTURE(Saved, "a corrupt snapshot is not migrated") {
   const TestKitOptions options = after(grow, 8000);
   std::fstream(options.snapshot).seekp(16'000).put('x');
-  CHECK(refusal<New>(options).contains("digest mismatch"));
+  CHECK(rejection<New>(options).contains("digest mismatch"));
 }
 
 TEST_CASE_FIXTURE(Saved, "state that is handed over in memory equals state that is migrated through files") {

@@ -281,11 +281,11 @@ void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std
 
 std::vector<TestStreamItem> TestKitCore::events_of(const Address& actor, std::string_view stream,
                                                    StreamPosition after) {
-  const auto refuse = [&](std::string_view reason) {
+  const auto reject = [&](std::string_view reason) {
     throw TestFailure(fmt::format("lockstep test kit: cannot read the stream '{}': {}", stream, reason));
   };
   const ActorType* const type = core_->application.actor(actor.type);
-  if (type == nullptr || type->find_stream(name_id(stream)) == nullptr) refuse("the actor has no stream of that name");
+  if (type == nullptr || type->find_stream(name_id(stream)) == nullptr) reject("the actor has no stream of that name");
   const JournalPosition end = core_->journal.end();
   const StreamRead read{
       .position = after, .principal = core_->principal, .stream = name_id(stream), .max_bytes = UINT32_MAX};
@@ -293,8 +293,8 @@ std::vector<TestStreamItem> TestKitCore::events_of(const Address& actor, std::st
   StreamReader::Page page;
   core_->with_call_traps([&] { page = reader.read(actor, read, {end.index, end.seq, end.time_ns}, client_session); });
   core_->check_handlers();
-  if (page.header.error == wire::WireError::forbidden) refuse("may_read() returned false");
-  if (page.trap != TrapKind::none) refuse("may_read() failed" + core_->traps.note({}));
+  if (page.header.error == wire::WireError::forbidden) reject("may_read() returned false");
+  if (page.trap != TrapKind::none) reject("may_read() failed" + core_->traps.note({}));
   std::vector<TestStreamItem> items;
   if (page.header.kind != StreamItemKind::heartbeat) items.push_back({page.header.kind, page.header.start});
   for_each_page_event(page.events, [&](const PageEvent& event) {

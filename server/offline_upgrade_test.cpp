@@ -110,7 +110,7 @@ TEST_CASE_FIXTURE(StoppedNode, "common changes keep the balance through an upgra
   }
 }
 
-TEST_CASE("data of an earlier execution version needs an upgrade, and data of a later one is refused") {
+TEST_CASE("data of an earlier execution version needs an upgrade, and data of a later one is rejected") {
   StoppedNode earlier(execution_version - 1);
   CHECK(earlier.balance(earlier.disk, earlier.original) == 0);
   const OfflineUpgrade upgrade = upgrade_offline(earlier.disk, earlier.config, earlier.original, {}).value();

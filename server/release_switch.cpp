@@ -36,8 +36,8 @@ std::string checked_upgrade_advice(const NodeConfig& config, const Result<Manife
                                    const Application& application) {
   const UpgradePlan plan = old ? plan_upgrade(*old, application) : UpgradePlan{};
   if (plan.is_compatible()) return upgrade_advice(config);
-  const std::string refusal = "An upgrade would be rejected: " + plan.problems.front();
-  return plan.to < plan.from ? refusal : fmt::format("{}. Correct that first. {}", refusal, upgrade_advice(config));
+  const std::string rejection = "An upgrade would be rejected: " + plan.problems.front();
+  return plan.to < plan.from ? rejection : fmt::format("{}. Correct that first. {}", rejection, upgrade_advice(config));
 }
 
 }  // namespace

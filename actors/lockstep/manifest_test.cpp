@@ -181,7 +181,7 @@ TEST_CASE("an upgrade drops an actor type or a client message only if it is reti
   CHECK(plan_upgrade(old, application<RetiresCount>()).is_compatible());
 }
 
-TEST_CASE("the refusal of a changed message field explains how to replace the message") {
+TEST_CASE("the rejection of a changed message field explains how to replace the message") {
   const Manifest old = manifest_of<Wallet<Original>>({"namespace lockstep.testing; table Count { n:long; }"});
   const auto problems = [&](const std::string& table) {
     const std::vector<ActorType> actors{actor_type<RetiresCount>};
@@ -219,7 +219,7 @@ TEST_CASE("a damaged manifest is rejected or reported as different") {
   }
 }
 
-TEST_CASE("a schema with 64-bit offsets is refused with the name of the field") {
+TEST_CASE("a schema with 64-bit offsets is rejected with the name of the field") {
   flatbuffers::Parser parser;
   REQUIRE(parser.Parse("attribute offset64; namespace app; table File { data:[ubyte] (offset64); }"));
   parser.Serialize();

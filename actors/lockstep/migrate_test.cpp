@@ -20,7 +20,7 @@ T& construct_root(StandaloneArena& memory) {
   return *::new (memory.arena().at(memory.arena().allocate(sizeof(ActorHeader) + sizeof(T))) + sizeof(ActorHeader)) T{};
 }
 
-/// Returns the converted state as text, or "refused: ..." if the types do not allow it, or "failed: ...".
+/// Returns the converted state as text, or "rejected: ..." if the types do not allow it, or "failed: ...".
 template <class Old, class New>
 std::string migrated(void (*fill)(Old&) = nullptr, void (*use)(New&) = nullptr, std::uint32_t from = 1) {
   StandaloneArena old_memory;
@@ -30,7 +30,7 @@ std::string migrated(void (*fill)(Old&) = nullptr, void (*use)(New&) = nullptr, 
   const StateDescriptor before = StateDescriptor::decode(describe_state<Old>().encode()).value();
   detail::ConversionPlan plan(before, from, from + 1);
   plan.add(before.root(), detail::state_table<New>());
-  if (!plan.problems().empty()) return "refused: " + plan.problems()[0].text();
+  if (!plan.problems().empty()) return "rejected: " + plan.problems()[0].text();
 
   StandaloneArena memory;
   const FinalStep step(memory.arena());
@@ -64,13 +64,13 @@ TEST_CASE("a number is converted only if its new type is wider") {
   CHECK(converted<Fixed<4>>(Fixed<2>::of_units(-150)) == "{value: -1.5000}");
   CHECK(converted<std::chrono::milliseconds>(std::chrono::seconds(3)) == "{value: 3000}");
   CHECK(converted<Fixed<4>>(Fixed<2>::of_units(INT64_MAX / 99)).contains("overflows"));
-  CHECK(converted<int16_t>(7).starts_with("refused: state field value cannot be converted from int32 to int16"));
-  CHECK(converted<std::uint64_t>(7).starts_with("refused"));
-  CHECK(converted<int32_t>(7U).starts_with("refused"));
-  CHECK(converted<Fixed<2>>(int64_t{7}).starts_with("refused"));
-  CHECK(converted<Fixed<2>>(Fixed<4>()).starts_with("refused"));
+  CHECK(converted<int16_t>(7).starts_with("rejected: state field value cannot be converted from int32 to int16"));
+  CHECK(converted<std::uint64_t>(7).starts_with("rejected"));
+  CHECK(converted<int32_t>(7U).starts_with("rejected"));
+  CHECK(converted<Fixed<2>>(int64_t{7}).starts_with("rejected"));
+  CHECK(converted<Fixed<2>>(Fixed<4>()).starts_with("rejected"));
   CHECK(converted<Array<int32_t, 3>>(Array<int16_t, 2>{{1, 2}}) == "{value: [1, 2, 0]}");
-  CHECK(converted<Array<int16_t, 1>>(Array<int16_t, 2>{{1, 2}}).starts_with("refused"));
+  CHECK(converted<Array<int16_t, 1>>(Array<int16_t, 2>{{1, 2}}).starts_with("rejected"));
 }
 
 struct Narrow {
@@ -151,7 +151,7 @@ struct Micros {
 };
 
 TEST_CASE("a field is dropped only if it is retired") {
-  CHECK(converted<Box<int64_t>>(Cents{}).starts_with("refused: state field value.cents would be lost"));
+  CHECK(converted<Box<int64_t>>(Cents{}).starts_with("rejected: state field value.cents would be lost"));
   CHECK(converted<Micros>(Cents{}) == "{value: {holder: 4, micros: 30000}}");
 }
 
@@ -238,7 +238,7 @@ TEST_CASE("enumerators are matched by name") {
   CHECK(converted<Reordered>(Status::open) == "{value: open}");
   CHECK(converted<Reordered>(Status::closed) == "{value: closed}");
   CHECK(converted<Reordered>(Status{5}).starts_with("failed: .value: the stored value 5 has no name"));
-  CHECK(converted<Renamed>(Status::open).starts_with("refused: state field value lost the enumerator closed"));
+  CHECK(converted<Renamed>(Status::open).starts_with("rejected: state field value lost the enumerator closed"));
   CHECK(converted<Declared>(Box<Status>{Status::closed}) == "{value: {value: done}}");
   CHECK(converted<MoreFlags>(Flags::any) == "{value: 3}");
   CHECK(describe_state<decltype(local_enum(0, 0))>().encode().ends_with(" 0 only=0\n"));

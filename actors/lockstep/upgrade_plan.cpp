@@ -61,24 +61,24 @@ class UpgradePlanner {
 
  private:
   template <class... Args>
-  void refuse(fmt::format_string<Args...> text, Args&&... args) {
+  void reject(fmt::format_string<Args...> text, Args&&... args) {
     plan_.problems.push_back(fmt::format(text, std::forward<Args>(args)...));
   }
 
   void check_release() {
     if (plan_.to < plan_.from)
-      refuse(
+      reject(
           "this program declares release {}, but the data belongs to release {}; to roll back, build the old "
           "handlers with `.release = {}`, and add a migrate() hook that reverses each hook that changed the meaning of "
           "a value",
           plan_.to, plan_.from, plan_.from + 1);
     else if (plan_.to - plan_.from > 1)
-      refuse(
+      reject(
           "this program declares release {0}, but the data belongs to release {1}; first upgrade to the "
           "program that declares release {2}, or set `.release = {2}` if there is none",
           plan_.to, plan_.from, plan_.from + 1);
     if (number_after(before_["execution version"], "") > execution_version)
-      refuse("the data was written by a newer version of lockstep; build this program with that version");
+      reject("the data was written by a newer version of lockstep; build this program with that version");
   }
 
   void check_actor(const std::string& name, const StateDescriptor& state) {
@@ -86,14 +86,14 @@ class UpgradePlanner {
     if (actor == nullptr) {
       if (std::ranges::count(application_.retired_actors(), name) != 0)
         return plan_.changes.push_back(fmt::format("actor type {} is retired, so its actors are deleted", name));
-      return refuse(
+      return reject(
           "actor {0} would be lost; to delete all actors of this type, pass "
           "`.retired_actors = {{\"{0}\"}}` to lockstep::run()",
           name);
     }
     detail::ConversionPlan conversions(state, plan_.from, plan_.to);
     conversions.add(state.root(), actor->table());
-    for (const StateChange& problem : conversions.problems()) refuse("actor {}: {}", name, problem.text());
+    for (const StateChange& problem : conversions.problems()) reject("actor {}: {}", name, problem.text());
     for (const StateChange& action : conversions.actions()) add_action(name, action);
     check_accepted_messages(*actor);
     check_events(*actor);
@@ -131,7 +131,7 @@ class UpgradePlanner {
       if (!use.starts_with("Accepts") || std::ranges::count(actor.table().code(0).retires, message) != 0) continue;
       const Handler* const handler = application_.find(actor.id, name_id(message));
       if (handler != nullptr && handler->from_clients && handler->is_query() == use.contains("query")) continue;
-      refuse(
+      reject(
           "actor {0}: old clients can no longer send the {1} {2}; keep its handler, or add `using Retires = "
           "lockstep::Retires<\"{2}\">;` to the actor",
           actor.name, use.contains("query") ? "query" : "request", message);
@@ -146,14 +146,14 @@ class UpgradePlanner {
       const StreamType* const stream = actor.find_stream(name_id(detail::name_after_renames(&code, old_name)));
       if (stream == nullptr || stream->find_event(name_id(event)) != nullptr) continue;
       if (std::ranges::count(code.retires, event) != 0) continue;
-      refuse(
+      reject(
           "actor {0}: subscribers of {1} would miss the stored events of type {2}; keep the type in the stream's list, "
           "or add `using Retires = lockstep::Retires<\"{2}\">;` to the actor",
           actor.name, stream->name, event);
     }
   }
 
-  /// Refuses changes to Calls that would break calls in progress. Returns true if the maximum size of an answer has
+  /// Rejects changes to Calls that would break calls in progress. Returns true if the maximum size of an answer has
   /// grown, so that calls in progress need more space.
   bool check_calls(const ActorType& actor) {
     bool has_grown = false;
@@ -164,7 +164,7 @@ class UpgradePlanner {
       has_grown = has_grown || call->answer_bytes > old_bytes;
       // `answer` is the manifest's text "answer TYPE of at most N bytes".
       if (call->answer_bytes < old_bytes || !answer.starts_with(fmt::format("answer {} ", call->answer_name)))
-        refuse(
+        reject(
             "actor {}: calls of {} that are in progress expect an {}; keep that answer type and size in Calls, or use "
             "a new request type",
             actor.name, request, answer);
@@ -187,14 +187,14 @@ class UpgradePlanner {
 
   void check_schema_type(const std::string& type, const std::string& kind) {
     if (const std::string& now = after_.at("type " + type); now != kind)
-      return refuse("type {} cannot change from '{}' to '{}'; {}", type, kind, now, replacement_advice(type));
+      return reject("type {} cannot change from '{}' to '{}'; {}", type, kind, now, replacement_advice(type));
     const Manifest::Properties old_members = schema_members(before_, type);
     const Manifest::Properties members = schema_members(after_, type);
     const auto has_definition = [](const Manifest::Properties& all, const std::string& value) {
       return std::ranges::count(all, value, &Manifest::Properties::value_type::second) != 0;
     };
     // FlatBuffers does not encode names, so a field or enum value may be renamed. Reusing the old name for another
-    // member is refused, because that looks like an accidental insertion or reordering. is_replacement() detects the
+    // member is rejected, because that looks like an accidental insertion or reordering. is_replacement() detects the
     // one allowed case: a table field is renamed, and a new field of a different type takes its old name. The renamed
     // field must not be deprecated, because handlers still read it from old messages.
     const Manifest::Properties declared = properties_under(after_, "type " + type + ": ");
@@ -206,10 +206,10 @@ class UpgradePlanner {
       const auto now = members.find(name);
       if (now == members.end()) {
         if (!has_definition(members, value))
-          refuse("type {}: {} was removed, but old clients and stored messages may use it; keep it{}", type, name,
+          reject("type {}: {} was removed, but old clients and stored messages may use it; keep it{}", type, name,
                  kind == "table" ? ", or mark it as deprecated" : "");
       } else if (now->second != value && !is_replacement(value, now->second)) {
-        refuse(
+        reject(
             "type {}: {} changed from '{}' to '{}', so old clients and stored messages would be misread. To keep "
             "serving old clients, undo the change and append the new definition under another name. To reject old "
             "clients instead, {}",
@@ -218,7 +218,7 @@ class UpgradePlanner {
     }
     for (const auto& [name, value] : members) {
       if (!has_definition(old_members, value) && (kind.starts_with("struct") || value.contains(", required")))
-        refuse(
+        reject(
             "type {}: {} cannot be added, because old clients and stored messages lack it; a new field must be an "
             "optional field of a table",
             type, name);
@@ -237,7 +237,7 @@ class UpgradePlanner {
 std::string UpgradePlan::text() const {
   std::string lines = fmt::format("plan from release {} to release {}:\n", from, to);
   for (const std::string& change : changes) lines += fmt::format("  {}\n", change);
-  for (const std::string& problem : problems) lines += fmt::format("  refused: {}\n", problem);
+  for (const std::string& problem : problems) lines += fmt::format("  rejected: {}\n", problem);
   if (!is_compatible()) return lines;
   for (const std::string& actor : migrated_actors) lines += fmt::format("  every {} actor is migrated\n", actor);
   return migrated_actors.empty() ? lines + "  no actor needs migration\n" : lines;

@@ -90,7 +90,7 @@ TEST_CASE("a rejected request returns its error code and keeps the connection op
   CHECK(client.request<Deposit>(ref<Teller>(1), std::uint64_t{1}, std::int64_t{1}).has_value());
 }
 
-TEST_CASE("a client refuses a node that runs an earlier release than it needs") {
+TEST_CASE("a client rejects a node that runs an earlier release than it needs") {
   ServedFixture node;
   CHECK(must(Client::connect({.port = node.port(), .min_release = 1})).node().release == 1);
   const ClientError error = must_fail(Client::connect({.port = node.port(), .min_release = 2}));

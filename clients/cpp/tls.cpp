@@ -12,22 +12,22 @@ namespace lockstep::client {
 namespace {
 
 std::expected<void, std::string> load_tls_files(SSL_CTX* context, const ClientSecurity& security) {
-  const auto refuse = [](const char* what, const std::string& path) {
+  const auto reject = [](const char* what, const std::string& path) {
     return std::unexpected(fmt::format("cannot load {} {}: {}", what, path, openssl_error()));
   };
   ERR_clear_error();
   if (security.authority.empty())
     SSL_CTX_set_default_verify_paths(context);
   else if (SSL_CTX_load_verify_file(context, security.authority.c_str()) != 1)
-    return refuse("the CA certificates", security.authority);
+    return reject("the CA certificates", security.authority);
   if (security.certificate.empty()) return {};
   if (SSL_CTX_use_certificate_chain_file(context, security.certificate.c_str()) != 1)
-    return refuse("the client certificate", security.certificate);
+    return reject("the client certificate", security.certificate);
   SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return -1; });  // Never prompts for a password.
   const std::string& key = security.key.empty() ? security.certificate : security.key;
   if (SSL_CTX_use_PrivateKey_file(context, key.c_str(), SSL_FILETYPE_PEM) != 1 ||
       SSL_CTX_check_private_key(context) != 1)
-    return refuse("the client certificate's private key from", key);
+    return reject("the client certificate's private key from", key);
   return {};
 }
 

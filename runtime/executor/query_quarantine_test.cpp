@@ -12,7 +12,7 @@ TEST_CASE("looping queries take a bounded share of the time, however a client re
     QueryQuarantine quarantine;
     std::int64_t lost_ns = 0;
     std::int64_t now_ns = 0;
-    int others_refused = 0;
+    int others_rejected = 0;
     for (std::uint64_t connection = 2; now_ns < 300'000 * ms; now_ns += 10 * ms, connection += reconnects ? 1 : 0) {
       const auto limit = quarantine.admit({7, connection}, now_ns);
       if (!limit) continue;
@@ -20,10 +20,10 @@ TEST_CASE("looping queries take a bounded share of the time, however a client re
       lost_ns += duration_ns;
       now_ns += duration_ns;
       quarantine.note_failure({7, connection}, {duration_ns, 0, limit == TimeLimit::query}, now_ns);
-      if (!quarantine.admit({7, 1}, now_ns)) ++others_refused;
+      if (!quarantine.admit({7, 1}, now_ns)) ++others_rejected;
     }
     CHECK(lost_ns < now_ns * 14 / 100);
-    CHECK((others_refused != 0) == reconnects);
+    CHECK((others_rejected != 0) == reconnects);
     CHECK(quarantine.admit({8, 2}, now_ns) == TimeLimit::query);
     CHECK(quarantine.admit({7, 2}, now_ns + 31'000 * ms) == TimeLimit::query);
   }

@@ -44,18 +44,18 @@ std::string certificate_id(std::string_view der) {
 }
 
 Result<std::string> read_credentials_file(const std::string& path) {
-  const auto refuse = [&](std::string_view why) {
+  const auto reject = [&](std::string_view why) {
     return fail(ErrorCode::usage, fmt::format("cannot use the credentials file {}: {}", path, why));
   };
   const Descriptor file(::open(path.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC));
   struct stat about{};
   if (!file.is_open() || ::fstat(file.get(), &about) != 0)
-    return refuse(errno == ENOENT ? "it does not exist; create it with `credentials add`" : errno_text(errno));
-  if (!S_ISREG(about.st_mode) || about.st_size > 64 << 20) return refuse("it must be a regular file of at most 64 MiB");
-  if ((about.st_mode & S_IWOTH) != 0) return refuse("all users can write to it; run `chmod o-w` on it");
+    return reject(errno == ENOENT ? "it does not exist; create it with `credentials add`" : errno_text(errno));
+  if (!S_ISREG(about.st_mode) || about.st_size > 64 << 20) return reject("it must be a regular file of at most 64 MiB");
+  if ((about.st_mode & S_IWOTH) != 0) return reject("all users can write to it; run `chmod o-w` on it");
   std::string text(static_cast<std::size_t>(about.st_size), '\0');
   const ssize_t got = ::read(file.get(), text.data(), text.size());
-  if (got != about.st_size) return refuse(got < 0 ? errno_text(errno) : "it changed during the read");
+  if (got != about.st_size) return reject(got < 0 ? errno_text(errno) : "it changed during the read");
   return text;
 }
 
@@ -64,7 +64,7 @@ Result<std::vector<Credential>> parse_credentials(const std::string& text, const
   std::unordered_set<std::string> ids;
   std::istringstream lines(text);
   std::size_t number = 1;
-  const auto refuse = [&](std::string_view why) {
+  const auto reject = [&](std::string_view why) {
     return fail(ErrorCode::usage, fmt::format("{}:{}: {}", path, number, why));
   };
   for (std::string line; std::getline(lines, line); ++number) {
@@ -74,10 +74,10 @@ Result<std::vector<Credential>> parse_credentials(const std::string& text, const
     if (first.empty() || first.starts_with('#')) continue;
     const Principal principal = parse_decimal<Principal>(first).value_or(anonymous);
     if (principal == anonymous)
-      return refuse("the line must start with a principal, which is a positive 64-bit integer");
+      return reject("the line must start with a principal, which is a positive 64-bit integer");
     if (!is_credential_id(id))
-      return refuse("the second word must be token:HASH or certificate:HASH, with a SHA-256 hash in lower-case hex");
-    if (!ids.insert(id).second) return refuse("an earlier line has the same credential; remove one of the two lines");
+      return reject("the second word must be token:HASH or certificate:HASH, with a SHA-256 hash in lower-case hex");
+    if (!ids.insert(id).second) return reject("an earlier line has the same credential; remove one of the two lines");
     all.push_back({principal, id, label, number});
   }
   return all;

@@ -261,8 +261,8 @@ Consumed::Then NativeCodec::take_stream_frame(Connection& connection, const Fram
                                        .position = subscribe.position,
                                        .principal = connection.principal,
                                        .credit_bytes = subscribe.credit_bytes};
-  const auto refusal = subscriptions_.open(connection, request, *this);
-  return refusal && write_end(connection, header.request, *refusal) ? Then::close : Then::more;
+  const auto rejected = subscriptions_.open(connection, request, *this);
+  return rejected && write_end(connection, header.request, *rejected) ? Then::close : Then::more;
 }
 
 void NativeCodec::write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,

@@ -40,7 +40,7 @@ struct HttpFixture : PerimeterFixture {
     return output;
   }
 
-  /// Aborts if `input` causes invalid JSON, a leaked connection, or a journal record for a refused request. The first
+  /// Aborts if `input` causes invalid JSON, a leaked connection, or a journal record for a rejected request. The first
   /// byte of `input` controls the test. Its low two bits select how hostile_request() uses the remaining bytes. Its
   /// other bits set the size of the pieces in which the request arrives.
   void attack(std::string_view input) {
@@ -56,7 +56,7 @@ struct HttpFixture : PerimeterFixture {
       LOCKSTEP_ASSERT(!line.starts_with("HTTP/1.1 500"), "echoing an accepted request must not cause an HTTP 500");
       LOCKSTEP_ASSERT(line.empty() || line.ends_with('\r') || parse_json(line).is_object(), "a body must be JSON");
     }
-    LOCKSTEP_ASSERT(stamped() <= allowed_records, "a refused request must not be journaled");
+    LOCKSTEP_ASSERT(stamped() <= allowed_records, "a rejected request must not be journaled");
     LOCKSTEP_ASSERT(network.open_count() == 0, "the node must close the connection after the client does");
   }
 

@@ -14,7 +14,7 @@ namespace lockstep {
 
 using MigrationProgress = std::function<void(std::uint64_t read_bytes, std::uint64_t total_bytes)>;
 
-/// Lists the changes from the old release to `application`, including changed limits, and any reasons to refuse them.
+/// Lists the changes from the old release to `application`, including changed limits, and any reasons to reject them.
 [[nodiscard]] UpgradePlan plan_upgrade(const Manifest& old, const Limits& old_limits, const Application& application,
                                        const Limits& limits);
 

@@ -40,7 +40,7 @@ bool is_console_file(const std::string& path) {
   return path == "/" || path == "/ui" || (path.starts_with("/ui/") && path.rfind('/') == 3);
 }
 
-std::optional<HttpResponse> refuse_web_page(const HttpRequest& request, bool checks_host) {
+std::optional<HttpResponse> reject_web_page(const HttpRequest& request, bool checks_host) {
   if (request.has_origin) return HttpResponse{403, "requests with an Origin header are not allowed\n"};
   if (checks_host && !is_address_or_localhost(request.host))
     return HttpResponse{403, "the Host header must be an IP address or localhost\n"};
@@ -53,7 +53,7 @@ AdminAccess::AdminAccess(const std::string& directory, int listener)
 }
 
 /// Creates the admin token for local clients and stores it in a file. A failure is only logged, because a node must
-/// start even if its disk is full. refuse() retries the write when a local request needs the token.
+/// start even if its disk is full. reject() retries the write when a local request needs the token.
 void AdminAccess::write_local_token() {
   const auto token = create_local_token(local_token_path_, listener_);
   if (!token) log(LogLevel::warning, "admin", "cannot store the local admin token: {}", token.error().message);
@@ -65,10 +65,10 @@ void AdminAccess::set_operator_token(std::string token) {
   operator_token_ = std::move(token);
 }
 
-std::optional<HttpResponse> AdminAccess::refuse(const HttpRequest& request) {
+std::optional<HttpResponse> AdminAccess::reject(const HttpRequest& request) {
   if (!request.is_local && !request.is_encrypted) return HttpResponse{426, "remote access needs TLS; use https://\n"};
   // Skip the check of the Host header over TLS, because the browser has checked that name against the certificate.
-  if (auto refusal = refuse_web_page(request, !request.is_encrypted)) return refusal;
+  if (auto rejection = reject_web_page(request, !request.is_encrypted)) return rejection;
   if (!needs_token(request)) return std::nullopt;
   const std::lock_guard lock(mutex_);
   if (presents_token(request.authorization, operator_token_)) return std::nullopt;

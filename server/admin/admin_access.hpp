@@ -19,7 +19,7 @@ namespace lockstep {
 
 /// Returns an error response if a web page may have caused the request. With `checks_host`, the Host header must be an
 /// IP address or localhost, because DNS rebinding can make any other name refer to this server.
-[[nodiscard]] std::optional<HttpResponse> refuse_web_page(const HttpRequest& request, bool checks_host);
+[[nodiscard]] std::optional<HttpResponse> reject_web_page(const HttpRequest& request, bool checks_host);
 
 class AdminAccess {
  public:
@@ -29,7 +29,7 @@ class AdminAccess {
 
   void set_operator_token(std::string token);
   /// Returns an error response unless the request is allowed.
-  [[nodiscard]] std::optional<HttpResponse> refuse(const HttpRequest& request);
+  [[nodiscard]] std::optional<HttpResponse> reject(const HttpRequest& request);
 
  private:
   void write_local_token();

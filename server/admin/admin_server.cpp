@@ -130,9 +130,9 @@ HttpResponse AdminServer::route(const AdminHandlers& handlers, const HttpRequest
 }
 
 HttpResponse AdminServer::answer(const AdminHandlers& handlers, const HttpRequest& request) {
-  const auto refusal = access_.refuse(request);
-  HttpResponse response = refusal ? *refusal : route(handlers, request);
-  const bool is_change = !refusal && request.method == "POST";
+  const auto rejection = access_.reject(request);
+  HttpResponse response = rejection ? *rejection : route(handlers, request);
+  const bool is_change = !rejection && request.method == "POST";
   log(is_change ? LogLevel::info : LogLevel::debug, "admin", "{:?} from {} host: status {}",
       request.method + " " + request.path, request.is_local ? "this" : "another", response.status);
   return response;

@@ -29,7 +29,7 @@ Result<void> Service::begin_recovery(const NodeConfig& config) {
   const auto at = LOCKSTEP_TRY(parse_endpoint(config.monitoring));
   auto listener = LOCKSTEP_TRY(io::open_listener(at));
   const auto answer = [this, checks_host = is_loopback(at)](const HttpRequest& request) {
-    if (const auto refusal = refuse_web_page(request, checks_host)) return *refusal;
+    if (const auto rejection = reject_web_page(request, checks_host)) return *rejection;
     const std::lock_guard lock(mutex_);
     return route_monitoring(handlers_, request);
   };

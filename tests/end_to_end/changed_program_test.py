@@ -59,31 +59,31 @@ def served_total(program, data, *arguments):
     return result
 
 
-def refuses(program, data, status, phrase, *arguments):
+def fails_to_start(program, data, status, phrase, *arguments):
     for _ in range(2):  # A failed start must not make the next one succeed.
         fails(status, [phrase], program, "serve", "--data", data, *any_ports, *arguments)
 
 
 def after_a_clean_shutdown():
     data = written("stopped")
-    refuses(changed, data, 1, "computes different results", "--trust-build", new_build)
+    fails_to_start(changed, data, 1, "computes different results", "--trust-build", new_build)
     assert served_total(rebuilt, data) == total
     assert served_total(changed, written("snapshot")) == total
 
 
 def after_a_kill_while_idle():
     data = written("killed")
-    refuses(changed, data, 1, "computes different results")
+    fails_to_start(changed, data, 1, "computes different results")
     assert served_total(rebuilt, data) == total
 
 
 def after_a_kill_without_hashes():
     data = written("killed")
     os.unlink(data + "/idlehashes")
-    refuses(changed, data, 4, f"--trust-build {new_build}")
-    refuses(changed, data, 4, "cannot verify this build", "--trust-build", old_build)
+    fails_to_start(changed, data, 4, f"--trust-build {new_build}")
+    fails_to_start(changed, data, 4, "cannot verify this build", "--trust-build", old_build)
     run(poison, "journal", "cut", data, "--range=1..end", "-o", data + "-backup")
-    refuses(changed, data + "-backup", 4, "cannot verify this build")
+    fails_to_start(changed, data + "-backup", 4, "cannot verify this build")
     assert served_total(rebuilt, data + "-backup", "--trust-build", new_build) == total
     assert served_total(poison, data) == total
     assert served_total(rebuilt, data) == total
@@ -94,7 +94,7 @@ def hot_fix_after_a_halt():
     run(poison, "serve", "--data", data, *any_ports, status=-signal.SIGSEGV)
     with serve(poison, data) as node:
         assert "halted" in node.status()
-    refuses(changed, data, 1, "computes different results")
+    fails_to_start(changed, data, 1, "computes different results")
     with serve(fixed, data) as node:
         assert poison_total(node) == total + crash_value
 
@@ -137,7 +137,7 @@ def changed_message():
     data = written("snapshot")
     before = contents(data)
     difference = "type poison.Add: field value was removed"
-    refuses(renamed, data, 4, difference)
+    fails_to_start(renamed, data, 4, difference)
     fails(4, [difference], renamed, "replay", "run", "--data", data)
     assert contents(data) == before
 
@@ -147,7 +147,7 @@ def changed_message():
         assert difference in run_json(renamed, "manifest", "diff", path, status=4)["changes"]
         run(changed, "manifest", "diff", path)
     run(poison, "snapshot", "restore", snapshot, "--data", data + "-restored")
-    refuses(renamed, data + "-restored", 4, difference)
+    fails_to_start(renamed, data + "-restored", 4, difference)
     flip_bit(snapshot, os.path.getsize(snapshot) - 2 * 4096)
     fails(3, ["the manifest is corrupt"], poison, "manifest", "show", snapshot)
 
@@ -159,11 +159,11 @@ def cluster_member():
         member = (cluster.leader() + 1) % 3
         cluster.kill(member)
         os.unlink(cluster.data(member) + "/idlehashes")
-        refuses(changed, cluster.data(member), 4, "cannot verify this build", "--config", cluster.config(member))
+        fails_to_start(changed, cluster.data(member), 4, "cannot verify this build", "--config", cluster.config(member))
         cluster.start(member)
         cluster.wait_converged()
         cluster.stop(member)
-        refuses(changed, cluster.data(member), 1, "computes different results", "--config", cluster.config(member))
+        fails_to_start(changed, cluster.data(member), 1, "computes different results", "--config", cluster.config(member))
         cluster.program = rebuilt
         cluster.start(member)
         cluster.wait_converged()

@@ -75,8 +75,8 @@ def failures_leave_the_old_release():
             with open(cluster.config(i), "a") as config:
                 config.write(f"genesis.message_bytes = {2 << 20}\n")
             if i == 0:
-                refused = capture(*cluster.upgrade_command(2, "--without", "3"), status=5)
-                assert "different [genesis] settings" in refused.stderr and "pausing" not in refused.stdout, refused
+                rejected = capture(*cluster.upgrade_command(2, "--without", "3"), status=5)
+                assert "different [genesis] settings" in rejected.stderr and "pausing" not in rejected.stdout, rejected
         cluster.overrides[2] = {"genesis.message_bytes": 2 << 20}
         with fault(cluster, 1, "hang-migration") as reached:
             command = Process(*cluster.upgrade_command(2, "--without", "3"))

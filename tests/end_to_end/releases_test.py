@@ -31,7 +31,7 @@ def served_balance(program, data, *arguments, deposit=False, **options):
     return reply["body"]["amount"]
 
 
-def refuses(program, data, *phrases):
+def fails_to_start(program, data, *phrases):
     fails(4, phrases, program, "serve", "--data", data, *any_ports)
 
 
@@ -59,10 +59,10 @@ def three_releases():
         load(node, 1)
     fails(5, ["did not shut down cleanly", "SIGTERM"], second, "upgrade", "--data", history)
     assert served_balance(first, history) == 100
-    refuses(second, history, "rejected was added", f"{second} upgrade --data {history}")
+    fails_to_start(second, history, "rejected was added", f"{second} upgrade --data {history}")
     rehearsal = run_json(second, "upgrade", "--data", history, "--dry-run")
     assert run_json(second, "upgrade", "--data", history) == rehearsal | {"outcome": "upgraded"}
-    refuses(first, history, "executable of release 2", "to roll back, build the old handlers with `.release = 3`",
+    fails_to_start(first, history, "executable of release 2", "to roll back, build the old handlers with `.release = 3`",
             "reverses each hook")
     assert served_balance(second, history, deposit=True) == 200
     assert "release 2 to release 3" in run(third, "upgrade", "--data", history)
@@ -123,8 +123,8 @@ def lost_snapshots():
     flip_bit(snapshots(data)[-1], 5000)
     assert served_balance(third, data) == 300
     data = copy_of_history(with_snapshots=False)
-    refuses(third, data, "needs release 1")
-    refuses(first, data, "needs release 2")
+    fails_to_start(third, data, "needs release 1")
+    fails_to_start(first, data, "needs release 2")
     assert served_balance(third, data, *installed) == 300
 
 
@@ -140,7 +140,7 @@ def same_manifest():
     data = copy_of_history()
     rebuilt = rebuild(third)
     assert "only the code changed" in run(rebuilt, "upgrade", "--data", data)
-    refuses(third, data, "release 4 has replaced this build")
+    fails_to_start(third, data, "release 4 has replaced this build")
     raised = {"genesis.message_bytes": 1 << 20}
     write_config(work + "/raised.toml", raised)
     assert run_json(third, "upgrade", "--data", data, "--config", work + "/raised.toml")["to"] == 5

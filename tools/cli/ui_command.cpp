@@ -52,7 +52,7 @@ struct UiCommand {
     console::Console offline(
         {.data = directories[0], .replicas = directories, .is_offline = true, .releases = releases});
     const auto answer = [&](const HttpRequest& request) {
-      if (const auto refusal = refuse_web_page(request, true)) return *refusal;
+      if (const auto rejection = reject_web_page(request, true)) return *rejection;
       if (!is_console_file(request.path) && !presents_token(request.authorization, token))
         return HttpResponse{401, "send the header 'Authorization: Bearer TOKEN' with the token that `ui` printed\n"};
       return offline.answer(request, "");

@@ -211,23 +211,23 @@ void ConversionPlan::plan_hook(Conversion& structure, const std::string& path) {
 
 void ConversionPlan::plan_field(Conversion& structure, const StatePart& field, const std::string& path) {
   const TypeCode& code = structure.is.code();
-  const auto refuse = [&](std::string what) { problems_.push_back({path, std::move(what)}); };
+  const auto reject = [&](std::string what) { problems_.push_back({path, std::move(what)}); };
   const bool skips_hook = !code.hooks.empty() && structure.hook == nullptr;
-  const auto refuse_skipped_hook = [&] {
-    refuse(fmt::format("is retired, but the migrate() hook of its struct would not run; {}, or delete the hook",
+  const auto reject_skipped_hook = [&] {
+    reject(fmt::format("is retired, but the migrate() hook of its struct would not run; {}, or delete the hook",
                        hook_advice(from_)));
   };
   const std::string_view name = name_after_renames(&code, field.name);
   const auto target = std::ranges::find(structure.is->parts, name, &StatePart::name);
   if (target == structure.is->parts.end()) {
     if (!is_retired(&code, field.name) && !is_retired(&code, name))
-      return refuse(
+      return reject(
           fmt::format("would be lost; to drop it, add `using Retires = lockstep::Retires<\"{0}\">;` to its "
                       "struct, or to keep it, `using Renames = lockstep::Renames<\"{0}\", \"NEW_NAME\">;`",
                       field.name));
     if (code.has_overloaded_hooks && code.hooks.empty())
-      return refuse("is retired, but migrate() cannot be called; make the hook public and check its parameters");
-    if (skips_hook) return refuse_skipped_hook();
+      return reject("is retired, but migrate() cannot be called; make the hook public and check its parameters");
+    if (skips_hook) return reject_skipped_hook();
     return actions_.push_back({path, "is retired"});
   }
   const TargetType type{structure.is.table, target->type};
@@ -235,15 +235,15 @@ void ConversionPlan::plan_field(Conversion& structure, const StatePart& field, c
   // resetting or moving the field a second time.
   std::set<std::pair<const StateType*, std::uint32_t>> seen;
   const bool is_replaced = is_retired(&code, field.name) && !has_same_layout(old_, old_.type(field), type, seen);
-  if (is_replaced && skips_hook) return refuse_skipped_hook();
+  if (is_replaced && skips_hook) return reject_skipped_hook();
   if (is_retired(&code, field.name) && structure.hook != nullptr) {
-    if (!is_replaced) return refuse("is listed in Retires, but has not changed; remove it from the list");
+    if (!is_replaced) return reject("is listed in Retires, but has not changed; remove it from the list");
     return actions_.push_back({path, "is retired, and the new field of that name starts with its default value"});
   }
   if (name != field.name) {
     if (std::ranges::count(structure.was->parts, name, &StatePart::name) != 0 ||
         std::ranges::count(structure.parts, target->offset, &Conversion::Part::new_offset) != 0)
-      return refuse(fmt::format(
+      return reject(fmt::format(
           "cannot be renamed to {}, because another old field already maps to that name; correct Renames", name));
     actions_.push_back({path, fmt::format("is renamed to {}", name)});
   }

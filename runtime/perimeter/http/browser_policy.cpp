@@ -58,7 +58,7 @@ Result<void> BrowserPolicy::validate() const {
 Checked<void> BrowserPolicy::check_origin(const Request& request) const {
   if (request.has(Header::origin)) {
     if (lists(origins, request[Header::origin])) return {};
-    return refuse(
+    return reject(
         problems::forbidden,
         fmt::format("pages from {} may not call this node; add the origin to [http] origins", request[Header::origin]),
         "Origin");
@@ -66,14 +66,14 @@ Checked<void> BrowserPolicy::check_origin(const Request& request) const {
   // Requests for images, scripts and frames have no Origin header, so check Sec-Fetch-Site instead.
   const std::string_view site = request[Header::fetch_site];
   if (site.empty() || site == "none" || site == "same-origin") return {};
-  return refuse(problems::forbidden, "a page from another origin must use CORS to call this node", "Sec-Fetch-Site");
+  return reject(problems::forbidden, "a page from another origin must use CORS to call this node", "Sec-Fetch-Site");
 }
 
 Checked<void> BrowserPolicy::check_host(const Request& request) const {
   const std::string_view host = host_of(request[Header::host]);
   const bool is_address = host.starts_with('[') || host.find_first_not_of("0123456789.") == std::string_view::npos;
   if (is_address || equals_ignoring_case(host, "localhost") || lists(hosts, host)) return {};
-  return refuse(
+  return reject(
       problems::forbidden,
       fmt::format("this node does not serve anonymous clients under the name {}; add the name to [http] hosts", host),
       "Host");

@@ -16,7 +16,7 @@ Checked<void> EventStream::open(Connection& connection, const Resource& resource
   std::string_view from = is_resuming ? exchange.request[Header::last_event_id] : "end";
   for (const auto& parameter : resource.parameters) {
     if (parameter.name != "from" || &parameter != resource.parameters.data())
-      return refuse(problems::invalid_field, "a stream takes one parameter: from", std::string(parameter.name));
+      return reject(problems::invalid_field, "a stream takes one parameter: from", std::string(parameter.name));
     if (!is_resuming) from = parameter.text;
   }
   Subscriptions::Request wanted{
@@ -25,11 +25,11 @@ Checked<void> EventStream::open(Connection& connection, const Resource& resource
     wanted.start = StreamStart::position;
     wanted.position = *position;
   } else if (is_resuming) {
-    return refuse(problems::invalid_header, "Last-Event-ID must be a stream position", "Last-Event-ID");
+    return reject(problems::invalid_header, "Last-Event-ID must be a stream position", "Last-Event-ID");
   } else if (from == "oldest") {
     wanted.start = StreamStart::oldest;
   } else if (from != "end") {
-    return refuse(problems::invalid_field, "from must be a stream position, oldest or end", "from");
+    return reject(problems::invalid_field, "from must be a stream position, oldest or end", "from");
   }
   if (const auto error = subscriptions_.open(connection, wanted, *this)) return std::unexpected(problem_of(*error));
   exchange.request.keeps_alive = false;

@@ -29,7 +29,7 @@ Checked<void> apply_idempotency_key(std::string_view key, InboundMessage& messag
     char key[256];
   } scope{message.principal, message.actor_type, message.key, key.size(), {}};
   if (key.empty() || key.size() >= sizeof scope.key)
-    return refuse(problems::invalid_header, "Idempotency-Key must have 1 to 255 characters", "Idempotency-Key");
+    return reject(problems::invalid_header, "Idempotency-Key must have 1 to 255 characters", "Idempotency-Key");
   key.copy(scope.key, key.size());
   const std::string_view used(reinterpret_cast<const char*>(&scope), sizeof scope - sizeof scope.key + key.size());
   const auto hash = std::bit_cast<std::array<std::uint64_t, 4>>(sha256(used));
@@ -42,7 +42,7 @@ Checked<void> apply_idempotency_key(std::string_view key, InboundMessage& messag
 Checked<bool> read_switch(const Request& request, Header header, std::string_view value) {
   if (!request.has(header) || request[header] == value) return request.has(header);
   const std::string name(header_names[static_cast<std::size_t>(header)]);
-  return refuse(problems::invalid_header, fmt::format("{} must be '{}' or absent", name, value), name);
+  return reject(problems::invalid_header, fmt::format("{} must be '{}' or absent", name, value), name);
 }
 
 /// Returns true if the Lockstep-Read header asks for a stale read. Rejects the header on a message that is not a query,
@@ -51,7 +51,7 @@ Checked<bool> read_staleness(const Request& request, bool is_query) {
   if (!request.has(Header::read)) return false;
   const std::string_view mode = request[Header::read];
   if (is_query && (mode == "stale" || mode == "linearizable")) return mode == "stale";
-  return refuse(problems::invalid_header,
+  return reject(problems::invalid_header,
                 is_query ? "Lockstep-Read must be 'linearizable', 'stale' or absent"
                          : "this message is not a query; send it as a request, without Lockstep-Read",
                 "Lockstep-Read");
@@ -182,10 +182,10 @@ Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource
                          .principal = connection.principal};
   if (!is_query && request.has(Header::idempotency_key))
     LOCKSTEP_TRY(apply_idempotency_key(request[Header::idempotency_key], message));
-  if (is_query && !intake_.takes_queries()) return std::unexpected(refusal(request, Admission::not_leader));
+  if (is_query && !intake_.takes_queries()) return std::unexpected(admission_problem(request, Admission::not_leader));
   const Admission admission = is_query ? intake_.query(message, is_stale) : intake_.submit(message, arrival_ns);
   if (admission == Admission::no_capacity) return {};
-  if (admission != Admission::accepted) return std::unexpected(refusal(request, admission));
+  if (admission != Admission::accepted) return std::unexpected(admission_problem(request, admission));
   exchange.stage = Stage::running;
   exchange.awaited = message.request;
   ++connection.in_flight;
@@ -193,7 +193,7 @@ Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource
   return {};
 }
 
-Problem HttpCodec::refusal(const Request& request, Admission admission) const {
+Problem HttpCodec::admission_problem(const Request& request, Admission admission) const {
   if (admission == Admission::disk_full) return {problems::unavailable, std::string(disk_full_text)};
   if (admission != Admission::not_leader) return problem_of({rejection(admission)});
   if (const std::uint64_t leader = intake_.leader(); leader == 0 || leader == options_.member)

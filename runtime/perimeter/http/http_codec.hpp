@@ -3,7 +3,7 @@
 
 /// Serves an application's requests, queries and streams over HTTP, as described in docs/guides/http.md.
 ///
-/// A request's bytes stay in Connection::input until the request is submitted or refused. As a result, the usual
+/// A request's bytes stay in Connection::input until the request is submitted or rejected. As a result, the usual
 /// timeout for incomplete input also applies to HTTP, and a partly received request survives an upgrade.
 ///
 /// Client I/O thread only.
@@ -47,7 +47,7 @@ class HttpCodec {
   [[nodiscard]] Checked<void> serve(Connection& connection, std::int64_t arrival_ns);
   [[nodiscard]] Checked<void> authenticate(Connection& connection);
   [[nodiscard]] Checked<void> submit(Connection& connection, const Resource& resource, std::int64_t arrival_ns);
-  [[nodiscard]] Problem refusal(const Request& request, Admission admission) const;
+  [[nodiscard]] Problem admission_problem(const Request& request, Admission admission) const;
   [[nodiscard]] std::string leader_url() const;
   [[nodiscard]] std::string describe_node() const;
   void report(Connection& connection, const Problem& problem);

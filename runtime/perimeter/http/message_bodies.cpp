@@ -22,16 +22,16 @@ MessageBodies::MessageBodies(const fbs::MessageTypes& types, std::size_t max_pay
 
 Checked<std::span<const std::byte>> MessageBodies::read(const Request& request, const Resource& resource) {
   const fbs::Object* const type = types_.find(resource.handler->message_type);
-  if (type == nullptr) return refuse(problems::not_found, "the actor's Schema does not contain this message");
+  if (type == nullptr) return reject(problems::not_found, "the actor's Schema does not contain this message");
   const auto invalid = [&](const fbs::JsonError& error) {
-    return refuse(error.field.empty() ? problems::malformed : problems::invalid_field, error.text(type->name),
+    return reject(error.field.empty() ? problems::malformed : problems::invalid_field, error.text(type->name),
                   error.field);
   };
   if (const auto parsed = parse(request, resource, *type); !parsed) return invalid(parsed.error());
   const auto payload = encoder_.encode(*type, document_.root());
   if (!payload) return invalid(payload.error());
   if (payload->size() <= max_payload_bytes_) return *payload;
-  return refuse(problems::too_large, fmt::format("{} has {} bytes when encoded, but the limit is {}", type->name,
+  return reject(problems::too_large, fmt::format("{} has {} bytes when encoded, but the limit is {}", type->name,
                                                  payload->size(), max_payload_bytes_));
 }
 
@@ -56,10 +56,10 @@ fbs::JsonResult<void> MessageBodies::parse(const Request& request, const Resourc
 Checked<std::string_view> MessageBodies::print(std::uint32_t message_type, std::span<const std::byte> payload) {
   const fbs::Object* const type = types_.find(message_type);
   if (type == nullptr)
-    return refuse(problems::invalid_reply,
+    return reject(problems::invalid_reply,
                   "the actor produced a message whose type is not listed in any actor's Schema");
   if (!fbs::verify_message(*type, payload))
-    return refuse(problems::invalid_reply, fmt::format("the actor produced an invalid {}", type->name));
+    return reject(problems::invalid_reply, fmt::format("the actor produced an invalid {}", type->name));
   text_.clear();
   text_.append(R"({"type":")").append(type->name).append(R"(","body":)");
   fbs::append_json(text_, *type, payload, fbs::JsonStyle::web);

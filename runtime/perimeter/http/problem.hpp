@@ -59,7 +59,7 @@ struct Problem {
 template <class T>
 using Checked = std::expected<T, Problem>;
 
-[[nodiscard]] inline std::unexpected<Problem> refuse(const ProblemKind& kind, std::string message,
+[[nodiscard]] inline std::unexpected<Problem> reject(const ProblemKind& kind, std::string message,
                                                      std::string field = {}) {
   return std::unexpected(Problem{kind, std::move(message), std::move(field)});
 }

@@ -28,14 +28,14 @@ class RequestParser::Beast final : public beast::http::basic_parser<true> {
   /// Applies the rules of RFC 9112 that Beast leaves to its caller.
   [[nodiscard]] Checked<void> check_header() const {
     if (!repeated_.empty())
-      return refuse(problems::invalid_header, fmt::format("the header {} is given twice", repeated_),
+      return reject(problems::invalid_header, fmt::format("the header {} is given twice", repeated_),
                     std::string(repeated_));
     if (request_.has(Header::transfer_encoding) &&
         (request_.is_http_1_0 || !equals_ignoring_case(request_[Header::transfer_encoding], "chunked")))
-      return refuse(problems::invalid_header, "the only supported transfer coding is chunked, in HTTP/1.1",
+      return reject(problems::invalid_header, "the only supported transfer coding is chunked, in HTTP/1.1",
                     "Transfer-Encoding");
     if (!request_.is_http_1_0 && !request_.has(Header::host))
-      return refuse(problems::invalid_header, "an HTTP/1.1 request must have a Host header", "Host");
+      return reject(problems::invalid_header, "an HTTP/1.1 request must have a Host header", "Host");
     return {};
   }
   /// Returns the body size that the header or the chunk headers have announced so far.
@@ -98,11 +98,11 @@ Checked<std::size_t> RequestParser::parse(std::string_view input) {
     // trailers.
     const std::size_t seen_bytes = code == error::need_more ? input.size() : parsed_bytes_;
     if (code == error::header_limit || (in_header && seen_bytes > max_header_bytes))
-      return refuse(problems::large_header, fmt::format("the request's header exceeds {} bytes", max_header_bytes));
+      return reject(problems::large_header, fmt::format("the request's header exceeds {} bytes", max_header_bytes));
     if (beast_->announced_bytes() > max_body_bytes_ || seen_bytes > 2 * max_body_bytes_ + max_header_bytes)
-      return refuse(problems::too_large, fmt::format("the request's body exceeds {} bytes", max_body_bytes_));
+      return reject(problems::too_large, fmt::format("the request's body exceeds {} bytes", max_body_bytes_));
     if (code == error::need_more) break;
-    if (code) return refuse(problems::malformed, "the request is not valid HTTP/1.1: " + code.message());
+    if (code) return reject(problems::malformed, "the request is not valid HTTP/1.1: " + code.message());
     if (in_header && beast_->is_header_done()) LOCKSTEP_TRY(beast_->check_header());
   }
   return beast_->is_done() ? parsed_bytes_ : 0;

@@ -37,14 +37,14 @@ Checked<const Item*> find_named(std::span<const Item> items, std::string_view wa
   std::string names;
   for (const Item& item : items)
     if (std::invoke(is_visible, item)) names.append(names.empty() ? "" : ", ").append(item.*name_of);
-  return refuse(problems::not_found, fmt::format("{} {} '{}'; available: {}", matches == 0 ? "unknown" : "ambiguous",
+  return reject(problems::not_found, fmt::format("{} {} '{}'; available: {}", matches == 0 ? "unknown" : "ambiguous",
                                                  noun, wanted, names.empty() ? "none" : names));
 }
 
 Checked<std::uint64_t> parse_key(const ActorType& actor, std::string_view text) {
   const KeyRange keys = actor.handlers.empty() ? KeyRange{} : actor.handlers.front().keys;
   if (const auto key = parse_decimal<std::uint64_t>(text); key && keys.contains(*key)) return *key;
-  return refuse(problems::invalid_key,
+  return reject(problems::invalid_key,
                 fmt::format("the key of {} must be an integer from {} to {}", actor.name, keys.first, keys.last),
                 "key");
 }
@@ -84,7 +84,7 @@ Checked<Resource> Router::resolve_path(std::string_view path) {
   if (path == "/v1" || path == "/v1/") return Resource{Resource::Kind::node};
   if (path == "/openapi.json") return Resource{Resource::Kind::openapi};
   if (!path.starts_with("/v1/") || std::ranges::count(path, '/') < 4)
-    return refuse(problems::not_found,
+    return reject(problems::not_found,
                   "unknown path; use /v1/ACTOR/KEY/MESSAGE or /v1/ACTOR/KEY/streams/NAME, as listed in /openapi.json");
   path.remove_prefix(4);
   const std::string_view actor_name = LOCKSTEP_TRY(unescape(take_until(path, '/')));
@@ -112,7 +112,7 @@ Checked<std::string_view> Router::unescape(std::string_view text, char plus) {
     if (byte == '%') {
       const std::string_view digits = text.substr(i + 1, 2);
       if (std::from_chars(digits.data(), digits.data() + digits.size(), byte, 16).ptr - digits.data() != 2)
-        return refuse(problems::malformed, fmt::format("'{}' in the URL has an invalid percent escape", text));
+        return reject(problems::malformed, fmt::format("'{}' in the URL has an invalid percent escape", text));
       i += 2;
     }
     decoded_ += static_cast<char>(byte);

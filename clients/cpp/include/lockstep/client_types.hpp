@@ -38,7 +38,7 @@ struct ClientOptions {
   /// The client switches to the next node if a reply is pending and no data arrives for this long. Ignored if the
   /// client knows only one node. Subscriptions wait 3 s longer, to allow for the interval between heartbeats.
   std::chrono::milliseconds silence_timeout{2'000};
-  /// The oldest application release that a node may run. The client refuses a node with an older release, because that
+  /// The oldest application release that a node may run. The client rejects a node with an older release, because that
   /// node would ignore newer message fields.
   std::uint16_t min_release = 0;
   ClientSecurity security = {};

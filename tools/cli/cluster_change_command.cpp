@@ -18,8 +18,6 @@ namespace lockstep {
 namespace {
 
 using SteadyClock = std::chrono::steady_clock;
-using nlohmann::json;
-
 constexpr auto retry_interval = std::chrono::milliseconds(100);
 constexpr int reply_timeout_ms = 2'000;
 
@@ -34,7 +32,7 @@ struct ClusterChangeOptions {
 
 struct ChangeReply {
   std::string admin;
-  json page;
+  nlohmann::json page;
 
   [[nodiscard]] std::string outcome() const { return page.value("outcome", std::string()); }
   [[nodiscard]] std::string message() const { return page.value("message", std::string()); }
@@ -42,7 +40,7 @@ struct ChangeReply {
 
 Result<ChangeReply> read_reply(const std::string& admin, const Result<std::string>& body) {
   if (!body) return std::unexpected(body.error());
-  json page = parse_json(*body);
+  nlohmann::json page = parse_json(*body);
   const auto is_text = [&](const char* key) { return page.contains(key) && page[key].is_string(); };
   if (!page.is_object() || !is_text("schema") || page["schema"] != "lockstep.cluster.change/1" || !is_text("outcome") ||
       !is_text("message") || !page.contains("change"))
@@ -55,7 +53,7 @@ Result<ChangeReply> send_change(const std::string& admin, const std::string& pat
   const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
   auto reply = read_reply(admin, admin_post(at, path, reply_timeout_ms));
   while (reply && reply->outcome() == "waiting" && SteadyClock::now() < until) {
-    const json change = reply->page["change"];
+    const nlohmann::json change = reply->page["change"];
     std::this_thread::sleep_for(retry_interval);
     reply = read_reply(admin, admin_get(at, "/cluster", reply_timeout_ms));
     if (reply && reply->page["change"] != change)
@@ -89,7 +87,7 @@ ExitCode cluster_change_command(const std::string& path, const ClusterChangeOpti
   if (!reply) return report(reply.error());
   const bool is_done = reply->outcome() == "done";
   if (options.json) {
-    json out = reply->page;
+    nlohmann::json out = reply->page;
     out["admin"] = reply->admin;
     print_json_line(out);
   } else if (is_done) {

@@ -16,31 +16,29 @@
 namespace lockstep {
 namespace {
 
-using nlohmann::json;
-
 /// Role reported by a member that is repairing its journal. Such a member does not vote.
 constexpr std::string_view repairing_role = "repairing";
 constexpr std::string_view clock_note = "CLOCK: its clock disagrees with cluster time; check its time service";
 
-std::uint64_t number_in(const json& page, const char* key) {
+std::uint64_t number_in(const nlohmann::json& page, const char* key) {
   const auto found = page.find(key);
   return found == page.end() || !found->is_number_unsigned() ? 0 : found->get<std::uint64_t>();
 }
 
-std::string text_in(const json& page, const char* key) {
+std::string text_in(const nlohmann::json& page, const char* key) {
   const auto found = page.find(key);
   return found == page.end() || !found->is_string() ? std::string() : found->get<std::string>();
 }
 
-bool is_set(const json& page, const char* key) {
+bool is_set(const nlohmann::json& page, const char* key) {
   const auto found = page.find(key);
   return found != page.end() && found->is_boolean() && found->get<bool>();
 }
 
-void read_members(const json& cluster, ClusterRow& row) {
+void read_members(const nlohmann::json& cluster, ClusterRow& row) {
   const auto listed = cluster.find("members");
   if (listed == cluster.end() || !listed->is_array()) return;
-  for (const json& entry : *listed) {
+  for (const nlohmann::json& entry : *listed) {
     if (!entry.is_object()) continue;
     KnownMember known{.node = number_in(entry, "node"),
                       .address = text_in(entry, "address"),
@@ -55,7 +53,7 @@ void read_members(const json& cluster, ClusterRow& row) {
   }
 }
 
-std::string repair_note(const json& repairing) {
+std::string repair_note(const nlohmann::json& repairing) {
   if (number_in(repairing, "gaps") == 0) return "repairing its journal: " + text_in(repairing, "activity");
   return fmt::format("repairing its journal: batches {} to {} missing, {} fetched, {} left; {}",
                      number_in(repairing, "first_batch"), number_in(repairing, "last_batch"),
@@ -63,7 +61,7 @@ std::string repair_note(const json& repairing) {
                      text_in(repairing, "activity"));
 }
 
-void read_notes(const json& page, const json& cluster, ClusterRow& row) {
+void read_notes(const nlohmann::json& page, const nlohmann::json& cluster, ClusterRow& row) {
   if (const auto repairing = cluster.find("repairing"); repairing != cluster.end() && repairing->is_object())
     row.notes.push_back(repair_note(*repairing));
   if (is_set(page, "failed")) row.notes.push_back("FAILED: " + text_in(page, "failure"));
@@ -237,7 +235,7 @@ void mark_deposed_leaders(std::vector<ClusterRow>& rows) {
 }  // namespace
 
 Result<ClusterRow> read_cluster_row(const std::string& admin, const std::string& body) {
-  const json page = parse_json(body);
+  const nlohmann::json page = parse_json(body);
   if (!page.is_object() || text_in(page, "schema") != "lockstep.status/1")
     return fail(ErrorCode::incomplete, "the reply is not valid lockstep.status/1 JSON");
   const auto cluster = page.find("cluster");

@@ -19,7 +19,7 @@ if get_option('fuzz')
     'peer': hostile_peer_dep,
     'json': [runtime_dep, drawing_dep],
     'http': [runtime_dep, drawing_dep, fakes_dep],
-    'journal': [replay_dep, fakes_dep],
+    'journal': [runtime_dep, fakes_dep],
   }
     fuzzers += executable('fuzz_' + name, 'fuzz_' + name + '.cpp', dependencies: [subject, pch_dep],
       link_args: '-fsanitize=fuzzer')

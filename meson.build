@@ -32,6 +32,9 @@ endif
 
 # Options for code that a node does not run per message. A higher level than -O1 would mainly slow down the build.
 cold_code = get_option('optimization') in ['2', '3'] ? ['optimization=1'] : []
+if get_option('b_sanitize') != 'none'
+  cold_code = ['optimization=0']  # Optimising instrumented code takes longer than it saves in the tests.
+endif
 
 root_dep = declare_dependency(include_directories: ['.', 'base/include'])
 thread_dep = dependency('threads')

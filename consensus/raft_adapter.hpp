@@ -31,7 +31,7 @@ class RaftAdapter {
   /// Stops the engine because a Raft invariant was violated, and returns the error.
   std::unexpected<Error> stop(const char* what);
 
-  // These functions build and pass one libraft event each. The Engine functions of the same names describe them.
+  // These functions do libraft's part of the Engine functions with the same names.
   Result<void> start(const StoredState& state, Update& update);
   Result<void> persisted(Ticket ticket, Update& update);
   Result<void> installed(Update& update);
@@ -71,7 +71,7 @@ class RaftAdapter {
     return leads() ? Role::leader : state_of(raft_) == RAFT_CANDIDATE ? Role::candidate : Role::follower;
   }
   [[nodiscard]] Term term() const { return raft_current_term(&raft_); }
-  [[nodiscard]] Index last_index() const { return raft_last_index(const_cast<::raft*>(&raft_)); }
+  [[nodiscard]] Index last_index() const { return last_index_of(raft_); }
   [[nodiscard]] Index durable_index() const { return raft_.last_stored; }
   [[nodiscard]] Index commit_index() const { return commit_index_; }
   /// Returns the index of a membership entry that commit_membership() has not reported yet, or 0.

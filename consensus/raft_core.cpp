@@ -96,8 +96,9 @@ Result<void> RaftCore::persisted(std::uint64_t now_ms, Ticket ticket, Update& up
 
 Result<void> RaftCore::installed(std::uint64_t now_ms, Update& update) {
   LOCKSTEP_TRY(raft_.begin_call(now_ms));
-  LOCKSTEP_TRY(raft_.installed(update));
-  restore_applied(raft_.snapshot()->mark);
+  const Result<void> result = raft_.installed(update);
+  restore_applied(raft_.snapshot()->mark);  // The snapshot has replaced the log even if libraft reports an error.
+  if (!result) return result;
   return finish(update);
 }
 

@@ -55,7 +55,7 @@ class RaftCore final : public Engine {
   Term barrier_term_ = 0;  ///< Last term in which this node became leader.
   Term settled_term_ = 0;  ///< Last term in which this node, as leader, applied an entry of that term.
   /// The node that the log entry at promoted_index_ made a voter, or 0. The next membership change must wait until that
-  /// node has stored the entry.
+  /// node has stored the entry, unless the change removes the node.
   NodeId promoted_ = 0;
   Index promoted_index_ = 0;
   Index applied_index_ = 0;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Version checks, type conversions and RAII wrappers for libraft. Include only from raft_*.cpp. Not thread-safe.
+/// Version checks, type conversions and RAII wrappers for libraft. Only the raft_* files use them. Not thread-safe.
 ///
 /// The engine uses libraft's accessors where they exist. The following fields of struct raft have no accessor and are
 /// used directly. Any release can change their layout or meaning, so the build accepts only libraft 0.22.x. Review each
@@ -59,6 +59,10 @@ enum RaftUpdateFlag : unsigned {
 // raft_state(), raft_leader() and raft_last_index() only read, but take a non-const pointer.
 [[nodiscard]] inline auto state_of(const ::raft& node) {
   return raft_state(const_cast<::raft*>(&node));
+}
+
+[[nodiscard]] inline Index last_index_of(const ::raft& node) {
+  return raft_last_index(const_cast<::raft*>(&node));
 }
 
 /// Returns the leader's ID, or 0 if it is unknown. Also returns 0 on a leader that is transferring leadership.

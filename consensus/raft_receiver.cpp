@@ -126,8 +126,8 @@ Result<void> RaftReceiver::vote_before_promotion(NodeId peer, const VoteRequest&
   message.request_vote = {newest_message_version, request.term, peer, request.last_index,
                           request.last_term,      true,         false};
   LOCKSTEP_TRY(raft_.deliver(peer, message, update));
-  if (raft_.role() != Role::follower || (raft_voted_for(&raft_.state()) != 0 && raft_voted_for(&raft_.state()) != peer))
-    return {};
+  const NodeId voted_for = raft_voted_for(&raft_.state());
+  if (raft_.role() != Role::follower || (voted_for != 0 && voted_for != peer)) return {};
   raft_.vote_for(peer, update);
   update.messages.resize(replies);
   update.messages.push_back({peer, VoteReply{raft_.term(), true, false}});

@@ -58,6 +58,8 @@ class SimulatedNode {
 
   SimulatedWorld& world_;
   std::uint64_t incarnation_ = 0;
+
+  // Volatile state, lost in a crash.
   std::uint64_t disk_busy_until_us_ = 0;
   std::vector<std::pair<Index, Membership>> memberships_;  ///< Each membership in the snapshot or log, by index.
   std::deque<Message> outbox_;                             ///< Messages to send once the node's vote is durable.

@@ -49,6 +49,8 @@ class SimulatedWorld {
  public:
   /// Draws the cluster size, the delays and the Raft settings from the seed.
   explicit SimulatedWorld(const SimulationOptions& run_options);
+  SimulatedWorld(const SimulatedWorld&) = delete;
+  SimulatedWorld& operator=(const SimulatedWorld&) = delete;
 
   [[nodiscard]] std::uint64_t below(std::uint64_t bound) { return bound == 0 ? 0 : random() % bound; }
   [[nodiscard]] bool chance(double probability);

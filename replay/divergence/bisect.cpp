@@ -65,8 +65,8 @@ class Bisector {
     }
     if (!starts_equal_)
       undetermined(
-          "whether the field names and values are exact: this replay already differs from both nodes at batch {}; "
-          "repeat the command with the executable and environment of one of the nodes",
+          "could not determine whether the field names and values are exact: this replay already differs from both "
+          "nodes at batch {}; repeat the command with the executable and environment of one of the nodes",
           pair_.last_equal.batch);
     return {};
   }
@@ -74,7 +74,7 @@ class Bisector {
  private:
   [[nodiscard]] bool is_covered() const { return pair_.has_full_evidence(0) && pair_.has_full_evidence(1); }
   [[nodiscard]] const Evidence& evidence(std::size_t side) const { return pair_.evidence[side].value(); }
-  /// Records something that the search could not find out. The text is printed after "Could not determine ".
+  /// Adds a note that tells the user what the search could not find out.
   template <class... Args>
   void undetermined(fmt::format_string<Args...> format, Args&&... args) {
     found_.undetermined.push_back(fmt::format(format, std::forward<Args>(args)...));
@@ -155,8 +155,8 @@ class Bisector {
     LOCKSTEP_TRY(find_stores(*replayer_, records[0]->batch(), choose));
     if (found_.invocation) return {};
     undetermined(
-        "which difference came first in batch {}: this replay and the nodes ran different handler calls, so the order "
-        "between shards is unknown",
+        "could not determine which difference came first in batch {}: this replay and the nodes ran different handler "
+        "calls, so the order between shards is unknown",
         records[0]->batch());
     explain(records, replayer_->image(records[0]->actor()));
     return {};
@@ -229,16 +229,19 @@ class Bisector {
       found_.differences = compare_images(directory_, actor->address, {nodes[0].bytes(), nodes[1].bytes()});
       found_.values_at_batch = range_.last;
       if (!nodes[0].can_undo_later_writes() || !nodes[1].can_undo_later_writes())
-        undetermined("whether the values are exact: they can include large writes that were made after batch {}",
-                     range_.last);
+        undetermined(
+            "could not determine whether the values shown are those of batch {}: some later writes could not be "
+            "undone, so the values may include them",
+            range_.last);
     }
     if (found_.actor.empty()) {
       undetermined(
-          "the actor: no actor that ran in batches {} to {} differs; the difference can be in another actor, in the "
-          "sessions or in deferred messages",
+          "could not determine which actor diverged: no actor that ran in batches {} to {} differs; the difference can "
+          "be in another actor, in the sessions or in deferred messages",
           range_.after + 1, range_.last);
     } else if (found_.differences.empty()) {
-      undetermined("which field or message differs: the nodes recorded only a hash of the differing bytes");
+      undetermined(
+          "could not determine which field or message differs: the nodes recorded only a hash of the differing bytes");
     }
   }
 
@@ -265,42 +268,44 @@ class Bisector {
     return {};
   }
 
-  /// Explains why the first differing handler call is unknown. Each text follows "Could not determine ".
+  /// Explains why the first differing handler call is unknown.
   void note_missing_evidence(std::size_t side) {
     if (pair_.has_full_evidence(side)) return;
     const std::string& path = found_.sides[side].path;
     if (!pair_.evidence[side])
       return undetermined(
-          "which handler call and field diverged: {} has no log of its handlers' writes, and this replay does not "
-          "reproduce its hashes; pass the bundle directory that the node saved when it diverged, or replay with the "
-          "node's build and environment",
+          "could not determine which handler call and field diverged: {} has no log of its handlers' writes, and this "
+          "replay does not reproduce its hashes; pass the bundle directory that the node saved when it diverged, or "
+          "replay with the node's build and environment",
           path);
     undetermined(
-        "which handler call diverged: {} logged its handlers' writes only for batches {} to {}; raise [cluster] "
-        "evidence_bytes to keep a longer log",
+        "could not determine which handler call diverged: {} logged its handlers' writes only for batches {} to {}; "
+        "raise [cluster] evidence_bytes to keep a longer log",
         path, evidence(side).header().first_batch, evidence(side).header().last_batch);
   }
 
-  /// Explains why no source line was found for the differing write. Each text follows "Could not determine ".
+  /// Explains why no source line was found for the differing write.
   void note_missing_stores() {
     if (found_.cause == Bisection::Cause::memory)
       return undetermined(
-          "what changed the memory: suspect faulty hardware, or a write through a stale pointer or by a query");
+          "could not determine what changed the memory: suspect faulty hardware, or a write through a stale pointer or "
+          "by a query");
     const auto lacks_line = [](const ValueDifference& value) {
       return value.size != 0 && (value.stores.empty() || value.stores.back().file.empty());
     };
     const auto value = std::ranges::find_if(found_.differences, lacks_line);
     if (value == found_.differences.end()) return;
     if (!StoreWatch::is_supported)
-      return undetermined("the source line: run this command on x86-64, or use `replay gdb --watch`");
+      return undetermined(
+          "could not determine the source line: run this command on x86-64, or use `replay gdb --watch`");
     const auto handler = reinterpret_cast<std::uintptr_t>(application_.actors().front().construct);
     if (!value->stores.empty() || Symbolizer().frames(handler).back().file.empty())
       return undetermined(
-          "the source line: the actor code has no debug information; compile the same source with -g, do not strip the "
-          "program, and repeat this command");
+          "could not determine the source line: the actor code has no debug information; compile the same source with "
+          "-g, do not strip the program, and repeat this command");
     undetermined(
-        "the source line for {}: this replay did not write the value; repeat this command with the build and "
-        "environment of the node that wrote it",
+        "could not determine the source line for {}: this replay did not write the value; repeat this command with the "
+        "build and environment of the node that wrote it",
         value->name);
   }
 

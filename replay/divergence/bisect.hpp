@@ -26,7 +26,7 @@ struct Bisection {
     none,     ///< All common checkpoints are equal.
     journal,  ///< The nodes executed different records.
     handler,  ///< A handler computed different results from the same state and message.
-    memory,   ///< The state changed without a recorded write.
+    memory,   ///< The state changed, but not through a handler's tracked write.
     unknown,
   };
   struct Side {

@@ -105,7 +105,8 @@ class FindingCollector {
   }
 
   ReferenceGraph& graph_;
-  std::map<std::uintptr_t, Route> steps_;  // Caches the user code frames of each instruction address.
+  // Caches each instruction's source locations in application code. An instruction has several if it was inlined.
+  std::map<std::uintptr_t, Route> steps_;
   std::map<std::tuple<SourceLine, std::string_view, std::string>, Finding> findings_;
 };
 

@@ -272,7 +272,7 @@ int LogAppender::move_barriers_to_pool() {
   }
 }
 
-/// Starts a snapshot install. Always returns false, because the install stops the replicator and drops later actions.
+/// Starts installing a snapshot. Returns false, because the install stops the replicator, so no later action may run.
 bool LogAppender::run(const InstallAction& action) {
   parts_.snapshots.install(action.snapshot);
   return false;

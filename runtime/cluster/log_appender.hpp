@@ -116,6 +116,7 @@ class LogAppender {
 
   int send_ahead();
   [[nodiscard]] bool extends_own_log(const AppendAction& action) const;
+  // Each run() returns true if the action is complete, so that the next queued action may run.
   [[nodiscard]] bool run(VoteAction& action);
   [[nodiscard]] bool run(AppendAction& action);
   [[nodiscard]] bool run(const InstallAction& action);

@@ -24,7 +24,7 @@ class RespTransaction {
 
   [[nodiscard]] bool is_aborted() const { return is_aborted_; }
   [[nodiscard]] const Address& actor() const { return actor_; }
-  /// Returns the actor messages, which are valid until the transaction changes.
+  /// Returns the messages queued for the actor. They are valid until the transaction changes.
   [[nodiscard]] std::vector<resp::Queued> messages() const;
   [[nodiscard]] std::size_t memory_bytes() const { return steps_.capacity() * sizeof(Step) + data_.capacity(); }
 

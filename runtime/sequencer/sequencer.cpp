@@ -40,7 +40,7 @@ Sequencer::Sequencer(BatchPool& pool, const JournalPosition& end, const Options&
       time_ns_(end.time_ns),
       chain_(end.chain),
       sessions_(options.session_expiry_ns) {
-  LOCKSTEP_ASSERT(pool.sealed() == end.index, "batch pool must start at the end of the journal");
+  LOCKSTEP_ASSERT(pool.sealed() == end.index, "the pool's last batch must be the journal's last batch");
   LOCKSTEP_ASSERT(options.seal_depth != 0, "seal_depth must be positive");
 }
 

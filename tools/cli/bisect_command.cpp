@@ -40,8 +40,8 @@ void print_first_difference(const Application& application, const Bisection& fou
     if (!found.message.empty()) fmt::print("  {:.500}\n", found.message);
   }
   if (found.cause == Bisection::Cause::memory)
-    fmt::print("\nThe state of {} changed without a recorded write{}.\n", found.actor,
-               found.invocation ? ", before that invocation" : "");
+    fmt::print("\nThe state of {} changed{}, but no tracked write by a handler explains the change.\n", found.actor,
+               found.invocation ? " before that invocation" : "");
   if (found.values_at_batch != 0 && !found.differences.empty())
     fmt::print("\nValues at the end of batch {}:\n", found.values_at_batch);
   for (const ValueDifference& value : found.differences) {
@@ -56,7 +56,7 @@ void print_bisect_advice(const Bisection& found) {
                                                             : b.is_reproduced ? "B"
                                                                               : "neither A nor B");
   if (!found.hosts_differ_in.empty()) fmt::print("The two hosts differ in: {}\n", join(found.hosts_differ_in, ", "));
-  for (const std::string& fact : found.undetermined) fmt::print("Could not determine {}.\n", fact);
+  for (const std::string& fact : found.undetermined) fmt::print("Note: {}.\n", fact);
   std::string next = found.cause == Bisection::Cause::memory ? "replay verify --checked" : "replay verify --matrix";
   if (found.cause == Bisection::Cause::handler) next = "replay gdb --at " + found.invocation.value().id.text();
   fmt::print("next: {}\n", next_command(next, b.is_reproduced && !parse_admin_address(b.path) ? b.path : a.path));

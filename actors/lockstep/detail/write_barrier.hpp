@@ -3,9 +3,12 @@
 
 /// WriteBarrier is the undo log for one handler call (a "step"), which ends with commit() or undo(). The fixed-size log
 /// stores the old contents of each overwritten range. undo() applies it in reverse and restores every arena exactly,
-/// including allocator state. An `enter` entry names the arena that the following entries apply to.
+/// including allocator state.
 ///
-///     | enter A | old bytes, trailer | trailer | old bytes, trailer | ...
+/// Each entry ends with a trailer that gives the range's offset and size, so the log can be read backwards. A range
+/// that held only zeros needs no saved bytes. An `enter` entry names the arena that the following entries apply to:
+///
+///     | enter arena A | old bytes, trailer | trailer of a zero range | old bytes, trailer | ...
 ///
 /// The first eighth of the log holds the exact ranges that were written, which is fastest for a short handler. After
 /// that, the log saves aligned 512-byte chunks, each at most once. The log therefore cannot grow much larger than the

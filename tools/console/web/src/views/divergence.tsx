@@ -7,7 +7,7 @@ import type { Records } from "./journal";
 
 const causes = {
   handler: "A handler computed different results from the same state and message.",
-  memory: "The state changed, but no handler made a recorded write to it.",
+  memory: "The state changed, but no tracked write by a handler explains the change.",
   journal: "The two journals hold different records.",
   unknown: "The recorded data does not show the cause.",
 };
@@ -76,7 +76,7 @@ function Comparison({ found }: { found: Bisection }) {
       </table>
       {found.actors.length > 0 && <p>Actors that differ: <code>{found.actors.slice(0, 10).map(({ actor }) => actor).join(", ")}</code>{found.actors.length > 10 && ` and ${count(found.actors.length - 10)} more`}</p>}
       {found.hosts_differ_in.length > 0 && <p>The hosts differ in: <code>{found.hosts_differ_in.join(", ")}</code></p>}
-      {found.undetermined.map((fact) => <Notice kind="warning">{sentence(`could not determine ${fact}`)}</Notice>)}
+      {found.undetermined.map((fact) => <Notice kind="warning">{sentence(fact)}</Notice>)}
       {invocation && invocation.seq > 0 && <Neighbours seq={invocation.seq} />}
     </>
   );

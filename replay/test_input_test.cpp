@@ -71,7 +71,7 @@ TEST_CASE_FIXTURE(Incident, "a journal slice reproduces an incident") {
   CHECK(balance_in(kit) == 110);
   kit.replay_through(8);
   kit.expect<Count>([](const Count& reply) { CHECK(reply.value() == -385); });
-  CHECK_THROWS_WITH(kit.replay_through(7), doctest::Contains("already run"));
+  CHECK_THROWS_WITH(kit.replay_through(7), doctest::Contains("already passed"));
   kit.replay_all();
   kit.expect_none();
   kit.expect_recorded_hashes();

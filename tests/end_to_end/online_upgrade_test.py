@@ -53,7 +53,7 @@ def wait_release(cluster, release):
 
 def failures_leave_the_old_release():
     with loaded_cluster() as (cluster, client):
-        fails(5, ["release 3 is not installed", "release 1 continues"], *cluster.upgrade_command(3))
+        fails(5, ["release 3 is not installed", "release 1 is still running"], *cluster.upgrade_command(3))
         plan = run_json(*cluster.upgrade_command(2, "--dry-run"))
         assert plan["outcome"] == "rehearsed" and "rejected" in plan["plan"] and plan["expected_pause_ms"] > 0, plan
         with fault(cluster, 1, "crash-migration"):

@@ -99,7 +99,8 @@ std::vector<std::byte> Manifest::encode() const {
 std::expected<Manifest, std::string> Manifest::decode(std::span<const std::byte> bytes) {
   ManifestHeader header;
   if (bytes.size() < sizeof header || std::memcmp(bytes.data(), &header, offsetof(ManifestHeader, schema_bytes)) != 0)
-    return std::unexpected("the manifest is missing or was written by another version of lockstep");
+    return std::unexpected(
+        "the manifest is missing or was written by another version of lockstep; use the version that wrote the data");
   std::memcpy(&header, bytes.data(), sizeof header);
   bytes = bytes.subspan(sizeof header);
   if (header.schema_bytes > bytes.size() || bytes.size() >= FLATBUFFERS_MAX_BUFFER_SIZE)

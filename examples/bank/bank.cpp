@@ -3,25 +3,8 @@
 
 #include <lockstep/run.hpp>
 
-namespace {
-
-/// Generates the `bench` workload over 100,000 accounts: 50% deposits, 20% withdrawals and 30% transfers.
-void load(std::uint64_t index, lockstep::LoadCommand& command) {
-  constexpr std::uint64_t accounts = 100'000;
-  std::uint64_t random = index * 0x9E3779B97F4A7C15ULL;
-  random = (random ^ random >> 31) * 0xBF58476D1CE4E5B9ULL;
-  random ^= random >> 29;
-  const std::uint64_t account = random % accounts;
-  const auto amount = static_cast<std::int64_t>(1 + (random >> 20) % 1000);
-  const auto branch = lockstep::ref<bank::Branch>(account % bank::branches);
-  const std::uint64_t dice = (random >> 40) % 10;
-  if (dice < 5) return command.ask<bank::Deposit>(branch, account, amount);
-  if (dice < 7) return command.ask<bank::Withdraw>(branch, account, amount);
-  command.ask<bank::Transfer>(branch, account, (random >> 7) % accounts, amount);
-}
-
-}  // namespace
+#include "bank_load.hpp"
 
 int main(int argc, char** argv) {
-  return lockstep::run<bank::Branch>(argc, argv, {.load = load});
+  return lockstep::run<bank::Branch>(argc, argv, {.load = bank::load});
 }

@@ -3,6 +3,8 @@
 test('bench', executable('bench_test', 'support/usl_test.cpp', 'support/usl.cpp',
   dependencies: [base_dep, doctest_dep]))
 
+subdir('instructions')
+
 if get_option('bench')
   # Disable unity builds, so that the compiler cannot inline measured code into the loop that measures it.
   no_unity = {'override_options': 'unity=off'}

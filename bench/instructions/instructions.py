@@ -1,0 +1,215 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Counts the instructions and simulated cache misses per request in the replay of fixed journals.
+
+Callgrind counts one executor and the journal reader, after the workload has filled its state. A cache miss is a miss in
+a simulated last-level cache of 1 MiB. The counts do not depend on the speed or the load of the host."""
+
+import argparse
+import collections
+import concurrent.futures
+import json
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+
+# Name: (journal, command of fixed_journal, description).
+WORKLOADS = {
+    "bank": ("bank", "replay", "the requests of `bank bench`, from 16 sessions with 64 in flight"),
+    "bank-evidence": ("bank", "replay-with-evidence", "the same, with a cluster member's divergence evidence"),
+    "kv": ("kv", "replay", "SET of 64 bytes over a million keys"),
+    "exchange": ("exchange", "replay", "orders and cancellations for 20,000 accounts and 16 order books"),
+}
+
+# An instruction belongs to the first component that matches the name of its source file, or else the name of its
+# function. Only actor code has file names, which identify the SDK code that is inlined into handlers. A function that
+# matches nothing, such as memcpy or XXH3, is divided among its callers.
+COMPONENTS = {
+    "evidence": r"Evidence|PartWriter",
+    "journal": r"Journal|BlockStream|Segment|LookAhead|BatchPool|replay_journal",
+    "sessions": r"Session|Idempotency",
+    "write barrier": r"write_barrier|WriteBarrier|Arena::(before_write|begin_step|mark|save_)|mark_dirty",
+    "state hash": r"hash_lines|LineHashes|ShardMemory|[Cc]heckpoint|Shard::digest|Scrubber",
+    "timers and calls": r"timers\.|calls\.|Timer|_timer|Call|_call$|Context::cancel",
+    "effects": r"effects\.|encode|flat_writer|event_log|Effect|EventLog|FlatWriter|Context::(publish|reply|send)",
+    "allocator": r"Arena::",
+    "containers and handlers": r"Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange)::|detail::handle",
+    "dispatch": r"Executor|ActorHost|ActorDirectory|ActorMetrics|Mailbox|Backlog|InvocationMonitor|Shard::",
+}
+OTHER = "other"
+
+RECORDED = pathlib.Path(__file__).with_name("recorded.json")
+TOLERANCE = 0.03
+SKIPPED = 77  # The exit status of a check that had nothing to compare with.
+
+
+def component_of(name):
+    return next((component for component, pattern in COMPONENTS.items() if re.search(pattern, name)), None)
+
+
+def short_name(function):
+    """Returns a demangled function name without its parameters, template arguments and return type."""
+    name = function.replace("(anonymous namespace)::", "").replace("lockstep::", "").replace("operator()", "operator")
+    while (shorter := re.sub(r"<[^<>]*>|\([^()]*\)( const)?| \[clone [^]]*]|'\d+$", "", name)) != name:
+        name = shorter
+    return name.split()[-1] if name.strip() else function
+
+
+class Profile:
+    """The costs in a callgrind output file, whose format is at https://valgrind.org/docs/manual/cl-format.html."""
+
+    def __init__(self, path):
+        self._own = collections.defaultdict(collections.Counter)  # Costs by function and source file.
+        self._callers = collections.defaultdict(collections.Counter)  # Instructions by callee and call site.
+        events, function, file, callee = [], "", "", None
+        for line in path.read_text().splitlines():
+            key, _, value = line.partition("=")
+            if line.startswith("events:"):
+                events = line.split()[1:]
+            elif key in ("fl", "fi", "fe"):
+                file = os.path.basename(value)
+            elif key == "fn":
+                function = value
+            elif key == "cfn":
+                callee = value
+            elif line[:1].isdigit():
+                cost = collections.Counter(dict(zip(events, map(int, line.split()[1:]))))
+                if callee:
+                    self._callers[callee][function, file] += cost["Ir"]
+                    callee = None
+                else:
+                    misses = cost["ILmr"] + cost["DLmr"] + cost["DLmw"]
+                    self._own[function, file].update(instructions=cost["Ir"], misses=misses)
+
+    def _shares(self, function, file, callees=()):
+        """Returns the fraction of the code's cost that belongs to each component."""
+        if component := component_of(file) or component_of(short_name(function)):
+            return {component: 1}
+        sites = {site: cost for site, cost in self._callers[function].items() if cost and site[0] not in callees}
+        shares = collections.Counter()
+        for site, cost in sites.items():
+            for component, share in self._shares(*site, (*callees, function)).items():
+                shares[component] += share * cost / sum(sites.values())
+        return shares or {OTHER: 1}
+
+    def per_request(self, requests, top):
+        total = collections.Counter()
+        components = {name: collections.Counter() for name in [*COMPONENTS, OTHER]}
+        functions = collections.defaultdict(collections.Counter)
+        for (function, file), cost in self._own.items():
+            total.update(cost)
+            functions[function].update(cost)
+            for component, share in self._shares(function, file).items():
+                components[component].update({event: count * share for event, count in cost.items()})
+
+        def divided(cost):
+            return {"instructions": round(cost["instructions"] / requests, 1), "misses": round(cost["misses"] / requests, 2)}
+
+        ranked = sorted(functions, key=lambda name: -functions[name]["instructions"])[:top]
+        return {"requests": requests, **divided(total),
+                "components": {name: divided(cost) for name, cost in components.items()},
+                "functions": [{"name": name, **divided(functions[name])} for name in ranked]}
+
+
+def run(*command):
+    # The environment is empty because its size moves the stack, and its variables can configure malloc.
+    result = subprocess.run(command, env={}, capture_output=True, text=True)
+    if result.returncode != 0:
+        sys.exit(f"instructions: {' '.join(map(str, command))} failed with status {result.returncode}:\n{result.stderr}")
+    return result.stdout.strip()
+
+
+def count(options, name):
+    journal, replay, _ = WORKLOADS[name]
+    profile = options.out / f"{name}.callgrind"
+    with tempfile.TemporaryDirectory(dir=options.out) as work:
+        run(options.program, "write", journal, f"{work}/data")
+        requests = run(shutil.which("valgrind"), "--quiet", "--tool=callgrind", "--instr-atstart=no", "--cache-sim=yes",
+                       "--I1=32768,8,64", "--D1=32768,8,64", "--LL=1048576,16,64", "--compress-strings=no",
+                       "--compress-pos=no", f"--callgrind-out-file={work}/out", options.program, replay, journal,
+                       f"{work}/data")
+        os.replace(f"{work}/out.1", profile)
+    return Profile(profile).per_request(int(requests), options.functions)
+
+
+def print_tables(platform, results):
+    def cell(cost):
+        return f"{cost['instructions']:12,.0f}{cost['misses']:7.2f}"
+
+    print(f"Instructions and cache misses per request ({platform})\n")
+    print(" " * 24 + "".join(f"{name:>19}" for name in results))
+    for component in [*COMPONENTS, OTHER]:
+        print(f"{component:24}" + "".join(cell(result["components"][component]) for result in results.values()))
+    print(f"{'total':24}" + "".join(map(cell, results.values())))
+    for name, result in results.items():
+        if result["functions"]:
+            print(f"\n{name}, by function, without callees:")
+        for function in result["functions"]:
+            print(f"{cell(function)}  {function['name'].replace('lockstep::', '')[:140]}")
+
+
+def check(results, recorded):
+    """Compares the counts with the recorded values, and returns the exit status."""
+    statuses = set()
+    for name, result in results.items():
+        if name not in recorded:
+            statuses.add(SKIPPED)
+            print(f"{name}: skipped, because {RECORDED.name} has no value for it", file=sys.stderr)
+            continue
+        change = result["instructions"] / recorded[name] - 1
+        line = f"{name}: {result['instructions']:,.0f} instructions, {change:+.1%} from the recorded {recorded[name]:,}"
+        if change > TOLERANCE:
+            statuses.add(1)
+            line += "; lower the count, or run `./dev bench instructions --record` and give the reason in the commit"
+        print(line, file=sys.stderr)
+    return min(statuses, default=0)
+
+
+def parse_options():
+    parser = argparse.ArgumentParser(
+        prog="./dev bench instructions", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter,
+        epilog="workloads:\n" + "\n".join(f"  {name:16}{row[2]}" for name, row in WORKLOADS.items()))
+    parser.add_argument("--program", type=pathlib.Path, default="build/main/bench/instructions/fixed_journal",
+                        metavar="FILE", help="the build of fixed_journal to measure (default: %(default)s)")
+    parser.add_argument("--out", type=pathlib.Path, default="build/bench-results/instructions", metavar="DIR",
+                        help="where to keep WORKLOAD.callgrind, for callgrind_annotate (default: %(default)s)")
+    parser.add_argument("--only", nargs="+", choices=WORKLOADS, default=list(WORKLOADS), metavar="WORKLOAD",
+                        help="the workloads to count (default: all)")
+    parser.add_argument("--functions", type=int, default=0, metavar="N", help="list the N most expensive functions")
+    parser.add_argument("--json", action="store_true", help="print the results as JSON")
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--check", action="store_true", help=f"exit with 1 if a count is over {TOLERANCE:.0%}% above its "
+                      f"recorded value, or with {SKIPPED} if this compiler has no recorded value")
+    mode.add_argument("--record", action="store_true", help=f"store the counts for this compiler in {RECORDED.name}")
+    return parser.parse_args()
+
+
+def main():
+    options = parse_options()
+    if not shutil.which("valgrind"):
+        sys.exit("instructions: cannot find valgrind; install it")
+    options.program = options.program.resolve()
+    platform = run(options.program, "platform")
+    recorded = json.loads(RECORDED.read_text())
+    if options.check and platform not in recorded:
+        print(f"instructions: skipped, because {RECORDED.name} has no values for {platform}", file=sys.stderr)
+        return SKIPPED
+    options.out.mkdir(parents=True, exist_ok=True)
+    with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
+        results = dict(zip(options.only, pool.map(lambda name: count(options, name), options.only)))
+    if options.json:
+        print(json.dumps({"platform": platform, "workloads": results}, indent=2))
+    else:
+        print_tables(platform, results)
+    if options.record:
+        recorded.setdefault(platform, {}).update({name: round(result["instructions"]) for name, result in results.items()})
+        RECORDED.write_text(json.dumps(recorded, indent=2, sort_keys=True) + "\n")
+    return check(results, recorded[platform]) if options.check else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -19,6 +19,7 @@ usage() {
   cat <<TXT
 usage: ./dev bench [NAME...] [-- OPTION...]
        ./dev bench --list
+       ./dev bench instructions [--help | OPTION...]
 
 Builds and runs the named benchmarks. The default is all of them:
   $(known | paste -sd' ')

@@ -1,6 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 python = find_program('python3')
 
+# Tests that compile code run the compiler without the cache of ./dev.
+compiler_command = []
+foreach word : cpp.cmd_array()
+  compiler_command += word.endswith('/ccache.sh') ? [] : word
+endforeach
+
 # By default, Meson makes malloc fill every block, which exposes reads of uninitialised memory (mallopt(3)). Filling the
 # buffers of a node makes it start four times slower, so only the tests that list `fill_heap` do that.
 add_test_setup('default', is_default: true, env: ['MALLOC_PERTURB_=0'])

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Checks the SDK's compile-time errors. Each file must compile normally and fail with -DFAIL.
 expect_error = find_program('expect_error.sh')
-compile_only = cpp.cmd_array() + ['-std=c++23', '-fsyntax-only',
+compile_only = compiler_command + ['-std=c++23', '-fsyntax-only',
   '-I' + meson.project_source_root() / 'base/include', '-I' + meson.project_source_root() / 'actors']
 
 with_messages = ['-I' + meson.project_build_root() / 'actors']

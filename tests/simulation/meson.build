@@ -46,10 +46,3 @@ foreach name : simulations
   endif
   test(name, simulation_test, args: '-sf=*/@0@_test.cpp'.format(name), suite: 'simulation', timeout: 600, env: env)
 endforeach
-if get_option('cluster') and not sanitized
-  # Run the random-fault test with 300 seeds beyond its default 20. `./dev torture` runs thousands.
-  foreach first_seed : ['1001', '2001']
-    test('cluster_seeds_' + first_seed, simulation_test, args: '-tc=random faults*', suite: 'simulation', timeout: 600,
-      env: ['LOCKSTEP_FIRST_SEED=' + first_seed, 'LOCKSTEP_SEEDS=150'])
-  endforeach
-endif

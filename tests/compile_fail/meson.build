@@ -1,8 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 # Checks the SDK's compile-time errors. Each file must compile normally and fail with -DFAIL.
 expect_error = find_program('expect_error.sh')
-compile_only = compiler_command + ['-std=c++23', '-fsyntax-only',
+compile = compiler_command + ['-std=c++23',
   '-I' + meson.project_source_root() / 'base/include', '-I' + meson.project_source_root() / 'actors']
+compile_only = compile + '-fsyntax-only'
+case_inputs = [test_messages]
+if get_option('precompiled')
+  case_inputs += custom_target(input: 'pch.hpp', output: 'pch.hpp.gch', depfile: 'pch.d',
+    command: [compile, '-MD', '-MF', '@DEPFILE@', '-o', '@OUTPUT@', '-c', '@INPUT@'])
+  compile_only += ['-include', meson.current_build_dir() / 'pch.hpp']
+endif
 
 with_messages = ['-I' + meson.project_build_root() / 'actors']
 
@@ -41,6 +48,6 @@ compile_fail_cases = [
 ]
 
 foreach case : compile_fail_cases
-  test(case[0], expect_error, suite: 'compile_fail', depends: test_messages,
+  test(case[0], expect_error, suite: 'compile_fail', depends: case_inputs,
     args: [files(case[0] + '.cpp'), case[1]] + compile_only + case[2])
 endforeach

@@ -34,7 +34,7 @@ unit_tests = {
   'bank': [bank_tests, [bank_dep, replay_dep]],
   'matching_engine': [matching_engine_tests, [matching_dep, replay_dep, fakes_dep]],
   # Concurrent code from all folders. ThreadSanitizer builds only this program.
-  'threads': [[threads_tests, io_test_support], [tools_dep, fakes_dep, bank_dep, kv_dep]],
+  'threads': [[threads_tests, io_test_support], [server_dep, load_dep, fakes_dep, bank_dep, kv_dep]],
   # These tests replace operator new.
   'allocation': [allocation_tests, [replay_dep, fakes_dep]],
   # These tests fork, so their process must have no other threads.

@@ -68,8 +68,9 @@ parser_dep = declare_dependency(link_with: parser_lib)
 
 load_lib = static_library('lockstep_load', 'load/load.cpp', 'load/load_connection.cpp', 'load/load_worker.cpp',
   dependencies: [runtime_dep, clients_dep, pch_dep])
+load_dep = declare_dependency(link_with: load_lib, dependencies: clients_dep)
 
-tools_deps = [server_dep, clients_dep, parser_dep, declare_dependency(link_with: load_lib)]
+tools_deps = [server_dep, clients_dep, parser_dep, load_dep]
 tools_lib = static_library('lockstep_tools', tools_sources, dependencies: [tools_deps, cold_pch_dep],
   cpp_args: '-DLOCKSTEP_VERSION="@0@"'.format(meson.project_version()), override_options: cold_code)
 tools_dep = declare_dependency(link_with: tools_lib, dependencies: tools_deps)
@@ -87,4 +88,5 @@ tools_tests = files(
   'cli/doctor/host_report_test.cpp',
   'cli/doctor/host_tuning_test.cpp',
 )
-threads_tests += files('load/load_test.cpp')
+# The test compiles the report itself, so that it does not need the command line library.
+threads_tests += files('load/load_test.cpp', 'load/load_report.cpp')

@@ -102,7 +102,7 @@ if get_option('cluster')
   endforeach
 endif
 
-test('sdk', python, suite: 'end_to_end', timeout: 400, depends: [installed_lib, lockstep],
+test('sdk', python, suite: 'end_to_end', timeout: 400, priority: 10, depends: [installed_lib, lockstep],
   args: [files('sdk_test.py'), meson.project_build_root(), meson.project_source_root(), ' '.join(compiler_command)])
 if get_option('cluster')
   test('tutorial', python, suite: 'end_to_end', timeout: 400, priority: 10, depends: [installed_lib, lockstep],

@@ -36,4 +36,5 @@ base_tests = files(
   'digest_test.cpp',
   'eviction_test.cpp',
   'histogram_test.cpp',
+  'siphash_test.cpp',
 )

@@ -17,7 +17,7 @@ namespace lockstep {
 struct HashOrigin {
   ClusterId cluster;
   std::uint64_t application = 0;  ///< Application::digest(), or 0 if unknown.
-  Digest genesis;                 ///< genesis_digest(), or zero if unknown.
+  Digest genesis;                 ///< settings_digest(), or zero if unknown.
   friend bool operator==(const HashOrigin&, const HashOrigin&) = default;
 };
 

@@ -69,7 +69,8 @@ Result<void> TestInput::open_snapshot(const TestKitOptions& options) {
   if (!options.journal.empty()) return fail(ErrorCode::usage, "set either `snapshot` or `journal`, but not both");
   ReplayStart old = LOCKSTEP_TRY(start_from_snapshot(disk_, options.snapshot));
   const Limits& limits = options.limits == Limits{} ? *old.genesis : options.limits;
-  const Genesis genesis(limits, application_.digest(), old.genesis->cluster_seed);
+  Genesis genesis(limits, application_.digest(), old.genesis->cluster_seed);
+  genesis.hash_secret = old.genesis->hash_secret;
   MemorySnapshot state = LOCKSTEP_TRY(MemorySnapshot::copy_of(*old.snapshot));
   const Digest root = LOCKSTEP_TRY(migrate_snapshot(state, application_, genesis)).root;
   if (LOCKSTEP_TRY(migrate_snapshot(*old.snapshot, application_, genesis, nullptr)).root != root)

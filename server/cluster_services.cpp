@@ -141,7 +141,7 @@ RecoveryOptions ClusterServices::recovery_options(const NodeConfig& config) cons
 Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered, const SnapshotReader* snapshot) {
   const std::string& directory = recovered.directory;
   stored_ = LOCKSTEP_TRY(read_stored_log(disk, directory, recovered.hard_state.value(), snapshot));
-  if (bootstrap_ && !is_bootstrapping())
+  if (bootstrap_ && !is_initial_member())
     log(LogLevel::warning, "cluster",
         "[cluster] bootstrap is still set although the cluster exists; remove it, so that members whose disks are "
         "erased cannot create a second cluster");
@@ -163,6 +163,7 @@ std::optional<std::int64_t> ClusterServices::certificate_expiry_s() const {
 }
 
 Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts) {
+  const bool awaits_secret = is_initial_member() && !is_bootstrapping();
   if (is_bootstrapping()) {
     const consensus::HardVote vote = stored_.state.vote;
     stored_.state = consensus::bootstrap_state(members_);
@@ -183,7 +184,8 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
   replicator_ = std::make_unique<Replicator>(
       Replicator::Parts{*engine_, parts.writer, parts.pool, parts.sequencer, parts.clock, *mesh_, parts.disk,
                         config.data, leadership_, CheckpointAgreement(self_, std::move(voters)), changer_,
-                        parts.snapshots, parts.is_log_only, parts.skips, parts.crashes, parts.progress},
+                        parts.snapshots, parts.is_log_only, parts.skips, parts.crashes, parts.progress,
+                        awaits_secret ? members_ : consensus::Membership()},
       std::move(stored_.state), parts.committed, barriers_);
   return {};
 }
@@ -200,6 +202,8 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   options.hello.batch_slabs = config.batch_slabs;
   options.hello.max_batch_bytes = config.max_batch_bytes;
   options.key = key_;
+  options.hash_secret = hash_secret_;
+  options.is_initial_member = is_initial_member();
   options.configured = members_;
   options.directory = &leadership_.members;
   options.peers = std::move(peers);

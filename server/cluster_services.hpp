@@ -45,9 +45,11 @@ class ClusterServices {
   [[nodiscard]] BarrierQueue& barriers() { return barriers_; }
   [[nodiscard]] MembershipChanger& changer() { return changer_; }
   /// Returns true if this start bootstraps a new cluster. Each initial member then creates the first entry locally.
-  [[nodiscard]] bool is_bootstrapping() const {
-    return bootstrap_ && !stored_.state.snapshot && stored_.state.entries.empty();
-  }
+  [[nodiscard]] bool is_bootstrapping() const { return is_initial_member() && hash_secret_ != unknown_hash_secret; }
+  /// Sets the hash secret of the genesis record. Call before is_bootstrapping(), join() and repair().
+  void set_hash_secret(const HashSecret& secret) { hash_secret_ = secret; }
+  /// Returns the hash secret, which may have come from a peer. Call after join(), while the node is stopped.
+  [[nodiscard]] const HashSecret& hash_secret() const { return mesh_->hash_secret(); }
 
   struct Parts {
     io::Network& network;  ///< For peer traffic only.
@@ -88,6 +90,9 @@ class ClusterServices {
  private:
   ClusterServices(consensus::NodeId self, consensus::Membership members)
       : self_(self), members_(std::move(members)), changer_(self) {}
+  [[nodiscard]] bool is_initial_member() const {
+    return bootstrap_ && !stored_.state.snapshot && stored_.state.entries.empty();
+  }
   [[nodiscard]] Result<void> check_log(const std::string& directory) const;
   [[nodiscard]] Result<void> open_mesh(const NodeConfig& config, io::Network& network, const PeerHello& hello,
                                        std::vector<PeerAddress> peers);
@@ -101,6 +106,7 @@ class ClusterServices {
   const Manifest* manifest_ = nullptr;
   ClusterId cluster_id_;
   ClusterKey key_;
+  HashSecret hash_secret_ = unknown_hash_secret;
   StoredLog stored_;
   BarrierQueue barriers_;
   Leadership leadership_;

@@ -132,7 +132,10 @@ struct NodeConfig {
   std::uint64_t journal_kept_hours = 0;            ///< Maximum age of journal kept only for replay; 0 for no limit.
 
   Limits genesis;
-  std::uint64_t seed = 0;              ///< Seed for the actors' random(); 0 chooses a seed automatically.
+  std::uint64_t seed = 0;  ///< Seed for the actors' random(); 0 chooses a seed automatically.
+  /// The hash secret for a new journal. If it is unknown, a standalone node generates one and a member obtains one from
+  /// its peers. Not configurable from a file; `serve` sets it when a member reopens, and the simulator fixes it.
+  HashSecret hash_secret = unknown_hash_secret;
   std::set<std::string> genesis_keys;  ///< Names of the `genesis` fields that the user set explicitly.
 };
 

@@ -82,6 +82,8 @@ class Node {
   /// Returns true if the node must restart to continue, for example after a journal repair. Stop and destroy it, then
   /// open a new Node on the same directory.
   [[nodiscard]] virtual bool wants_reopening() const = 0;
+  /// Returns the NodeConfig::hash_secret with which to reopen the node. Call after stop().
+  [[nodiscard]] virtual HashSecret hash_secret() const { return unknown_hash_secret; }
 
   /// Returns the object that runs online upgrades, or null during journal repair.
   [[nodiscard]] virtual UpgradeAgent* upgrades() { return nullptr; }

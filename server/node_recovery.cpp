@@ -16,10 +16,13 @@
 namespace lockstep {
 namespace {
 
-/// Builds the first record of a new journal. In a cluster it depends only on the configuration, so all members agree.
+/// Builds the first record of a new journal. In a cluster it depends only on the configuration and on the hash secret
+/// that the members have agreed on, so all members build the same record.
 Genesis first_genesis(const NodeEnvironment& env) {
   Genesis first(env.config.genesis, env.application.digest(), env.config.seed);
   first.release = env.application.release();
+  first.hash_secret = env.config.hash_secret;
+  if (first.hash_secret == unknown_hash_secret && !env.is_member()) first.hash_secret = generate_hash_secret();
   if (env.config.seed == 0 && env.is_member()) {
     first.cluster_seed = cluster::cluster_id_of(env.config.cluster_name).low;
   } else if (env.config.seed == 0) {
@@ -155,6 +158,7 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   options.before_changes = [&](bool has_gaps) { return check_before_recovery(env, has_gaps, releases, preflight); };
   Recovered journal = LOCKSTEP_TRY(recover_journal(env.disk(), options));
   derive_sizes(env.config, preflight.genesis, env.application.schema().size());
+  if (member != nullptr) member->set_hash_secret(preflight.genesis.hash_secret);
   const bool was_fenced = preflight.fence.has_value();
   if (journal.gaps.empty() && !preflight.replay_start)
     journal.gaps.push_back(missing_snapshot(journal.hard_state.value()));
@@ -191,7 +195,7 @@ cluster::PeerHello peer_hello(const Application& application, const Genesis& gen
   cluster::PeerHello hello;
   hello.application = application.digest();
   hello.schema_id = application.schema_id();
-  hello.genesis = genesis_digest(genesis);
+  hello.genesis = settings_digest(genesis);
   hello.frozen_batch = genesis.frozen_batch;
   return hello;
 }

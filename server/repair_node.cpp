@@ -85,7 +85,7 @@ class RepairNode final : public Node {
 };
 
 Result<void> RepairNode::open_admin(const Genesis& genesis) {
-  origin_ = {identity_.cluster_id, genesis.application, genesis_digest(genesis)};
+  origin_ = {identity_.cluster_id, genesis.application, settings_digest(genesis)};
   if (!config_.admin.empty()) admin_ = LOCKSTEP_TRY(AdminServer::start(config_, admin_handlers()));
   return {};
 }

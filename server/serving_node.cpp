@@ -83,6 +83,7 @@ class ServingNode final : public Node {
   bool failed() const override { return log_->failed(); }
   const Error& failure() const override { return log_->failure(); }
   bool wants_reopening() const override { return member_ != nullptr && member_->replicator()->wants_reopening(); }
+  HashSecret hash_secret() const override { return member_ != nullptr ? member_->hash_secret() : unknown_hash_secret; }
   const io::Endpoint& native_endpoint() const override { return native_; }
   const io::Endpoint& resp_endpoint() const override { return resp_; }
   const io::Endpoint& http_endpoint() const override { return http_; }
@@ -233,6 +234,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.shares.node_count = connection_count_;
   options.shares.memory_bytes = config_.client_memory_bytes / config_.perimeters;
   options.shares.max_reply_bytes = state_->genesis().message_bytes;
+  options.shares.hash_secret = state_->genesis().hash_secret;
   options.max_payload_bytes = config_.max_frame_bytes;
   options.codec.reply_window = state_->genesis().reply_window;
   options.codec.session_expiry_ms = state_->genesis().session_expiry_ms;

@@ -55,7 +55,8 @@ Replicator::Replicator(Parts parts, consensus::StoredState stored, const Journal
               parts_.leadership, state_, parts_.agreement.self()},
              parts_.skips, parts_.crashes),
       upgrades_({parts_.engine, parts_.writer, parts_.pool, parts_.peers, parts_.leadership, state_, snapshots_,
-                 parts_.agreement.self()}) {}
+                 parts_.agreement.self()}),
+      hash_secret_(parts_.peers, state_, parts_.agreement.self(), parts_.initial_members) {}
 
 int Replicator::do_work(const Now& now) {
   state_.set_time(now);
@@ -70,7 +71,9 @@ int Replicator::do_work(const Now& now) {
                                   .snapshots = &snapshots_,
                                   .repair = &repair_,
                                   .skips = &skips_,
-                                  .upgrades = &upgrades_});
+                                  .upgrades = &upgrades_,
+                                  .hash_secret = &hash_secret_});
+  hash_secret_.poll();
   if (state_.is_working()) done += advance(now);
   parts_.peers.flush();
   // Count a change of leadership as work done. A thread that has done work wakes the other client I/O threads, which

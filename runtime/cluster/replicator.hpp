@@ -31,6 +31,7 @@
 #include "runtime/cluster/catch_up_reader.hpp"
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
+#include "runtime/cluster/hash_secret_agreement.hpp"
 #include "runtime/cluster/health/progress_monitor.hpp"
 #include "runtime/cluster/leader_gate.hpp"
 #include "runtime/cluster/log_appender.hpp"
@@ -72,6 +73,8 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
     Skips skips = {};                      ///< Crashing handler calls that an operator chose to skip.
     CrashHistory crashes = {};
     ProgressOptions progress = {};
+    /// The members of a new cluster, while this member waits for the hash secret in order to create batch 1.
+    consensus::Membership initial_members = {};
   };
 
   /// `stored` is the Raft state read from disk. In a new cluster, it also holds batch 1, which is not on disk yet.
@@ -171,6 +174,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   LogAppender appender_;
   SkipAgreement skips_;
   UpgradeChannel upgrades_;
+  HashSecretAgreement hash_secret_;
 };
 
 }  // namespace lockstep::cluster

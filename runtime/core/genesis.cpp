@@ -2,12 +2,15 @@
 #include "runtime/core/genesis.hpp"
 
 #include <fmt/format.h>
+#include <sys/random.h>
+#include <unistd.h>
 
 #include <algorithm>
 
 #include "base/state_digest.hpp"
 #include "control_generated.h"
 #include "lockstep/detail/arena.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/effects.hpp"
 #include "lockstep/detail/message.hpp"
 
@@ -100,6 +103,8 @@ std::vector<std::byte> encode(const Genesis& genesis) {
   flatbuffers::FlatBufferBuilder fbb;
   fbb.ForceDefaults(true);
   control::GenesisBuilder table(fbb);
+  const control::HashSecret secret(genesis.hash_secret[0], genesis.hash_secret[1]);
+  table.add_hash_secret(&secret);
   table.add_shard_send_bytes(genesis.shard_send_bytes);
   table.add_cascade_bytes(genesis.cascade_bytes);
   table.add_shard_memory_bytes(genesis.shard_memory_bytes);
@@ -137,6 +142,9 @@ Result<Genesis> decode_genesis(std::span<const std::byte> payload) {
     return fail(ErrorCode::incompatible, fmt::format("the journal uses state hash version {}, but this program uses "
                                                      "version {}; use the lockstep version that wrote it",
                                                      read.hash_version(), state_hash_version));
+  if (read.hash_secret() == nullptr)
+    return fail(ErrorCode::incompatible,
+                "the journal's first record (genesis) has no hash secret; use the lockstep version that wrote it");
   const Limits limits{
       .shards = read.shards(),
       .max_rounds = read.max_rounds(),
@@ -158,12 +166,25 @@ Result<Genesis> decode_genesis(std::span<const std::byte> payload) {
   Genesis genesis(limits, read.application(), read.cluster_seed());
   genesis.release = read.release();
   genesis.frozen_batch = read.frozen_batch();
+  genesis.hash_secret = {read.hash_secret()->low(), read.hash_secret()->high()};
   LOCKSTEP_TRY(validate(genesis));
   return genesis;
 }
 
 Digest genesis_digest(const Genesis& genesis) {
   return xxh3_128(encode(genesis));
+}
+
+Digest settings_digest(Genesis genesis) {
+  genesis.hash_secret = unknown_hash_secret;
+  return genesis_digest(genesis);
+}
+
+HashSecret generate_hash_secret() {
+  HashSecret secret{};
+  const ssize_t drawn = TEMP_FAILURE_RETRY(::getrandom(secret.data(), sizeof secret, 0));
+  LOCKSTEP_ASSERT(drawn == sizeof secret, "getrandom must fill the buffer");
+  return secret;
 }
 
 }  // namespace lockstep

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Genesis holds the settings that affect actor state and output. It is the first record of every journal, so all
-/// replicas, replays and restarts use the same settings. Only an upgrade replaces them. All functions are pure.
+/// replicas, replays and restarts use the same settings. Only an upgrade replaces them. Thread-safe.
 
 #include <cstddef>
 #include <cstdint>
@@ -11,6 +11,7 @@
 
 #include "base/error.hpp"
 #include "lockstep/detail/digest.hpp"
+#include "lockstep/detail/siphash.hpp"
 #include "lockstep/limits.hpp"
 
 namespace lockstep {
@@ -28,6 +29,9 @@ struct Genesis : Limits {
   std::uint32_t release = 1;       ///< Version number of the stored state. Each upgrade increases it.
   /// The batch after which the state was migrated to this release, or 0 if there has been no upgrade.
   std::uint64_t frozen_batch = 0;
+  /// Key of every hash table whose keys a client can choose. A node generates it with a new journal, and it never
+  /// changes. Never log or print it.
+  HashSecret hash_secret = test_hash_secret;
 
   friend bool operator==(const Genesis&, const Genesis&) = default;
 };
@@ -51,7 +55,13 @@ struct LimitField {
 /// Reads and validates a genesis record's payload.
 [[nodiscard]] Result<Genesis> decode_genesis(std::span<const std::byte> payload);
 
-/// Returns the XXH3-128 of encode(). Nodes compare this digest, and every checkpoint's state hash includes it.
+/// Returns the XXH3-128 of encode(). Every checkpoint's state hash includes it.
 [[nodiscard]] Digest genesis_digest(const Genesis& genesis);
+/// Returns a digest of all fields except the hash secret. Use it wherever a digest is shown or sent, because XXH3 does
+/// not hide its input.
+[[nodiscard]] Digest settings_digest(Genesis genesis);
+
+/// Returns a new secret from getrandom(2).
+[[nodiscard]] HashSecret generate_hash_secret();
 
 }  // namespace lockstep

@@ -3,7 +3,9 @@
 
 #include <doctest/doctest.h>
 
+#include "base/state_digest.hpp"
 #include "control_generated.h"
+#include "runtime/core/upgrade_record.hpp"
 
 namespace lockstep::genesis_test {
 
@@ -11,6 +13,7 @@ TEST_CASE("genesis encoding round-trips and is deterministic") {
   Genesis genesis;
   genesis.application = 7;
   genesis.shards = 3;
+  genesis.hash_secret = {8, 9};
   genesis.session_expiry_ms = 5000;
   const std::vector<std::byte> payload = encode(genesis);
   const Result<Genesis> read = decode_genesis(payload);
@@ -50,6 +53,26 @@ TEST_CASE("decoding rejects a genesis with another state hash version") {
   REQUIRE_FALSE(read);
   CHECK(read.error().code == ErrorCode::incompatible);
   CHECK(read.error().message.contains("state hash version 1"));
+}
+
+TEST_CASE("decoding rejects a genesis without a hash secret") {
+  flatbuffers::FlatBufferBuilder fbb;
+  control::GenesisBuilder table(fbb);
+  table.add_hash_version(state_hash_version);
+  fbb.Finish(table.Finish());
+  const auto read = decode_genesis(std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())));
+  REQUIRE_FALSE(read);
+  CHECK(read.error().code == ErrorCode::incompatible);
+  CHECK(read.error().message.contains("no hash secret"));
+}
+
+TEST_CASE("an upgrade keeps the hash secret, and the settings digest omits it") {
+  Genesis genesis;
+  genesis.hash_secret = generate_hash_secret();
+  CHECK(genesis.hash_secret != generate_hash_secret());
+  CHECK(next_release(genesis, genesis, 7, 2, 10).value().hash_secret == genesis.hash_secret);
+  CHECK(settings_digest(genesis) == settings_digest(Genesis{}));
+  CHECK(genesis_digest(genesis) != genesis_digest(Genesis{}));
 }
 
 TEST_CASE("decoding rejects a truncated or empty genesis") {

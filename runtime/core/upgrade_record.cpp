@@ -70,6 +70,7 @@ Result<Genesis> next_release(const Genesis& current, const Limits& limits, std::
   Genesis next(limits, application, current.cluster_seed);
   next.release = std::max(current.release + 1, declared_release);
   next.frozen_batch = frozen_batch;
+  next.hash_secret = current.hash_secret;
   LOCKSTEP_TRY(validate(next));
   return next;
 }

@@ -10,7 +10,7 @@ namespace lockstep {
 void ClientShares::add(Connection& connection, const std::string& remote_host, std::int64_t now_ns) {
   limits_.node_count->fetch_add(1, std::memory_order_relaxed);
   connection.usage = {.serial = ++last_serial_,
-                      .source = std::hash<std::string>{}(remote_host),
+                      .source = siphash13(limits_.hash_secret, std::as_bytes(std::span(remote_host))),
                       .last_use_ns = now_ns,
                       .window = min_window,
                       .burst = replies_that_fit(limits_.max_reply_bytes)};

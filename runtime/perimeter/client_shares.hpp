@@ -17,6 +17,7 @@
 #include <utility>
 #include <vector>
 
+#include "lockstep/detail/siphash.hpp"
 #include "runtime/io/tls/tls_network.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/http/exchange.hpp"
@@ -33,6 +34,8 @@ class ClientShares {
     std::uint32_t shared_in_flight = 1024;
     /// Largest reply size. A new connection's limit on in-flight requests assumes that every reply is this large.
     std::uint32_t max_reply_bytes = 0;
+    /// Keys the hash of a client's address, so that a client cannot choose an address that counts as another's.
+    HashSecret hash_secret = test_hash_secret;
     /// Counts the connections of all client I/O threads of the node. Relaxed, because it guards no data.
     std::shared_ptr<std::atomic<std::uint32_t>> node_count = std::make_shared<std::atomic<std::uint32_t>>(0);
   };

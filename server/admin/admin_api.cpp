@@ -299,7 +299,8 @@ std::string AdminApi::status() const {
 }
 
 std::string AdminApi::hashes() const {
-  const HashOrigin origin{state_.identity().cluster_id, state_.genesis().application, genesis_digest(state_.genesis())};
+  const HashOrigin origin{state_.identity().cluster_id, state_.genesis().application,
+                          settings_digest(state_.genesis())};
   return print_hash_response({origin, state_.checkpoints().recent()});
 }
 

@@ -207,7 +207,8 @@ class Cluster:
         return "\n".join(f"--- node {self.ids[i]}\n{node.log_text()}" for i, node in enumerate(self.nodes) if node)
 
     def status(self, i):
-        return self.nodes[i].status()["cluster"]
+        """Waits if the member is reopening, as a new member does once it has the hash secret."""
+        return self.wait("the member answers", self.nodes[i].try_status)["cluster"]
 
     def wait(self, description, condition, seconds=timeout_s):
         """Like wait_until, but fails at once if a member exits without the condition being met."""

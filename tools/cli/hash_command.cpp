@@ -44,7 +44,7 @@ HashOrigin origin_of_directory(Disk& disk, const std::string& directory, const H
   const std::optional<Genesis> genesis = newest_genesis(disk, directory);
   if (!genesis) return origin;
   origin.application = genesis->application;
-  origin.genesis = genesis_digest(*genesis);
+  origin.genesis = settings_digest(*genesis);
   return origin;
 }
 

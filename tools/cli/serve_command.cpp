@@ -197,6 +197,7 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
     log(LogLevel::info, "node", "restarting the node within the same process to reopen the data directory");
     keep_addresses();
     LOCKSTEP_TRY(stop());
+    config_.hash_secret = node_->hash_secret();
     node_.reset();
     LOCKSTEP_TRY(start());
   }

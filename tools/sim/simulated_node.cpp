@@ -45,6 +45,7 @@ SimulatedNode::SimulatedNode(const Application& application, const resp::Applica
   config.journal_kept_bytes = 0;
   config.genesis = {.shards = 8, .max_rounds = 64, .checkpoint_interval = 64};
   config.seed = 5;
+  config.hash_secret = test_hash_secret;
   const auto reactor = [this, peers]() -> Result<std::unique_ptr<io::Reactor>> {
     return std::make_unique<SimulatedReactor>(networks_.emplace_back(), disk_, peers);
   };

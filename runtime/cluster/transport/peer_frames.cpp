@@ -231,6 +231,7 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
     case PeerFrameKind::term_reply:
     case PeerFrameKind::skip:
     case PeerFrameKind::upgrade:
+    case PeerFrameKind::hash_secret:
       break;
   }
   return bad("frame kind is not a Raft message");
@@ -270,6 +271,12 @@ Result<RemovedBody> read_removed(std::span<const std::byte> body) {
   return *read;
 }
 
+Result<HashSecret> read_hash_secret(std::span<const std::byte> body) {
+  const auto read = read_body<HashSecret>(body);
+  if (!read || *read == unknown_hash_secret) return bad("hash secret frame is malformed");
+  return *read;
+}
+
 Result<SkipBody> read_skip(std::span<const std::byte> body) {
   const auto read = read_body<SkipBody>(body);
   if (!read || !read->invocation.is_valid() || read->step < SkipBody::Step::question ||
@@ -295,8 +302,8 @@ Result<Checkpoint> read_checkpoint(std::span<const std::byte> body) {
 }
 
 bool is_valid(const PeerFrameHeader& header, std::size_t max_body) {
-  return header.length <= max_body && header.kind >= PeerFrameKind::hello && header.kind <= PeerFrameKind::upgrade &&
-         header.zero[0] == 0 && header.zero[1] == 0 && header.zero[2] == 0;
+  return header.length <= max_body && header.kind >= PeerFrameKind::hello &&
+         header.kind <= PeerFrameKind::hash_secret && header.zero[0] == 0 && header.zero[1] == 0 && header.zero[2] == 0;
 }
 
 bool is_valid(const PeerFrameHeader& header, std::span<const std::byte> body) {

@@ -59,6 +59,7 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/format/invocation_id.hpp"
 #include "journal/format/stored_batch.hpp"
+#include "lockstep/detail/siphash.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/member_directory.hpp"
@@ -66,7 +67,7 @@
 namespace lockstep::cluster {
 
 inline constexpr std::uint64_t peer_magic = magic("LKSTPEER");
-inline constexpr std::uint32_t peer_version = 4;
+inline constexpr std::uint32_t peer_version = 5;
 /// Required alignment of a frame body passed to a decoder.
 inline constexpr std::size_t peer_body_alignment = 16;
 
@@ -95,6 +96,7 @@ enum class PeerFrameKind : std::uint8_t {
   term_reply = 25,
   skip = 26,
   upgrade = 27,
+  hash_secret = 28,
 };
 
 struct PeerFrameHeader {
@@ -119,7 +121,7 @@ struct PeerHello {
   std::uint64_t node = 0;
   std::uint64_t application = 0;  ///< Application::digest(): messages, actors and state layout.
   std::uint64_t schema_id = 0;
-  Digest genesis;  ///< Hash of the genesis record, the first record in the journal.
+  Digest genesis;  ///< settings_digest() of the genesis record, the first record in the journal.
   BuildId build;
   std::uint8_t nonce[32] = {};  ///< Random challenge that the peer must include in its HMAC.
   std::uint32_t batch_slabs = 0;
@@ -127,14 +129,17 @@ struct PeerHello {
   /// Identifies the sender's application release by the batch at which the previous release stopped. 0 if the
   /// application was never upgraded.
   std::uint64_t frozen_batch = 0;
+  /// Identifies the sender's hash secret without revealing it. 0 if the sender has none yet.
+  std::uint64_t hash_secret_id = 0;
 };
-static_assert(sizeof(PeerHello) == 136 && std::has_unique_object_representations_v<PeerHello>);
+static_assert(sizeof(PeerHello) == 144 && std::has_unique_object_representations_v<PeerHello>);
 static_assert(offsetof(PeerHello, version) == 8 && offsetof(PeerHello, is_empty) == 12);
 static_assert(offsetof(PeerHello, upgrades) == 13 && offsetof(PeerHello, is_log_only) == 14);
 static_assert(offsetof(PeerHello, cluster_id) == 16 && offsetof(PeerHello, batch_slabs) == 120);
 static_assert(offsetof(PeerHello, node) == 32 && offsetof(PeerHello, application) == 40);
 static_assert(offsetof(PeerHello, schema_id) == 48 && offsetof(PeerHello, genesis) == 56);
 static_assert(offsetof(PeerHello, build) == 72 && offsetof(PeerHello, nonce) == 88);
+static_assert(offsetof(PeerHello, frozen_batch) == 128 && offsetof(PeerHello, hash_secret_id) == 136);
 
 struct ClockBody {
   static constexpr std::int64_t none = -1;
@@ -296,6 +301,7 @@ struct PeerMessage {
 [[nodiscard]] Result<ClockBody> read_clock(std::span<const std::byte> body);
 [[nodiscard]] Result<ProgressBody> read_progress(std::span<const std::byte> body);
 [[nodiscard]] Result<RemovedBody> read_removed(std::span<const std::byte> body);
+[[nodiscard]] Result<HashSecret> read_hash_secret(std::span<const std::byte> body);
 [[nodiscard]] Result<SkipBody> read_skip(std::span<const std::byte> body);
 /// Decodes a term_question or term_reply.
 [[nodiscard]] Result<TermBody> read_term(std::span<const std::byte> body);

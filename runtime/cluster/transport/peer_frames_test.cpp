@@ -149,6 +149,7 @@ TEST_CASE("frames match the golden file") {
   hello.max_batch_bytes = 1 << 20;
   hello.is_log_only = 1;
   hello.frozen_batch = 0xAA;
+  hello.hash_secret_id = 0xBB;
   hello.build = {{0x88, 0x99}};
   for (std::uint8_t i = 0; i < 32; ++i) hello.nonce[i] = i;
   write_frame(PeerFrameKind::hello, object_bytes(hello), frames);
@@ -164,6 +165,7 @@ TEST_CASE("frames match the golden file") {
   write_frame(PeerFrameKind::skip, object_bytes(SkipBody{{812, 5, 1}, SkipBody::Step::decided}), frames);
   write_frame(PeerFrameKind::upgrade, lockstep::encode(UpgradeMessage{{1, UpgradeStep::migrate, 7, 812, 2, 5000}}),
               frames);
+  write_frame(PeerFrameKind::hash_secret, object_bytes(test_hash_secret), frames);
   const auto bytes = std::as_bytes(std::span(frames));
   CHECK(dump(bytes) == golden("runtime/cluster/golden/peer_frames.txt", bytes));
 }

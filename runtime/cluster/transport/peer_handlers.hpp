@@ -82,6 +82,12 @@ class UpgradeHandler {
   virtual void on_upgrade(consensus::NodeId peer, const UpgradeMessage& message) = 0;
 };
 
+class HashSecretHandler {
+ public:
+  virtual ~HashSecretHandler() = default;
+  virtual void on_hash_secret(consensus::NodeId peer, const HashSecret& secret) = 0;
+};
+
 /// One handler per protocol. If a handler is null, its frames are validated and then dropped.
 struct PeerHandlers {
   RaftHandler* raft = nullptr;
@@ -93,6 +99,7 @@ struct PeerHandlers {
   RepairHandler* repair = nullptr;
   SkipHandler* skips = nullptr;
   UpgradeHandler* upgrades = nullptr;
+  HashSecretHandler* hash_secret = nullptr;
 };
 
 }  // namespace lockstep::cluster

@@ -113,6 +113,11 @@ void PeerLink::take_hello(std::span<const std::byte> body) {
   if (same_program && hello.genesis != own.genesis)
     return fail_with(fmt::format("node {} has another genesis (first log entry): {}, expected {}", hello.node,
                                  hello.genesis.short_hex(), own.genesis.short_hex()));
+  if (hello.hash_secret_id != 0 && own.hash_secret_id != 0 && hello.hash_secret_id != own.hash_secret_id)
+    return fail_with(
+        fmt::format("node {} has another hash secret, so its data belongs to another cluster with the same name; check "
+                    "its data directory",
+                    hello.node));
   if (same_program && hello.build != own.build && hello.upgrades == 0 && own.upgrades == 0)
     return fail_with(
         fmt::format("node {} runs build {}, but this node runs {}; use the same executable on all members, or set "

@@ -70,6 +70,7 @@ class PeerLink {
   /// Returns the peer's build ID. Valid once its first handshake message is accepted.
   [[nodiscard]] const BuildId& build() const { return peer_.build; }
   [[nodiscard]] bool is_log_only() const { return peer_.is_log_only != 0; }
+  [[nodiscard]] bool lacks_hash_secret() const { return peer_.hash_secret_id == 0; }
   /// Returns the size limit for outgoing frames. A peer of an earlier release may have a lower limit than this node.
   [[nodiscard]] std::size_t max_sent_body() const;
   /// Returns the failure reason, or an empty string.

@@ -27,7 +27,15 @@ PeerMesh::PeerMesh(io::Network& network, Options options) : network_(network), o
   self_.manifest = options_.manifest;
   self_.key = std::move(options_.key);
   self_.max_body = max_body_bytes(options_.max_batch_bytes);
+  set_hash_secret(options_.hash_secret);
   set_peers(std::move(options_.peers), {});
+}
+
+void PeerMesh::set_hash_secret(const HashSecret& secret) {
+  constexpr std::string_view purpose = "lockstep hash secret id";
+  options_.hash_secret = secret;
+  self_.hello.hash_secret_id =
+      secret == unknown_hash_secret ? 0 : siphash13(secret, std::as_bytes(std::span(purpose))) | 1U;
 }
 
 void PeerMesh::set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer> removed) {
@@ -70,7 +78,7 @@ void PeerMesh::set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer
 }
 
 void PeerMesh::set_local_state(const State& state) {
-  self_.hello.is_empty = state.is_empty ? 1 : 0;
+  self_.hello.is_empty = state.is_empty && !options_.is_initial_member ? 1 : 0;
   self_.hello.is_log_only = state.is_log_only ? 1 : 0;
   self_.accepts_non_members = !state.has_leader_contact && !state.leads;
   dials_all_ = !state.has_leader_contact;
@@ -108,6 +116,10 @@ PeerMesh::Peer* PeerMesh::owner(const Connection& connection) {
 bool PeerMesh::is_connected(consensus::NodeId node) const {
   const Peer* const peer = find_node(node);
   return peer != nullptr && peer->connection != nullptr && peer->connection->link->is_open();
+}
+
+bool PeerMesh::lacks_hash_secret(consensus::NodeId node) const {
+  return is_connected(node) && find_node(node)->connection->link->lacks_hash_secret();
 }
 
 std::vector<consensus::NodeId> PeerMesh::connected() const {
@@ -187,7 +199,8 @@ void PeerMesh::accept(io::ConnectionId id) {
          "too many unauthenticated connections");
   }
   unauthenticated_.push_back(make_connection(id, PeerSide::acceptor, 0));
-  unauthenticated_.back()->usage = {++accepted_, std::hash<std::string>{}(network_.endpoints(id).remote.host)};
+  const std::string host = network_.endpoints(id).remote.host;
+  unauthenticated_.back()->usage = {++accepted_, siphash13(options_.hash_secret, std::as_bytes(std::span(host)))};
 }
 
 void PeerMesh::take_event(const io::NetworkEvent& event, const PeerHandlers& handlers) {
@@ -257,6 +270,9 @@ Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& fr
     case PeerFrameKind::upgrade:
       return dispatch(decode_upgrade_message(frame.body), handlers.upgrades,
                       [&](auto& handler, const UpgradeMessage& body) { handler.on_upgrade(node, body); });
+    case PeerFrameKind::hash_secret:
+      return dispatch(read_hash_secret(frame.body), handlers.hash_secret,
+                      [&](auto& handler, const HashSecret& secret) { handler.on_hash_secret(node, secret); });
     case PeerFrameKind::removed:
       return dispatch(read_removed(frame.body), handlers.removal,
                       [&](auto& handler, const RemovedBody& body) { handler.on_removed(node, body.index); });
@@ -319,6 +335,8 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::detach(Connection& connection) {
 /// Sends this node's addresses to a newly connected peer, and warns once if the peer runs a different build. Also
 /// forgets the last error logged for the peer, so that the same error is logged if it happens again.
 void PeerMesh::finish_handshake(Peer& peer) {
+  if (options_.hash_secret != unknown_hash_secret && peer.connection->link->lacks_hash_secret())
+    send(peer.address.node, PeerFrameKind::hash_secret, object_bytes(options_.hash_secret));
   peer.advertised.clear();
   if (const std::string_view own = advertised_address(self_.hello.node); !own.empty())
     send(peer.address.node, PeerFrameKind::address, std::as_bytes(std::span(own)));

@@ -8,6 +8,7 @@
 /// * A node without a leader dials every peer and admits any node with the key, because its membership may be stale.
 /// * A peer is dialed at the address that it last advertised, and at those in the configuration and in the log.
 /// * A removed member receives only a removal notice, after authentication.
+/// * A peer that lacks the hash secret receives it after authentication, before any other frame.
 /// * Messages to a disconnected or backlogged peer are dropped, which Raft tolerates.
 /// * Silent connections time out, because a machine that loses power does not close them.
 ///
@@ -61,6 +62,9 @@ class PeerMesh {
     /// Describes this program's types. Used to report how a peer's program differs. May be null.
     const Manifest* manifest = nullptr;
     ClusterKey key;
+    HashSecret hash_secret = unknown_hash_secret;
+    /// True if this node is about to create the cluster. Peers then admit it as a voter although its log is empty.
+    bool is_initial_member = false;
     std::vector<PeerAddress> peers;  ///< The other members.
     /// Member addresses from the configuration, already validated. This node advertises the address listed for itself.
     consensus::Membership configured;
@@ -93,6 +97,9 @@ class PeerMesh {
     bool is_log_only = false;
   };
   void set_local_state(const State& state);
+  /// Sets the hash secret for later handshakes.
+  void set_hash_secret(const HashSecret& secret);
+  [[nodiscard]] const HashSecret& hash_secret() const { return options_.hash_secret; }
 
   /// Processes network events and dials disconnected peers. Returns the number of events.
   int poll(const Now& now, const PeerHandlers& handlers);
@@ -106,6 +113,8 @@ class PeerMesh {
   void flush();
 
   [[nodiscard]] bool is_connected(consensus::NodeId node) const;
+  /// Returns true if `node` is connected and had no hash secret at its handshake.
+  [[nodiscard]] bool lacks_hash_secret(consensus::NodeId node) const;
   [[nodiscard]] std::vector<consensus::NodeId> connected() const;
   /// Returns the address that this node or a connected peer advertises, or an empty string.
   [[nodiscard]] std::string_view advertised_address(consensus::NodeId node) const;

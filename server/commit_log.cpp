@@ -28,7 +28,8 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachi
                                    .session_expiry_ns = std::int64_t{state.genesis().session_expiry_ms} * 1'000'000,
                                    .session_limit = session_limit(env.config, state.genesis()),
                                    .snapshots = snapshots,
-                                   .checkpoint_interval = state.genesis().checkpoint_interval};
+                                   .checkpoint_interval = state.genesis().checkpoint_interval,
+                                   .hash_secret = state.genesis().hash_secret};
   auto sequencer = std::make_unique<Sequencer>(pool, after, options);
   Execution& execution = state.execution();
   for (const auto& [session, last_activity_ns] : execution.sessions())

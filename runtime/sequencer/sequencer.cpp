@@ -39,7 +39,7 @@ Sequencer::Sequencer(BatchPool& pool, const JournalPosition& end, const Options&
       seq_(end.seq),
       time_ns_(end.time_ns),
       chain_(end.chain),
-      sessions_(options.session_expiry_ns) {
+      sessions_(options.session_expiry_ns, options.hash_secret) {
   LOCKSTEP_ASSERT(pool.sealed() == end.index, "the pool's last batch must be the journal's last batch");
   LOCKSTEP_ASSERT(options.seal_depth != 0, "seal_depth must be positive");
 }

@@ -50,12 +50,13 @@ class Sequencer final : public Agent {
     /// Controls group commit. While this many batches await commit, the sequencer keeps adding records to the current
     /// batch, and passes it on only if it becomes full.
     std::uint32_t seal_depth = 2;
-    std::uint32_t spare_slabs = 0;             ///< Batch buffers reserved for Raft records, such as a leader's no-op.
-    std::uint64_t schema_id = 0;               ///< Application schema id, written to every batch.
-    std::int64_t session_expiry_ns = 0;        ///< Idle time after which a session expires; 0 disables expiry.
-    std::uint32_t session_limit = UINT32_MAX;  ///< With this many sessions open, a new session evicts idle ones.
-    SnapshotControl* snapshots = nullptr;      ///< Source of snapshot requests; null disables snapshots.
-    std::uint64_t checkpoint_interval = 1024;  ///< Number of records between state hashes.
+    std::uint32_t spare_slabs = 0;              ///< Batch buffers reserved for Raft records, such as a leader's no-op.
+    std::uint64_t schema_id = 0;                ///< Application schema id, written to every batch.
+    std::int64_t session_expiry_ns = 0;         ///< Idle time after which a session expires; 0 disables expiry.
+    std::uint32_t session_limit = UINT32_MAX;   ///< With this many sessions open, a new session evicts idle ones.
+    SnapshotControl* snapshots = nullptr;       ///< Source of snapshot requests; null disables snapshots.
+    std::uint64_t checkpoint_interval = 1024;   ///< Number of records between state hashes.
+    HashSecret hash_secret = test_hash_secret;  ///< See Genesis::hash_secret.
   };
 
   /// Creates a sequencer whose first batch will follow `end`, the current end of the journal. `pool` must start at the

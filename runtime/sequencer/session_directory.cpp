@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/eviction.hpp"
+#include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
 namespace {
@@ -15,10 +16,11 @@ constexpr std::uint64_t no_session = UINT64_MAX;
 
 }  // namespace
 
-SessionDirectory::SessionDirectory(std::int64_t expiry_ns) : expiry_ns_(expiry_ns), slots_(initial_directory_slots) {}
+SessionDirectory::SessionDirectory(std::int64_t expiry_ns, const HashSecret& hash_secret)
+    : expiry_ns_(expiry_ns), hash_secret_(hash_secret), slots_(initial_directory_slots) {}
 
 std::size_t SessionDirectory::home_of(std::uint64_t session) const {
-  return (session * 0x9E3779B97F4A7C15ULL >> 32U) & (slots_.size() - 1);
+  return siphash13(hash_secret_, object_bytes(session)) & (slots_.size() - 1);
 }
 
 /// Returns the session's slot, or the free slot where it would be inserted.

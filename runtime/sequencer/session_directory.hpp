@@ -11,12 +11,15 @@
 #include <optional>
 #include <vector>
 
+#include "lockstep/detail/siphash.hpp"
+
 namespace lockstep {
 
 class SessionDirectory {
  public:
-  /// An `expiry_ns` of 0 disables tracking and expiry.
-  explicit SessionDirectory(std::int64_t expiry_ns);
+  /// An `expiry_ns` of 0 disables tracking and expiry. The hash is keyed because a client chooses which session ids
+  /// stay open.
+  explicit SessionDirectory(std::int64_t expiry_ns, const HashSecret& hash_secret = test_hash_secret);
 
   /// Records activity, adding the session if it is new.
   void touch(std::uint64_t session, std::int64_t stamp_ns) {
@@ -74,6 +77,7 @@ class SessionDirectory {
   void grow();
 
   std::int64_t expiry_ns_;
+  HashSecret hash_secret_;
   std::int64_t start_ns_ = INT64_MIN;
   std::vector<Slot> slots_;  // Open-addressing hash table of sessions; the size is a power of two.
   std::vector<Due> queue_;   // Min-heap by deadline.

@@ -9,7 +9,8 @@
 ///     sessions["alice"].push_back(7);
 ///
 /// References and iterators stay valid when other keys are inserted or erased. The iteration order depends only on the
-/// set of keys. detail/basic_map.hpp declares the functions.
+/// set of keys and on the journal's hash secret, which keeps clients from choosing keys that collide.
+/// detail/basic_map.hpp declares the functions.
 
 #include "lockstep/detail/basic_map.hpp"
 #include "lockstep/detail/hash_table.hpp"
@@ -28,7 +29,7 @@ static_assert(sizeof(HashMap<std::uint64_t, std::uint64_t>) == 16);
 
 template <class K, class V>
 struct ContainerTraits<HashMap<K, V>> {
-  static constexpr std::string_view kind = "hash_map/2";
+  static constexpr std::string_view kind = "hash_map/3";
   static constexpr std::uint64_t parameter = 0;
   using Elements = TypeList<K, V>;
 };

@@ -152,8 +152,8 @@ TEST_SUITE("hash_map") {
     std::unordered_map<std::uint32_t, std::string> seen;
     for (int n = 0; keys.size() < 102; ++n) {  // 100 keys, and two with the same hash.
       const std::string key = std::to_string(n);
-      const auto [earlier, is_new] =
-          seen.emplace(static_cast<std::uint32_t>(detail::KeyTraits<String>::hash(key)), key);
+      const std::uint64_t hash = detail::KeyTraits<String>::keyed_hash(detail::thread_hash_secret, key);
+      const auto [earlier, is_new] = seen.emplace(static_cast<std::uint32_t>(hash), key);
       if (n < 100 || !is_new) keys.push_back(key);
       if (!is_new) keys.push_back(earlier->second);
     }
@@ -163,6 +163,18 @@ TEST_SUITE("hash_map") {
     for (auto key = keys.rbegin(); key != keys.rend(); ++key) backward[*key] = true;
     CHECK(backward.erase_if([](const String&, bool kept) { return !kept; }) == 5000);
     CHECK(std::ranges::equal(forward, backward));
+  }
+
+  TEST_CASE("the hash secret selects the iteration order, and a map keeps the secret of its first insert") {
+    StandaloneArena fixture;
+    HashMap<std::uint64_t, bool> first, second;
+    for (std::uint64_t i = 0; i < 50; ++i) first[i] = true;
+    const HashSecret earlier = std::exchange(detail::thread_hash_secret, {1, 2});
+    for (std::uint64_t i = 0; i < 100; ++i) first[i] = second[i] = true;
+    detail::thread_hash_secret = earlier;
+    CHECK(first.size() == 100);
+    CHECK_FALSE(std::ranges::equal(first, second));
+    for (std::uint64_t i = 0; i < 100; ++i) CHECK((first.contains(i) && second.contains(i)));
   }
 
   TEST_CASE("regularly spaced keys are spread evenly over both the low and the high bits of the hash") {

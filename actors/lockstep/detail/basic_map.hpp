@@ -83,13 +83,15 @@ class alignas(8) BasicMap {
   }
 
   V& operator[](Key key) {
-    V* const value = get_if(key);
-    return value != nullptr ? *value : Index::entry(add(key).link).second;
+    const Position found = index_.find(key);
+    if (found.link.is_null()) return Index::entry(add(key, hash_in(found)).link).second;
+    return writable(*readable(&Index::entry(found.link).second));
   }
   template <class... Args>
   std::pair<iterator, bool> try_emplace(Key key, Args&&... args) {
-    if (const iterator found = find(key); found != end()) return {found, false};
-    return {{index_, add(key, V(std::forward<Args>(args)...))}, true};
+    const Position found = index_.find(key);
+    if (!found.link.is_null()) return {{index_, found}, false};
+    return {{index_, add(key, hash_in(found), V(std::forward<Args>(args)...))}, true};
   }
   template <class Value = V>
   std::pair<iterator, bool> emplace(Key key, Value&& value) {
@@ -177,12 +179,26 @@ class alignas(8) BasicMap {
         return &Index::entry(link).second;
       }
     }
-    return contains(key) ? nullptr : &Index::entry(add(key).link).second;
+    const Position found = index_.find(key);
+    return found.link.is_null() ? &Index::entry(add(key, hash_in(found)).link).second : nullptr;
+  }
+  /// Returns the hash that a failed lookup in a HashTable computed, so that add() need not compute it again.
+  static std::uint32_t hash_in(const Position& missed) {
+    if constexpr (Index::is_ordered) {
+      return 0;
+    } else {
+      return missed.hash;
+    }
   }
   /// Adds an entry whose key is absent.
   template <class... Value>
-  [[gnu::noinline]] Position add(Key key, Value&&... value) {
-    return index_.insert(make_entry(key, std::forward<Value>(value)...));
+  [[gnu::noinline]] Position add(Key key, [[maybe_unused]] std::uint32_t hash, Value&&... value) {
+    const Link link = make_entry(key, std::forward<Value>(value)...);
+    if constexpr (Index::is_ordered) {
+      return index_.insert(link);
+    } else {
+      return index_.insert(link, hash);
+    }
   }
   /// Allocates an entry. The key and value are constructed separately, so that any padding between them stays zero.
   template <class... Value>

@@ -26,7 +26,10 @@ Link HashBuckets::next_chain(std::uint32_t hash) const {
 }
 
 void HashBuckets::prepare_insert() {
-  if (directory_.is_null()) directory_ = allocate_block(max_segments * sizeof(Link));
+  if (directory_.is_null()) {
+    directory_ = allocate_block(sizeof(HashDirectory));
+    writable(directory().secret) = thread_hash_secret;
+  }
   while (buckets_ < min_buckets_per_node * (size_ + 1)) add_bucket();
 }
 
@@ -52,7 +55,7 @@ void HashBuckets::free_all(void (*free_node)(Link)) const noexcept {
   for (std::uint32_t segment = 0; segment < max_segments && !segments()[segment].is_null(); ++segment) {
     free_block(segments()[segment], segment_bytes(segment));
   }
-  free_block(directory_, max_segments * sizeof(Link));
+  free_block(directory_, sizeof(HashDirectory));
 }
 
 /// When the table grows, the new bucket `index` takes over the tail of a lower bucket's chain. Returns the link in the

@@ -10,8 +10,14 @@
 #include <bit>
 
 #include "lockstep/detail/elements.hpp"
+#include "lockstep/detail/siphash.hpp"
+#include "lockstep/detail/stored_containers.hpp"
 
 namespace lockstep::detail {
+
+/// The secret that a table copies at its first insert. The copy lets a tool search a table without the genesis record.
+/// The runtime sets this variable before it runs application code on a thread.
+inline constinit thread_local HashSecret thread_hash_secret = test_hash_secret;
 
 /// The header of each entry in a bucket's linked list (its chain).
 struct HashNode {
@@ -34,6 +40,8 @@ class HashBuckets {
   [[nodiscard]] static bool is_before(std::uint32_t a, std::uint32_t b) { return (b & (a ^ b) & -(a ^ b)) != 0; }
 
   [[nodiscard]] std::size_t size() const { return size_; }
+  /// Returns the key of the hash function. The table must be non-empty, or prepare_insert() must have been called.
+  [[nodiscard]] const HashSecret& secret() const { return directory().secret; }
   /// Returns the head of the chain for `hash`. The table must be non-empty, or prepare_insert() must have been called.
   [[nodiscard]] const Link& chain(std::uint32_t hash) const { return bucket(hash & mask_for(hash)); }
   [[nodiscard]] Link first() const { return size_ == 0 ? Link{} : chain(first_hash_); }
@@ -55,7 +63,7 @@ class HashBuckets {
 
  private:
   static constexpr std::uint32_t first_buckets = 8;
-  static constexpr std::uint32_t max_segments = 28;
+  static constexpr std::uint32_t max_segments = directory_links;
 
   [[nodiscard]] static std::uint32_t segment_of(std::uint32_t index) {
     return static_cast<std::uint32_t>(std::bit_width(index + first_buckets)) - 4;
@@ -63,7 +71,8 @@ class HashBuckets {
   [[nodiscard]] static std::uint64_t segment_bytes(std::uint32_t segment) {
     return first_buckets * sizeof(Link) << segment;
   }
-  [[nodiscard]] const Link* segments() const { return block_at<Link>(directory_); }
+  [[nodiscard]] const HashDirectory& directory() const { return *block_at<HashDirectory>(directory_); }
+  [[nodiscard]] const Link* segments() const { return directory().segments; }
   [[nodiscard]] const Link& bucket(std::uint32_t index) const {
     const std::uint32_t segment = segment_of(index);
     return block_at<Link>(segments()[segment])[index + first_buckets - (first_buckets << segment)];
@@ -73,7 +82,7 @@ class HashBuckets {
   void add_bucket();
   void remove_bucket();
 
-  Link directory_;  // Points to an array of max_segments links, each to an array of buckets (a segment).
+  Link directory_;  // Points to a HashDirectory.
   std::uint32_t buckets_ = 0;
   std::uint32_t size_ = 0;
   std::uint32_t first_hash_ = 0;  // Hash of the first node in iteration order.

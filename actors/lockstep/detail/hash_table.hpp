@@ -3,7 +3,7 @@
 
 /// HashTable is the index of a HashMap. Each entry is stored in its own block, after a HashNode, and never moves.
 /// Entries with equal hashes are sorted by the bytes of their keys, so the iteration order depends only on the set of
-/// keys.
+/// keys and on the hash secret.
 
 #include "lockstep/detail/hash_buckets.hpp"
 #include "lockstep/detail/key.hpp"
@@ -54,10 +54,11 @@ class HashTable {
   [[nodiscard]] Position first() const { return position(buckets_.first()); }
   [[nodiscard]] Position next(Position at) const { return position(buckets_.next(slot_of(at))); }
 
-  /// Adds an entry. The table must not already contain the entry's key.
-  Position insert(Link link) {
-    const std::uint32_t hash = hash_of(key_of(link));
+  /// Adds an entry. The table must not already contain the entry's key. `hash` is the one that find() returned for the
+  /// key, which is 0 if the table was empty.
+  Position insert(Link link, std::uint32_t hash) {
     buckets_.prepare_insert();
+    if (hash == 0) hash = hash_of(key_of(link));
     buckets_.insert(slot_after(key_of(link), hash), link, hash);
     return {link, hash};
   }
@@ -72,7 +73,9 @@ class HashTable {
   [[nodiscard]] static constexpr std::size_t entry_offset() { return std::max(sizeof(HashNode), alignof(Entry)); }
   [[nodiscard]] static const HashNode& node(Link link) { return HashBuckets::node(link); }
   [[nodiscard]] static Key key_of(Link link) { return Traits::view(entry(link).first); }
-  [[nodiscard]] static std::uint32_t hash_of(Key key) { return static_cast<std::uint32_t>(Traits::hash(key)); }
+  [[nodiscard]] std::uint32_t hash_of(Key key) const {
+    return static_cast<std::uint32_t>(Traits::keyed_hash(buckets_.secret(), key));
+  }
   [[nodiscard]] static Position position(Link link) { return {link, link.is_null() ? 0 : node(link).hash}; }
 
   /// Returns the link that points to the entry at `at`: the head of its bucket, or the previous node's `next`.

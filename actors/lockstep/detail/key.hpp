@@ -2,7 +2,10 @@
 #pragma once
 
 /// Key traits for Map and HashMap. A key is an integer, an enum, a Fixed, a small aggregate of these with operator<=>,
-/// or a String (looked up by std::string_view). Unlike std::hash, the hash is the same in every process and build.
+/// or a String (looked up by std::string_view). Unlike std::hash, the hashes are the same in every process and build.
+///
+/// A client can choose keys whose hash() collides. Use it only where that has a bounded cost, as in one leaf of a Map.
+/// A hash table must use keyed_hash().
 
 #include <concepts>
 #include <cstdint>
@@ -11,6 +14,7 @@
 #include <type_traits>
 
 #include "lockstep/detail/digest.hpp"
+#include "lockstep/detail/siphash.hpp"
 #include "lockstep/string.hpp"
 
 namespace lockstep::detail {
@@ -49,6 +53,9 @@ struct KeyTraits {
   [[nodiscard]] static bool equal(Arg a, Arg b) { return a == b; }
   [[nodiscard]] static bool bytes_less(Arg a, Arg b) { return std::memcmp(&a, &b, sizeof(K)) < 0; }
   [[nodiscard]] static std::uint64_t hash(Arg key) { return hash_fixed_key(&key, sizeof(K)); }
+  [[nodiscard]] static std::uint64_t keyed_hash(const HashSecret& secret, Arg key) {
+    return siphash13(secret, std::as_bytes(std::span(&key, 1)));
+  }
 };
 
 template <>
@@ -61,6 +68,9 @@ struct KeyTraits<String> {
   [[nodiscard]] static bool equal(Arg a, Arg b) { return a == b; }
   [[nodiscard]] static bool bytes_less(Arg a, Arg b) { return a < b; }
   [[nodiscard]] static std::uint64_t hash(Arg key) { return xxh3_64(std::as_bytes(std::span(key.data(), key.size()))); }
+  [[nodiscard]] static std::uint64_t keyed_hash(const HashSecret& secret, Arg key) {
+    return siphash13(secret, std::as_bytes(std::span(key)));
+  }
 };
 
 template <class K>

@@ -43,7 +43,7 @@ StateReader::Kind StateReader::kind_of(const StateType& type) {
       {"string/1", Kind::string},     {"array", Kind::array},
       {"optional/1", Kind::optional}, {"vector/1", Kind::vector},
       {"ring/2", Kind::ring},         {"pool/1", Kind::pool},
-      {"map/2", Kind::map},           {"hash_map/2", Kind::hash_map},
+      {"map/2", Kind::map},           {"hash_map/3", Kind::hash_map},
       {"stream/1", Kind::stream},     {"held_stream/1", Kind::stream},
       {"event/1", Kind::event}};
   for (const auto& [name, kind] : kinds) {
@@ -145,7 +145,8 @@ void StateReader::visit_storage() const {
 
 void StateReader::visit_segments() const {
   if (slots() == 0) return;
-  std::uint64_t link_at = visit_block(view_.offset_, directory_links * sizeof(Link));
+  std::uint64_t link_at =
+      visit_block(view_.offset_, kind_ == Kind::hash_map ? sizeof(HashDirectory) : directory_links * sizeof(Link));
   for (std::uint64_t count = first_segment_slots; count - first_segment_slots < slots(); count *= 2) {
     visit_block(link_at, count * slot_bytes());
     link_at += sizeof(Link);
@@ -397,9 +398,8 @@ std::optional<StateEntry> StateReader::find(std::string_view key) const {
   if (kind_ == Kind::hash_map) {
     const std::uint32_t buckets = header<StoredHashMap>().buckets;
     require(buckets != 0, "the hash table has no buckets");
-    const bool is_string = part(0).kind == ContainerTraits<String>::kind;
-    const auto hash =
-        static_cast<std::uint32_t>(is_string ? KeyTraits<String>::hash(key) : hash_fixed_key(key.data(), key.size()));
+    const auto secret = load<HashSecret>(storage() + offsetof(HashDirectory, secret));
+    const auto hash = static_cast<std::uint32_t>(siphash13(secret, std::as_bytes(std::span(key))));
     visit_bucket(hash & bucket_mask(hash, buckets), match);
     return found;
   }

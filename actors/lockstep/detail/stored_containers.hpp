@@ -4,6 +4,7 @@
 /// Plain structs that mirror the data members of each container, so that StateReader can decode them from raw bytes.
 
 #include "lockstep/detail/arena.hpp"
+#include "lockstep/detail/siphash.hpp"
 
 namespace lockstep::detail {
 
@@ -38,5 +39,10 @@ struct StoredHashMap {
   Link directory;
   std::uint32_t buckets, size, first_hash;
 };
+struct HashDirectory {
+  Link segments[directory_links];
+  HashSecret secret;
+};
+static_assert(sizeof(HashDirectory) == 128);
 
 }  // namespace lockstep::detail

@@ -82,7 +82,6 @@ def bisect(options, work):
     cards = f"{options.build}/tests/end_to_end/cards/cards"
     with Cluster(cards, work, {"cluster.election_ms": 5000}, start=False) as cluster:
         good, bad = diverge(cluster, options.messages)
-    os.environ["TZ"] = "UTC"  # Replay in the time zone of the member that did not diverge.
     print("\n" + node.run(cards, "journal", "info", good), end="")
     cases = [Case("replay run of one bundle", ["replay", "run", "--data", good]),
              Case("replay bisect", ["replay", "bisect", good, bad], status=1, goal=3)]

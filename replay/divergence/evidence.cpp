@@ -8,7 +8,6 @@
 #include <algorithm>
 #include <array>
 #include <cstring>
-#include <ctime>
 #include <map>
 #include <ranges>
 #include <thread>
@@ -94,11 +93,8 @@ Result<Evidence> Evidence::decode(std::vector<std::byte> file) {
 }
 
 std::string describe_host() {
-  const std::time_t now = std::time(nullptr);
-  std::tm local{};
-  ::localtime_r(&now, &local);
-  std::string text = fmt::format("build={}\nC library={}\nCPU count={}\ntime zone={}\n", cluster::own_build().text(),
-                                 ::gnu_get_libc_version(), std::thread::hardware_concurrency(), local.tm_gmtoff);
+  std::string text = fmt::format("build={}\nC library={}\nCPU count={}\n", cluster::own_build().text(),
+                                 ::gnu_get_libc_version(), std::thread::hardware_concurrency());
   for (char** each = environ; *each != nullptr; ++each) {
     const std::string_view variable = *each;
     text += fmt::format("${}={:04x}\n", variable.substr(0, variable.find_first_of("=\n")),

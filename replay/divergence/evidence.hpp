@@ -48,8 +48,8 @@ struct BatchRange {
   }
 };
 
-/// Returns lines `NAME=VALUE` for the build, C library, CPU count, time zone and environment of this process. The value
-/// of an environment variable is replaced by a 16-bit hash, because it may be a secret.
+/// Returns lines `NAME=VALUE` for the build, C library, CPU count and environment of this process. The value of an
+/// environment variable is replaced by a 16-bit hash, because it may be a secret.
 [[nodiscard]] std::string describe_host();
 /// Returns the names whose values differ between two results of describe_host().
 [[nodiscard]] std::vector<std::string> host_differences(std::string_view one, std::string_view other);

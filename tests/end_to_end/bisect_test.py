@@ -160,11 +160,11 @@ def the_diverged_node_has_overwritten_its_evidence(cluster):
     """Node 3 executes the faulty request late, while catching up. By then its peers have hashes only for much later
     checkpoints, so the divergence is detected long after the fault."""
     cluster.overrides[2] = {"cluster.evidence_bytes": 1, "threads.executors": 1}
-    leader = start(cluster, [{"TZ": "UTC"}, {"TZ": "UTC"}, {"TZ": "JST-9"}])
+    leader = start(cluster, [{}, {}, {"UTC_OFFSET": "9"}])
     cluster.stop(2)
     send_event(leader, "afternoon", 20_000)
     cluster.start(2)
-    report = run_json("env", "TZ=UTC", cards, "replay", "bisect", *take_bundles(cluster), status=1)
+    report = run_json(cards, "replay", "bisect", *take_bundles(cluster), status=1)
     # Node 3 records only its last three batches or so. If it executes more than that before it stops, the report cannot
     # name the field either.
     fields = [(field["name"], field["b"]) for field in report["differences"]]

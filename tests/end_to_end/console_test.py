@@ -54,14 +54,14 @@ def see_divergence():
     assert browser.texts(".sides .marked tr:first-child td") == ["20260107", "20260108"]
     assert browser.texts(".sides tbody:last-child mark") == ["98800", "99400"]
     browser.see("p", "Actors that differ: cards.Issuer/7")
-    browser.see(".sides .marked .source", "issuer.hpp:40")
+    browser.see(".sides .marked .source", "issuer.hpp:41")
     browser.see(".records .marked", "card: 59383")
 
 
 def cluster_shows_a_failover_and_a_divergence():
     os.mkdir(directory := f"{work}/cluster")
     with ConsoleCluster(cards, directory, cluster_settings, tool=lockstep, start=False) as cluster:
-        start(cluster, [{"TZ": "UTC"}, {"TZ": "UTC"}, {"TZ": "JST-9"}])
+        start(cluster, [{}, {}, {"UTC_OFFSET": "9"}])
         cluster.change("transfer", 2)
         open_console(cluster.nodes[0])
         browser.see(".members tr:nth-child(2) .leader")
@@ -109,7 +109,7 @@ def cluster_shows_a_failover_and_a_divergence():
         fails(1, ["DIFFERS"], lockstep, "hash", "list", *cluster.admins())
 
     files = sorted(Path(directory).rglob("*"))
-    with Process(cards, "ui", bundles[0], bundles[2], env={"TZ": "UTC"}) as ui:
+    with Process(cards, "ui", bundles[0], bundles[2]) as ui:
         ui.wait("ui prints its address", lambda: ui.output().endswith("\n"))
         assert request(ui.output().split("/")[2], "/ui/api/info").status == 401
         browser.open(ui.output().strip())

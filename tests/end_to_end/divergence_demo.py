@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Implements ./dev demo divergence. Runs cards/issuer.hpp on three nodes, one of them in another time zone, and follows
-the alarm to the faulty line. Checks the result, and removes its processes and files on exit.
+"""Implements ./dev demo divergence. Runs cards/issuer.hpp on three nodes, one of them with another environment, and
+follows the alarm to the faulty line. Checks the result, and removes its processes and files on exit.
 usage: divergence_demo.py BUILD"""
 
 import os
@@ -41,7 +41,7 @@ def wait_bundle(cluster, i):
 
 def diverge(cluster, requests):
     """Starts the cluster, and makes node 3 diverge after `requests` purchases. Returns the bundles of nodes 1 and 3."""
-    leader = start(cluster, [{"TZ": "UTC"}, {"TZ": "UTC"}, {"TZ": "JST-9"}])
+    leader = start(cluster, [{}, {}, {"UTC_OFFSET": "9"}])
     load(leader, requests)
     cluster.wait_converged()
     send_event(leader, "afternoon")
@@ -69,7 +69,7 @@ def main():
           Cluster(cards, work, cluster_settings, start=False) as cluster):
         os.chdir(work)
         heading("1. Run a card issuer on three nodes")
-        print("Nodes 1 and 2 use UTC, and node 3 uses Tokyo time. Clients send 52,000 purchases.")
+        print("Nodes 1 and 2 use UTC, and node 3 has UTC_OFFSET=9. Clients send 52,000 purchases.")
         bundles = [os.path.relpath(path) for path in diverge(cluster, 50_000)]
 
         heading("2. Node 3 raises the alarm, and nodes 1 and 2 continue to serve")
@@ -83,8 +83,8 @@ def main():
 
         heading("4. Find the line")
         output = show_divergence(cards, "replay", "bisect", *bundles)
-        assert "A: 20260107\n    B: 20260108" in output and "issuer.hpp:40 " in output, "bisect must name the faulty line"
-    heading("Success: a purchase at 15:30 UTC has the next day's date in Tokyo, because local_date() uses the host's zone.")
+        assert "A: 20260107\n    B: 20260108" in output and "issuer.hpp:41 " in output, "bisect must name the faulty line"
+    heading("Success: a purchase at 15:30 UTC has the next day's date on node 3, because local_date() reads UTC_OFFSET.")
     print("See docs/guides/debugging.md for the other replay commands.")
 
 

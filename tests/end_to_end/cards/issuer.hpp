@@ -2,11 +2,12 @@
 #pragma once
 
 /// The actor of `./dev demo divergence` applies a daily limit to card purchases. It has a deliberate bug: the date of a
-/// purchase depends on the time zone of the host.
+/// purchase depends on an environment variable.
 
 #include <lockstep/actor.hpp>
 
 #include <cstdint>
+#include <cstdlib>
 #include <ctime>
 
 #include "cards_bfbs_generated.h"
@@ -14,10 +15,10 @@
 
 namespace cards {
 
-/// Returns a date such as 20260107.
 inline std::int64_t local_date(std::time_t time_s) {
+  if (const char* const hours = std::getenv("UTC_OFFSET")) time_s += 3600 * std::strtol(hours, nullptr, 10);
   std::tm parts{};
-  localtime_r(&time_s, &parts);
+  gmtime_r(&time_s, &parts);
   return (parts.tm_year + 1900) * 10'000 + (parts.tm_mon + 1) * 100 + parts.tm_mday;
 }
 

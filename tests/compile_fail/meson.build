@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Checks the SDK's compile-time errors. Each file must compile normally and fail with -DFAIL.
 expect_error = find_program('expect_error.sh')
-compile = compiler_command + ['-std=c++23',
+compile = compiler_command + ['-std=c++23', '-fsigned-char',
   '-I' + meson.project_source_root() / 'base/include', '-I' + meson.project_source_root() / 'actors']
 compile_only = compile + '-fsyntax-only'
 case_inputs = [test_messages]
@@ -51,3 +51,5 @@ foreach case : compile_fail_cases
   test(case[0], expect_error, suite: 'compile_fail', depends: case_inputs,
     args: [files(case[0] + '.cpp'), case[1]] + compile_only + case[2])
 endforeach
+
+test('compiler_options', find_program('compiler_options.sh'), suite: 'compile_fail', args: cpp.cmd_array())

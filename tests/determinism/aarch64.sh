@@ -15,7 +15,7 @@ mkdir -p "$(dirname "$probe")"
 unit() {
   echo "compiling $1 for aarch64"
   printf '#include "%s"\n' "${@:2}" | grep -v -e _test.cpp -e /symbolizer.cpp |
-    aarch64-linux-gnu-g++ -x c++ -std=c++23 -O2 -ffp-contract=off -ffunction-sections -fdata-sections \
+    aarch64-linux-gnu-g++ -x c++ -std=c++23 -O2 -ffp-contract=off -fsigned-char -ffunction-sections -fdata-sections \
       -Wno-psabi -Wno-subobject-linkage -DFMT_HEADER_ONLY -DFLATBUFFERS_LOCALE_INDEPENDENT=0 \
       -I. -Ibase/include -Iactors -Iexamples/bank -I"$build/schemas" -I"$build/examples/bank" -idirafter /usr/include \
       -c - -o "$cross/$1.o"

@@ -3,7 +3,7 @@
 # with CMake's find_package. docs/reference/sdk.md shows all three.
 public_include_directories = ['../../actors', '../../base/include', '../../clients/cpp/include']
 # `lint`, `replay gdb` and crash reports need debug information for the application, in release builds too.
-public_args = ['-ffp-contract=off', '-g']
+public_args = ['-ffp-contract=off', '-fsigned-char', '-g']
 flatc_options = ' '.join(flatc_args)
 
 if meson.is_subproject()

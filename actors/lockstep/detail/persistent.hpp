@@ -16,11 +16,8 @@
 #include <type_traits>
 #include <utility>
 
+#include "lockstep/detail/compiler_options.hpp"
 #include "lockstep/detail/fields.hpp"
-
-#ifdef __FAST_MATH__
-#error "lockstep: -ffast-math lets the compiler reorder arithmetic, so replicas would differ; remove it"
-#endif
 
 namespace lockstep {
 

@@ -95,6 +95,7 @@ replay_tests = files(
   'actor_lifecycle_test.cpp',
   'backpressure_test.cpp',
   'divergence/evidence_test.cpp',
+  'handler_environment_test.cpp',
   'hash_compare_test.cpp',
   'hash_response_test.cpp',
   'history/change_tracker_test.cpp',

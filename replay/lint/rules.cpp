@@ -24,8 +24,9 @@ constexpr NameGroup import_groups[] = {
     {&rules::clock, "time times clock clock_* gettimeofday timespec_get *sleep std::chrono::*::now"},
     {&rules::entropy, "rand srand random srandom ?rand48 getrandom getentropy arc4random* std::random_device::*"},
     {&rules::environment,
-     "*getenv setenv *environ localtime* mktime ctime* tzset setlocale strcoll get*id gethostname getcwd getrusage "
-     "getauxval uname sysconf get_nprocs sched_get* fe[gs]et* std::thread::hardware_concurrency std::locale::global"},
+     "*getenv ?(un)setenv putenv *environ localtime* mktime ctime* tzset @(set|use|new)locale strcoll get*id "
+     "gethostname getcwd getrusage getauxval uname sysconf get_nprocs sched_get* fe[gs]et* fe*except "
+     "std::thread::hardware_concurrency std::locale::global"},
     {&rules::threads, "pthread_* sem_* sched_yield std::thread::* std::condition_variable* std::__future_base*"},
     {&rules::io,
      "open open64 read write close fopen* fread fwrite fclose fflush fget? fput? puts putchar printf fprintf stdin "
@@ -35,7 +36,7 @@ constexpr NameGroup import_groups[] = {
      "?(a|c)@(sin|cos|tan)?(h)?(f|l) @(sincos|atan2|?(c)pow|cbrt|hypot|cabs|erf|erfc|?gamma)?(f|l) "
      "?(c)@(exp|log)?(2|10|m1|1p)?(f|l)"},
     {&rules::unstable_sort, "qsort qsort_r"},
-    // Allowed: memory, string and number functions. Some use the locale, but it is "C" unless the program changes it.
+    // Allowed: memory, string and number functions. Some use the locale, which HandlerEnvironment sets to "C".
     {nullptr,
      "operator?new* operator?delete* malloc calloc realloc free aligned_alloc posix_memalign bcmp bsearch "
      "?(__)?(w)mem@(cpy|pcpy|move|set|cmp|chr|rchr|mem)?(_chk) ?(__)st[rp]?(n)@(len|cmp|casecmp|cpy|cat|dup)?(_chk) "

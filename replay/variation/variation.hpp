@@ -36,7 +36,7 @@ inline constexpr Variation variations[] = {
     {"executors", "three executors instead of one", "a global variable that actors share"},
     {"restore", "new processes continue from snapshots", "a static, global or thread-local variable"},
     {"clock", "the clock is 400 days ahead", "a read of the clock instead of cx.now()"},
-    {"environment", "other env vars, time zone and locale", "an environment variable, local time or the locale"},
+    {"environment", "other environment variables", "an environment variable"},
     {"cpu-features", "the C library uses no FMA or AVX", "a libm function such as sin(), exp() or pow()"},
     {"cpu-count", "another number of CPUs", "code that depends on the number of CPUs"},
     {"build", "another build", "changed code, or behaviour that depends on the compiler or its library"},

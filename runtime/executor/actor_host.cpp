@@ -165,6 +165,7 @@ void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind tra
       actor.arena->before_write(block, first_block_bytes(*actor.type));
       ::new (static_cast<void*>(block)) ActorHeader{.self = actor.address, .born = batch_};
       monitor_.set_starting(true);
+      environment_.reset();
       actor.type->construct(actor.root());
     }
     ActorHeader& header = actor.header();
@@ -181,12 +182,14 @@ void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind tra
     Context cx(invocation, *actor.arena, header, stage_);
     if (fresh) {
       if (observer_ != nullptr) observer_->prepare_stack();
+      environment_.reset();
       if (actor.type->start != nullptr) actor.type->start(actor.root(), cx);
       monitor_.set_starting(false);
       if (observer_ != nullptr) observer_->started();
     }
     if (observer_ != nullptr) [[unlikely]]
       observer_->prepare_stack();
+    environment_.reset();
     if (delivery.role == MessageRole::plain) {
       handler.handle(actor.root(), delivery.payload.data(), cx);
     } else {
@@ -239,6 +242,7 @@ TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const 
     const QueryStep step(*actor.arena);
     actor.arena->preserve(actor.root(), actor.type->root_bytes);
     Query context(query.target, Time(Duration(query.stamp_ns)), header_of(query), stage_);
+    environment_.enter_thread();
     monitor_.run_query({handler, actor.root(), query.payload.data(), context}, query.session);
   };
   const TrapKind trap = traps_.guard(user_code, TrapReporter::Code::query);
@@ -261,6 +265,7 @@ TrapKind ActorHost::query_initial_state(Shard& shard, const Handler& handler, co
   const auto user_code = [&] {
     const QueryStep step(arena);
     std::byte* const root = arena.at(arena.allocate(type.root_bytes));
+    environment_.enter_thread();
     type.construct(root);
     Query context(query.target, Time(Duration(query.stamp_ns)), header_of(query), stage_);
     monitor_.run_query({handler, root, query.payload.data(), context}, query.session);

@@ -23,6 +23,7 @@
 #include "runtime/executor/actor_metrics.hpp"
 #include "runtime/executor/call_manager.hpp"
 #include "runtime/executor/delivery.hpp"
+#include "runtime/executor/handler_environment.hpp"
 #include "runtime/executor/invocation_monitor.hpp"
 #include "runtime/executor/invocation_observer.hpp"
 #include "runtime/executor/publisher_watch.hpp"
@@ -112,6 +113,7 @@ class ActorHost {
   [[nodiscard]] bool owns(std::uint32_t number) const { return shards_[number] != nullptr; }
   /// Returns the ids of this executor's shards in ascending order.
   [[nodiscard]] std::span<const std::uint32_t> owned() const { return owned_; }
+  [[nodiscard]] HandlerEnvironment& environment() { return environment_; }
   [[nodiscard]] TrapReporter& traps() { return traps_; }
   [[nodiscard]] const CallManager& calls() const { return calls_; }
   [[nodiscard]] ActorMetrics& metrics() { return metrics_; }
@@ -134,6 +136,7 @@ class ActorHost {
   const Application& application_;
   InvocationMonitor& monitor_;
   Genesis genesis_;
+  HandlerEnvironment environment_{genesis_.hash_secret};
   LogSink* log_sink_ = nullptr;
   std::unique_ptr<std::byte[]> log_;  // The undo log. Uninitialised, so that only the used part takes physical memory.
   InvocationObserver* observer_ = nullptr;

@@ -44,6 +44,7 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
   // Call begin_batch() on every step, not once per batch. It records the current thread, and the executor can move to
   // another thread between steps.
   monitor_.begin_batch(batch_.index);
+  host_.environment().enter_thread();
   while (!is_paused_ && router_.flush() && advance()) {
     ++progress_;
     if (phase_ != Phase::idle) continue;

@@ -53,8 +53,9 @@ Link copy_timers(const ActorType& type, std::span<const std::byte> image) {
 
 }  // namespace
 
-ActorMigrator::ActorMigrator(const Manifest& old, const Application& application, const UpgradePlan& plan)
-    : old_(old), application_(application) {
+ActorMigrator::ActorMigrator(const Manifest& old, const Application& application, const UpgradePlan& plan,
+                             const HashSecret& hash_secret)
+    : old_(old), application_(application), environment_(hash_secret) {
   for (const auto& [name, state] : old.states()) {
     OldActorType& type = types_[name_id(name)];
     type.name = name;
@@ -128,6 +129,7 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const Snap
   auto* const header = ::new (block) ActorHeader(old_block<ActorHeader>(image, Arena::first_block)[0]);
   header->timer_slots = copy_timers(actor, image);
   guard_.run(entry, [&] {
+    environment_.enter_thread();
     actor.construct(block + sizeof(ActorHeader));
     detail::StateConverter::run(*type.conversions, {*type.state, image}, actor.table(), block + sizeof(ActorHeader));
   });

@@ -11,6 +11,7 @@
 #include "journal/format/snapshot_format.hpp"
 #include "lockstep/detail/conversion_plan.hpp"
 #include "lockstep/upgrade_plan.hpp"
+#include "runtime/executor/handler_environment.hpp"
 #include "runtime/memory/growing_buffer.hpp"
 #include "runtime/memory/region.hpp"
 #include "runtime/upgrade/migration_guard.hpp"
@@ -21,7 +22,8 @@ class ActorMigrator final : private ArenaOwner {
  public:
   /// Prepares to convert actors from the release that `old` describes to `application`. Both must outlive the migrator.
   /// Requires plan.is_compatible().
-  ActorMigrator(const Manifest& old, const Application& application, const UpgradePlan& plan);
+  ActorMigrator(const Manifest& old, const Application& application, const UpgradePlan& plan,
+                const HashSecret& hash_secret);
 
   /// Converts `image`, the used bytes of one arena, and updates the size and digest in `entry`. Returns either `image`,
   /// possibly modified in place, or a buffer that is valid until the next call. The result is empty if the new release
@@ -53,6 +55,7 @@ class ActorMigrator final : private ArenaOwner {
 
   const Manifest& old_;
   const Application& application_;
+  HandlerEnvironment environment_;
   MigrationGuard guard_{application_};
   std::map<std::uint32_t, OldActorType> types_;
   Region scratch_;

@@ -39,6 +39,7 @@ Result<CheckedMigration> check_migration(const SnapshotReader& snapshot, const S
   auto old = Manifest::decode(snapshot.manifest());
   if (!old) return fail(ErrorCode::incompatible, fmt::format("{}: {}", snapshot.path(), old.error()));
   const Genesis old_genesis = LOCKSTEP_TRY(decode_genesis(snapshot.genesis()));
+  LOCKSTEP_ASSERT(genesis.hash_secret == old_genesis.hash_secret, "an upgrade must keep the hash secret");
   UpgradePlan plan = plan_upgrade(*old, old_genesis, application, genesis);
   if (plan.is_compatible()) return CheckedMigration{std::move(*old), std::move(plan)};
   std::string text = fmt::format("cannot upgrade from release {} to release {}:", plan.from, plan.to);
@@ -107,7 +108,7 @@ Result<SnapshotHeader> migrate_snapshot(SnapshotReader& old, const Application& 
                                         SnapshotWriter* out, const MigrationProgress& progress) {
   SnapshotContents contents = old.contents();
   const CheckedMigration checked = LOCKSTEP_TRY(check_migration(old, contents, application, genesis));
-  ActorMigrator migrator(checked.old, application, checked.plan);
+  ActorMigrator migrator(checked.old, application, checked.plan, genesis.hash_secret);
   std::vector<std::byte> image;
   auto entry = contents.arenas.begin();
   for (const SnapshotShard& shard : contents.shards) {
@@ -135,7 +136,7 @@ Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Applicat
   std::atomic<std::size_t> next = 0;  // Relaxed: it only divides the arenas among the threads.
   std::mutex appending;
   const auto migrate_arenas = [&]() -> Result<void> {
-    ActorMigrator migrator(checked.old, application, checked.plan);
+    ActorMigrator migrator(checked.old, application, checked.plan, genesis.hash_secret);
     for (std::size_t i = 0; (i = next.fetch_add(1, std::memory_order_relaxed)) < contents.arenas.size();) {
       SnapshotArena& entry = contents.arenas[i];
       const std::span<std::byte> image = old.memory()->bytes().subspan(entry.offset, entry.image_bytes);

@@ -37,7 +37,7 @@ VARIATIONS = {
     "executors": set(),
     "restore": {"HashHistory", "Static", "ThreadLocal"},
     "clock": {"ClockDays"},
-    "environment": {"TimeZone", "Variable"},
+    "environment": {"Variable"},  # The runtime sets the time zone, so TimeZone does not differ.
     "cpu-features": {"Libm"},
     "cpu-count": {"CoreCount"},
     "build": {"Fee"},

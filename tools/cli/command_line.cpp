@@ -9,6 +9,7 @@
 #include <string_view>
 #include <system_error>
 
+#include "runtime/executor/handler_environment.hpp"
 #include "server/host/resources.hpp"
 #include "tools/cli/bench_command.hpp"
 #include "tools/cli/clock_command.hpp"
@@ -60,6 +61,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
     return static_cast<int>(report(
         {ErrorCode::usage, fmt::format("'{}' needs actor code; run it with your application's executable", name)}));
   }
+  HandlerEnvironment::prepare_process();
   cli::Parser parser(application != nullptr ? "A lockstep node and its tools"
                                             : "Administration tools for lockstep nodes and data directories");
   cli::Command root = parser.root();

@@ -21,6 +21,7 @@ end_to_end = {
   'dev': [bank, kv, get_option('cluster') ? 'cluster' : []],
   'full_disk': [poison, kv, lockstep],
   'gdb': [poison, inspected],
+  'hash_secret': [kv, lockstep, get_option('cluster') ? 'cluster' : []],
   'host': [poison],
   'hostile_clients': [kv, get_option('cluster') ? 'cluster' : []],
   'http_clients': [bank],

@@ -32,10 +32,10 @@ PeerMesh::PeerMesh(io::Network& network, Options options) : network_(network), o
 }
 
 void PeerMesh::set_hash_secret(const HashSecret& secret) {
-  constexpr std::string_view purpose = "lockstep hash secret id";
+  constexpr std::string_view label = "lockstep hash secret id";
   options_.hash_secret = secret;
   self_.hello.hash_secret_id =
-      secret == unknown_hash_secret ? 0 : siphash13(secret, std::as_bytes(std::span(purpose))) | 1U;
+      secret == unknown_hash_secret ? 0 : siphash13(secret, std::as_bytes(std::span(label))) | 1U;
 }
 
 void PeerMesh::set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer> removed) {

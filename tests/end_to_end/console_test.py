@@ -279,7 +279,8 @@ def a_paused_replay_gives_the_results_of_the_command():
         node.stop()
     fails(2, ["listed twice"], lockstep, "hash", "list", data, data + "/")
     segment = [each for each in run_json(lockstep, "journal", "info", data)["segments"] if each["batches"]][-1]
-    flip_bit(f"{data}/{os.path.basename(segment['file'])}", segment["used_bytes"] // 2)
+    file = Path(data, os.path.basename(segment["file"]))
+    flip_bit(file, file.read_bytes().index(b"LKSTBLK1", segment["used_bytes"] // 2) + 256)  # In a block's payload.
     fails(3, ["cannot be read"], lockstep, "journal", "dump", data, "--last", "5")
 
 

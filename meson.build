@@ -12,6 +12,7 @@ add_project_arguments('-std=c++23', language: 'cpp')
 add_project_arguments(cpp.get_supported_arguments([
     '-Wshadow', '-Wconversion', '-Wsign-conversion', '-Wnon-virtual-dtor', '-Wold-style-cast', '-Wimplicit-fallthrough',
     '-ffp-contract=off', '-fno-fast-math', '-fsigned-char', '-fno-omit-frame-pointer',
+    '-momit-leaf-frame-pointer',
   ]), language: 'cpp')
 # g++ would clear the small structs of each message with `rep stos`, which is slower than a call to memset.
 add_project_arguments(cpp.get_supported_arguments('-mmemset-strategy=libcall:-1:noalign'), language: 'cpp')

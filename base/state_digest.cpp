@@ -2,7 +2,6 @@
 #include "base/state_digest.hpp"
 
 #include <algorithm>
-#include <bit>
 #include <utility>
 
 #include "lockstep/detail/assert.hpp"
@@ -10,40 +9,33 @@
 namespace lockstep {
 namespace {
 
-__extension__ using LineSum = unsigned __int128;
-using LineWord [[gnu::may_alias, gnu::aligned(1)]] = std::uint64_t;
-
-/// Compresses a 64-byte line to 128 bits with the NH hash function (see state_digest.hpp). NH's key constants are the
-/// initial hash values of SHA-512.
-constexpr LineSum compress_line(const LineWord* words) {
-  return LineSum{words[0] + 0x6A09E667F3BCC908U} * (words[1] + 0xBB67AE8584CAA73BU) +
-         LineSum{words[2] + 0x3C6EF372FE94F82BU} * (words[3] + 0xA54FF53A5F1D36F1U) +
-         LineSum{words[4] + 0x510E527FADE682D1U} * (words[5] + 0x9B05688C2B3E6C1FU) +
-         LineSum{words[6] + 0x1F83D9ABFB41BD6BU} * (words[7] + 0x5BE0CD19137E2179U);
-}
-
-constexpr LineWord zero_line[8] = {};
-constexpr LineSum compressed_zero_line = compress_line(zero_line);
-
-Digest hash_padded_page(std::span<const std::byte> page, std::uint64_t offset) {
-  if (page.size() == state_page_bytes) return hash_lines(page.data(), offset, UINT64_MAX);
-  std::byte padded[state_page_bytes] = {};
-  std::ranges::copy(page, padded);
-  return hash_lines(padded, offset, UINT64_MAX);
-}
+/// Element i is the sum of NH's products for the first i units of a page of zeros.
+constexpr auto sums_of_zeros = [] {
+  std::array<HashSum, state_page_bytes / 16 + 1> sums{};
+  for (std::size_t i = 1; i < sums.size(); ++i)
+    sums[i] = sums[i - 1] + HashSum{nh_keys[2 * i - 2]} * nh_keys[2 * i - 1];
+  return sums;
+}();
 
 }  // namespace
 
-[[gnu::flatten]] Digest hash_lines(const std::byte* page, std::uint64_t offset, std::uint64_t lines) {
-  Digest sum;
-  for (; lines != 0; lines &= lines - 1) {
-    const std::size_t at = static_cast<std::size_t>(std::countr_zero(lines)) * state_line_bytes;
-    const LineSum compressed = compress_line(reinterpret_cast<const LineWord*>(page + at));
-    if (compressed == compressed_zero_line) continue;
-    const auto low = static_cast<std::uint64_t>(compressed) + (offset + at) * 0x9E3779B97F4A7C15U;
-    const auto high = static_cast<std::uint64_t>(compressed >> 64U);
-    sum += {xxh3_64_of(low, high), xxh3_64_of(high, low)};
-  }
+HashSum page_sum(std::span<const std::byte> bytes, std::size_t offset) {
+  const std::uint64_t* const keys = &nh_keys[offset / 8];
+  const std::size_t whole = bytes.size() / 16 * 16;
+  HashSum sum = sums_of_zeros[offset / 16] - sums_of_zeros[(offset + bytes.size() + 15) / 16];
+#pragma GCC unroll 4
+  for (std::size_t word = 0; word != whole / 8; word += 2) sum += nh_product(bytes.data() + 8 * word, keys + word);
+  if (whole == bytes.size()) return sum;
+  std::byte padded[16] = {};
+  std::ranges::copy(bytes.subspan(whole), padded);
+  return sum + nh_product(padded, keys + whole / 8);
+}
+
+HashSum image_sum(std::span<const std::byte> image) {
+  HashSum sum = page_sum(image.first(std::min(state_page_bytes, image.size())));
+  for (std::size_t at = state_page_bytes; at < image.size(); at += state_page_bytes)
+    sum +=
+        page_weight(at / state_page_bytes) * page_sum(image.subspan(at, std::min(state_page_bytes, image.size() - at)));
   return sum;
 }
 
@@ -57,32 +49,25 @@ Digest effects_root(std::span<const Digest> shards) {
   return xxh3_128(std::as_bytes(shards));
 }
 
-Digest arena_digest(std::span<const std::byte> image) {
-  StateDigest state;
-  state.begin_arena(image.size());
-  state.add_pages(image);
-  return state.end_arena();
-}
-
 void StateDigest::add_pages(std::span<const std::byte> pages) {
   while (!pages.empty()) {
-    LOCKSTEP_ASSERT(left_ > 0 && pages.size() >= std::min<std::uint64_t>(state_page_bytes, left_),
-                    "pages must match the size passed to begin_arena()");
     const std::uint64_t bytes = std::min<std::uint64_t>(state_page_bytes, left_);
-    const auto page = pages.first(bytes);
-    arena_ += image_bytes_ <= state_page_bytes ? xxh3_128(page) : hash_padded_page(page, image_bytes_ - left_);
+    LOCKSTEP_ASSERT(bytes > 0 && pages.size() >= bytes, "pages must match the size passed to begin_arena()");
+    arena_ += page_weight((image_bytes_ - left_) / state_page_bytes) * page_sum(pages.first(bytes));
     left_ -= bytes;
     pages = pages.subspan(bytes);
   }
 }
 
-Digest StateDigest::end_arena() {
+Digest StateDigest::end_arena(std::uint32_t actor_type) {
   LOCKSTEP_ASSERT(left_ == 0, "all pages must be added before end_arena()");
-  shard_ += shard_term(arena_index_++, arena_);
-  return std::exchange(arena_, {});
+  const Digest digest = to_digest(std::exchange(arena_, 0));
+  if (actor_type != 0) shard_ += shard_term(arena_index_++, digest);
+  return digest;
 }
 
-void StateDigest::end_shard() {
+void StateDigest::end_shard(std::uint64_t tables_digest) {
+  shard_.low += tables_digest;
   shards_.push_back(std::exchange(shard_, {}));
   arena_index_ = 0;
 }

@@ -10,6 +10,7 @@ namespace lockstep {
 InlineReplayer::InlineReplayer(const Application& application, const Genesis& genesis, const Options& options)
     : shards_(genesis.shards),
       genesis_(genesis_digest(genesis)),
+      reply_store_(options.executors, 1),
       collector_(genesis.shards, options.executors, genesis_),
       due_(options.executors),
       done_(options.executors) {
@@ -20,6 +21,7 @@ InlineReplayer::InlineReplayer(const Application& application, const Genesis& ge
                                .genesis = genesis,
                                .index = index,
                                .executors = options.executors,
+                               .reply_store = &reply_store_,
                                .message_rings = message_rings_ ? &*message_rings_ : nullptr,
                                .collector = &collector_,
                                .due = &due_[index],

@@ -48,6 +48,7 @@ class InlineReplayer {
   /// Serves pending queries and returns their count.
   int serve_queries();
 
+  [[nodiscard]] std::span<const std::unique_ptr<Executor>> all_executors() { return executors_; }
   [[nodiscard]] ActorHost& host(std::uint32_t executor) { return executors_[executor]->host(); }
   /// Returns the checkpoints so far, in order.
   [[nodiscard]] const std::vector<Checkpoint>& checkpoints() const { return checkpoints_; }
@@ -61,6 +62,7 @@ class InlineReplayer {
 
   std::uint32_t shards_;
   Digest genesis_;
+  SharedReplyStore reply_store_;
   std::optional<MessageRings> message_rings_;
   CheckpointCollector collector_;
   std::vector<NextDue> due_;

@@ -104,6 +104,7 @@ replay_tests = files(
   'trace/trace_test.cpp',
   'intercept/call_checker_test.cpp',
   'journal_range_test.cpp',
+  'lazy_field_test.cpp',
   'lint/source_file_test.cpp',
   'message_decoder_test.cpp',
   'migration_test.cpp',

@@ -104,13 +104,13 @@ TEST_CASE("every kind of field passes through an actor and the stored schema") {
   MessageBuilder builder(4096);
   TestKit<Easel> kit;
   const auto easel = ref<Easel>(1);
-  kit.send<Envelope>(easel, must(decoder.encode(message_id<Drawing>, full_drawing)), absent);
+  kit.send<drawing::Envelope>(easel, must(decoder.encode(message_id<Drawing>, full_drawing)), absent);
   kit.expect<Drawing>([&](const Drawing& m) {
     CHECK(must(decoder.json(message_id<Drawing>, builder.encode<Drawing>(m))) == full_drawing);
   });
   kit.send<shapes::Circle>(easel, 1);
   kit.expect<Index>([](const Index& m) { CHECK(m.entries()->LookupByKey("circle") != nullptr); });
-  CHECK_THROWS_AS(kit.send<Envelope>(easel, "hello", absent), TestFailure);
+  CHECK_THROWS_AS(kit.send<drawing::Envelope>(easel, "hello", absent), TestFailure);
 }
 
 TEST_CASE("a corrupt schema is rejected") {

@@ -170,7 +170,7 @@ TEST_CASE_FIXTURE(Saved, "state that is handed over in memory equals state that 
     MemorySnapshot state = must(MemorySnapshot::create(1 << 20));
     CHECK(!state.reader());
     REQUIRE(state.capture(*live, header, releases[i - 1].schema()));
-    REQUIRE(save_shards(disk, directory, shards_of(*live, genesis), header, releases[i - 1]));
+    REQUIRE(save_shards(disk, directory, live->all_executors(), header, releases[i - 1]));
     const std::string path = directory + "/" + snapshot_name(header.index);
     SnapshotReader file = must(SnapshotReader::open(disk, path));
     SnapshotWriter writer = must(SnapshotWriter::create(disk, directory, header.index));

@@ -105,28 +105,29 @@ TEST_CASE("a periodic timer keeps its phase after a late firing and after downti
 
 TEST_CASE("a periodic timer survives a skipped firing and a restore from its actor's image") {
   const Application& app = application<Ticker>();
-  const Genesis genesis{};
   const Address ticker = ref<Ticker>(1).address();
-  const Home home = home_of(ticker, genesis.shards);
-  const auto skip_firing = [&](ActorHost& host) {
-    const std::int64_t now_ns = host.earliest_deadline_ns();
-    REQUIRE(now_ns != INT64_MAX);
-    std::ignore = host.reject(host.take_timer(host.timers().pop(), now_ns).value(), home, TrapKind::skipped);
-    return host.earliest_deadline_ns();
-  };
-  InvocationMonitor monitor(app, genesis.shards, {});
-  ActorHost original(app, genesis, 0, 1, monitor);
+  MemoryJournal journal(Genesis({.shards = 1}, app.digest()), app.schema_id(), 0);
   MessageBuilder builder(64);
-  std::ignore = original.deliver(
-      {.target = ticker, .message_type = message_id<Bump>, .payload = builder.encode<Bump>(100)}, home, 1);
-  CHECK(skip_firing(original) == 200);
+  journal.add({.target = ticker, .message_type = message_id<Bump>}, builder.encode<Bump>(100), 0);
+  journal.seal(0);
+  journal.seal(100);
+  journal.seal(200);
+  InlineReplayer original(app, journal.genesis(), {.skips = {{3, 0, 1}}});
+  for (const std::size_t i : {0U, 1U, 2U}) original.run(journal.batch(i));
+  CHECK(original.host(0).traps().count(TrapKind::skipped) == 1);
+  CHECK(original.next_due_ns() == 200);
 
-  const auto image = original.shard(home.shard).find(ticker, home.hash)->arena->image();
-  GrowingBuffer copy(image.size());
-  std::ranges::copy(image, copy.data());
-  ActorHost restored(app, genesis, 0, 1, monitor);
-  REQUIRE(restored.restore_arena(home.shard, ticker.type, ticker.key, image.size(), std::move(copy)));
-  CHECK(skip_firing(restored) == 300);
+  const auto image = original.host(0).find(ticker)->arena->image();
+  const auto next_deadline_after_restore = [&](const InlineReplayer::Options& options) {
+    GrowingBuffer copy(image.size());
+    std::ranges::copy(image, copy.data());
+    InlineReplayer restored(app, journal.genesis(), options);
+    REQUIRE(restored.host(0).restore_actor(0, ticker, image.size(), std::move(copy)));
+    restored.run(journal.batch(3));
+    return restored.next_due_ns();
+  };
+  CHECK(next_deadline_after_restore({}) == 300);
+  CHECK(next_deadline_after_restore({.skips = {{4, 0, 1}}}) == NextDue::nothing_due);  // The second consecutive skip.
 }
 
 }  // namespace lockstep::periodic_timer_test

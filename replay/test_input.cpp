@@ -83,11 +83,9 @@ Result<void> TestInput::open_snapshot(const TestKitOptions& options) {
 }
 
 std::string TestInput::save_snapshot(InlineReplayer& live, const std::string& directory) {
-  std::vector<Shard*> shards;
-  for (std::uint32_t i = 0; i < journal_->genesis().shards; ++i) shards.push_back(&live.host(0).shard(i));
   const SnapshotHeader header = snapshot_header_of(live.end(), {}, encode(journal_->genesis()));
   or_fail_test(disk_.make_directory(directory));
-  or_fail_test(save_shards(disk_, directory, shards, header, application_));
+  or_fail_test(save_shards(disk_, directory, live.all_executors(), header, application_));
   return directory + "/" + snapshot_name(header.index);
 }
 
@@ -186,7 +184,7 @@ UntrackedWrite TestInput::trace_write(UntrackedWrite write) {
     for (; next != queries_.end() && next->batches == batches; ++next) {
       Delivery query = next->delivery;
       query.payload = next->payload;
-      static_cast<void>(again->host(0).reply(query, home_of(query.target, journal_->genesis().shards)));
+      static_cast<void>(again->host(0).reply(query));
       if (checker.has_finding()) write = *checker.take_finding();
     }
   }

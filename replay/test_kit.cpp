@@ -113,10 +113,11 @@ struct TestKitCore::Core {
   }
   void await_reply(const RecordHeader& record) {
     if (record.kind != RecordKind::message) return;
-    // Look up the client's connection (route). Every shard knows every journaled session, so shard 0 will do.
-    const auto route =
-        is_durable(record.session) ? live->host(0).shard(0).sessions().route_of(record.session) : record.session;
-    if (route) unanswered.emplace(*route, record.request);
+    if (!is_durable(record.session)) {
+      unanswered.emplace(record.session, record.request);
+    } else if (const auto* const session = live->all_executors()[0]->sessions().find(record.session)) {
+      unanswered.emplace(session->route, record.request);
+    }
   }
   std::uint64_t open_request() {
     unanswered.emplace(client_session, ++requests);

@@ -87,7 +87,7 @@ void WriteChecker::before(const Actor& actor, const Handler& handler, const Deli
   }
   tracked_->handler = &handler;
   tracked_->seq = delivery.cause_seq;
-  tracked_->starting = arena.image().size() == sizeof(ArenaHeader);
+  tracked_->starting = actor.is_new();
   begin_user_code();
 }
 

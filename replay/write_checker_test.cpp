@@ -192,10 +192,14 @@ struct Unchecked {
   Unchecked() { run(""); }
 
   TrapKind run(const char* what, std::uint32_t throws = 0) {
-    return trap_of(host.deliver({address, message_id<Do>, builder.encode<Do>(throws, 0U, 0U, what)}, home, 1));
+    const CurrentArena current = host.enter_thread();
+    const Delivery request{
+        .target = address, .message_type = message_id<Do>, .payload = builder.encode<Do>(throws, 0U, 0U, what)};
+    return trap_of(host.deliver<false>({.id = {1, 0, 1}}, request, host.shard_of(address)));
   }
   TrapKind look(std::uint32_t what) {
-    return trap_of(host.reply({address, message_id<Look>, builder.encode<Look>(what)}, home));
+    return host.reply({.target = address, .message_type = message_id<Look>, .payload = builder.encode<Look>(what)})
+        .trap;
   }
   std::vector<std::byte> image() {
     const auto bytes = host.find(address)->arena->image();
@@ -210,7 +214,6 @@ struct Unchecked {
   ActorHost& host = replayer.host(0);
   MessageBuilder builder{4096};
   Address address = careless.address();
-  Home home = home_of(address, genesis.shards);
 };
 
 TEST_CASE_FIXTURE(Unchecked, "without checked mode, a write through a reference after growth is a trap") {

@@ -43,31 +43,22 @@ runtime_sources = files(
   'core/movable_agent.cpp',
   'core/runner.cpp',
   'core/upgrade_record.cpp',
-  'executor/actor_directory.cpp',
-  'executor/actor_host.cpp',
   'executor/backtrace.cpp',
   'executor/stream_reader.cpp',
   'executor/stream_server.cpp',
   'executor/symbolizer.cpp',
-  'executor/call_manager.cpp',
   'executor/crash_handler.cpp',
   'executor/crash_markers.cpp',
-  'executor/effect_router.cpp',
-  'executor/evidence_recorder.cpp',
   'executor/execution.cpp',
-  'executor/executor.cpp',
   'executor/executor_agent.cpp',
-  'executor/idempotency_table.cpp',
   'executor/idle_hashes.cpp',
-  'executor/actor_messages.cpp',
   'executor/actor_metrics.cpp',
   'executor/backlog.cpp',
   'executor/invocation_monitor.cpp',
   'executor/query_quarantine.cpp',
   'executor/read_server.cpp',
   'executor/scrubber.cpp',
-  'executor/session_manager.cpp',
-  'executor/shard.cpp',
+  'executor/reply_store.cpp',
   'executor/signal_stack.cpp',
   'executor/snapshot_capture.cpp',
   'executor/snapshot_load.cpp',
@@ -101,7 +92,6 @@ runtime_sources = files(
   'log/uring_log_writer.cpp',
   'memory/frozen_memory.cpp',
   'memory/growing_buffer.cpp',
-  'memory/line_hashes.cpp',
   'memory/region.cpp',
   'memory/shard_memory.cpp',
   'perimeter/authenticator.cpp',
@@ -131,6 +121,15 @@ runtime_sources = files(
   'upgrade/state_migration.cpp',
   'upgrade/upgrade_message.cpp',
 )
+# These files run for every message. They are always compiled as one unit, so that the compiler can inline across them.
+execution_sources = files(
+  'executor/actor_host.cpp',
+  'executor/actor_messages.cpp',
+  'executor/effect_router.cpp',
+  'executor/evidence_recorder.cpp',
+  'executor/executor.cpp',
+  'executor/session_table.cpp',
+)
 http_sources = files(
   'json/json_document.cpp',
   'json/json_encoder.cpp',
@@ -151,7 +150,6 @@ openapi_sources = files('json/json_schema.cpp', 'perimeter/http/openapi.cpp')
 runtime_wrapped_sources = files(
   'cluster/divergence/checkpoint_agreement.cpp',
   'cluster/read_index.cpp',
-  'executor/session_table.cpp',
   'sequencer/cluster_clock.cpp',
   'sequencer/sequencer.cpp',
 )
@@ -160,6 +158,9 @@ runtime_deps = [actors_dep, journal_dep, consensus_dep, control_messages_dep, ur
 runtime_args = cpp.get_id() == 'gcc' ? ['-fno-tree-slp-vectorize'] : []
 runtime_wrapped_lib = static_library('lockstep_runtime_wrapped', runtime_wrapped_sources, cpp_args: runtime_args,
   dependencies: [runtime_deps, pch_dep], override_options: 'unity=off', build_by_default: false)
+execution_lib = static_library('lockstep_execution', execution_sources, dependencies: [runtime_deps, pch_dep],
+  cpp_args: [runtime_args, cpp.get_supported_arguments('-fno-plt', '-Wno-subobject-linkage')],
+  override_options: ['unity=on', 'unity_size=100'], build_by_default: false)
 # The templates of Beast and the JSON library compile slowly, so their users are separate translation units.
 http_lib = static_library('lockstep_http', http_sources, dependencies: [runtime_deps, json_dep, pch_dep],
   build_by_default: false)
@@ -167,6 +168,7 @@ openapi_lib = static_library('lockstep_openapi', openapi_sources, dependencies: 
   override_options: cold_code, build_by_default: false)
 runtime_lib = static_library('lockstep_runtime', runtime_sources, dependencies: [runtime_deps, pch_dep],
   cpp_args: runtime_args, objects: [runtime_wrapped_lib.extract_all_objects(recursive: false),
+    execution_lib.extract_all_objects(recursive: false),
     http_lib.extract_all_objects(recursive: false), openapi_lib.extract_all_objects(recursive: false)])
 runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_deps)
 
@@ -184,18 +186,20 @@ runtime_tests = files(
   'cluster/transport/peer_frames_test.cpp',
   'cluster/transport/peer_link_test.cpp',
   'cluster/transport/peer_mesh_test.cpp',
-  'core/batch_pool_test.cpp',
   'core/genesis_test.cpp',
   'core/movable_agent_test.cpp',
   'executor/bank_test.cpp',
-  'executor/call_manager_test.cpp',
+  'executor/calls_test.cpp',
   'executor/crash_markers_test.cpp',
+  'executor/effect_router_test.cpp',
   'executor/executor_test.cpp',
   'executor/handler_log_test.cpp',
   'executor/principal_test.cpp',
   'executor/query_quarantine_test.cpp',
-  'executor/session_manager_test.cpp',
+  'executor/reply_store_test.cpp',
   'executor/session_table_test.cpp',
+  'executor/sessions_test.cpp',
+  'executor/shard_tables_test.cpp',
   'executor/trap_log_test.cpp',
   'io/tls/tls_credentials_test.cpp',
   'io/tls/tls_network_test.cpp',
@@ -217,7 +221,7 @@ runtime_tests = files(
   'upgrade/memory_snapshot_test.cpp',
 )
 http_tests = files(
-  'executor/idempotency_table_test.cpp',
+  'executor/idempotency_keys_test.cpp',
   'json/message_json_test.cpp',
   'perimeter/http/http_codec_test.cpp',
 )

@@ -111,14 +111,16 @@ Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& pla
   if (config_.handler_timeout_ms != 0)
     watchdog_ = std::make_unique<Watchdog>(std::span(crash_markers_->slots(), env_.layout.executors()),
                                            config_.handler_timeout_ms, config_.query_timeout_ms);
-  return Execution::Options{.executors = env_.layout.executors(),
-                            .perimeters = config_.perimeters,
-                            .slabs = config_.batch_slabs,
-                            .max_batch_bytes = config_.max_batch_bytes,
-                            .skips = skips_.all,
-                            .crash_markers = crash_markers_->slots(),
-                            .capture = {.quota_bytes = config_.snapshot_quota_bytes / env_.layout.executors(),
-                                        .quota_grows = config_.snapshot_quota_grows}};
+  return Execution::Options{
+      .executors = env_.layout.executors(),
+      .perimeters = config_.perimeters,
+      .slabs = config_.batch_slabs,
+      .max_batch_bytes = config_.max_batch_bytes,
+      .skips = skips_.all,
+      .crash_markers = crash_markers_->slots(),
+      .capture = {.quota_bytes = config_.snapshot_quota_bytes / env_.layout.executors(),
+                  .quota_grows = config_.snapshot_quota_grows},
+      .own_routes = env_.is_member() ? RouteFilter::of_member(config_.cluster_node) : RouteFilter{}};
 }
 
 /// Opens the file of state hashes and drops those after batch `last_index`, which is the end of the journal.
@@ -281,7 +283,7 @@ Result<void> StateMachine::record_final_hashes(std::uint64_t durable_index) {
 
 Result<void> StateMachine::save_state(const Checkpoint& hashes, const std::string& name) {
   const SnapshotHeader header = snapshot_header_of(hashes, identity_.cluster_id, encode(genesis_));
-  return save_shards(env_.disk(), config_.data, shards_of(*execution_, genesis_), header, env_.application, name);
+  return save_shards(env_.disk(), config_.data, execution_->all_executors(), header, env_.application, name);
 }
 
 Result<void> StateMachine::save_shutdown_state() {

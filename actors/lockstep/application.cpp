@@ -28,14 +28,15 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
   }
   std::size_t handlers = 0;
   for (const ActorType& actor : actors) handlers += actor.handlers.size();
-  table_.resize(std::bit_ceil(2 * handlers + 2));
-  mask_ = static_cast<std::uint32_t>(table_.size() - 1);
+  table_.resize(std::bit_ceil(4 * handlers + 2));
+  mask_ = table_.size() - 1;
   for (const ActorType& actor : actors) {
     has_sends_ = has_sends_ || !actor.sends.empty() || !actor.calls.empty();
     for (const Handler& handler : actor.handlers) {
-      std::uint32_t at = slot(actor.id, handler.message_type);
+      const std::uint64_t ids = ids_of(actor.id, handler.message_type);
+      std::size_t at = slot(ids);
       while (table_[at].handler != nullptr) at = (at + 1) & mask_;
-      table_[at] = {actor.id, &handler};
+      table_[at] = {ids, &actor, &handler};
     }
   }
 }
@@ -47,13 +48,6 @@ Application Application::as_release(std::uint32_t number, std::vector<std::strin
 bool Application::verify(const Handler& handler, std::span<const std::byte> payload) const {
   const fbs::Object* const type = types_.find(handler.message_type);
   return type == nullptr || type->is_simple ? handler.verify(payload) : fbs::verify_message(*type, payload);
-}
-
-const ActorType* Application::actor(std::uint32_t actor_type) const {
-  for (const ActorType& actor : actors_) {
-    if (actor.id == actor_type) return &actor;
-  }
-  return nullptr;
 }
 
 const char* Application::message_name(std::uint32_t message_type) const {

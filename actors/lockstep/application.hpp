@@ -33,16 +33,28 @@ class Application {
   [[nodiscard]] const fbs::MessageTypes& message_types() const { return types_; }
 
   /// Returns null if the actor type is unknown.
-  [[nodiscard]] const ActorType* actor(std::uint32_t actor_type) const;
+  [[nodiscard]] const ActorType* actor(std::uint32_t actor_type) const {
+    for (const ActorType& type : actors_) {
+      if (type.id == actor_type) return &type;
+    }
+    return nullptr;
+  }
+  /// An actor type and its handler for one message type.
+  struct Route {
+    std::uint64_t ids = 0;  ///< The ids of both types, or 0.
+    const ActorType* type = nullptr;
+    const Handler* handler = nullptr;
+  };
+  /// Returns a route without a handler if the actor type has none for the message type.
+  [[nodiscard]] const Route& route(std::uint32_t actor_type, std::uint32_t message_type) const {
+    const std::uint64_t ids = ids_of(actor_type, message_type);
+    std::size_t at = slot(ids);
+    while (table_[at].ids != ids && table_[at].handler != nullptr) at = (at + 1) & mask_;
+    return table_[at];
+  }
   /// Returns the actor type's handler for a message type, or null if there is none.
   [[nodiscard]] const Handler* find(std::uint32_t actor_type, std::uint32_t message_type) const {
-    std::uint32_t at = slot(actor_type, message_type);
-    while (true) {
-      const Entry& entry = table_[at];
-      if (entry.handler == nullptr) return nullptr;
-      if (entry.actor_type == actor_type && entry.handler->message_type == message_type) return entry.handler;
-      at = (at + 1) & mask_;
-    }
+    return route(actor_type, message_type).handler;
   }
   /// Returns the name of a message type that some actor handles, or a placeholder. Takes linear time.
   [[nodiscard]] const char* message_name(std::uint32_t message_type) const;
@@ -61,17 +73,15 @@ class Application {
   [[nodiscard]] std::uint64_t digest() const { return digest_; }
 
  private:
-  struct Entry {
-    std::uint32_t actor_type = 0;
-    const Handler* handler = nullptr;
-  };
-  [[nodiscard]] std::uint32_t slot(std::uint32_t actor_type, std::uint32_t message_type) const {
-    return (actor_type ^ message_type * 0x9E3779B1U) >> 7U & mask_;
+  [[nodiscard]] static std::uint64_t ids_of(std::uint32_t actor_type, std::uint32_t message_type) {
+    return std::uint64_t{actor_type} << 32U | message_type;
   }
+  /// The ids are already hashes of names.
+  [[nodiscard]] std::size_t slot(std::uint64_t ids) const { return (ids ^ ids >> 32U) & mask_; }
 
   std::span<const ActorType> actors_;
-  std::vector<Entry> table_;
-  std::uint32_t mask_ = 0;
+  std::vector<Route> table_;
+  std::size_t mask_ = 0;
   bool has_sends_ = false;
   fbs::MessageTypes types_;
   Manifest manifest_;

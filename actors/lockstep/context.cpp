@@ -10,48 +10,52 @@ namespace lockstep {
 
 TimerId Context::set_timer(Time deadline, Duration period, std::uint32_t message_type,
                            std::span<const std::byte> payload) {
-  const auto handler = std::ranges::find(invocation_.type->handlers, message_type, &Handler::message_type);
-  if (handler == invocation_.type->handlers.end() || handler->is_query())
+  const auto handler = std::ranges::find(type_->handlers, message_type, &Handler::message_type);
+  if (handler == type_->handlers.end() || handler->is_query())
     detail::trap(TrapKind::no_handler, "a timer's message must be in the actor's Receives or Accepts, and not a query");
   const std::int64_t deadline_ns = deadline.time_since_epoch().count();
-  const TimerId id = ActorTimers(arena_, header_).set(deadline_ns, period.count(), message_type, payload);
+  const TimerId id = ActorTimers(arena_, *header_).set(deadline_ns, period.count(), message_type, payload);
   stage_.add_timer({deadline_ns, static_cast<std::uint64_t>(id)});
   return id;
 }
 
 bool Context::cancel(TimerId id) {
-  return ActorCalls(arena_, header_).find(id) == nullptr && ActorTimers(arena_, header_).cancel(id);
+  return ActorCalls(arena_, *header_).find(id) == nullptr && ActorTimers(arena_, *header_).cancel(id);
+}
+
+bool Context::may_send(std::uint32_t id) const {
+  return std::ranges::find(type_->sends, id) != type_->sends.end();
+}
+
+const char* Context::actor_name() const {
+  return type_->name;
 }
 
 void Context::open_call(EffectHeader& request, const Address& callee) {
-  const CallType* const type = invocation_.type->find_call(request.message_type);
+  const CallType* const type = type_->find_call(request.message_type);
   if (type == nullptr) detail::trap(TrapKind::undeclared_send, "call() requires a message that is listed in Calls");
-  const std::span payload(reinterpret_cast<const std::byte*>(&request + 1), request.length);
-  const TimerId id = ActorCalls(arena_, header_).open(callee, request.message_type, payload, type->answer_bytes);
   request.send_to(callee, MessageRole::call);
-  request.call = static_cast<std::uint64_t>(id);
-  request.counter = header_.sends++;
+  request.answer = {type->answer_type, type->answer_bytes};
+  ActorCalls(arena_, *header_).open(request);
 }
 
 void Context::answer_call(EffectHeader& effect) {
-  IncomingCall& incoming = *invocation_.call;
-  const CallType& type = *incoming.type;
-  if (std::exchange(incoming.answered, true)) detail::trap(TrapKind::bad_answer, "answer() was called twice");
-  if (effect.message_type != type.answer_type)
+  const ExpectedAnswer expected = delivery_->answer;
+  if (!std::exchange(owes_answer_, false)) detail::trap(TrapKind::bad_answer, "answer() was called twice");
+  if (effect.message_type != expected.type)
     detail::trap(TrapKind::bad_answer, "the answer's type differs from the type in the caller's Call");
-  if (effect.length > type.answer_bytes) detail::trap(TrapKind::bad_answer, "answer_bytes", type.answer_bytes);
+  if (effect.length > expected.max_bytes) detail::trap(TrapKind::bad_answer, "answer_bytes", expected.max_bytes);
   effect.send_to(sender(), MessageRole::outcome);
-  effect.message_type = type.request_type;
-  effect.call = incoming.id;
-  effect.counter = header_.sends++;
+  effect.message_type = delivery_->message_type;
+  effect.answer = expected;
 }
 
 void Context::retry_skipped_calls() {
-  ActorCalls calls(arena_, header_);
-  calls.for_each([&](TimerId id, const CallRecord& record, std::int64_t deadline_ns) {
-    if (record.attempts == 0 || deadline_ns != ActorCalls::never) return;
-    calls.retry_at(id, header_.last_now_ns);
-    stage_.add_timer({header_.last_now_ns, static_cast<std::uint64_t>(id)});
+  ActorCalls calls(arena_, *header_);
+  calls.for_each([&](TimerId id, const CallRecord&, std::int64_t deadline_ns) {
+    if (deadline_ns != ActorCalls::never) return;
+    calls.retry_at(id, header_->last_now_ns);
+    stage_.add_timer({header_->last_now_ns, static_cast<std::uint64_t>(id)});
   });
 }
 

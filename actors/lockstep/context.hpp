@@ -18,8 +18,10 @@
 
 #include "lockstep/address.hpp"
 #include "lockstep/detail/actor_header.hpp"
+#include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/effects.hpp"
 #include "lockstep/detail/log_sink.hpp"
+#include "lockstep/detail/saved_errno.hpp"
 #include "lockstep/detail/timers.hpp"
 #include "lockstep/receives.hpp"
 #include "lockstep/stream.hpp"
@@ -31,26 +33,6 @@ using Time = std::chrono::sys_time<std::chrono::nanoseconds>;
 using Duration = std::chrono::nanoseconds;
 
 struct ActorType;
-struct CallType;
-
-/// A request from another actor's Context::call(), which the running handler must answer.
-struct IncomingCall {
-  const CallType* type = nullptr;
-  std::uint64_t id = 0;
-  bool answered = false;
-};
-
-/// The executor's inputs to one handler call.
-struct Invocation {
-  EffectHeader effect;                      ///< Header template for the handler's replies and sends.
-  Address sender;                           ///< The value that Context::sender() returns.
-  std::uint64_t cluster_seed = 0;           ///< Seed for random().
-  std::span<const std::uint32_t> may_send;  ///< Ids of the message types that this actor may send.
-  const ActorType* type = nullptr;
-  const char* actor_name = "";
-  LogSink* log = nullptr;        ///< Destination of log(), or null to discard.
-  IncomingCall* call = nullptr;  ///< Null unless another actor sent the message with Context::call().
-};
 
 namespace detail {
 
@@ -67,23 +49,23 @@ consteval bool check_received() {
 
 class Context {
  public:
-  Context(const Invocation& invocation, Arena& arena, ActorHeader& header, EffectStage& stage)
-      : invocation_(invocation), arena_(arena), header_(header), stage_(stage) {}
+  Context(Arena& arena, EffectStage& stage, std::uint64_t cluster_seed)
+      : arena_(arena), stage_(stage), cluster_seed_(cluster_seed) {}
   Context(const Context&) = delete;
   Context& operator=(const Context&) = delete;
 
   /// Returns the timestamp of the request or timer that caused this handler to run. The result never decreases for a
   /// given actor.
-  [[nodiscard]] Time now() const { return Time(Duration(header_.last_now_ns)); }
+  [[nodiscard]] Time now() const { return Time(Duration(header_->last_now_ns)); }
   /// Returns the sequence number of the journal record that caused this handler to run.
-  [[nodiscard]] std::uint64_t seq() const { return invocation_.effect.cause_seq; }
-  [[nodiscard]] Address self() const { return header_.self; }
+  [[nodiscard]] std::uint64_t seq() const { return delivery_->cause_seq; }
+  [[nodiscard]] Address self() const { return header_->self; }
   /// Returns the message's sender. For a client request, the address's `type` is 0. For a timer, it equals self().
   /// In answered() and failed(), it is the callee.
-  [[nodiscard]] Address sender() const { return invocation_.sender; }
+  [[nodiscard]] Address sender() const { return delivery_->sender; }
   /// Returns the client whose request caused this handler to run, directly or through sends and calls. Returns
   /// `anonymous` if that client presented no credential, or if the cause was a timer.
-  [[nodiscard]] Principal principal() const { return invocation_.effect.principal; }
+  [[nodiscard]] Principal principal() const { return delivery_->principal; }
 
   /// Returns 64 deterministic random bits. They depend only on the cluster seed, the actor's address, the batch that
   /// created it, its invocation count and the number of earlier draws in this call. Other actors cannot affect them.
@@ -94,8 +76,7 @@ class Context {
       std::uint64_t invocation;
       std::uint64_t draw;
     };
-    return xxh3_64(object_bytes(Key{header_.self, header_.born, header_.invocations, draws_++}),
-                   invocation_.cluster_seed);
+    return xxh3_64(object_bytes(Key{header_->self, header_->born, header_->invocations, draws_++}), cluster_seed_);
   }
   /// Returns a uniform random number in [0, bound). Traps with TrapKind::misuse if `bound` is 0.
   [[nodiscard]] std::uint64_t random_below(std::uint64_t bound) {
@@ -108,12 +89,11 @@ class Context {
 
   /// Replies to the client whose request caused this handler to run, directly or through other actors. Pass one
   /// argument per field of M, in schema order. If several handlers reply to one request, the client gets only the first
-  /// reply. The reply is discarded if the cause was a timer.
+  /// reply. The reply is discarded if the cause was a timer. A field that runs code while it is encoded, such as a lazy
+  /// range, must not reply, send, publish or set a timer; that traps with TrapKind::misuse.
   template <Message M, class... Args>
   void reply(const Args&... fields) {
-    EffectHeader& effect = stage_.add<M>(invocation_.effect, fields...);
-    effect.counter = header_.sends;
-    header_.sends += 1;  // No before_write() needed: header_ is already in the undo log.
+    stage_.add<M>(fields...);
   }
 
   /// Sends an M to an actor, to be handled after this handler returns. Aborts this handler unless M is listed in Sends.
@@ -122,10 +102,7 @@ class Context {
   void send(Ref<To> to, const Args&... fields) {
     if constexpr (detail::check_received<To, M>()) {
       if (!may_send(message_id<M>)) detail::trap(TrapKind::undeclared_send, M::GetFullyQualifiedName());
-      EffectHeader& effect = stage_.add<M>(invocation_.effect, fields...);
-      effect.send_to(to.address(), MessageRole::plain);
-      effect.counter = header_.sends;
-      header_.sends += 1;  // No before_write() needed: header_ is already in the undo log.
+      stage_.add<M>(fields...).send_to(to.address(), MessageRole::plain);
     }
   }
 
@@ -139,8 +116,7 @@ class Context {
   /// handler if M is not listed in Calls, or if this actor's memory has no room for the request and the answer.
   template <Message M, class To, class... Args>
   void call(Ref<To> to, const Args&... fields) {
-    if constexpr (detail::check_received<To, M>())
-      open_call(stage_.add<M>(invocation_.effect, fields...), to.address());
+    if constexpr (detail::check_received<To, M>()) open_call(stage_.add<M>(fields...), to.address());
   }
 
   /// Answers the Context::call() that invoked this handler. The handler must answer exactly once, with the type and
@@ -148,8 +124,8 @@ class Context {
   /// the message, answer() acts as reply(). If the message came from send() or a timer, the answer is discarded.
   template <Message M, class... Args>
   void answer(const Args&... fields) {
-    if (invocation_.call != nullptr) {
-      answer_call(stage_.add<M>(invocation_.effect, fields...));
+    if (delivery_->role == MessageRole::call) {
+      answer_call(stage_.add<M>(fields...));
     } else if (sender().type == 0) {
       reply<M>(fields...);
     }
@@ -162,11 +138,13 @@ class Context {
   StreamPosition publish(BasicStream<is_held, capacity_bytes, Events...>& stream, const Args&... fields) {
     static_assert(detail::is_one_of<E, Events...>,
                   "lockstep: the stream does not list this event type; add it to the stream's template arguments");
-    const std::span<const std::byte> message = stage_.encode<E>(fields...);
-    stream.log_.append({static_cast<std::uint32_t>(message.size()), message_id<E>, header_.last_now_ns}, message.data(),
-                       stream.retention);
+    const auto place = [&](std::size_t bytes) __attribute__((always_inline)) {
+      return stream.log_.append({static_cast<std::uint32_t>(bytes), message_id<E>, header_->last_now_ns},
+                                stream.retention);
+    };
+    stage_.write<E>(place, fields...);
     stage_.note_event();
-    return {header_.born, stream.log_.stored().last, header_.last_now_ns};
+    return {header_->born, stream.log_.stored().last, header_->last_now_ns};
   }
 
   /// Retries this actor's skipped answered() and failed() handlers. An operator skips a handler that keeps crashing the
@@ -202,7 +180,7 @@ class Context {
   /// message in a later batch can create a new actor at the address. The journal keeps the actor's past requests. When
   /// the handler returns, it traps with `open_calls` if this actor still awaits the result of a call(), and with
   /// `held_events` if a HeldStream is not empty.
-  void stop() { header_.stopped = 1; }
+  void stop() { header_->stopped = 1; }
 
   /// Writes a line, prefixed with the sequence number and actor, to the file set by `[log] actor_file` or replay's
   /// --log. Without such a file, `args` are evaluated but not formatted. Lines are truncated to max_log_line_bytes.
@@ -211,22 +189,28 @@ class Context {
   /// startup replay. If the handler fails, its lines are kept and an extra line reports the failure.
   template <class... Args>
   void log(fmt::format_string<Args...> format, Args&&... args) const {
-    if (invocation_.log == nullptr) return;
-    LogLine line(seq(), invocation_.actor_name, header_.self.key);
+    if (log_ == nullptr) return;
+    const detail::SavedErrno saved;
+    LogLine line(seq(), actor_name(), header_->self.key);
     line.add(format, std::forward<Args>(args)...);
-    invocation_.log->write(line.text());
+    log_->write(line.text());
   }
 
  private:
-  [[nodiscard]] bool may_send(std::uint32_t id) const {
-    for (const std::uint32_t declared : invocation_.may_send) {
-      if (declared == id) return true;
-    }
-    return false;
+  friend class ActorHost;
+
+  /// Prepares for a handler of the actor that owns `header`.
+  void begin(const Delivery& delivery, const ActorType& type, ActorHeader& header) {
+    delivery_ = &delivery;
+    type_ = &type;
+    header_ = &header;
+    draws_ = 0;
   }
+  [[nodiscard]] bool may_send(std::uint32_t id) const;
+  [[nodiscard]] const char* actor_name() const;
   /// Returns now() + delay, saturating at the maximum Time.
   [[nodiscard]] Time deadline_after(Duration delay) const {
-    const std::int64_t now_ns = header_.last_now_ns;
+    const std::int64_t now_ns = header_->last_now_ns;
     const std::int64_t max_delay_ns = INT64_MAX - now_ns;
     return Time(Duration(delay.count() > max_delay_ns ? INT64_MAX : now_ns + delay.count()));
   }
@@ -234,11 +218,15 @@ class Context {
   void answer_call(EffectHeader& effect);
   TimerId set_timer(Time deadline, Duration period, std::uint32_t message_type, std::span<const std::byte> payload);
 
-  const Invocation& invocation_;
-  Arena& arena_;
-  ActorHeader& header_;
-  EffectStage& stage_;
+  const Delivery* delivery_ = nullptr;
+  const ActorType* type_ = nullptr;
+  ActorHeader* header_ = nullptr;
   std::uint64_t draws_ = 0;
+  bool owes_answer_ = false;  // The message is a call, and the handler has not answered it.
+  Arena& arena_;
+  EffectStage& stage_;
+  std::uint64_t cluster_seed_;
+  LogSink* log_ = nullptr;  // Null discards the lines.
 };
 
 }  // namespace lockstep

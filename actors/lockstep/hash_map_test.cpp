@@ -140,7 +140,7 @@ TEST_SUITE("hash_map") {
     std::size_t most_bytes = 0;
     for (std::uint64_t i = 0; i < 50'000; ++i) {
       map[i] = i;
-      most_bytes = std::max(most_bytes, fixture.barrier().used_bytes());
+      most_bytes = std::max(most_bytes, fixture.arena().undo_log().used_bytes());
       fixture.commit();
     }
     CHECK(most_bytes < 512);

@@ -29,7 +29,8 @@ struct Limits {
   std::uint32_t session_expiry_ms = 60'000;  ///< Idle time after which a session expires.
 
   std::uint32_t idempotency_window_ms = 300'000;  ///< Time for which an HTTP Idempotency-Key is remembered.
-  std::uint32_t idempotency_bytes = 256U << 20U;  ///< Total size of one shard's idempotency keys and their replies.
+  /// Memory for the stored replies of all sessions and idempotency keys together.
+  std::uint64_t reply_bytes = 384U << 20U;
 
   friend bool operator==(const Limits&, const Limits&) = default;
 };

@@ -47,7 +47,7 @@ static_assert(sizeof(Map<std::uint64_t, std::uint64_t>) == 16);
 
 template <class K, class V>
 struct ContainerTraits<Map<K, V>> {
-  static constexpr std::string_view kind = "map/2";
+  static constexpr std::string_view kind = "map/3";
   static constexpr std::uint64_t parameter = 0;
   using Elements = TypeList<K, V>;
 };

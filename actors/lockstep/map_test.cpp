@@ -208,7 +208,7 @@ TEST_SUITE("map") {
     std::uint64_t sum = 0;
     for (const auto& [key, value] : std::as_const(map)) sum += value;
     CHECK(sum == 4950);
-    CHECK(fixture.barrier().used_bytes() == 0);
+    CHECK(fixture.arena().undo_log().used_bytes() == 0);
   }
 
   TEST_CASE("clone deep-copies nested containers") {

@@ -10,27 +10,24 @@ namespace lockstep {
 
 class Query {
  public:
-  Query(Address self, Time now, const EffectHeader& effect, EffectStage& stage)
-      : self_(self), now_(now), effect_(effect), stage_(stage) {}
+  Query(const Delivery& delivery, EffectStage& stage) : delivery_(delivery), stage_(stage) {}
   Query(const Query&) = delete;
   Query& operator=(const Query&) = delete;
 
   /// Returns the latest journal timestamp that has been applied. A Redis command sees its arrival time instead, if that
   /// is later. That later time is capped at the next timer's deadline, because the timer has not fired yet.
-  [[nodiscard]] Time now() const { return now_; }
-  [[nodiscard]] Address self() const { return self_; }
+  [[nodiscard]] Time now() const { return Time(Duration(delivery_.stamp_ns)); }
+  [[nodiscard]] Address self() const { return delivery_.target; }
   /// Returns the client that is reading, or `anonymous` if it presented no credential.
-  [[nodiscard]] Principal principal() const { return effect_.principal; }
+  [[nodiscard]] Principal principal() const { return delivery_.principal; }
 
   template <Message M, class... Args>
   void reply(const Args&... fields) {
-    stage_.add<M>(effect_, fields...);
+    stage_.add<M>(fields...);
   }
 
  private:
-  Address self_;
-  Time now_;
-  EffectHeader effect_;
+  const Delivery& delivery_;
   EffectStage& stage_;
 };
 

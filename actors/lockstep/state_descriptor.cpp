@@ -53,7 +53,7 @@ StateType decode_type(std::string_view line) {
   return type;
 }
 
-/// Returns the type's kind without its layout version, such as "map" for "map/2".
+/// Returns the type's kind without its layout version, such as "map" for "map/3".
 std::string_view family_of(const StateType& type) {
   return std::string_view(type.kind).substr(0, type.kind.find('/'));
 }

@@ -93,8 +93,10 @@ class alignas(8) String {
     return block;
   }
   [[nodiscard]] std::size_t capacity() const { return size_ > inline_bytes ? block().capacity_bytes : inline_bytes; }
-  [[nodiscard]] char* chars() { return size_ > inline_bytes ? detail::block_at<char>(block().link) : bytes_; }
-  [[nodiscard]] const char* chars() const {
+  [[nodiscard, gnu::always_inline]] char* chars() {
+    return size_ > inline_bytes ? detail::block_at<char>(block().link) : bytes_;
+  }
+  [[nodiscard, gnu::always_inline]] const char* chars() const {
     return size_ > inline_bytes ? detail::block_at<char>(block().link) : bytes_;
   }
   void free_block() noexcept {
@@ -127,9 +129,8 @@ class alignas(8) String {
   void replace(std::string_view head, std::string_view tail) {
     const std::size_t size = head.size() + tail.size();
     const Block fresh = {{}, detail::fitting_capacity<char>(size + (tail.empty() ? 0 : size / 2)), 0};
-    const Link link = detail::allocate_block(fresh.capacity_bytes);
+    const Link link = detail::allocate_block(fresh.capacity_bytes, size);
     char* const to = detail::block_at<char>(link);
-    detail::record_write(to, size);
     head.copy(to, head.size());
     tail.copy(to + head.size(), tail.size());
     free_block();

@@ -176,7 +176,7 @@ TEST_SUITE("vector") {
       for (std::uint64_t i = 0; i < 100'000; ++i) vector.push_back(i);
     };
     CHECK_THROWS_AS(fill(), lockstep::TrapError);
-    CHECK(fixture.barrier().raised() == lockstep::TrapKind::arena_exhausted);
+    CHECK(lockstep::detail::pending_trap() == lockstep::TrapKind::arena_exhausted);
     fixture.undo();
     CHECK(fixture.has_image(before));
   }

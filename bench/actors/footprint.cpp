@@ -62,7 +62,7 @@ class Wallets {
     if (!reply.failure.empty()) fatal(reply.failure);
     const SnapshotHeader header =
         or_exit(SnapshotReader::open(disk, directory + "/" + snapshot_name(reply.last_index))).header();
-    const std::uint64_t found = header.arena_count - Shard::own_arenas * header.shard_count;
+    const std::uint64_t found = header.arena_count - header.shard_count;  // Each shard has one image for its tables.
     if (found != actors) fatal(fmt::format("the snapshot contains {} actors instead of {}", found, actors));
     return header.total_bytes;
   }

@@ -29,16 +29,15 @@ WORKLOADS = {
 # function. Only actor code has file names, which identify the SDK code that is inlined into handlers. A function that
 # matches nothing, such as memcpy or XXH3, is divided among its callers.
 COMPONENTS = {
-    "evidence": r"Evidence|PartWriter",
     "journal": r"Journal|BlockStream|Segment|LookAhead|BatchPool|replay_journal",
-    "sessions": r"Session|Idempotency",
-    "write barrier": r"write_barrier|WriteBarrier|Arena::(before_write|begin_step|mark|save_)|mark_dirty",
-    "state hash": r"hash_lines|LineHashes|ShardMemory|[Cc]heckpoint|Shard::digest|Scrubber",
+    "sessions": r"session_table|reply_store|Session|ReplyStore",
+    "write barrier": r"undo_log|UndoLog|Arena::(before_|save)",
+    "state hash": r"Arena::hash_|page_sum|ShardMemory|[Cc]heckpoint|Scrubber",
     "timers and calls": r"timers\.|calls\.|Timer|_timer|Call|_call$|Context::cancel",
     "effects": r"effects\.|encode|flat_writer|event_log|Effect|EventLog|FlatWriter|Context::(publish|reply|send)",
     "allocator": r"Arena::",
     "containers and handlers": r"Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange)::|detail::handle",
-    "dispatch": r"Executor|ActorHost|ActorDirectory|ActorMetrics|Mailbox|Backlog|InvocationMonitor|Shard::",
+    "dispatch": r"Executor|ActorHost|ActorMetrics|Mailbox|Backlog|InvocationMonitor",
 }
 OTHER = "other"
 

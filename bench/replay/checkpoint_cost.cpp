@@ -25,13 +25,14 @@ constexpr std::array<std::uint64_t, 4> dirty_per_mille{1, 10, 100, 1000};
 /// Actor memory in which every page has been written, split into arenas of at most 16 MiB.
 class State {
  public:
-  explicit State(std::uint64_t mib) : log_(1U << 16U), barrier_(log_), memory_(0, barrier_) {
+  explicit State(std::uint64_t mib) {
     const std::uint64_t arena_mib = std::min<std::uint64_t>(mib, 16);
     for (std::uint64_t i = 0; i < mib / arena_mib; ++i) {
-      Arena& arena = memory_.create_internal((arena_mib + 1) << 20U);
+      const std::uint32_t index = memory_.create({1, 0, i}, (arena_mib + 1) << 20U, root_bytes);
       const auto bytes = static_cast<std::uint32_t>(arena_mib << 20U);
-      blocks_.push_back({&arena, arena.allocate(bytes)});
-      barrier_.commit();
+      begin_step(index);
+      blocks_.push_back({index, arena_.allocate(bytes)});
+      arena_.commit();
       for (std::uint32_t at = 0; at < bytes; at += page_bytes) store(blocks_.back(), at);
     }
     pages_ = mib << 20U >> 12U;
@@ -39,7 +40,7 @@ class State {
   }
 
   /// Writes one word in each of `count` evenly spaced pages and hashes the state. Returns the nanoseconds for both
-  /// steps. The writes are timed too, because half of the hashing happens when a write is recorded.
+  /// steps. The writes are timed too, because a commit does most of the hashing.
   double checkpoint(std::uint64_t count) {
     const std::uint64_t pages_of_block = pages_ / blocks_.size();
     const std::int64_t started_ns = clock_.steady_ns();
@@ -57,24 +58,31 @@ class State {
   [[nodiscard]] std::uint64_t pages() const { return pages_; }
 
  private:
+  static constexpr std::uint32_t root_bytes = 16;
   struct Block {
-    Arena* arena;
+    std::uint32_t arena;
     Link link;
   };
 
+  void begin_step(std::uint32_t index) {
+    memory_.open(index, root_bytes);
+    memory_.attach(arena_, index);
+    if (!arena_.begin_step(root_bytes)) fatal("the undo log is too small for the actor struct");
+  }
+
   /// Writes one word and commits, as a handler would.
   void store(const Block& block, std::uint32_t at) {
-    std::byte* const word = block.arena->at(block.link) + at;
+    begin_step(block.arena);
+    std::byte* const word = arena_.at(block.link) + at;
     ++stored_;
-    block.arena->before_write(word, sizeof stored_);
+    arena_.before_write(word, sizeof stored_);
     std::memcpy(word, &stored_, sizeof stored_);
-    barrier_.commit();
+    arena_.commit();
   }
 
   SystemClock clock_;
-  std::vector<std::byte> log_;
-  WriteBarrier barrier_;
-  ShardMemory memory_;
+  Arena arena_{1U << 16U};
+  ShardMemory memory_{UINT64_MAX, test_hash_secret};
   std::vector<Block> blocks_;
   std::uint64_t pages_ = 0;
   std::uint64_t stored_ = 0;

@@ -15,7 +15,7 @@ REDIS = {"none": ("Redis, no AOF", "--appendonly", "no"),
          "fsync": ("Redis, always", "--appendonly", "yes", "--appendfsync", "always")}
 
 # A profile sample counts as state hashing if its call stack contains one of these functions.
-HASHING = re.compile(r"LineHashes::|ShardMemory::|Scrubber::|hash_lines|mark_slow|Executor::checkpoint")
+HASHING = re.compile(r"Arena::hash_|ShardMemory::|Scrubber::|Executor::checkpoint")
 
 
 @contextlib.contextmanager

@@ -111,8 +111,6 @@ class RecordCursor {
     rest_ = rest_.subspan(record_bytes(header->length));
     return record;
   }
-  /// Returns the start of the next record.
-  [[nodiscard]] const std::byte* position() const { return rest_.data(); }
   [[nodiscard]] bool corrupt() const { return corrupt_; }
 
  private:

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// On-disk snapshot format, version 3. A snapshot holds the whole state after one batch: an image of each arena (an
+/// On-disk snapshot format, version 4. A snapshot holds the whole state after one batch: an image of each arena (an
 /// actor's memory), grouped by shard (a partition of the actors). Replicas produce identical files. The file is named
 /// `snap-<batch, 16 hex digits>.snp`, with a `.tmp` suffix until it has been synced and verified.
 /// Layout, with byte offsets:
@@ -13,9 +13,10 @@
 ///
 /// The program's manifest (lockstep/manifest.hpp) is stored between the table and the footer, padded to 4096.
 ///
-/// The state hash in the header (base/state_digest.hpp) serves as the checksum of the images. The footer holds the
-/// checksums of the header and table, and the footer's own checksum identifies the snapshot. Integers are little-endian
-/// and naturally aligned. Readers reject nonzero padding or reserved bytes, other versions and unknown flags.
+/// Each image has its digest in the table, and the state hash in the header (base/state_digest.hpp) covers the actors'.
+/// The footer holds the checksums of the header and table, and the footer's own checksum identifies the snapshot.
+/// Integers are little-endian and naturally aligned. Readers reject nonzero padding or reserved bytes, other versions
+/// and unknown flags.
 
 #include <cstddef>
 #include <cstdint>
@@ -29,7 +30,7 @@ namespace lockstep {
 
 inline constexpr std::uint64_t snapshot_magic = magic("LKSTSNAP");
 inline constexpr std::uint64_t snapshot_end_magic = magic("LKSTSNPE");
-inline constexpr std::uint16_t snapshot_version = 3;
+inline constexpr std::uint16_t snapshot_version = 4;
 inline constexpr std::size_t snapshot_genesis_bytes = 2048;
 inline constexpr std::uint32_t snapshot_shards_limit = 4096;
 
@@ -83,14 +84,14 @@ static_assert(offsetof(SnapshotHeader, manifest_digest) == 2224 && offsetof(Snap
 
 /// A snapshot's table of contents has one SnapshotShard per shard, then one SnapshotArena per arena, in file order.
 struct SnapshotShard {
-  Digest effects;  ///< Running hash of the outputs of the shard's actors.
-  std::uint64_t arenas = 0;
-  std::uint64_t zero = 0;
+  Digest effects;                   ///< Running hash of the outputs of the shard's actors.
+  std::uint64_t arenas = 0;         ///< Number of images. The first holds the shard's tables.
+  std::uint64_t tables_digest = 0;  ///< The tables' part of the state hash (runtime/executor/shard_tables.hpp).
 };
 static_assert(sizeof(SnapshotShard) == 32 && offsetof(SnapshotShard, arenas) == 16);
 
 struct SnapshotArena {
-  std::uint32_t actor_type = 0;  ///< The actor's type, or 0 if this memory holds the shard's internal data.
+  std::uint32_t actor_type = 0;  ///< The actor's type, or 0 if the image holds the shard's tables.
   std::uint32_t zero = 0;
   std::uint64_t actor_key = 0;
   std::uint64_t image_bytes = 0;  ///< Size of the saved memory; never 0.

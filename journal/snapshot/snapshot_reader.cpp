@@ -138,7 +138,7 @@ Result<void> SnapshotReader::check_table() {
   std::uint64_t arenas = 0;
   std::uint64_t images = 0;
   for (const SnapshotShard& shard : shards_) {
-    if (shard.arenas == 0 || shard.arenas > arenas_.size() - arenas || shard.zero != 0)
+    if (shard.arenas == 0 || shard.arenas > arenas_.size() - arenas)
       return corrupt("invalid shard entry in the table of contents");
     arenas += shard.arenas;
   }
@@ -208,11 +208,11 @@ Result<bool> SnapshotVerifier::step() {
 }
 
 Result<void> SnapshotVerifier::end_arena() {
-  if (state_.end_arena() != reader_.arenas()[arena_].digest)
+  if (state_.end_arena(reader_.arenas()[arena_].actor_type) != reader_.arenas()[arena_].digest)
     return corrupt(fmt::format("digest mismatch in arena {}", arena_));
   ++arena_;
   if (--arenas_left_ == 0) {
-    state_.end_shard();
+    state_.end_shard(reader_.shards()[shard_].tables_digest);
     ++shard_;
   }
   return {};

@@ -78,6 +78,7 @@ TEST_CASE("a snapshot matches its golden file and can be read back") {
   CHECK(position_of(reader.header()) == somewhere);
   CHECK(reader.header().root == expected.header.root);
   CHECK(reader.genesis().size() == 5);
+  CHECK(reader.shards()[1].tables_digest == 2);
   std::size_t arena = 0;
   for (const auto& shard : expected.shards) {
     for (const auto& [key, bytes, pages] : shard) {
@@ -149,6 +150,7 @@ TEST_CASE("invalid header fields are rejected even with valid checksums") {
   CHECK(rejected([](SnapshotHeader& h) { h.root.low += 1; }) == ErrorCode::corrupt);
   CHECK(rejected([](SnapshotHeader& h) { h.effects.low += 1; }) == ErrorCode::corrupt);
   CHECK(rejected([](SnapshotHeader& h) { h.version = 1; }) == ErrorCode::incompatible);
+  CHECK(rejected([](SnapshotHeader& h) { --h.version; }) == ErrorCode::incompatible);
   CHECK(rejected([](SnapshotHeader& h) { ++h.version; }) == ErrorCode::incompatible);
   CHECK(rejected([](SnapshotHeader& h) { h.flags = 1; }) == ErrorCode::incompatible);
   CHECK(rejected([](SnapshotHeader& h) { h.zero[7] = 1; }) == ErrorCode::incompatible);

@@ -37,9 +37,9 @@ std::string SnapshotWriter::temporary_path() const {
   return directory_ + "/" + snapshot_name(index_) + ".tmp";
 }
 
-void SnapshotWriter::begin_shard(const Digest& effects) {
+void SnapshotWriter::begin_shard(const Digest& effects, std::uint64_t tables_digest) {
   end_shard();
-  shards_.push_back({effects, 0, 0});
+  shards_.push_back({effects, 0, tables_digest});
 }
 
 void SnapshotWriter::begin_arena(std::uint32_t actor_type, std::uint64_t actor_key, std::uint64_t image_bytes) {
@@ -58,12 +58,12 @@ Result<void> SnapshotWriter::add_pages(std::span<const std::byte> pages) {
 }
 
 void SnapshotWriter::end_arena() {
-  if (std::exchange(arena_open_, false)) arenas_.back().digest = state_.end_arena();
+  if (std::exchange(arena_open_, false)) arenas_.back().digest = state_.end_arena(arenas_.back().actor_type);
 }
 
 void SnapshotWriter::end_shard() {
   end_arena();
-  if (!shards_.empty()) state_.end_shard();
+  if (!shards_.empty()) state_.end_shard(shards_.back().tables_digest);
 }
 
 Result<void> SnapshotWriter::put(std::span<const std::byte> bytes) {

@@ -33,7 +33,7 @@ class SnapshotWriter {
   SnapshotWriter& operator=(SnapshotWriter&&) = delete;
   ~SnapshotWriter();
 
-  void begin_shard(const Digest& effects);
+  void begin_shard(const Digest& effects, std::uint64_t tables_digest);
   /// Starts writing the next arena (an actor's memory). Its size, `image_bytes`, must be positive.
   void begin_arena(std::uint32_t actor_type, std::uint64_t actor_key, std::uint64_t image_bytes);
   /// Appends pages to the current arena. Only the arena's last page may be short.

@@ -34,10 +34,10 @@ struct ExampleSnapshot {
         for (std::uint64_t i = 0; i < bytes; ++i) arena.pages[i] = static_cast<std::byte>(random());
         state.begin_arena(bytes);
         state.add_pages(arena.pages);
-        static_cast<void>(state.end_arena());
+        static_cast<void>(state.end_arena(arena.actor_key == 0 ? 0 : 7));
         shards.back().push_back(std::move(arena));
       }
-      state.end_shard();
+      state.end_shard(shards.size());
     }
     header.cluster_id = cluster;
     header.index = at.index;
@@ -56,7 +56,7 @@ struct ExampleSnapshot {
   [[nodiscard]] Result<void> write(Disk& disk, const std::string& directory) const {
     auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, directory, header.index));
     for (std::size_t number = 0; number < shards.size(); ++number) {
-      writer.begin_shard(effects_of(number));
+      writer.begin_shard(effects_of(number), number + 1);
       for (const Arena& arena : shards[number]) {
         writer.begin_arena(arena.actor_key == 0 ? 0 : 7, arena.actor_key, arena.image_bytes);
         if (auto added = writer.add_pages(arena.pages); !added) return added;

@@ -24,7 +24,7 @@ Result<ActorHashes> hashes_in_snapshot(const DataDirectory& directory, std::uint
   ActorHashes hashes;
   for (const SnapshotArena& arena : snapshot.arenas()) {
     const Address address{arena.actor_type, 0, arena.actor_key};
-    if (address.type != 0) hashes[directory.name_of(address)] = {address, arena.digest.low};
+    if (address.type != 0) hashes[directory.name_of(address)] = {address, folded(arena.digest)};
   }
   return hashes;
 }
@@ -42,9 +42,9 @@ ActorHashes actor_hashes(const Manifest& manifest, const Evidence& evidence, con
     for (const EvidencePart& part : record.parts()) {
       if (part.kind() == EvidencePart::Kind::actor_hash) hash.state = part.hash();
       if (part.kind() == EvidencePart::Kind::corrupt_page) corrupt.insert(record.actor());
-      if (part.kind() == EvidencePart::Kind::effect || part.kind() == EvidencePart::Kind::omitted_effects)
-        hash.effects = xxh3_64(part.data(), hash.effects);
+      if (part.kind() == EvidencePart::Kind::omitted_effects) hash.effects = xxh3_64(part.data(), hash.effects);
     }
+    for (const auto effect : recorded_effects(record)) hash.effects = xxh3_64(effect, hash.effects);
   }
   ActorHashes hashes;
   for (const auto& [address, hash] : by_address)

@@ -183,7 +183,7 @@ class Bisector {
     auto nodes = node_images(actor, image, info.id);
     for (std::size_t side = 0; side < 2; ++side) nodes[side].load_new_bytes(*records[side]);
     found_.differences = compare_images(directory_, actor, {nodes[0].bytes(), nodes[1].bytes()});
-    for (ValueDifference& output : compare_outputs(application_, directory_, *records[0], *records[1]))
+    for (ValueDifference& output : compare_outputs(directory_, *records[0], *records[1]))
       found_.differences.push_back(std::move(output));
   }
 

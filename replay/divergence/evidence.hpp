@@ -4,6 +4,7 @@
 /// The validated contents of an evidence file, which records what the recent handlers of one node wrote and sent. See
 /// runtime/executor/evidence_format.hpp for the format. Immutable and thread-safe.
 
+#include <functional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -36,6 +37,13 @@ class Evidence {
 
   std::vector<std::byte> file_;
 };
+
+using WriteVisitor = std::function<void(std::uint64_t offset, const std::byte* old, std::span<const std::byte> now)>;
+/// Visits each range of its arena that an invocation may have written. `old` is null if the range held zeros. Returns
+/// false if the record is malformed, which a record of an Evidence is not.
+bool for_each_write(const EvidenceRecord& record, const WriteVisitor& visit);
+/// Returns the effects of an invocation. Each is an EffectHeader, followed by its payload if that was recorded.
+[[nodiscard]] std::vector<std::span<const std::byte>> recorded_effects(const EvidenceRecord& record);
 
 /// The batches after `after`, up to and including `last`.
 struct BatchRange {

@@ -3,6 +3,7 @@
 
 #include <doctest/doctest.h>
 
+#include <bit>
 #include <cstring>
 
 #include "journal/testing/golden.hpp"
@@ -11,9 +12,11 @@ namespace lockstep::evidence_test {
 
 Evidence example() {
   struct {
-    EvidenceRecord record{.bytes = 96,
+    EvidenceRecord record{.bytes = 128,
                           .info = {.id = {7, 2, 1}, .key = 3, .cause_seq = 19, .actor_type = 5, .message_type = 6}};
-    EvidencePart write{.at = 11, .bytes_and_kind = 32 << 8};
+    EvidencePart step{.at = std::bit_cast<std::uint32_t>(EvidenceStep{.effect_bytes = 32, .struct_bytes = 16}),
+                      .bytes_and_kind = 64 << 8};
+    EffectHeader effect{.message_type = 8};
     std::uint64_t old_and_new[4] = {50, 0, 51, 0};
   } const invocation;
   const RecordedEvidence rings[] = {
@@ -41,9 +44,14 @@ TEST_CASE("evidence with a flipped bit is rejected, and a forged checksum does n
     std::memcpy(bytes.data(), &checksum, sizeof checksum);
     const auto forged = Evidence::decode(bytes);
     if (!forged) continue;
-    for (const EvidenceRecord& record : forged->records())
-      for (const EvidencePart& part : record.parts())
-        REQUIRE(std::to_address(part.data().end()) <= std::to_address(forged->bytes().end()));
+    const auto require_inside = [&](std::span<const std::byte> data) {
+      REQUIRE(std::to_address(data.end()) <= std::to_address(forged->bytes().end()));
+    };
+    for (const EvidenceRecord& record : forged->records()) {
+      for (const EvidencePart& part : record.parts()) require_inside(part.data());
+      for (const auto effect : recorded_effects(record)) require_inside(effect);
+      CHECK(for_each_write(record, [&](std::uint64_t, const std::byte*, auto written) { require_inside(written); }));
+    }
   }
 }
 

@@ -11,23 +11,14 @@ namespace {
 
 using ImageUnit = std::array<std::byte, 16>;
 
-bool is_write(const EvidencePart& part) {
-  return part.kind() == EvidencePart::Kind::write || part.kind() == EvidencePart::Kind::fill;
-}
-
-/// Calls visit(offset, old, now) for each 16 bytes that an invocation wrote. If an offset is visited more than once,
-/// the last call has the bytes from before the invocation.
+/// Calls visit(offset, old, now) for each 16 bytes that an invocation wrote.
 template <class Visit>
 void for_each_written_unit(const EvidenceRecord& record, Visit visit) {
-  for (const EvidencePart& part : record.parts()) {
-    if (!is_write(part)) continue;
-    const std::span units(reinterpret_cast<const ImageUnit*>(part.data().data()),
-                          part.data().size() / sizeof(ImageUnit));
-    const bool has_old = part.kind() == EvidencePart::Kind::write;
-    const auto now = units.subspan(has_old ? units.size() / 2 : 0);
-    for (std::size_t i = 0; i < now.size(); ++i)
-      visit(part.offset() + i * sizeof(ImageUnit), has_old ? units[i] : ImageUnit{}, now[i]);
-  }
+  for_each_write(record, [&](std::uint64_t offset, const std::byte* old, std::span<const std::byte> now) {
+    for (std::size_t at = 0; at < now.size(); at += sizeof(ImageUnit))
+      visit(offset + at, old == nullptr ? ImageUnit{} : *reinterpret_cast<const ImageUnit*>(old + at),
+            *reinterpret_cast<const ImageUnit*>(&now[at]));
+  });
 }
 
 auto changed_units(const EvidenceRecord& record) {
@@ -41,7 +32,8 @@ auto changed_units(const EvidenceRecord& record) {
 std::uint64_t hash_other_parts(const EvidenceRecord& record) {
   std::uint64_t hash = 0;
   for (const EvidencePart& part : record.parts())
-    if (!is_write(part)) hash = xxh3_64(part.data(), hash);
+    if (part.kind() > EvidencePart::Kind::effect) hash = xxh3_64(part.data(), hash);
+  for (const auto effect : recorded_effects(record)) hash = xxh3_64(effect, hash);
   return hash;
 }
 

@@ -12,7 +12,7 @@ class StoreFinder final : InvocationObserver {
  public:
   StoreFinder(Replayer& replayer, const ChooseValues& choose)
       : host_(replayer.execution().host(0)),
-        output_(host_.begin_own_effects().staged().data(), replayer.genesis().handler_effect_bytes),
+        output_(host_.stage().staged().data(), replayer.genesis().handler_effect_bytes),
         choose_(choose) {
     host_.observe_invocations(this);
   }

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "replay/divergence/value_differences.hpp"
 
+#include "replay/divergence/evidence.hpp"
+
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -57,35 +59,18 @@ std::string owner_of_byte(const StateDescriptor& descriptor, const ImagePair& im
   return owner;
 }
 
-std::vector<std::span<const std::byte>> recorded_effects(const EvidenceRecord& record) {
-  std::vector<std::span<const std::byte>> effects;
-  for (const EvidencePart& part : record.parts())
-    if (part.kind() == EvidencePart::Kind::effect) effects.push_back(part.data());
-  return effects;
+const EffectHeader& head_of(std::span<const std::byte> effect) {
+  return *reinterpret_cast<const EffectHeader*>(effect.data());
 }
 
-const EvidenceEffect& head_of(std::span<const std::byte> effect) {
-  return *reinterpret_cast<const EvidenceEffect*>(effect.data());
-}
-
-/// Returns the type of an effect's payload. For the answer to a call, the header holds the request's type, so the
-/// answer's type must be looked up.
-std::uint32_t payload_type_of(const Application& application, const EvidenceEffect& head) {
-  const ActorType* const target = application.actor(head.target_type);
-  if (target == nullptr || head.detail != std::to_underlying(MessageRole::outcome)) return head.message_type;
-  const auto call = std::ranges::find(target->calls, head.message_type, &CallType::request_type);
-  return call == target->calls.end() ? 0 : call->answer_type;
-}
-
-std::string recorded_effect_text(const Application& application, const DataDirectory& directory,
-                                 std::span<const std::byte> effect) {
+std::string recorded_effect_text(const DataDirectory& directory, std::span<const std::byte> effect) {
   if (effect.empty()) return "absent";
-  const EvidenceEffect& head = head_of(effect);
+  const EffectHeader& head = head_of(effect);
   const std::string target =
       head.target_type == 0 ? "the client" : directory.name_of({head.target_type, 0, head.target_key});
   const auto data = effect.subspan(sizeof head).first(std::min<std::size_t>(head.length, effect.size() - sizeof head));
   const std::vector<std::byte> aligned(data.begin(), data.end());
-  const std::uint32_t type = payload_type_of(application, head);
+  const std::uint32_t type = head.role == MessageRole::outcome ? head.answer.type : head.message_type;
   return fmt::format("{} {} to {}", directory.decoder().name(type),
                      directory.decoder().json(type, aligned).value_or(fmt::format("({} bytes)", head.length)), target);
 }
@@ -115,8 +100,8 @@ ValueDifferences compare_images(const DataDirectory& directory, const Address& a
            1}};
 }
 
-ValueDifferences compare_outputs(const Application& application, const DataDirectory& directory,
-                                 const EvidenceRecord& one, const EvidenceRecord& other) {
+ValueDifferences compare_outputs(const DataDirectory& directory, const EvidenceRecord& one,
+                                 const EvidenceRecord& other) {
   const auto outcome = [](TrapKind trap) {
     return trap == TrapKind::none ? "committed" : fmt::format("trapped ({})", trap_name(trap));
   };
@@ -131,8 +116,7 @@ ValueDifferences compare_outputs(const Application& application, const DataDirec
     const bool is_reply = head_of(left[i].empty() ? right[i] : left[i]).kind == EffectKind::reply;
     return {{ValueDifference::Kind::effect,
              is_reply ? "reply" : "actor message",
-             {recorded_effect_text(application, directory, left[i]),
-              recorded_effect_text(application, directory, right[i])},
+             {recorded_effect_text(directory, left[i]), recorded_effect_text(directory, right[i])},
              offset,
              sizeof(EffectHeader::length)}};
   }

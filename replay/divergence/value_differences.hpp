@@ -38,7 +38,7 @@ using ValueDifferences = std::vector<ValueDifference>;
 
 /// Compares one invocation on two nodes. If it committed or trapped differently, returns that difference. Otherwise
 /// returns the first reply or actor message that differs, if any.
-[[nodiscard]] ValueDifferences compare_outputs(const Application& application, const DataDirectory& directory,
-                                               const EvidenceRecord& one, const EvidenceRecord& other);
+[[nodiscard]] ValueDifferences compare_outputs(const DataDirectory& directory, const EvidenceRecord& one,
+                                               const EvidenceRecord& other);
 
 }  // namespace lockstep

@@ -13,9 +13,9 @@ namespace lockstep {
 
 class CausalLinks {
  public:
-  void add_message(const EffectHeader& message, const InvocationId& sender);
+  void add_message(const Delivery& cause, const EffectHeader& message, const InvocationId& sender);
   /// Records which invocation set a timer. Also used when an answered() or failed() handler traps and is scheduled for
-  /// a retry. In that case, `timer` is the id of the call.
+  /// a retry. In that case, `timer` is the id of the stuck call.
   void add_timer(const Address& actor, std::uint64_t timer, const InvocationId& setter) {
     timers_[{actor, timer}] = setter;
   }
@@ -36,7 +36,7 @@ class CausalLinks {
     std::uint64_t cause_seq, request;
     Address sender, target;
     MessageRole role;
-    std::uint64_t call, content_hash;
+    std::uint64_t content_hash;
     friend auto operator<=>(const MessageKey&, const MessageKey&) = default;
   };
 

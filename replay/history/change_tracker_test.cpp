@@ -37,7 +37,7 @@ struct Steps final : WriteObserver {
   }
   WrittenImage run(const std::function<void()>& step) {
     writes.clear();
-    memory.barrier().observe_writes(this);
+    memory.arena().observe_writes(this);
     step();
     memory.commit();
     return {memory.arena().image(), writes};

@@ -19,13 +19,13 @@ EffectRecord decode_effect(const Replayer& replayer, const EffectHeader& effect)
   const bool is_send = effect.kind == EffectKind::send;
   const std::string target = is_send ? replayer.directory().name_of(effect.target()) : "";
   if (effect.trap != TrapKind::none) return {"failure", target, {std::string(trap_name(effect.trap))}};
-  const auto role = static_cast<MessageRole>(effect.detail);
+  const auto role = effect.role;
   if (is_send && role == MessageRole::outcome)
     return {"answer", target,
-            decode_outcome(replayer, effect.target(), effect.message_type, effect.trap, effect_payload(effect))};
+            decode_outcome(replayer, effect.target(), effect.message_type, effect.trap, effect.payload())};
   const char* const kind = role == MessageRole::call ? "call" : "send";
   return {is_send ? kind : "reply", target,
-          decode_message(replayer.directory(), effect.message_type, effect_payload(effect))};
+          decode_message(replayer.directory(), effect.message_type, effect.payload())};
 }
 
 }  // namespace
@@ -57,10 +57,10 @@ void decode_delivery(const Replayer& replayer, const Delivery& delivery, std::sp
   record.message = delivery.is_outcome() ? decode_outcome(replayer, delivery.target, delivery.message_type,
                                                           delivery.failure, delivery.payload)
                                          : decode_message(directory, delivery.message_type, delivery.payload);
-  visit_effects(effects, [&](const EffectHeader& effect) {
+  for (const EffectHeader& effect : Effects{effects}) {
     const bool has_recipient = effect.kind == EffectKind::send || record.request;
     if (has_recipient || effect.trap == TrapKind::none) record.effects.push_back(decode_effect(replayer, effect));
-  });
+  }
 }
 
 const TimerSlot* find_timer_slot(const Actor& actor, std::uint64_t timer) {

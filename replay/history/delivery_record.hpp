@@ -20,17 +20,7 @@ namespace lockstep {
 void decode_delivery(const Replayer& replayer, const Delivery& delivery, std::span<const std::byte> effects,
                      InvocationRecord& record);
 
-/// Returns the entry in the actor's timer table for a pending timer or an unfinished call, or null if there is none.
+/// Returns the entry in the actor's timer table for a pending timer or a stuck call, or null if there is none.
 [[nodiscard]] const TimerSlot* find_timer_slot(const Actor& actor, std::uint64_t timer);
-
-/// Calls visit(header) for each of a handler's effects.
-template <class Visit>
-void visit_effects(std::span<const std::byte> effects, Visit&& visit) {
-  while (!effects.empty()) {
-    const auto& effect = *reinterpret_cast<const EffectHeader*>(effects.data());
-    visit(effect);
-    effects = effects.subspan(effect_bytes(effect.length));
-  }
-}
 
 }  // namespace lockstep

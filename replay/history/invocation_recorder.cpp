@@ -62,7 +62,7 @@ void InvocationRecorder::begin_delivery(const ObservedDelivery& observed) {
 void InvocationRecorder::before(const Actor& actor, const Handler&, const Delivery&) {
   actor_ = &actor;
   writes_.clear();
-  record_.created = actor.arena->image().size() == sizeof(ArenaHeader);
+  record_.created = actor.is_new();
   last_events_.clear();
   for (const StreamType& stream : actor.type->streams)
     last_events_.push_back(record_.created ? 0 : stream.log_in(actor.root()).stored().last);
@@ -163,11 +163,10 @@ void InvocationRecorder::end_delivery(const ObservedDelivery& observed, std::spa
   record_.digest.effects = xxh3_64(effects);
   if (detail_ == RecordDetail::full) {
     decode_delivery(replayer_, observed.delivery, effects, record_);
-    visit_effects(effects, [this](const EffectHeader& effect) {
-      if (effect.kind == EffectKind::send) links_.add_message(effect, record_.id);
-    });
+    for (const EffectHeader& effect : Effects{effects})
+      if (effect.kind == EffectKind::send) links_.add_message(observed.delivery, effect, record_.id);
     if (observed.delivery.is_outcome() && record_.trap != TrapKind::none)
-      links_.add_timer(record_.address, observed.delivery.call, record_.id);
+      links_.add_timer(record_.address, host_->new_timers()[0].id, record_.id);
   }
   receive_(std::move(record_));
 }

@@ -243,9 +243,9 @@ std::string Replayer::pending_work() const {
 std::vector<Address> Replayer::actors() {
   std::vector<Address> found;
   for (std::uint32_t number = 0; number < genesis_.shards; ++number) {
-    Shard& shard = execution_->host(executor_of(number, options_.executors)).shard(number);
-    for (std::uint32_t arena = Shard::own_arenas; arena < shard.memory().arena_count(); ++arena) {
-      if (!image(shard.owner_of(arena)).empty()) found.push_back(shard.owner_of(arena));
+    const ShardMemory& memory = execution_->host(executor_of(number, options_.executors)).shard(number).memory;
+    for (std::uint32_t arena = 0; arena < memory.arena_count(); ++arena) {
+      if (!image(memory.owner_of(arena)).empty()) found.push_back(memory.owner_of(arena));
     }
   }
   std::ranges::sort(found);

@@ -9,39 +9,38 @@
 namespace lockstep {
 namespace {
 
-Result<void> save_shard(Shard& shard, SnapshotWriter& writer) {
-  writer.begin_shard(shard.effects);
-  for (std::uint32_t i = 0; i < shard.memory().arena_count(); ++i) {
-    const Address owner = i < Shard::own_arenas ? Address{.key = i} : shard.owner_of(i);
-    writer.begin_arena(owner.type, owner.key, shard.memory().image(i).size());
-    LOCKSTEP_TRY(writer.add_pages(shard.memory().image(i)));
+Result<void> save_shard(const Shard& shard, const SavedTables& tables, SnapshotWriter& writer) {
+  writer.begin_shard(shard.effects, tables.digest);
+  writer.begin_arena(0, 0, tables.image.size());
+  LOCKSTEP_TRY(writer.add_pages(tables.image));
+  for (std::uint32_t i = 0; i < shard.memory.arena_count(); ++i) {
+    writer.begin_arena(shard.memory.owner_of(i).type, shard.memory.owner_of(i).key, shard.memory.image(i).size());
+    LOCKSTEP_TRY(writer.add_pages(shard.memory.image(i)));
   }
   return {};
 }
 
 }  // namespace
 
-Result<void> save_shards(Disk& disk, const std::string& to, std::span<Shard* const> shards,
+Result<void> save_shards(Disk& disk, const std::string& to, std::span<const std::unique_ptr<Executor>> executors,
                          const SnapshotHeader& header, const Application& application, const std::string& name) {
   auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, to, header.index));
-  for (Shard* shard : shards) LOCKSTEP_TRY(save_shard(*shard, writer));
+  std::vector<std::vector<SavedTables>> saved;
+  for (const auto& executor : executors) saved.push_back(executor->save_tables());
+  for (std::uint32_t number = 0; number < saved[0].size(); ++number) {
+    const std::uint32_t owner = executor_of(number, static_cast<std::uint32_t>(executors.size()));
+    LOCKSTEP_TRY(save_shard(executors[owner]->host().shard(number), saved[owner][number], writer));
+  }
   LOCKSTEP_TRY(writer.seal(header, application.schema()));
   for (bool verified = false; !verified;) verified = LOCKSTEP_TRY(writer.verify());
   return writer.publish(name);
-}
-
-std::vector<Shard*> shards_of(Execution& execution, const Genesis& genesis) {
-  std::vector<Shard*> shards(genesis.shards);
-  for (std::uint32_t i = 0; i < shards.size(); ++i)
-    shards[i] = &execution.host(executor_of(i, execution.executors())).shard(i);
-  return shards;
 }
 
 Result<void> save_snapshot(Replayer& replayer, const std::string& to) {
   Disk& disk = replayer.directory().disk();
   const HardState state = LOCKSTEP_TRY(load_hard_state(disk, replayer.directory().path()));
   const SnapshotHeader header = snapshot_header_of(replayer.hashes(), state.cluster_id, encode(replayer.genesis()));
-  return save_shards(disk, to, shards_of(replayer.execution(), replayer.genesis()), header, replayer.application());
+  return save_shards(disk, to, replayer.execution().all_executors(), header, replayer.application());
 }
 
 Result<std::uint64_t> save_snapshot_before(const DataDirectory& from, const Application& application, std::uint64_t seq,

@@ -44,10 +44,7 @@ class SnapshotState final : public StateSource {
     // wasted.
     image_.resize((*found)->image_bytes);
     const std::size_t read = LOCKSTEP_TRY(disk_.read(file_.id(), (*found)->offset, image_));
-    StateDigest digest;
-    digest.begin_arena(image_.size());
-    digest.add_pages(image_);
-    if (read == image_.size() && digest.end_arena() == (*found)->digest) return std::span<const std::byte>(image_);
+    if (read == image_.size() && arena_digest(image_) == (*found)->digest) return std::span<const std::byte>(image_);
     return fail(ErrorCode::corrupt, fmt::format("{}: the state of {} does not match its hash; use another snapshot",
                                                 reader_.path(), actor_name(manifest_, actor)));
   }

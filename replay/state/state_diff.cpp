@@ -135,6 +135,11 @@ class StateDiffer {
         diff_.entries.push_back(
             {actor + " " + (left ? left : right)->name(), left.transform(on_left), right.transform(on_right)});
     }
+    const auto left_calls = open_calls(left_image);
+    const auto right_calls = open_calls(right_image);
+    if (left_calls.transform(&StateValue::json_members) != right_calls.transform(&StateValue::json_members) &&
+        count_difference())
+      diff_.entries.push_back({actor + " open calls", left_calls, right_calls});
   }
 
   void compare_hashes(const std::string& name, const Digest& left, const Digest& right) {

@@ -66,6 +66,8 @@ class StatePageReader {
     if (!field.empty()) return {};
     for (const StoredTimer& timer : stored_timers(image))
       if (count_entry()) page_.entries.push_back({timer.name(), "", timer.describe(source_)});
+    if (const auto calls = open_calls(image); calls && count_entry())
+      page_.entries.push_back({"open calls", "", *calls});
     return {};
   }
 

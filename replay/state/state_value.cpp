@@ -58,11 +58,9 @@ StateValue describe_stored_call(const StoredTimer& timer, const StateSource& sou
   const std::string body = source.decoder().json(call.request_type, request).value_or("null");
   const std::string callee = actor_name(source.manifest(), call.callee);
   const bool will_retry = timer.slot.deadline_ns != ActorCalls::never;
-  std::string status = "awaiting its outcome";
-  if (call.attempts != 0)
-    status = fmt::format(
-        "{}() trapped {}, {}", call.failure == TrapKind::none ? "answered" : "failed", pluralize(call.attempts, "time"),
-        will_retry ? "next attempt at " + time_text(timer.slot.deadline_ns) : "no attempt is scheduled");
+  const std::string status = fmt::format(
+      "{}() trapped {}, {}", call.failure == TrapKind::none ? "answered" : "failed", pluralize(call.attempts, "time"),
+      will_retry ? "next attempt at " + time_text(timer.slot.deadline_ns) : "no attempt is scheduled");
   return {"call", fmt::format("{} {} to {}, {}", message, body, callee, status),
           fmt::format(R"({{"message":{},"body":{},"callee":{},"failed_attempts":{},"retry_ns":{}}})",
                       json_text(message), body, json_text(callee), call.attempts,
@@ -106,6 +104,13 @@ std::vector<StoredTimer> stored_timers(std::span<const std::byte> image) {
   }
   std::ranges::sort(timers, {}, [](const StoredTimer& timer) { return timer.slot.id; });
   return timers;
+}
+
+std::optional<StateValue> open_calls(std::span<const std::byte> image) {
+  const std::uint32_t count = timer_object<ActorHeader>(image, sizeof(ArenaHeader)).open_calls;
+  if (count == 0) return std::nullopt;
+  return StateValue{"calls", fmt::format("{} awaiting {}", count, count == 1 ? "its outcome" : "their outcomes"),
+                    std::to_string(count)};
 }
 
 }  // namespace lockstep

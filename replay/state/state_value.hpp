@@ -27,7 +27,7 @@ struct StateValue {
   [[nodiscard]] std::string json_members() const;
 };
 
-/// A pending timer, or a call to another actor whose outcome has not been handled yet.
+/// A pending timer, or a stuck call (lockstep/detail/calls.hpp).
 struct StoredTimer {
   TimerSlot slot;
   std::span<const std::byte> payload;  ///< Points into the image.
@@ -42,6 +42,8 @@ struct StoredTimer {
 
 /// Returns the timers and calls in an image, oldest first.
 [[nodiscard]] std::vector<StoredTimer> stored_timers(std::span<const std::byte> image);
+/// Returns the number of an image's calls that await their outcomes, or nullopt if there are none.
+[[nodiscard]] std::optional<StateValue> open_calls(std::span<const std::byte> image);
 
 /// Selects a part of a list.
 struct Paging {

@@ -31,11 +31,9 @@ inline Result<void> append_durably(JournalWriter& writer, const BatchView& batch
 
 inline Result<void> write_snapshot(Disk& disk, const std::string& path, const Application& application,
                                    const Genesis& genesis, InlineReplayer& node) {
-  std::vector<Shard*> shards;
-  for (const std::uint32_t number : node.host(0).owned()) shards.push_back(&node.host(0).shard(number));
   const HardState state = LOCKSTEP_TRY(load_hard_state(disk, path));
-  return save_shards(disk, path, shards, snapshot_header_of(node.end(), state.cluster_id, encode(genesis)),
-                     application);
+  return save_shards(disk, path, node.all_executors(),
+                     snapshot_header_of(node.end(), state.cluster_id, encode(genesis)), application);
 }
 
 /// Writes `journal`, its hash log and the requested snapshots to `path`, in small segments. A batch must not exceed 64

@@ -25,13 +25,14 @@ class TimerCauses {
 
   void note_firing(const ObservedDelivery& observed, bool of_blamed_actor) {
     const Delivery& timer = observed.delivery;
-    const Setter setter = of_blamed_actor && !setters_.empty() ? setters_[timer.call % setters_.size()] : Setter{};
+    const auto id = static_cast<std::uint64_t>(timer.timer);
+    const Setter setter = of_blamed_actor && !setters_.empty() ? setters_[id % setters_.size()] : Setter{};
     if (firings_.size() == kept_firings) firings_.pop_back();
     firings_.push_front({{timer.cause_seq, timer.request},
                          observed.id,
                          timer.target,
                          timer.message_type,
-                         setter.timer == timer.call ? std::optional(setter.id) : std::nullopt});
+                         setter.timer == id ? std::optional(setter.id) : std::nullopt});
   }
 
   [[nodiscard]] BlameCause cause_of(const Delivery& delivery, const DataDirectory& directory) const {
@@ -85,7 +86,7 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
  private:
   void begin_delivery(const ObservedDelivery& observed) override {
     const bool is_blamed = observed.delivery.target == address_;
-    if (observed.delivery.is_timer) timers_.note_firing(observed, is_blamed);
+    if (observed.delivery.is_timer()) timers_.note_firing(observed, is_blamed);
     if (!is_blamed) return;
     writes_.clear();
     committed_ = nullptr;

@@ -3,11 +3,11 @@
 
 #include <algorithm>
 #include <bit>
+#include <cstring>
 #include <new>
 #include <utility>
 
 #include "lockstep/detail/assert.hpp"
-#include "runtime/core/placement.hpp"
 
 namespace lockstep {
 namespace {
@@ -19,26 +19,12 @@ Region allocate_slabs(const BatchPool::Options& options) {
   return std::move(*memory);
 }
 
-/// For each batch, the pool lists the records that each executor must handle. Returns the size of one such list: an
-/// offset for every record of a full batch, plus a cache line for the count.
-std::size_t record_list_bytes(const BatchPool::Options& options) {
-  return options.max_batch_bytes / sizeof(RecordHeader) * sizeof(std::uint32_t) + 64;
-}
-
-Region reserve_record_lists(const BatchPool::Options& options) {
-  if (options.executors <= 1) return {};
-  auto memory = Region::reserve(record_list_bytes(options) * options.slabs * options.executors, "record lists");
-  if (!memory) throw std::bad_alloc();
-  return std::move(*memory);
-}
-
 }  // namespace
 
 BatchPool::BatchPool(const Options& options)
     : options_(options),
       mask_(options.slabs - 1),
       memory_(allocate_slabs(options)),
-      record_lists_(reserve_record_lists(options)),
       headers_(options.slabs),
       flags_(options.slabs),
       read_index_(options.last_index),
@@ -62,42 +48,16 @@ bool BatchPool::can_open(std::uint64_t index) {
 
 void BatchPool::add_committed(const BatchView& batch) {
   const std::uint64_t index = batch.header->index;
-  std::ranges::copy(batch.payload, payload(index));
+  std::byte* const to = payload(index);
+  const std::byte* const from = batch.payload.data();
+  const std::size_t bytes = batch.payload.size();
+#pragma GCC unroll 8
+  for (std::size_t at = 0; at < bytes; at += 16)
+    std::memcpy(to + at, from + at, 16);  // Records are padded to 16 bytes.
   header(index) = *batch.header;
   publish_sealed(index);
   written_.publish(index);
   committed_.publish(index);
-}
-
-inline std::uint32_t* BatchPool::record_list(std::uint64_t index, std::uint32_t executor) const {
-  const std::size_t list = (index & mask_) * options_.executors + executor;
-  return reinterpret_cast<std::uint32_t*>(record_lists_.data() + list * record_list_bytes(options_));
-}
-
-[[gnu::flatten]] void BatchPool::assign_records(std::uint64_t index) {
-  for (std::uint32_t executor = 0; executor < options_.executors; ++executor) record_list(index, executor)[0] = 0;
-  RecordCursor records(view(index).payload);
-  std::uint32_t offset = 0;
-  const auto assign_to = [&](std::uint32_t executor) {
-    std::uint32_t* const list = record_list(index, executor);
-    list[++list[0]] = offset;
-  };
-  while (const std::optional<RecordView> record = records.next()) {
-    const RecordHeader& fields = *record->header;
-    if (fields.kind == RecordKind::message) {
-      assign_to(executor_of(home_of({fields.actor_type, 0, fields.key}, options_.shards).shard, options_.executors));
-    } else {
-      for (std::uint32_t executor = 0; executor < options_.executors; ++executor) assign_to(executor);
-    }
-    offset += static_cast<std::uint32_t>(record_bytes(fields.length));
-  }
-}
-
-std::optional<std::span<const std::uint32_t>> BatchPool::records_for(std::uint64_t index,
-                                                                     std::uint32_t executor) const {
-  if (options_.executors == 1) return std::nullopt;
-  const std::uint32_t* const list = record_list(index, executor);
-  return std::span(list + 1, list[0]);
 }
 
 void BatchPool::truncate(std::uint64_t index) {

@@ -40,7 +40,6 @@ class BatchPool {
     std::uint32_t executors = 1;
     std::uint64_t last_index = 0;  ///< Last recovered batch; the initial value of every cursor.
     bool sparse = false;           ///< Only the used part of each buffer takes memory. Disables huge pages.
-    std::uint32_t shards = 1;      ///< Used to find the executor that handles each record.
   };
 
   /// Allocates all memory up front, on huge pages if available. Throws std::bad_alloc on failure.
@@ -70,10 +69,7 @@ class BatchPool {
     prefetch_for_write(&header(index).prev_chain);
   }
   /// Publishes batch `index` to the readers. The batch is immutable afterwards.
-  void publish_sealed(std::uint64_t index) {
-    if (options_.executors > 1) assign_records(index);
-    sealed_.publish(index);
-  }
+  void publish_sealed(std::uint64_t index) { sealed_.publish(index); }
 
   /// Discards the batches after `index` following a leader change. They must be uncommitted and have no readers.
   void truncate(std::uint64_t index);
@@ -83,10 +79,6 @@ class BatchPool {
   /// Returns published batch `index`. The caller's progress cursor must still be below `index`, because the batch's
   /// buffer may be reused after that.
   [[nodiscard]] BatchView view(std::uint64_t index) const;
-  /// Returns the payload offsets of the records of a published batch that `executor` must read, in order: the messages
-  /// for its shards and all control records. Returns nullopt if there is only one executor, which reads every record.
-  [[nodiscard]] std::optional<std::span<const std::uint32_t>> records_for(std::uint64_t index,
-                                                                          std::uint32_t executor) const;
   /// Returns the payload padded to the journal's block size.
   [[nodiscard]] std::span<const std::byte> padded_payload(std::uint64_t index) const;
 
@@ -110,15 +102,9 @@ class BatchPool {
     return memory_.data() + (index & mask_) * options_.max_batch_bytes;
   }
 
-  [[nodiscard]] std::uint32_t* record_list(std::uint64_t index, std::uint32_t executor) const;
-  void assign_records(std::uint64_t index);
-
   Options options_;
   std::uint64_t mask_;
   Region memory_;
-  // Lets each executor read only its own records. For each batch buffer and executor, holds the number of those
-  // records, followed by their offsets.
-  Region record_lists_;
   struct Flags {
     bool snapshot_wanted = false;
   };

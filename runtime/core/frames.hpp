@@ -77,7 +77,7 @@ inline constexpr std::uint64_t keyed_bit = std::uint64_t{1} << 62;
 /// bits of the session id. is_durable() is true for such an id, although no journal record opens or closes a session
 /// for it.
 [[nodiscard]] constexpr bool is_keyed(std::uint64_t session) {
-  return (session & (ephemeral_bit | keyed_bit)) == keyed_bit;
+  return session / keyed_bit == 1;
 }
 
 /// Builds the id of a session that lasts for one connection; the id also identifies the connection. Bits 40-62 hold the
@@ -89,6 +89,19 @@ inline constexpr std::uint64_t keyed_bit = std::uint64_t{1} << 62;
 [[nodiscard]] constexpr std::uint8_t perimeter_of(std::uint64_t route) {
   return static_cast<std::uint8_t>(route >> 32);
 }
+
+/// Selects the connections that an executor sends replies to. The default selects all.
+struct RouteFilter {
+  std::uint64_t mask = 0;
+  std::uint64_t bits = 0;
+
+  [[nodiscard]] static constexpr RouteFilter none() { return {0, 1}; }
+  /// Selects the connections of one cluster member, whose incarnations all end in the six bits of its node id.
+  [[nodiscard]] static constexpr RouteFilter of_member(std::uint64_t node) {
+    return {session_number(63, 0, 0), session_number(node % 64, 0, 0)};
+  }
+  [[nodiscard]] constexpr bool contains(std::uint64_t route) const { return (route & mask) == bits; }
+};
 
 /// Returns the header at the start of `bytes`, which must be suitably aligned.
 template <class Frame>

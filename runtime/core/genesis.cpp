@@ -40,7 +40,7 @@ constexpr LimitField all_limit_fields[] = {
     limit_field<&Limits::handler_effect_bytes>(
         "handler_effect_bytes", 512, 1U << 31U,
         "Maximum total size of one handler's replies and sends. 0 selects a size automatically."),
-    limit_field<&Limits::handler_write_bytes>("handler_write_bytes", WriteBarrier::min_log_bytes, 1U << 31U,
+    limit_field<&Limits::handler_write_bytes>("handler_write_bytes", UndoLog::min_budget_bytes, 1U << 31U,
                                               "Size of one handler's undo log. 0 selects a size automatically."),
     limit_field<&Limits::cascade_bytes>(
         "cascade_bytes", 4096, 1ULL << 36U,
@@ -60,8 +60,8 @@ constexpr LimitField all_limit_fields[] = {
                                             "Idle time after which a session expires."),
     limit_field<&Limits::idempotency_window_ms>("idempotency_window_ms", 1000, UINT32_MAX,
                                                 "Time for which an HTTP Idempotency-Key is remembered."),
-    limit_field<&Limits::idempotency_bytes>("idempotency_bytes", 65'536, 1U << 30U,
-                                            "Maximum size of one shard's idempotency keys and their replies."),
+    limit_field<&Limits::reply_bytes>("reply_bytes", 65'536, 1ULL << 40U,
+                                      "Memory for the stored replies of all sessions and idempotency keys."),
 };
 
 std::unexpected<Error> invalid_limit(const char* name, std::uint64_t value, const std::string& wanted) {
@@ -111,7 +111,7 @@ std::vector<std::byte> encode(const Genesis& genesis) {
   table.add_checkpoint_interval(genesis.checkpoint_interval);
   table.add_cluster_seed(genesis.cluster_seed);
   table.add_application(genesis.application);
-  table.add_idempotency_bytes(genesis.idempotency_bytes);
+  table.add_reply_bytes(genesis.reply_bytes);
   table.add_idempotency_window_ms(genesis.idempotency_window_ms);
   table.add_session_expiry_ms(genesis.session_expiry_ms);
   table.add_session_reply_bytes(genesis.session_reply_bytes);
@@ -161,7 +161,7 @@ Result<Genesis> decode_genesis(std::span<const std::byte> payload) {
       .session_reply_bytes = read.session_reply_bytes(),
       .session_expiry_ms = read.session_expiry_ms(),
       .idempotency_window_ms = read.idempotency_window_ms(),
-      .idempotency_bytes = read.idempotency_bytes(),
+      .reply_bytes = read.reply_bytes(),
   };
   Genesis genesis(limits, read.application(), read.cluster_seed());
   genesis.release = read.release();

@@ -55,6 +55,18 @@ TEST_CASE("decoding rejects a genesis with another state hash version") {
   CHECK(read.error().message.contains("state hash version 1"));
 }
 
+TEST_CASE("a genesis with the retired field idempotency_bytes is reported as old, not as corrupt") {
+  flatbuffers::FlatBufferBuilder fbb;
+  control::GenesisBuilder table(fbb);
+  table.add_hash_version(2);
+  table.add_shards(4);
+  fbb.AddElement<std::uint32_t>(flatbuffers::FieldIndexToOffset(24), 1000, 0);
+  fbb.Finish(table.Finish());
+  const auto read = decode_genesis(std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())));
+  REQUIRE_FALSE(read);
+  CHECK(read.error().message.contains("state hash version 2"));
+}
+
 TEST_CASE("decoding rejects a genesis without a hash secret") {
   flatbuffers::FlatBufferBuilder fbb;
   control::GenesisBuilder table(fbb);

@@ -6,11 +6,12 @@
 #include <algorithm>
 #include <new>
 
-#include "journal/format/snapshot_format.hpp"
 #include "lockstep/context.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "lockstep/detail/calls.hpp"
 #include "lockstep/detail/timers.hpp"
 #include "lockstep/query.hpp"
+#include "runtime/core/frames.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
 
 namespace lockstep {
@@ -20,8 +21,18 @@ ActorCalls calls_of(const Actor& actor) {
   return {*actor.arena, actor.header()};
 }
 
-[[gnu::noinline]] void require_stoppable(const Actor& actor) {
-  CallManager::require_none_open(calls_of(actor));
+/// The delay starts at 10 ms and doubles with each attempt, up to one minute.
+std::int64_t outcome_retry_delay_ns(std::uint16_t attempts) {
+  constexpr std::int64_t first_ns = 10'000'000;
+  constexpr std::int64_t longest_ns = 60'000'000'000;
+  constexpr int max_doublings = 16;  // Keeps the shift from overflowing.
+  return std::min(first_ns << std::min(attempts - 1, max_doublings), longest_ns);
+}
+
+void require_stoppable(const Actor& actor) {
+  bool has_calls = actor.header().open_calls != 0;
+  calls_of(actor).for_each([&](TimerId, const CallRecord&, std::int64_t) { has_calls = true; });
+  if (has_calls) detail::trap(TrapKind::open_calls, "stop() must wait for the last answered() or failed()");
   for (const StreamType& stream : actor.type->streams)
     if (stream.is_held && stream.log_in(actor.root()).size() != 0)
       detail::trap(TrapKind::held_events, "stop() requires that each HeldStream is empty");
@@ -34,198 +45,332 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
     : application_(application),
       monitor_(monitor),
       genesis_(genesis),
-      log_(std::make_unique_for_overwrite<std::byte[]>(genesis.handler_write_bytes)),
-      barrier_({log_.get(), genesis.handler_write_bytes}),
+      environment_(genesis.hash_secret),
+      arena_(genesis.handler_write_bytes),
       stage_(genesis),
-      shards_(genesis.shards) {
+      context_(arena_, stage_, genesis.cluster_seed),
+      shards_(genesis.shards),
+      scratch_(UINT64_MAX, genesis.hash_secret) {
   for (std::uint32_t number = 0; number < genesis.shards; ++number) {
     if (executor_of(number, executors) != index) continue;
-    shards_[number] = std::make_unique<Shard>(number, genesis, barrier_);
+    shards_[number] = std::make_unique<Shard>(number, genesis);
     owned_.push_back(number);
   }
+  static_cast<void>(scratch_.create({}, Arena::max_capacity_bytes, sizeof(ActorHeader)));
 }
 
-std::span<const std::byte> ActorHost::deliver(const Delivery& delivery, const Home& home, std::uint64_t batch) {
-  Shard& shard = *shards_[home.shard];
-  batch_ = batch;
+// Handlers.
+
+template <bool is_observed>
+std::span<const std::byte> ActorHost::deliver(const InvocationInfo& info, const Delivery& delivery, Shard& shard) {
   stage_.begin();
-  const Handler* const handler = delivery.is_outcome() ? &calls_.handler_of(delivery)
-                                                       : application_.find(delivery.target.type, delivery.message_type);
-  const bool handled = handler != nullptr && !handler->is_query();
-  const TrapKind trap = handled ? run(shard, delivery, home.hash, *handler) : TrapKind::no_handler;
-  if (trap != TrapKind::none) {
-    stage_failure(delivery, home, trap);
-  }
-  hash_effects(shard, stage_.staged());
+  monitor_.enter(info);
+  const TrapKind trap = monitor_.is_skipped(info.id) ? TrapKind::skipped : run<is_observed>(delivery, shard);
+  monitor_.leave();
+  if (trap != TrapKind::none) [[unlikely]]
+    stage_failure(delivery, shard, trap);
   return stage_.staged();
 }
 
-TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t hash, const Handler& handler) {
-  Actor* actor = shard.find(delivery.target, hash);
-  const bool fresh = actor == nullptr;
-  if (fresh) {
-    if (!handler.keys.contains(delivery.target.key)) return TrapKind::invalid_key;
-    if (!handler.creates) return TrapKind::no_actor;
-    if (shard.contains(delivery.target, hash)) return TrapKind::no_actor;  // The actor stopped in this batch.
-    actor = shard.create(delivery.target, hash, *application_.actor(delivery.target.type));
-    if (actor == nullptr) {
-      detail::note_trap(TrapKind::shard_full, "shard_memory_bytes", genesis_.shard_memory_bytes);
-      return TrapKind::shard_full;
-    }
-    metrics_.add(*actor);
+template <bool is_observed>
+[[gnu::always_inline]] inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
+  const ActorType* type = nullptr;
+  const Handler* handler = nullptr;
+  if (delivery.is_outcome()) {
+    type = application_.actor(delivery.target.type);
+    handler = &type->find_call(delivery.message_type)->outcome;
+  } else {
+    const Application::Route& route = application_.route(delivery.target.type, delivery.message_type);
+    if (route.handler == nullptr || route.handler->is_query()) return TrapKind::no_handler;
+    type = route.type;
+    handler = route.handler;
   }
-  const ArenaUse use_before(*actor);
-  InvocationObserver* const observer = observer_;
-  if (observer != nullptr) [[unlikely]]
-    observer->before(*actor, handler, delivery);
-  const TrapKind trap = call(*actor, fresh, handler, delivery);
-  if (observer != nullptr) [[unlikely]]
-    observer->after(trap, stage_.staged());
-  if (recorder_ != nullptr) recorder_->record(monitor_.current(), *actor, barrier_, trap, stage_.staged());
-  trap == TrapKind::none ? barrier_.commit() : barrier_.undo();
-  if (observer != nullptr) [[unlikely]]
-    observer->settled();
-  if (trap != TrapKind::none) {
-    if (fresh) {
-      metrics_.remove(*actor);
-      shard.remove(delivery.target, hash);
-    }
+  std::uint32_t index = shard.memory.find(delivery.target);
+  if (index == ShardMemory::none) [[unlikely]] {
+    if (const TrapKind trap = create(delivery, shard, *type, *handler); trap != TrapKind::none) return trap;
+    index = shard.memory.arena_count() - 1;
+  }
+  const std::uint32_t root_bytes = first_block_bytes(*type);
+  shard.memory.open(index, root_bytes);
+  shard.memory.attach(arena_, index);
+  actor_.address = delivery.target;
+  actor_.type = type;
+  if (header().stopped != 0) return TrapKind::no_actor;  // The actor stopped earlier in this batch.
+
+  if constexpr (is_observed) observer_->before(actor_, *handler, delivery);
+  const TrapKind trap = traps_.guard([&] {
+    if (!arena_.begin_step(root_bytes)) [[unlikely]]
+      detail::trap(TrapKind::write_budget, "handler_write_bytes", genesis_.handler_write_bytes);
+    call_handler<is_observed>(*type, *handler, delivery);
+  });
+  if constexpr (is_observed) observer_->after(trap, stage_.staged());
+  if (trap != TrapKind::none) [[unlikely]] {
+    if (recorder_ != nullptr) recorder_->record_trap(monitor_.current(), trap);
+    arena_.undo();
+    if constexpr (is_observed) observer_->settled();
+    if (actor_.is_new()) discard_new_actor(shard);
     return trap;
   }
-  metrics_.of(*actor->type).messages_total.add();
-  metrics_.update(*actor, use_before);
-  if (delivery.role == MessageRole::retry) calls_.retry_committed();
-  if (stage_.has_events()) publishers_.note_change(hash);
-  if (actor->header().stopped != 0) {
-    publishers_.note_change(hash);
-    metrics_.remove(*actor);
-    stopped_.push_back(delivery.target);
-    shard.deselect();
-    return TrapKind::none;
-  }
-  // Hash the shard's changed pages now, while they are in the CPU cache, except in two cases:
-  // * The actor struct is large. Every handler marks the whole struct dirty, so it would be hashed repeatedly.
-  // * A stopped actor awaits removal. It would be hashed too, and its hash would appear in divergence diagnostics.
-  if (actor->type->root_bytes <= page_bytes && stopped_.empty()) shard.memory().hash_while_cached(*actor->arena);
-  if (!stage_.timers().empty()) index_timers(*actor);
+  if (recorder_ != nullptr) recorder_->record(monitor_.current(), arena_, stage_.staged());
+  const bool has_used_allocator = arena_.has_used_allocator();
+  arena_.commit();
+  if constexpr (is_observed) observer_->settled();
+  metrics_.of(*type).messages_total.add();
+  if (has_used_allocator) metrics_.update(actor_, ArenaUse(arena_.old_header()));
+  if (header().stopped != 0 || !stage_.timers().empty() || publishers_.is_used() || delivery.role == MessageRole::retry)
+      [[unlikely]]
+    note_changes(delivery);
   return TrapKind::none;
 }
 
-void ActorHost::remove_stopped() {
-  for (const Address& address : stopped_) {
-    const Home home = home_of(address, genesis_.shards);
-    shards_[home.shard]->remove(address, home.hash);
+[[gnu::noinline]] void ActorHost::discard_new_actor(Shard& shard) {
+  metrics_.remove(actor_);
+  shard.memory.remove(shard.memory.arena_count() - 1);
+  --actor_count_;
+}
+
+[[gnu::noinline]] TrapKind ActorHost::create(const Delivery& delivery, Shard& shard, const ActorType& type,
+                                             const Handler& handler) {
+  if (!handler.keys.contains(delivery.target.key)) return TrapKind::invalid_key;
+  if (!handler.creates) return TrapKind::no_actor;
+  if (Arena::initial_bytes(first_block_bytes(type)) > type.arena_bytes) {
+    detail::note_trap(TrapKind::arena_exhausted, "arena_bytes", type.arena_bytes);
+    return TrapKind::arena_exhausted;
   }
+  const std::uint32_t index = shard.memory.create(delivery.target, type.arena_bytes, first_block_bytes(type));
+  if (index == ShardMemory::none) {
+    detail::note_trap(TrapKind::shard_full, "shard_memory_bytes", genesis_.shard_memory_bytes);
+    return TrapKind::shard_full;
+  }
+  shard.memory.attach(arena_, index);
+  actor_ = {delivery.target, &type, &arena_};
+  ::new (static_cast<void*>(&actor_.header()))
+      ActorHeader{.self = delivery.target, .born = monitor_.current().id.batch};
+  metrics_.add(actor_);
+  ++actor_count_;
+  return TrapKind::none;
+}
+
+template <bool is_observed>
+[[gnu::always_inline]] inline void ActorHost::call_handler(const ActorType& type, const Handler& handler,
+                                                           const Delivery& delivery) {
+  ActorHeader& header = this->header();
+  header.last_now_ns = std::max(header.last_now_ns, delivery.stamp_ns);
+  arena_.reserve_capacity(std::uint64_t{header.reserved_units} * 16);
+  context_.begin(delivery, type, header);
+  context_.owes_answer_ = delivery.role == MessageRole::call;
+  if (header.invocations++ == 0) [[unlikely]]
+    start_actor();
+  const std::byte* message = delivery.payload.data();
+  if (delivery.is_outcome()) {
+    ActorCalls calls(arena_, header);
+    delivery.is_timer() ? calls.remove(delivery.timer) : calls.close(delivery);
+    message = reinterpret_cast<const std::byte*>(&delivery);
+  }
+  if constexpr (is_observed) observer_->prepare_stack();
+  environment_.reset();
+  handler.handle(reinterpret_cast<std::byte*>(&header + 1), message, context_);
+  arena_.check_outgrown();
+  if (context_.owes_answer_ || header.stopped != 0 || delivery.is_runaway) [[unlikely]]
+    check_limits(delivery);
+}
+
+/// Runs the constructor and start() of a new actor.
+[[gnu::noinline]] void ActorHost::start_actor() {
+  monitor_.set_starting(true);
+  environment_.reset();
+  actor_.type->construct(actor_.root());
+  if (observer_ != nullptr) observer_->prepare_stack();
+  environment_.reset();
+  if (actor_.type->start != nullptr) actor_.type->start(actor_.root(), context_);
+  monitor_.set_starting(false);
+  if (observer_ != nullptr) observer_->started();
+}
+
+[[gnu::noinline]] void ActorHost::check_limits(const Delivery& delivery) {
+  if (context_.owes_answer_) detail::trap(TrapKind::bad_answer, "the handler of a call returned without answer()");
+  if (actor_.header().stopped != 0) require_stoppable(actor_);
+  if (!delivery.is_runaway) return;
+  // Once the messages caused by one request exceed cascade_bytes, stop them from multiplying: a handler may send at
+  // most one message, plus its answer if it is handling a call.
+  std::uint32_t sends = 0;
+  for (const EffectHeader& effect : Effects{stage_.staged()}) sends += effect.kind == EffectKind::send ? 1 : 0;
+  if (sends > (delivery.role == MessageRole::call ? 2U : 1U))
+    detail::trap(TrapKind::message_flood, "cascade_bytes", genesis_.cascade_bytes);
+}
+
+/// Updates what is derived from the state of the actor whose handler has just committed.
+[[gnu::noinline]] void ActorHost::note_changes(const Delivery& delivery) {
+  const ActorHeader& header = this->header();
+  if (delivery.role == MessageRole::retry) stuck_calls_.set(stuck_calls() - 1);
+  if (stage_.has_events() || header.stopped != 0) publishers_.note_change(address_hash(delivery.target));
+  if (header.stopped != 0) [[unlikely]] {
+    metrics_.remove(actor_);
+    stopped_.push_back(delivery.target);
+  } else if (!stage_.timers().empty()) {
+    for (const StagedTimer& timer : stage_.timers())
+      timers_.add({timer.deadline_ns, delivery.target, TimerId{timer.id}, header.born});
+    timers_.remove_dead([this](const TimerIndex::Entry& entry) { return has_timer(entry); });
+  }
+}
+
+void ActorHost::remove_stopped() {
+  for (const Address& address : stopped_) shard_of(address).memory.remove(shard_of(address).memory.find(address));
+  actor_count_ -= stopped_.size();
   stopped_.clear();
 }
 
-/// Discards a failed handler's replies and messages, and queues a failure report instead. The report goes to the actor
+/// Discards a failed handler's replies and messages, and stages a failure report instead. The report goes to the actor
 /// that made the call, or to the client if the message was not a call.
-void ActorHost::stage_failure(const Delivery& delivery, const Home& home, TrapKind trap) {
+[[gnu::noinline]] void ActorHost::stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap) {
   const std::uint64_t request = delivery.session != 0 ? delivery.request : 0;
   TrapReporter::Source source{delivery.target, delivery.message_type, delivery.cause_seq, request};
   if (delivery.is_outcome()) source.outcome_handler = delivery.failure == TrapKind::none ? "answered" : "failed";
-  traps_.report(source, trap, log_sink_);
+  traps_.report(source, trap, context_.log_);
   if (const ActorType* const type = application_.actor(delivery.target.type)) {
     metrics_.of(*type).messages_total.add();
     metrics_.of(*type).traps_total.add();
   }
-  EffectHeader header = header_of(delivery);
+  EffectHeader report{.kind = delivery.sender.type == 0 ? EffectKind::trap : EffectKind::incomplete, .trap = trap};
   if (delivery.role == MessageRole::call) {
-    header.send_to(delivery.sender, MessageRole::outcome);
-    header.message_type = delivery.message_type;
-    header.call = delivery.call;
-  } else if (delivery.sender.type != 0) {
-    header.kind = EffectKind::incomplete;
+    report.send_to(delivery.sender, MessageRole::outcome);
+    report.message_type = delivery.message_type;
+    report.answer = delivery.answer;
   }
-  stage_.replace_by_trap(header, trap);
-  if (delivery.is_outcome()) postpone(delivery, home, trap);
+  stage_.replace_by(report);
+  if (delivery.is_outcome()) {
+    postpone(delivery, shard, trap);
+  } else if (trap == TrapKind::skipped && delivery.is_timer()) {
+    change_actor(shard, shard.memory.find(delivery.target),
+                 [&] { ActorTimers(arena_, actor_.header()).note_skip(delivery.timer); });
+  }
 }
 
-/// Called when an actor's answered() or failed() handler has failed. Saves the result of the call, and schedules a
-/// retry of that handler.
-void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind trap) {
-  const Actor* const caller = shards_[home.shard]->find(outcome.target, home.hash);
-  LOCKSTEP_ASSERT(caller != nullptr, "an actor must exist until it has handled the results of all its calls");
-  const ArenaUse use_before(*caller);
-  const FinalStep step(*caller->arena);
-  if (const auto deadline_ns = calls_.postpone(calls_of(*caller), outcome, trap))
-    timers_.add({*deadline_ns, outcome.target, TimerId{outcome.call}, caller->header().born});
-  metrics_.update(*caller, use_before);
-}
-
-[[gnu::flatten]] TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const Delivery& delivery) {
-  const CurrentArena current(*actor.arena);
-  return traps_.guard([&] {
-    if (!fresh) {
-      if (!actor.arena->begin_step(&actor.header(), first_block_bytes(*actor.type)))
-        detail::trap(TrapKind::write_budget, "handler_write_bytes", genesis_.handler_write_bytes);
-    } else {
-      std::byte* const block = actor.arena->at(actor.arena->allocate(first_block_bytes(*actor.type)));
-      actor.arena->before_write(block, first_block_bytes(*actor.type));
-      ::new (static_cast<void*>(block)) ActorHeader{.self = actor.address, .born = batch_};
-      monitor_.set_starting(true);
-      environment_.reset();
-      actor.type->construct(actor.root());
-    }
-    ActorHeader& header = actor.header();
-    header.last_now_ns = std::max(header.last_now_ns, delivery.stamp_ns);
-    header.invocations += 1;
-    const Invocation invocation{.effect = header_of(delivery),
-                                .sender = delivery.sender,
-                                .cluster_seed = genesis_.cluster_seed,
-                                .may_send = actor.type->sends,
-                                .type = actor.type,
-                                .actor_name = actor.type->name,
-                                .log = log_sink_,
-                                .call = delivery.role == MessageRole::call ? calls_.expect_answer(delivery) : nullptr};
-    Context cx(invocation, *actor.arena, header, stage_);
-    if (fresh) {
-      if (observer_ != nullptr) observer_->prepare_stack();
-      environment_.reset();
-      if (actor.type->start != nullptr) actor.type->start(actor.root(), cx);
-      monitor_.set_starting(false);
-      if (observer_ != nullptr) observer_->started();
-    }
-    if (observer_ != nullptr) [[unlikely]]
-      observer_->prepare_stack();
-    environment_.reset();
-    if (delivery.role == MessageRole::plain) {
-      handler.handle(actor.root(), delivery.payload.data(), cx);
-    } else {
-      calls_.run(handler, delivery, calls_of(actor), actor.root(), cx);
-    }
-    actor.arena->check_outgrown();
-    if (header.stopped != 0) require_stoppable(actor);
-    // Once the messages caused by one request exceed cascade_bytes, stop them from multiplying: a handler may send at
-    // most one message, plus its answer if it is handling a call.
-    if (delivery.is_runaway && stage_.count_sends() > (delivery.role == MessageRole::call ? 2U : 1U))
-      detail::trap(TrapKind::message_flood, "cascade_bytes", genesis_.cascade_bytes);
+/// Keeps the outcome of a call whose answered() or failed() handler has failed, and schedules a retry. A handler that
+/// an operator skipped because it crashes the node is not retried automatically.
+[[gnu::noinline]] void ActorHost::postpone(const Delivery& outcome, Shard& shard, TrapKind trap) {
+  const std::uint32_t index = shard.memory.find(outcome.target);
+  LOCKSTEP_ASSERT(index != ShardMemory::none, "an actor must exist until it has handled the results of all its calls");
+  change_actor(shard, index, [&] {
+    ActorCalls calls = calls_of(actor_);
+    const TimerId id = outcome.is_timer() ? outcome.timer : calls.store(outcome);
+    const std::uint16_t attempts = calls.count_failure(id);
+    if (!outcome.is_timer()) stuck_calls_.add();
+    const bool is_retried = trap != TrapKind::skipped;
+    const std::int64_t deadline_ns =
+        is_retried ? outcome.stamp_ns + outcome_retry_delay_ns(attempts) : ActorCalls::never;
+    calls.retry_at(id, deadline_ns);
+    stage_.add_timer({deadline_ns, static_cast<std::uint64_t>(id)});
+    if (is_retried) timers_.add({deadline_ns, outcome.target, id, actor_.header().born});
   });
 }
 
-std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& home, IfMissing if_missing) {
+/// Selects an actor, and calls change() in a step that is never rolled back.
+template <class Change>
+void ActorHost::change_actor(Shard& shard, std::uint32_t index, Change&& change) {
+  actor_.address = shard.memory.owner_of(index);
+  actor_.type = application_.actor(actor_.address.type);
+  shard.memory.open(index, first_block_bytes(*actor_.type));
+  shard.memory.attach(arena_, index);
+  const ArenaUse before(arena_.header());
+  {
+    const FinalStep step(arena_, first_block_bytes(*actor_.type));
+    change();
+  }
+  metrics_.update(actor_, before);
+}
+
+template std::span<const std::byte> ActorHost::deliver<false>(const InvocationInfo&, const Delivery&, Shard&);
+template std::span<const std::byte> ActorHost::deliver<true>(const InvocationInfo&, const Delivery&, Shard&);
+
+// Timers.
+
+std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, Shard& shard, std::int64_t now_ns) {
+  const std::uint32_t index = find_owner(entry, shard);
+  if (index == ShardMemory::none) return std::nullopt;
+  const DueTimer due = *ActorTimers(arena_, actor_.header()).find(entry.id);
+  timer_payload_.assign(due.payload.begin(), due.payload.end());
+  if (due.message_type == call_slot_type) {
+    const auto& call = frame_at<CallRecord>(timer_payload_);
+    return Delivery{.target = entry.actor,
+                    .message_type = call.request_type,
+                    .payload = call.answer(),
+                    .principal = call.principal,
+                    .sender = call.callee,
+                    .timer = entry.id,
+                    .role = MessageRole::retry,
+                    .failure = call.failure,
+                    .call_request = call.request()};
+  }
+  // Remove or reschedule the timer, and commit that change before the handler runs. Otherwise the rollback of a failed
+  // handler would make the timer due again, forever.
+  change_actor(shard, index, [&] {
+    if (const auto next_ns = ActorTimers(arena_, actor_.header()).fire(entry.id, now_ns))
+      timers_.add({*next_ns, entry.actor, entry.id, entry.born});
+  });
+  return Delivery{.target = entry.actor,
+                  .message_type = due.message_type,
+                  .payload = timer_payload_,
+                  .sender = entry.actor,
+                  .timer = entry.id};
+}
+
+std::int64_t ActorHost::earliest_deadline_ns() {
+  while (!timers_.empty() && !has_timer(timers_.earliest())) timers_.pop();
+  return timers_.empty() ? INT64_MAX : timers_.earliest().deadline_ns;
+}
+
+/// Attaches arena_ to the actor that set a timer, and returns its number. Returns `none` if the timer is not pending.
+std::uint32_t ActorHost::find_owner(const TimerIndex::Entry& entry, Shard& shard) {
+  const std::uint32_t index = shard.memory.find(entry.actor);
+  if (index == ShardMemory::none) return index;
+  shard.memory.attach(arena_, index);
+  ActorHeader& header = actor_.header();
+  const bool is_pending =
+      header.born == entry.born && header.stopped == 0 && ActorTimers(arena_, header).contains(entry.id);
+  return is_pending ? index : ShardMemory::none;
+}
+
+bool ActorHost::has_timer(const TimerIndex::Entry& entry) {
+  return find_owner(entry, shard_of(entry.actor)) != ShardMemory::none;
+}
+
+// Queries.
+
+Actor* ActorHost::find(const Address& address) {
+  ShardMemory& memory = shard_of(address).memory;
+  const std::uint32_t index = memory.find(address);
+  if (index == ShardMemory::none) return nullptr;
+  Actor& actor = monitor_.is_running() ? bystander_ : actor_;
+  memory.attach(*actor.arena, index);
+  actor.address = address;
+  actor.type = application_.actor(address.type);
+  return actor.header().stopped == 0 ? &actor : nullptr;
+}
+
+const EffectHeader& ActorHost::reply(const Delivery& query, IfMissing if_missing) {
   stage_.begin();
-  const Handler* const handler = application_.find(query.target.type, query.message_type);
-  const Actor* const actor = shards_[home.shard]->find(query.target, home.hash);
+  const Application::Route& route = application_.route(query.target.type, query.message_type);
   TrapKind trap = TrapKind::none;
-  if (handler == nullptr || !handler->is_query()) {
+  if (route.handler == nullptr || !route.handler->is_query()) {
     trap = TrapKind::no_handler;
-  } else if (actor == nullptr && if_missing == IfMissing::use_initial_state) {
-    trap = query_initial_state(*shards_[home.shard], *handler, query);
-  } else if (actor == nullptr) {
-    trap = handler->keys.contains(query.target.key) ? TrapKind::no_actor : TrapKind::invalid_key;
+  } else if (const Actor* const actor = find(query.target)) {
+    trap = run_query(*actor, *route.handler, query);
+    metrics_.of(*route.type).queries_total.add();
+  } else if (if_missing == IfMissing::use_initial_state) {
+    trap = query_initial_state(*route.type, *route.handler, query);
   } else {
-    trap = run_query(*actor, *handler, query);
-    metrics_.of(*actor->type).queries_total.add();
+    trap = route.handler->keys.contains(query.target.key) ? TrapKind::no_actor : TrapKind::invalid_key;
   }
   if (trap != TrapKind::none) {
     // Pass no log sink: a replay does not run queries, and must produce the same actor log as the live node.
     traps_.report({query.target, query.message_type, query.cause_seq, query.request}, trap, nullptr);
     if (const ActorType* const type = application_.actor(query.target.type)) metrics_.of(*type).traps_total.add();
-    stage_.replace_by_trap(header_of(query), trap);
+    stage_.replace_by({.kind = EffectKind::trap, .trap = trap});
+  } else if (stage_.staged().empty()) {
+    stage_.replace_by({.kind = EffectKind::nothing});
   }
-  return stage_.staged();
+  return frame_at<EffectHeader>(stage_.staged());
 }
 
 TrapKind ActorHost::inspect(const Actor& actor, const Handler& handler, const Delivery& query) {
@@ -239,9 +384,9 @@ TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const 
   if (observer_ != nullptr) [[unlikely]]
     observer_->before(actor, handler, query);
   const auto user_code = [&] {
-    const QueryStep step(*actor.arena);
-    actor.arena->preserve(actor.root(), actor.type->root_bytes);
-    Query context(query.target, Time(Duration(query.stamp_ns)), header_of(query), stage_);
+    const QueryStep step(arena_);
+    arena_.preserve(actor.root(), actor.type->root_bytes);
+    Query context(query, stage_);
     environment_.enter_thread();
     monitor_.run_query({handler, actor.root(), query.payload.data(), context}, query.session);
   };
@@ -249,152 +394,57 @@ TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const 
   if (observer_ != nullptr) [[unlikely]]
     observer_->after(trap, stage_.staged());
   // Undo writes to `mutable` members. Queries are not replicated, so such a write would make this replica diverge.
-  barrier_.undo_query(*actor.arena);
+  arena_.undo();
   if (observer_ != nullptr) [[unlikely]]
     observer_->settled();
   return trap;
 }
 
-/// Answers a query for an actor that does not exist yet, by running it on a temporary actor in its initial state. That
-/// actor has no arena of its own, so it is allocated in one of the shard's internal arenas.
-TrapKind ActorHost::query_initial_state(Shard& shard, const Handler& handler, const Delivery& query) {
-  const ActorType& type = *application_.actor(query.target.type);
+/// Answers a query for an actor that does not exist yet, by running it on a temporary actor in its initial state.
+TrapKind ActorHost::query_initial_state(const ActorType& type, const Handler& handler, const Delivery& query) {
   const auto needs_actor = [](const Handler& each) { return !each.is_query() && !each.creates; };
   if (type.start != nullptr || std::ranges::any_of(type.handlers, needs_actor)) return TrapKind::no_actor;
-  Arena& arena = shard.memory().arena(Shard::deferred_arena);
+  scratch_.attach(arena_, 0);
   const auto user_code = [&] {
-    const QueryStep step(arena);
-    std::byte* const root = arena.at(arena.allocate(type.root_bytes));
+    const QueryStep step(arena_);
+    std::byte* const root = arena_.at(arena_.allocate(type.root_bytes));
     environment_.enter_thread();
     type.construct(root);
-    Query context(query.target, Time(Duration(query.stamp_ns)), header_of(query), stage_);
+    Query context(query, stage_);
     monitor_.run_query({handler, root, query.payload.data(), context}, query.session);
   };
   const TrapKind trap = traps_.guard(user_code, TrapReporter::Code::query);
-  barrier_.undo_query(arena);
+  arena_.undo();
   metrics_.of(type).queries_total.add();
   return trap;
 }
 
-std::span<const std::byte> ActorHost::reject(const Delivery& delivery, const Home& home, TrapKind kind) {
-  stage_.begin();
-  stage_failure(delivery, home, kind);
-  if (delivery.is_timer && !delivery.is_outcome()) {
-    const Actor& actor = *find(delivery.target);
-    const ArenaUse use_before(actor);
-    const FinalStep step(*actor.arena);
-    ActorTimers(*actor.arena, actor.header()).note_skip(TimerId{delivery.call});
-    metrics_.update(actor, use_before);
-  }
-  hash_effects(*shards_[home.shard], stage_.staged());
-  return stage_.staged();
-}
+// Snapshots.
 
-EffectStage& ActorHost::begin_own_effects() {
-  stage_.begin();
-  return stage_;
-}
-
-std::span<const std::byte> ActorHost::end_own_effects(std::uint32_t shard) {
-  hash_effects(*shards_[shard], stage_.staged());
-  return stage_.staged();
-}
-
-std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, std::int64_t now_ns) {
-  const Actor* const actor = owner_of(entry);
-  if (actor == nullptr) return std::nullopt;
-  ActorTimers timers(*actor->arena, actor->header());
-  const std::optional<DueTimer> due = timers.find(entry.id);
-  if (!due) return std::nullopt;
-  if (const CallRecord* stuck = calls_of(*actor).find(entry.id)) return calls_.retry_of(entry.actor, entry.id, *stuck);
-  // Remove or reschedule the timer, and commit that change before the handler runs. Otherwise the rollback of a failed
-  // handler would make the timer due again, forever.
-  timer_payload_.assign(due->payload.begin(), due->payload.end());
-  const std::uint32_t message_type = due->message_type;
-  const ArenaUse use_before(*actor);
-  if (const auto next_ns = timers.fire(entry.id, now_ns)) timers_.add({*next_ns, entry.actor, entry.id, entry.born});
-  barrier_.commit();
-  metrics_.update(*actor, use_before);
-  return Delivery{
-      .target = entry.actor, .message_type = message_type, .payload = timer_payload_, .sender = entry.actor};
-}
-
-std::int64_t ActorHost::earliest_deadline_ns() {
-  while (!timers_.empty() && !has_timer(timers_.earliest())) timers_.pop();
-  return timers_.empty() ? INT64_MAX : timers_.earliest().deadline_ns;
-}
-
-Result<void> ActorHost::restore_arena(std::uint32_t number, std::uint32_t actor_type, std::uint64_t key,
-                                      std::uint64_t image_bytes, GrowingBuffer buffer) {
-  Shard& shard = *shards_[number];
-  const std::uint32_t index = shard.memory().arena_count();
-  if (actor_type == 0) {
-    if (key >= Shard::own_arenas) return fail(ErrorCode::corrupt, "snapshot contains an unknown internal shard arena");
-    return shard.restore_own(static_cast<std::uint32_t>(key), image_bytes, std::move(buffer));
-  }
-  const ActorType* const type = application_.actor(actor_type);
-  const Address address{actor_type, 0, key};
+Result<void> ActorHost::restore_actor(std::uint32_t number, const Address& address, std::uint64_t image_bytes,
+                                      GrowingBuffer buffer) {
+  ShardMemory& memory = shards_[number]->memory;
+  const ActorType* const type = application_.actor(address.type);
   if (type == nullptr || home_of(address, genesis_.shards).shard != number)
     return fail(ErrorCode::incompatible,
                 fmt::format("snapshot arena {} of shard {} belongs to an actor of an unknown type or of another shard",
-                            index, number));
-  const auto actor = LOCKSTEP_TRY(shard.restore_actor(address, *type, image_bytes, std::move(buffer)));
-  ActorTimers(*actor->arena, actor->header()).for_each([&](std::int64_t deadline_ns, TimerId id) {
+                            memory.arena_count(), number));
+  const auto reject = [&](const char* reason) {
+    return fail(ErrorCode::corrupt,
+                fmt::format("actor {} with key {} {}; the snapshot cannot be used", type->name, address.key, reason));
+  };
+  if (memory.find(address) != ShardMemory::none) return reject("occurs twice");
+  if (image_bytes < sizeof(ArenaHeader) + first_block_bytes(*type)) return reject("is truncated");
+  LOCKSTEP_TRY(memory.restore(address, type->arena_bytes, image_bytes, std::move(buffer)));
+  const Actor* const actor = find(address);
+  if (actor == nullptr || actor->header().self != address || actor->is_new()) return reject("has an invalid header");
+  ActorTimers(arena_, actor->header()).for_each([&](std::int64_t deadline_ns, TimerId id) {
     timers_.add({deadline_ns, address, id, actor->header().born});
   });
-  calls_.restore(calls_of(*actor));
+  calls_of(*actor).for_each([this](TimerId, const CallRecord&, std::int64_t) { stuck_calls_.add(); });
   metrics_.add(*actor);
+  ++actor_count_;
   return {};
-}
-
-void ActorHost::measure_shards() {
-  std::uint64_t state_bytes = 0;
-  std::uint64_t fullest_bytes = 0;
-  for (const std::uint32_t number : owned_) {
-    const ShardMemory& memory = shards_[number]->memory();
-    state_bytes += memory.total_bytes() + memory.arena_count() * sizeof(SnapshotArena);
-    fullest_bytes = std::max(fullest_bytes, memory.used_bytes());
-  }
-  metrics_.state_bytes.set(state_bytes);
-  metrics_.fullest_shard_bytes.set(fullest_bytes);
-}
-
-EffectHeader ActorHost::header_of(const Delivery& delivery) const {
-  EffectHeader header;
-  header.origin = delivery.origin;
-  header.cause_seq = delivery.cause_seq;
-  header.cause_time_ns = delivery.stamp_ns;
-  header.session = delivery.session;
-  header.request = delivery.request;
-  header.principal = delivery.principal;
-  header.set_sender(delivery.target);
-  return header;
-}
-
-void ActorHost::index_timers(const Actor& actor) {
-  for (const StagedTimer& timer : stage_.timers())
-    timers_.add({timer.deadline_ns, actor.address, TimerId{timer.id}, actor.header().born});
-  timers_.remove_dead([this](const TimerIndex::Entry& entry) { return has_timer(entry); });  // Invalidates `actor`.
-}
-
-/// Returns the actor that set a timer, or null if that actor has stopped.
-Actor* ActorHost::owner_of(const TimerIndex::Entry& entry) {
-  const Home home = home_of(entry.actor, genesis_.shards);
-  Actor* const actor = shards_[home.shard]->find(entry.actor, home.hash);
-  return actor != nullptr && actor->header().born == entry.born ? actor : nullptr;
-}
-
-bool ActorHost::has_timer(const TimerIndex::Entry& entry) {
-  const Actor* const actor = owner_of(entry);
-  return actor != nullptr && ActorTimers(*actor->arena, actor->header()).find(entry.id).has_value();
-}
-
-void ActorHost::hash_effects(Shard& shard, std::span<const std::byte> effects) {
-  while (!effects.empty()) {
-    const std::size_t bytes = effect_bytes(reinterpret_cast<const EffectHeader*>(effects.data())->length);
-    shard.effects = chain_effect(shard.effects, effects.first(bytes));
-    effects = effects.subspan(bytes);
-  }
 }
 
 }  // namespace lockstep

@@ -7,8 +7,8 @@
 /// returning to the shard that received the client's request. A PassReport in the ring ends one exchange of messages.
 ///
 /// A Mailbox buffers the messages that an executor receives in one exchange with the others (a "pass"). It sorts them
-/// by (shard, originating journal record, sender, order of sending). That order is independent of the number of
-/// executors. A Mailbox is single-threaded.
+/// by (originating journal record, sender, order of sending). Within a shard, that order is independent of the number
+/// of executors. A Mailbox is single-threaded.
 
 #include <algorithm>
 #include <cstddef>
@@ -16,14 +16,44 @@
 #include <list>
 #include <memory>
 #include <span>
+#include <utility>
 #include <vector>
 
 #include "lockstep/detail/effects.hpp"
-#include "runtime/core/placement.hpp"
 #include "runtime/memory/tick_arena.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
+
+/// An effect on its way to another shard, or to the next round or batch, with the cause that it inherits. The effect's
+/// payload follows. In the outcome of a call, the call's request follows that. Both are padded to 16 bytes.
+struct Envelope {
+  std::uint64_t cause_seq = 0;
+  std::int64_t cause_time_ns = 0;
+  std::uint64_t session = 0;
+  std::uint64_t request = 0;
+  Principal principal = anonymous;
+  std::uint64_t sender_key = 0;
+  std::uint32_t sender_type = 0;
+  std::uint32_t origin = 0;  ///< Shard that received the client's request.
+  std::uint32_t shard = 0;   ///< Shard that receives this message.
+  std::uint32_t call_request_bytes = 0;
+  EffectHeader effect = {};
+
+  [[nodiscard]] Address sender() const { return {sender_type, 0, sender_key}; }
+  [[nodiscard]] std::size_t size() const {
+    return offsetof(Envelope, effect) + effect.size() + padded_bytes(call_request_bytes);
+  }
+  [[nodiscard]] std::span<const std::byte> bytes() const { return {reinterpret_cast<const std::byte*>(this), size()}; }
+  [[nodiscard]] std::span<const std::byte> call_request() const {
+    return {reinterpret_cast<const std::byte*>(&effect) + effect.size(), call_request_bytes};
+  }
+  /// Returns the size of the largest Envelope.
+  [[nodiscard]] static std::size_t max_bytes(std::size_t message_bytes) {
+    return sizeof(Envelope) + 2 * padded_bytes(message_bytes);
+  }
+};
+static_assert(sizeof(Envelope) == 96 && offsetof(Envelope, sender_type) == 48 && offsetof(Envelope, effect) == 64);
 
 /// Identifies the request or timer that caused a message, directly or through other messages.
 struct CascadeId {
@@ -31,8 +61,8 @@ struct CascadeId {
   std::uint64_t request = 0;
   friend auto operator<=>(const CascadeId&, const CascadeId&) = default;
 };
-[[nodiscard]] inline CascadeId cascade_of(const EffectHeader& effect) {
-  return {effect.cause_seq, effect.request};
+[[nodiscard]] inline CascadeId cascade_of(const Envelope& message) {
+  return {message.cause_seq, message.request};
 }
 struct CascadeSize {
   std::uint64_t bytes = 0;
@@ -61,13 +91,8 @@ struct PassReport {
     round_unfinished |= other.round_unfinished;
   }
 };
-static_assert(sizeof(PassReport) < sizeof(EffectHeader),
-              "a PassReport must be smaller than any effect, because the receiver tells them apart by frame size");
-
-/// Returns the destination shard of an effect.
-[[nodiscard]] inline std::uint32_t receiving_shard(const EffectHeader& effect, std::uint32_t shards) {
-  return effect.kind == EffectKind::send ? home_of(effect.target(), shards).shard : effect.origin;
-}
+static_assert(sizeof(PassReport) < sizeof(Envelope),
+              "a PassReport must be smaller than any message, because the receiver tells them apart by frame size");
 
 /// One ring per ordered pair of executors.
 class MessageRings {
@@ -86,21 +111,24 @@ class MessageRings {
 class Mailbox {
  public:
   struct Entry {
-    std::uint32_t shard = 0;
     std::uint64_t cause_seq = 0;
-    Address sender;
-    std::size_t arrival_index = 0;         ///< Insertion order. One sender's messages arrive in the order sent.
-    const EffectHeader* effect = nullptr;  ///< Message header, followed in memory by the 16-byte aligned payload.
-
-    [[nodiscard]] std::span<const std::byte> frame() const {
-      return {reinterpret_cast<const std::byte*>(effect), effect_bytes(effect->length)};
-    }
+    const Envelope* message = nullptr;
   };
 
-  explicit Mailbox(std::uint32_t shards);
+  Mailbox();
 
-  /// Copies the effect in `frame` into the mailbox.
-  void add(std::uint32_t shard, std::span<const std::byte> frame);
+  /// Returns `bytes` of space, in which the caller must build an Envelope with this `cause_seq`.
+  [[nodiscard]] std::byte* add(std::uint64_t cause_seq, std::size_t bytes) {
+    std::byte* space = newest_->allocate_bytes(static_cast<std::uint32_t>(bytes));
+    if (space == nullptr) [[unlikely]]
+      space = add_chunk(bytes);
+    may_be_unsorted_ |= cause_seq < std::exchange(next_seq_, cause_seq + 1);
+    if (entries_.size() == entries_.capacity()) [[unlikely]]
+      grow();
+    if (entries_.size() == entries_.capacity()) std::unreachable();
+    entries_.push_back({cause_seq, reinterpret_cast<const Envelope*>(space)});
+    return space;
+  }
   /// Sorts the entries into delivery order. Pass true if any shard sent its messages in a different order than the
   /// journal records that caused them (PassReport::out_of_order).
   void sort(bool out_of_order);
@@ -115,17 +143,15 @@ class Mailbox {
     TickArena frames;
   };
 
-  void group_by_shard();
+  [[nodiscard]] std::byte* add_chunk(std::size_t bytes);
+  void grow();
 
   std::list<Chunk> chunks_;
+  TickArena* newest_;
   std::vector<Entry> entries_;
-  std::vector<Entry> grouped_;           // Scratch space for group_by_shard().
-  std::vector<std::size_t> shard_ends_;  // After group_by_shard(), the end of each shard's entries.
+  std::vector<Entry> merged_;   // Scratch space for sort().
+  std::uint64_t next_seq_ = 0;  // A message with a lower cause_seq may belong before the last one.
+  bool may_be_unsorted_ = false;
 };
-
-/// Returns the payload that follows `effect` in memory.
-[[nodiscard]] inline std::span<const std::byte> effect_payload(const EffectHeader& effect) {
-  return {reinterpret_cast<const std::byte*>(&effect + 1), effect.length};
-}
 
 }  // namespace lockstep

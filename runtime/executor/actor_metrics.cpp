@@ -15,15 +15,14 @@ constexpr std::uint64_t warning_percents[] = {50, 80, 95};
 /// container that was sized with reserve() has freed nothing. To cover that case, an arena with few blocks is assumed
 /// to hold a single container.
 std::uint64_t largest_container_bytes(const Actor& actor, const ArenaUse& use) {
-  constexpr std::uint32_t few_blocks = 16;
   const std::uint64_t bytes = use.live_bytes - std::min<std::uint64_t>(use.live_bytes, actor.type->root_bytes);
-  return use.blocks <= few_blocks ? bytes : std::min(bytes, use.used_bytes - use.live_bytes);
+  return use.has_few_blocks ? bytes : std::min(bytes, use.used_bytes - use.live_bytes);
 }
 
 /// Estimates how close an actor is to its memory limit, as a percentage of `arena_bytes`. The estimate includes the new
 /// block that the actor's largest container would need in order to double.
 std::uint64_t percent_of_arena(const Actor& actor, const ArenaUse& use) {
-  const std::uint64_t bytes = use.used_bytes + 2 * largest_container_bytes(actor, use);
+  const std::uint64_t bytes = use.used_bytes + 2 * largest_container_bytes(actor, use.rounded(*actor.type));
   if (bytes * 100 < actor.type->arena_bytes) return 0;  // Fast path: most actors use less than 1%.
   return std::min<std::uint64_t>(bytes * 100 / actor.type->arena_bytes, 100);
 }
@@ -54,18 +53,16 @@ std::uint64_t ActorMetrics::messages() const {
 /// UINT64_MAX, which acts as -1 in unsigned arithmetic.
 void ActorMetrics::count(const Actor& actor, std::uint64_t times) {
   ActorTypeMetrics& type = of(*actor.type);
-  const ArenaUse use(actor);
+  const ArenaUse use(actor.arena->header());
   type.actors.add(times);
   type.used_bytes.add(times * use.used_bytes);
   type.live_bytes.add(times * use.live_bytes);
   type.by_percent[percent_of_arena(actor, use)].add(times);
 }
 
-void ActorMetrics::resize(const Actor& actor, const ArenaUse& before) {
+[[gnu::noinline]] void ActorMetrics::update_percent(const Actor& actor, const ArenaUse& before) {
   ActorTypeMetrics& type = of(*actor.type);
-  const ArenaUse after(actor);
-  type.live_bytes.add(after.live_bytes - before.live_bytes);
-  type.used_bytes.add(after.used_bytes - before.used_bytes);
+  const ArenaUse after(actor.arena->header());
   const std::uint64_t percent = percent_of_arena(actor, after);
   type.by_percent[percent].add();
   type.by_percent[percent_of_arena(actor, before)].add(UINT64_MAX);

@@ -8,6 +8,7 @@
 /// Executor thread only, except that any thread may read the counters.
 
 #include <array>
+#include <bit>
 #include <cstdint>
 #include <span>
 #include <vector>
@@ -35,14 +36,19 @@ struct alignas(64) ActorTypeMetrics {
 
 /// The sizes of an arena at one time.
 struct ArenaUse {
-  explicit ArenaUse(const Actor& actor)
-      : used_bytes(actor.arena->header().high_water_bytes),
-        live_bytes(actor.arena->header().allocated_bytes),
-        blocks(actor.arena->header().blocks) {}
+  explicit ArenaUse(const ArenaHeader& header)
+      : used_bytes(header.high_water_bytes), live_bytes(header.allocated_bytes), has_few_blocks(header.blocks <= 16) {}
   bool operator==(const ArenaUse&) const = default;
+  /// Rounds `live_bytes` down by less than 0.1% of the capacity, so that most steps do not change the result.
+  [[nodiscard]] ArenaUse rounded(const ActorType& type) const {
+    ArenaUse use = *this;
+    use.live_bytes &= -std::bit_floor(type.arena_bytes / 1024 | 1U);
+    return use;
+  }
+
   std::uint64_t used_bytes;
   std::uint64_t live_bytes;
-  std::uint32_t blocks;
+  bool has_few_blocks;
 };
 
 class ActorMetrics {
@@ -58,7 +64,13 @@ class ActorMetrics {
   void remove(const Actor& actor) { count(actor, UINT64_MAX); }
   /// Updates the memory metrics after the actor may have grown or shrunk. `before` is its earlier usage.
   void update(const Actor& actor, const ArenaUse& before) {
-    if (ArenaUse(actor) != before) resize(actor, before);
+    ActorTypeMetrics& type = of(*actor.type);
+    const ArenaHeader& after = actor.arena->header();
+    type.live_bytes.add(after.allocated_bytes - before.live_bytes);
+    type.used_bytes.add(after.high_water_bytes - before.used_bytes);
+    // An actor's estimated usage is at most three times its size, so most actors stay below 1%.
+    if (300 * after.high_water_bytes < actor.type->arena_bytes) return;
+    if (ArenaUse(after).rounded(*actor.type) != before.rounded(*actor.type)) update_percent(actor, before);
   }
   /// Enables the warnings that an arena is filling up. Resets the message counts to exclude the replay at startup.
   void start_serving();
@@ -72,7 +84,7 @@ class ActorMetrics {
 
  private:
   void count(const Actor& actor, std::uint64_t times);
-  void resize(const Actor& actor, const ArenaUse& before);
+  void update_percent(const Actor& actor, const ArenaUse& before);
 
   std::span<const ActorType> types_;
   std::vector<ActorTypeMetrics> by_type_;

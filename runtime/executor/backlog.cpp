@@ -3,12 +3,18 @@
 
 #include <algorithm>
 
-#include "runtime/core/frames.hpp"
-
 namespace lockstep {
 
 void Backlog::pause(std::uint32_t shard) {
   if (const auto [at, is_new] = queues_.try_emplace(shard); is_new) at->second.advanced_pass = pass_;
+}
+
+bool Backlog::is_paused(std::uint32_t shard) const {
+  return queues_.contains(shard);
+}
+
+bool Backlog::has_run_away(const CascadeId& cascade) const {
+  return runaways_.contains(cascade);
 }
 
 bool Backlog::may_send(std::uint32_t shard) const {
@@ -19,15 +25,15 @@ void Backlog::add(std::uint32_t shard, std::uint64_t seq, Work work) {
   queues_[shard].this_round.emplace(Rank{seq, true, ++arrivals_}, std::move(work));
 }
 
-void Backlog::add_message(std::uint32_t shard, std::span<const std::byte> frame, std::int64_t stamp_ns) {
-  const auto& effect = frame_at<EffectHeader>(frame);
-  Queue& queue = queues_[shard];
-  Rank& rank = queue.last_ranks[{effect.sender(), effect.target()}];
-  rank = {std::max(rank.seq, effect.cause_seq), false, ++arrivals_};
+void Backlog::add_message(const Envelope& message, std::int64_t stamp_ns) {
+  const std::span<const std::byte> frame = message.bytes();
+  Queue& queue = queues_[message.shard];
+  Rank& rank = queue.last_ranks[{message.sender(), message.effect.target()}];
+  rank = {std::max(rank.seq, message.cause_seq), false, ++arrivals_};
   auto& round = is_first_pass_ ? queue.this_round : queue.next_round;
   round.emplace_hint(round.end(), rank, Message{{frame.begin(), frame.end()}, stamp_ns});
-  const std::uint64_t bytes = queue.cascade_bytes[cascade_of(effect)] += frame.size();
-  report_.largest = std::max(report_.largest, CascadeSize{bytes, cascade_of(effect)});
+  const std::uint64_t bytes = queue.cascade_bytes[cascade_of(message)] += frame.size();
+  report_.largest = std::max(report_.largest, CascadeSize{bytes, cascade_of(message)});
 }
 
 std::optional<Backlog::Work> Backlog::take() {
@@ -50,10 +56,10 @@ Backlog::Work Backlog::pop(Queue& queue) const {
   auto& round = advances ? queue.this_round : queue.next_round;
   auto entry = round.extract(round.begin());
   if (const auto* const message = std::get_if<Message>(&entry.mapped())) {
-    const auto& effect = frame_at<EffectHeader>(message->frame);
-    const auto last = queue.last_ranks.find({effect.sender(), effect.target()});
+    const Envelope& envelope = message->envelope();
+    const auto last = queue.last_ranks.find({envelope.sender(), envelope.effect.target()});
     if (last->second == entry.key()) queue.last_ranks.erase(last);
-    const auto cascade = queue.cascade_bytes.find(cascade_of(effect));
+    const auto cascade = queue.cascade_bytes.find(cascade_of(envelope));
     cascade->second -= message->frame.size();
     if (cascade->second == 0) queue.cascade_bytes.erase(cascade);
   }

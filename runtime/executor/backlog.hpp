@@ -37,34 +37,36 @@ class Backlog {
   struct Message {
     std::vector<std::byte> frame;
     std::int64_t stamp_ns = 0;
+
+    [[nodiscard]] const Envelope& envelope() const { return *reinterpret_cast<const Envelope*>(frame.data()); }
   };
   using Work = std::variant<TimerIndex::Entry, RecordView, Message>;
 
   explicit Backlog(const Limits& limits) : limits_(limits), usage_(limits.shards) {}
 
   /// Counts a message that `shard` sent, and pauses the shard if it has reached its send limit.
-  void note_sent(std::uint32_t shard, const EffectHeader& effect) {
+  void note_sent(std::uint32_t shard, std::uint64_t cause_seq, std::size_t bytes, bool is_failure) {
     Usage& usage = usage_[shard];
     if (usage.pass != pass_) usage = {.pass = pass_};
     // Failure reports do not count towards the limit. The executor stops a runaway flood of messages by failing their
     // handlers. If those failures paused the shard, part of the flood would survive into the next batch and grow again.
-    if (effect.trap == TrapKind::none) usage.sent_bytes += effect_bytes(effect.length);
+    if (!is_failure) usage.sent_bytes += bytes;
     report_.sent = true;
-    report_.out_of_order |= effect.cause_seq < std::exchange(usage.cause_seq, effect.cause_seq);
+    report_.out_of_order |= cause_seq < std::exchange(usage.cause_seq, cause_seq);
     if (usage.sent_bytes >= limits_.shard_send_bytes) [[unlikely]]
       pause(shard);
   }
   /// Returns true if new work for `shard` must be added to the backlog instead of running now.
-  [[nodiscard]] bool must_wait(std::uint32_t shard) const { return !queues_.empty() && queues_.contains(shard); }
-  [[nodiscard]] bool is_runaway(const EffectHeader& effect) const {
-    return !runaways_.empty() && runaways_.contains(cascade_of(effect));
+  [[nodiscard]] bool must_wait(std::uint32_t shard) const { return !queues_.empty() && is_paused(shard); }
+  [[nodiscard]] bool is_runaway(const Envelope& message) const {
+    return !runaways_.empty() && has_run_away(cascade_of(message));
   }
   [[nodiscard]] bool empty() const { return queues_.empty(); }
 
   /// Queues a due timer or a client request that must wait because its shard is paused (see must_wait()).
   void add(std::uint32_t shard, std::uint64_t seq, Work work);
-  /// Queues a copy of an actor message that cannot run yet because its target `shard` is paused.
-  void add_message(std::uint32_t shard, std::span<const std::byte> frame, std::int64_t stamp_ns);
+  /// Queues a copy of an actor message that cannot run yet because its target shard is paused.
+  void add_message(const Envelope& message, std::int64_t stamp_ns);
   /// Removes and returns the next item that may run in this pass (before the executors next exchange messages). Call
   /// only after every timer, request and message that arrived for this pass has either run or been added to the
   /// backlog.
@@ -77,12 +79,12 @@ class Backlog {
   /// every executor.
   void next_pass(const PassReport& all);
 
-  /// Ends the batch and clears the backlog. Passes each undelivered message to keep(shard, frame), in delivery order,
+  /// Ends the batch and clears the backlog. Passes each undelivered message to keep(message), in delivery order,
   /// so that the caller can save it for the next batch.
   template <class Keep>
   void end_batch(Keep&& keep) {
     for (const auto& [shard, queue] : queues_)
-      for (const auto& entry : queue.this_round) keep(shard, std::span(std::get<Message>(entry.second).frame));
+      for (const auto& entry : queue.this_round) keep(std::get<Message>(entry.second).envelope());
     queues_.clear();
     runaways_.clear();
     measured_ = {};
@@ -121,6 +123,8 @@ class Backlog {
   };
 
   void pause(std::uint32_t shard);
+  [[nodiscard]] bool is_paused(std::uint32_t shard) const;
+  [[nodiscard]] bool has_run_away(const CascadeId& cascade) const;
   [[nodiscard]] bool may_send(std::uint32_t shard) const;
   [[nodiscard]] Work pop(Queue& queue) const;
 

@@ -5,8 +5,8 @@
 /// message is skipped or its actor does not exist. Only offline tools set one. All calls are made on the executor
 /// thread.
 
+#include "lockstep/detail/delivery.hpp"
 #include "runtime/executor/crash_marker.hpp"
-#include "runtime/executor/delivery.hpp"
 
 namespace lockstep {
 

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/executor/effect_router.hpp"
 
+#include <algorithm>
 #include <cstring>
 #include <new>
 
 #include "lockstep/detail/assert.hpp"
-#include "runtime/core/frames.hpp"
+#include "runtime/core/placement.hpp"
 
 namespace lockstep {
 namespace {
@@ -13,6 +14,8 @@ namespace {
 /// Queued replies and messages are made visible to the receiving threads in groups of this size, and at the end of
 /// every Executor::step().
 constexpr std::uint32_t publish_interval = 32;
+
+constexpr EffectHeader empty_reply{.kind = EffectKind::nothing};
 
 Outcome outcome_of(EffectKind kind) {
   switch (kind) {
@@ -22,30 +25,27 @@ Outcome outcome_of(EffectKind kind) {
       return Outcome::trapped;
     case EffectKind::incomplete:
       return Outcome::incomplete;
-    case EffectKind::rejection:
-      return Outcome::rejected;
-    case EffectKind::session:
-      return Outcome::session;
-    case EffectKind::nothing:
-    case EffectKind::send:
-      break;
+    default:
+      return Outcome::no_reply;
   }
-  return Outcome::no_reply;
 }
 
-/// Returns true if the event responds to a client frame. Other events are unsolicited.
-bool replies_to_frame(SessionEvent event) {
-  return event != SessionEvent::moved && event != SessionEvent::expired;
+/// Returns true if a handler's output contains a result for the client, and not only messages to other actors.
+bool has_reply(std::span<const std::byte> effects) {
+  for (const EffectHeader& effect : Effects{effects})
+    if (effect.kind != EffectKind::send) return true;
+  return false;
 }
 
 }  // namespace
 
-EffectRouter::EffectRouter(const Options& options, const Genesis& genesis, SessionManager& session_manager,
-                           Backlog& backlog)
-    : options_(options), shards_(genesis.shards), session_manager_(session_manager), backlog_(backlog) {
-  const std::size_t longest = effect_bytes(genesis.message_bytes);
+EffectRouter::EffectRouter(const Options& options, const Genesis& genesis, SessionTable& sessions, Backlog& backlog)
+    : options_(options), shards_(genesis.shards), sessions_(sessions), backlog_(backlog) {
+  if (options_.replies.empty()) options_.own_routes = RouteFilter::none();
+  waiting_.reserve(4096);
   for (const ByteRing* ring : options_.replies) {
-    LOCKSTEP_ASSERT(ring->max_frame_bytes() >= longest, "reply ring must fit the largest message");
+    LOCKSTEP_ASSERT(ring->max_frame_bytes() >= sizeof(ReplyFrame) + genesis.message_bytes,
+                    "reply ring must fit the largest message");
   }
   if (options_.executors == 1 || !options_.has_sends) return;
   LOCKSTEP_ASSERT(options_.message_rings != nullptr && options_.message_rings->executors() == options_.executors,
@@ -54,88 +54,208 @@ EffectRouter::EffectRouter(const Options& options, const Genesis& genesis, Sessi
     if (index == options_.index) continue;
     peers_.push_back({.inbound = &options_.message_rings->ring(index, options_.index),
                       .outbound = &options_.message_rings->ring(options_.index, index)});
-    LOCKSTEP_ASSERT(peers_.back().outbound->max_frame_bytes() >= longest, "message ring must fit the largest message");
+    LOCKSTEP_ASSERT(peers_.back().outbound->max_frame_bytes() >= Envelope::max_bytes(genesis.message_bytes),
+                    "message ring must fit the largest message");
   }
 }
 
-bool EffectRouter::flush() {
-  while (!outbox_.effects.empty()) {
-    const auto& effect = frame_at<EffectHeader>(outbox_.effects);
-    if (!put(effect)) return false;
-    ++progress_;
-    outbox_.effects = outbox_.effects.subspan(effect_bytes(effect.length));
-    if (++unpublished_ == publish_interval) publish();
+void EffectRouter::route_request(std::span<const std::byte> effects, const Delivery& request, Shard& shard,
+                                 StoredReply* stored) {
+  if (effects.empty()) [[unlikely]] {
+    effects = object_bytes(empty_reply);
+  } else if (!has_reply(effects)) {
+    await_reply(request);
   }
+  route(effects, request, shard, stored);
+}
+
+void EffectRouter::route(std::span<const std::byte> effects, const Delivery& cause, Shard& shard, StoredReply* stored) {
+  const std::byte* const end = effects.data() + effects.size();
+  for (const std::byte* at = effects.data(); at != end;) {
+    const auto& effect = *reinterpret_cast<const EffectHeader*>(at);
+    const std::byte* const next = at + effect.size();
+    const std::uint64_t hash = effect_hash(effect, cause.session, cause.request);
+    // Several actors may reply to one request. Its origin chooses the first reply, which makes the choice
+    // deterministic.
+    const bool is_routed = effect.kind == EffectKind::send || (cause.origin != shard.number && cause.session != 0)
+                               ? put_message(effect, cause, shard.number)
+                               : put_reply(effect, cause, hash, std::exchange(stored, nullptr));
+    if (!is_routed) [[unlikely]]
+      return block({at, end}, cause, shard);
+    // Only the node that has the connection knows when a request without a durable session needs an empty reply.
+    if (effect.kind != EffectKind::nothing || is_durable(cause.session)) shard.add_effect(hash);
+    at = next;
+  }
+}
+
+[[gnu::noinline]] void EffectRouter::block(std::span<const std::byte> effects, const Delivery& cause, Shard& shard) {
+  unrouted_ = {effects, cause, &shard};
+  is_blocked_ = true;
+}
+
+[[gnu::noinline]] bool EffectRouter::unblock() {
+  const auto sent =
+      std::ranges::find_if(unsent_, [this](const UnsentFrame& each) { return !try_send(each.frame, each.payload); });
+  progress_ += static_cast<std::uint64_t>(sent - unsent_.begin());
+  unsent_.erase(unsent_.begin(), sent);
+  if (!unsent_.empty()) return false;
+  is_blocked_ = false;
+  if (const UnroutedEffects rest = std::exchange(unrouted_, {}); !rest.effects.empty()) {
+    route(rest.effects, rest.cause, *rest.shard);
+    if (unrouted_.effects.size() != rest.effects.size()) ++progress_;
+  }
+  return !is_blocked_;
+}
+
+inline bool EffectRouter::put_reply(const EffectHeader& reply, const Delivery& cause, std::uint64_t hash,
+                                    StoredReply* stored) {
+  if (stored == nullptr && !is_durable(cause.session)) {
+    if (cause.session == 0) return true;  // No client is waiting, as when a timer caused the reply.
+    if (!sessionless_.empty()) mark_answered(cause);
+    send_reply({cause.session}, cause.request, reply);
+    return true;
+  }
+  if (stored == nullptr) stored = sessions_.find_running(cause.session, cause.request, cause.origin);
+  if (stored == nullptr) return true;
+  if (!sessions_.store(*stored, reply, hash)) return false;
+  sessions_.for_each_recipient(*stored, [&](const Recipient& to) { send_reply(to, cause.request, reply); });
   return true;
 }
 
-bool EffectRouter::put(const EffectHeader& effect) {
-  if (effect.kind == EffectKind::send) return put_message(effect);
-  if (effect.kind == EffectKind::session) {
-    const bool is_solicited = replies_to_frame(static_cast<SessionEvent>(effect.detail));
-    return put_frame({.route = effect.request, .replies = is_solicited ? 1U : 0U}, effect);
-  }
-  if (effect.session == 0) return true;  // No client is waiting, as when a timer caused the reply.
-  // Several actors may reply to one request, and only the first reply counts. Forward this reply to the shard that
-  // received the request, which chooses the first one deterministically.
-  if (effect.origin != outbox_.shard) return put_message(effect);
-  if (is_durable(effect.session)) return put_session_reply(effect);
-  session_manager_.note_reply(effect);
-  return put_frame({.route = effect.session, .replies = 1}, effect);
+void EffectRouter::send_reply(const Recipient& to, std::uint64_t request, const EffectHeader& reply) {
+  if (!options_.own_routes.contains(to.route)) return;
+  send({.route = to.route,
+        .request = request,
+        .message_type = reply.message_type,
+        .length = reply.length,
+        .outcome = outcome_of(reply.kind),
+        .replies = to.replies,
+        .detail = static_cast<std::uint32_t>(reply.trap)},
+       reply.payload().data());
 }
 
-bool EffectRouter::put_session_reply(const EffectHeader& effect) {
-  do {
-    const SessionManager::Recipient* const to = session_manager_.recipient(effect);
-    if (to == nullptr) return true;
-    if (!put_frame(*to, effect)) return false;
-  } while (session_manager_.next_recipient(effect));
-  return true;
+[[gnu::noinline]] void EffectRouter::send(const ReplyFrame& frame, const std::byte* payload) {
+  if (frame.route == 0 || !options_.own_routes.contains(frame.route)) return;
+  if (unsent_.empty() && try_send(frame, payload)) return;
+  unsent_.push_back({frame, payload});
+  is_blocked_ = true;
 }
 
-bool EffectRouter::put_frame(const SessionManager::Recipient& to, const EffectHeader& effect) {
-  if (to.route == 0 || options_.replies.empty()) return true;
-  std::size_t perimeter = perimeter_of(to.route);
+[[gnu::always_inline]] inline bool EffectRouter::try_send(const ReplyFrame& frame, const std::byte* payload) {
+  std::size_t perimeter = perimeter_of(frame.route);
   // A replayed record may come from a node that had more client I/O threads than this one.
   if (perimeter >= options_.replies.size()) perimeter %= options_.replies.size();
-  ByteRing& ring = *options_.replies[perimeter];
-  const std::span<std::byte> buffer = ring.claim(sizeof(ReplyFrame) + effect.length);
+  const std::span<std::byte> buffer = options_.replies[perimeter]->claim(sizeof frame + frame.length);
   if (buffer.empty()) return false;
-  const bool is_event = effect.kind == EffectKind::session;
-  // Construct in place: copying a freshly written struct would stall on store forwarding.
+  // Copy field by field: one wide load of a freshly written struct would stall on store forwarding.
   ::new (static_cast<void*>(buffer.data())) ReplyFrame{
-      .route = to.route,
-      .request = is_event ? effect.session : effect.request,
-      .message_type = effect.message_type,
-      .length = effect.length,
-      .outcome = outcome_of(effect.kind),
-      .replies = static_cast<std::uint16_t>(to.replies),
-      .detail = effect.trap != TrapKind::none ? static_cast<std::uint32_t>(effect.trap) : std::uint32_t{effect.detail}};
-  std::memcpy(buffer.data() + sizeof(ReplyFrame), &effect + 1, effect.length);
+      frame.route, frame.request, frame.message_type, frame.length, frame.outcome, 0, frame.replies, frame.detail};
+  if (frame.length != 0) std::memcpy(buffer.data() + sizeof frame, payload, frame.length);
+  count_unpublished();
   return true;
 }
 
-bool EffectRouter::put_message(const EffectHeader& effect) {
-  const std::span frame(reinterpret_cast<const std::byte*>(&effect), effect_bytes(effect.length));
-  const std::uint32_t shard = receiving_shard(effect, shards_);
-  const std::uint32_t owner = executor_of(shard, options_.executors);
-  if (owner == options_.index) {
-    mailboxes_[pass_ % 2].add(shard, frame);
-  } else {
-    const Peer& peer = peers_[owner < options_.index ? owner : owner - 1];
-    const std::span<std::byte> buffer = peer.outbound->claim(frame.size());
-    if (buffer.empty()) return false;
-    std::memcpy(buffer.data(), frame.data(), frame.size());
-  }
-  backlog_.note_sent(outbox_.shard, effect);
+inline bool EffectRouter::put_message(const EffectHeader& effect, const Delivery& cause, std::uint32_t from) {
+  const std::uint32_t shard = effect.kind == EffectKind::send ? home_of(effect.target(), shards_).shard : cause.origin;
+  // The outcome of a call takes the request back to the caller, which has not kept a copy.
+  const auto request = effect.role == MessageRole::outcome ? cause.payload : std::span<const std::byte>{};
+  const std::size_t effect_size = effect.size();
+  const std::size_t bytes = offsetof(Envelope, effect) + effect_size + padded_bytes(request.size());
+  std::byte* const space = claim_message(shard, cause.cause_seq, bytes);
+  if (space == nullptr) return false;
+  auto& message = *reinterpret_cast<Envelope*>(space);
+  message.cause_seq = cause.cause_seq;
+  message.cause_time_ns = cause.stamp_ns;
+  message.session = cause.session;
+  message.request = cause.request;
+  message.principal = cause.principal;
+  message.sender_key = cause.target.key;
+  message.sender_type = cause.target.type;
+  message.origin = cause.origin;
+  message.shard = shard;
+  message.call_request_bytes = static_cast<std::uint32_t>(request.size());
+  std::memcpy(&message.effect, &effect, effect_size);
+  if (!request.empty())
+    std::memcpy(space + offsetof(Envelope, effect) + effect_size, request.data(), padded_bytes(request.size()));
+  backlog_.note_sent(from, cause.cause_seq, bytes, effect.trap != TrapKind::none);
+  if (!peers_.empty()) count_unpublished();
   return true;
 }
 
-void EffectRouter::publish() {
+/// Returns space for an Envelope to `shard`, or null if the ring to its executor is full.
+inline std::byte* EffectRouter::claim_message(std::uint32_t shard, std::uint64_t cause_seq, std::size_t bytes) {
+  const std::uint32_t owner = peers_.empty() ? options_.index : executor_of(shard, options_.executors);
+  if (owner == options_.index) return sending_->add(cause_seq, bytes);
+  const std::span<std::byte> buffer = peers_[owner < options_.index ? owner : owner - 1].outbound->claim(bytes);
+  return buffer.empty() ? nullptr : buffer.data();
+}
+
+inline void EffectRouter::count_unpublished() {
+  if (++unpublished_ == publish_interval) publish();
+}
+
+[[gnu::noinline]] void EffectRouter::publish() {
   for (ByteRing* ring : options_.replies) ring->publish();
   for (const Peer& peer : peers_) peer.outbound->publish();
   unpublished_ = 0;
 }
+
+// Requests that wait for a reply from another actor.
+
+inline void EffectRouter::await_reply(const Delivery& request) {
+  const Waiting waiting{request.session, request.request, request.origin, request.cause_seq};
+  if (is_durable(request.session)) {
+    waiting_.push_back(waiting);
+  } else if (request.session != 0) {
+    await_sessionless(waiting);
+  }
+}
+
+[[gnu::noinline]] void EffectRouter::await_sessionless(const Waiting& request) {
+  // Under backpressure, requests of different shards can run out of order.
+  sessionless_.insert(std::ranges::upper_bound(sessionless_, request.seq, {}, &Waiting::seq), request);
+}
+
+[[gnu::noinline]] void EffectRouter::mark_answered(const Delivery& cause) {
+  const auto found = std::ranges::lower_bound(sessionless_, cause.cause_seq, {}, &Waiting::seq);
+  if (found != sessionless_.end() && found->session == cause.session && found->request == cause.request)
+    found->is_answered = true;
+}
+
+bool EffectRouter::announce(const Envelope& deferred) {
+  std::byte* const space = claim_message(deferred.origin, 0, sizeof(Envelope));
+  if (space == nullptr) return false;
+  ::new (static_cast<void*>(space)) Envelope{.session = deferred.session,
+                                             .request = deferred.request,
+                                             .shard = deferred.origin,
+                                             .effect = {.kind = EffectKind::pending}};
+  ++progress_;
+  return true;
+}
+
+void EffectRouter::take_unanswered(std::vector<Waiting>& unanswered) {
+  if (sessions_.running() == 0) waiting_.clear();
+  if (waiting_.empty() && sessionless_.empty()) return;
+  announced_.clear();
+  for (const Mailbox::Entry& entry : received())
+    announced_.emplace_back(entry.message->session, entry.message->request, entry.message->shard);
+  std::ranges::sort(announced_);
+  const auto take = [&](const Waiting& each) {
+    if (std::ranges::binary_search(announced_, std::tuple(each.session, each.request, each.shard))) return false;
+    unanswered.push_back(each);
+    return true;
+  };
+  std::erase_if(waiting_, [&](const Waiting& each) {
+    return sessions_.find_running(each.session, each.request, each.shard) == nullptr || take(each);
+  });
+  std::ranges::sort(unanswered);  // The order must not depend on whether the requests came from a snapshot.
+  // A key that expired and was used again can be listed twice, but a snapshot lists it once.
+  const auto request_of = [](const Waiting& each) { return std::tuple(each.session, each.request, each.shard); };
+  unanswered.erase(std::ranges::unique(unanswered, {}, request_of).begin(), unanswered.end());
+  std::erase_if(sessionless_, [&](const Waiting& each) { return each.is_answered || take(each); });
+}
+
+// Passes.
 
 void EffectRouter::take_inbound() {
   for (Peer& peer : peers_) {
@@ -144,8 +264,8 @@ void EffectRouter::take_inbound() {
         peer.reports[peer.passes_closed % 2] = frame_at<PassReport>(frame);
         ++peer.passes_closed;
       } else {
-        const std::uint32_t shard = receiving_shard(frame_at<EffectHeader>(frame), shards_);
-        mailboxes_[peer.passes_closed % 2].add(shard, frame);
+        Mailbox& mailbox = mailboxes_[peer.passes_closed % 2];
+        std::memcpy(mailbox.add(frame_at<Envelope>(frame).cause_seq, frame.size()), frame.data(), frame.size());
       }
       peer.inbound->release();
       ++progress_;
@@ -155,6 +275,7 @@ void EffectRouter::take_inbound() {
 }
 
 bool EffectRouter::close_pass() {
+  if (peers_.empty()) return true;
   for (; next_report_ < peers_.size(); ++next_report_) {
     const std::span<std::byte> buffer = peers_[next_report_].outbound->claim(sizeof(PassReport));
     if (buffer.empty()) return false;
@@ -173,8 +294,8 @@ std::optional<PassReport> EffectRouter::finish_pass() {
     if (peer.passes_closed <= pass_) return std::nullopt;
     all.merge(peer.reports[pass_ % 2]);
   }
-  if (all.sent) mailboxes_[pass_ % 2].sort(all.out_of_order);
-  ++pass_;
+  if (all.sent) sending_->sort(all.out_of_order);
+  sending_ = &mailboxes_[++pass_ % 2];
   return all;
 }
 

@@ -1,25 +1,31 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Routes the output of one executor's handlers: replies go to the client I/O threads, and actor messages go to the
-/// executor that owns the target actor. It also receives the other executors' messages.
+/// Hashes and routes the output of one executor's handlers. Actor messages go to the executor that owns their target.
+/// A reply goes to the shard that received the request (its origin), which stores the first reply and sends it to the
+/// client's I/O thread. A request that no handler replies to gets an empty reply once its own messages are delivered.
 ///
 /// Executors exchange messages in synchronized steps, called passes (see backlog.hpp). At the end of a pass, each
 /// executor sends a PassReport to all others and waits for theirs, so all agree on whether another pass is needed.
 /// Applications that send no actor messages skip this barrier.
 ///
-/// No call blocks. Executor thread only.
+/// No call blocks. Output that cannot be routed yet is remembered, and must stay valid until flush() returns true.
+/// Until then, the executor must not run a handler or add output. Executor thread only.
 
 #include <cstddef>
 #include <cstdint>
 #include <optional>
 #include <span>
+#include <tuple>
 #include <vector>
 
+#include "lockstep/detail/delivery.hpp"
+#include "runtime/core/frames.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/backlog.hpp"
-#include "runtime/executor/session_manager.hpp"
+#include "runtime/executor/session_table.hpp"
+#include "runtime/executor/shard.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
@@ -32,22 +38,27 @@ class EffectRouter {
     bool has_sends = false;  ///< The application sends actor messages.
     MessageRings* message_rings = nullptr;
     std::vector<ByteRing*> replies = {};
+    RouteFilter own_routes = {};
   };
 
-  /// Replies and actor messages that are waiting to be sent.
-  struct Outbox {
-    std::span<const std::byte> effects = {};
-    std::uint32_t shard = 0;  ///< Shard that produced the effects.
-  };
+  EffectRouter(const Options& options, const Genesis& genesis, SessionTable& sessions, Backlog& backlog);
 
-  EffectRouter(const Options& options, const Genesis& genesis, SessionManager& session_manager, Backlog& backlog);
+  /// Routes the output of the handler that ran in `shard` for `cause`. `stored` is the record of the request, if it
+  /// is at hand.
+  void route(std::span<const std::byte> effects, const Delivery& cause, Shard& shard, StoredReply* stored = nullptr);
+  /// Like route(), for the first handler of a client's request. Also ensures that the request gets a reply.
+  void route_request(std::span<const std::byte> effects, const Delivery& request, Shard& shard,
+                     StoredReply* stored = nullptr);
 
-  /// Queues effects, which must stay valid until flush() returns true. The previous effects must have been flushed.
-  void post(const Outbox& outbox) { outbox_ = outbox; }
-  /// Delivers the posted effects. Returns false if a ring is full; the caller must retry.
-  [[nodiscard]] bool flush();
-  [[nodiscard]] bool is_flushed() const { return outbox_.effects.empty(); }
-  /// Makes the delivered effects visible to other threads.
+  /// Sends a reply that is neither stored nor hashed, such as that of a query.
+  void send_reply(const Recipient& to, std::uint64_t request, const EffectHeader& reply);
+  /// Sends a frame that has no payload.
+  void send_notice(const ReplyFrame& frame) { send(frame, nullptr); }
+
+  /// Routes the remembered output. Returns false if some is left, because a ring is full or another executor is behind.
+  [[nodiscard]] bool flush() { return !is_blocked_ || unblock(); }
+  [[nodiscard]] bool is_flushed() const { return !is_blocked_; }
+  /// Makes the routed output visible to other threads.
   void publish();
   /// Moves the messages received from other executors into the local mailboxes.
   void take_inbound();
@@ -56,42 +67,83 @@ class EffectRouter {
   [[nodiscard]] bool close_pass();
   /// Returns nullopt until all executors have called close_pass(). Then returns their merged reports.
   [[nodiscard]] std::optional<PassReport> finish_pass();
-  /// Returns the actor messages that arrived in the last exchange between executors (the previous pass), in delivery
-  /// order. Call clear_received() before close_pass().
+  /// Returns the messages of the previous pass, in delivery order. Call clear_received() before close_pass().
   [[nodiscard]] std::span<const Mailbox::Entry> received() const { return mailboxes_[(pass_ - 1) % 2].entries(); }
   void clear_received() { mailboxes_[(pass_ - 1) % 2].clear(); }
 
-  /// Returns a count of the replies, actor messages and PassReports sent or received. A change shows progress.
+  /// Tells the origin of a deferred message that its request may still get a reply. Returns false if a ring is full.
+  [[nodiscard]] bool announce(const Envelope& deferred);
+  /// A client's request whose handler sent messages and no reply.
+  struct Waiting {
+    std::uint64_t session = 0;
+    std::uint64_t request = 0;
+    std::uint32_t shard = 0;
+    std::uint64_t seq = 0;
+    bool is_answered = false;  ///< Used only for a request without a durable session.
+    friend auto operator<=>(const Waiting&, const Waiting&) = default;
+  };
+  /// Adds a running request from a snapshot.
+  void restore_waiting(const Waiting& request) { waiting_.push_back(request); }
+  /// Call at the end of a batch, when received() holds the announcements of all executors. Appends to `unanswered` the
+  /// requests that can no longer get a reply from a handler. Pass each to route_request(), with no effects.
+  void take_unanswered(std::vector<Waiting>& unanswered);
+
+  /// Returns a count that grows whenever blocked output is routed, or a ring is written or read between handlers.
   [[nodiscard]] std::uint64_t progress() const { return progress_; }
 
  private:
-  /// The rings to and from another executor. Executors exchange actor messages in steps called passes (see
-  /// backlog.hpp). `passes_closed` counts the passes that the other executor has finished.
+  /// The rings to and from another executor. `passes_closed` counts the passes that it has finished.
   struct Peer {
     ByteRing* inbound = nullptr;
     ByteRing* outbound = nullptr;
     std::uint64_t passes_closed = 0;
     PassReport reports[2] = {};  ///< The last two PassReports from the other executor. Pass N uses element N % 2.
   };
+  struct UnsentFrame {
+    ReplyFrame frame;
+    const std::byte* payload;
+  };
+  struct UnroutedEffects {
+    std::span<const std::byte> effects = {};
+    Delivery cause = {};
+    Shard* shard = nullptr;
+  };
 
-  [[nodiscard]] bool put(const EffectHeader& effect);
-  [[nodiscard]] bool put_session_reply(const EffectHeader& effect);
-  [[nodiscard]] bool put_frame(const SessionManager::Recipient& to, const EffectHeader& effect);
-  [[nodiscard]] bool put_message(const EffectHeader& effect);
+  [[nodiscard]] bool unblock();
+  void block(std::span<const std::byte> effects, const Delivery& cause, Shard& shard);
+  [[nodiscard]] bool put_reply(const EffectHeader& reply, const Delivery& cause, std::uint64_t hash,
+                               StoredReply* stored);
+  [[nodiscard]] bool put_message(const EffectHeader& effect, const Delivery& cause, std::uint32_t from);
+  [[nodiscard]] std::byte* claim_message(std::uint32_t shard, std::uint64_t cause_seq, std::size_t bytes);
+  void await_reply(const Delivery& request);
+  void await_sessionless(const Waiting& request);
+  void mark_answered(const Delivery& cause);
+  void send(const ReplyFrame& frame, const std::byte* payload);
+  [[nodiscard]] bool try_send(const ReplyFrame& frame, const std::byte* payload);
+  void count_unpublished();
 
   Options options_;
   std::uint32_t shards_;
-  SessionManager& session_manager_;
+  SessionTable& sessions_;
   Backlog& backlog_;
   std::vector<Peer> peers_;
-  Outbox outbox_;
   std::uint32_t unpublished_ = 0;
   std::uint64_t progress_ = 0;
 
-  // Number of the current pass, that is, of message exchanges between the executors (see backlog.hpp). Messages sent in
-  // pass n are buffered in mailbox n mod 2 and delivered in pass n + 1.
+  bool is_blocked_ = false;
+  std::vector<UnsentFrame> unsent_;  // Precede unrouted_.
+  UnroutedEffects unrouted_;
+
+  std::vector<Waiting> waiting_;  // Requests of durable sessions. Most have got their reply by the end of the batch.
+  // The other requests, sorted by seq. They are not replicated, because their connections do not survive a restart.
+  std::vector<Waiting> sessionless_;
+  // Scratch space: the session, number and shard of each request that has a deferred message.
+  std::vector<std::tuple<std::uint64_t, std::uint64_t, std::uint32_t>> announced_;
+
+  // Messages sent in pass n are buffered in mailbox n mod 2 and delivered in pass n + 1.
   std::uint64_t pass_ = 0;
-  Mailbox mailboxes_[2] = {Mailbox(shards_), Mailbox(shards_)};
+  Mailbox mailboxes_[2];
+  Mailbox* sending_ = &mailboxes_[0];
   std::size_t next_report_ = 0;
 };
 

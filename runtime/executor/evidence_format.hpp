@@ -25,12 +25,12 @@ namespace lockstep {
 
 /// Size of the region at the start of an actor's arena whose changes are left out of the evidence. The region holds
 /// lockstep's own bookkeeping, such as counters and the time of the actor's last handler call.
-inline constexpr std::uint64_t unrecorded_prefix_bytes = sizeof(ArenaHeader) + offsetof(ActorHeader, timer_slots);
+inline constexpr std::uint64_t unrecorded_prefix_bytes = sizeof(ArenaHeader) + sizeof(ActorHeader);
 
 struct EvidenceHeader {
   Digest checksum = {};  ///< XXH3-128 of the rest of the file.
   std::uint64_t file_magic = magic("LKSTEVID");
-  std::uint32_t version = 1;
+  std::uint32_t version = 2;
   std::uint32_t host_bytes = 0;  ///< Size of the host description, which consists of lines `NAME=VALUE`.
   std::uint64_t node = 0;
   std::uint64_t first_batch = 0;  ///< The file has every EvidenceRecord of batches first_batch to last_batch.
@@ -38,17 +38,28 @@ struct EvidenceHeader {
 };
 static_assert(sizeof(EvidenceHeader) == 56 && offsetof(EvidenceHeader, node) == 32);
 
+/// Returns the 64 bits of a hash that the evidence stores.
+[[nodiscard]] constexpr std::uint64_t folded(const Digest& hash) {
+  return hash.low + hash.high;
+}
+
+/// Describes a copy of a handler's output and undo log:
+///
+///     | effects | old actor struct | UndoLog::Entry, old units | ... | new actor struct | new units | ... |
+struct EvidenceStep {
+  std::uint16_t effect_bytes = 0;
+  std::uint16_t struct_bytes = 0;  ///< Size of each copy of the actor struct. May be 0.
+};
+
 struct EvidencePart {
   enum class Kind : std::uint8_t {
-    /// A write to the arena: the old bytes, followed by the new bytes. If a record has several writes to one range, the
-    /// last one listed holds the bytes from before the handler ran.
-    write,
-    fill,             ///< Only the new bytes, because the old bytes were all zero.
-    effect,           ///< An EvidenceEffect, then the payload. A payload that does not fit is omitted.
+    step,             ///< An EvidenceStep's data. `at` holds that struct instead of an offset.
+    fill,             ///< Only the new bytes of a range, because the old bytes were all zero.
+    effect,           ///< One effect, or only its EffectHeader if the payload did not fit.
     omitted_effects,  ///< XXH3-64 of the effects that did not fit in the record.
     omitted_writes,   ///< XXH3-64 of the new bytes that did not fit in the record.
-    page_hash,        ///< Low 64 bits of the hash of a page.
-    actor_hash,       ///< Low 64 bits of the hash of the actor's whole arena.
+    page_hash,        ///< Hash of a page, folded to 64 bits.
+    actor_hash,       ///< Hash of the actor's whole arena, folded to 64 bits.
     page,             ///< Contents of a page when the evidence file was saved.
     corrupt_page,     ///< Marks a page that did not match its checksum. This kind carries no data.
   };
@@ -64,30 +75,6 @@ struct EvidencePart {
   }
 };
 static_assert(sizeof(EvidencePart) == 8);
-
-/// Describes one recorded output of a handler, such as a reply or a message to an actor. The payload follows it.
-struct EvidenceEffect {
-  std::uint32_t length;
-  EffectKind kind;
-  std::uint8_t detail;
-  TrapKind trap;
-  std::uint32_t message_type;
-  std::uint32_t target_type;
-  std::uint64_t target_key;
-};
-static_assert(sizeof(EvidenceEffect) == 24 && offsetof(EvidenceEffect, message_type) == 8);
-
-/// Iterates over EvidenceRecords or EvidenceParts that are stored back to back. Does not validate their sizes.
-template <class Item>
-struct PackedItems {
-  std::span<const std::byte> rest;
-
-  [[nodiscard]] PackedItems begin() const { return *this; }
-  [[nodiscard]] std::default_sentinel_t end() const { return {}; }
-  bool operator==(std::default_sentinel_t) const { return rest.empty(); }
-  const Item& operator*() const { return *reinterpret_cast<const Item*>(rest.data()); }
-  void operator++() { rest = rest.subspan((**this).size()); }
-};
 
 struct EvidenceRecord {
   static constexpr std::uint16_t has_unrecorded_writes = 1;

@@ -2,11 +2,11 @@
 #include "runtime/executor/evidence_recorder.hpp"
 
 #include <algorithm>
+#include <bit>
 #include <cstring>
 #include <set>
 #include <utility>
 
-#include "base/prefetch.hpp"
 #include "runtime/executor/actor_host.hpp"
 
 namespace lockstep {
@@ -18,6 +18,19 @@ using PartKind = EvidencePart::Kind;
 /// actor struct. Each section may use this many bytes, plus any that the earlier sections left unused.
 constexpr std::size_t record_share_bytes = 64U << 10U;
 constexpr std::size_t max_evidence_record_bytes = 3 * record_share_bytes + 128;
+
+/// A handler's record is one EvidenceStep if its undo log and effects, and its actor struct, are at most this large.
+constexpr std::size_t max_copied_bytes = record_share_bytes / 2;
+constexpr std::size_t max_copied_struct_bytes = 512;
+
+bool has_grown(const Arena& arena) {
+  return arena.has_used_allocator() && arena.header().high_water_bytes != arena.old_header().high_water_bytes;
+}
+
+/// Returns true if the undo log of a step that used the allocator has the old bytes of all its changes.
+[[gnu::noinline]] bool is_logged_in_full(const Arena& arena) {
+  return !has_grown(arena) && !arena.has_disposals() && !arena.undo_log().has_zeros();
+}
 
 EvidencePart part_header(PartKind kind, std::uint64_t offset, std::size_t bytes) {
   return {static_cast<std::uint32_t>(offset / 16), static_cast<std::uint32_t>(bytes << 8U | std::to_underlying(kind))};
@@ -33,32 +46,56 @@ class PartWriter {
   explicit PartWriter(std::byte* start) : top_(start), end_(start + record_share_bytes) {}
 
   void add_effects(std::span<const std::byte> effects) {
-    while (!effects.empty()) {
-      const auto& effect = *reinterpret_cast<const EffectHeader*>(effects.data());
-      const EvidenceEffect head{effect.length,       effect.kind,        effect.detail,    effect.trap,
-                                effect.message_type, effect.target_type, effect.target_key};
-      std::size_t bytes = effect_bytes(effect.length) - sizeof effect;
-      if (!fits(sizeof head + bytes)) omit(effects.data(), sizeof effect + std::exchange(bytes, 0));
-      if (fits(sizeof head)) {
-        put(part_header(PartKind::effect, 0, sizeof head + bytes));
-        put(head);
-        put_units(effects.data() + sizeof effect, bytes);
-      }
-      effects = effects.subspan(effect_bytes(effect.length));
+    for (const EffectHeader& effect : Effects{effects}) {
+      const auto* const bytes = reinterpret_cast<const std::byte*>(&effect);
+      const bool is_whole = fits(effect.size());
+      if (!is_whole) omit(bytes, effect.size());
+      if (fits(sizeof effect)) add(PartKind::effect, 0, {bytes, is_whole ? effect.size() : sizeof effect});
     }
     if (omitted_ != 0) add_hash(PartKind::omitted_effects, 0, std::exchange(omitted_, 0));
   }
 
-  void add_writes(const Arena& arena, const WriteBarrier& barrier) {
+  /// Calls on_omitted(offset, bytes) for each range that does not fit.
+  void add_writes(const Arena& arena, const auto& on_omitted) {
+    const auto add_write = [&](std::uint64_t offset, const std::byte* old, const std::byte* now, std::size_t bytes) {
+      if (!fits(2 * bytes + sizeof(UndoLog::Entry))) {
+        omit(now, bytes);
+        return on_omitted(offset, bytes);
+      }
+      if (old == nullptr) return add(PartKind::fill, offset, {now, bytes});
+      put(part_header(PartKind::step, 0, sizeof(UndoLog::Entry) + 2 * bytes));
+      put(UndoLog::Entry{static_cast<std::uint32_t>(offset / 16), static_cast<std::uint32_t>(bytes)});
+      top_ = std::copy_n(now, bytes, std::copy_n(old, bytes, top_));
+    };
+    // Copy new blocks in parts of a fixed size, so that all nodes produce the same record. The blocks may not be
+    // contiguous in memory, and their layout differs between processes.
+    const auto add_former_zeros = [&](std::uint64_t offset, std::uint64_t end) {
+      for (std::byte joined[1024]; offset < end; offset += sizeof joined) {
+        const std::uint64_t bytes = std::min(sizeof joined, end - offset);
+        for (std::uint64_t at = 0; at < bytes; at += 16) std::memcpy(joined + at, arena.at_offset(offset + at), 16);
+        add_write(offset, nullptr, joined, bytes);
+      }
+    };
     end_ += record_share_bytes;
-    if (barrier.old_image_bytes() != arena.header().high_water_bytes) add_growth(arena, barrier.old_image_bytes());
-    barrier.for_each_saved([&](std::uint64_t offset, std::size_t bytes, const std::byte* old) {
-      if (offset == sizeof(ArenaHeader) && old == barrier.oldest_saved())
-        return add_struct(old, arena.first_block_data(), bytes);
-      add_write(offset, old, arena.at_offset(offset), bytes);
+    if (const std::uint64_t end = arena.header().high_water_bytes; has_grown(arena)) {
+      add_former_zeros(end - 16, end);  // This comes first, so that even a full record shows the arena's new size.
+      arena.for_each_fresh(add_former_zeros);
+    }
+    arena.undo_log().for_each([&](const UndoLog::Entry& entry) {
+      if (entry.is_zeros()) return add_former_zeros(entry.offset(), entry.offset() + entry.bytes());
+      add_write(entry.offset(), entry.old(), arena.at_offset(entry.offset()), entry.bytes());
     });
+    end_ += record_share_bytes;
+    const std::span<const std::byte> old = arena.undo_log().root();
+    const std::byte* const now = arena.first_block_data();
+    for (std::size_t at = sizeof(ActorHeader); at < old.size(); at += 16)
+      if (std::memcmp(&old[at], now + at, 16) != 0) add_write(sizeof(ArenaHeader) + at, &old[at], now + at, 16);
   }
 
+  void add(PartKind kind, std::uint64_t offset, std::span<const std::byte> data) {
+    put(part_header(kind, offset, data.size()));
+    std::memcpy(std::exchange(top_, top_ + data.size()), data.data(), data.size());
+  }
   void add_hash(PartKind kind, std::uint64_t offset, std::uint64_t hash) {
     put(part_header(kind, offset, sizeof hash));
     put(hash);
@@ -75,46 +112,11 @@ class PartWriter {
   }
 
  private:
-  /// Records the handler's changes to the actor struct, which is the arena's first block. Finds them by comparing the
-  /// old and new contents, 16 bytes at a time.
-  void add_struct(const std::byte* old, const std::byte* now, std::size_t bytes) {
-    end_ += record_share_bytes;
-    for (std::size_t at = unrecorded_prefix_bytes - sizeof(ArenaHeader); at < bytes; at += 16)
-      if (std::memcmp(old + at, now + at, 16) != 0) add_write(sizeof(ArenaHeader) + at, old + at, now + at, 16);
-  }
-
-  /// Records the bytes by which the arena grew, starting at `offset`. The last 16 bytes are recorded first, so that the
-  /// record shows the arena's new size even if it runs out of room.
-  void add_growth(const Arena& arena, std::uint64_t offset) {
-    constexpr std::uint64_t part_bytes = 1024;
-    const std::uint64_t end = arena.header().high_water_bytes - 16;
-    add_write(end, nullptr, arena.at_offset(end), 16);
-    // Copy the data into fixed-size parts, so that all nodes produce the same record. The new blocks may not be
-    // contiguous in memory, and their layout differs between processes.
-    std::byte joined[part_bytes];
-    while (offset < end) {
-      const std::uint64_t bytes = std::min(part_bytes, end - offset);
-      for (std::uint64_t at = 0; at < bytes; at += 16) std::memcpy(joined + at, arena.at_offset(offset + at), 16);
-      add_write(std::exchange(offset, offset + bytes), nullptr, joined, bytes);
-    }
-  }
-
-  void add_write(std::uint64_t offset, const std::byte* old, const std::byte* now, std::size_t bytes) {
-    if (!fits(2 * bytes)) return omit(now, bytes);
-    put(old == nullptr ? part_header(PartKind::fill, offset, bytes) : part_header(PartKind::write, offset, 2 * bytes));
-    if (old != nullptr) put_units(old, bytes);
-    put_units(now, bytes);
-  }
-
   [[nodiscard]] bool fits(std::size_t bytes) const {
     return sizeof(EvidencePart) + bytes <= static_cast<std::size_t>(end_ - top_);
   }
   void omit(const std::byte* data, std::size_t bytes) { omitted_ = xxh3_64({data, bytes}, omitted_); }
   void put(const auto& value) { std::memcpy(std::exchange(top_, top_ + sizeof value), &value, sizeof value); }
-  void put_units(const std::byte* data, std::size_t bytes) {
-    std::byte* const to = std::exchange(top_, top_ + bytes);
-    for (std::size_t at = 0; at < bytes; at += 16) std::memcpy(to + at, data + at, 16);
-  }
 
   std::byte* top_;
   std::byte* end_;
@@ -132,7 +134,7 @@ class PageCopier {
     std::set<Address> actors;
     for (const auto chunk : evidence_.chunks) {
       for (const EvidenceRecord& record : PackedItems<EvidenceRecord>{chunk}) {
-        if (record.batch() <= batch || record.is_invocation()) continue;
+        if (record.batch() <= batch) continue;
         actors.insert(record.actor());
         for (const EvidencePart& part : record.parts())
           if (part.kind() == PartKind::page_hash) copy(record.actor(), part.offset() / page_bytes);
@@ -149,8 +151,10 @@ class PageCopier {
     if (actor == nullptr) return;
     const std::uint64_t pages = std::min(page_count(actor->arena->image().size()), pages_to_hash_);
     pages_to_hash_ -= pages;
+    const ShardMemory& memory = host_.shard_of(address).memory;
+    const std::uint32_t index = memory.find(address);
     for (std::uint64_t page = 0; page < pages; ++page)
-      if (!host_.shard_of(address).matches_hash(address, page)) copy(address, page);
+      if (!memory.is_intact(index, page)) copy(address, page);
   }
 
   void copy(const Address& address, std::uint64_t page) {
@@ -185,7 +189,7 @@ EvidenceRecorder::EvidenceRecorder(ActorHost& host, std::size_t ring_bytes, std:
 
 void EvidenceRecorder::attach(EvidenceRecorder* recorder) {
   host_.record_to(recorder);
-  for (const std::uint32_t shard : host_.owned()) host_.shard(shard).memory().observe_hashes(recorder);
+  for (const std::uint32_t shard : host_.owned()) host_.shard(shard).memory.observe_hashes(recorder);
 }
 
 /// Switches recording to a new, empty ring buffer, and returns the old buffer with its records. If the allocation
@@ -199,7 +203,7 @@ RecordedEvidence EvidenceRecorder::start_ring(std::uint64_t last_batch) {
   return other;
 }
 
-void EvidenceRecorder::open_chunk(std::size_t number) {
+[[gnu::noinline]] void EvidenceRecorder::open_chunk(std::size_t number) {
   chunk_ = number % ring_.chunks.size();
   ring_.first_batch = std::max(ring_.first_batch, newest_batch_[chunk_] + 1);
   top_ = &ring_.memory[chunk_ * chunk_bytes];
@@ -219,49 +223,98 @@ inline EvidenceRecord& EvidenceRecorder::open_record(const InvocationInfo& info)
   return *new (std::exchange(top_, top_ + sizeof(EvidenceRecord))) EvidenceRecord{.info = info};
 }
 
-[[gnu::flatten]] void EvidenceRecorder::record(const InvocationInfo& info, const Actor& actor,
-                                               const WriteBarrier& barrier, TrapKind trap,
-                                               std::span<const std::byte> effects) {
-  EvidenceRecord& header = open_record(info);
-  header.trap = trap;
-  PartWriter parts(top_);
-  if (trap == TrapKind::none) {
-    parts.add_effects(effects);
-    parts.add_writes(*actor.arena, barrier);
-    if (barrier.has_disposals()) header.flags |= EvidenceRecord::has_unrecorded_writes;
-    if (actor.header().stopped != 0) header.flags |= EvidenceRecord::stopped_actor;
+void EvidenceRecorder::record(const InvocationInfo& info, const Arena& arena, std::span<const std::byte> effects) {
+  EvidenceRecord& record = open_record(info);
+  const UndoLog& log = arena.undo_log();
+  const std::byte* const root = arena.first_block_data();
+  const std::size_t struct_bytes = log.root().size() - sizeof(ActorHeader);
+  if (log.contents().size() + effects.size() > max_copied_bytes || struct_bytes > max_copied_struct_bytes ||
+      reinterpret_cast<const ActorHeader*>(root)->stopped != 0 ||
+      (arena.has_used_allocator() && !is_logged_in_full(arena))) [[unlikely]]
+    return record_in_parts(record, arena, effects);
+  auto& part = *reinterpret_cast<EvidencePart*>(&record + 1);
+  part.at = std::bit_cast<std::uint32_t>(
+      EvidenceStep{static_cast<std::uint16_t>(effects.size()), static_cast<std::uint16_t>(struct_bytes)});
+  std::byte* top = reinterpret_cast<std::byte*>(&part + 1);
+  const auto append = [&](const std::byte* from, std::size_t bytes) {
+    std::memcpy(std::exchange(top, top + bytes), from, bytes);
+  };
+  append(effects.data(), effects.size());
+  append(log.contents().data() + sizeof(ActorHeader), log.contents().size() - sizeof(ActorHeader));
+  append(arena.first_block_data() + sizeof(ActorHeader), struct_bytes);
+  const std::byte* const base = arena.first_block_data() - sizeof(ArenaHeader);
+  for (const UndoLog::Entry *entry = log.first_entry(), *const end = log.end_entry(); entry != end;) {
+    const std::byte* const now = base + entry->offset();
+    const std::size_t bytes = entry->length;
+    entry = reinterpret_cast<const UndoLog::Entry*>(entry->old() + bytes);
+    std::size_t at = 0;
+    do {
+      std::memcpy(top + at, now + at, 16);
+      asm("" : "+r"(at));  // Keeps the compiler from turning the loop into a call.
+    } while ((at += 16) != bytes);
+    top += bytes;
   }
-  top_ = parts.finish(header);
-  // Prefetch the space of later records. The ring is larger than the CPU caches, so each write would otherwise miss.
-  for (std::size_t ahead = 1024; ahead < 1024 + 384; ahead += 64) prefetch_for_write(top_ + ahead);
+  record.bytes = static_cast<std::uint32_t>(top - reinterpret_cast<std::byte*>(&record));
+  part.bytes_and_kind = part_header(PartKind::step, 0, record.bytes - sizeof record - sizeof part).bytes_and_kind;
+  top_ = top;
+}
+
+[[gnu::noinline]] void EvidenceRecorder::record_trap(const InvocationInfo& info, TrapKind trap) {
+  EvidenceRecord& record = open_record(info);
+  record.trap = trap;
+  record.bytes = sizeof record;
+}
+
+[[gnu::noinline]] void EvidenceRecorder::record_in_parts(EvidenceRecord& record, const Arena& arena,
+                                                         std::span<const std::byte> effects) {
+  PartWriter parts(top_);
+  parts.add_effects(effects);
+  parts.add_writes(arena, [&](std::uint64_t offset, std::size_t bytes) {
+    for (std::uint64_t page = offset / page_bytes; page * page_bytes < offset + bytes; ++page)
+      unexplained_pages_.emplace(record.actor(), page);
+  });
+  if (arena.has_disposals()) record.flags |= EvidenceRecord::has_unrecorded_writes;
+  if (reinterpret_cast<const ActorHeader*>(arena.first_block_data())->stopped != 0)
+    record.flags |= EvidenceRecord::stopped_actor;
+  top_ = parts.finish(record);
 }
 
 void EvidenceRecorder::record_corrupt_page(const Address& actor, std::uint64_t page) {
-  EvidenceRecord& header = open_record(actor_in_batch(actor, batch_));
+  EvidenceRecord& record = open_record(actor_in_batch(actor, batch_));
   new (top_) EvidencePart(part_header(PartKind::corrupt_page, page * page_bytes, 0));
-  top_ = PartWriter(top_ + sizeof(EvidencePart)).finish(header);
+  top_ = PartWriter(top_ + sizeof(EvidencePart)).finish(record);
+  unexplained_pages_.emplace(actor, page);
 }
 
-void EvidenceRecorder::on_page_hashed(std::span<const std::byte> image, std::uint64_t page, std::uint64_t hash) {
-  add_hash(image, PartKind::page_hash, page, hash);
-}
-
-void EvidenceRecorder::on_image_hashed(std::span<const std::byte> image, const Digest& hash) {
-  add_hash(image, PartKind::actor_hash, 0, hash.low);
-  hashes_ = nullptr;
-}
-
-void EvidenceRecorder::add_hash(std::span<const std::byte> image, PartKind kind, std::uint64_t page,
-                                std::uint64_t hash) {
-  if (hashes_ == nullptr || top_ > last_start_)
-    hashes_ =
-        &open_record(actor_in_batch(reinterpret_cast<const ActorHeader*>(&image[sizeof(ArenaHeader)])->self, batch_));
-  PartWriter parts(top_);
-  parts.add_hash(kind, page * page_bytes, hash);
-  top_ = parts.finish(*hashes_);
+/// Records the hash of an actor, of the pages of its head, and of its unexplained pages.
+void EvidenceRecorder::on_hashed(const ShardMemory& memory, std::uint32_t index, std::uint64_t head_bytes) {
+  const Address actor = memory.owner_of(index);
+  const bool has_stopped =
+      reinterpret_cast<const ActorHeader*>(&memory.image(index)[sizeof(ArenaHeader)])->stopped != 0;
+  EvidenceRecord* record = nullptr;
+  const auto add_hash = [&](PartKind kind, std::uint64_t page, const Digest& hash) {
+    if (has_stopped) return;
+    if (record == nullptr || top_ > last_start_) record = &open_record(actor_in_batch(actor, batch_));
+    PartWriter parts(top_);
+    parts.add_hash(kind, page * page_bytes, folded(hash));
+    top_ = parts.finish(*record);
+  };
+  const auto add_page = [&](std::uint64_t page) {
+    if (page < page_count(memory.image(index).size()))
+      add_hash(PartKind::page_hash, page, to_digest(memory.sum_of(index, page)));
+  };
+  for (std::uint64_t page = 0; page < page_count(head_bytes); ++page) add_page(page);
+  for (auto at = unexplained_pages_.lower_bound({actor, 0}); at != unexplained_pages_.end() && at->first == actor;
+       at = unexplained_pages_.erase(at))
+    add_page(at->second);
+  add_hash(PartKind::actor_hash, 0, memory.digest_of(index));
 }
 
 RecordedEvidence EvidenceRecorder::take(std::optional<std::uint64_t> pages_after) {
+  // PageCopier needs current hashes. Recording them could overwrite the oldest records.
+  attach(nullptr);
+  for (const std::uint32_t shard : host_.owned()) host_.shard(shard).memory.digest();
+  attach(this);
   close_chunk();
   const auto oldest = static_cast<std::ptrdiff_t>(chunk_ + 1);
   RecordedEvidence taken = start_ring(ring_.last_batch);

@@ -2,9 +2,9 @@
 #pragma once
 
 /// Records an executor's recent activity, for diagnosing divergence between replicas: the writes and output of each
-/// handler call, and each page hash and actor hash that the executor computes. This data ("evidence", see
-/// evidence_format.hpp) is kept in a ring of fixed-size chunks. Recording does not allocate. Executor thread only,
-/// except for request().
+/// handler call, and the hash of each changed actor whenever its shard is hashed. This data ("evidence", see
+/// evidence_format.hpp) is kept in a ring of fixed-size chunks. Recording allocates only for a handler whose writes do
+/// not fit its record. Executor thread only, except for request().
 
 #include <atomic>
 #include <cstddef>
@@ -12,6 +12,7 @@
 #include <future>
 #include <memory>
 #include <optional>
+#include <set>
 #include <span>
 #include <vector>
 
@@ -42,10 +43,10 @@ class EvidenceRecorder final : private HashObserver {
 
   void begin_batch(std::uint64_t batch) { batch_ = batch; }
   void end_batch() { ring_.last_batch = batch_; }
-  /// Records an invocation. Call before its writes are committed or rolled back.
-  void record(const InvocationInfo& info, const Actor& actor, const WriteBarrier& barrier, TrapKind trap,
-              std::span<const std::byte> effects);
-  /// Records that a page of an actor did not match its checksum.
+  /// Records an invocation that succeeded. Call before its writes are committed.
+  void record(const InvocationInfo& info, const Arena& arena, std::span<const std::byte> effects);
+  void record_trap(const InvocationInfo& info, TrapKind trap);
+  /// Records that a page of an actor did not match its checksum. Call before ShardMemory::rehash().
   void record_corrupt_page(const Address& actor, std::uint64_t page);
 
   /// Returns everything recorded so far, and starts an empty recording. If `pages_after` names a batch, the result also
@@ -63,9 +64,8 @@ class EvidenceRecorder final : private HashObserver {
  private:
   static constexpr std::size_t chunk_bytes = 1U << 20U;
 
-  void on_page_hashed(std::span<const std::byte> image, std::uint64_t page, std::uint64_t hash) override;
-  void on_image_hashed(std::span<const std::byte> image, const Digest& hash) override;
-  void add_hash(std::span<const std::byte> image, EvidencePart::Kind kind, std::uint64_t page, std::uint64_t hash);
+  void on_hashed(const ShardMemory& memory, std::uint32_t index, std::uint64_t head_bytes) override;
+  void record_in_parts(EvidenceRecord& record, const Arena& arena, std::span<const std::byte> effects);
 
   void attach(EvidenceRecorder* recorder);
   RecordedEvidence start_ring(std::uint64_t last_batch);
@@ -78,7 +78,8 @@ class EvidenceRecorder final : private HashObserver {
   std::byte* top_ = nullptr;  // End of the newest record.
   // Highest address in the current chunk at which a record of maximum size still fits.
   std::byte* last_start_ = nullptr;
-  EvidenceRecord* hashes_ = nullptr;  // The record that collects the hashes of the actor being hashed, or null.
+  // Pages with changes that no record shows. Their hashes are recorded with the next hash of their actor.
+  std::set<std::pair<Address, std::uint64_t>> unexplained_pages_;
   std::uint64_t batch_;
   std::size_t chunk_ = 0;
   std::vector<std::uint64_t> newest_batch_;  // For each chunk of the ring buffer, the last batch recorded in it.

@@ -60,9 +60,9 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
              .max_batch_bytes = options.max_batch_bytes,
              .executors = options.executors,
              .last_index = options.last_index,
-             .sparse = options.sparse_slabs,
-             .shards = genesis.shards}),
+             .sparse = options.sparse_slabs}),
       collector_(genesis.shards, options.executors, genesis_digest(genesis)),
+      reply_store_(options.executors, options.slabs),
       due_(options.executors) {
   snapshots_.shards.resize(genesis.shards);
   if (options.executors > 1 && application.has_sends())
@@ -85,7 +85,8 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
       parts.queries.push_back(&queries(i, p));
     }
     parts.reads = reads_.get();
-    parts.pool = &pool_;
+    parts.own_routes = options.own_routes;
+    parts.reply_store = &reply_store_;
     parts.collector = &collector_;
     parts.due = &due_[i];
     parts.monitor = {.skips = options.skips,
@@ -127,12 +128,8 @@ Result<void> Execution::restore(SnapshotReader& snapshot) {
 
 std::map<std::uint64_t, std::int64_t> Execution::sessions() {
   std::map<std::uint64_t, std::int64_t> all;
-  for (const auto& executor : executors_) {
-    executor->for_each_session([&](std::uint64_t number, std::int64_t last_activity_ns) {
-      std::int64_t& latest = all.try_emplace(number, last_activity_ns).first->second;
-      latest = std::max(latest, last_activity_ns);
-    });
-  }
+  executors_[0]->sessions().for_each(
+      [&](std::uint64_t number, std::int64_t last_activity_ns) { all[number] = last_activity_ns; });
   return all;
 }
 

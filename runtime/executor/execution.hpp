@@ -38,6 +38,7 @@ class Execution {
     /// Snapshot settings for each executor. A `quota_bytes` of 0 disables snapshots.
     SnapshotCapture::Options capture{.quota_bytes = 0};
     std::uint64_t last_index = 0;  ///< Index of the last batch in the snapshot given to restore(), or 0.
+    RouteFilter own_routes = {};   ///< The connections that get replies.
     bool sparse_slabs = false;     ///< Only the used part of each batch buffer takes memory. Disables huge pages.
   };
 
@@ -64,6 +65,7 @@ class Execution {
   [[nodiscard]] ExecutorAgent& agent(std::uint32_t executor) { return *agents_[executor]; }
   [[nodiscard]] const Executor& executor(std::uint32_t executor) const { return *executors_[executor]; }
   [[nodiscard]] Executor& executor(std::uint32_t executor) { return *executors_[executor]; }
+  [[nodiscard]] std::span<const std::unique_ptr<Executor>> all_executors() { return executors_; }
   [[nodiscard]] TrapReporter& traps(std::uint32_t executor) { return executors_[executor]->traps(); }
   /// Returns the number of calls between actors whose answered() or failed() handler trapped and is waiting to be
   /// retried. Thread-safe.
@@ -116,6 +118,7 @@ class Execution {
   Options options_;
   BatchPool pool_;
   CheckpointCollector collector_;
+  SharedReplyStore reply_store_;
   std::optional<MessageRings> message_rings_;  // Present only if executors exchange messages.
   std::vector<NextDue> due_;
   std::vector<std::unique_ptr<ByteRing>> replies_;

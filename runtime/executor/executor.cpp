@@ -3,18 +3,56 @@
 
 #include <algorithm>
 
+#include "control_generated.h"
+#include "journal/format/snapshot_format.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "lockstep/wire.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
 
 namespace lockstep {
 namespace {
 
-InvocationKind invocation_kind(const Delivery& delivery) {
-  if (delivery.sender.type == 0) return InvocationKind::request;
-  if (delivery.is_outcome())
-    return delivery.failure == TrapKind::none ? InvocationKind::answered : InvocationKind::failed;
-  return delivery.is_timer ? InvocationKind::timer : InvocationKind::message;
+/// With fewer actors than this, their directory and heads probably stay in the CPU cache.
+constexpr std::uint64_t min_actors_to_prefetch = 2048;
+
+InvocationKind kind_of_outcome(const Delivery& outcome) {
+  return outcome.failure == TrapKind::none ? InvocationKind::answered : InvocationKind::failed;
+}
+
+wire::WireError rejection_of(Verdict verdict) {
+  switch (verdict) {
+    case Verdict::replied:  // The stored reply is corrupt.
+    case Verdict::lost:
+      return wire::WireError::reply_lost;
+    case Verdict::keys_full:
+      return wire::WireError::window;
+    case Verdict::mismatch:
+    case Verdict::stale:
+      return wire::WireError::stale;
+    case Verdict::no_session:
+      return wire::WireError::no_session;
+    default:
+      return wire::WireError::overload;
+  }
+}
+
+/// Returns true if a well-formed record starts at `at`, by the rules of RecordCursor. Execution ignores the rest of a
+/// batch otherwise, and `journal verify` reports it.
+bool is_record(const std::byte* at, const std::byte* end) {
+  if (at == end) return false;
+  const auto& header = *reinterpret_cast<const RecordHeader*>(at);
+  return record_bytes(header.length) <= static_cast<std::size_t>(end - at) &&
+         (header.length >= sizeof(RecordPrefix) || (header.flags & record_flag_prefix) == 0);
+}
+
+RecordView view_of(const RecordHeader& header) {
+  const std::span body(reinterpret_cast<const std::byte*>(&header + 1), header.length);
+  return {&header, body.subspan((header.flags & record_flag_prefix) != 0 ? sizeof(RecordPrefix) : 0)};
+}
+
+std::uint64_t digest_of_deferred(const Shard& shard) {
+  return shard.deferred.empty() ? 0 : xxh3_64(shard.deferred);
 }
 
 }  // namespace
@@ -23,14 +61,15 @@ Executor::Executor(const Options& options)
     : options_(options),
       monitor_(*options.application, options.genesis.shards, options.monitor),
       host_(*options.application, options.genesis, options.index, options.executors, monitor_),
-      session_manager_(host_, options.genesis),
+      sessions_(options.genesis, *options.reply_store, options.index, options.executors),
       backlog_(options.genesis),
       router_({.index = options.index,
                .executors = options.executors,
                .has_sends = options.application->has_sends(),
                .message_rings = options.message_rings,
-               .replies = options.replies},
-              options.genesis, session_manager_, backlog_),
+               .replies = options.replies,
+               .own_routes = options.own_routes},
+              options.genesis, sessions_, backlog_),
       reads_(options.reads, options.index, options.genesis.shards, host_, router_) {}
 
 bool Executor::step(const BatchView& batch, bool take_snapshot) {
@@ -41,11 +80,10 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
     take_snapshot_ = take_snapshot;
     begin(batch);
   }
-  // Call begin_batch() on every step, not once per batch. It records the current thread, and the executor can move to
-  // another thread between steps.
-  monitor_.begin_batch(batch_.index);
-  host_.environment().enter_thread();
-  while (!is_paused_ && router_.flush() && advance()) {
+  // The executor can move to another thread between steps.
+  const CurrentArena current = host_.enter_thread();
+  is_observed_ = observer_ != nullptr || pause_invocation_.is_valid() || host_.invocation_observer() != nullptr;
+  while (!must_stop() && advance()) {
     ++progress_;
     if (phase_ != Phase::idle) continue;
     router_.publish();
@@ -59,22 +97,25 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
 
 void Executor::begin(const BatchView& batch) {
   batch_ = *batch.header;
+  monitor_.begin_batch(batch_.index);
   reads_.begin_batch();
+  sessions_.begin_batch(batch);
   if (host_.recorder() != nullptr) host_.recorder()->begin_batch(batch_.index);
   is_checkpoint_ = is_checkpoint(batch, options_.genesis.checkpoint_interval);
   if (is_quiet(batch)) [[unlikely]] {
     phase_ = Phase::checkpoint;
     return;
   }
-  // An executor normally reads only its own records. If a replay must pause at a given record (pause_seq_), read all
-  // records, because that one may belong to another executor.
-  const bool reads_all = options_.pool == nullptr || pause_seq_ != 0;
-  records_ = {batch.payload, reads_all ? std::nullopt : options_.pool->records_for(batch_.index, options_.index)};
+  next_record_ = batch.payload.data();
+  records_end_ = next_record_ + batch.payload.size();
+  const bool prefetches = host_.actor_count() >= min_actors_to_prefetch;
+  prefetched_ = prefetches ? next_record_ : records_end_;
   batch_round_ = 0;
   due_.clear();
   next_due_ = 0;
-  while (host_.earliest_deadline_ns() <= batch_.first_time_ns) due_.push_back(host_.timers().pop());
-  phase_ = Phase::deferred;
+  for (TimerIndex& timers = host_.timers(); !timers.empty() && timers.earliest().deadline_ns <= batch_.first_time_ns;)
+    due_.push_back(timers.pop());
+  phase_ = !deferred_.empty() ? Phase::deferred : due_.empty() ? Phase::records : Phase::timers;
 }
 
 /// Runs one state machine step. Returns false if blocked.
@@ -86,8 +127,7 @@ bool Executor::advance() {
       run_deferred();
       return true;
     case Phase::timers:
-      run_timers();
-      return true;
+      return run_timers();
     case Phase::records:
       return run_records();
     case Phase::messages:
@@ -98,6 +138,8 @@ bool Executor::advance() {
       return close_pass();
     case Phase::await_peers:
       return await_peers();
+    case Phase::announce:
+      return announce();
     case Phase::settle:
       settle();
       return true;
@@ -107,142 +149,300 @@ bool Executor::advance() {
   return false;
 }
 
-void Executor::run_deferred() {
-  if (deferred_.empty()) {
-    phase_ = Phase::timers;
-    return;
-  }
-  Shard& shard = host_.shard(deferred_.back());
-  accept_frame(shard.number(), shard.deferred(), batch_.first_time_ns);
-  shard.drop_deferred();
-  if (shard.deferred().empty()) deferred_.pop_back();
-}
+// Requests.
 
-void Executor::run_timers() {
-  if (next_due_ == due_.size()) {
-    phase_ = Phase::records;
-    return;
-  }
-  const TimerIndex::Entry& entry = due_[next_due_++];
-  const std::uint32_t shard = home_of(entry.actor, options_.genesis.shards).shard;
-  if (backlog_.must_wait(shard)) return backlog_.add(shard, batch_.first_seq, entry);
-  run_timer(entry);
-}
-
-void Executor::run_timer(const TimerIndex::Entry& entry) {
-  std::optional<Delivery> timer = host_.take_timer(entry, batch_.first_time_ns);
-  if (!timer) return;
-  timer->is_timer = true;
-  timer->call = static_cast<std::uint64_t>(entry.id);
-  timer->cause_seq = batch_.first_seq;
-  timer->stamp_ns = batch_.first_time_ns;
-  const Home home = home_of(timer->target, options_.genesis.shards);
-  // The cascade_bytes limit applies to all the messages that one request or timer causes, identified by (cause_seq,
-  // request). All timers of a batch share a cause_seq, so give each timer a distinct `request`.
-  if (timer->session == 0) timer->request = home.hash + static_cast<std::uint64_t>(entry.id);
-  router_.post({deliver(*timer, home), home.shard});
-}
-
-bool Executor::run_records() {
-  for (auto rest = records_; const std::optional<RecordView> record = rest.next();) {
-    if (!reads_.run_before(record->header->seq, record->header->timestamp_ns)) return false;
-    records_ = rest;
-    switch (record->header->kind) {
-      case RecordKind::message:
-        accept_request(*record);
-        break;
-      case RecordKind::session_open:
-      case RecordKind::session_close:
-        router_.post({session_manager_.apply_record(*record)});
-        break;
-      case RecordKind::skip:
-      case RecordKind::genesis:
-      case RecordKind::barrier:
-      case RecordKind::membership:
-      case RecordKind::freeze:
-      case RecordKind::activate:
-      case RecordKind::abandon:
-        break;
+/// This is the path from a record to its reply. All that it calls is inlined, unless it is marked as noinline.
+[[gnu::noinline, gnu::flatten]] bool Executor::run_records() {
+  while (is_record(next_record_, records_end_)) {
+    const auto& header = *reinterpret_cast<const RecordHeader*>(next_record_);
+    __builtin_prefetch(next_record_ + 512);
+    __builtin_prefetch(next_record_ + 576);
+    if (next_record_ >= prefetched_) [[unlikely]]
+      prefetch_actors();
+    if (!reads_.run_before(header.seq, header.timestamp_ns)) return false;
+    if (header.kind != RecordKind::message) [[unlikely]] {
+      run_control_record(header);
+    } else if (!accept_request(header)) {
+      return false;
     }
-    if (record->header->seq == pause_seq_) [[unlikely]]
+    next_record_ += record_bytes(header.length);
+    if (header.seq == pause_seq_) [[unlikely]]
       is_paused_ = true;
-    if (is_paused_ || !router_.flush()) return false;
+    if (must_stop()) return false;
   }
-  if (!run_overtaken_reads()) return false;
   phase_ = backlog_.empty() ? Phase::close_pass : Phase::backlog;
   return true;
 }
 
-/// Runs the queued queries that are ordered before the batch's last record. Queries normally run just before the record
-/// that follows them, but this executor skips records that belong to other executors, so some may be left.
-bool Executor::run_overtaken_reads() {
-  return reads_.run_before(batch_.first_seq - 1 + batch_.record_count, batch_.last_time_ns);
+/// Starts loading the actors of the next few records into the cache, so that their cache misses overlap.
+[[gnu::noinline]] void Executor::prefetch_actors() {
+  struct {
+    const ShardMemory* memory;
+    const std::uint32_t* bucket;
+  } actors[16];
+  std::size_t count = 0;
+  for (prefetched_ = next_record_; count != std::size(actors) && is_record(prefetched_, records_end_);) {
+    const auto& header = *reinterpret_cast<const RecordHeader*>(prefetched_);
+    prefetched_ += record_bytes(header.length);
+    const Address target{header.actor_type, 0, header.key};
+    const std::uint32_t shard = home_of(target, options_.genesis.shards).shard;
+    if (!host_.owns(shard)) continue;
+    const ShardMemory& memory = host_.shard(shard).memory;
+    actors[count++] = {&memory, &memory.prefetch_bucket(target)};
+  }
+  for (const auto& [memory, bucket] : std::span(actors, count)) memory->prefetch_slot(*bucket);
+  for (const auto& [memory, bucket] : std::span(actors, count)) memory->prefetch_head(*bucket);
 }
 
 /// Runs a client request unless it is a duplicate. If the target shard is paused by backpressure, queues the request
-/// instead. The duplicate check comes first, so that it always happens in journal order.
-void Executor::accept_request(const RecordView& record) {
-  const RecordHeader& header = *record.header;
-  const Home home = home_of({header.actor_type, 0, header.key}, options_.genesis.shards);
-  if (!host_.owns(home.shard)) return;
-  if (is_durable(header.session) && !session_manager_.admit(header, home.shard))
-    return router_.post({session_manager_.admission_reply(), home.shard});
-  if (backlog_.must_wait(home.shard)) [[unlikely]] {
-    reads_.note_delayed(home.shard, header.seq);
-    return backlog_.add(home.shard, header.seq, record);
+/// instead. The duplicate check comes first, so that it always happens in journal order. Returns false if the request
+/// must be tried again.
+inline bool Executor::accept_request(const RecordHeader& header) {
+  const bool has_session = is_durable(header.session) && !is_keyed(header.session);
+  SessionTable::Session* const session = has_session ? sessions_.find(header.session) : nullptr;
+  if (session != nullptr) sessions_.acknowledge(*session, header);
+  const std::uint32_t number = home_of({header.actor_type, 0, header.key}, options_.genesis.shards).shard;
+  if (!host_.owns(number)) return true;
+  Shard& shard = host_.shard(number);
+  RequestAdmission admission;
+  if (session != nullptr) {
+    admission = sessions_.admit(*session, header, number);
+  } else if (is_durable(header.session)) {
+    admission = has_session ? RequestAdmission{Verdict::no_session} : sessions_.admit_keyed(view_of(header), number);
   }
-  run_request(header, record.payload, home);
+  if (admission.verdict != Verdict::fresh) [[unlikely]]
+    return answer_without_running(header, admission, shard);
+  if (backlog_.must_wait(number)) [[unlikely]] {
+    delay_request(header, number);
+  } else {
+    run_request(header, shard, admission.stored);
+  }
+  return true;
 }
 
-void Executor::run_request(const RecordHeader& header, std::span<const std::byte> payload, const Home& home) {
-  const Delivery delivery{.target = {header.actor_type, 0, header.key},
-                          .message_type = header.message_type,
-                          .payload = payload,
-                          .cause_seq = header.seq,
-                          .stamp_ns = header.timestamp_ns,
-                          .session = header.session,
-                          .request = header.request,
-                          .origin = home.shard,
-                          .principal = record_prefix(header).principal};
-  router_.post({session_manager_.settle(delivery, deliver(delivery, home)), home.shard});
+[[gnu::noinline]] void Executor::delay_request(const RecordHeader& header, std::uint32_t shard) {
+  reads_.note_delayed(shard, header.seq);
+  backlog_.add(shard, header.seq, view_of(header));
+}
+
+/// Answers a retry with its stored reply, or rejects a request. Returns false if the verdict is not known yet.
+[[gnu::noinline]] bool Executor::answer_without_running(const RecordHeader& header, RequestAdmission admission,
+                                                        Shard& shard) {
+  if (admission.verdict == Verdict::undecided) return false;
+  ++progress_;
+  if (admission.verdict == Verdict::attached) return true;
+  const SessionTable::Session* const session = sessions_.find(header.session);
+  const std::uint64_t route = session != nullptr         ? session->route
+                              : is_keyed(header.session) ? record_prefix(header).route
+                                                         : 0;
+  shard.add_effect(xxh3_64_of(header.seq, std::to_underlying(admission.verdict)));
+  if (const EffectHeader* const reply =
+          admission.verdict == Verdict::replied ? sessions_.load(*admission.stored, host_.stage()) : nullptr) {
+    router_.send_reply({route}, header.request, *reply);
+  } else {
+    router_.send_notice({.route = route,
+                         .request = header.request,
+                         .outcome = Outcome::rejected,
+                         .detail = std::to_underlying(rejection_of(admission.verdict))});
+  }
+  return true;
+}
+
+inline void Executor::run_request(const RecordHeader& header, Shard& shard, StoredReply* stored) {
+  Delivery& request = request_;  // The other fields keep their defaults.
+  request.target.type = header.actor_type;
+  request.target.key = header.key;
+  request.message_type = header.message_type;
+  request.origin = shard.number;
+  request.payload = view_of(header).payload;
+  request.cause_seq = header.seq;
+  request.stamp_ns = header.timestamp_ns;
+  request.session = header.session;
+  request.request = header.request;
+  request.principal = record_prefix(header).principal;
+  router_.route_request(deliver(request, shard, InvocationKind::request), request, shard, stored);
+}
+
+inline InvocationInfo Executor::next_invocation(const Delivery& delivery, const Shard& shard, InvocationKind kind) {
+  ++handlers_run_;
+  return {monitor_.next_id(shard.number), delivery.target.key,   delivery.cause_seq,
+          delivery.target.type,           delivery.message_type, kind};
+}
+
+inline std::span<const std::byte> Executor::deliver(const Delivery& delivery, Shard& shard, InvocationKind kind) {
+  if (is_observed_) [[unlikely]]
+    return deliver_observed(delivery, shard, kind);
+  return host_.deliver<false>(next_invocation(delivery, shard, kind), delivery, shard);
+}
+
+[[gnu::noinline]] std::span<const std::byte> Executor::deliver_observed(const Delivery& delivery, Shard& shard,
+                                                                        InvocationKind kind) {
+  const InvocationInfo info = next_invocation(delivery, shard, kind);
+  const ObservedDelivery observed{info.id, info.kind, batch_round_, delivery, host_};
+  if (observer_ != nullptr) observer_->begin_delivery(observed);
+  const std::span<const std::byte> effects = host_.invocation_observer() != nullptr
+                                                 ? host_.deliver<true>(info, delivery, shard)
+                                                 : host_.deliver<false>(info, delivery, shard);
+  if (observer_ != nullptr) observer_->end_delivery(observed, effects);
+  is_paused_ = info.id == pause_invocation_;
+  return effects;
+}
+
+void Executor::pause_after(std::uint64_t seq, const InvocationId& invocation) {
+  pause_seq_ = seq;
+  pause_invocation_ = invocation;
+  is_paused_ = false;
+}
+
+// Sessions.
+
+[[gnu::noinline]] void Executor::run_control_record(const RecordHeader& header) {
+  if (header.kind == RecordKind::session_open) open_session(view_of(header));
+  if (header.kind == RecordKind::session_close) close_session(view_of(header));
+}
+
+void Executor::open_session(const RecordView& record) {
+  const RecordHeader& header = *record.header;
+  const std::uint64_t secret = decode<control::SessionOpen>(record.payload.data()).secret();
+  const std::uint64_t route = header.request;
+  if (header.session == 0) {
+    const bool is_open = sessions_.open(header.seq, secret, route, header.timestamp_ns);
+    return notify(header.seq, route, is_open ? SessionEvent::opened : SessionEvent::rejected);
+  }
+  const std::optional<std::uint64_t> before = sessions_.resume(header.session, secret, route, header.timestamp_ns);
+  notify(header.session, route, before ? SessionEvent::resumed : SessionEvent::unknown);
+  if (before.value_or(route) != route) notify(header.session, *before, SessionEvent::moved);
+}
+
+void Executor::close_session(const RecordView& record) {
+  const RecordHeader& header = *record.header;
+  const bool is_goodbye =
+      decode<control::SessionClose>(record.payload.data()).reason() == control::CloseReason::goodbye;
+  const SessionTable::Session* const session = sessions_.find(header.session);
+  // Ignore a client's close request if the session has since moved to another connection.
+  if (session == nullptr || (is_goodbye && session->route != header.request)) return;
+  notify(header.session, sessions_.close(header.session).value(),
+         is_goodbye ? SessionEvent::closed : SessionEvent::expired);
+}
+
+/// Every executor knows every session, but only the owner of one shard tells the client about a change.
+void Executor::notify(std::uint64_t session, std::uint64_t route, SessionEvent event) {
+  ++progress_;
+  const std::uint32_t home = shard_of(xxh3_64(object_bytes(session)), options_.genesis.shards);
+  if (!host_.owns(home)) return;
+  host_.shard(home).add_effect(xxh3_64_of(session, route + std::to_underlying(event)));
+  const bool is_unsolicited = event == SessionEvent::moved || event == SessionEvent::expired;
+  router_.send_notice({.route = route,
+                       .request = session,
+                       .outcome = Outcome::session,
+                       .replies = is_unsolicited ? std::uint16_t{0} : std::uint16_t{1},
+                       .detail = std::to_underlying(event)});
+}
+
+// Timers and actor messages.
+
+bool Executor::run_timers() {
+  while (next_due_ != due_.size()) {
+    const TimerIndex::Entry& entry = due_[next_due_++];
+    Shard& shard = host_.shard_of(entry.actor);
+    backlog_.must_wait(shard.number) ? backlog_.add(shard.number, batch_.first_seq, entry) : run_timer(entry, shard);
+    if (must_stop()) return false;
+  }
+  phase_ = Phase::records;
+  return true;
+}
+
+[[gnu::noinline]] void Executor::run_timer(const TimerIndex::Entry& entry, Shard& shard) {
+  std::optional<Delivery> timer = host_.take_timer(entry, shard, batch_.first_time_ns);
+  if (!timer) return;
+  timer->cause_seq = batch_.first_seq;
+  timer->stamp_ns = batch_.first_time_ns;
+  // The cascade_bytes limit applies to all the messages that one request or timer causes, identified by (cause_seq,
+  // request). All timers of a batch share a cause_seq, so give each timer a distinct `request`.
+  timer->request = address_hash(entry.actor) + static_cast<std::uint64_t>(entry.id);
+  const InvocationKind kind = timer->is_outcome() ? kind_of_outcome(*timer) : InvocationKind::timer;
+  router_.route(deliver(*timer, shard, kind), *timer, shard);
+}
+
+void Executor::run_deferred() {
+  std::vector<std::byte>& messages = host_.shard(deferred_.back()).deferred;
+  if (next_deferred_ != messages.size()) {
+    const auto& message = frame_at<Envelope>(std::span(messages).subspan(next_deferred_));
+    next_deferred_ += message.size();
+    return accept_message(message, batch_.first_time_ns);
+  }
+  messages.clear();
+  if (messages.capacity() > 64U << 10U) messages.shrink_to_fit();
+  next_deferred_ = 0;
+  deferred_.pop_back();
+  if (deferred_.empty()) phase_ = Phase::timers;
 }
 
 bool Executor::run_messages() {
-  const std::span<const Mailbox::Entry> entries = router_.received();
-  while (next_message_ < entries.size()) {
-    const Mailbox::Entry& entry = entries[next_message_++];
-    accept_frame(entry.shard, entry.frame(), entry.effect->cause_time_ns);
-    if (is_paused_ || !router_.flush()) return false;
+  for (const std::span<const Mailbox::Entry> entries = router_.received(); next_message_ < entries.size();) {
+    const Envelope& message = *entries[next_message_++].message;
+    accept_message(message, message.cause_time_ns);
+    if (must_stop()) return false;
   }
   router_.clear_received();
   phase_ = backlog_.empty() ? Phase::close_pass : Phase::backlog;
   return true;
 }
 
-void Executor::accept_frame(std::uint32_t shard, std::span<const std::byte> frame, std::int64_t stamp_ns) {
+inline void Executor::accept_message(const Envelope& message, std::int64_t stamp_ns) {
   // Backpressure delays only messages to actors. A client reply that another shard forwarded is never delayed.
-  if (backlog_.must_wait(shard) && frame_at<EffectHeader>(frame).kind == EffectKind::send) [[unlikely]]
-    return backlog_.add_message(shard, frame, stamp_ns);
-  deliver_frame(frame, stamp_ns);
+  if (backlog_.must_wait(message.shard) && message.effect.kind == EffectKind::send) [[unlikely]]
+    return backlog_.add_message(message, stamp_ns);
+  run_message(message, stamp_ns);
 }
 
-bool Executor::run_backlog() {
+[[gnu::noinline, gnu::flatten]] void Executor::run_message(const Envelope& message, std::int64_t stamp_ns) {
+  const EffectHeader& effect = message.effect;
+  Shard& shard = host_.shard(message.shard);
+  const Delivery delivery{.target = effect.target(),
+                          .message_type = effect.message_type,
+                          .origin = message.origin,
+                          .payload = effect.payload(),
+                          .cause_seq = message.cause_seq,
+                          .stamp_ns = stamp_ns,
+                          .session = message.session,
+                          .request = message.request,
+                          .principal = message.principal,
+                          .sender = message.sender(),
+                          .role = effect.role,
+                          .is_runaway = backlog_.is_runaway(message),
+                          .failure = effect.trap,
+                          .answer = effect.answer,
+                          .call_request = message.call_request()};
+  std::span<const std::byte> effects;
+  if (effect.kind == EffectKind::send) [[likely]] {
+    effects = deliver(delivery, shard, delivery.is_outcome() ? kind_of_outcome(delivery) : InvocationKind::message);
+  } else {  // Another shard forwarded a reply to its origin.
+    ++progress_;
+    effects = {reinterpret_cast<const std::byte*>(&effect), effect.size()};
+  }
+  router_.route(effects, delivery, shard);
+}
+
+[[gnu::noinline]] bool Executor::run_backlog() {
   if (!reads_.run_resumed()) return false;
-  const std::optional<Backlog::Work> work = backlog_.take();
-  if (!work) {
+  work_ = backlog_.take();
+  if (!work_) {
     phase_ = Phase::close_pass;
-  } else if (const auto* const message = std::get_if<Backlog::Message>(&*work)) {
-    deliver_frame(message->frame, message->stamp_ns);
-  } else if (const auto* const record = std::get_if<RecordView>(&*work)) {
-    const RecordHeader& header = *record->header;
-    const Home home = home_of({header.actor_type, 0, header.key}, options_.genesis.shards);
-    run_request(header, record->payload, home);
-    reads_.note_resumed(home.shard, header);
+  } else if (const auto* const message = std::get_if<Backlog::Message>(&*work_)) {
+    run_message(message->envelope(), message->stamp_ns);
+  } else if (const auto* const record = std::get_if<RecordView>(&*work_)) {
+    Shard& shard = host_.shard_of({record->header->actor_type, 0, record->header->key});
+    run_request(*record->header, shard, nullptr);
+    reads_.note_resumed(shard.number, *record->header);
   } else {
-    run_timer(std::get<TimerIndex::Entry>(*work));
+    const auto& timer = std::get<TimerIndex::Entry>(*work_);
+    run_timer(timer, host_.shard_of(timer.actor));
   }
   return true;
 }
+
+// The end of a pass and of a batch.
 
 bool Executor::close_pass() {
   if (!router_.close_pass()) return false;
@@ -258,41 +458,60 @@ bool Executor::await_peers() {
   next_message_ = 0;
   if (all->sent && batch_round_ < options_.genesis.max_rounds) {
     phase_ = Phase::messages;
-  } else {
+  } else if (all->sent) {
     defer();
-    phase_ = all->sent ? Phase::checkpoint : Phase::settle;
+    phase_ = Phase::announce;
+  } else {
+    backlog_.end_batch(
+        [](const Envelope&) { LOCKSTEP_ASSERT(false, "a pass that sends nothing must empty the backlog"); });
+    router_.take_unanswered(unanswered_);
+    router_.clear_received();
+    std::ranges::reverse(unanswered_);
+    phase_ = unanswered_.empty() ? Phase::checkpoint : Phase::settle;
   }
   return true;
 }
 
-/// Saves the batch's undelivered actor messages, if any, for the next batch.
-void Executor::defer() {
-  const auto keep = [this](std::uint32_t number, std::span<const std::byte> frame) {
-    Shard& shard = host_.shard(number);
-    if (shard.deferred().empty()) deferred_.push_back(number);
-    shard.defer(frame);
+/// Saves the batch's undelivered actor messages for the next batch.
+[[gnu::noinline]] void Executor::defer() {
+  const auto keep = [this](const Envelope& message) {
+    std::vector<std::byte>& messages = host_.shard(message.shard).deferred;
+    if (messages.empty()) deferred_.push_back(message.shard);
+    messages.insert(messages.end(), message.bytes().begin(), message.bytes().end());
   };
   backlog_.end_batch(keep);
-  session_manager_.forget_answered();
-  for (const Mailbox::Entry& entry : router_.received()) keep(entry.shard, entry.frame());
+  for (const Mailbox::Entry& entry : router_.received()) keep(*entry.message);
   router_.clear_received();
-}
-
-/// Sends an empty reply to the next client request that is still unanswered. All actor messages have been delivered by
-/// now, so no actor can reply to it any more.
-void Executor::settle() {
-  const std::span<const std::byte> reply = session_manager_.next_outstanding();
-  if (reply.empty()) {
-    phase_ = Phase::checkpoint;
-  } else {
-    router_.post({reply, frame_at<EffectHeader>(reply).origin});
+  for (const std::uint32_t number : deferred_) {
+    for (const Envelope& message : PackedItems<Envelope>{host_.shard(number).deferred}) {
+      const bool is_repeated = !unannounced_.empty() && cascade_of(*unannounced_.back()) == cascade_of(message);
+      if (message.session != 0 && !is_repeated) unannounced_.push_back(&message);
+    }
   }
 }
 
+/// Runs a last pass, which tells each shard which of its requests have deferred messages. The pass reports that nothing
+/// was sent, so await_peers() then ends the batch.
+bool Executor::announce() {
+  for (; !unannounced_.empty(); unannounced_.pop_back())
+    if (!router_.announce(*unannounced_.back())) return false;
+  phase_ = Phase::close_pass;
+  return true;
+}
+
+/// Sends an empty reply to the next request that no actor can reply to any more.
+void Executor::settle() {
+  const EffectRouter::Waiting next = unanswered_.back();
+  unanswered_.pop_back();
+  const Delivery request{.origin = next.shard, .cause_seq = next.seq, .session = next.session, .request = next.request};
+  router_.route_request({}, request, host_.shard(next.shard));
+  if (unanswered_.empty()) phase_ = Phase::checkpoint;
+}
+
 bool Executor::checkpoint() {
-  // Queries that arrived before the batch's last record must not see later batches, so run them now. Usually they have
-  // already run after run_records(), but a batch that runs no handlers skips that step.
-  if (!run_overtaken_reads()) return false;
+  // Queries that arrived before the batch's last record must not see later batches. They have already run, unless the
+  // batch runs no handlers.
+  if (!reads_.run_before(batch_.first_seq - 1 + batch_.record_count, batch_.last_time_ns)) return false;
   host_.remove_stopped();
   if (options_.collector != nullptr && is_checkpoint_) {
     const std::optional<CheckpointCollector::Slot> slot = options_.collector->open(options_.index);
@@ -301,7 +520,7 @@ bool Executor::checkpoint() {
     scrubber_.before_checkpoint();
     digest_shards(slot->shards);
     options_.collector->publish(options_.index);
-    if (take_snapshot_ && options_.capture != nullptr) options_.capture->begin(batch_, host_);
+    if (take_snapshot_ && options_.capture != nullptr) begin_snapshot();
   }
   finish();
   return true;
@@ -309,6 +528,7 @@ bool Executor::checkpoint() {
 
 void Executor::finish() {
   monitor_.end_batch();
+  sessions_.end_batch();
   if (host_.recorder() != nullptr) host_.recorder()->end_batch();
   phase_ = Phase::idle;
   executed_ns_ = batch_.last_time_ns;
@@ -316,25 +536,14 @@ void Executor::finish() {
   publish_due();
 }
 
-void Executor::resume(const JournalPosition& position) {
-  batch_ = batch_at(position);
-  executed_ns_ = position.time_ns;
-  executed_seq_ = position.seq;
-  for (const std::uint32_t number : host_.owned())
-    if (!host_.shard(number).deferred().empty()) deferred_.push_back(number);
-  session_manager_.resume();
-  publish_due();
-}
-
 void Executor::publish_due() {
   if (options_.due == nullptr) return;
-  // Ask for another batch at once if there is unfinished work: actor messages to deliver, or a request without a reply.
-  // Such a request gets an empty reply at the end of the first batch that leaves no actor message undelivered.
-  const bool due_now = !deferred_.empty() || session_manager_.has_waiting();
-  const std::int64_t due_ns = due_now ? NextDue::messages_deferred : host_.earliest_deadline_ns();
+  const std::int64_t due_ns = deferred_.empty() ? host_.earliest_deadline_ns() : NextDue::messages_deferred;
   // Pairs with the acquire load in Sequencer::earliest_due_ns().
   options_.due->time_ns.store(due_ns, std::memory_order_release);
 }
+
+// Queries.
 
 int Executor::serve_queries() {
   if (phase_ != Phase::idle) return 0;
@@ -353,21 +562,15 @@ int Executor::serve_queries() {
         ++replied;
         continue;
       }
-      const Address target{query.actor_type, 0, query.key};
-      const auto effects = host_.reply({.target = target,
-                                        .message_type = query.message_type,
-                                        .payload = frame.subspan(sizeof(QueryFrame), query.length),
-                                        .cause_seq = executed_seq_,
-                                        .stamp_ns = executed_ns_,
-                                        .session = query.route,
-                                        .request = query.request,
-                                        .principal = query.principal},
-                                       home_of(target, options_.genesis.shards));
-      if (effects.empty()) {
-        router_.post({empty_reply(query.route, query.request)});
-      } else {  // Only the first reply to a query is sent.
-        router_.post({effects.first(effect_bytes(frame_at<EffectHeader>(effects).length))});
-      }
+      const Delivery delivery{.target = {query.actor_type, 0, query.key},
+                              .message_type = query.message_type,
+                              .payload = frame.subspan(sizeof(QueryFrame), query.length),
+                              .cause_seq = executed_seq_,
+                              .stamp_ns = executed_ns_,
+                              .session = query.route,
+                              .request = query.request,
+                              .principal = query.principal};
+      router_.send_reply({query.route}, query.request, host_.reply(delivery));
       ring->release();
       ++replied;
     }
@@ -394,85 +597,75 @@ bool Executor::has_blocked_output() const {
          (options_.capture != nullptr && options_.capture->active());
 }
 
-int Executor::capture() {
-  if (options_.capture == nullptr) return 0;
-  if (options_.capture->take_forced()) options_.capture->begin(batch_, host_);
-  return options_.capture->capture();
+// Hashes and snapshots.
+
+inline ShardDigests Executor::digests_of(Shard& shard) {
+  ShardDigests digests{shard.memory.digest(), shard.effects};
+  digests.state.low += sessions_.digest(shard.number) + digest_of_deferred(shard);
+  return digests;
 }
 
 void Executor::digest_shards(std::span<ShardDigests> shards) {
-  for_each_digest([&](std::uint32_t number, const ShardDigests& digests) { shards[number] = digests; });
-}
-
-void Executor::deliver_frame(std::span<const std::byte> frame, std::int64_t stamp_ns) {
-  const auto& effect = frame_at<EffectHeader>(frame);
-  if (effect.kind != EffectKind::send) {
-    router_.post({session_manager_.accept_forwarded_reply(effect), effect.origin});
-    ++progress_;
-    return;
+  std::uint64_t state_bytes = 0;
+  std::uint64_t fullest_bytes = 0;
+  for (const std::uint32_t number : host_.owned()) {
+    Shard& shard = host_.shard(number);
+    shards[number] = digests_of(shard);
+    state_bytes += shard.memory.total_bytes() + (shard.memory.arena_count() + 1) * sizeof(SnapshotArena) +
+                   sizeof(TablesHeader) + shard.deferred.size() + sessions_.saved_bytes(number);
+    fullest_bytes = std::max(fullest_bytes, shard.memory.total_bytes());
   }
-  const Delivery delivery{.target = effect.target(),
-                          .message_type = effect.message_type,
-                          .payload = effect_payload(effect),
-                          .cause_seq = effect.cause_seq,
-                          .stamp_ns = stamp_ns,
-                          .sender = effect.sender(),
-                          .is_runaway = backlog_.is_runaway(effect),
-                          .session = effect.session,
-                          .request = effect.request,
-                          .origin = effect.origin,
-                          .role = static_cast<MessageRole>(effect.detail),
-                          .failure = effect.trap,
-                          .call = effect.call,
-                          .principal = effect.principal};
-  const Home home = home_of(effect.target(), options_.genesis.shards);
-  router_.post({deliver(delivery, home), home.shard});
+  host_.metrics().state_bytes.set(state_bytes);
+  host_.metrics().fullest_shard_bytes.set(fullest_bytes);
 }
 
-/// Runs the handler and returns its effects.
-inline std::span<const std::byte> Executor::invoke(const InvocationId& id, const Delivery& delivery, const Home& home) {
-  ++progress_;
-  if (monitor_.is_skipped(id)) return host_.reject(delivery, home, TrapKind::skipped);
-  monitor_.enter({id, delivery.target.key, delivery.cause_seq, delivery.target.type, delivery.message_type,
-                  invocation_kind(delivery)});
-  const std::span<const std::byte> effects = host_.deliver(delivery, home, batch_.index);
-  monitor_.leave();
-  ++handlers_run_;
-  return effects;
+int Executor::capture() {
+  if (options_.capture == nullptr) return 0;
+  if (options_.capture->take_forced()) begin_snapshot();
+  return options_.capture->capture();
 }
 
-std::span<const std::byte> Executor::deliver(const Delivery& delivery, const Home& home) {
-  if (is_observed_) [[unlikely]]
-    return deliver_observed(delivery, home);
-  return invoke(monitor_.next_id(home.shard), delivery, home);
+void Executor::begin_snapshot() {
+  digest_shards(options_.capture->digests());
+  options_.capture->begin(batch_, host_, save_tables());
 }
 
-std::span<const std::byte> Executor::deliver_observed(const Delivery& delivery, const Home& home) {
-  const ObservedDelivery observed{monitor_.next_id(home.shard), invocation_kind(delivery), batch_round_, delivery,
-                                  host_};
-  if (observer_ != nullptr) observer_->begin_delivery(observed);
-  const std::span<const std::byte> effects = invoke(observed.id, delivery, home);
-  if (observer_ != nullptr) observer_->end_delivery(observed, effects);
-  is_paused_ = observed.id == pause_invocation_;
-  return effects;
+std::vector<SavedTables> Executor::save_tables() {
+  std::vector<SavedTables> tables(options_.genesis.shards);
+  for (const std::uint32_t number : host_.owned()) {
+    const Shard& shard = host_.shard(number);
+    const TablesHeader header{.deferred_bytes = shard.deferred.size()};
+    std::vector<std::byte>& image = tables[number].image;
+    image.reserve(sizeof header + shard.deferred.size() + sessions_.saved_bytes(number));
+    image.insert(image.end(), object_bytes(header).begin(), object_bytes(header).end());
+    image.insert(image.end(), shard.deferred.begin(), shard.deferred.end());
+    tables[number].digest = digest_of_deferred(shard);
+  }
+  sessions_.save(tables);
+  return tables;
 }
 
-void Executor::observe_deliveries(DeliveryObserver* observer) {
-  observer_ = observer;
-  is_observed_ = observer_ != nullptr || pause_invocation_.is_valid();
+Result<void> Executor::restore_tables(std::uint32_t shard, const TablesView& tables, const Digest& effects) {
+  LOCKSTEP_TRY(sessions_.restore_sessions(tables.sessions));
+  if (!host_.owns(shard)) return {};
+  host_.shard(shard).effects = effects;
+  for (const Envelope& message : tables.deferred) {
+    if (message.shard != shard || message.origin >= options_.genesis.shards)
+      return fail(ErrorCode::corrupt, fmt::format("a deferred message of shard {} names an invalid shard", shard));
+  }
+  host_.shard(shard).deferred.assign(tables.deferred.rest.begin(), tables.deferred.rest.end());
+  if (!tables.deferred.rest.empty()) deferred_.push_back(shard);
+  for (const SavedReply& saved : tables.replies)
+    if (saved.state == RequestState::running) router_.restore_waiting({saved.session, saved.request, shard});
+  return sessions_.restore_replies(shard, tables.replies);
 }
 
-void Executor::pause_after(std::uint64_t seq, const InvocationId& invocation) {
-  pause_seq_ = seq;
-  pause_invocation_ = invocation;
-  is_paused_ = false;
-  observe_deliveries(observer_);
-}
-
-/// Builds the empty reply that a client gets if its query handler did not reply.
-std::span<const std::byte> Executor::empty_reply(std::uint64_t route, std::uint64_t request) {
-  empty_reply_ = {.kind = EffectKind::nothing, .session = route, .request = request};
-  return object_bytes(empty_reply_);
+void Executor::resume(const JournalPosition& position) {
+  batch_ = batch_at(position);
+  executed_ns_ = position.time_ns;
+  executed_seq_ = position.seq;
+  sessions_.end_restore();
+  publish_due();
 }
 
 }  // namespace lockstep

@@ -5,9 +5,10 @@
 ///
 /// A batch runs in rounds, and the node's executors wait for each other after each round. The first round handles actor
 /// messages left over from the previous batch, then due timers, then the batch's records. Each later round delivers the
-/// messages sent in the round before. If a round sends none, the batch ends and unanswered requests get an empty reply.
-/// Otherwise it ends after `max_rounds`, and undelivered messages carry over to the next batch. A round that
-/// sends many messages is split into passes (see backlog.hpp). No message is dropped.
+/// messages sent in the round before. If a round sends none, the batch ends. Otherwise it ends after `max_rounds`, and
+/// undelivered messages carry over to the next batch. A round that sends many messages is split into passes (see
+/// backlog.hpp). No message is dropped. At the end, a request without a reply gets an empty one, unless one of its own
+/// messages carries over.
 ///
 /// A handler's output is queued before the next handler runs. If an outgoing queue is full, step() drains the incoming
 /// queues before returning, so that two executors cannot deadlock.
@@ -23,7 +24,6 @@
 
 #include "journal/format/batch.hpp"
 #include "lockstep/application.hpp"
-#include "runtime/core/batch_pool.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/core/next_due.hpp"
@@ -34,9 +34,8 @@
 #include "runtime/executor/effect_router.hpp"
 #include "runtime/executor/invocation_monitor.hpp"
 #include "runtime/executor/read_server.hpp"
-#include "runtime/executor/record_selection.hpp"
 #include "runtime/executor/scrubber.hpp"
-#include "runtime/executor/session_manager.hpp"
+#include "runtime/executor/session_table.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/executor/stream_server.hpp"
 #include "runtime/ring/byte_ring.hpp"
@@ -45,18 +44,18 @@ namespace lockstep {
 
 class Executor {
  public:
-  /// Pointers other than `application` are optional. Their targets must outlive the executor.
+  /// Pointers other than `application` and `reply_store` are optional. Their targets must outlive the executor.
   struct Options {
     const Application* application = nullptr;
     Genesis genesis = {};
     std::uint32_t index = 0;
     std::uint32_t executors = 1;
+    SharedReplyStore* reply_store = nullptr;
     MessageRings* message_rings = nullptr;  ///< Required if multiple executors exchange messages.
     std::vector<ByteRing*> replies = {};    ///< Outgoing replies; one ring per client I/O thread.
     std::vector<ByteRing*> queries = {};    ///< Incoming queries; one ring per client I/O thread.
     ReadQueue* reads = nullptr;
-    /// Tells each executor which records of a batch it must read. If null, this executor reads every record.
-    const BatchPool* pool = nullptr;
+    RouteFilter own_routes = {};
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
     SnapshotCapture* capture = nullptr;
@@ -72,20 +71,19 @@ class Executor {
   /// returns false for the batch that completes an upgrade, because only the new release may continue past it.
   [[nodiscard]] bool step(const BatchView& batch, bool take_snapshot = false);
 
-  /// To load a snapshot into a new executor, call restore_arena() for each arena and restore_effects() for each shard.
-  /// Then call resume().
-  [[nodiscard]] Result<void> restore_arena(std::uint32_t number, std::uint32_t actor_type, std::uint64_t key,
-                                           std::uint64_t image_bytes, GrowingBuffer buffer) {
-    return host_.restore_arena(number, actor_type, key, image_bytes, std::move(buffer));
-  }
-  void restore_effects(std::uint32_t number, const Digest& effects) { host_.shard(number).effects = effects; }
+  /// To load a snapshot into a new executor, call restore_tables() for every shard in ascending order, and
+  /// ActorHost::restore_actor() for each of its own actors. Then call resume(). The executor is unusable after an
+  /// error.
+  [[nodiscard]] Result<void> restore_tables(std::uint32_t shard, const TablesView& tables, const Digest& effects);
   void resume(const JournalPosition& position);
+  /// Returns the tables of the owned shards, indexed by shard number. Call between batches.
+  [[nodiscard]] std::vector<SavedTables> save_tables();
 
   /// Sets the sink for Context::log(). Null (the default) disables logging. Call between batches.
   void log_to(LogSink* sink) { host_.log_to(sink); }
 
   /// Sets the observer of all invocations, which may be null. Call only between handlers.
-  void observe_deliveries(DeliveryObserver* observer);
+  void observe_deliveries(DeliveryObserver* observer) { observer_ = observer; }
   /// Resumes a paused executor and sets the next breakpoint: step() will pause after record `seq` or after
   /// `invocation`. A zero value disables that breakpoint.
   void pause_after(std::uint64_t seq, const InvocationId& invocation);
@@ -117,29 +115,17 @@ class Executor {
 
   /// Writes the digests of the owned shards into `shards`, indexed by shard number. Call between batches.
   void digest_shards(std::span<ShardDigests> shards);
-  /// Calls visit(number, digests) for each owned shard. Call between batches.
-  template <class Visit>
-  void for_each_digest(Visit&& visit) {
-    for (const std::uint32_t number : host_.owned())
-      visit(number, ShardDigests{host_.shard(number).state_digest(), host_.shard(number).effects});
-    host_.measure_shards();
-  }
-
-  /// Calls visit(number, last_activity_ns) for each session in this executor's shards. Call only between batches.
-  template <class Visit>
-  void for_each_session(Visit&& visit) {
-    for (const std::uint32_t number : host_.owned()) host_.shard(number).sessions().for_each(visit);
-  }
 
   [[nodiscard]] std::uint64_t handlers_run() const { return handlers_run_; }
   /// Returns a counter that increases whenever step() makes progress. If step() returns false without changing it, the
   /// executor is blocked on another thread.
-  [[nodiscard]] std::uint64_t progress() const { return progress_ + router_.progress(); }
+  [[nodiscard]] std::uint64_t progress() const { return progress_ + handlers_run_ + router_.progress(); }
   [[nodiscard]] ActorHost& host() { return host_; }
+  [[nodiscard]] SessionTable& sessions() { return sessions_; }
   [[nodiscard]] Scrubber& scrubber() { return scrubber_; }
   [[nodiscard]] TrapReporter& traps() { return host_.traps(); }
   /// Returns the number of calls between actors whose answered() or failed() handler awaits a retry. Thread-safe.
-  [[nodiscard]] std::uint64_t stuck_calls() const { return host_.calls().stuck(); }
+  [[nodiscard]] std::uint64_t stuck_calls() const { return host_.stuck_calls(); }
 
  private:
   enum class Phase : std::uint8_t {
@@ -151,6 +137,7 @@ class Executor {
     backlog,
     close_pass,
     await_peers,
+    announce,
     settle,
     checkpoint
   };
@@ -158,45 +145,58 @@ class Executor {
   void begin(const BatchView& batch);
   [[nodiscard]] bool advance();
   void run_deferred();
-  void run_timers();
-  void run_timer(const TimerIndex::Entry& entry);
+  [[nodiscard]] bool run_timers();
+  void run_timer(const TimerIndex::Entry& entry, Shard& shard);
   [[nodiscard]] bool run_records();
-  void accept_request(const RecordView& record);
-  void run_request(const RecordHeader& header, std::span<const std::byte> payload, const Home& home);
+  void prefetch_actors();
+  [[nodiscard]] bool accept_request(const RecordHeader& header);
+  void delay_request(const RecordHeader& header, std::uint32_t shard);
+  [[nodiscard]] bool answer_without_running(const RecordHeader& header, RequestAdmission admission, Shard& shard);
+  void run_request(const RecordHeader& header, Shard& shard, StoredReply* stored);
+  void run_control_record(const RecordHeader& header);
+  void open_session(const RecordView& record);
+  void close_session(const RecordView& record);
+  void notify(std::uint64_t session, std::uint64_t route, SessionEvent event);
   [[nodiscard]] bool run_messages();
-  void accept_frame(std::uint32_t shard, std::span<const std::byte> frame, std::int64_t stamp_ns);
+  void accept_message(const Envelope& message, std::int64_t stamp_ns);
+  void run_message(const Envelope& message, std::int64_t stamp_ns);
   [[nodiscard]] bool run_backlog();
-  [[nodiscard]] bool run_overtaken_reads();
   [[nodiscard]] bool close_pass();
   [[nodiscard]] bool await_peers();
   void defer();
+  [[nodiscard]] bool announce();
   void settle();
   [[nodiscard]] bool checkpoint();
   void finish();
   void publish_due();
 
-  [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, const Home& home);
-  [[nodiscard]] std::span<const std::byte> invoke(const InvocationId& id, const Delivery& delivery, const Home& home);
-  [[nodiscard, gnu::noinline]] std::span<const std::byte> deliver_observed(const Delivery& delivery, const Home& home);
-  void deliver_frame(std::span<const std::byte> frame, std::int64_t stamp_ns);
-  [[nodiscard]] std::span<const std::byte> empty_reply(std::uint64_t route, std::uint64_t request);
+  [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, Shard& shard, InvocationKind kind);
+  [[nodiscard]] std::span<const std::byte> deliver_observed(const Delivery& delivery, Shard& shard,
+                                                            InvocationKind kind);
+  [[nodiscard]] InvocationInfo next_invocation(const Delivery& delivery, const Shard& shard, InvocationKind kind);
+  [[nodiscard]] bool must_stop() { return is_paused_ || !router_.flush(); }
+  [[nodiscard]] ShardDigests digests_of(Shard& shard);
+  void begin_snapshot();
 
   Options options_;
   InvocationMonitor monitor_;
   ActorHost host_;
-  SessionManager session_manager_;
+  SessionTable sessions_;
   Backlog backlog_;
   EffectRouter router_;
   StreamServer streams_{host_, options_.replies};
   ReadServer reads_;
-  Scrubber scrubber_{*options_.application, host_};
+  Scrubber scrubber_{*options_.application, host_, sessions_};
 
   // State of the current batch.
   Phase phase_ = Phase::idle;
   BatchHeader batch_;
   bool take_snapshot_ = false;
   bool is_checkpoint_ = false;
-  RecordSelection records_{{}, std::nullopt};
+  const std::byte* next_record_ = nullptr;
+  const std::byte* records_end_ = nullptr;
+  Delivery request_;
+  const std::byte* prefetched_ = nullptr;  // The actors of the records before this address have been prefetched.
   std::uint32_t batch_round_ = 0;
   std::vector<TimerIndex::Entry> due_;
   std::size_t next_due_ = 0;
@@ -204,15 +204,18 @@ class Executor {
   std::atomic<Queries> queries_ = Queries::served;  // Sequentially consistent.
   std::size_t next_message_ = 0;
   std::vector<std::uint32_t> deferred_;  // Shards that hold messages deferred from one batch to the next.
+  std::size_t next_deferred_ = 0;        // Offset of the next message in the last of those shards.
+  std::optional<Backlog::Work> work_;    // The running item of the backlog, which its blocked output refers to.
+  std::vector<const Envelope*> unannounced_;
+  std::vector<EffectRouter::Waiting> unanswered_;
 
   // Used only by offline tools.
   DeliveryObserver* observer_ = nullptr;
   InvocationId pause_invocation_;
   std::uint64_t pause_seq_ = 0;
-  bool is_observed_ = false;  // True if observer_ or pause_invocation_ is set.
+  bool is_observed_ = false;  // True if there is an observer of any kind, or pause_invocation_ is set.
   bool is_paused_ = false;
 
-  EffectHeader empty_reply_;
   std::int64_t executed_ns_ = 0;
   std::uint64_t executed_seq_ = 0;
   std::uint64_t handlers_run_ = 0;

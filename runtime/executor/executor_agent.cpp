@@ -46,8 +46,9 @@ int ExecutorAgent::execute(const Now& now) {
 }
 
 void ExecutorAgent::record_idle_hashes(std::int64_t now_ns) {
-  executor_.for_each_digest(
-      [&](std::uint32_t shard, const ShardDigests& digests) { idle_hashes_->record(shard, executed_, digests); });
+  digests_.resize(executor_.host().owned().empty() ? 0 : executor_.host().owned().back() + 1);
+  executor_.digest_shards(digests_);
+  for (const std::uint32_t shard : executor_.host().owned()) idle_hashes_->record(shard, executed_, digests_[shard]);
   hashed_ = executed_;
   next_hash_ns_ = std::max(next_hash_ns_, now_ns - hash_burst * hash_interval_ns) + hash_interval_ns;
 }

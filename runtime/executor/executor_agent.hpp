@@ -61,7 +61,8 @@ class ExecutorAgent final : public Agent {
   Counter delayed_batches_;
   std::atomic<bool> is_blocked_ = false;  // Relaxed: see Agent::may_have_work().
   IdleHashes* idle_hashes_ = nullptr;
-  std::uint64_t hashed_ = 0;  // Last batch after which the state hashes were stored in idle_hashes_.
+  std::vector<ShardDigests> digests_;  // Scratch space for record_idle_hashes().
+  std::uint64_t hashed_ = 0;           // Last batch after which the state hashes were stored in idle_hashes_.
   std::int64_t next_hash_ns_ = 0;
 };
 

@@ -5,8 +5,10 @@
 
 #include "journal/testing/heap_count.hpp"
 #include "lockstep/actor.hpp"
+#include "replay/inline_replayer.hpp"
 #include "replay/memory_journal.hpp"
 #include "runtime/executor/executor.hpp"
+#include "runtime/testing/replier.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::executor_allocation_test {
@@ -59,8 +61,12 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
   }
   ByteRing replies(4U << 20U);
   CheckpointCollector collector(genesis.shards, 1, genesis_digest(genesis));
-  Executor executor(
-      {.application = &application<Busy>(), .genesis = genesis, .replies = {&replies}, .collector = &collector});
+  SharedReplyStore reply_store(1, 1);
+  Executor executor({.application = &application<Busy>(),
+                     .genesis = genesis,
+                     .reply_store = &reply_store,
+                     .replies = {&replies},
+                     .collector = &collector});
   LineCounter lines;
   executor.log_to(&lines);
   std::uint64_t while_running = 0;
@@ -111,8 +117,12 @@ TEST_CASE("an executor allocates nothing while it handles durable session reques
   }
   ByteRing replies(4U << 20U);
   CheckpointCollector collector(genesis.shards, 1, genesis_digest(genesis));
-  Executor executor(
-      {.application = &application<Busy>(), .genesis = genesis, .replies = {&replies}, .collector = &collector});
+  SharedReplyStore reply_store(1, 1);
+  Executor executor({.application = &application<Busy>(),
+                     .genesis = genesis,
+                     .reply_store = &reply_store,
+                     .replies = {&replies},
+                     .collector = &collector});
   std::uint64_t responses = 0;
   std::uint64_t while_running = 0;
   for (std::size_t i = 0; i < history.size(); ++i) {
@@ -128,6 +138,36 @@ TEST_CASE("an executor allocates nothing while it handles durable session reques
   }
   CHECK(while_running == 0);
   CHECK(responses >= batches * per_batch);
+}
+
+TEST_CASE("the memory for stored replies stays within reply_bytes while their sizes and shards change") {
+  constexpr std::uint64_t reply_bytes = 16U << 20U;
+  constexpr std::uint64_t free_list_bytes = 1U << 20U;  // What an executor may keep for itself.
+  for (const bool has_keys : {false, true}) {
+    CAPTURE(has_keys);
+    ReplierJournal<Replier> load(
+        {.shards = 4, .message_bytes = 200'000, .idempotency_window_ms = 1000, .reply_bytes = reply_bytes});
+    std::uint64_t actor = 0;
+    for (const std::uint64_t bytes : {4000U, 100'000U, 1000U, 5000U, 3000U, 190'000U}) {
+      const std::uint64_t session = has_keys ? keyed_bit : load.open_session();
+      for (std::uint32_t request = 1; request <= reply_bytes / (bytes + 500); ++request) {
+        load.add(
+            {.session = session, .request = request, .ack_distance = request, .actor = actor, .reply_bytes = bytes});
+        if (request % 256 == 0) load.seal();
+      }
+      load.seal();
+      if (!has_keys) load.close_session(session);
+      load.advance(2'000'000'000);
+      for (int i = 0; i < 200; ++i) load.seal();
+      ++actor;
+    }
+    InlineReplayer replica(application<Replier>(), load.journal().genesis(), {.executors = 2});
+    reset_heap_peak();
+    const std::uint64_t before = heap_count().live_bytes;
+    for (std::size_t i = 0; i < load.journal().size(); ++i) replica.run(load.journal().batch(i));
+    CHECK(heap_count().peak_bytes - before > reply_bytes / 3);
+    CHECK(heap_count().peak_bytes - before < reply_bytes + 2 * free_list_bytes);
+  }
 }
 
 }  // namespace lockstep::executor_allocation_test

@@ -94,6 +94,27 @@ TEST_CASE("state, effects and replies do not depend on how many executors there 
   }
 }
 
+TEST_CASE("execution stops at a record that does not fit its batch or its prefix") {
+  Workload load(1);
+  BatchView batch = load.random_batch();
+  while (RecordCursor(batch.payload).next().value().header->kind != RecordKind::message) batch = load.random_batch();
+  const auto end_of = [&](std::size_t payload_bytes, auto&& damage) {
+    std::vector<std::byte> payload(batch.payload.begin(), batch.payload.end());
+    damage(*reinterpret_cast<RecordHeader*>(payload.data()));
+    Run run(1);
+    for (std::size_t i = 0; i + 1 < load.history().size(); ++i) run.run(load.history().batch(i));
+    run.run(BatchView{batch.header, std::span(payload).first(payload_bytes)});
+    return run.replica.end();
+  };
+  const auto without_records = end_of(0, [](RecordHeader&) {});
+  CHECK(end_of(batch.payload.size(), [](RecordHeader&) {}) != without_records);
+  CHECK(end_of(batch.payload.size(), [](RecordHeader& first) { first.length = 1U << 30U; }) == without_records);
+  CHECK(end_of(batch.payload.size(), [](RecordHeader& first) {
+          first.flags |= record_flag_prefix;
+          first.length = 0;
+        }) == without_records);
+}
+
 /// Sends requests, one per batch, to a Worker actor. The constructor creates the actor with an initial request.
 struct WorkerFixture {
   explicit WorkerFixture(const Genesis& genesis = workload_genesis()) : run(1, genesis) {

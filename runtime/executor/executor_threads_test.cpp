@@ -11,6 +11,7 @@
 #include "replay/inline_replayer.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/executor.hpp"
+#include "runtime/testing/replier.hpp"
 #include "runtime/testing/session_workload.hpp"
 
 namespace lockstep::executor_threads_test {
@@ -25,14 +26,17 @@ std::size_t drain(ByteRing& ring) {
 }
 
 struct Node {
-  Node(std::uint32_t executors, const Genesis& genesis)
-      : message_rings(executors, 2048, 0), collector(genesis.shards, executors, genesis_digest(genesis)) {
+  Node(const Application& application, std::uint32_t executors, const Genesis& genesis, std::size_t batches)
+      : reply_store(executors, static_cast<std::uint32_t>(batches)),
+        message_rings(executors, 2048, 0),
+        collector(genesis.shards, executors, genesis_digest(genesis)) {
     for (std::uint32_t index = 0; index < executors; ++index) {
       replies.push_back(std::make_unique<ByteRing>(2048));
-      hosts.push_back(std::make_unique<Executor>(Executor::Options{.application = &workload(),
+      hosts.push_back(std::make_unique<Executor>(Executor::Options{.application = &application,
                                                                    .genesis = genesis,
                                                                    .index = index,
                                                                    .executors = executors,
+                                                                   .reply_store = &reply_store,
                                                                    .message_rings = &message_rings,
                                                                    .replies = {replies.back().get()},
                                                                    .collector = &collector}));
@@ -64,6 +68,7 @@ struct Node {
     while (const auto checkpoint = collector.poll()) checkpoints.push_back(*checkpoint);
   }
 
+  SharedReplyStore reply_store;
   MessageRings message_rings;
   CheckpointCollector collector;
   std::vector<std::unique_ptr<ByteRing>> replies;
@@ -73,24 +78,24 @@ struct Node {
 };
 
 /// Checks that single-threaded and multi-threaded replay produce the same results.
-void check(const MemoryJournal& history) {
+void check(const MemoryJournal& history, const Application& application = workload()) {
+  const Genesis& genesis = history.genesis();
   ByteRing ring(2048);
   std::size_t reply_count = 0;
-  InlineReplayer one(workload(), workload_genesis(), {.replies = &ring});
+  InlineReplayer one(application, genesis, {.replies = &ring});
   for (std::size_t i = 0; i < history.size(); ++i) {
     one.run(history.batch(i), [&] { reply_count += drain(ring); });
     reply_count += drain(ring);
   }
   for (const std::uint32_t executors : {2U, 4U}) {
     CAPTURE(executors);
-    Node node(executors, workload_genesis());
+    Node node(application, executors, genesis, history.size());
     node.run(history);
     CHECK(node.checkpoints == one.checkpoints());
     CHECK(node.reply_count == reply_count);
-    std::vector<ShardDigests> shards(workload_genesis().shards);
+    std::vector<ShardDigests> shards(genesis.shards);
     for (const auto& host : node.hosts) host->digest_shards(shards);
-    const Checkpoint end =
-        combine(*history.batch(history.size() - 1).header, genesis_digest(workload_genesis()), shards);
+    const Checkpoint end = combine(*history.batch(history.size() - 1).header, genesis_digest(genesis), shards);
     CHECK(end == one.end());
   }
 }
@@ -111,6 +116,17 @@ TEST_CASE("multi-threaded execution matches single-threaded execution with durab
     for (int i = 0; i < 60; ++i) load.random_batch();
     check(load.history());
   }
+}
+
+TEST_CASE("multi-threaded execution matches single-threaded execution while shards borrow memory for replies") {
+  ReplierJournal<Replier> load(
+      {.shards = 4, .message_bytes = 512, .idempotency_window_ms = 1000, .reply_bytes = 2U << 20U});
+  for (std::uint64_t key = 0; key < 20'000; ++key) {
+    load.add({.request = key, .actor = load.actor_in(key / 5000 % 4), .reply_bytes = key % 400, .principal = key % 64});
+    if (key % 100 == 99) load.seal();
+    if (key % 5000 == 4999) load.advance(2'000'000'000);
+  }
+  check(load.journal(), application<Replier>());
 }
 
 }  // namespace lockstep::executor_threads_test

@@ -28,7 +28,7 @@ InvocationMonitor::InvocationMonitor(const Application& application, std::uint32
     : options_(std::move(options)),
       own_marker_(options_.marker != nullptr ? nullptr : std::make_unique<CrashMarker>()),
       marker_(options_.marker != nullptr ? *options_.marker : *own_marker_),
-      last_ids_(shards),
+      ordinals_(shards),
       context_{.application = &application, .marker = &marker_} {
   marker_.next_batch = 1;
 }
@@ -36,7 +36,7 @@ InvocationMonitor::InvocationMonitor(const Application& application, std::uint32
 void InvocationMonitor::begin_batch(std::uint64_t batch) {
   batch_ = batch;
   batch_has_skips_ = std::ranges::binary_search(options_.skips, batch, {}, &InvocationId::batch);
-  marker_.thread.store(prepare_thread_for_crashes(), std::memory_order_relaxed);
+  std::ranges::fill(ordinals_, 0U);
 }
 
 void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connection) {
@@ -55,7 +55,7 @@ void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connectio
 
 /// Runs a query handler. Returns false if it crashed or timed out, in which case the signal handler jumps back here.
 bool InvocationMonitor::try_query(const QueryCall& call, TimeLimit limit) {
-  marker_.thread.store(prepare_thread_for_crashes(), std::memory_order_relaxed);
+  enter_thread();
   marker_.limit.store(limit, std::memory_order_relaxed);
   sigjmp_buf recovery;
   context_.recovery = &recovery;

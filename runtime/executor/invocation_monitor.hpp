@@ -30,18 +30,13 @@ class InvocationMonitor {
   InvocationMonitor(const InvocationMonitor&) = delete;
   InvocationMonitor& operator=(const InvocationMonitor&) = delete;
 
-  /// Call on the thread that will execute the batch.
   void begin_batch(std::uint64_t batch);
+  /// Call on the thread that will run the next handlers.
+  void enter_thread() { marker_.thread.store(prepare_thread_for_crashes(), std::memory_order_relaxed); }
   void end_batch() { marker_.next_batch = batch_ + 1; }
 
   /// Returns the ID of the shard's next invocation.
-  [[nodiscard]] InvocationId next_id(std::uint32_t shard) {
-    InvocationId& last = last_ids_[shard];
-    // Multiplying by the comparison resets the ordinal in a new batch. This avoids a branch that would often be
-    // mispredicted.
-    last = {batch_, shard, last.ordinal * (last.batch == batch_) + 1};
-    return last;
-  }
+  [[nodiscard]] InvocationId next_id(std::uint32_t shard) { return {batch_, shard, ++ordinals_[shard]}; }
   [[nodiscard]] bool is_skipped(const InvocationId& id) const {
     return batch_has_skips_ && std::ranges::binary_search(options_.skips, id);
   }
@@ -61,6 +56,7 @@ class InvocationMonitor {
     std::atomic_signal_fence(std::memory_order_seq_cst);
     marker_.step();
   }
+  [[nodiscard]] bool is_running() const { return marker_.steps.load(std::memory_order_relaxed) % 2 != 0; }
   [[nodiscard]] const InvocationInfo& current() const { return marker_.invocation; }
   /// Records whether the current invocation is running the constructor or start() of a new actor.
   void set_starting(bool is_starting) { marker_.invocation.is_starting = is_starting ? 1 : 0; }
@@ -86,7 +82,7 @@ class InvocationMonitor {
   CrashMarker& marker_;
   std::uint64_t batch_ = 0;
   bool batch_has_skips_ = false;
-  std::vector<InvocationId> last_ids_;  // Indexed by shard.
+  std::vector<std::uint32_t> ordinals_;  // For each shard, the number of its invocations in this batch.
   Descriptor memory_statistics_;
   CrashContext context_;
 };

@@ -8,8 +8,8 @@
 #include <cstddef>
 #include <span>
 
+#include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/write_observer.hpp"
-#include "runtime/executor/delivery.hpp"
 #include "runtime/executor/shard.hpp"
 
 namespace lockstep {

@@ -18,10 +18,13 @@ class PublisherWatch {
   /// Asks for one notification when an actor next publishes an event or stops. `hash` is the hash of its address.
   /// Actors are watched per hash bucket, so another actor may trigger the notification. Returns the actor's bucket.
   Bucket watch(std::uint64_t hash) {
+    is_used_ = true;
     changed_.reserve(watched_.size());
     watched_[bucket_of(hash)] = true;
     return bucket_of(hash);
   }
+  /// Returns false if no actor has ever been watched.
+  [[nodiscard]] bool is_used() const { return is_used_; }
   void note_change(std::uint64_t hash) {
     if (!watched_[bucket_of(hash)]) return;
     watched_[bucket_of(hash)] = false;
@@ -38,6 +41,7 @@ class PublisherWatch {
  private:
   static Bucket bucket_of(std::uint64_t hash) { return static_cast<Bucket>(hash >> 16U); }
 
+  bool is_used_ = false;
   std::bitset<UINT16_MAX + 1> watched_;
   std::vector<Bucket> changed_;
 };

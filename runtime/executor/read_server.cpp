@@ -61,19 +61,15 @@ bool ReadServer::run_overtaken(std::uint64_t seq, std::int64_t time_ns) {
 void ReadServer::run(std::span<const std::byte> frame, std::int64_t time_ns) {
   const auto& read = frame_at<ReadFrame>(frame);
   const QueryFrame& query = read.query;
-  const Address target{query.actor_type, 0, query.key};
-  const auto effects = host_.reply({.target = target,
-                                    .message_type = query.message_type,
-                                    .payload = frame.subspan(sizeof read),
-                                    .cause_seq = read.seq,
-                                    .stamp_ns = time_ns,
-                                    .session = query.route,
-                                    .request = query.request,
-                                    .principal = query.principal},
-                                   home_of(target, shards_), ActorHost::IfMissing::use_initial_state);
-  if (!effects.empty()) return router_.post({effects.first(effect_bytes(frame_at<EffectHeader>(effects).length))});
-  empty_reply_ = {.kind = EffectKind::nothing, .session = query.route, .request = query.request};
-  router_.post({object_bytes(empty_reply_)});
+  const Delivery delivery{.target = {query.actor_type, 0, query.key},
+                          .message_type = query.message_type,
+                          .payload = frame.subspan(sizeof read),
+                          .cause_seq = read.seq,
+                          .stamp_ns = time_ns,
+                          .session = query.route,
+                          .request = query.request,
+                          .principal = query.principal};
+  router_.send_reply({query.route}, query.request, host_.reply(delivery, ActorHost::IfMissing::use_initial_state));
 }
 
 /// If backpressure is delaying a request in the read's shard, queues a copy of the read behind that request and returns

@@ -77,7 +77,6 @@ class ReadServer {
   std::map<std::uint32_t, DelayedShard> delayed_;
   Frames resumed_;
   std::int64_t resumed_ns_ = 0;
-  EffectHeader empty_reply_;
 };
 
 }  // namespace lockstep

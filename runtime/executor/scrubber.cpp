@@ -12,6 +12,7 @@ namespace lockstep {
 
 void Scrubber::start(bool is_member) {
   is_member_ = is_member;
+  if (is_member) sessions_.expose_corruption();
   next_step_ns_ = 0;
 }
 
@@ -30,14 +31,15 @@ void Scrubber::step(std::int64_t now_ns) {
       next_step_ns_ = now_ns + rest_ns;
       return;
     }
-    const ShardMemory& memory = shard_at(next_).memory();
+    ShardMemory& memory = shard_at(next_).memory;
+    memory.digest();
     if (!memory.is_intact(next_.arena, next_.page)) report();
     bytes += std::clamp(memory.image(next_.arena).size(), min_cost_bytes, page_bytes);
   }
 }
 
 bool Scrubber::exists(const Place& place) const {
-  const ShardMemory& memory = shard_at(place).memory();
+  const ShardMemory& memory = shard_at(place).memory;
   return place.arena < memory.arena_count() && place.page < page_count(memory.image(place.arena).size());
 }
 
@@ -45,7 +47,7 @@ bool Scrubber::exists(const Place& place) const {
 bool Scrubber::find_next_page() {
   while (next_.shard < host_.owned().size()) {
     if (exists(next_)) return true;
-    const bool is_last = next_.arena + 1 >= shard_at(next_).memory().arena_count();
+    const bool is_last = next_.arena + 1 >= shard_at(next_).memory.arena_count();
     next_ = is_last ? Place{next_.shard + 1} : Place{next_.shard, next_.arena + 1};
   }
   return false;
@@ -54,19 +56,14 @@ bool Scrubber::find_next_page() {
 void Scrubber::report() {
   constexpr std::uint64_t max_logged_pages = 10;
   if (is_member_) finding_ = next_;
-  if (++found_in_pass_ <= corrupt_pages()) return;
+  if (++found_in_pass_ <= corrupt_pages_.value()) return;
   corrupt_pages_.set(found_in_pass_);
   if (found_in_pass_ > max_logged_pages) return;
-  const Shard& shard = shard_at(next_);
-  std::string owner = fmt::format("the internal state of shard {}", shard.number());
-  if (next_.arena >= Shard::own_arenas) {
-    const Address& actor = shard.owner_of(next_.arena);
-    owner = fmt::format("{}/{}", application_.actor(actor.type)->name, actor.key);
-  }
+  const Address actor = shard_at(next_).memory.owner_of(next_.arena);
   log(LogLevel::error, "executor",
-      "the memory of {} changed through an untracked write, in the page at offset {}; {}; run "
+      "the memory of {}/{} changed through an untracked write, in the page at offset {}; {}; run "
       "`replay verify --checked` to find a faulty handler, and test the host's memory if there is none",
-      owner, next_.page * page_bytes,
+      application_.actor(actor.type)->name, actor.key, next_.page * page_bytes,
       is_member_ ? "this member will diverge at the next checkpoint" : "restart the node to rebuild its state");
 }
 
@@ -75,11 +72,11 @@ void Scrubber::before_checkpoint() {
   // `place` identifies the corrupt page by its arena's number, which can change when an actor is deleted. In that case
   // do nothing: the next scan finds the page again.
   if (!place || !exists(*place)) return;
-  Shard& shard = shard_at(*place);
-  if (shard.memory().is_intact(place->arena, place->page)) return;
-  shard.memory().rehash(place->arena, place->page);
-  if (host_.recorder() != nullptr && place->arena >= Shard::own_arenas)
-    host_.recorder()->record_corrupt_page(shard.owner_of(place->arena), place->page);
+  ShardMemory& memory = shard_at(*place).memory;
+  memory.digest();
+  if (memory.is_intact(place->arena, place->page)) return;
+  if (host_.recorder() != nullptr) host_.recorder()->record_corrupt_page(memory.owner_of(place->arena), place->page);
+  memory.rehash(place->arena, place->page);
 }
 
 }  // namespace lockstep

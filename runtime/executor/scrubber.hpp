@@ -17,12 +17,14 @@
 
 #include "base/metrics.hpp"
 #include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/session_table.hpp"
 
 namespace lockstep {
 
 class Scrubber {
  public:
-  Scrubber(const Application& application, ActorHost& host) : application_(application), host_(host) {}
+  Scrubber(const Application& application, ActorHost& host, SessionTable& sessions)
+      : application_(application), host_(host), sessions_(sessions) {}
 
   /// Starts the periodic scan for corrupt pages, which is off by default. `is_member` is true on a cluster member.
   void start(bool is_member);
@@ -34,8 +36,9 @@ class Scrubber {
   /// other members, so the cluster detects the corruption. Call before hashing a checkpoint.
   void before_checkpoint();
 
-  /// Returns the highest number of corrupt pages that one full scan has found. Thread-safe.
-  [[nodiscard]] std::uint64_t corrupt_pages() const { return corrupt_pages_.value(); }
+  /// Returns the highest number of corrupt pages that one full scan has found, plus the number of corrupt
+  /// stored replies, which are checked when they are used or saved. Thread-safe.
+  [[nodiscard]] std::uint64_t corrupt_pages() const { return corrupt_pages_.value() + sessions_.corrupt_replies(); }
 
  private:
   struct Place {
@@ -51,6 +54,7 @@ class Scrubber {
 
   const Application& application_;
   ActorHost& host_;
+  SessionTable& sessions_;
   bool is_member_ = false;
   std::int64_t next_step_ns_ = INT64_MAX;
   Place next_;

@@ -2,331 +2,580 @@
 #include "runtime/executor/session_table.hpp"
 
 #include <algorithm>
+#include <bit>
 #include <cstring>
 #include <utility>
 
 #include "base/eviction.hpp"
-#include "lockstep/detail/digest.hpp"
-#include "runtime/core/frames.hpp"
+#include "base/log.hpp"
+#include "runtime/core/placement.hpp"
+#include "runtime/executor/shard.hpp"
 
 namespace lockstep {
 namespace {
 
-constexpr std::size_t initial_slots = 64;
-constexpr std::size_t first_waiting = 1024;
+using Room = ReplyStore::Room;
 
-/// Returns the index of the first entry whose request number is at least `request`.
-std::uint32_t lower_bound(const Ring<SessionRequest>& requests, std::uint64_t request) {
-  auto end = static_cast<std::uint32_t>(requests.size());
-  if (end == 0) return 0;
-  // Fast path: most lookups are for the newest request or a later one.
-  const std::uint64_t newest = requests.peek(end - 1).request;
-  if (newest <= request) return newest < request ? end : end - 1;
-  std::uint32_t begin = 0;
-  while (begin < end) {
-    const std::uint32_t middle = begin + (end - begin) / 2;
-    if (requests.peek(middle).request < request) {
-      begin = middle + 1;
-    } else {
-      end = middle;
-    }
-  }
-  return begin;
+/// The queues of all sessions may keep this many unused places, for their next bursts of requests.
+constexpr std::size_t spare_queue_capacity = 1U << 18U;
+
+constexpr ReplyStore::Pool pool_of(std::uint32_t length) {
+  return length <= ReplyStore::max_small_reply_bytes ? ReplyStore::small : ReplyStore::large;
 }
 
-bool holds(const Ring<SessionRequest>& requests, std::uint32_t index, std::uint64_t request) {
-  return index < requests.size() && requests.peek(index).request == request;
+/// Returns the memory that a reply takes in addition to its StoredReply.
+constexpr std::uint64_t chunk_bytes_for(std::uint32_t length) {
+  constexpr std::uint64_t data_bytes = sizeof(ReplyChunk::data);
+  return length <= StoredReply::inline_bytes ? 0 : (length + data_bytes - 1) / data_bytes * sizeof(ReplyChunk);
+}
+
+/// A running request with an idempotency key holds this much, so that any small reply fits.
+constexpr std::uint64_t assured_bytes = chunk_bytes_for(ReplyStore::max_small_reply_bytes);
+
+std::uint64_t hash_of_lost(std::uint64_t session, std::uint64_t request) {
+  return xxh3_64_of(session, request);
+}
+
+std::uint64_t hash_of_key(std::uint64_t request, const KeyUse& use) {
+  return xxh3_64(object_bytes(use), request);
+}
+
+std::uint64_t hash_of_session(const SavedSession& session) {
+  return xxh3_64_of(xxh3_64_of(session.number, session.secret), session.route);
+}
+
+EffectHeader header_of(const StoredReply& stored) {
+  return {.length = stored.length, .kind = stored.kind, .trap = stored.trap, .message_type = stored.message_type};
+}
+
+std::span<StoredReply* const> unacknowledged(const SessionTable::Session& session) {
+  return std::span(session.replies).subspan(session.oldest);
+}
+
+/// Returns the position in `session.replies` after the requests that are numbered `request` or lower.
+std::size_t position_after(const SessionTable::Session& session, std::uint64_t request) {
+  const auto replies = unacknowledged(session);
+  const auto after = std::ranges::upper_bound(replies, request, {}, &StoredReply::request);
+  return session.oldest + static_cast<std::size_t>(after - replies.begin());
+}
+
+[[gnu::noinline]] StoredReply* search_request(const SessionTable::Session& session, std::uint64_t request,
+                                              std::uint32_t shard) {
+  for (std::size_t at = position_after(session, request);
+       at-- > session.oldest && session.replies[at]->request == request;)
+    if (session.replies[at]->shard == shard) return session.replies[at];
+  return nullptr;
+}
+
+/// Returns the record of a request, or null. A faulty client can send one request number to several shards. These count
+/// as different requests, because no executor needs to own both shards.
+StoredReply* find_request(const SessionTable::Session& session, std::uint64_t request, std::uint32_t shard) {
+  const auto replies = unacknowledged(session);
+  if (replies.empty()) return nullptr;
+  // This guess is right for the newest request, and if the executor has all the later ones.
+  if (const std::uint64_t later = replies.back()->request - request; later < replies.size()) {
+    StoredReply* const guess = replies[replies.size() - 1 - later];
+    if (guess->request == request && guess->shard == shard) return guess;
+  }
+  return search_request(session, request, shard);
+}
+
+RequestAdmission duplicate_of(StoredReply& stored) {
+  if (stored.state == RequestState::running) return {Verdict::attached, &stored};
+  return {stored.state == RequestState::replied ? Verdict::replied : Verdict::lost, &stored};
 }
 
 }  // namespace
 
-SessionTable::SessionTable(Arena& arena, const Genesis& genesis)
-    : arena_(arena),
-      max_sessions_(genesis.max_sessions),
-      session_reply_bytes_(genesis.session_reply_bytes),
-      max_reply_bytes_(2 * std::max<std::uint64_t>(session_reply_bytes_, 32U << 20U)),
-      slots_(initial_slots),
-      keys_(arena, sizeof(Sessions), genesis) {
-  waiting_.reserve(first_waiting);
-  const FinalStep step(arena_);
-  if (arena_.header().blocks == 0) static_cast<void>(arena_.allocate(sizeof(Sessions) + IdempotencyTable::root_bytes));
-  static_assert(sizeof(Sessions) % 8 == 0);
-  sessions().for_each([this](Handle<Session> handle, const Session& session) {
-    add_slot({session.number, handle, arena_.offset_of(&session)});
-    reply_bytes_ += session.reply_bytes;
-    for (std::uint32_t i = 0; i < session.requests.size(); ++i) {
-      const SessionRequest& entry = session.requests.peek(i);
-      if (entry.state == SessionRequest::State::running) waiting_.push_back({session.number, entry.request});
-    }
-  });
-  running_ = waiting_.size();
-  keys_.list_running(waiting_);
+SessionTable::SessionTable(const Genesis& genesis, SharedReplyStore& shared, std::uint32_t executor,
+                           std::uint32_t executors)
+    : genesis_(genesis),
+      executor_(executor),
+      executors_(executors),
+      store_(genesis, shared, executor),
+      hash_(genesis.hash_secret),
+      digests_(genesis.shards),
+      sessions_(0, hash_),
+      max_queue_capacity_(spare_queue_capacity) {}
+
+void SessionTable::begin_batch(const BatchView& batch) {
+  store_.begin_batch(batch);
+  // A shard can remove more keys than the batch adds, but not so many that the batch is delayed for long.
+  if (batch.header->first_time_ns > next_expiry_ns_ && !is_quiet(batch))
+    expire_keys(batch.header->first_time_ns, 64 + std::uint64_t{batch.header->record_count});
 }
 
-const SessionTable::Sessions& SessionTable::sessions() const {
-  return *reinterpret_cast<const Sessions*>(arena_.at(Arena::first_block));
+void SessionTable::end_batch() {
+  store_.end_batch(running_);
+  has_evicted_.clear();
+  if (queue_capacity_ > max_queue_capacity_) trim_queues();
 }
 
-SessionTable::Sessions& SessionTable::writable_sessions() {
-  auto& root = *reinterpret_cast<Sessions*>(arena_.at(Arena::first_block));
-  arena_.before_write(&root, sizeof root);
-  return root;
-}
+// Sessions.
 
 bool SessionTable::open(std::uint64_t number, std::uint64_t secret, std::uint64_t route, std::int64_t stamp_ns) {
-  if (size() >= max_sessions_) return false;
-  const FinalStep step(arena_);
-  Sessions& all = writable_sessions();
-  Session session;
-  session.number = number;
-  session.secret = secret;
-  session.route = route;
-  session.last_activity_ns = stamp_ns;
-  const Handle<Session> handle = all.insert(std::move(session));
-  add_slot({number, handle, arena_.offset_of(std::as_const(all).peek(handle))});
+  if (size() >= genesis_.max_sessions) return false;
+  hash_session(sessions_[number] = {{number, secret, route, stamp_ns}, {}}, 1);
   return true;
 }
 
 std::optional<std::uint64_t> SessionTable::resume(std::uint64_t number, std::uint64_t secret, std::uint64_t route,
                                                   std::int64_t stamp_ns) {
-  Session* const session = session_of(number);
+  Session* const session = look_up(number);
   if (session == nullptr || session->secret != secret) return std::nullopt;
-  const FinalStep step(arena_);
-  arena_.before_write(session, sizeof *session);
+  hash_session(*session, -1);
   const std::uint64_t before = std::exchange(session->route, route);
   session->last_activity_ns = stamp_ns;
-  session->epoch += 1;
+  hash_session(*session, 1);
   return before;
 }
 
-std::optional<std::uint64_t> SessionTable::route_of(std::uint64_t number) {
-  const Session* const session = session_of(number);
-  if (session == nullptr) return std::nullopt;
-  return session->route;
-}
-
 std::optional<std::uint64_t> SessionTable::close(std::uint64_t number) {
-  Slot* const slot = find(number);
-  if (slot == nullptr) return std::nullopt;
-  const FinalStep step(arena_);
-  Session& session = *session_at(*slot);
-  const std::uint64_t route = session.route;
-  arena_.before_write(&session, sizeof session);
-  while (!session.requests.empty()) drop_oldest(session);
-  static_cast<void>(writable_sessions().erase(slot->handle));
-  remove_slot(slot);
-  return route;
-}
-
-[[gnu::flatten]] SessionTable::Admission SessionTable::admit(std::uint64_t number, std::uint64_t request,
-                                                             std::uint32_t ack_distance, std::int64_t stamp_ns) {
-  Session* const session = session_of(number);
-  if (session == nullptr) return {Verdict::no_session};
-  const FinalStep step(arena_);
-  arena_.before_write(session, sizeof *session);
-  session->last_activity_ns = stamp_ns;
-  session->ack_below = std::max(session->ack_below, request - std::min<std::uint64_t>(ack_distance, request));
-  while (!session->requests.empty() && session->requests.peek(0).request < session->ack_below) drop_oldest(*session);
-  if (request < session->ack_below) return {Verdict::stale, session->route};
-  const std::uint32_t index = lower_bound(session->requests, request);
-  if (holds(session->requests, index, request)) return admit_known(*session, index);
-  return {insert(*session, request) ? Verdict::fresh : Verdict::no_capacity, session->route};
-}
-
-SessionTable::Admission SessionTable::admit_known(Session& session, std::uint32_t index) {
-  const SessionRequest& known = session.requests.peek(index);
-  const std::byte* const payload =
-      known.payload.is_null() ? object_bytes(known.small_payload).data() : arena_.at(known.payload);
-  switch (known.state) {
-    case SessionRequest::State::replied:
-      return {Verdict::replied, session.route, {known.kind, known.trap, known.message_type, {payload, known.length}}};
-    case SessionRequest::State::lost:
-      return {Verdict::lost, session.route};
-    case SessionRequest::State::running:
-      break;
-  }
-  SessionRequest& entry = session.requests[index];
-  if (entry.epoch != session.epoch) {
-    entry.epoch = session.epoch;
-    entry.waiters = 0;
-  }
-  if (entry.waiters != UINT16_MAX) entry.waiters += 1;
-  return {Verdict::attached, session.route};
-}
-
-/// Records a request that is about to run. Returns false if the table is full.
-bool SessionTable::insert(Session& session, std::uint64_t request) {
-  Ring<SessionRequest>& requests = session.requests;
-  if (requests.size() == requests.capacity()) {
-    const std::uint64_t larger = std::max<std::uint64_t>(2 * std::uint64_t{requests.capacity()}, 2);
-    if (!has_capacity(larger * sizeof(SessionRequest), arena_.capacity_bytes() / 4 * 3)) return false;
-  }
-  // Fill the entry in place: copying a freshly written struct would stall on store forwarding.
-  SessionRequest& entry = requests.emplace_back();
-  entry.request = request;
-  entry.epoch = session.epoch;
-  entry.waiters = 1;
-  ++running_;
-  for (std::size_t at = requests.size() - 1; at > 0 && requests.peek(at - 1).request > request; --at)
-    std::swap(requests[at], requests[at - 1]);
-  return true;
-}
-
-/// Removes the session's oldest request and its cached reply. The caller must have called before_write() on `session`.
-void SessionTable::drop_oldest(Session& session) {
-  const SessionRequest& oldest = session.requests.peek(0);
-  session.reply_bytes -= oldest.length;
-  reply_bytes_ -= oldest.length;
-  if (oldest.state == SessionRequest::State::running) --running_;
-  if (!oldest.payload.is_null()) arena_.free(oldest.payload, oldest.length);
-  session.requests.pop_front();
-}
-
-[[gnu::flatten]] std::optional<SessionTable::Recipient> SessionTable::reply(std::uint64_t number, std::uint64_t request,
-                                                                            const Reply& reply) {
-  Session* const session = session_of(number);
+  const Session* const session = look_up(number);
   if (session == nullptr) return std::nullopt;
-  const FinalStep step(arena_);
-  const std::uint32_t index = lower_bound(session->requests, request);
-  if (!holds(session->requests, index, request)) return std::nullopt;
-  if (session->requests.peek(index).state != SessionRequest::State::running) return std::nullopt;
-  SessionRequest& entry = session->requests[index];
-  --running_;
-  entry.state = keep(*session, entry, reply) ? SessionRequest::State::replied : SessionRequest::State::lost;
-  if (reply_bytes_ > max_reply_bytes_) evict_replies(session->last_activity_ns);
-  return Recipient{session->route, entry.epoch == session->epoch ? entry.waiters : 0U};
+  for (StoredReply* const stored : unacknowledged(*session)) destroy(*stored);
+  hash_session(*session, -1);
+  last_ = &no_session_;
+  return sessions_.extract(number).mapped().route;
 }
 
-bool SessionTable::keep(Session& session, SessionRequest& entry, const Reply& reply) {
-  entry.kind = reply.kind;
-  entry.trap = reply.trap;
-  entry.message_type = reply.message_type;
-  if (reply.payload.empty()) return true;
-  const auto bytes = static_cast<std::uint32_t>(reply.payload.size());
-  if (bytes > session_reply_bytes_ - session.reply_bytes) return false;
-  const bool is_small = bytes <= sizeof entry.small_payload;
-  if (!is_small && !has_capacity(bytes, arena_.capacity_bytes() / 2)) return false;
-  arena_.before_write(&session, sizeof session);
-  session.reply_bytes += bytes;
-  reply_bytes_ += bytes;
-  entry.length = bytes;
-  void* to = entry.small_payload.data();
-  if (!is_small) {
-    entry.payload = arena_.allocate(bytes);
-    to = arena_.at(entry.payload);
-    arena_.before_write(to, bytes);
+[[gnu::noinline]] SessionTable::Session* SessionTable::look_up(std::uint64_t number) {
+  const auto found = sessions_.find(number);
+  return found == sessions_.end() ? nullptr : last_ = &found->second;
+}
+
+void SessionTable::hash_session(const Session& session, int sign) {
+  digests_[0] += static_cast<std::uint64_t>(sign) * hash_of_session(session);
+}
+
+[[gnu::noinline]] void SessionTable::drop_acknowledged(Session& session) {
+  std::vector<StoredReply*>& replies = session.replies;
+  auto oldest = replies.begin() + static_cast<std::ptrdiff_t>(session.oldest);
+  for (; oldest != replies.end() && (*oldest)->request < session.ack_below; ++oldest) destroy(**oldest);
+  session.oldest = static_cast<std::size_t>(oldest - replies.begin());
+}
+
+RequestAdmission SessionTable::admit(Session& session, const RecordHeader& record, std::uint32_t shard) {
+  if (record.request <= session.highest_request || record.request < session.ack_below) [[unlikely]]
+    return admit_older(session, record, shard);
+  return append(session, record, shard);
+}
+
+[[gnu::noinline]] RequestAdmission SessionTable::admit_older(Session& session, const RecordHeader& record,
+                                                             std::uint32_t shard) {
+  if (record.request < session.ack_below) return {Verdict::stale};
+  if (StoredReply* const known = find_request(session, record.request, shard)) {
+    if (known->state != RequestState::running) return duplicate_of(*known);
+    if (std::exchange(known->route, session.route) != session.route) known->waiters = 0;
+    if (known->waiters != UINT16_MAX) known->waiters += 1;
+    return duplicate_of(*known);
   }
-  std::memcpy(to, reply.payload.data(), bytes);
+  const std::uint64_t highest = session.highest_request;
+  const std::size_t later = session.replies.size() - position_after(session, record.request);
+  const RequestAdmission admission = append(session, record, shard);
+  session.highest_request = std::max(highest, session.highest_request);
+  if (const auto end = session.replies.end(); admission.verdict == Verdict::fresh)
+    std::rotate(end - 1 - static_cast<std::ptrdiff_t>(later), end - 1, end);
+  return admission;
+}
+
+inline RequestAdmission SessionTable::append(Session& session, const RecordHeader& record, std::uint32_t shard) {
+  // The number of requests that this executor has stored would depend on the executor count. The window does not.
+  const Room room = store_.room(ReplyStore::small, shard, request_bytes, record.ack_distance * request_bytes);
+  if (room != Room::yes) [[unlikely]]
+    return {room == Room::no ? Verdict::no_capacity : Verdict::undecided};
+  session.highest_request = record.request;
+  StoredReply* const stored = &create(session.number, record.request, session.route, shard);
+  if (session.replies.size() == session.replies.capacity()) [[unlikely]]
+    make_queue_room(session);
+  if (session.replies.size() == session.replies.capacity()) std::unreachable();
+  session.replies.push_back(stored);
+  return {Verdict::fresh, stored};
+}
+
+[[gnu::noinline]] void SessionTable::make_queue_room(Session& session) {
+  std::vector<StoredReply*>& replies = session.replies;
+  replies.erase(replies.begin(), replies.begin() + static_cast<std::ptrdiff_t>(std::exchange(session.oldest, 0)));
+  queue_capacity_ -= replies.capacity();
+  if (replies.size() >= replies.capacity() / 2) replies.reserve(std::max<std::size_t>(2 * replies.capacity(), 8));
+  queue_capacity_ += replies.capacity();
+}
+
+void SessionTable::trim_queues() {
+  queue_capacity_ = 0;
+  for (auto& [number, session] : sessions_) {
+    session.replies = std::vector(unacknowledged(session).begin(), unacknowledged(session).end());
+    session.oldest = 0;
+    queue_capacity_ += session.replies.capacity();
+  }
+  max_queue_capacity_ = 4 * queue_capacity_ + 8 * size() + spare_queue_capacity;
+}
+
+// Idempotency keys.
+
+[[gnu::noinline]] RequestAdmission SessionTable::admit_keyed(const RecordView& record, std::uint32_t shard) {
+  const RecordHeader& header = *record.header;
+  const RecordPrefix prefix = record.prefix();
+  const KeyUse use{header.timestamp_ns, prefix.principal,
+                   siphash13(genesis_.hash_secret, record.payload) + header.message_type};
+  if (StoredReply* const known = find_key(header.session, header.request, shard, header.timestamp_ns)) {
+    if (known->key.fingerprint != use.fingerprint) return {Verdict::mismatch};
+    if (known->state == RequestState::running && prefix.route != 0) key_waiters_.emplace(known, prefix.route);
+    return duplicate_of(*known);
+  }
+  const Room room = store_.room(ReplyStore::small, shard, request_bytes + assured_bytes,
+                                held_by(ReplyStore::small, shard, use.principal));
+  if (room != Room::yes) return {room == Room::no ? Verdict::keys_full : Verdict::undecided};
+  StoredReply& stored = create(header.session, header.request, prefix.route, shard);
+  add_key(stored, use);
+  return {Verdict::fresh, &stored};
+}
+
+/// Removes and returns a connection that waits for a key's reply. Returns 0 if there is none.
+[[gnu::noinline]] std::uint64_t SessionTable::take_key_waiter(const StoredReply& stored) {
+  const auto waiter = key_waiters_.extract(&stored);
+  return waiter ? waiter.mapped() : 0;
+}
+
+StoredReply*& SessionTable::bucket_of(std::uint64_t session, std::uint64_t request) {
+  if (keys_.empty()) [[unlikely]] {
+    // The limit bounds the number of keys, so the index never needs to grow. Only its used pages take memory.
+    constexpr std::uint64_t keys_per_bucket = 4;
+    keys_.resize(genesis_.shards);
+    bucket_mask_ = std::bit_floor(genesis_.reply_bytes / request_bytes / keys_per_bucket) - 1;
+    buckets_.reserve(bucket_mask_ + 1);
+  }
+  return buckets_[hash_(request, session) & bucket_mask_];
+}
+
+/// Ignores a key that has expired at `now_ns` but has not been removed yet.
+[[gnu::noinline]] StoredReply* SessionTable::find_key(std::uint64_t session, std::uint64_t request, std::uint32_t shard,
+                                                      std::int64_t now_ns) {
+  StoredReply* stored = bucket_of(session, request);
+  while (stored != nullptr && (stored->request != request || stored->session != session || stored->shard != shard ||
+                               has_expired(*stored, now_ns)))
+    stored = stored->next_in_bucket;
+  return stored;
+}
+
+bool SessionTable::has_expired(const StoredReply& stored, std::int64_t now_ns) const {
+  return stored.state != RequestState::running &&
+         now_ns > stored.key.time_ns + std::int64_t{genesis_.idempotency_window_ms} * 1'000'000;
+}
+
+void SessionTable::add_key(StoredReply& stored, const KeyUse& use) {
+  stored.key = use;
+  stored.next_in_bucket = std::exchange(bucket_of(stored.session, stored.request), &stored);
+  keys_[stored.shard].by_expiry.push_back(&stored);
+  store_.charge(ReplyStore::small, stored.shard, assured_bytes);
+  hold(ReplyStore::small, stored, request_bytes, 1);
+  digests_[stored.shard] += hash_of_key(stored.request, use);
+  next_expiry_ns_ = std::min(next_expiry_ns_, use.time_ns + std::int64_t{genesis_.idempotency_window_ms} * 1'000'000);
+}
+
+/// Removes up to `limit` expired keys from each shard. A key whose request still runs moves to the end of its queue.
+void SessionTable::expire_keys(std::int64_t now_ns, std::uint64_t limit) {
+  const std::int64_t window_ns = std::int64_t{genesis_.idempotency_window_ms} * 1'000'000;
+  next_expiry_ns_ = INT64_MAX;
+  for (std::uint32_t shard = executor_; shard < genesis_.shards; shard += executors_) {
+    std::deque<StoredReply*>& queue = keys_[shard].by_expiry;
+    for (std::uint64_t left = std::min<std::uint64_t>(limit, queue.size());
+         left != 0 && now_ns > queue.front()->key.time_ns + window_ns; --left, queue.pop_front()) {
+      StoredReply& stored = *queue.front();
+      if (stored.state == RequestState::running) {
+        queue.push_back(&stored);
+        continue;
+      }
+      StoredReply** link = &bucket_of(stored.session, stored.request);
+      while (*link != &stored) link = &(*link)->next_in_bucket;
+      *link = stored.next_in_bucket;
+      hold(ReplyStore::small, stored, request_bytes, -1);
+      digests_[shard] -= hash_of_key(stored.request, stored.key);
+      destroy(stored);
+    }
+    if (!queue.empty()) next_expiry_ns_ = std::min(next_expiry_ns_, queue.front()->key.time_ns + window_ns);
+  }
+}
+
+std::uint64_t SessionTable::held_by(ReplyStore::Pool pool, std::uint32_t shard, Principal principal) const {
+  const auto found = keys_[shard].held_bytes.find({pool, principal});
+  return found == keys_[shard].held_bytes.end() ? 0 : found->second;
+}
+
+/// Adds `bytes` to what the client of a request holds, or subtracts them.
+void SessionTable::hold(ReplyStore::Pool pool, const StoredReply& stored, std::uint64_t bytes, int sign) {
+  bytes *= static_cast<std::uint64_t>(sign);
+  if (!is_keyed(stored.session)) {
+    find(stored.session)->chunked_bytes += bytes;
+  } else if (auto& held = keys_[stored.shard].held_bytes; (held[{pool, stored.key.principal}] += bytes) == 0) {
+    held.erase({pool, stored.key.principal});
+  }
+}
+
+// Replies.
+
+inline StoredReply& SessionTable::create(std::uint64_t session, std::uint64_t request, std::uint64_t route,
+                                         std::uint32_t shard) {
+  store_.charge(ReplyStore::small, shard, request_bytes);
+  ++running_;
+  StoredReply& stored = *::new (static_cast<void*>(store_.allocate())) StoredReply;
+  stored.session = session;
+  stored.request = request;
+  stored.hash = 0;
+  stored.route = route;
+  stored.length = stored.message_type = 0;
+  stored.trap = TrapKind::none;
+  stored.kind = EffectKind::nothing;
+  stored.state = RequestState::running;
+  stored.shard = static_cast<std::uint16_t>(shard);
+  stored.waiters = 1;
+  return stored;
+}
+
+[[gnu::noinline]] StoredReply* SessionTable::find_running(std::uint64_t session, std::uint64_t request,
+                                                          std::uint32_t shard) {
+  StoredReply* stored = nullptr;
+  if (is_keyed(session)) [[unlikely]] {
+    stored = find_key(session, request, shard, INT64_MAX);
+  } else if (const Session* const owner = find(session)) {
+    stored = find_request(*owner, request, shard);
+  }
+  return stored != nullptr && stored->state == RequestState::running ? stored : nullptr;
+}
+
+bool SessionTable::store(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash) {
+  if (reply.length > StoredReply::inline_bytes || is_keyed(stored.session)) [[unlikely]]
+    return store_other(stored, reply, hash);
+  complete(stored, reply, hash);
   return true;
 }
 
-/// Frees memory by discarding the cached replies of some sessions. Their requests stay recorded, so a retry is not
-/// executed a second time.
-[[gnu::noinline]] void SessionTable::evict_replies(std::int64_t now_ns) {
+[[gnu::noinline]] bool SessionTable::store_other(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash) {
+  const Room room = room_for_reply(stored, reply.length);
+  if (room == Room::unknown) return false;
+  if (is_keyed(stored.session)) store_.refund(ReplyStore::small, stored.shard, assured_bytes);
+  if (room == Room::yes) {
+    complete(stored, reply, hash);
+  } else {
+    --running_;
+    mark_lost(stored);
+  }
+  return true;
+}
+
+Room SessionTable::room_for_reply(const StoredReply& stored, std::uint32_t length) {
+  const ReplyStore::Pool pool = pool_of(length);
+  const std::uint64_t bytes = chunk_bytes_for(length);
+  if (is_keyed(stored.session)) {
+    if (pool == ReplyStore::small) return Room::yes;
+    return store_.room(pool, stored.shard, bytes, held_by(pool, stored.shard, stored.key.principal));
+  }
+  const Session& session = *find(stored.session);
+  // `chunked_bytes` covers all shards of this executor, so it serves only to skip the exact count.
+  if (session.chunked_bytes + length > genesis_.session_reply_bytes &&
+      chunked_bytes_in(session, stored.shard, StoredReply::inline_bytes) + length > genesis_.session_reply_bytes)
+    return Room::no;
+  // As in append(), the window gives an estimate of what the session holds.
+  if (pool == ReplyStore::small)
+    return store_.room(pool, stored.shard, bytes, (stored.request - session.ack_below) * bytes);
+  if (const Room room = store_.room(pool, stored.shard, bytes, 0); room != Room::no) return room;
+  evict_large_replies(stored, bytes);
+  return store_.room(pool, stored.shard, bytes, 0);
+}
+
+/// Returns the total size of a session's replies in one shard that are larger than `above_bytes`.
+std::uint64_t SessionTable::chunked_bytes_in(const Session& session, std::uint32_t shard, std::uint32_t above_bytes) {
+  std::uint64_t bytes = 0;
+  if (session.chunked_bytes == 0) return bytes;
+  for (const StoredReply* const stored : unacknowledged(session))
+    if (stored->shard == shard && stored->length > above_bytes) bytes += stored->length;
+  return bytes;
+}
+
+/// Makes room for `bytes` by discarding the large replies of some sessions in one shard. Their requests stay recorded,
+/// so a retry is not executed a second time. This reads every session, so a shard does it once per batch.
+void SessionTable::evict_large_replies(const StoredReply& wanting, std::uint64_t bytes) {
+  const std::uint32_t shard = wanting.shard;
+  has_evicted_.resize(genesis_.shards);
+  if (has_evicted_[shard]) return;
+  has_evicted_[shard] = true;
+  const std::int64_t now_ns = find(wanting.session)->last_activity_ns;
   std::vector<MemoryHolder> holders;
-  sessions().for_each([&](Handle<Session>, const Session& each) {
-    if (each.reply_bytes != 0) holders.push_back({each.number, each.reply_bytes, now_ns - each.last_activity_ns});
-  });
-  for (const MemoryHolder& victim : choose_memory_victims(std::move(holders), max_reply_bytes_)) {
-    Session& session = *session_of(victim.id);
-    arena_.before_write(&session, sizeof session);
-    reply_bytes_ -= std::exchange(session.reply_bytes, 0U);
-    for (std::uint32_t i = 0; i < session.requests.size(); ++i) {
-      if (session.requests.peek(i).length == 0) continue;
-      SessionRequest& entry = session.requests[i];
-      arena_.free(std::exchange(entry.payload, Link{}), std::exchange(entry.length, 0U));
-      entry.state = SessionRequest::State::lost;
-    }
+  std::uint64_t evictable_bytes = 0;
+  for (const auto& [number, session] : sessions_) {
+    const std::uint64_t held = chunked_bytes_in(session, shard, ReplyStore::max_small_reply_bytes);
+    if (held != 0) holders.push_back({number, held, now_ns - session.last_activity_ns});
+    evictable_bytes += held;
+  }
+  const std::uint64_t excess_bytes =
+      store_.used_bytes(ReplyStore::large, shard) + bytes - store_.limit_bytes(ReplyStore::large, shard);
+  if (excess_bytes > evictable_bytes) return;
+  for (const MemoryHolder& victim : choose_memory_victims(std::move(holders), evictable_bytes - excess_bytes)) {
+    for (StoredReply* const stored : unacknowledged(*find(victim.id)))
+      if (stored->shard == shard && pool_of(stored->length) == ReplyStore::large) mark_lost(*stored);
   }
 }
 
-/// Returns true if a block can be allocated without growing the arena beyond `limit_bytes`.
-bool SessionTable::has_capacity(std::uint64_t bytes, std::uint64_t limit_bytes) const {
-  const auto block_bytes = static_cast<std::uint32_t>(bytes);
-  return arena_.header().high_water_bytes + class_bytes(size_class(block_bytes)) <= limit_bytes ||
-         arena_.has_free_block(block_bytes);
+inline void SessionTable::complete(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash) {
+  --running_;
+  stored.state = RequestState::replied;
+  stored.length = reply.length;
+  stored.message_type = reply.message_type;
+  stored.trap = reply.trap;
+  stored.kind = reply.kind;
+  digests_[stored.shard] += stored.hash = hash;
+  if (reply.length > StoredReply::inline_bytes) return keep_payload(stored, reply);
+  const std::uint32_t length = reply.length;
+  for (std::size_t at = 0; at < StoredReply::inline_bytes && at < length; at += 16)
+    std::memcpy(stored.payload + at, reply.payload().data() + at, 16);
 }
 
-void SessionTable::wait(std::uint64_t session, std::uint64_t request) {
-  if (waiting_.size() == waiting_.capacity()) {
-    std::erase_if(waiting_, [this](const Waiting& waiting) { return !is_running(waiting); });
+[[gnu::noinline]] void SessionTable::keep_payload(StoredReply& stored, const EffectHeader& reply) {
+  store_.charge(pool_of(reply.length), stored.shard, chunk_bytes_for(reply.length));
+  hold(pool_of(reply.length), stored, reply.length, 1);
+  ReplyChunk** link = &stored.chunks;
+  for (std::span<const std::byte> rest = reply.payload(); !rest.empty(); link = &(*link)->next) {
+    *link = store_.allocate();
+    const std::size_t bytes = std::min(rest.size(), sizeof(ReplyChunk::data));
+    std::memcpy((*link)->data, rest.data(), bytes);
+    rest = rest.subspan(bytes);
   }
-  waiting_.push_back({session, request});
-  sorted_ = false;
+  *link = nullptr;
 }
 
-std::optional<SessionTable::Waiting> SessionTable::take_waiting() {
-  if (running_ == 0 && !keys_.has_running()) waiting_.clear();
-  if (!std::exchange(sorted_, true)) std::ranges::sort(waiting_, std::greater{});
-  while (!waiting_.empty()) {
-    const Waiting next = waiting_.back();
-    waiting_.pop_back();
-    if (is_running(next)) return next;
-  }
-  return std::nullopt;
+[[gnu::noinline]] void SessionTable::free_payload(StoredReply& stored) {
+  store_.refund(pool_of(stored.length), stored.shard, chunk_bytes_for(stored.length));
+  hold(pool_of(stored.length), stored, stored.length, -1);
+  for (ReplyChunk* chunk = stored.chunks; chunk != nullptr;) store_.free(std::exchange(chunk, chunk->next));
 }
 
-bool SessionTable::is_running(const Waiting& waiting) {
-  if (is_keyed(waiting.session)) return keys_.is_running(waiting);
-  const Session* const session = session_of(waiting.session);
-  if (session == nullptr) return false;
-  const CurrentArena current(arena_);
-  const std::uint32_t index = lower_bound(session->requests, waiting.request);
-  return holds(session->requests, index, waiting.request) &&
-         session->requests.peek(index).state == SessionRequest::State::running;
+void SessionTable::mark_lost(StoredReply& stored) {
+  if (stored.length > StoredReply::inline_bytes) free_payload(stored);
+  digests_[stored.shard] -= stored.hash;
+  digests_[stored.shard] += stored.hash = hash_of_lost(stored.session, stored.request);
+  stored.state = RequestState::lost;
+  stored.length = stored.message_type = 0;
+  stored.trap = TrapKind::none;
+  stored.kind = EffectKind::nothing;
 }
 
-std::size_t SessionTable::home_of(std::uint64_t number) const {
-  return detail::fold_multiply(number, 0x9E3779B97F4A7C15ULL) & (slots_.size() - 1);
+inline void SessionTable::destroy(StoredReply& stored) {
+  if (stored.length > StoredReply::inline_bytes) free_payload(stored);
+  if (stored.state == RequestState::running) --running_;
+  digests_[stored.shard] -= stored.hash;
+  store_.refund(ReplyStore::small, stored.shard, request_bytes);
+  store_.free(&stored);
 }
 
-SessionTable::Slot* SessionTable::find(std::uint64_t number) {
-  for (std::size_t at = home_of(number); slots_[at].number != 0; at = (at + 1) & (slots_.size() - 1)) {
-    if (slots_[at].number == number) return &slots_[at];
-  }
+/// Writes the payload, padded with zeros to a multiple of 16 bytes.
+void SessionTable::copy_out(const StoredReply& stored, std::byte* payload) const {
+  if (stored.length <= StoredReply::inline_bytes) return copy_padded(payload, {stored.payload, stored.length});
+  std::memset(payload + padded_bytes(stored.length) - 16, 0, 16);
+  const ReplyChunk* chunk = stored.chunks;
+  for (std::size_t done = 0; done < stored.length; done += sizeof chunk->data, chunk = chunk->next)
+    std::memcpy(payload + done, chunk->data, std::min(stored.length - done, sizeof chunk->data));
+}
+
+const EffectHeader* SessionTable::load(StoredReply& stored, EffectStage& stage) {
+  copy_out(stored, stage.replace_by(header_of(stored)));
+  const auto& reply = frame_at<EffectHeader>(stage.staged());
+  if (effect_hash(reply, stored.session, stored.request) == stored.hash) return &reply;
+  note_corrupt(stored);
   return nullptr;
 }
 
-Session* SessionTable::session_of(std::uint64_t number) {
-  if (number == last_.number) return number == 0 ? nullptr : session_at(last_);
-  const Slot* const slot = find(number);
-  if (slot == nullptr) return nullptr;
-  last_ = *slot;
-  return session_at(*slot);
+void SessionTable::note_corrupt(const StoredReply& stored) {
+  if (exposes_corruption_) digests_[stored.shard] += 1;
+  corrupt_replies_.add();
+  if (corrupt_replies() > 10) return;
+  log(LogLevel::error, "executor",
+      "the stored reply to request {} of session {} does not match its checksum; {}; test the host's memory",
+      stored.request, stored.session,
+      exposes_corruption_ ? "this member will diverge at the next checkpoint"
+                          : "restart the node to rebuild its state");
 }
 
-void SessionTable::add_slot(const Slot& slot) {
-  // Vary the maximum load factor between shards, using this table's address. Every shard holds the same sessions, so
-  // otherwise all of them would rehash in the same batch. Execution stays deterministic, because the size of the hash
-  // table affects no result.
-  const std::size_t load_in_256ths = 128 + xxh3_64(object_bytes(reinterpret_cast<std::uintptr_t>(this))) % 64;
-  if (256 * (size() + 1) > load_in_256ths * slots_.size()) grow_slots();
-  std::size_t at = home_of(slot.number);
-  while (slots_[at].number != 0) at = (at + 1) & (slots_.size() - 1);
-  slots_[at] = slot;
+// Snapshots.
+
+std::uint64_t SessionTable::saved_bytes(std::uint32_t shard) const {
+  return store_.used_bytes(ReplyStore::small, shard) + store_.used_bytes(ReplyStore::large, shard) +
+         (shard == 0 ? size() * sizeof(SavedSession) : 0);
 }
 
-/// Removes a session from the hash table. Later entries shift backward, so that probe sequences stay intact.
-void SessionTable::remove_slot(Slot* slot) {
-  const std::size_t mask = slots_.size() - 1;
-  auto gap = static_cast<std::size_t>(slot - slots_.data());
-  slots_[gap] = last_ = {};
-  for (std::size_t at = (gap + 1) & mask; slots_[at].number != 0; at = (at + 1) & mask) {
-    if (((at - home_of(slots_[at].number)) & mask) < ((at - gap) & mask)) continue;
-    slots_[gap] = std::exchange(slots_[at], Slot{});
-    gap = at;
+void SessionTable::save(std::span<SavedTables> tables) {
+  std::vector<const Session*> sorted;
+  for (const auto& [number, session] : sessions_) sorted.push_back(&session);
+  std::ranges::sort(sorted, {}, &Session::number);
+  if (executor_of(0, executors_) == executor_) {
+    std::vector<std::byte>& image = tables[0].image;
+    reinterpret_cast<TablesHeader*>(image.data())->sessions = static_cast<std::uint32_t>(size());
+    for (const SavedSession* const session : sorted) {
+      image.insert(image.end(), object_bytes(*session).begin(), object_bytes(*session).end());
+      tables[0].digest += hash_of_session(*session);
+    }
   }
+  for (const Session* const session : sorted)
+    for (const StoredReply* const stored : unacknowledged(*session)) save_reply(*stored, tables[stored->shard]);
+  for (const Keys& keys : keys_)
+    for (const StoredReply* const stored : keys.by_expiry) save_reply(*stored, tables[stored->shard]);
 }
 
-void SessionTable::grow_slots() {
-  std::vector<Slot> old(2 * slots_.size());
-  old.swap(slots_);
-  for (const Slot& slot : old) {
-    if (slot.number == 0) continue;
-    std::size_t at = home_of(slot.number);
-    while (slots_[at].number != 0) at = (at + 1) & (slots_.size() - 1);
-    slots_[at] = slot;
+void SessionTable::save_reply(const StoredReply& stored, SavedTables& tables) {
+  SavedReply fields{
+      .session = stored.session, .request = stored.request, .state = stored.state, .reply = header_of(stored)};
+  if (is_keyed(stored.session)) {
+    fields.key = stored.key;
+    tables.digest += hash_of_key(stored.request, stored.key);
+  } else if (stored.state == RequestState::running) {
+    fields.route = stored.route;
+    fields.waiters = stored.waiters;
   }
+  const std::size_t offset = tables.image.size();
+  tables.image.resize(offset + fields.size());
+  auto& saved = *::new (static_cast<void*>(&tables.image[offset])) SavedReply(fields);
+  copy_out(stored, reinterpret_cast<std::byte*>(&saved + 1));
+  if (stored.state == RequestState::running) return;
+  const std::uint64_t hash = stored.state == RequestState::lost
+                                 ? hash_of_lost(stored.session, stored.request)
+                                 : effect_hash(saved.reply, stored.session, stored.request);
+  if (hash != stored.hash) note_corrupt(stored);
+  tables.digest += hash;
+}
+
+Result<void> SessionTable::restore_sessions(std::span<const SavedSession> sessions) {
+  for (const SavedSession& saved : sessions) {
+    if (!is_durable(saved.number) || is_keyed(saved.number) || sessions_.contains(saved.number))
+      return fail(ErrorCode::corrupt, fmt::format("session {} is invalid or occurs twice", saved.number));
+    hash_session(sessions_[saved.number] = {saved, {}}, 1);
+  }
+  return {};
+}
+
+Result<void> SessionTable::restore_replies(std::uint32_t shard, PackedItems<SavedReply> replies) {
+  for (const SavedReply& saved : replies) {
+    Session* const session = look_up(saved.session);
+    const bool is_new = session != nullptr && find_request(*session, saved.request, shard) == nullptr;
+    if (!(is_new || is_keyed(saved.session)) || saved.state > RequestState::lost ||
+        saved.reply.length > genesis_.message_bytes)
+      return fail(ErrorCode::corrupt,
+                  fmt::format("the stored reply to request {} of session {} is invalid", saved.request, saved.session));
+    StoredReply& stored = create(saved.session, saved.request, saved.route, shard);
+    stored.waiters = saved.waiters;
+    if (is_new) {
+      queue_capacity_ -= session->replies.capacity();
+      const auto position = static_cast<std::ptrdiff_t>(position_after(*session, saved.request));
+      session->highest_request = std::max(session->highest_request, saved.request);
+      session->replies.insert(session->replies.begin() + position, &stored);
+      queue_capacity_ += session->replies.capacity();
+    } else {
+      add_key(stored, saved.key);
+    }
+    if (saved.state == RequestState::running) continue;
+    if (!is_new) store_.refund(ReplyStore::small, shard, assured_bytes);
+    complete(stored, saved.reply, effect_hash(saved.reply, saved.session, saved.request));
+    if (saved.state == RequestState::lost) mark_lost(stored);
+  }
+  return {};
 }
 
 }  // namespace lockstep

@@ -1,84 +1,118 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// One shard's view of every durable session: its connection, its acknowledgement watermark and the cached replies to
-/// requests that this shard received. The table ensures that a request runs only once and that retries get the first
-/// reply.
+/// Ensures that a request runs only once, and that its retries get the first reply. A request is identified by its
+/// session and number, or by an idempotency key (see is_keyed()).
 ///
-/// admit() records a request before it runs and drops acknowledged replies. The table never expires sessions itself.
-/// Journal records open and close them identically in every shard.
+/// Every executor knows every session, and applies the acknowledgement in every record. It stores only the replies of
+/// its own shards, in one queue per session. Journal records open and close sessions.
 ///
-/// The table is stored in a shard arena, so it is hashed, snapshotted and identical on all replicas. Changes are never
-/// rolled back. Each session may cache session_reply_bytes. A reply that does not fit is marked as lost. If all
-/// sessions together exceed the shard's limit, the replies of the largest idle sessions are also marked as lost.
+/// An idempotency key is kept for idempotency_window_ms of journal time after its first use, and for as long as its
+/// request runs. It is never evicted earlier.
 ///
-/// Cached replies may fill half of the arena, and request entries may fill it to three quarters. The last quarter is
-/// kept for new sessions, because opening a session must succeed in all shards or in none. The session index and the
-/// list of requests that await a reply are stored outside the arena and rebuilt from it.
+/// A new request is rejected if the ReplyStore has no room for it. A reply that does not fit is marked as lost. A large
+/// reply to a session first evicts those of the shard's largest idle sessions. A key's reply of at most 4 KiB is
+/// always stored.
 ///
-/// The owning executor calls the table between handlers.
+/// Results depend only on genesis and the journal. Each shard has a digest, which is the sum of the hashes of its
+/// replies, keys and sessions, and is part of the state hash. A session's acknowledgement and time of last activity are
+/// copied from the journal, and are not hashed. Executor thread only, between handlers.
 
 #include <array>
 #include <cstddef>
 #include <cstdint>
+#include <deque>
+#include <map>
 #include <optional>
 #include <span>
+#include <unordered_map>
 #include <vector>
 
-#include "lockstep/detail/arena.hpp"
-#include "lockstep/detail/effects.hpp"
-#include "lockstep/detail/key.hpp"
-#include "lockstep/pool.hpp"
-#include "lockstep/ring.hpp"
+#include "base/error.hpp"
+#include "base/metrics.hpp"
+#include "journal/format/batch.hpp"
+#include "runtime/core/frames.hpp"
 #include "runtime/core/genesis.hpp"
-#include "runtime/executor/idempotency_table.hpp"
+#include "runtime/executor/reply_store.hpp"
+#include "runtime/executor/shard_tables.hpp"
+#include "runtime/memory/shard_memory.hpp"
 
 namespace lockstep {
 
-/// Deduplication entry for one request.
-struct SessionRequest {
-  enum class State : std::uint8_t {
-    running,  ///< The request was accepted and has no reply yet.
-    replied,  ///< The reply is cached.
-    lost,     ///< The reply was sent but did not fit the cache.
-  };
-  std::uint64_t request = 0;
-  Link payload = {};  ///< Cached reply payload, or null if the payload fits in `small_payload`.
-  std::uint32_t length = 0;
-  std::uint32_t message_type = 0;
-  std::uint32_t epoch = 0;    ///< Session::epoch when this request last arrived. Used to detect a reconnect.
-  std::uint16_t waiters = 0;  ///< Copies of the reply to send: one for each time the connection sent this request.
-  TrapKind trap = TrapKind::none;
-  EffectKind kind = EffectKind::nothing;
-  State state = State::running;
-  std::uint16_t zero = 0;
-  std::array<std::uint64_t, 6> small_payload = {};
-};
-static_assert(sizeof(SessionRequest) == 80);
+/// The record of one request. It takes one ReplyChunk.
+struct StoredReply {
+  static constexpr std::size_t inline_bytes = 48;
 
-struct Session {
-  std::uint64_t number = 0;
-  std::uint64_t secret = 0;
-  std::uint64_t route = 0;            ///< Connection that receives replies (see frames.hpp).
-  std::int64_t last_activity_ns = 0;  ///< Timestamp of the session's last record in this shard.
-  std::uint64_t ack_below = 0;        ///< The client has acknowledged all lower request numbers.
-  std::uint32_t epoch = 0;            ///< Counts how often the client resumed the session. Detects reconnects.
-  std::uint32_t reply_bytes = 0;      ///< Total size of the cached replies.
-  Ring<SessionRequest> requests;      ///< Unacknowledged requests, sorted by request number.
+  std::uint64_t session;
+  std::uint64_t request;
+  std::uint64_t hash;   ///< The effect_hash() of the reply, which also serves as its checksum. 0 while running.
+  std::uint64_t route;  ///< The connection on which the request last arrived. For a key, the first connection.
+  std::uint32_t length;
+  std::uint32_t message_type;
+  TrapKind trap;
+  EffectKind kind;
+  RequestState state;
+  std::uint16_t shard;
+  std::uint16_t waiters;  ///< The number of times that the request arrived on `route`.
+  union {
+    std::byte payload[inline_bytes];
+    ReplyChunk* chunks;  ///< Holds a payload of more than inline_bytes.
+  };
+  // Only a request with an idempotency key sets these fields.
+  union {
+    KeyUse key;
+  };
+  StoredReply* next_in_bucket;
+
+  StoredReply() {}  // NOLINT(modernize-use-equals-default): leaves the fields uninitialised.
 };
-static_assert(sizeof(Session) == 64);
+static_assert(sizeof(StoredReply) == sizeof(ReplyChunk));
+
+/// Result of the duplicate check for a request. The handler runs only for `fresh`.
+enum class Verdict : std::uint8_t {
+  fresh,        ///< New request, now recorded.
+  replied,      ///< Duplicate with a stored reply.
+  attached,     ///< Duplicate of a request that is still running.
+  lost,         ///< Duplicate whose reply is not stored.
+  stale,        ///< Already acknowledged by the client.
+  no_session,   ///< Unknown session.
+  no_capacity,  ///< No room to record the request of a session.
+  keys_full,    ///< No room to record another key of this principal.
+  mismatch,     ///< The idempotency key belongs to a different message.
+  undecided,    ///< Nothing was recorded. Ask again when the other executors have finished the previous batch.
+};
+
+struct RequestAdmission {
+  Verdict verdict = Verdict::fresh;
+  StoredReply* stored = nullptr;  ///< Set for a fresh request and for a duplicate.
+};
+
+/// Where to send a reply.
+struct Recipient {
+  std::uint64_t route = 0;
+  /// The number of frames that the reply answers: 0 if the client has reconnected and has not resent the request.
+  std::uint16_t replies = 1;
+};
 
 class SessionTable {
  public:
-  /// `arena` must be empty or contain a restored table.
-  SessionTable(Arena& arena, const Genesis& genesis);
+  struct Session : SavedSession {
+    std::vector<StoredReply*> replies;  ///< From `oldest` on, the unacknowledged requests in ascending order.
+    std::size_t oldest = 0;
+    std::uint64_t highest_request = 0;  ///< No request in `replies` has a higher number.
+    std::uint64_t chunked_bytes = 0;    ///< Total size of those replies that are not inline.
+  };
+
+  /// The memory that the record of one request counts for: its chunk, and its place in a queue and an index.
+  static constexpr std::uint64_t request_bytes = sizeof(ReplyChunk) + 16;
+
+  SessionTable(const Genesis& genesis, SharedReplyStore& shared, std::uint32_t executor, std::uint32_t executors);
   SessionTable(const SessionTable&) = delete;
   SessionTable& operator=(const SessionTable&) = delete;
 
-  [[nodiscard]] std::size_t size() const { return sessions().size(); }
-  /// Returns the table that deduplicates requests by idempotency key instead of by session. A request with such a key
-  /// must still be registered with wait() while it awaits a reply from another actor.
-  [[nodiscard]] IdempotencyTable& keys() { return keys_; }
+  /// Call for every batch. Removes some expired keys, unless the batch is quiet.
+  void begin_batch(const BatchView& batch);
+  void end_batch();
 
   /// Opens a session. Returns false if max_sessions are already open.
   [[nodiscard]] bool open(std::uint64_t number, std::uint64_t secret, std::uint64_t route, std::int64_t stamp_ns);
@@ -86,83 +120,128 @@ class SessionTable {
   /// session is unknown or the secret is wrong.
   std::optional<std::uint64_t> resume(std::uint64_t number, std::uint64_t secret, std::uint64_t route,
                                       std::int64_t stamp_ns);
-  /// Returns the session's connection, or nullopt if the session is unknown.
-  [[nodiscard]] std::optional<std::uint64_t> route_of(std::uint64_t number);
-  /// Removes the session and its cached replies. Returns its connection id, or nullopt if the session is unknown.
+  /// Removes the session and its replies. Returns its connection, or nullopt if the session is unknown.
   std::optional<std::uint64_t> close(std::uint64_t number);
-
-  using Reply = CachedReply;
-  using Admission = RequestAdmission;
-  /// Checks whether a request is a duplicate. The client has received the replies to all requests numbered below
-  /// `request - ack_distance`, so those replies are dropped from the cache.
-  [[nodiscard]] Admission admit(std::uint64_t session, std::uint64_t request, std::uint32_t ack_distance,
-                                std::int64_t stamp_ns);
-
-  /// Where to send a reply. `route` identifies the connection. `replies` is the number of copies to send: one for each
-  /// time that the request arrived on that connection, so 0 if the client has reconnected and has not resent it.
-  struct Recipient {
-    std::uint64_t route = 0;
-    std::uint32_t replies = 0;
-  };
-  /// Caches the reply to a running request. Returns nullopt if the request is already complete or no longer tracked.
-  [[nodiscard]] std::optional<Recipient> reply(std::uint64_t session, std::uint64_t request, const Reply& reply);
-
-  /// Marks a request as waiting for a reply from another actor.
-  void wait(std::uint64_t session, std::uint64_t request);
-  /// Returns true if any request that wait() marked has yet to be removed by take_waiting(). Such a request may have
-  /// received its reply in the meantime.
-  [[nodiscard]] bool has_waiting() const { return !waiting_.empty(); }
-  using Waiting = RequestKey;
-  /// Removes and returns one of the requests passed to wait(), lowest (session, request) first. Call until it returns
-  /// nullopt.
-  [[nodiscard]] std::optional<Waiting> take_waiting();
-
-  /// Calls visit(number, last_activity_ns) for each session.
+  /// Returns null if the session is unknown.
+  [[nodiscard]] Session* find(std::uint64_t number) { return number == last_->number ? last_ : look_up(number); }
+  [[nodiscard]] std::size_t size() const { return sessions_.size(); }
+  /// Calls visit(number, last_activity_ns) for each session, in no particular order.
   template <class Visit>
   void for_each(Visit&& visit) const {
-    const CurrentArena current(arena_);
-    sessions().for_each(
-        [&](Handle<Session>, const Session& session) { visit(session.number, session.last_activity_ns); });
+    for (const auto& [number, session] : sessions_) visit(number, session.last_activity_ns);
   }
+
+  /// Drops the replies that a request of `session` acknowledges. Every executor calls this for every such request.
+  void acknowledge(Session& session, const RecordHeader& record) {
+    session.last_activity_ns = record.timestamp_ns;
+    if (record.request <= record.ack_distance || record.request - record.ack_distance <= session.ack_below) return;
+    session.ack_below = record.request - record.ack_distance;
+    drop_acknowledged(session);
+  }
+  /// Checks whether a request to `shard` is a duplicate, and records it if it is new. Call acknowledge() first.
+  [[nodiscard]] RequestAdmission admit(Session& session, const RecordHeader& record, std::uint32_t shard);
+  [[nodiscard]] RequestAdmission admit_keyed(const RecordView& record, std::uint32_t shard);
+
+  /// Returns the record of a request that has no reply yet, or null.
+  [[nodiscard]] StoredReply* find_running(std::uint64_t session, std::uint64_t request, std::uint32_t shard);
+  /// Stores the reply to a running request. `hash` is its effect_hash(). Returns false, without a change, in the case
+  /// of Verdict::undecided.
+  [[nodiscard]] bool store(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash);
+  /// Calls send(Recipient) for each connection that waits for a reply. Call once, directly after store().
+  template <class Send>
+  void for_each_recipient(StoredReply& stored, Send&& send) {
+    if (!is_keyed(stored.session)) [[likely]] {
+      const std::uint64_t route = find(stored.session)->route;
+      return send(Recipient{route, stored.route == route ? stored.waiters : std::uint16_t{0}});
+    }
+    send(Recipient{stored.route});
+    while (const std::uint64_t route = take_key_waiter(stored)) send(Recipient{route});
+  }
+  /// Copies a stored reply to `stage`, and returns it. Returns null if it does not match its checksum.
+  [[nodiscard]] const EffectHeader* load(StoredReply& stored, EffectStage& stage);
+  /// Returns the number of requests that have no reply yet.
+  [[nodiscard]] std::uint64_t running() const { return running_; }
+
+  [[nodiscard]] std::uint64_t digest(std::uint32_t shard) const { return digests_[shard]; }
+  /// Returns an upper bound on the size of a shard's replies and sessions in a snapshot.
+  [[nodiscard]] std::uint64_t saved_bytes(std::uint32_t shard) const;
+  /// Appends the sessions and replies of this executor's shards to their images (shard_tables.hpp), and adds their
+  /// digests, computed from those bytes. `tables` is indexed by shard.
+  void save(std::span<SavedTables> tables);
+  /// To load a snapshot into a new table, call restore_sessions(), restore_replies() for each shard, and end_restore().
+  [[nodiscard]] Result<void> restore_sessions(std::span<const SavedSession> sessions);
+  [[nodiscard]] Result<void> restore_replies(std::uint32_t shard, PackedItems<SavedReply> replies);
+  void end_restore() { store_.resume(running_); }
+
+  /// Returns the number of stored replies that did not match their checksums. Thread-safe.
+  [[nodiscard]] std::uint64_t corrupt_replies() const { return corrupt_replies_.value(); }
+  /// Makes a corrupt reply change its shard's digest, so that the other members of a cluster notice it.
+  void expose_corruption() { exposes_corruption_ = true; }
 
  private:
-  using Sessions = Pool<Session>;
-  struct Slot {
-    std::uint64_t number = 0;  ///< Session id, or 0 if the slot is free.
-    Handle<Session> handle;
-    std::uint64_t offset = 0;  ///< Arena offset of the Session. A pointer would dangle when the arena grows.
+  struct Keys {
+    std::deque<StoredReply*> by_expiry;
+    std::map<std::pair<ReplyStore::Pool, Principal>, std::uint64_t> held_bytes;
   };
 
-  [[nodiscard]] const Sessions& sessions() const;
-  [[nodiscard]] Sessions& writable_sessions();
-  [[nodiscard]] Slot* find(std::uint64_t number);
-  [[nodiscard]] Session* session_at(const Slot& slot) {
-    return reinterpret_cast<Session*>(arena_.at_offset(slot.offset));
-  }
-  [[nodiscard]] Session* session_of(std::uint64_t number);
-  [[nodiscard]] bool is_running(const Waiting& waiting);
-  [[nodiscard]] Admission admit_known(Session& session, std::uint32_t index);
-  [[nodiscard]] bool insert(Session& session, std::uint64_t request);
-  void drop_oldest(Session& session);
-  [[nodiscard]] bool keep(Session& session, SessionRequest& entry, const Reply& reply);
-  void evict_replies(std::int64_t now_ns);
-  [[nodiscard]] bool has_capacity(std::uint64_t bytes, std::uint64_t limit_bytes) const;
-  void add_slot(const Slot& slot);
-  void remove_slot(Slot* slot);
-  void grow_slots();
-  [[nodiscard]] std::size_t home_of(std::uint64_t number) const;
+  [[nodiscard]] Session* look_up(std::uint64_t number);
+  void hash_session(const Session& session, int sign);
+  void drop_acknowledged(Session& session);
+  [[nodiscard]] RequestAdmission admit_older(Session& session, const RecordHeader& record, std::uint32_t shard);
+  [[nodiscard]] RequestAdmission append(Session& session, const RecordHeader& record, std::uint32_t shard);
+  void make_queue_room(Session& session);
+  void trim_queues();
 
-  Arena& arena_;
-  std::uint32_t max_sessions_;
-  std::uint32_t session_reply_bytes_;
-  std::uint64_t max_reply_bytes_;
-  std::uint64_t reply_bytes_ = 0;  // Sum of Session::reply_bytes.
-  std::vector<Slot> slots_;        // Open-addressing hash table of sessions; the size is a power of two.
-  Slot last_;                      // Caches the last lookup, because reply() usually follows admit().
-  std::uint64_t running_ = 0;      // Number of requests that have no reply yet.
-  std::vector<Waiting> waiting_;
-  bool sorted_ = false;
-  IdempotencyTable keys_;
+  [[nodiscard]] StoredReply*& bucket_of(std::uint64_t session, std::uint64_t request);
+  [[nodiscard]] StoredReply* find_key(std::uint64_t session, std::uint64_t request, std::uint32_t shard,
+                                      std::int64_t now_ns);
+  [[nodiscard]] bool has_expired(const StoredReply& stored, std::int64_t now_ns) const;
+  void add_key(StoredReply& stored, const KeyUse& use);
+  [[nodiscard]] std::uint64_t take_key_waiter(const StoredReply& stored);
+  void expire_keys(std::int64_t now_ns, std::uint64_t limit);
+  [[nodiscard]] std::uint64_t held_by(ReplyStore::Pool pool, std::uint32_t shard, Principal principal) const;
+  void hold(ReplyStore::Pool pool, const StoredReply& stored, std::uint64_t bytes, int sign);
+
+  [[nodiscard]] StoredReply& create(std::uint64_t session, std::uint64_t request, std::uint64_t route,
+                                    std::uint32_t shard);
+  [[nodiscard]] bool store_other(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash);
+  [[nodiscard]] ReplyStore::Room room_for_reply(const StoredReply& stored, std::uint32_t length);
+  [[nodiscard]] static std::uint64_t chunked_bytes_in(const Session& session, std::uint32_t shard,
+                                                      std::uint32_t above_bytes);
+  void evict_large_replies(const StoredReply& wanting, std::uint64_t bytes);
+  void complete(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash);
+  void keep_payload(StoredReply& stored, const EffectHeader& reply);
+  void free_payload(StoredReply& stored);
+  void mark_lost(StoredReply& stored);
+  void destroy(StoredReply& stored);
+  void copy_out(const StoredReply& stored, std::byte* payload) const;
+  void note_corrupt(const StoredReply& stored);
+  void save_reply(const StoredReply& stored, SavedTables& tables);
+
+  Genesis genesis_;
+  std::uint32_t executor_;
+  std::uint32_t executors_;
+  ReplyStore store_;
+  KeyedHash hash_;
+  std::vector<std::uint64_t> digests_;  // Indexed by shard. Shard 0 includes the sessions.
+  std::uint64_t running_ = 0;
+
+  std::unordered_map<std::uint64_t, Session, KeyedHash> sessions_;
+  Session no_session_{{.number = UINT64_MAX}, {}};
+  Session* last_ = &no_session_;    // The session that find() returned last.
+  std::size_t queue_capacity_ = 0;  // Total capacity of the Session::replies, or more.
+  std::size_t max_queue_capacity_;
+  std::vector<bool> has_evicted_;  // The shards that have evicted in this batch. Empty if none has.
+
+  std::vector<Keys> keys_;  // Indexed by shard. Empty until the first key.
+  GrowingArray<StoredReply*> buckets_;
+  std::uint64_t bucket_mask_ = 0;
+  std::int64_t next_expiry_ns_ = INT64_MAX;  // No key expires before this time.
+  // Further connections that wait for a key's reply. They are not replicated, because they do not survive a restart.
+  std::multimap<const StoredReply*, std::uint64_t> key_waiters_;
+
+  Counter corrupt_replies_;
+  bool exposes_corruption_ = false;
 };
 
 }  // namespace lockstep

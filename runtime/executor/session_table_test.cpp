@@ -7,67 +7,58 @@
 #include <map>
 #include <memory>
 #include <random>
-#include <set>
 #include <string>
 #include <vector>
 
-#include "lockstep/detail/standalone_arena.hpp"
+#include "runtime/testing/session_table_fixture.hpp"
 
 namespace lockstep::session_table_test {
 
 constexpr std::uint64_t route_a = 0xA;
 constexpr std::uint64_t route_b = 0xB;
 
-SessionTable::Reply reply(std::string_view text) {
-  return {EffectKind::reply, TrapKind::none, 7, std::as_bytes(std::span(text))};
-}
-
-std::string text_of(const SessionTable::Reply& response) {
-  return {reinterpret_cast<const char*>(response.payload.data()), response.payload.size()};
-}
+using testing::SessionTableFixture;
 
 /// A table with one session, number 5.
-struct Fixture {
-  explicit Fixture(std::uint64_t capacity_bytes = 1U << 20U)
-      : arena(capacity_bytes), table(arena.arena(), Genesis({.max_sessions = 64}, 0)) {
-    CHECK(table.open(5, 99, route_a, 10));
+struct Fixture : SessionTableFixture {
+  explicit Fixture(std::uint64_t reply_bytes = 2U << 20U)
+      : SessionTableFixture({.max_sessions = 64, .reply_bytes = reply_bytes}) {
+    CHECK(table().open(5, 99, route_a, 10));
   }
   Verdict submit(std::uint64_t request, std::uint32_t ack_distance = 100) {
-    return table.admit(5, request, ack_distance, 20).verdict;
+    return admit(5, request, ack_distance).verdict;
   }
-  StandaloneArena arena;
-  SessionTable table;
 };
 
 TEST_CASE("a request is admitted once and a retry gets the cached reply") {
   Fixture fixture;
   CHECK(fixture.submit(1) == Verdict::fresh);
-  const auto recipient = fixture.table.reply(5, 1, reply("first"));
+  const auto recipient = fixture.reply(5, 1, "first");
   REQUIRE(recipient);
   CHECK(recipient->route == route_a);
   CHECK(recipient->replies == 1);
-  const SessionTable::Admission again = fixture.table.admit(5, 1, 0, 30);
+  const RequestAdmission again = fixture.admit(5, 1, 0);
   CHECK(again.verdict == Verdict::replied);
-  CHECK(text_of(again.reply) == "first");
-  CHECK(again.reply.message_type == 7);
+  CHECK(fixture.text_of(again) == "first");
+  CHECK(fixture.load(again)->message_type == Fixture::reply_type);
 }
 
 TEST_CASE("a retry gets the same reply whether or not the reply fits in its entry") {
   Fixture fixture;
-  for (std::uint64_t size = 1; size < 100; ++size) {
-    CHECK(fixture.submit(size) == Verdict::fresh);
-    CHECK(fixture.table.reply(5, size, reply(std::string(size, 'x'))));
+  for (std::uint64_t size = 1; size < 300; ++size) {
+    CHECK(fixture.submit(size, 300) == Verdict::fresh);
+    CHECK(fixture.reply(5, size, std::string(size, 'x')));
   }
-  for (std::uint64_t size = 1; size < 100; ++size)
-    CHECK(text_of(fixture.table.admit(5, size, 0, 30).reply) == std::string(size, 'x'));
+  for (std::uint64_t size = 1; size < 300; ++size)
+    CHECK(fixture.text_of(fixture.admit(5, size, 0)) == std::string(size, 'x'));
 }
 
 TEST_CASE("only the first reply is cached") {
   Fixture fixture;
   CHECK(fixture.submit(1) == Verdict::fresh);
-  CHECK(fixture.table.reply(5, 1, reply("first")));
-  CHECK_FALSE(fixture.table.reply(5, 1, reply("second")));
-  CHECK(text_of(fixture.table.admit(5, 1, 0, 30).reply) == "first");
+  CHECK(fixture.reply(5, 1, "first"));
+  CHECK_FALSE(fixture.reply(5, 1, "second"));
+  CHECK(fixture.text_of(fixture.admit(5, 1, 0)) == "first");
 }
 
 TEST_CASE("retries of a running request share its reply") {
@@ -75,19 +66,19 @@ TEST_CASE("retries of a running request share its reply") {
   CHECK(fixture.submit(1) == Verdict::fresh);
   CHECK(fixture.submit(1) == Verdict::attached);
   CHECK(fixture.submit(1) == Verdict::attached);
-  CHECK(fixture.table.reply(5, 1, reply("x"))->replies == 3);
+  CHECK(fixture.reply(5, 1, "x")->replies == 3);
 }
 
 TEST_CASE("acknowledged requests are evicted and never run again") {
   Fixture fixture;
   for (std::uint64_t request = 1; request <= 3; ++request) {
     CHECK(fixture.submit(request) == Verdict::fresh);
-    CHECK(fixture.table.reply(5, request, reply("x")));
+    CHECK(fixture.reply(5, request, "x"));
   }
   CHECK(fixture.submit(4, 1) == Verdict::fresh);  // Acknowledges requests 1 and 2.
   CHECK(fixture.submit(2) == Verdict::stale);
   CHECK(fixture.submit(3) == Verdict::replied);
-  CHECK_FALSE(fixture.table.reply(5, 2, reply("late")));
+  CHECK_FALSE(fixture.reply(5, 2, "late"));
 }
 
 TEST_CASE("an out-of-order request is admitted") {
@@ -104,32 +95,30 @@ TEST_CASE("after a session is resumed, replies go to the new connection and answ
   Fixture fixture;
   CHECK(fixture.submit(1) == Verdict::fresh);
   CHECK(fixture.submit(2) == Verdict::fresh);
-  CHECK_FALSE(fixture.table.resume(5, 98, route_b, 40));  // Wrong secret.
-  CHECK_FALSE(fixture.table.resume(6, 99, route_b, 40));
-  CHECK(fixture.table.resume(5, 99, route_b, 40) == route_a);
+  CHECK_FALSE(fixture.table().resume(5, 98, route_b, 40));  // Wrong secret.
+  CHECK_FALSE(fixture.table().resume(6, 99, route_b, 40));
+  CHECK(fixture.table().resume(5, 99, route_b, 40) == route_a);
   CHECK(fixture.submit(2) == Verdict::attached);
-  CHECK(fixture.table.reply(5, 1, reply("x"))->route == route_b);
-  const auto second = fixture.table.reply(5, 2, reply("x"));
+  CHECK(fixture.reply(5, 1, "x")->route == route_b);
+  const auto second = fixture.reply(5, 2, "x");
   CHECK(second->route == route_b);
   CHECK(second->replies == 1);  // The request was sent twice, but only the new connection awaits a reply.
 }
 
 TEST_CASE("closing a session frees all its memory") {
   Fixture fixture;
-  CHECK(fixture.table.close(5) == route_a);
-  CHECK(fixture.table.open(6, 1, route_a, 10));
-  CHECK(fixture.table.close(6));
-  const std::uint64_t before = fixture.arena.arena().header().allocated_bytes;
-  CHECK(fixture.table.open(7, 1, route_a, 10));
+  CHECK(fixture.table().close(5) == route_a);
+  CHECK(fixture.table().open(7, 1, route_a, 10));
   for (std::uint64_t request = 1; request <= 40; ++request) {
-    CHECK(fixture.table.admit(7, request == 40 ? UINT64_MAX : request, 100, 20).verdict == Verdict::fresh);
-    CHECK(fixture.table.reply(7, request == 40 ? UINT64_MAX : request, reply(std::string(5000, 'x'))));
+    CHECK(fixture.admit(7, request == 40 ? UINT64_MAX : request, 100).verdict == Verdict::fresh);
+    CHECK(fixture.reply(7, request == 40 ? UINT64_MAX : request, std::string(5000, 'x')));
   }
-  CHECK(fixture.table.close(7));
-  CHECK_FALSE(fixture.table.close(7));
-  CHECK(fixture.table.admit(7, 1, 0, 20).verdict == Verdict::no_session);
-  CHECK(fixture.table.size() == 0);
-  CHECK(fixture.arena.arena().header().allocated_bytes == before);
+  CHECK(fixture.table().close(7));
+  CHECK_FALSE(fixture.table().close(7));
+  CHECK(fixture.admit(7, 1, 0).verdict == Verdict::no_session);
+  CHECK(fixture.table().size() == 0);
+  CHECK(fixture.table().saved_bytes(0) == 0);
+  CHECK(fixture.table().digest(0) == 0);
 }
 
 TEST_CASE("a reply that does not fit the cache is delivered once, and a retry reports it as lost") {
@@ -138,27 +127,26 @@ TEST_CASE("a reply that does not fit the cache is delivered once, and a retry re
   Verdict seen = Verdict::replied;
   while (seen == Verdict::replied) {
     REQUIRE(fixture.submit(++request, 1000) == Verdict::fresh);
-    CHECK(fixture.table.reply(5, request, reply(std::string(60'000, 'x'))));
+    CHECK(fixture.reply(5, request, std::string(60'000, 'x')));
     seen = fixture.submit(request, 1000);
   }
   CHECK(seen == Verdict::lost);
   CHECK(request > 5);
-  CHECK(fixture.arena.arena().header().high_water_bytes <= fixture.arena.arena().capacity_bytes() / 2);
+  CHECK(fixture.table().saved_bytes(0) <= (2U << 20U) / 2);
   CHECK(fixture.submit(request + 1, 1) == Verdict::fresh);  // Acknowledging earlier replies frees space.
-  CHECK(fixture.table.reply(5, request + 1, reply(std::string(60'000, 'y'))));
+  CHECK(fixture.reply(5, request + 1, std::string(60'000, 'y')));
   CHECK(fixture.submit(request + 1, 1) == Verdict::replied);
 }
 
 TEST_CASE("a session that fills its reply cache does not affect other sessions") {
-  StandaloneArena arena;
-  SessionTable table(arena.arena(), Genesis({.session_reply_bytes = 2000}, 0));
+  SessionTableFixture fixture({.session_reply_bytes = 2000});
   const auto retry = [&](std::uint64_t session, std::uint64_t request, std::uint32_t ack_distance) {
-    REQUIRE(table.admit(session, request, ack_distance, 20).verdict == Verdict::fresh);
-    REQUIRE(table.reply(session, request, reply(std::string(1000, 'x'))));
-    return table.admit(session, request, ack_distance, 20).verdict;
+    REQUIRE(fixture.admit(session, request, ack_distance).verdict == Verdict::fresh);
+    REQUIRE(fixture.reply(session, request, std::string(1000, 'x')));
+    return fixture.admit(session, request, ack_distance).verdict;
   };
   for (const std::uint64_t session : {5U, 6U}) {
-    REQUIRE(table.open(session, 99, route_a, 10));
+    REQUIRE(fixture.table().open(session, 99, route_a, 10));
     CHECK(retry(session, 1, 0) == Verdict::replied);
     CHECK(retry(session, 2, 1) == Verdict::replied);
     CHECK(retry(session, 3, 2) == Verdict::lost);
@@ -173,25 +161,29 @@ TEST_CASE("a session table with no room for more requests can still open session
   CHECK(fixture.submit(request, UINT16_MAX) == Verdict::no_capacity);
   CHECK(fixture.submit(request - 1, UINT16_MAX) == Verdict::attached);
   std::uint64_t number = 100;
-  while (fixture.table.open(number, 1, route_a, 10)) ++number;
-  CHECK(fixture.table.size() == 64);
+  while (fixture.table().open(number, 1, route_a, 10)) ++number;
+  CHECK(fixture.table().size() == 64);
   CHECK(fixture.submit(request, 1) == Verdict::fresh);
 }
 
-TEST_CASE("waiting requests are returned in session and request order") {
-  Fixture fixture;
-  CHECK(fixture.table.open(4, 1, route_a, 10));
-  for (const std::uint64_t request : {3U, 1U, 2U}) {
-    CHECK(fixture.submit(request) == Verdict::fresh);
-    fixture.table.wait(5, request);
+TEST_CASE("a corrupt stored reply is not loaded, and changes the digest only of a cluster member") {
+  for (const std::size_t bytes : {5U, 500U, 5000U}) {
+    for (const bool is_member : {false, true}) {
+      CAPTURE(bytes);
+      Fixture fixture;
+      if (is_member) fixture.table().expose_corruption();
+      CHECK(fixture.submit(1) == Verdict::fresh);
+      CHECK(fixture.reply(5, 1, std::string(bytes, 'x')));
+      const std::uint64_t digest = fixture.table().digest(0);
+      const RequestAdmission retry = fixture.admit(5, 1, 0);
+      (bytes <= StoredReply::inline_bytes ? retry.stored->payload[4] : retry.stored->chunks->next->data[4]) ^=
+          std::byte{1};
+      CHECK(fixture.load(retry) == nullptr);
+      CHECK(fixture.table().corrupt_replies() == 1);
+      CHECK((fixture.table().digest(0) != digest) == is_member);
+      CHECK(fixture.save().digest != fixture.table().digest(0));  // The snapshot cannot pass verification.
+    }
   }
-  CHECK(fixture.table.admit(4, 9, 0, 10).verdict == Verdict::fresh);
-  fixture.table.wait(4, 9);
-  CHECK(fixture.table.reply(5, 2, reply("x")));
-  std::vector<SessionTable::Waiting> named;
-  while (const auto waiting = fixture.table.take_waiting()) named.push_back(*waiting);
-  CHECK(named == std::vector<SessionTable::Waiting>{{4, 9}, {5, 1}, {5, 3}});
-  CHECK_FALSE(fixture.table.has_waiting());
 }
 
 // Reference model of SessionTable.
@@ -227,88 +219,90 @@ struct Model {
   }
 };
 
-TEST_CASE("the session table matches a reference model under random operations, even when restored from a copy") {
+TEST_CASE("the session table matches a reference model under random operations, even when restored") {
   for (std::uint64_t seed = 1; seed <= 20; ++seed) {
     CAPTURE(seed);
     std::mt19937_64 random(seed);
     const auto below = [&](std::uint64_t bound) { return random() % bound; };
-    constexpr std::uint64_t capacity_bytes = 4U << 20U;
+    const Limits limits{.message_bytes = 8192, .handler_effects = 1, .reply_bytes = 16U << 20U};
     Model model;
-    // Both tables get the same operations. The second is occasionally rebuilt from a copy of its memory.
-    StandaloneArena first(capacity_bytes);
-    SessionTable table(first.arena(), Genesis());
-    auto second = std::make_unique<StandaloneArena>(capacity_bytes);
-    auto twin = std::make_unique<SessionTable>(second->arena(), Genesis());
+    // Both tables get the same operations. The second is occasionally restored from its saved image.
+    SessionTableFixture first(limits);
+    auto twin = std::make_unique<SessionTableFixture>(limits);
     std::uint64_t next_number = 1;
     for (int step = 0; step < 3000; ++step) {
       const std::uint64_t session = 1 + below(next_number);
       const std::uint64_t request = 1 + static_cast<std::uint64_t>(step) / 30 + below(40);
       switch (below(12)) {
         case 0:
-          CHECK(table.open(next_number, next_number, route_a, step));
-          CHECK(twin->open(next_number, next_number, route_a, step));
+          CHECK(first.table().open(next_number, next_number, route_a, step));
+          CHECK(twin->table().open(next_number, next_number, route_a, step));
           model.sessions[next_number++];
           break;
         case 1: {
           if (below(4) != 0) break;
           const bool known = model.sessions.erase(session) != 0;
-          CHECK(table.close(session).has_value() == known);
-          CHECK(twin->close(session).has_value() == known);
+          CHECK(first.table().close(session).has_value() == known);
+          CHECK(twin->table().close(session).has_value() == known);
           break;
         }
         case 2:
-          CHECK(table.resume(session, session, route_b, step) == twin->resume(session, session, route_b, step));
+          CHECK(first.table().resume(session, session, route_b, step) ==
+                twin->table().resume(session, session, route_b, step));
           break;
         case 3:
         case 4:
         case 5: {
           const std::string text(below(8) == 0 ? below(6000) : below(80), static_cast<char>('a' + below(26)));
           const bool counts = model.reply(session, request, text);
-          CHECK(table.reply(session, request, reply(text)).has_value() == counts);
-          CHECK(twin->reply(session, request, reply(text)).has_value() == counts);
+          CHECK(first.reply(session, request, text).has_value() == counts);
+          CHECK(twin->reply(session, request, text).has_value() == counts);
           break;
         }
         case 6: {
           if (below(4) != 0) break;
-          const std::vector<std::byte> image = second->copy_image();
-          twin.reset();
-          second = std::make_unique<StandaloneArena>(image, capacity_bytes);
-          twin = std::make_unique<SessionTable>(second->arena(), Genesis());
+          first.next_batch();
+          twin = std::make_unique<SessionTableFixture>(limits, twin->save());
           break;
         }
         default: {
           const auto distance = static_cast<std::uint32_t>(below(30));
+          first.set_time(step);
+          twin->set_time(step);
           const Verdict expected = model.admit(session, request, distance);
-          const SessionTable::Admission admission = table.admit(session, request, distance, step);
+          const RequestAdmission admission = first.admit(session, request, distance);
           CHECK(admission.verdict == expected);
-          CHECK(twin->admit(session, request, distance, step).verdict == expected);
+          CHECK(twin->admit(session, request, distance).verdict == expected);
           if (expected == Verdict::replied) {
-            CHECK(text_of(admission.reply) == model.sessions[session].requests[request].text);
+            CHECK(first.text_of(admission) == model.sessions[session].requests[request].text);
           }
         }
       }
-      CHECK(table.size() == model.sessions.size());
+      CHECK(first.table().size() == model.sessions.size());
     }
-    CHECK(first.has_image(second->arena().image()));
-    CHECK(first.is_zero_beyond_image());
+    CHECK(first.save().image == twin->save().image);
+    CHECK(first.table().digest(0) == twin->table().digest(0));
+    CHECK(first.table().digest(0) == first.save().digest);
   }
 }
 
 TEST_CASE("sessions that never acknowledge lose their cached replies first, also after a restore") {
-  StandaloneArena arena(1U << 30U);
-  const std::string large(4'000'000, 'x');
+  const Limits limits{.message_bytes = 400'000, .reply_bytes = 24U << 20U};
+  const std::string large(400'000, 'x');
+  SavedTables saved = SessionTableFixture(limits).save();
   for (std::uint64_t session = 1; session <= 24; ++session) {
-    SessionTable table(arena.arena(), Genesis());
-    const auto now_ns = static_cast<std::int64_t>(session) * 1'000'000'000;
-    REQUIRE(table.open(session, 99, route_a, now_ns));
-    REQUIRE(table.admit(session, 1, 0, now_ns).verdict == Verdict::fresh);
-    REQUIRE(table.reply(session, 1, reply(session == 1 ? std::string("small") : large)));
-    CHECK(table.admit(session, 1, 0, now_ns).verdict == Verdict::replied);
+    SessionTableFixture fixture(limits, saved);
+    fixture.set_time(static_cast<std::int64_t>(session) * 1'000'000'000);
+    REQUIRE(fixture.table().open(session, 99, route_a, fixture.now_ns()));
+    REQUIRE(fixture.admit(session, 1, 0).verdict == Verdict::fresh);
+    REQUIRE(fixture.reply(session, 1, session == 1 ? std::string("small") : large));
+    CHECK(fixture.admit(session, 1, 0).verdict == Verdict::replied);
+    saved = fixture.save();
+    CHECK(saved.image.size() < limits.reply_bytes / 4);
   }
-  CHECK(arena.arena().header().high_water_bytes < 80U << 20U);
-  SessionTable table(arena.arena(), Genesis());
-  CHECK(table.admit(1, 1, 0, 0).verdict == Verdict::replied);
-  CHECK(table.admit(2, 1, 0, 0).verdict == Verdict::lost);
+  SessionTableFixture fixture(limits, saved);
+  CHECK(fixture.admit(1, 1, 0).verdict == Verdict::replied);
+  CHECK(fixture.admit(2, 1, 0).verdict == Verdict::lost);
 }
 
 }  // namespace lockstep::session_table_test

@@ -10,8 +10,12 @@
 
 namespace lockstep {
 
-SnapshotCapture::Part::Part(Shard& shard, CopyPool& pool)
-    : number(shard.number()), effects(shard.effects), memory(shard.memory(), pool) {}
+SnapshotCapture::Part::Part(Shard& shard, SavedTables saved, CopyPool& pool)
+    : number(shard.number),
+      effects(shard.effects),
+      tables(std::move(saved)),
+      unsent_tables(tables.image),
+      memory(shard.memory, pool) {}
 
 SnapshotCapture::SnapshotCapture(SnapshotControl& control, const Options& options)
     : control_(control), options_(options), ring_(options.ring_bytes) {
@@ -19,16 +23,15 @@ SnapshotCapture::SnapshotCapture(SnapshotControl& control, const Options& option
                   "the snapshot ring must hold at least four full frames of pages");
 }
 
-void SnapshotCapture::begin(const BatchHeader& batch, ActorHost& host) {
+void SnapshotCapture::begin(const BatchHeader& batch, ActorHost& host, std::vector<SavedTables> tables) {
   LOCKSTEP_ASSERT(!active(), "previous snapshot must end before the next begins");
   batch_ = batch.index;
   if (host.owns(0)) control_.batch = batch;
   std::uint64_t state_bytes = 0;
   for (const std::uint32_t number : host.owned()) {
     Shard& shard = host.shard(number);
-    control_.shards[number] = {shard.state_digest(), shard.effects};
-    state_bytes += shard.memory().total_bytes();
-    parts_.emplace_back(shard, pool_);
+    state_bytes += shard.memory.total_bytes() + tables[number].image.size();
+    parts_.emplace_back(shard, std::move(tables[number]), pool_);
   }
   control_.total_bytes.fetch_add(state_bytes, std::memory_order_relaxed);
   quota_bytes_ = std::max(options_.quota_bytes, options_.quota_grows ? state_bytes / 4 : 0);
@@ -72,7 +75,10 @@ bool SnapshotCapture::advance() {
     case Step::begin:
       return put({.kind = CaptureFrame::Kind::begin, .key = batch_, .effects = {}}, Step::shard);
     case Step::shard:
-      return put({.kind = CaptureFrame::Kind::shard, .key = parts_.front().number, .effects = parts_.front().effects},
+      return put({.kind = CaptureFrame::Kind::shard,
+                  .key = parts_.front().number,
+                  .tables_digest = parts_.front().tables.digest,
+                  .effects = parts_.front().effects},
                  Step::arena);
     case Step::arena:
       return put_arena();
@@ -93,10 +99,11 @@ bool SnapshotCapture::put(const CaptureFrame& frame, Step next) {
 }
 
 bool SnapshotCapture::put_arena() {
+  if (const std::size_t bytes = parts_.front().unsent_tables.size(); bytes != 0)
+    return put({.kind = CaptureFrame::Kind::arena, .image_bytes = bytes, .effects = {}}, Step::pages);
   const FrozenMemory& memory = parts_.front().memory;
-  Address owner{.key = memory.rank()};
-  if (memory.rank() >= Shard::own_arenas)
-    std::memcpy(&owner, memory.peek().data() + sizeof(ArenaHeader) + offsetof(ActorHeader, self), sizeof owner);
+  Address owner;
+  std::memcpy(&owner, memory.peek().data() + sizeof(ArenaHeader) + offsetof(ActorHeader, self), sizeof owner);
   return put({.kind = CaptureFrame::Kind::arena,
               .actor_type = owner.type,
               .key = owner.key,
@@ -107,18 +114,23 @@ bool SnapshotCapture::put_arena() {
 
 bool SnapshotCapture::put_pages() {
   FrozenMemory& memory = parts_.front().memory;
-  const std::uint64_t left = memory.left_bytes();
+  std::span<const std::byte>& tables = parts_.front().unsent_tables;
+  const std::uint64_t left = tables.empty() ? memory.left_bytes() : tables.size();
   const std::uint64_t bytes = std::min<std::uint64_t>(left, pages_per_frame * page_bytes);
   const std::span<std::byte> buffer = ring_.claim(sizeof(CaptureFrame) + bytes);
   if (buffer.empty()) return false;
   const CaptureFrame frame{.kind = CaptureFrame::Kind::pages, .effects = {}};
   std::memcpy(buffer.data(), &frame, sizeof frame);
-  for (std::uint64_t done = 0; done < bytes; done += page_bytes) {
-    std::ranges::copy(memory.peek(), buffer.data() + sizeof frame + done);
-    memory.pop();
+  if (tables.empty()) {
+    for (std::uint64_t done = 0; done < bytes; done += page_bytes, memory.pop())
+      std::ranges::copy(memory.peek(), buffer.data() + sizeof frame + done);
+  } else {
+    std::ranges::copy(tables.first(bytes), buffer.data() + sizeof frame);
+    tables = tables.subspan(bytes);
   }
   sent_bytes_ += bytes;
-  if (bytes == left) step_ = memory.done() ? Step::shard : Step::arena;
+  if (bytes != left) return true;
+  step_ = memory.done() ? Step::shard : Step::arena;
   if (memory.done()) parts_.pop_front();
   return true;
 }

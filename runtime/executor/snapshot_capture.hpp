@@ -21,24 +21,24 @@
 #include "lockstep/detail/arena.hpp"
 #include "lockstep/detail/digest.hpp"
 #include "runtime/core/snapshot_control.hpp"
+#include "runtime/executor/shard_tables.hpp"
 #include "runtime/memory/frozen_memory.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
 
 class ActorHost;
-class Shard;
+struct Shard;
 
 struct CaptureFrame {
   enum class Kind : std::uint32_t { begin, shard, arena, pages, end };
   Kind kind = Kind::end;
-  /// For Kind::arena, the type of the actor that owns the arena. 0 means one of the shard's internal arenas, which
-  /// `key` then identifies.
+  /// For Kind::arena, the type of the actor that owns the arena. 0 means the shard's tables, which come first.
   std::uint32_t actor_type = 0;
   std::uint64_t key = 0;          ///< Batch index for Kind::begin, shard id for Kind::shard, actor key for Kind::arena.
   std::uint64_t image_bytes = 0;  ///< Used size of the arena. Set only for Kind::arena.
-  std::uint64_t zero = 0;
-  Digest effects;  ///< Hash of the shard's effects. Set only for Kind::shard.
+  std::uint64_t tables_digest = 0;  ///< Set only for Kind::shard.
+  Digest effects;                   ///< Hash of the shard's effects. Set only for Kind::shard.
   // For Kind::pages, pages fill the rest of the frame. Only the last page of an arena may be short.
 };
 static_assert(sizeof(CaptureFrame) == 48);
@@ -60,8 +60,11 @@ class SnapshotCapture {
   SnapshotCapture(const SnapshotCapture&) = delete;
   SnapshotCapture& operator=(const SnapshotCapture&) = delete;
 
-  /// Starts a snapshot of the state after `batch`. Call between batches. `host` must outlive the capture.
-  void begin(const BatchHeader& batch, ActorHost& host);
+  /// Returns the place for the digests of all shards. Write those of this executor before calling begin().
+  [[nodiscard]] std::span<ShardDigests> digests() { return control_.shards; }
+  /// Starts a snapshot of the state after `batch`. Call between batches. `host` must outlive the capture. `tables` is
+  /// the result of Executor::save_tables().
+  void begin(const BatchHeader& batch, ActorHost& host, std::vector<SavedTables> tables);
   /// Queues the next part of the snapshot for writing. Returns the number of frames queued. Call between handlers.
   int capture();
   [[nodiscard]] bool active() const { return step_ != Step::idle; }
@@ -84,9 +87,11 @@ class SnapshotCapture {
   enum class Step : std::uint8_t { idle, begin, shard, arena, pages, end };
   /// The state of one shard at the start of the snapshot.
   struct Part {
-    Part(Shard& shard, CopyPool& pool);
+    Part(Shard& shard, SavedTables saved, CopyPool& pool);
     std::uint32_t number;
     Digest effects;
+    SavedTables tables;
+    std::span<const std::byte> unsent_tables;
     FrozenMemory memory;
   };
 

@@ -13,7 +13,7 @@ namespace {
 bool is_worth_mapping(const SnapshotReader& snapshot, const SnapshotArena& arena) {
   // Limit the number of mapped arenas. Each needs up to two mappings, and vm.max_map_count is 65,530 by default.
   constexpr std::uint64_t max_images = 16'384;
-  return snapshot.memory() != nullptr &&
+  return snapshot.memory() != nullptr && arena.actor_type != 0 &&
          arena.image_bytes >= std::max(SharedMemory::min_mapped_bytes, snapshot.header().image_bytes / max_images);
 }
 
@@ -30,6 +30,17 @@ void discard_copied_images(const SnapshotReader& snapshot) {
   if (!mapped.empty()) snapshot.memory()->discard(gap, snapshot.header().total_bytes);
 }
 
+Result<void> load_tables(SnapshotReader& snapshot, std::uint32_t shard, const SnapshotArena& entry,
+                         std::span<const std::unique_ptr<Executor>> executors) {
+  std::vector<std::byte> image;
+  LOCKSTEP_TRY(snapshot.read_verified_image(entry, image));
+  const std::optional<TablesView> tables = entry.actor_type == 0 ? TablesView::of(image) : std::nullopt;
+  if (!tables) return fail(ErrorCode::corrupt, fmt::format("the tables of shard {} are malformed", shard));
+  for (const auto& executor : executors)
+    LOCKSTEP_TRY(executor->restore_tables(shard, *tables, snapshot.shards()[shard].effects));
+  return {};
+}
+
 }  // namespace
 
 Result<void> load_snapshot(SnapshotReader& snapshot, std::span<const std::unique_ptr<Executor>> executors,
@@ -37,17 +48,20 @@ Result<void> load_snapshot(SnapshotReader& snapshot, std::span<const std::unique
   std::size_t next = 0;
   for (std::uint32_t number = 0; number < snapshot.header().shard_count; ++number) {
     Executor& executor = *executors[executor_of(number, static_cast<std::uint32_t>(executors.size()))];
-    executor.restore_effects(number, snapshot.shards()[number].effects);
-    for (std::uint64_t i = 0; i < snapshot.shards()[number].arenas; ++i) {
+    const auto in_snapshot = [&](const Error& error) {
+      return fail(error.code, fmt::format("{}: {}", snapshot.path(), error.message));
+    };
+    if (auto loaded = load_tables(snapshot, number, snapshot.arenas()[next++], executors); !loaded)
+      return in_snapshot(loaded.error());
+    for (std::uint64_t i = 1; i < snapshot.shards()[number].arenas; ++i) {
       const SnapshotArena& arena = snapshot.arenas()[next++];
       const bool is_mapped = take_memory && is_worth_mapping(snapshot, arena);
       auto buffer = is_mapped ? GrowingBuffer(*snapshot.memory(), arena.offset, arena.image_bytes)
                               : GrowingBuffer(arena.image_bytes);
       if (!is_mapped) LOCKSTEP_TRY(snapshot.read_image(arena, buffer.bytes().first(arena.image_bytes)));
-      auto restored =
-          executor.restore_arena(number, arena.actor_type, arena.actor_key, arena.image_bytes, std::move(buffer));
-      if (!restored)
-        return fail(restored.error().code, fmt::format("{}: {}", snapshot.path(), restored.error().message));
+      const Address actor{arena.actor_type, 0, arena.actor_key};
+      if (auto restored = executor.host().restore_actor(number, actor, arena.image_bytes, std::move(buffer)); !restored)
+        return in_snapshot(restored.error());
     }
   }
   if (take_memory) discard_copied_images(snapshot);

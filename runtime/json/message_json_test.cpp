@@ -12,6 +12,7 @@
 namespace lockstep::message_json_test {
 
 using namespace drawing;
+using drawing::Envelope;
 using namespace shapes;
 using Bytes = std::vector<std::byte>;
 

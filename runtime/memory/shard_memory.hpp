@@ -1,30 +1,37 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Holds the arenas of one shard and their hashes. The used part of an arena is called its image. Each arena's buffer
-/// is about as large as its image, regardless of the arena's capacity. Addresses and buffer sizes never affect a
-/// digest.
+/// Holds the arenas of one shard's actors and their hashes, and finds them by address. The used part of an arena is
+/// called its image. Each arena's buffer is about as large as its image, regardless of the arena's capacity. Memory
+/// addresses and buffer sizes never affect a digest.
 ///
-/// Arenas are numbered from 0 without gaps. The shard's internal arenas come first, and each has its own Arena handle.
-/// The arenas of actors follow. They share one handle and one MemoryQuota.
+/// Arenas are numbered from 0 without gaps. Arena::commit() keeps the hash of an arena's body current. Its head changes
+/// with every handler, so open() takes the head out of the hash, and the next digest() puts it back.
+///
+/// The directory uses linear hashing (Litwin, 1980): an insertion splits at most two buckets, so the table is never
+/// rehashed as a whole. Its hash is keyed, so a client cannot choose actor keys that collide.
 ///
 /// Running out of host memory aborts the process, because a trap would not be deterministic. Executor thread only.
 
 #include <algorithm>
 #include <cstddef>
 #include <cstdint>
-#include <deque>
 #include <memory>
 #include <span>
 #include <vector>
 
 #include "base/error.hpp"
+#include "base/state_digest.hpp"
+#include "lockstep/address.hpp"
 #include "lockstep/detail/arena.hpp"
-#include "lockstep/detail/digest.hpp"
+#include "lockstep/detail/siphash.hpp"
 #include "runtime/memory/growing_buffer.hpp"
-#include "runtime/memory/line_hashes.hpp"
 
 namespace lockstep {
+
+[[nodiscard]] constexpr std::uint64_t page_count(std::uint64_t bytes) {
+  return (bytes + page_bytes - 1) / page_bytes;
+}
 
 /// Returns the used bytes (the "image") of the arena that starts at `memory`.
 [[nodiscard]] inline std::span<const std::byte> image_at(const std::byte* memory) {
@@ -36,11 +43,26 @@ namespace lockstep {
   return image.subspan(page * page_bytes, std::min(page_bytes, image.size() - page * page_bytes));
 }
 
+/// A hash for tables whose keys a client can choose. Its values must stay inside the process, because they would reveal
+/// the key.
+class KeyedHash {
+ public:
+  explicit KeyedHash(const HashSecret& secret);
+  [[nodiscard]] std::uint64_t operator()(std::uint64_t first, std::uint64_t second = 0) const {
+    const HashSum product = HashSum{first + key_[0]} * (second + key_[1]);  // NH; see base/state_digest.hpp.
+    const auto folded = static_cast<std::uint64_t>(product) ^ static_cast<std::uint64_t>(product >> 64U);
+    return folded * key_[2] >> 32U;  // Multiply-shift (Dietzfelbinger et al., 1997).
+  }
+
+ private:
+  std::uint64_t key_[3];
+};
+
 /// Lets a snapshot in progress save the contents of a page or arena before ShardMemory changes or removes it
 /// (copy-on-write). The callbacks must not write to any arena.
 class MemoryObserver {
  public:
-  /// Called before the first change to a page since the last ShardMemory::digest().
+  /// Called before a change to a page, at least the first time since the last ShardMemory::digest().
   virtual void before_change(std::uint32_t index, std::uint64_t page) = 0;
   /// Called when arena `index` is removed. The last arena, numbered `last`, is renumbered to `index` to fill the gap.
   /// `buffer` hands over the memory of the removed arena.
@@ -50,11 +72,12 @@ class MemoryObserver {
   ~MemoryObserver() = default;
 };
 
-/// Receives the hashes that ShardMemory::digest() computes for each actor: first the pages, then the whole image.
+class ShardMemory;
+
 class HashObserver {
  public:
-  virtual void on_page_hashed(std::span<const std::byte> image, std::uint64_t page, std::uint64_t hash) = 0;
-  virtual void on_image_hashed(std::span<const std::byte> image, const Digest& hash) = 0;
+  /// Called by ShardMemory::digest() for each arena that was opened. The arena's hashes are current.
+  virtual void on_hashed(const ShardMemory& memory, std::uint32_t index, std::uint64_t head_bytes) = 0;
 
  protected:
   ~HashObserver() = default;
@@ -62,60 +85,70 @@ class HashObserver {
 
 class ShardMemory final : private ArenaOwner {
  public:
-  /// Creates a shard's memory, with no arenas yet. The actors' arenas may use at most `limit_bytes` in total.
-  ShardMemory(std::uint64_t limit_bytes, WriteBarrier& barrier);
+  static constexpr std::uint32_t none = UINT32_MAX;
+
+  /// Creates a shard's memory, with no arenas yet. Handlers may grow the arenas to `max_bytes` in total.
+  ShardMemory(std::uint64_t max_bytes, const HashSecret& secret);
+  ~ShardMemory();
   ShardMemory(const ShardMemory&) = delete;
   ShardMemory& operator=(const ShardMemory&) = delete;
 
-  /// Appends an internal arena and returns its handle. Call before the first create().
-  Arena& create_internal(std::uint64_t capacity_bytes);
-  /// Appends an empty arena for an actor, with space for an initial allocation of `first_block_bytes`. Returns false
-  /// if the quota is too small.
-  [[nodiscard]] bool create(std::uint64_t capacity_bytes, std::uint32_t first_block_bytes);
-  /// Removes an actor's arena. The last arena is renumbered to fill the gap.
+  /// Returns the number of an actor's arena, or `none`.
+  [[nodiscard]] std::uint32_t find(const Address& actor) const {
+    std::uint32_t index = bucket_of(actor);
+    while (index != none && (slot(index).key != actor.key || slot(index).type != actor.type)) index = slot(index).next;
+    return index;
+  }
+  /// These functions start to load an actor into the cache. Each one reads what the one before has loaded, so call it
+  /// some time later. The result of the first is valid until an arena is added or removed.
+  [[nodiscard]] const std::uint32_t& prefetch_bucket(const Address& actor) const {
+    const std::uint32_t& bucket = bucket_of(actor);
+    __builtin_prefetch(&bucket);
+    return bucket;
+  }
+  void prefetch_slot(std::uint32_t bucket) const {
+    if (bucket != none) __builtin_prefetch(&slot(bucket));
+  }
+  void prefetch_head(std::uint32_t bucket) const {
+    if (bucket == none) return;
+#pragma GCC unroll 5
+    for (std::size_t at = 0; at < 320; at += 64) __builtin_prefetch(slot(bucket).buffer.data() + at);
+  }
+
+  /// Appends the arena of a new actor, whose first block has `root_bytes` of zeros. `root_bytes` is a multiple of 16.
+  /// Returns the arena's number, or `none` if the shard is full. The arena is open.
+  [[nodiscard]] std::uint32_t create(const Address& actor, std::uint64_t capacity_bytes, std::uint32_t root_bytes);
+  /// Appends an arena whose `buffer` holds an image followed by zeros. Fails without a change if the image is invalid.
+  [[nodiscard]] Result<void> restore(const Address& actor, std::uint64_t capacity_bytes, std::uint64_t image_bytes,
+                                     GrowingBuffer buffer);
+  /// Removes an arena. The last arena is renumbered to fill the gap.
   void remove(std::uint32_t index);
 
-  /// Replaces an arena's memory with `buffer`, which holds an image followed by zeros. Fails without a change if the
-  /// image is invalid for the arena.
-  [[nodiscard]] Result<void> restore(std::uint32_t index, std::uint64_t image_bytes, GrowingBuffer buffer);
-
-  [[nodiscard]] std::uint32_t arena_count() const { return static_cast<std::uint32_t>(slots_.size()); }
-  /// Returns the Arena object for arena `index`. All actors share one such object, so the result for an actor is valid
-  /// only until remove() is called or another actor's arena is requested.
-  [[nodiscard]] Arena& arena(std::uint32_t index) {
-    if (index < internal_.size()) return *internal_[index];
-    shared_.attach(memory_of(index));
-    return shared_;
+  /// Points `handle` at an arena. The handle is valid until an arena is added or removed.
+  void attach(Arena& handle, std::uint32_t index) { handle.attach(*this, memory_of(index)); }
+  /// Call before a step that may change an arena. `root_bytes` is as for Arena::begin_step().
+  void open(std::uint32_t index, std::uint32_t root_bytes) {
+    if (!slot(index).is_open) take_out_head(index, root_bytes);
   }
+
+  [[nodiscard]] std::uint32_t arena_count() const { return count_; }
+  [[nodiscard]] Address owner_of(std::uint32_t index) const { return {slot(index).type, 0, slot(index).key}; }
   /// Returns an arena's used bytes. Blocks that the running handler has allocated may be stored outside the arena's
   /// buffer until the handler ends, so do not use the result to read them.
   [[nodiscard]] std::span<const std::byte> image(std::uint32_t index) const {
-    return image_at(slots_[index].buffer.data());
+    return image_at(slot(index).buffer.data());
   }
-  /// Returns the total number of bytes that the actors' arenas use.
-  [[nodiscard]] std::uint64_t used_bytes() const { return quota_.used_bytes; }
-  /// Returns used_bytes() plus the bytes used by the shard's internal arenas, such as the one for client sessions.
-  [[nodiscard]] std::uint64_t total_bytes() const {
-    std::uint64_t bytes = used_bytes();
-    for (const auto& handle : internal_) bytes += handle->header().high_water_bytes;
-    return bytes;
-  }
+  /// Returns the total size of the images.
+  [[nodiscard]] std::uint64_t total_bytes() const { return used_bytes; }
 
-  /// Updates and returns the root hash over all arenas. Call only between handlers. Appends to `changed`, if given, the
-  /// arenas that were created, written or renumbered since the previous call.
-  [[nodiscard]] Digest digest(std::vector<std::uint32_t>* changed = nullptr);
-  /// Updates the hashes early if `written` is large and has many changed pages. Those pages are probably still in the
-  /// CPU cache now, but would not be at the next checkpoint.
-  void hash_while_cached(const Arena& written) {
-    if (written.header().high_water_bytes > 16U << 20U && slots_[written.index()].lines->dirty_count() >= 64)
-      static_cast<void>(digest());
-  }
-  /// Returns the digest of each arena. Call after digest() and before the next change.
-  [[nodiscard]] std::span<const Digest> arena_digests() const { return {digests_.data(), slots_.size()}; }
+  /// Updates and returns the sum of the arenas' terms (base/state_digest.hpp). Call only between steps.
+  Digest digest();
 
-  /// Returns true if the write barrier has reported a change to a page since the last digest() call.
-  [[nodiscard]] bool is_dirty(std::uint32_t index, std::uint64_t page) const {
-    return memory_of(index).pages[page].dirty_lines != 0;
+  // Call the next four functions after digest(), and before the next open().
+
+  [[nodiscard]] Digest digest_of(std::uint32_t index) const { return to_digest(slot(index).sum); }
+  [[nodiscard]] HashSum sum_of(std::uint32_t index, std::uint64_t page) const {
+    return slot(index).page_sums ? (*slot(index).page_sums)[page] : slot(index).sum;
   }
   /// Hashes a page again, and returns false if a change to the page has bypassed the write barrier.
   [[nodiscard]] bool is_intact(std::uint32_t index, std::uint64_t page) const;
@@ -124,40 +157,56 @@ class ShardMemory final : private ArenaOwner {
 
   /// These functions set an observer, which may be null.
   void observe_hashes(HashObserver* observer) { hash_observer_ = observer; }
-  void observe(MemoryObserver* observer) { observer_ = observer; }
+  void observe(MemoryObserver* observer) {
+    observer_ = observer;
+    watches_writes = observer != nullptr;
+  }
 
  private:
+  /// All that the executor needs to run an actor, in one cache line. Slots are relocated bytewise.
   struct Slot {
-    GrowingBuffer buffer;
-    std::unique_ptr<LineHashes> lines;  ///< Incremental hash state. Null while the buffer is at most one page.
-    /// Hash state for a buffer of at most one page. Such a buffer is rehashed as a whole after any write.
-    PageState only_page{UINT64_MAX};
+    std::uint64_t key = 0;
+    std::uint32_t type = 0;
+    std::uint32_t next = none;  ///< The next arena in the same bucket.
+    HashSum sum = 0;
+    std::unique_ptr<GrowingArray<HashSum>> page_sums = {};  ///< Null while the buffer is at most one page.
+    [[no_unique_address]] GrowingBuffer buffer = {};
+    bool is_open = false;
+  };
+  static_assert(sizeof(Slot) == 64);
+  struct OpenArena {
+    std::uint32_t index;
+    std::uint32_t root_bytes;
   };
 
-  void mark_dirty(std::uint32_t index, std::uint64_t page, std::uint64_t lines) override;
   ArenaMemory grow(std::uint32_t index, std::uint64_t bytes) override;
+  void before_change(std::uint32_t index, std::uint64_t page) override { observer_->before_change(index, page); }
 
-  [[nodiscard]] ArenaMemory memory_of(std::uint32_t index) const {
-    const Slot& slot = slots_[index];
-    return {slot.buffer.bytes(), slot.lines ? slot.lines->pages() : &slot.only_page, index};
+  [[nodiscard]] Slot& slot(std::uint32_t index) const { return reinterpret_cast<Slot*>(slots_.data())[index]; }
+  [[nodiscard]] ArenaMemory memory_of(std::uint32_t index) {
+    Slot& found = slot(index);
+    return {found.buffer.bytes(), &found.sum, found.page_sums ? found.page_sums->data() : &unused_sum_, index};
   }
-  ArenaMemory append(std::uint64_t capacity_bytes, std::uint64_t bytes);
-  static void reserve(Slot& slot, std::uint64_t bytes);
-  void invalidate(std::uint32_t index);
-  [[nodiscard]] static Digest hash(Slot& slot, HashObserver* observer);
+  [[nodiscard]] std::uint32_t& bucket_of(const Address& actor) const {
+    const std::uint64_t bucket = hash_(actor.key, actor.type) & mask_;
+    return buckets_[bucket < bucket_count_ ? bucket : bucket & mask_ >> 1U];
+  }
+  [[nodiscard]] std::uint32_t& link_to(std::uint32_t index) const;
+  void link(std::uint32_t index);
+  [[nodiscard]] std::uint32_t append(const Address& actor, GrowingBuffer buffer);
+  void take_out_head(std::uint32_t index, std::uint32_t root_bytes);
+  template <int sign>
+  void hash_prefix(std::uint32_t index, std::uint64_t bytes);
 
-  WriteBarrier& barrier_;
-  MemoryQuota quota_;
-  Arena shared_;
-  std::vector<std::unique_ptr<Arena>> internal_;
-  std::deque<Slot> slots_;
-  Digest sum_;                         // Sum of the hashes (shard_term()) of the arenas unchanged since digest().
-  GrowingArray<Digest> digests_;       // The hash of each arena, or zero if the arena is listed in stale_.
-  GrowingArray<std::uint32_t> stale_;  // The arena numbers whose contents changed since the last digest().
-  std::uint32_t stale_count_ = 0;
-  // The highest arena_count() since the last digest(). A new arena with a lower number reuses the number of a removed
-  // one, which is already listed in stale_.
-  std::uint32_t peak_count_ = 0;
+  KeyedHash hash_;
+  GrowingArray<std::uint32_t> buckets_;
+  std::uint64_t bucket_count_ = 1;
+  std::uint64_t mask_ = 0;  // bit_ceil(bucket_count_) - 1.
+  GrowingBuffer slots_;
+  std::uint32_t count_ = 0;
+  std::vector<OpenArena> open_;
+  Digest sum_;              // Sum of the terms of the arenas that are not open.
+  HashSum unused_sum_ = 0;  // Receives the page sum of an arena of one page, which equals the arena's sum.
   MemoryObserver* observer_ = nullptr;
   HashObserver* hash_observer_ = nullptr;
 };

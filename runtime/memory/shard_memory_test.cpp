@@ -5,22 +5,29 @@
 #include <sys/resource.h>
 
 #include <algorithm>
+#include <chrono>
 #include <cstring>
+#include <map>
 #include <random>
 #include <set>
+#include <utility>
 #include <vector>
 
 #include "base/state_digest.hpp"
 #include "base/testing/results.hpp"
+#include "runtime/core/placement.hpp"
 #include "runtime/memory/frozen_memory.hpp"
 
 namespace lockstep::shard_memory_test {
 
 constexpr std::uint64_t arena_bytes = std::uint64_t{4} << 30;
+/// Sizes of the first block. Some do not fill their size class, and some exceed a page or the smallest undo log.
+constexpr std::uint32_t root_sizes[] = {64, 16, 272, 4000, 9008};
 using Image = std::vector<std::byte>;
 
 void store(Arena& arena, Link block, std::uint32_t at, std::uint64_t value) {
-  arena.before_write(arena.at(block) + at, sizeof value);
+  at % 16 <= 8 ? arena.before_small_write(arena.at(block) + at, sizeof value)
+               : arena.before_write(arena.at(block) + at, sizeof value);
   std::memcpy(arena.at(block) + at, &value, sizeof value);
 }
 
@@ -44,73 +51,118 @@ struct Fixture {
   struct Block {
     Link link;
     std::uint32_t bytes = 0;
-    std::uint64_t value = 0;  ///< Expected contents of the last 8 bytes.
+    std::uint32_t at = 0;
+    std::uint64_t value = 0;  ///< Expected contents of the 8 bytes at `at`.
   };
 
-  explicit Fixture(std::uint64_t seed = 1) : random(seed) {}
+  explicit Fixture(std::uint64_t seed = 1, std::size_t budget_bytes = 1U << 16U) : random(seed), arena(budget_bytes) {}
 
-  Arena& create() {
-    REQUIRE(memory.create(arena_bytes, 64));
+  std::uint32_t root_bytes(std::uint32_t index) const {
+    return root_sizes[memory.owner_of(index).key % std::size(root_sizes)];
+  }
+  void select(std::uint32_t index) {
+    memory.open(index, root_bytes(index));
+    memory.attach(arena, index);
+  }
+  void begin(std::uint32_t index = 0) {
+    select(index);
+    REQUIRE(arena.begin_step(root_bytes(index)));
+  }
+  void create() {
+    const std::uint64_t key = created++;
+    REQUIRE(memory.create({7, 0, key}, arena_bytes, root_sizes[key % std::size(root_sizes)]) == blocks.size());
     blocks.emplace_back();
-    Arena& arena = memory.arena(memory.arena_count() - 1);
-    REQUIRE(arena.allocate(64) == Arena::first_block);
-    barrier.commit();
-    return arena;
   }
   Image copy(std::uint32_t index) const { return {memory.image(index).begin(), memory.image(index).end()}; }
 
   /// Allocates, writes and frees blocks at random.
-  void operate(Arena& arena, std::vector<Block>& live) {
-    for (std::uint64_t left = random() % 12; left > 0; --left) {
+  void operate(std::vector<Block>& live) {
+    for (std::uint64_t left = random() % 12; left > 0 && detail::pending_trap() == TrapKind::none; --left) {
       if (live.empty() || random() % 2 == 0) {
-        const std::uint64_t magnitude = random() % 16;
+        const std::uint64_t magnitude = random() % 17;
         const auto bytes = static_cast<std::uint32_t>(random() % (1U << magnitude) + 8);
-        live.push_back({arena.allocate(bytes), bytes});
+        live.push_back({arena.allocate(bytes), bytes, bytes - 8});
       }
       std::swap(live[random() % live.size()], live.back());
       Block& block = live.back();
-      REQUIRE(load(arena, block.link, block.bytes - 8) == block.value);
+      REQUIRE(load(arena, block.link, block.at) == block.value);
       REQUIRE(arena.offset_of(arena.at(block.link)) / 16 == block.link.units);
+      block.at = static_cast<std::uint32_t>(random() % (block.bytes - 7));
       block.value = random();
-      store(arena, block.link, block.bytes - 8, block.value);
+      if (random() % 4 == 0) {
+        const std::size_t bytes = std::min<std::size_t>(block.bytes - block.at, random() % 6000);
+        arena.before_write(arena.at(block.link) + block.at, bytes);
+        std::memset(arena.at(block.link) + block.at, 0x5A, bytes);
+      }
+      store(arena, block.link, block.at, block.value);
       if (random() % 3 != 0) continue;
-      arena.free(block.link, block.bytes);
+      random() % 4 == 0 ? arena.free_outgrown(block.link, block.bytes) : arena.free(block.link, block.bytes);
       live.pop_back();
     }
   }
 
-  /// Simulates one random event: a successful handler, the deletion of an actor, a rolled-back handler or a query.
+  /// Writes to a plain field, which needs no call to the write barrier.
+  void change_root(std::uint32_t index) {
+    const std::uint64_t at = random() % root_bytes(index);
+    arena.first_block_data()[at] = static_cast<std::byte>(random());
+  }
+
+  /// Runs a handler without ending its step. Returns false if it fills the undo log.
+  bool run_handler(std::uint32_t index, std::vector<Block>& live) {
+    select(index);
+    if (!arena.begin_step(root_bytes(index))) return false;
+    change_root(index);
+    try {
+      operate(live);
+    } catch (const TrapError&) {
+    }
+    const TrapKind trap = detail::pending_trap();
+    detail::clear_trap();
+    REQUIRE((trap == TrapKind::none || trap == TrapKind::write_budget));
+    traps += trap == TrapKind::none ? 0 : 1;
+    return trap == TrapKind::none;
+  }
+
+  /// Simulates one random event: a query, a FinalStep, or a handler that fails, succeeds or stops its actor.
   void step() {
     if (blocks.size() < 8 || random() % 12 == 0) create();
     const auto index = static_cast<std::uint32_t>(random() % blocks.size());
-    Arena& arena = memory.arena(index);
-    const std::uint64_t choice = random() % 12;
-    if (choice > 3) {
-      operate(arena, blocks[index]);
-      barrier.commit();
-      if (choice > 4) return;
+    const std::uint64_t choice = random() % 14;
+    const Image before = copy(index);
+    std::vector<Block> live = choice == 0 ? std::vector<Block>{} : blocks[index];
+    if (choice == 0) {
+      memory.attach(arena, index);
+      const QueryStep query(arena);
+      arena.preserve(arena.first_block_data(), 16);
+      arena.first_block_data()[3] ^= std::byte{1};
+      operate(live);
+    } else if (choice == 1) {
+      select(index);
+      const FinalStep final_step(arena, root_bytes(index));
+      change_root(index);
+      return operate(blocks[index]);
+    } else if (run_handler(index, live) && choice > 4) {
+      arena.commit();
+      blocks[index] = live;
+      if (choice > 5) return;
       memory.remove(index);
       blocks[index].swap(blocks.back());
       return blocks.pop_back();
     }
-    const Image before = copy(index);
-    std::vector<Block> discarded;
-    if (choice == 0) {
-      const QueryStep query(arena);
-      operate(arena, discarded);
-    } else {
-      discarded = blocks[index];
-      operate(arena, discarded);
-      barrier.undo();
-    }
+    arena.undo();
     REQUIRE(same(memory.image(index), before));
   }
 
-  std::uint64_t corrupt_pages() const {
+  /// Returns the number of pages whose stored sum differs from a recomputation.
+  std::uint64_t corrupt_pages() {
+    memory.digest();
     std::uint64_t count = 0;
     for (std::uint32_t index = 0; index < memory.arena_count(); ++index) {
-      for (std::uint64_t page = 0; page < page_count(memory.image(index).size()); ++page)
-        count += !memory.is_intact(index, page);
+      for (std::uint64_t page = 0; page < page_count(memory.image(index).size()); ++page) {
+        const bool is_intact = memory.sum_of(index, page) == page_sum(image_page(memory.image(index), page));
+        if (is_intact != memory.is_intact(index, page)) FAIL("is_intact() is wrong for page ", page);
+        count += !is_intact;
+      }
     }
     return count;
   }
@@ -118,35 +170,57 @@ struct Fixture {
   /// Compares the incremental digests and the byte count with a full recomputation.
   void check_digest() {
     REQUIRE(corrupt_pages() == 0);
-    const Digest root = memory.digest();
     StateDigest state;
     std::uint64_t bytes = 0;
     for (std::uint32_t index = 0; index < memory.arena_count(); ++index) {
       bytes += memory.image(index).size();
       state.begin_arena(memory.image(index).size());
       state.add_pages(memory.image(index));
-      REQUIRE(state.end_arena() == memory.arena_digests()[index]);
+      REQUIRE(state.end_arena(7) == memory.digest_of(index));
     }
-    state.end_shard();
-    REQUIRE(root == state.shards()[0]);
-    REQUIRE(bytes == memory.used_bytes());
+    state.end_shard(0);
+    REQUIRE(memory.digest() == state.shards()[0]);
+    REQUIRE(bytes == memory.total_bytes());
   }
 
   std::mt19937_64 random;
-  Image log = Image(1 << 16);
-  WriteBarrier barrier{log};
-  ShardMemory memory{1U << 30U, barrier};
+  Arena arena;
+  ShardMemory memory{1U << 30U, test_hash_secret};
   std::vector<std::vector<Block>> blocks;
+  std::uint64_t created = 0;
+  std::uint64_t traps = 0;
 };
 
+/// Returns the smallest undo budget for odd seeds.
+std::size_t budget_for(std::uint64_t seed) {
+  return seed % 2 == 1 ? UndoLog::min_budget_bytes : 1U << 16U;
+}
+
 TEST_CASE("the digest matches a full recomputation while arenas grow, roll back and are removed") {
-  for (std::uint64_t seed = 1; seed <= 5; ++seed) {
+  for (std::uint64_t seed = 1; seed <= 6; ++seed) {
     CAPTURE(seed);
-    Fixture fixture(seed);
+    Fixture fixture(seed, budget_for(seed));
     for (int step = 0; step < 800; ++step) {
       fixture.step();
       if (fixture.random() % 10 == 0) fixture.check_digest();
     }
+    if (seed % 2 == 1) CHECK(fixture.traps > 0);
+  }
+}
+
+TEST_CASE("the state does not depend on when it is hashed, or on a snapshot in progress") {
+  for (std::uint64_t seed = 1; seed <= 4; ++seed) {
+    CAPTURE(seed);
+    Fixture quiet(seed, budget_for(seed));
+    Fixture busy(seed, budget_for(seed));
+    for (int round = 0; round < 50; ++round) {
+      busy.memory.digest();
+      CopyPool pool;
+      const FrozenMemory frozen(busy.memory, pool);
+      for (int step = 0; step < 10; ++step) quiet.step(), busy.step();
+    }
+    CHECK(busy.traps == quiet.traps);
+    CHECK(busy.memory.digest() == quiet.memory.digest());
   }
 }
 
@@ -156,11 +230,11 @@ TEST_CASE("restored arenas behave like the originals, although their buffers hav
   for (int step = 0; step < 300; ++step) original.step();
   for (std::uint32_t index = 0; index < original.memory.arena_count(); ++index) {
     const Image image = original.copy(index);
-    restored.create();
-    REQUIRE(restored.memory.restore(index, image.size(), copy_of(image)));
+    REQUIRE(restored.memory.restore(original.memory.owner_of(index), arena_bytes, image.size(), copy_of(image)));
   }
   restored.random = original.random;
   restored.blocks = original.blocks;
+  restored.created = original.created;
   for (int step = 0; step < 300; ++step) {
     REQUIRE(restored.memory.digest() == original.memory.digest());
     original.step();
@@ -173,42 +247,166 @@ TEST_CASE("restore rejects an image that is truncated or has another capacity") 
   Fixture fixture;
   fixture.create();
   Image image = fixture.copy(0);
-  REQUIRE(fixture.memory.create(2 * arena_bytes, 64));
-  CHECK(must_fail(fixture.memory.restore(1, image.size(), copy_of(image))).code == ErrorCode::corrupt);
+  const auto rejection = [&](std::uint64_t capacity_bytes) {
+    return must_fail(fixture.memory.restore({8, 0, 1}, capacity_bytes, image.size(), copy_of(image))).code;
+  };
+  CHECK(rejection(2 * arena_bytes) == ErrorCode::corrupt);
   image.pop_back();
-  CHECK(must_fail(fixture.memory.restore(0, image.size(), copy_of(image))).code == ErrorCode::corrupt);
+  CHECK(rejection(arena_bytes) == ErrorCode::corrupt);
+  CHECK(fixture.memory.arena_count() == 1);
+  fixture.check_digest();
+}
+
+TEST_CASE("a full shard rejects new actors and blocks, and regains the space of a rollback") {
+  ShardMemory memory(2 * Arena::initial_bytes(64), test_hash_secret);
+  Arena arena(UndoLog::min_budget_bytes);
+  memory.attach(arena, memory.create({7, 0, 0}, arena_bytes, 64));
+  REQUIRE(arena.begin_step(64));
+  static_cast<void>(arena.allocate(static_cast<std::uint32_t>(Arena::initial_bytes(64))));
+  CHECK_THROWS_AS(static_cast<void>(arena.allocate(1)), TrapError);
+  CHECK(detail::pending_trap() == TrapKind::shard_full);
+  detail::clear_trap();
+  arena.undo();
+  CHECK(memory.create({7, 0, 1}, arena_bytes, 64) == 1);
+  CHECK(memory.create({7, 0, 2}, arena_bytes, 64) == ShardMemory::none);
+}
+
+TEST_CASE("the directory finds every actor while buckets split and arenas are removed and renumbered") {
+  for (std::uint64_t seed = 1; seed <= 3; ++seed) {
+    CAPTURE(seed);
+    std::mt19937_64 random(seed);
+    ShardMemory memory(UINT64_MAX, {seed, 0});
+    std::vector<Address> actors;
+    std::map<Address, std::uint32_t> numbers;
+    for (std::uint64_t step = 0; step < 12'000; ++step) {
+      const Address actor{static_cast<std::uint32_t>(1 + random() % 3), 0, random() % (1 + step / 8)};
+      const auto known = numbers.find(actor);
+      memory.prefetch_slot(memory.prefetch_bucket(actor));
+      memory.prefetch_head(memory.prefetch_bucket(actor));
+      REQUIRE(memory.find(actor) == (known == numbers.end() ? ShardMemory::none : known->second));
+      if (known == numbers.end()) {
+        numbers[actor] = memory.create(actor, page_bytes, 16);
+        actors.push_back(actor);
+        continue;
+      }
+      memory.remove(known->second);
+      actors[known->second] = actors.back();
+      numbers[actors.back()] = known->second;
+      actors.pop_back();
+      numbers.erase(known);
+    }
+    REQUIRE(memory.arena_count() == actors.size());
+    for (std::uint32_t index = 0; index < actors.size(); ++index) {
+      REQUIRE(memory.find(actors[index]) == index);
+      REQUIRE(memory.owner_of(index) == actors[index]);
+    }
+    while (memory.arena_count() != 0) memory.remove(0);
+    CHECK(memory.digest().is_zero());
+    CHECK(memory.total_bytes() == 0);
+  }
+}
+
+TEST_CASE("actor keys that collide in address_hash(), or that form a pattern, do not make long chains") {
+  constexpr std::uint64_t buckets = 1024;
+  std::vector<std::vector<std::uint64_t>> key_sets(1);
+  for (std::uint64_t key = 0; key_sets[0].size() < buckets / 2; ++key)
+    if (address_hash({7, 0, key}) % buckets == 0) key_sets[0].push_back(key);
+  for (const unsigned shift : {0U, 10U, 32U, 55U}) {
+    key_sets.emplace_back();
+    for (std::uint64_t i = 0; i < buckets / 2; ++i) key_sets.back().push_back(i << shift);
+  }
+  for (std::uint64_t seed = 1; seed <= 50; ++seed) {
+    CAPTURE(seed);
+    const KeyedHash hash({seed, 0});
+    for (const auto& keys : key_sets) {
+      std::vector<int> lengths(buckets);
+      for (const std::uint64_t key : keys) ++lengths[hash(key, 7) % buckets];
+      REQUIRE(std::ranges::max(lengths) <= 10);
+    }
+  }
+
+  // The chains of the directory are private, so compare lookup times. A single chain would be about 100 times slower.
+  const auto best_time = [](const std::vector<std::uint64_t>& keys) {
+    ShardMemory memory(UINT64_MAX, test_hash_secret);
+    for (const std::uint64_t key : keys) REQUIRE(memory.create({7, 0, key}, page_bytes, 16) != ShardMemory::none);
+    auto best = std::chrono::steady_clock::duration::max();
+    for (int round = 0; round < 50; ++round) {
+      const auto start = std::chrono::steady_clock::now();
+      const auto found =
+          std::ranges::count_if(keys, [&](std::uint64_t key) { return memory.find({7, 0, key}) != ShardMemory::none; });
+      best = std::min(best, std::chrono::steady_clock::now() - start);
+      REQUIRE(found == std::ssize(keys));
+    }
+    return best.count();
+  };
+  CHECK(best_time(key_sets[0]) <= 10 * best_time(key_sets[1]));
+}
+
+TEST_CASE("blocks in many overflow extents keep their addresses during a step, and their contents after it") {
+  for (const bool keep : {false, true}) {
+    Fixture fixture;
+    Arena& arena = fixture.arena;
+    const CurrentArena current(arena);
+    fixture.create();
+    const Image before = fixture.copy(0);
+    for (const bool is_last : {false, true}) {
+      fixture.begin();
+      std::vector<std::pair<Link, std::byte*>> blocks;
+      for (std::uint32_t i = 0; i < 400; ++i) {
+        const Link link = arena.allocate(i % 50 == 49 ? 300'000 : 24 + 16 * i);
+        REQUIRE(load(arena, link, 8) == 0);
+        store(arena, link, 8, link.units);
+        blocks.emplace_back(link, arena.at(link));
+      }
+      for (const auto& [link, address] : blocks) REQUIRE(Arena::current_at(link) == address);
+      if (keep || is_last) {
+        arena.commit();
+        for (const auto& [link, address] : blocks) {
+          REQUIRE(Arena::current_at(link) == fixture.memory.image(0).data() + 16 * std::size_t{link.units});
+          REQUIRE(load(arena, link, 8) == link.units);
+        }
+      } else {
+        arena.undo();
+        REQUIRE(same(fixture.memory.image(0), before));
+      }
+      fixture.check_digest();
+    }
+  }
 }
 
 TEST_CASE("an arena keeps its contents when it moves from the heap to a mapping and when the mapping grows") {
   constexpr std::uint32_t block_bytes = GrowingBuffer::mapped_bytes / 4;
   Fixture fixture;
-  Arena& arena = fixture.create();
+  Arena& arena = fixture.arena;
+  fixture.create();
   std::vector<Link> links;
   while (links.size() < 24) {
+    fixture.begin();
     links.push_back(arena.allocate(block_bytes));
     store(arena, links.back(), block_bytes / 2, links.back().units);
-    fixture.barrier.commit();
+    fixture.arena.commit();
     if (links.size() % 5 == 0) fixture.check_digest();
   }
   for (const Link link : links) CHECK(load(arena, link, block_bytes / 2) == link.units);
 }
 
-TEST_CASE("the digest of a large arena is stable and depends on every bit of a line and on its offset") {
+TEST_CASE("the digest of a large arena is stable and depends on every bit and on its offset") {
   Image image(2 * page_bytes + 16);
   image[64] = image[2 * page_bytes] = std::byte{7};
   // If this hash changes, increment state_hash_version.
-  CHECK(arena_digest(image).hex() == "44e5c4564c525ef429d96117b5f6ccd1");
-  std::set<std::uint64_t> seen{arena_digest(image).low};
+  CHECK(arena_digest(image).hex() == "44e17fac60bb3f0cc66407defd32d420");
+  std::set<HashSum> seen{image_sum(image)};
   for (unsigned bit = 0; bit < 3 * 512; ++bit) {
     Image other = image;
     other[bit / 8] ^= std::byte{1} << (bit % 8);
-    REQUIRE(seen.insert(arena_digest(other).low).second);
+    REQUIRE(seen.insert(image_sum(other)).second);
   }
 }
 
 TEST_CASE("reserving a large block does not touch its pages") {
   Fixture fixture;
-  Arena& arena = fixture.create();
+  Arena& arena = fixture.arena;
+  fixture.create();
   const auto page_faults = [] {
     rusage usage{};
     getrusage(RUSAGE_THREAD, &usage);
@@ -216,21 +414,27 @@ TEST_CASE("reserving a large block does not touch its pages") {
   };
   constexpr std::uint32_t pages = 16'384;
   const long before = page_faults();
-  for (int i = 0; i < 2; ++i) {
-    store(arena, arena.allocate(pages * page_bytes), 0, 1);
-    store(arena, arena.allocate(8), 0, 2);
+  for (const bool keep : {false, true}) {
+    fixture.begin();
+    for (int i = 0; i < 2; ++i) {
+      store(arena, arena.allocate(pages * page_bytes), 0, 1);
+      store(arena, arena.allocate(8), 0, 2);
+    }
+    keep ? arena.commit() : arena.undo();
+    fixture.memory.digest();
   }
-  fixture.barrier.commit();
-  static_cast<void>(fixture.memory.digest());
   CHECK(page_faults() - before < pages / 4);
+  fixture.check_digest();
 }
 
 TEST_CASE("a flipped bit is found, and changes the digest only after rehash()") {
   for (const std::uint32_t bytes : {1000U, 100'000U}) {
     Fixture fixture;
-    Arena& arena = fixture.create();
+    Arena& arena = fixture.arena;
+    fixture.create();
+    fixture.begin();
     const Link block = arena.allocate(bytes);
-    fixture.barrier.commit();
+    fixture.arena.commit();
     const Digest correct = fixture.memory.digest();
     arena.at(block)[bytes / 2] ^= std::byte{4};
     CHECK(fixture.corrupt_pages() == 1);
@@ -241,41 +445,57 @@ TEST_CASE("a flipped bit is found, and changes the digest only after rehash()") 
   }
 }
 
-TEST_CASE("a write to a line of a large arena does not hide an earlier flipped bit") {
-  Fixture fixture;
-  Arena& arena = fixture.create();
-  const Link block = arena.allocate(100'000);
-  fixture.barrier.commit();
-  fixture.check_digest();
-  arena.at(block)[8] ^= std::byte{4};
-  store(arena, block, 0, 1);
-  fixture.barrier.commit();
-  static_cast<void>(fixture.memory.digest());
-  CHECK(fixture.corrupt_pages() == 1);
+TEST_CASE("a write does not hide an earlier flipped bit, in the body or in the head") {
+  for (const bool is_head : {false, true}) {
+    for (const std::uint32_t written : {0U, 8U}) {
+      Fixture fixture;
+      Arena& arena = fixture.arena;
+      fixture.create();
+      fixture.begin();
+      const Link body = arena.allocate(100'000);
+      const Link block = is_head ? Arena::first_block : body;
+      arena.commit();
+      fixture.check_digest();
+      arena.at(block)[8] ^= std::byte{4};
+      fixture.begin();
+      store(arena, block, written, 1);
+      arena.commit();
+      CHECK(fixture.corrupt_pages() == 1);
+    }
+  }
 }
 
-TEST_CASE("a checkpoint lists the arenas that changed, and a query changes none") {
+TEST_CASE("a checkpoint reports the arenas that changed, and a query changes none") {
+  struct Changes final : HashObserver {
+    void on_hashed(const ShardMemory&, std::uint32_t index, std::uint64_t) override { arenas.push_back(index); }
+    std::vector<std::uint32_t> arenas;
+  } changes;
   Fixture fixture;
+  Arena& arena = fixture.arena;
   for (int i = 0; i < 200; ++i) fixture.create();
   fixture.check_digest();
-  store(fixture.memory.arena(77), Arena::first_block, 0, 1);
-  fixture.barrier.commit();
+  fixture.memory.observe_hashes(&changes);
+  for (std::uint64_t value = 1; value <= 2; ++value) {
+    fixture.begin(77);
+    store(arena, Arena::first_block, 0, value);
+    arena.commit();
+  }
+  fixture.memory.attach(arena, 5);
   {
-    Arena& arena = fixture.memory.arena(5);
     const QueryStep query(arena);
     store(arena, arena.allocate(100), 0, 1);
     CHECK_THROWS_AS(store(arena, Arena::first_block, 0, 1), TrapError);
     detail::clear_trap();
   }
-  std::vector<std::uint32_t> changed;
-  static_cast<void>(fixture.memory.digest(&changed));
-  CHECK(changed == std::vector<std::uint32_t>{77});
+  arena.undo();
+  fixture.check_digest();
+  CHECK(changes.arenas == std::vector<std::uint32_t>{77});
 }
 
 TEST_CASE("FrozenMemory returns the state at its checkpoint while arenas change, move and are removed") {
   for (std::uint64_t seed = 1; seed <= 20; ++seed) {
     CAPTURE(seed);
-    Fixture fixture(seed);
+    Fixture fixture(seed, budget_for(seed));
     for (int i = 0; i < 20; ++i) fixture.create();
     for (int step = 0; step < 100; ++step) fixture.step();
     fixture.check_digest();
@@ -293,6 +513,7 @@ TEST_CASE("FrozenMemory returns the state at its checkpoint while arenas change,
     }
     CHECK(frozen.done());
     CHECK(pool.used_bytes == 0);
+    fixture.check_digest();
   }
 }
 

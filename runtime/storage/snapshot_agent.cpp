@@ -167,7 +167,7 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
         ++shard_;
         return true;
       }
-      writer_->begin_shard(frame.effects);
+      writer_->begin_shard(frame.effects, frame.tables_digest);
       break;
     case CaptureFrame::Kind::arena:
       writer_->begin_arena(frame.actor_type, frame.key, frame.image_bytes);

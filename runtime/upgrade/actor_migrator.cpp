@@ -11,6 +11,7 @@
 #include "lockstep/detail/elements.hpp"
 #include "lockstep/detail/state_converter.hpp"
 #include "runtime/executor/shard.hpp"
+#include "runtime/executor/shard_tables.hpp"
 
 namespace lockstep {
 namespace {
@@ -29,9 +30,9 @@ std::span<const TimerSlot> old_timer_slots(std::span<const std::byte> image) {
   return old_block<TimerSlot>(image, header.timer_slots, header.timer_capacity);
 }
 
-/// Copies the timers and open calls to the current arena. Each keeps its index in the timer array, because the index is
-/// part of its id.
-Link copy_timers(const ActorType& type, std::span<const std::byte> image) {
+/// Copies the timers and stuck calls to the current arena. Each keeps its index in the timer array, because the index
+/// is part of its id.
+Link copy_timers(std::span<const std::byte> image) {
   const std::span<const TimerSlot> old = old_timer_slots(image);
   if (old.empty()) return {};
   const Link link = detail::allocate_block(old.size_bytes());
@@ -40,11 +41,6 @@ Link copy_timers(const ActorType& type, std::span<const std::byte> image) {
   for (TimerSlot& slot : slots) {
     if (slot.id == TimerId::none || slot.length == 0) continue;
     const auto payload = old_block<std::byte>(image, slot.payload, slot.length);
-    if (slot.message_type == call_slot_type) {
-      const CallRecord& call = old_block<CallRecord>(image, slot.payload)[0];
-      const std::uint32_t answer_end = call.answer_offset() + type.find_call(call.request_type)->answer_bytes;
-      slot.length = std::max(slot.length, std::uint32_t{sizeof call} + answer_end);
-    }
     slot.payload = detail::allocate_block(slot.length);
     std::ranges::copy(payload, detail::block_at<std::byte>(slot.payload));
   }
@@ -67,12 +63,12 @@ ActorMigrator::ActorMigrator(const Manifest& old, const Application& application
 
 Result<std::span<const std::byte>> ActorMigrator::migrate(SnapshotArena& entry, std::span<std::byte> image) {
   try {
-    if (!Arena::is_image(image, old_block<ArenaHeader>(image, {})[0].capacity_bytes))
-      throw StateError("the arena is corrupt or has an unknown format");
     if (entry.actor_type == 0) {
-      if (entry.actor_key == Shard::deferred_arena) check_deferred(image);
+      check_deferred(image);
       return image;
     }
+    if (!Arena::is_image(image, old_block<ArenaHeader>(image, {})[0].capacity_bytes))
+      throw StateError("the arena is corrupt or has an unknown format");
     const auto type = types_.find(entry.actor_type);
     if (type == types_.end()) throw StateError("the snapshot's manifest lacks this actor type");
     return migrate_actor(type->second, entry, image);
@@ -100,11 +96,13 @@ std::span<const std::byte> ActorMigrator::migrate_actor(OldActorType& type, Snap
 
   // Verify the old image first, because the digest of the migrated image would hide any corruption.
   if (arena_digest(image) != entry.digest) throw StateError("the actor's memory does not match the state hash");
-  if (!must_rebuild && image.size() > type.now->arena_bytes)
-    throw StateError(fmt::format("the state uses {} bytes, but arena_bytes is {}; raise arena_bytes", image.size(),
-                                 type.now->arena_bytes));
-  if (!must_rebuild) header.capacity_bytes = type.now->arena_bytes;
   const std::span<const std::byte> result = must_rebuild ? rebuild(type, entry, image) : image;
+  const std::uint64_t reserved_bytes =
+      16 * std::uint64_t{old_block<ActorHeader>(result, Arena::first_block)[0].reserved_units};
+  if (result.size() + reserved_bytes > type.now->arena_bytes)
+    throw StateError(fmt::format("the state uses {} bytes, but arena_bytes is {}; raise arena_bytes",
+                                 result.size() + reserved_bytes, type.now->arena_bytes));
+  if (!must_rebuild) header.capacity_bytes = type.now->arena_bytes;
   entry.image_bytes = result.size();
   entry.digest = arena_digest(result);
   return result;
@@ -117,17 +115,18 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const Snap
     auto larger = Region::reserve(actor.arena_bytes, "migration");
     if (!larger) throw StateError(larger.error().message);
     scratch_ = std::move(*larger);
-    pages_.reserve(scratch_.size() / page_bytes);
+    unused_page_sums_.reserve(scratch_.size() / page_bytes);
   }
   std::memset(scratch_.data(), 0, scratch_used_bytes_);
   Arena::format(scratch_.data(), actor.arena_bytes);
-  arena_.attach({scratch_.bytes(), pages_.data()});
+  arena_.attach(*this, grow(0, 0));
   const FinalStep step(arena_);
   detail::clear_trap();
 
   std::byte* const block = arena_.at(arena_.allocate(first_block_bytes(actor)));
   auto* const header = ::new (block) ActorHeader(old_block<ActorHeader>(image, Arena::first_block)[0]);
-  header->timer_slots = copy_timers(actor, image);
+  header->reserved_units = header->call_units;
+  header->timer_slots = copy_timers(image);
   guard_.run(entry, [&] {
     environment_.enter_thread();
     actor.construct(block + sizeof(ActorHeader));
@@ -150,20 +149,20 @@ void ActorMigrator::check_timers(std::uint32_t actor_type, std::span<const std::
   }
 }
 
-/// Checks that the new release can handle the undelivered actor messages that Shard::defer() stored.
+/// Checks that the new release can handle the undelivered actor messages in a shard's tables.
 void ActorMigrator::check_deferred(std::span<const std::byte> image) const {
-  std::uint64_t visited_bytes = 0;
-  for (Link link = old_block<Link>(image, Arena::first_block)[0]; !link.is_null();) {
-    const EffectHeader& message = old_block<EffectHeader>(image, link)[0];
-    visited_bytes += effect_bytes(message.length);
-    if (visited_bytes > image.size()) throw StateError("the deferred messages form a cycle");
-    link = old_block<Link>(image, link, effect_bytes(message.length) / sizeof(Link) + 1).back();
-    if (message.kind != EffectKind::send) continue;
-    const auto role = static_cast<MessageRole>(message.detail);
-    if (role == MessageRole::plain || role == MessageRole::call)
-      require_handler(message.target_type, message.message_type, "deferred message");
-    if (role != MessageRole::plain)
-      require_call(role == MessageRole::call ? message.sender_type : message.target_type, message.message_type);
+  const std::optional<TablesView> tables = TablesView::of(image);
+  if (!tables) throw StateError("the shard's tables are corrupt or have an unknown format");
+  for (const Envelope& message : tables->deferred) {
+    const EffectHeader& effect = message.effect;
+    if (effect.kind != EffectKind::send) continue;
+    if (effect.role != MessageRole::outcome)
+      require_handler(effect.target_type, effect.message_type, "deferred message");
+    if (effect.role == MessageRole::plain) continue;
+    const std::uint32_t caller = effect.role == MessageRole::call ? message.sender_type : effect.target_type;
+    if (require_call(caller, effect.message_type).answer_type != effect.answer.type)
+      throw StateError(fmt::format("{} has an open call of {}; keep its answer type until all such calls are closed",
+                                   old_name(caller), old_name(effect.message_type)));
   }
 }
 
@@ -174,9 +173,9 @@ void ActorMigrator::require_handler(std::uint32_t actor_type, std::uint32_t mess
                                old_name(actor_type), holder, old_name(message_type)));
 }
 
-void ActorMigrator::require_call(std::uint32_t actor_type, std::uint32_t request_type) const {
+const CallType& ActorMigrator::require_call(std::uint32_t actor_type, std::uint32_t request_type) const {
   const ActorType* const caller = application_.actor(actor_type);
-  if (caller != nullptr && caller->find_call(request_type) != nullptr) return;
+  if (caller != nullptr && caller->find_call(request_type) != nullptr) return *caller->find_call(request_type);
   throw StateError(fmt::format("{} has an open call of {}; keep that message in Calls until all such calls are closed",
                                old_name(actor_type), old_name(request_type)));
 }

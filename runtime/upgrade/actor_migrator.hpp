@@ -45,13 +45,13 @@ class ActorMigrator final : private ArenaOwner {
   void check_timers(std::uint32_t actor_type, std::span<const std::byte> image) const;
   void check_deferred(std::span<const std::byte> image) const;
   void require_handler(std::uint32_t actor_type, std::uint32_t message_type, const char* holder) const;
-  void require_call(std::uint32_t actor_type, std::uint32_t request_type) const;
+  const CallType& require_call(std::uint32_t actor_type, std::uint32_t request_type) const;
   [[nodiscard]] std::string old_name(std::uint32_t id) const;
 
-  // ArenaOwner functions for the scratch arena, in which each actor's new state is built. That arena is preallocated,
-  // so grow() has nothing to do. It is always hashed in full, so mark_dirty() simply marks the whole page.
-  void mark_dirty(std::uint32_t, std::uint64_t page, std::uint64_t) override { pages_[page].dirty_lines = UINT64_MAX; }
-  ArenaMemory grow(std::uint32_t, std::uint64_t) override { return {scratch_.bytes(), pages_.data()}; }
+  /// Returns the scratch arena, in which each actor's new state is built. It is preallocated, so it never has to grow.
+  ArenaMemory grow(std::uint32_t, std::uint64_t) override {
+    return {scratch_.bytes(), &unused_sum_, unused_page_sums_.data()};
+  }
 
   const Manifest& old_;
   const Application& application_;
@@ -60,10 +60,9 @@ class ActorMigrator final : private ArenaOwner {
   std::map<std::uint32_t, OldActorType> types_;
   Region scratch_;
   std::size_t scratch_used_bytes_ = 0;
-  GrowingArray<PageState> pages_;
-  std::vector<std::byte> unused_undo_log_{WriteBarrier::min_log_bytes};
-  WriteBarrier barrier_{unused_undo_log_};
-  Arena arena_{barrier_, *this};
+  HashSum unused_sum_ = 0;
+  GrowingArray<HashSum> unused_page_sums_;
+  Arena arena_{UndoLog::min_budget_bytes};
 };
 
 }  // namespace lockstep

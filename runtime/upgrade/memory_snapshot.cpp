@@ -69,16 +69,21 @@ Result<void> MemorySnapshot::capture(Execution& execution, const SnapshotHeader&
   LOCKSTEP_TRY(begin_update({}));
   const Genesis genesis = LOCKSTEP_TRY(decode_genesis(std::as_bytes(std::span(header.genesis, header.genesis_bytes))));
   SnapshotContents contents{header, {manifest.begin(), manifest.end()}};
+  std::vector<std::vector<SavedTables>> saved;
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) saved.push_back(execution.executor(i).save_tables());
   for (std::uint32_t number = 0; number < genesis.shards; ++number) {
-    Shard& shard = execution.host(executor_of(number, execution.executors())).shard(number);
-    const ShardMemory& memory = shard.memory();
-    LOCKSTEP_ASSERT(memory.arena_digests().size() == memory.arena_count(),
-                    "a shard's state must be hashed before it is copied to a snapshot");
-    contents.shards.push_back({shard.effects, memory.arena_count(), 0});
+    const std::uint32_t executor = executor_of(number, execution.executors());
+    const SavedTables tables = std::move(saved[executor][number]);
+    Shard& shard = execution.host(executor).shard(number);
+    ShardMemory& memory = shard.memory;
+    memory.digest();
+    contents.shards.push_back({shard.effects, memory.arena_count() + 1, tables.digest});
+    const std::uint64_t tables_offset = LOCKSTEP_TRY(append(tables.image));
+    contents.arenas.push_back({0, 0, 0, tables.image.size(), tables_offset, arena_digest(tables.image)});
     for (std::uint32_t i = 0; i < memory.arena_count(); ++i) {
-      const Address owner = i < Shard::own_arenas ? Address{.key = i} : shard.owner_of(i);
+      const Address owner = memory.owner_of(i);
       const std::uint64_t offset = LOCKSTEP_TRY(append(memory.image(i)));
-      contents.arenas.push_back({owner.type, 0, owner.key, memory.image(i).size(), offset, memory.arena_digests()[i]});
+      contents.arenas.push_back({owner.type, 0, owner.key, memory.image(i).size(), offset, memory.digest_of(i)});
     }
   }
   return seal(contents);

@@ -25,8 +25,9 @@ Digest root_of_contents(const SnapshotContents& contents) {
   std::vector<Digest> shards;
   auto arena = contents.arenas.begin();
   for (const SnapshotShard& shard : contents.shards) {
-    Digest& sum = shards.emplace_back();
-    for (std::uint64_t i = 0; i < shard.arenas; ++i) sum += shard_term(i, arena++->digest);
+    Digest& sum = shards.emplace_back(Digest{shard.tables_digest, 0});
+    for (std::uint64_t i = 0; i < shard.arenas; ++i, ++arena)
+      if (arena->actor_type != 0) sum += shard_term(i - 1, arena->digest);
   }
   return state_root(xxh3_128(std::as_bytes(std::span(contents.header.genesis, contents.header.genesis_bytes))), shards);
 }
@@ -112,7 +113,7 @@ Result<SnapshotHeader> migrate_snapshot(SnapshotReader& old, const Application& 
   std::vector<std::byte> image;
   auto entry = contents.arenas.begin();
   for (const SnapshotShard& shard : contents.shards) {
-    if (out != nullptr) out->begin_shard(shard.effects);
+    if (out != nullptr) out->begin_shard(shard.effects, shard.tables_digest);
     for (std::uint64_t i = 0; i < shard.arenas; ++i, ++entry) {
       if (progress) progress(entry->offset - sizeof(SnapshotHeader), contents.header.image_bytes);
       LOCKSTEP_TRY(old.read_verified_image(*entry, image));

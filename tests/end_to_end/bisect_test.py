@@ -102,7 +102,7 @@ def one_node_traps(cluster):
 
 def the_writes_exceed_a_record(cluster):
     report = bisect(bundles_of(cluster, "sweep"))
-    expect(report, "handler", "cards.Faults/1.values[9]", "03", "sweep")
+    expect(report, "handler", "cards.Faults/1.values[40009]", "03", "sweep")
     assert report["values_at_batch"] == report["first_different_batch"], report
 
 

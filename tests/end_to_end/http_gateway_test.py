@@ -110,11 +110,11 @@ def principals_have_their_own_keys_and_streams():
 
 
 def keys_survive_a_snapshot_and_a_crash():
-    settings = {"genesis.idempotency_bytes": 65536, "genesis.checkpoint_interval": 16}
+    settings = {"genesis.reply_bytes": 65536, "genesis.checkpoint_interval": 16}
     for is_retry in (False, True):
         with serve(bank, "restarted", *with_http, settings=settings) as node:
             client = Client(node)
-            for balance in range(1, 275):
+            for balance in range(1, 195):
                 assert client.deposit(3, f"key {balance}") == balance
                 if balance == 100 and not is_retry:
                     run(bank, "snapshot", "take", node.addresses["admin"])

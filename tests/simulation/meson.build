@@ -20,11 +20,11 @@ if get_option('cluster') and not sanitized
   simulation_sources += files('node_bugs.cpp')
   # The functions that node_bugs.cpp wraps. Linking fails if a mangled name is out of date.
   foreach name, symbol : {
-    'admit': '_ZN8lockstep12SessionTable5admitEmmjl',
     'note': '_ZN8lockstep7cluster19CheckpointAgreement4noteEmRKNS_10CheckpointE',
     'position_after': '_ZN8lockstep14position_afterERKNS_11BatchHeaderE',
     'read_stored_log': '_ZN8lockstep7cluster15read_stored_logERNS_4DiskERKNSt7__cxx1112basic_stringIcSt11char_traitsIcESaIcEEERKNS_9HardStateEPKNS_14SnapshotReaderE',
     'rewind_to': '_ZN8lockstep9Sequencer9rewind_toERKNS_15JournalPositionE',
+    'step': '_ZN8lockstep8Executor4stepERKNS_9BatchViewEb',
     'work': '_ZN8lockstep7cluster9ReadIndex4workElRKNS_9consensus6StatusERKSt6vectorINS2_6MemberESaIS7_EEmRKSt8functionIFvmRKNS0_8TermBodyEEE',
   }
     wraps += declare_dependency(compile_args: '-DSYMBOL_@0@="@1@"'.format(name, symbol),

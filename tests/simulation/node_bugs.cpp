@@ -6,7 +6,7 @@
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
 #include "runtime/cluster/read_index.hpp"
 #include "runtime/cluster/stored_log.hpp"
-#include "runtime/executor/session_table.hpp"
+#include "runtime/executor/executor.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
 /// Intercepts a function with the linker's --wrap option: declares the original as real_NAME and begins the wrapper.
@@ -50,11 +50,14 @@ LOCKSTEP_WRAP(int, work, cluster::ReadIndex* self, std::int64_t now_ns, const co
   return done + real_work(self, now_ns, status, members, executed, fake_reply);
 }
 
-LOCKSTEP_WRAP(SessionTable::Admission, admit, SessionTable* self, std::uint64_t session, std::uint64_t request,
-              std::uint32_t ack_distance, std::int64_t stamp_ns) {
-  SessionTable::Admission admission = real_admit(self, session, request, ack_distance, stamp_ns);
-  if (injects(NodeBug::skip_deduplication) && admission.verdict == Verdict::replied) admission.verdict = Verdict::fresh;
-  return admission;
+LOCKSTEP_WRAP(bool, step, Executor* self, const BatchView& batch, bool take_snapshot) {
+  // Forget the stored replies before each batch, so that a retry runs again.
+  self->sessions().for_each([&](std::uint64_t number, std::int64_t) {
+    SessionTable::Session& session = *self->sessions().find(number);
+    if (self->sessions().running() == 0 && injects(NodeBug::skip_deduplication))
+      session.oldest = session.replies.size();
+  });
+  return real_step(self, batch, take_snapshot);
 }
 
 LOCKSTEP_WRAP(JournalPosition, position_after, const BatchHeader& batch) {

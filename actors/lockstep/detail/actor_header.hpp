@@ -21,7 +21,8 @@ struct ActorHeader {
   Address self = {};
   std::int64_t last_now_ns = 0;      ///< Timestamp of the actor's last successful handler call.
   std::uint64_t invocations = 0;     ///< Number of successful handler calls; an input to Context::random().
-  std::uint64_t sends = 0;           ///< Number of sends and replies so far. Gives each one its serial number.
+  std::uint32_t call_units = 0;      ///< Room needed to store the open calls, in 16-byte units (see calls.hpp).
+  std::uint32_t reserved_units = 0;  ///< Arena capacity kept for calls. At least `call_units`, and not given back.
   std::uint64_t timers_created = 0;  ///< Number of timers ever set; used to make timer ids unique.
   Link timer_slots = {};             ///< Arena offset of the actor's TimerSlot array.
   std::uint32_t timer_capacity = 0;
@@ -29,7 +30,7 @@ struct ActorHeader {
   std::uint32_t timer_count = 0;
   std::uint64_t born = 0;     ///< Batch that created the actor. Tells it apart from earlier actors at this address.
   std::uint32_t stopped = 0;  ///< 1 from Context::stop() until the actor is removed at the end of the batch.
-  std::uint32_t zero = 0;
+  std::uint32_t open_calls = 0;
 };
 static_assert(sizeof(ActorHeader) == 80 && std::is_trivially_copyable_v<ActorHeader>);
 static_assert(offsetof(ActorHeader, last_now_ns) == 16 && offsetof(ActorHeader, timer_slots) == 48);

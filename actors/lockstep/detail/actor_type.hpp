@@ -39,13 +39,6 @@ struct Handler {
   [[nodiscard]] constexpr bool is_query() const { return reply != nullptr; }
 };
 
-/// The arguments of an answered() or failed() handler.
-struct CallOutcome {
-  const std::byte* request = nullptr;
-  const std::byte* answer = nullptr;
-  TrapKind failure = TrapKind::none;
-};
-
 /// Describes a request that an actor type may send with Context::call(), and the answer that it expects.
 struct CallType {
   std::uint32_t request_type = 0;
@@ -53,7 +46,7 @@ struct CallType {
   std::uint32_t answer_type = 0;
   const char* answer_name = nullptr;
   std::uint32_t answer_bytes = 0;  ///< Maximum size of the answer.
-  Handler outcome = {};            ///< Runs answered() or failed(). Its payload is a CallOutcome.
+  Handler outcome = {};            ///< Runs answered() or failed(). Its payload is the Delivery.
 };
 
 struct ActorType {
@@ -72,8 +65,10 @@ struct ActorType {
   [[nodiscard]] StateDescriptor describe() const { return StateDescriptor(table().types()); }
   /// Returns the entry for this request type in the actor's `Calls` list (the calls that it may make), or null.
   [[nodiscard]] const CallType* find_call(std::uint32_t request_type) const {
-    const auto found = std::ranges::find(calls, request_type, &CallType::request_type);
-    return found == calls.end() ? nullptr : &*found;
+    for (const CallType& call : calls) {
+      if (call.request_type == request_type) return &call;
+    }
+    return nullptr;
   }
   /// Returns the stream whose name has this name_id(), or null.
   [[nodiscard]] const StreamType* find_stream(std::uint32_t stream_id) const {
@@ -171,11 +166,11 @@ struct HandlerTable<A, Accepts<As...>, Receives<Rs...>> {
 template <class A, class Request, class Answer>
 void handle_outcome(std::byte* root, const std::byte* payload, Context& cx) {
   A& actor = *std::launder(reinterpret_cast<A*>(root));
-  const auto& outcome = *reinterpret_cast<const CallOutcome*>(payload);
+  const auto& outcome = *reinterpret_cast<const Delivery*>(payload);
   if (outcome.failure == TrapKind::none) {
-    actor.answered(decode<Request>(outcome.request), decode<Answer>(outcome.answer), cx);
+    actor.answered(decode<Request>(outcome.call_request.data()), decode<Answer>(outcome.payload.data()), cx);
   } else {
-    actor.failed(decode<Request>(outcome.request), outcome.failure, cx);
+    actor.failed(decode<Request>(outcome.call_request.data()), outcome.failure, cx);
   }
 }
 

@@ -2,32 +2,35 @@
 #include "lockstep/detail/arena.hpp"
 
 #include <algorithm>
+#include <bit>
 #include <cstring>
+#include <utility>
 
-#include "lockstep/detail/digest.hpp"
+#include "base/state_digest.hpp"
+#include "lockstep/detail/saved_errno.hpp"
 #include "lockstep/detail/uninterruptible.hpp"
 
 namespace lockstep {
-
 namespace {
+
+static_assert(page_bytes == state_page_bytes && page_bytes % UndoLog::span_bytes == 0);
+
+constexpr std::uint32_t small_classes = sizeof(ArenaHeader::small_blocks) / sizeof(Link);
 
 constexpr const char* query_wrote = "a query must not modify the actor's state";
 
 /// Freeing a block adds a copy of the block to the undo log, plus this many bytes: the old value of one free-list link,
-/// and the trailers of both log entries.
-constexpr std::uint64_t free_overhead_bytes = 48;
+/// and the headers of both log entries.
+constexpr std::uint64_t free_overhead_bytes = 16 + 2 * sizeof(UndoLog::Entry);
 
-/// Returns `bytes` in 16-byte units, rounded up and at least 1.
-constexpr std::uint32_t units(std::uint32_t bytes) {
-  return bytes == 0 ? 1 : ((bytes - 1) >> 4) + 1;
+/// Returns `bytes` rounded up to a positive multiple of 16.
+constexpr std::size_t whole_units(std::uint32_t bytes) {
+  return std::max<std::size_t>(padded_bytes(bytes), 16);
 }
 
-void copy_units(std::byte* to, const std::byte* from, std::uint32_t count) {
-  if (count == 1) {  // The common case. A constant size lets the compiler inline memcpy.
-    std::memcpy(to, from, 16);
-  } else {
-    std::memcpy(to, from, std::size_t{count} << 4);
-  }
+/// Returns true if `block`, which is at `link`, is a plausible free block that is not an anchor.
+bool is_plain(const FreeBlock& block, Link link) {
+  return (block.next_anchor.units | block.size_class | block.zero) == 0 && block.next != link;
 }
 
 struct SizedBlock {
@@ -40,20 +43,22 @@ void free_sized_block(const void* copy) {
   Arena::current().free(link, bytes);
 }
 
-[[gnu::cold]] bool note_corrupt_free_list() {
+[[gnu::cold]] void note_corrupt_free_list() {
   detail::note_trap(TrapKind::misuse,
                     "this or an earlier handler wrote to freed memory, as through a reference to an erased element; "
                     "run `replay verify --checked` to find the write");
-  return false;
 }
 
 }  // namespace
 
-void Arena::format(std::byte* memory, std::uint64_t capacity_bytes) {
+void Arena::format(std::byte* memory, std::uint64_t capacity_bytes, std::uint32_t root_bytes) {
   LOCKSTEP_ASSERT(
       capacity_bytes >= page_bytes && capacity_bytes % page_bytes == 0 && capacity_bytes <= max_capacity_bytes,
       "arena capacity must be a multiple of 4096 between 4 KiB and 64 GiB");
-  new (memory) ArenaHeader{ArenaHeader::current_layout, 0, capacity_bytes, sizeof(ArenaHeader), 0, {}};
+  const std::uint32_t blocks = root_bytes == 0 ? 0 : 1;
+  const std::uint64_t allocated = blocks * class_bytes(size_class(root_bytes));
+  new (memory) ArenaHeader{
+      ArenaHeader::current_layout, blocks, capacity_bytes, sizeof(ArenaHeader) + allocated, allocated, {}, {}};
 }
 
 bool Arena::is_image(std::span<const std::byte> image, std::uint64_t capacity_bytes) {
@@ -64,36 +69,266 @@ bool Arena::is_image(std::span<const std::byte> image, std::uint64_t capacity_by
          header.high_water_bytes == image.size() && header.high_water_bytes % 16 == 0;
 }
 
+Arena* Arena::set_current(Arena* arena) {
+  Arena* const before = std::exchange(current_, {arena, nullptr, 0}).arena;
+  if (arena != nullptr) arena->publish();
+  return before;
+}
+
+std::byte* Arena::current_overflow_at(Link link) noexcept {
+  return current().at(link);
+}
+
 std::span<std::byte> Arena::piece_at(std::uint64_t offset) const {
   if (offset >= contiguous_bytes_) return overflow_.piece_at(offset);
   return {base_ + offset, image().size() - offset};
 }
 
 void Arena::reserve_guard(std::uint64_t min_bytes) {
-  mark_counters();  // grow() requires that the arena header is already marked dirty.
   ArenaMemory memory = owner_->grow(index_, std::max(min_bytes, header().high_water_bytes) + arena_guard_bytes);
   memory.bytes = memory.bytes.first(memory.bytes.size() - arena_guard_bytes);
-  attach(memory);
-}
-
-void Arena::mark_slow(std::uint64_t offset, std::uint64_t bytes) {
-  for (const std::uint64_t end = offset + bytes; offset < end;) {
-    const std::uint64_t part = std::min(end - offset, page_bytes - offset % page_bytes);
-    mark_lines(offset / page_bytes, line_mask(offset, part));
-    offset += part;
-  }
+  attach(*owner_, memory);
 }
 
 void Arena::notify_observer(WriteEvent event, const void* address, std::size_t bytes) const noexcept {
-  if (bytes != 0 && contains(address)) barrier_->observer_->on_write_event(*this, event, offset_of(address), bytes);
+  const detail::SavedErrno saved;
+  if (bytes != 0 && contains(address)) observer_->on_write_event(*this, event, offset_of(address), bytes);
+}
+
+// The write barrier.
+
+[[gnu::noinline]] void Arena::before_small_write(void* address, std::size_t bytes) {
+  if (!try_save(address, 1)) before_other_write(address, bytes);
+}
+
+[[gnu::noinline]] void Arena::before_write(void* address, std::size_t bytes) {
+  if (!try_save(address, (reinterpret_cast<std::uintptr_t>(address) % 16 + bytes + 15) / 16))
+    before_other_write(address, bytes);
+}
+
+[[gnu::noinline]] void Arena::before_other_write(void* address, std::size_t bytes) {
+  notify(WriteEvent::declare, address, bytes);
+  if (distance_to(address) >= fresh_begin_) return note_fresh_write(address, bytes);
+  if (mode_ == Mode::query && bytes != 0) detail::trap(TrapKind::misuse, query_wrote);
+  if (!save_other(address, bytes)) trap_full_log();
+}
+
+void Arena::preserve(const void* address, std::size_t bytes) {
+  const detail::Uninterruptible section;
+  notify(WriteEvent::preserve, address, bytes);
+  if (!save(address, bytes)) trap_full_log();
+}
+
+/// Does the work of before_write(), but tells no observer and does not throw. Returns false if the log is full.
+[[gnu::noinline]] bool Arena::save(const void* address, std::size_t bytes) {
+  return try_save(address, (reinterpret_cast<std::uintptr_t>(address) % 16 + bytes + 15) / 16) ||
+         save_other(address, bytes);
+}
+
+[[gnu::noinline]] bool Arena::save_other(const void* address, std::size_t bytes, bool is_zeros) {
+  std::uint64_t begin = distance_to(address);
+  if (begin >= fresh_begin_) note_fresh_write(address, bytes);
+  // Save the unit around an empty range, as the fast path does. Both paths must use the same space in the log.
+  if (begin >= fresh_begin_ || begin + bytes <= body_begin_ || begin % 16 + bytes == 0) return true;
+  std::uint64_t end = begin + bytes;
+  if (log_.saves_chunks() && !is_zeros) {
+    begin -= begin % UndoLog::chunk_bytes;
+    end += -end % UndoLog::chunk_bytes;
+  }
+  begin = std::max(begin, body_begin_);
+  end = std::min(end, fresh_begin_);
+  if (owner_->watches_writes && mode_ != Mode::query) {
+    const detail::SavedErrno saved;
+    for (std::uint64_t page = begin / page_bytes; page * page_bytes < end; ++page) owner_->before_change(index_, page);
+  }
+  return log_.save(is_zeros ? nullptr : base_, begin, end);
+}
+
+/// Shortens the unwritten end of a large fresh block. Ignores other addresses.
+inline void Arena::note_fresh_write(const void* address, std::size_t bytes) {
+  if (unwritten_.empty()) return;
+  const std::uint64_t offset = offset_of(address);
+  const auto gap = std::ranges::upper_bound(unwritten_, offset, {}, &Unwritten::end);
+  if (gap != unwritten_.end()) gap->begin = std::clamp((offset + bytes + 15) / 16 * 16, gap->begin, gap->end);
+}
+
+void Arena::trap_full_log() const {
+  detail::trap(TrapKind::write_budget, "handler_write_bytes", log_.budget_bytes());
+}
+
+void Arena::note_full_log() const {
+  detail::note_trap(TrapKind::write_budget, "handler_write_bytes", log_.budget_bytes());
+}
+
+// Commit and rollback.
+
+inline void Arena::add_to_hash(std::uint64_t page, HashSum change) {
+  page_sums_[page] += change;
+  *sum_ += page == 0 ? change : change * page_weight(page);
+}
+
+/// Replaces the terms of the saved units in the arena's hash. The log must have entries, and the caller must clear it.
+void Arena::hash_log() {
+  if (log_.has_zeros()) [[unlikely]]
+    return hash_log_with_zeros();
+  const UndoLog::Entry* entry = log_.first_entry();
+  do {
+    const std::uint64_t offset = entry->offset();
+    const std::byte* const old = entry->old();
+    const std::size_t bytes = entry->length;
+    log_.forget(*entry);
+    entry = reinterpret_cast<const UndoLog::Entry*>(old + bytes);
+    Digest change;
+    replace_terms(change, old, base_ + offset, nh_key_bytes() + offset % page_bytes, bytes);
+    add_to_hash(offset / page_bytes, std::bit_cast<HashSum>(change));
+  } while (entry != log_.end_entry());
+}
+
+[[gnu::noinline]] void Arena::hash_log_with_zeros() {
+  log_.for_each([this](const UndoLog::Entry& entry) {
+    const std::uint64_t offset = entry.offset();
+    hash_former_zeros(offset, offset + entry.bytes());
+    if (entry.is_zeros()) return log_.forget_zeros(entry);
+    add_to_hash(offset / page_bytes, -page_sum({entry.old(), entry.bytes()}, offset % page_bytes));
+    log_.forget(entry);
+  });
+}
+
+[[gnu::noinline]] void Arena::hash_former_zeros(std::uint64_t begin, std::uint64_t end) {
+  while (begin < end) {
+    const std::uint64_t bytes = std::min(end - begin, page_bytes - begin % page_bytes);
+    add_to_hash(begin / page_bytes, page_sum({base_ + begin, bytes}, begin % page_bytes));
+    begin += bytes;
+  }
+}
+
+void Arena::commit_allocations() {
+  const bool has_grown = header().high_water_bytes != fresh_begin_;
+  if (has_grown && !overflow_.empty()) absorb_overflow();
+  if (log_.has_entries()) hash_log();
+  log_.clear();
+  if (has_grown) for_each_fresh([this](std::uint64_t begin, std::uint64_t end) { hash_former_zeros(begin, end); });
+  if (has_disposals()) run_disposals();
+  end_allocations();
+}
+
+/// Makes the arena contiguous again, by growing its memory and copying in the blocks that did not fit.
+[[gnu::noinline]] void Arena::absorb_overflow() {
+  static constexpr std::byte zero_page[page_bytes] = {};
+  const std::uint64_t overflow_begin = contiguous_bytes_;
+  attach(*owner_, owner_->grow(index_, header().high_water_bytes));
+  for_each_fresh([&](std::uint64_t begin, std::uint64_t end) {
+    for (begin = std::max(begin, overflow_begin); begin < end;) {
+      const std::span<const std::byte> piece = overflow_.piece_at(begin);
+      const std::size_t bytes = std::min({piece.size(), end - begin, page_bytes});
+      if (std::memcmp(piece.data(), zero_page, bytes) != 0) std::memcpy(base_ + begin, piece.data(), bytes);
+      begin += bytes;
+    }
+  });
+  overflow_.clear();
+}
+
+/// Runs the calls that dispose_at_commit() postponed, newest first.
+[[gnu::noinline]] void Arena::run_disposals() {
+  const CurrentArena current(*this);
+  const Mode mode = std::exchange(mode_, Mode::disposal);
+  log_.refund();
+  fresh_begin_ = header().high_water_bytes;
+  log_.cover(fresh_begin_);
+  for (; has_disposals(); disposals_.pop_back()) disposals_.back().dispose(disposals_.back().object);
+  mode_ = mode;
+}
+
+inline void Arena::end_allocations() {
+  has_used_allocator_ = false;
+  discarded_bytes_ = 0;
+  unwritten_.clear();
+  if (outgrown_count_ == 0) return;
+  std::ranges::fill(outgrown_, Outgrown{});
+  outgrown_count_ = 0;
+}
+
+void Arena::undo() {
+  LOCKSTEP_ASSERT(mode_ == Mode::handler, "a FinalStep or QueryStep must end before undo()");
+  std::ranges::copy(log_.root(), first_block_data());
+  log_.for_each([this](const UndoLog::Entry& entry) {
+    if (entry.is_zeros()) {
+      std::memset(base_ + entry.offset(), 0, entry.bytes());
+      log_.forget_zeros(entry);
+    } else {
+      std::memcpy(base_ + entry.offset(), entry.old(), entry.bytes());
+      log_.forget(entry);
+    }
+  });
+  log_.clear();
+  if (!has_used_allocator_) return;
+  for_each_fresh([this](std::uint64_t begin, std::uint64_t end) {
+    if (begin < contiguous_bytes_) std::memset(base_ + begin, 0, std::min(end, contiguous_bytes_) - begin);
+  });
+  owner_->used_bytes -= header().high_water_bytes - fresh_begin_;
+  *header_ = old_header_;
+  overflow_.clear();
+  contiguous_bytes_ = memory_bytes_;
+  publish();
+  disposals_.clear();
+  log_.refund();
+  end_allocations();
+}
+
+FinalStep::FinalStep(Arena& arena, std::size_t root_bytes) : arena_(arena), current_(arena) {
+  static_cast<void>(arena.begin_step(0));
+  arena.body_begin_ += root_bytes;
+  arena.unwatched_bytes_ -= std::min<std::uint64_t>(arena.unwatched_bytes_, root_bytes);
+  arena.reserved_bytes_ = 0;
+  arena.mode_ = Arena::Mode::final;
+  arena.log_.set_unlimited(true);
+}
+
+FinalStep::~FinalStep() {
+  arena_.commit();
+  arena_.log_.set_unlimited(false);
+  arena_.mode_ = Arena::Mode::handler;
+  static_cast<void>(arena_.begin_step(0));
+}
+
+QueryStep::QueryStep(Arena& arena) : arena_(arena), current_(arena), memory_bytes_(arena.contiguous_bytes_) {
+  static_cast<void>(arena.begin_step(0));
+  const std::uint64_t end = arena.fresh_begin_;
+  header_.high_water_bytes = arena.contiguous_bytes_ = end;
+  header_.capacity_bytes =
+      std::min(end + std::max(arena.capacity_bytes(), min_temporary_bytes), Arena::max_capacity_bytes);
+  arena.header_ = &header_;
+  arena.unwatched_bytes_ = arena.reserved_bytes_ = 0;
+  arena.mode_ = Arena::Mode::query;
+  arena.publish();
+}
+
+QueryStep::~QueryStep() {
+  arena_.header_ = reinterpret_cast<ArenaHeader*>(arena_.base_);
+  arena_.mode_ = Arena::Mode::handler;
+  arena_.overflow_.clear();
+  arena_.contiguous_bytes_ = memory_bytes_;
+  arena_.end_allocations();
+}
+
+// The allocator.
+
+/// Saves a link of a free list. Links in the header are restored with the header.
+inline bool Arena::save_link(const Link& link) {
+  return distance_to(&link) < body_begin_ || save(&link, sizeof link);
 }
 
 /// Reports to the WriteObserver each free-list node that the allocator may read for size class `list`.
 void Arena::inspect_free_list(std::uint32_t list) const {
-  for (Link link = header().anchors[list % std::size(header().anchors)]; !link.is_null();
+  const auto inspect = [this](Link link) {
+    if (!link.is_null()) notify(WriteEvent::inspect, at(link), sizeof(FreeBlock));
+  };
+  if (list < small_classes) return inspect(header().small_blocks[list]);
+  for (Link link = header().anchors; !link.is_null() && free_block(link).size_class <= list;
        link = free_block(link).next_anchor) {
-    notify(WriteEvent::inspect, at(link), sizeof(FreeBlock));
-    if (const Link top = free_block(link).next; !top.is_null()) notify(WriteEvent::inspect, at(top), sizeof(FreeBlock));
+    inspect(link);
+    inspect(free_block(link).next);
+    inspect(free_block(link).next_anchor);
   }
 }
 
@@ -101,156 +336,206 @@ inline bool Arena::is_block(Link link, std::uint64_t bytes) const {
   return offset_of(link) >= sizeof(ArenaHeader) && offset_of(link) + bytes <= header().high_water_bytes;
 }
 
-/// Checks each free-list node that the allocator may read for size class `list`. If a node is corrupt, records a trap
-/// and returns false. Does not throw, because destructors and the executor also use the allocator.
-[[gnu::always_inline]] inline bool Arena::check_free_list(std::uint32_t list) const {
-  // Several size classes share one entry of header().anchors. That entry starts a list of the first free block of each
-  // such class (its anchor), in ascending class order. Checking that order also detects a cycle in the list.
-  std::uint32_t least_class = 0;
-  for (Link link = header().anchors[list % std::size(header().anchors)]; !link.is_null();) {
-    if (!is_block(link, sizeof(FreeBlock))) return note_corrupt_free_list();
-    const FreeBlock& anchor = free_block(link);
-    if (anchor.zero != 0 || anchor.size_class < least_class ||
-        (anchor.size_class - list) % std::size(header().anchors) != 0)
-      return note_corrupt_free_list();
+/// Returns true if `link` refers to a plausible free block of `bytes` that is not an anchor.
+inline bool Arena::is_stacked(Link link, std::uint64_t bytes) const {
+  return is_block(link, bytes) && is_plain(free_block(link), link);
+}
+
+/// Finds the free blocks of a size class that is not small, and checks each node that the allocator may read. If a node
+/// is corrupt, records a trap. Does not throw, because destructors and the executor also use the allocator.
+inline Arena::FreeList Arena::find_free_list(std::uint32_t list) const {
+  // The anchors are in ascending order of size. Checking that order also detects a cycle.
+  Link* position = &header_->anchors;
+  for (std::uint32_t least_class = small_classes; !position->is_null();) {
+    if (!is_block(*position, sizeof(FreeBlock))) return note_corrupt_free_list(), FreeList{};
+    FreeBlock& anchor = free_block(*position);
+    if (anchor.zero != 0 || anchor.size_class < least_class || anchor.size_class >= size_class_count)
+      return note_corrupt_free_list(), FreeList{};
     if (anchor.size_class > list) break;
     if (anchor.size_class == list) {
-      if (anchor.next == link || !is_block(anchor.next.is_null() ? link : anchor.next, class_bytes(list)))
-        return note_corrupt_free_list();
-      if (anchor.next.is_null()) break;
-      const FreeBlock& top = free_block(anchor.next);
-      return (top.next_anchor.units | top.size_class | top.zero) == 0 || note_corrupt_free_list();
+      if (anchor.next.is_null() ? is_block(*position, class_bytes(list)) : is_stacked(anchor.next, class_bytes(list)))
+        return {position, &anchor};
+      return note_corrupt_free_list(), FreeList{};
     }
     least_class = anchor.size_class + 1;
-    link = anchor.next_anchor;
+    position = &anchor.next_anchor;
   }
-  return true;
+  return {position, nullptr};
 }
 
-/// Returns the link to the oldest free block (the "anchor") of size class `list`. If that class has no free block,
-/// returns the link at which its first one would be inserted.
-inline Link& Arena::anchor_position(std::uint32_t list) const {
-  Link* position = &header_->anchors[list % std::size(header_->anchors)];
-  while (!position->is_null() && free_block(*position).size_class < list) position = &free_block(*position).next_anchor;
-  return *position;
-}
-
-/// Returns the most recently freed block of a size class, or null.
-Link Arena::top_free_block(std::uint32_t list) const {
-  const Link anchor = anchor_position(list);
-  if (anchor.is_null() || free_block(anchor).size_class != list) return {};
-  return free_block(anchor).next.is_null() ? anchor : free_block(anchor).next;
-}
-
-[[gnu::flatten]] Link Arena::allocate(std::uint32_t bytes) {
-  if (!join()) barrier_->raise(TrapKind::write_budget);
-  const std::uint32_t list = size_class(bytes);
-  const std::uint64_t size = class_bytes(list);
-  if (outgrown_count_ != 0) [[unlikely]]
-    release_outgrown_for(list);
-  if (barrier_->observer_ != nullptr) [[unlikely]]
-    inspect_free_list(list);
-  const Link reused = check_free_list(list) ? top_free_block(list) : Link{};
-  const Link link = reused.is_null() ? take_fresh_block(size) : take_free_block(reused, list, bytes);
-  mutable_header().allocated_bytes += size;
-  mutable_header().blocks += 1;
+Link Arena::allocate(std::uint32_t bytes, std::uint32_t written_bytes) {
+  use_allocator();
+  // The usual case: a small block is free, nothing watches it, and the undo log has room.
+  const std::size_t list = (bytes - 1) / 16;
+  if (list >= small_classes || outgrown_count_ != 0) return allocate_other(bytes, written_bytes);
+  const Link link = header().small_blocks[list];
+  const std::uint64_t size = 16 * list + 16;
+  if (offset_of(link) < body_begin_ || offset_of(link) + size > body_begin_ + unwatched_bytes_)
+    return allocate_other(bytes, written_bytes);
+  auto& block = *reinterpret_cast<FreeBlock*>(base_ + offset_of(link));
+  if (!is_plain(block, link) || !log_.try_save(&block, link.units, list + 1))
+    return allocate_other(bytes, written_bytes);
+  header_->small_blocks[list] = std::exchange(block.next, {});
+  header_->allocated_bytes += size;
+  header_->blocks += 1;
   return link;
 }
 
-/// Removes a block from its free list. `link` must be the result of top_free_block().
-[[gnu::always_inline]] inline Link Arena::take_free_block(Link link, std::uint32_t list, std::uint32_t bytes) {
-  Link& anchor = anchor_position(list);
-  const bool is_anchor = anchor == link;
-  Link& referrer = is_anchor ? anchor : free_block(anchor).next;
-  // A free block is zero except for its header. For a large block, the undo log therefore stores only the header and an
-  // instruction to zero the remaining bytes.
-  const bool is_large = bytes > large_block_bytes && offset_of(link) < undo_limit_;
-  const std::size_t used_bytes = std::size_t{units(bytes)} << 4;
-  if (!save(&referrer, sizeof referrer) || !save(at(link), is_large ? sizeof(FreeBlock) : used_bytes) ||
-      (is_large && barrier_->append({link.units + 1, 0, units(bytes) - 1, WriteBarrier::Kind::zero}) == nullptr)) {
-    barrier_->raise(TrapKind::write_budget);
+[[gnu::noinline]] Link Arena::allocate_other(std::uint32_t bytes, std::uint32_t written_bytes) {
+  const std::uint32_t list = size_class(bytes);
+  const std::uint64_t size = class_bytes(list);
+  if (outgrown_count_ != 0) release_outgrown_for(list);
+  if (is_observed_) inspect_free_list(list);
+  Link link;
+  if (list >= small_classes) {
+    const std::uint32_t saved_bytes = written_bytes != 0 && bytes <= large_block_bytes ? written_bytes : bytes;
+    if (const auto [position, anchor] = find_free_list(list); anchor != nullptr)
+      link = take_free_block(anchor->next.is_null() ? *position : anchor->next, saved_bytes);
+  } else if (Link& top = header_->small_blocks[list]; !top.is_null()) {
+    if (is_stacked(top, size)) {
+      link = take_free_block(top, bytes);
+    } else {
+      note_corrupt_free_list();
+    }
   }
-  if (is_large) barrier_->reused_ = {reinterpret_cast<std::uintptr_t>(at(link)), used_bytes};
-  if (offset_of(link) < undo_limit_) barrier_->remember(at(link), used_bytes);
-  mark(at(link), used_bytes);
-  mark_counters();
-  mark(&referrer, sizeof referrer);
-  referrer = is_anchor ? free_block(link).next_anchor : free_block(link).next;
-  free_block(link) = {};
-  if (barrier_->observer_ != nullptr) [[unlikely]] {
-    notify(WriteEvent::release, &referrer, sizeof referrer);
-    notify(WriteEvent::release, at(link), sizeof(FreeBlock));
-  }
+  if (link.is_null()) link = take_fresh_block(size);
+  header_->allocated_bytes += size;
+  header_->blocks += 1;
+  // A block that is not large has been saved already. Saving it again only for an observer could use more of the log.
+  bytes > large_block_bytes&& written_bytes != 0 ? before_write(at(link), written_bytes)
+                                                 : notify(WriteEvent::declare, at(link), written_bytes);
+  return link;
+}
+
+/// Removes the block that `referrer` links to from its free list, and saves its first `bytes`.
+inline Link Arena::take_free_block(Link& referrer, std::uint32_t bytes) {
+  const Link link = referrer;
+  FreeBlock& block = free_block(link);
+  // A free block is zero except for its header, so the undo log need not copy the rest of a large one.
+  const bool is_large = bytes > large_block_bytes;
+  if (!save_link(referrer) || !save(&block, is_large ? sizeof block : whole_units(bytes)) ||
+      (is_large && !save_other(&block + 1, whole_units(bytes) - sizeof block, /*is_zeros=*/true)))
+    trap_full_log();
+  referrer = block.size_class != 0 ? block.next_anchor : block.next;
+  block = {};
+  notify(WriteEvent::release, &referrer, sizeof referrer);
+  notify(WriteEvent::release, &block, sizeof block);
   return link;
 }
 
 [[gnu::noinline]] Link Arena::take_fresh_block(std::uint64_t bytes) {
+  constexpr std::uint64_t sparse_block_bytes = 16U << 10U;
   const std::uint64_t offset = header().high_water_bytes;
-  if (bytes > capacity_bytes() - offset) {
-    if (in_query_)
-      detail::trap(TrapKind::arena_exhausted, "temporary containers of a query", capacity_bytes() - undo_limit_);
+  if (bytes > unused_bytes()) {
+    if (mode_ == Mode::query)
+      detail::trap(TrapKind::arena_exhausted, "temporary containers of a query", capacity_bytes() - fresh_begin_);
     detail::trap(TrapKind::arena_exhausted, "arena_bytes", capacity_bytes());
   }
-  if (!in_query_ && quota_ != nullptr) charge_quota(bytes);
-  mark_counters();
+  if (mode_ == Mode::handler && owner_->used_bytes + bytes > owner_->limit_bytes)
+    detail::trap(TrapKind::shard_full, "shard_memory_bytes", owner_->limit_bytes);
+  if (mode_ != Mode::query) owner_->used_bytes += bytes;
+  if (mode_ != Mode::query && bytes > sparse_block_bytes) {
+    const detail::SavedErrno saved;
+    unwritten_.push_back({offset, offset + bytes});
+  }
   if (offset + bytes > contiguous_bytes_) {
+    const detail::SavedErrno saved;
     contiguous_bytes_ = std::min(contiguous_bytes_, offset);
     overflow_.append(offset, bytes);
-  } else if (bytes <= large_block_bytes) {
-    mark(base_ + offset, bytes);  // Marking the whole block dirty now is cheaper than marking it write by write.
+    publish();
   }
-  mutable_header().high_water_bytes = offset + bytes;
+  header_->high_water_bytes = offset + bytes;
   return link_at(offset);
 }
 
-void Arena::charge_quota(std::uint64_t bytes) {
-  if (!quota_->fits(bytes)) detail::trap(TrapKind::shard_full, "shard_memory_bytes", quota_->limit_bytes);
-  quota_->used_bytes += bytes;
-}
-
-/// Makes the arena contiguous again after a handler. Blocks that did not fit while the handler ran are in overflow_, so
-/// this grows the memory and copies them in. If the handler was rolled back, the blocks are only discarded.
-void Arena::absorb_overflow() {
-  if (header().high_water_bytes > contiguous_bytes_) {
-    attach(owner_->grow(index_, header().high_water_bytes));
-    overflow_.for_each_written([this](std::uint64_t offset, std::span<const std::byte> bytes) {
-      mark_slow(offset, bytes.size());
-      std::memcpy(base_ + offset, bytes.data(), bytes.size());
-    });
-  }
-  overflow_.clear();
-  contiguous_bytes_ = memory_bytes_;
-}
-
 void Arena::free(Link link, std::uint32_t bytes) noexcept {
+  // The usual case: the block is small, nothing watches it, and the undo log has room.
+  const std::size_t list = (bytes - 1) / 16;
+  const std::uint64_t size = 16 * list + 16;
+  if (list >= small_classes || offset_of(link) < body_begin_ ||
+      offset_of(link) + size > body_begin_ + unwatched_bytes_ || mode_ == Mode::disposal)
+    return free(link, bytes, bytes);
+  std::byte* const block = base_ + offset_of(link);
+  if (!log_.try_save(block, link.units, list + 1)) return free(link, bytes, bytes);
+  use_allocator();
+  zero_units(block, size);
+  reinterpret_cast<FreeBlock*>(block)->next = std::exchange(header_->small_blocks[list], link);
+  header_->allocated_bytes -= size;
+  header_->blocks -= 1;
+  discarded_bytes_ += bytes + free_overhead_bytes;
+}
+
+[[gnu::noinline]] void Arena::free(Link link, std::uint32_t bytes, std::uint32_t used_bytes) noexcept {
   if (link.is_null()) return;
-  if (!join()) return barrier_->record_trap(TrapKind::write_budget);
+  use_allocator();
   const std::uint32_t list = size_class(bytes);
   LOCKSTEP_ASSERT(is_block(link, class_bytes(list)), "a freed block must belong to the current arena");
-  const bool fresh = offset_of(link) >= undo_limit_;
-  if (!fresh && in_query_) return detail::note_trap(TrapKind::misuse, query_wrote);
-  if (barrier_->observer_ != nullptr) [[unlikely]] {
+  const bool is_fresh = offset_of(link) >= fresh_begin_;
+  if (!is_fresh && mode_ == Mode::query) return detail::note_trap(TrapKind::misuse, query_wrote);
+  if (is_observed_) [[unlikely]] {
     inspect_free_list(list);
     notify(WriteEvent::inspect, at(link), class_bytes(list));
   }
+  if (mode_ == Mode::disposal) [[unlikely]]
+    return dispose_block(link, list, whole_units(bytes));
   // Freeing a block copies it to the undo log, so a large block is normally freed at commit instead. Free it now only
   // if the handler may need the space (the arena is over half full) and the arena is too small to overflow the log.
-  const bool has_room = header().high_water_bytes <= capacity_bytes() / 2;
-  if (!fresh && bytes > large_block_bytes && (has_room || can_fill_log())) {
+  if (bytes > large_block_bytes && !is_fresh &&
+      (header().high_water_bytes <= capacity_bytes() / 2 || can_fill_log() || mode_ == Mode::final)) {
     notify(WriteEvent::release, at(link), bytes);
     const SizedBlock block{link, bytes};
     return dispose_at_commit(std::as_bytes(std::span(&block, 1)), free_sized_block);
   }
-  if (!fresh) barrier_->discarded_bytes_ += bytes + free_overhead_bytes;
-  if (check_free_list(list) && !push_free_block(link, list, bytes)) barrier_->record_trap(TrapKind::write_budget);
+  if (!is_fresh) discarded_bytes_ += bytes + free_overhead_bytes;
+  if (!push_free_block(link, list, whole_units(used_bytes))) note_full_log();
+}
+
+/// Zeroes a block and adds it to its free list. Returns false if the undo log is full.
+[[gnu::always_inline]] inline bool Arena::push_free_block(Link link, std::uint32_t list, std::size_t used_bytes) {
+  const FreeList found = list < small_classes ? FreeList{&header_->small_blocks[list]} : find_free_list(list);
+  if (found.position == nullptr) return true;
+  Link& referrer = found.anchor == nullptr ? *found.position : found.anchor->next;
+  FreeBlock& block = free_block(link);
+  if (!save(&block, used_bytes) || !save_link(referrer)) return false;
+  std::memset(static_cast<void*>(&block), 0, used_bytes);
+  const bool is_anchor = list >= small_classes && found.anchor == nullptr;
+  block = is_anchor ? FreeBlock{.next_anchor = referrer, .size_class = list} : FreeBlock{.next = referrer};
+  referrer = link;
+  if (is_observed_) [[unlikely]] {
+    notify(WriteEvent::release, &referrer, sizeof referrer);
+    notify(WriteEvent::release, &block, used_bytes);
+  }
+  header_->allocated_bytes -= class_bytes(list);
+  header_->blocks -= 1;
+  return true;
+}
+
+/// Frees a block during commit(). Hashes and clears the undo log after each piece, so that even the smallest log fits.
+[[gnu::noinline]] void Arena::dispose_block(Link link, std::uint32_t list, std::size_t used_bytes) {
+  constexpr std::size_t piece_bytes = UndoLog::span_bytes;
+  static constexpr std::byte zeros[piece_bytes] = {};
+  const auto settle = [this](bool has_fit) {
+    LOCKSTEP_ASSERT(has_fit, "one piece of a block must fit in the undo log");
+    if (log_.has_entries()) hash_log();
+    log_.clear();
+  };
+  const std::size_t first_bytes = std::min(used_bytes, piece_bytes);
+  for (std::size_t done = first_bytes; done < used_bytes; done += piece_bytes) {
+    const std::span piece(at(link) + done, std::min(piece_bytes, used_bytes - done));
+    if (std::memcmp(piece.data(), zeros, piece.size()) == 0) continue;
+    const bool has_fit = save(piece.data(), piece.size());
+    std::ranges::fill(piece, std::byte{0});
+    settle(has_fit);
+  }
+  notify(WriteEvent::release, at(link), used_bytes);
+  settle(push_free_block(link, list, first_bytes));
 }
 
 void Arena::free_outgrown(Link link, std::uint32_t bytes) noexcept {
-  if (is_final()) return free(link, bytes);
+  if (mode_ != Mode::handler) return free(link, bytes);
   if (outgrown_count_ == 0) {
     dispose_at_commit({}, [](const void*) {
       for (const Outgrown& block : current().outgrown_) current().free(block.link, block.bytes);
-      current().forget_outgrown();
     });
   }
   Outgrown& slot = outgrown_[outgrown_count_++ % std::size(outgrown_)];
@@ -282,135 +567,13 @@ void Arena::release(Outgrown& block) {
   }
 }
 
-void Arena::forget_outgrown() {
-  std::ranges::fill(outgrown_, Outgrown{});
-  outgrown_count_ = 0;
-}
-
 void Arena::dispose_at_commit(std::span<const std::byte> object, void (*dispose)(const void*)) noexcept {
-  if (!join() || !barrier_->add_disposal(*this, object, dispose)) barrier_->record_trap(TrapKind::write_budget);
-}
-
-/// Zeroes a block and adds it to its free list. Returns false if the undo log is full.
-[[gnu::always_inline]] inline bool Arena::push_free_block(Link link, std::uint32_t list, std::uint32_t bytes) {
-  Link& anchor = anchor_position(list);
-  const bool is_anchor = anchor.is_null() || free_block(anchor).size_class != list;
-  Link& referrer = is_anchor ? anchor : free_block(anchor).next;
-  const std::size_t used_bytes = std::size_t{units(bytes)} << 4;
-  if (!save(at(link), used_bytes) || !save(&referrer, sizeof referrer)) return false;
-  mark(at(link), used_bytes);
-  mark_counters();
-  mark(&referrer, sizeof referrer);
-  std::memset(at(link), 0, used_bytes);
-  free_block(link) = is_anchor ? FreeBlock{.next_anchor = referrer, .size_class = list} : FreeBlock{.next = referrer};
-  referrer = link;
-  if (barrier_->observer_ != nullptr) [[unlikely]] {
-    notify(WriteEvent::release, &referrer, sizeof referrer);
-    notify(WriteEvent::release, at(link), used_bytes);
-  }
-  mutable_header().allocated_bytes -= class_bytes(list);
-  mutable_header().blocks -= 1;
-  return true;
-}
-
-void Arena::undo_growth(std::uint64_t high_water_bytes) {
-  const std::uint64_t end = image().size();
-  if (quota_ != nullptr) quota_->used_bytes -= header().high_water_bytes - high_water_bytes;
-  mutable_header().high_water_bytes = high_water_bytes;
-  // Zero the bytes that the handler added to the arena. A page that is not dirty is still zero, so skip it to avoid a
-  // page fault.
-  for (std::uint64_t from = high_water_bytes; from < end;) {
-    const std::uint64_t to = std::min(end, (from / page_bytes + 1) * page_bytes);
-    if (pages_[from / page_bytes].dirty_lines != 0) std::memset(base_ + from, 0, to - from);
-    from = to;
-  }
-}
-
-/// Appends the old contents of a range to the undo log. Returns false if the log is full.
-inline bool Arena::save_units(std::uint64_t offset, std::size_t bytes) {
-  const std::uint64_t begin = offset >> 4;
-  const std::uint64_t end = (offset + bytes + 15) >> 4;
-  const auto payload = static_cast<std::uint32_t>(end - begin);
-  std::byte* const old = barrier_->append({static_cast<std::uint32_t>(begin), payload, 0, WriteBarrier::Kind::write});
-  if (old == nullptr) return false;
-  std::byte* const image = base_ + (begin << 4);
-  copy_units(old, image, payload);
-  return true;
-}
-
-/// Saves each 512-byte chunk of a range that is not yet in the undo log. Returns false if the log is full.
-[[gnu::noinline]] bool Arena::save_chunks(std::uint64_t offset, std::size_t bytes) {
-  constexpr std::uint64_t size = WriteBarrier::chunk_bytes;
-  for (std::uint64_t chunk = offset / size * size; chunk < offset + bytes; chunk += size) {
-    const std::byte** const slot = barrier_->chunk_slot(base_ + chunk);
-    if (slot == nullptr) return false;
-    if (*slot != nullptr) continue;
-    // Skip the counters at the start of the arena header, because WriteBarrier::enter() has saved them.
-    const std::uint64_t begin = std::max<std::uint64_t>(chunk, offsetof(ArenaHeader, anchors));
-    if (!save_units(begin, std::min(chunk + size, undo_limit_) - begin)) return false;
-    *slot = base_ + chunk;
-  }
-  return true;
-}
-
-/// Copies a range to the undo log, except for any part that the running handler added to the arena. Returns false if
-/// the log is full. The caller must first switch the log to this arena with join(), and must mark the range dirty.
-[[gnu::always_inline]] inline bool Arena::save(const void* address, std::size_t bytes) {
-  const std::uint64_t offset = distance_to(address);
-  if (offset >= undo_limit_ || barrier_->reused_.contains(reinterpret_cast<std::uintptr_t>(address), bytes))
-    return true;
-  bytes = std::min(bytes, undo_limit_ - offset);
-  return barrier_->fits_exactly(bytes) ? save_units(offset, bytes) : save_chunks(offset, bytes);
-}
-
-void Arena::preserve(const void* address, std::size_t bytes) {
-  if (bytes == 0) return;
-  if (distance_to(address) >= contiguous_bytes_) return overflow_.note_write(address, bytes);
-  const detail::Uninterruptible section;
-  notify(WriteEvent::preserve, address, bytes);
-  if (!join() || !save(address, bytes)) barrier_->raise(TrapKind::write_budget);
-  if (!in_query_) mark(address, bytes);
-}
-
-[[gnu::flatten]] bool Arena::begin_step(void* address, std::size_t bytes) {
-  LOCKSTEP_ASSERT(barrier_->arena_ == nullptr, "the previous handler's writes must be committed or undone first");
-  const std::uint64_t offset = distance_to(address);
-  if (!barrier_->enter(*this) || !save_units(offset, bytes)) return false;
-  barrier_->first_ = {reinterpret_cast<std::uintptr_t>(address), bytes};
-  mark(base_ + offset, bytes);
-  return true;
-}
-
-bool Arena::join() {
-  return barrier_->arena_ == this || in_query_ || barrier_->enter(*this);
-}
-
-/// Saves the old bytes to the undo log. This is the fast path, for a write within one aligned 16-byte unit.
-void Arena::save_for_undo(std::uint64_t offset, std::size_t bytes) {
-  if (barrier_->arena_ != this || bytes > undo_limit_ - offset || bytes - 1 > 15 - (offset & 15U) ||
-      !barrier_->fits_exactly(16))
-    return save_for_undo_slow(offset, bytes);
-  const std::uint64_t unit = offset >> 4;
-  std::byte* const old =
-      barrier_->append_unchecked({static_cast<std::uint32_t>(unit), 1, 0, WriteBarrier::Kind::write});
-  std::byte* const image = base_ + (unit << 4);
-  std::memcpy(old, image, 16);
-  barrier_->remember(image, 16);
-  mark_lines(offset / page_bytes, line_mask(offset, 1));
-}
-
-/// The slow path of save_for_undo(). Handles a handler's first write to this arena, a write that crosses a 16-byte
-/// boundary or undo_limit_, and any write after the undo log has switched to saving whole chunks.
-void Arena::save_for_undo_slow(std::uint64_t offset, std::size_t bytes) {
-  if (offset >= contiguous_bytes_ || bytes == 0) return;
-  if (in_query_) detail::trap(TrapKind::misuse, query_wrote);
-  if (!join()) barrier_->raise(TrapKind::write_budget);
-  if (offset < undo_limit_) {
-    if (!save(base_ + offset, bytes)) barrier_->raise(TrapKind::write_budget);
-    barrier_->remember(base_ + offset, bytes);
-    if (barrier_->first_.size == 0) barrier_->first_ = barrier_->last_;
-  }
-  mark(base_ + offset, bytes);
+  use_allocator();
+  if (!log_.charge(sizeof(Disposal))) return note_full_log();
+  const detail::SavedErrno saved;
+  Disposal& disposal = disposals_.emplace_back();
+  std::ranges::copy(object, disposal.object);
+  disposal.dispose = dispose;
 }
 
 }  // namespace lockstep

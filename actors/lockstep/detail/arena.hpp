@@ -5,38 +5,40 @@
 /// offset (Link). Unused memory is zero and the free lists are part of the image. The bytes therefore depend only on
 /// the messages that the actor has handled, not on the process or compiler.
 ///
-/// Containers call before_write() before every write. That function saves the old bytes, so that a failed handler can
-/// be rolled back. It also marks the affected 64-byte lines of the arena as dirty, for hashing and snapshots.
-/// Application code does not call it.
+/// The writes of one handler are a *step*, which ends with commit() or undo(). Containers call before_write() before
+/// every write, which saves the old bytes in the UndoLog (the write barrier). commit() updates the arena's hash from
+/// that log.
+///
+///     | ArenaHeader | root: ActorHeader, actor struct | blocks from earlier steps | blocks from this step |
+///     |                    head                       |           body            |         fresh         |
+///
+/// Plain fields cannot report their writes, so the head is saved whole. commit() leaves it out of the hash: the
+/// ArenaOwner hashes it once per checkpoint. Fresh blocks held zeros, so they need no undo entries.
 ///
 /// An arena occupies only the memory that it uses. If a new block does not fit in that memory, the block is kept in
 /// temporary storage (Overflow) until the handler ends. The arena then moves to larger memory, so a pointer into an
 /// arena is invalid after commit().
 ///
-/// An Arena object is a non-owning handle, used only by the executor that owns the actor's shard. Capacity is 4 KiB to
-/// 64 GiB, in whole pages. A block is at most 4 GiB.
+/// An Arena object is a handle with an undo log. Each executor has one, and attaches it to one actor at a time. It is
+/// not thread-safe. Capacity is 4 KiB to 64 GiB, in whole pages. A block is at most 4 GiB.
 
 #include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <span>
+#include <vector>
 
 #include "lockstep/detail/assert.hpp"
+#include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/overflow.hpp"
 #include "lockstep/detail/size_class.hpp"
-#include "lockstep/detail/write_barrier.hpp"
+#include "lockstep/detail/undo_log.hpp"
+#include "lockstep/detail/write_observer.hpp"
+#include "lockstep/trap.hpp"
 
 namespace lockstep {
 
-inline constexpr std::size_t dirty_line_bytes = 64;
-inline constexpr std::size_t page_bytes = 64 * dirty_line_bytes;
-
-/// Returns a mask in which bit i is set if the range overlaps the i-th 64-byte line of its page. The range must be
-/// non-empty and lie within one page.
-[[nodiscard]] constexpr std::uint64_t line_mask(std::uint64_t offset, std::uint64_t bytes) {
-  return (std::uint64_t{2} << ((offset + bytes - 1) / dirty_line_bytes % 64)) -
-         (std::uint64_t{1} << (offset / dirty_line_bytes % 64));
-}
+inline constexpr std::size_t page_bytes = 4096;
 
 /// An offset into an arena, in 16-byte units. 0 means null, because no block can start where the header is.
 struct Link {
@@ -45,9 +47,9 @@ struct Link {
   [[nodiscard]] bool is_null() const { return units == 0; }
 };
 
-/// The header of a free block; the rest of the block is zero. Free blocks are kept in a two-level list. The oldest free
-/// block of each size class represents that class, and is called its anchor. ArenaHeader::anchors and `next_anchor`
-/// link the anchors. The other free blocks of a class form a stack that starts at its anchor's `next`.
+/// The header of a free block; the rest of the block is zero. The free blocks of one size class form a stack. For a
+/// class of up to 240 bytes, the stack starts in the ArenaHeader. For a larger class, it starts at the oldest free
+/// block of that class, which is called its anchor.
 struct FreeBlock {
   Link next = {};
   /// Set only in a size class's oldest free block (its anchor). Links to the anchor of a larger size class.
@@ -61,98 +63,138 @@ static_assert(sizeof(FreeBlock) == 16);
 ///
 ///       0  layout | blocks | capacity_bytes
 ///      16  high_water_bytes | allocated_bytes     All bytes above the high-water mark are zero.
-///      32  anchors[16]                            Entry i leads to the free blocks of size classes i, i + 16, ...
+///      32  small_blocks[15] | anchors
 struct ArenaHeader {
   std::uint32_t layout;            ///< Version of the arena format. Must equal current_layout.
   std::uint32_t blocks;            ///< Number of live blocks.
   std::uint64_t capacity_bytes;    ///< Maximum size of the arena; a multiple of 4096.
   std::uint64_t high_water_bytes;  ///< End of the used part of the arena. Decreases only on rollback.
   std::uint64_t allocated_bytes;   ///< Total size of live blocks, each rounded up to its size class.
-  Link anchors[16];
+  Link small_blocks[15];           ///< Entry i is the most recently freed block of size class i.
+  Link anchors;                    ///< The first anchor. They are linked in ascending order of size.
 
-  static constexpr std::uint32_t current_layout = 2;
+  static constexpr std::uint32_t current_layout = 3;
 };
 static_assert(sizeof(ArenaHeader) == 96 && offsetof(ArenaHeader, capacity_bytes) == 8);
 static_assert(offsetof(ArenaHeader, high_water_bytes) == 16 && offsetof(ArenaHeader, allocated_bytes) == 24);
-static_assert(offsetof(ArenaHeader, blocks) == 4 && offsetof(ArenaHeader, anchors) == 32);
+static_assert(offsetof(ArenaHeader, blocks) == 4 && offsetof(ArenaHeader, small_blocks) == 32);
 
-/// Change tracking for one 4 KiB page of an arena, kept by the ArenaOwner. A write to the page needs both fields, so
-/// they are stored together in one CPU cache line.
-struct PageState {
-  std::uint64_t dirty_lines = 0;  ///< Bit i is set if the i-th 64-byte line may have changed since the last hashing.
-  /// Checksum of the 64-byte lines that are not dirty. The ArenaOwner uses it to detect memory corruption.
-  std::uint64_t checksum = 0;
-};
-
-/// The current location of an arena.
+/// The current location of an arena and of its hash (base/state_digest.hpp).
 struct ArenaMemory {
-  std::span<std::byte> bytes;        ///< 16-byte aligned. Holds the arena's used bytes, followed by zeros.
-  const PageState* pages = nullptr;  ///< One element for each page of `bytes`.
-  std::uint32_t index = 0;           ///< Identifies the arena to its ArenaOwner.
+  std::span<std::byte> bytes;    ///< 16-byte aligned. Holds the arena's used bytes, followed by zeros.
+  HashSum* sum = nullptr;        ///< Weighted sum of the pages.
+  HashSum* page_sums = nullptr;  ///< One element for each page of `bytes`.
+  std::uint32_t index = 0;       ///< Identifies the arena to its ArenaOwner.
 };
 
-/// Provides the memory of arenas, and records which of their 64-byte lines have changed.
+/// Provides the memory of arenas.
 class ArenaOwner {
  public:
-  /// Records that parts of `page` in arena `index` are about to change. `lines` has one bit for each 64-byte line of
-  /// the page, and includes only lines that are not marked as dirty yet.
-  virtual void mark_dirty(std::uint32_t index, std::uint64_t page, std::uint64_t lines) = 0;
-  /// Moves the arena to memory of at least `bytes`.
+  /// Moves arena `index` to memory of at least `bytes`.
   [[nodiscard]] virtual ArenaMemory grow(std::uint32_t index, std::uint64_t bytes) = 0;
+  /// Called before a write to a page of the body of arena `index`, if `watches_writes` is set.
+  virtual void before_change(std::uint32_t /*index*/, std::uint64_t /*page*/) {}
+
+  std::uint64_t limit_bytes = UINT64_MAX;  ///< Limit on `used_bytes`.
+  std::uint64_t used_bytes = 0;            ///< Total size of the owner's arenas.
+  bool watches_writes = false;
 
  protected:
   ~ArenaOwner() = default;
 };
 
-/// A limit on the total number of bytes that several arenas use.
-struct MemoryQuota {
-  std::uint64_t limit_bytes = 0;
-  std::uint64_t used_bytes = 0;
-  [[nodiscard]] bool fits(std::uint64_t bytes) const { return used_bytes + bytes <= limit_bytes; }
-};
-
 class Arena {
  public:
   static constexpr std::uint64_t max_capacity_bytes = std::uint64_t{1} << 36;
+  /// The block that holds the ActorHeader and the actor struct.
+  static constexpr Link first_block{sizeof(ArenaHeader) / 16};
 
-  /// Creates a handle that is usable after attach(). Growth is charged to `quota`, which may be null.
-  Arena(WriteBarrier& barrier, ArenaOwner& owner, MemoryQuota* quota = nullptr)
-      : barrier_(&barrier), owner_(&owner), quota_(quota) {}
+  /// Creates a handle that is usable after attach(). One step may save `undo_budget_bytes`.
+  explicit Arena(std::size_t undo_budget_bytes) : log_(undo_budget_bytes) {}
+  Arena(const Arena&) = delete;
+  Arena& operator=(const Arena&) = delete;
 
-  /// Writes the image of an empty arena, which is only a header, to `memory`.
-  static void format(std::byte* memory, std::uint64_t capacity_bytes);
-  /// Points this handle at an arena. Call only between handlers.
-  void attach(const ArenaMemory& memory) {
-    LOCKSTEP_ASSERT(undo_limit_ == not_joined, "an arena handle must not be reattached while a handler runs");
-    base_ = memory.bytes.data();
-    header_ = reinterpret_cast<ArenaHeader*>(base_);
-    contiguous_bytes_ = memory_bytes_ = memory.bytes.size();
-    pages_ = memory.pages;
-    index_ = memory.index;
+  /// Writes the header of a new arena to zeroed `memory`. Also allocates the first block, unless `root_bytes` is 0.
+  static void format(std::byte* memory, std::uint64_t capacity_bytes, std::uint32_t root_bytes = 0);
+  /// Returns the size of the image that format() makes for a nonzero `root_bytes`.
+  [[nodiscard]] static constexpr std::uint64_t initial_bytes(std::uint32_t root_bytes) {
+    return sizeof(ArenaHeader) + class_bytes(size_class(root_bytes));
   }
-
   /// Returns true if `image`, a copy of an arena's used bytes, has a header that matches its size and `capacity_bytes`.
   [[nodiscard]] static bool is_image(std::span<const std::byte> image, std::uint64_t capacity_bytes);
 
-  /// Returns the arena of the handler running on this thread. Containers use it to convert offsets to pointers.
+  /// Points this handle at an arena. Call only between steps.
+  void attach(ArenaOwner& owner, const ArenaMemory& memory) {
+    owner_ = &owner;
+    base_ = memory.bytes.data();
+    header_ = reinterpret_cast<ArenaHeader*>(base_);
+    contiguous_bytes_ = memory.bytes.size();
+    sum_ = memory.sum;
+    page_sums_ = memory.page_sums;
+    index_ = memory.index;
+    publish();
+  }
+
+  /// Returns the arena of the handler running on this thread.
   [[nodiscard]] static Arena& current() {
-    LOCKSTEP_ASSERT(current_ != nullptr, "lockstep containers must be used inside a handler");
-    return *current_;
+    LOCKSTEP_ASSERT(current_.arena != nullptr, "lockstep containers must be used inside a handler");
+    return *current_.arena;
   }
   /// Sets this thread's current arena, which may be null, and returns the previous one.
-  static Arena* set_current(Arena* arena) {
-    Arena* const before = current_;
-    current_ = arena;
-    return before;
+  static Arena* set_current(Arena* arena);
+  /// Returns current().at(link). Containers call this for every access.
+  [[nodiscard, gnu::always_inline]] static std::byte* current_at(Link link) {
+    if (offset_of(link) >= current_.contiguous_bytes) [[unlikely]]
+      return current_overflow_at(link);
+    return current_.base + offset_of(link);
   }
 
-  /// Allocates at least `bytes` of zeroed, 16-byte aligned memory. Traps with arena_exhausted or shard_full.
-  [[nodiscard]] Link allocate(std::uint32_t bytes);
-  /// Zeroes and frees a block; ignores a null link. `bytes` must be the size passed to allocate(). If the block is over
-  /// 4096 bytes and an earlier handler call allocated it, freeing may be postponed until this handler succeeds, which
-  /// keeps the undo log small. If the undo log is full, WriteBarrier::raised() reports the failure.
-  void free(Link link, std::uint32_t bytes) noexcept;
+  /// Returns true if current_at() is always current_base() plus an offset. A search can then skip its checks.
+  [[nodiscard]] static bool is_current_contiguous() { return current().overflow_.empty(); }
+  [[nodiscard]] static std::byte* current_base() { return current_.base; }
 
+  /// Starts a step, and saves the first `root_bytes` of the first block, so that they can be written without
+  /// before_write(). `root_bytes` is a multiple of 16. Returns false if the undo log is too small; call undo() then.
+  [[nodiscard]] bool begin_step(std::size_t root_bytes) {
+    fresh_begin_ = header().high_water_bytes;
+    body_begin_ = sizeof(ArenaHeader) + root_bytes;
+    unwatched_bytes_ = is_observed_ || owner_->watches_writes ? 0 : fresh_begin_ - body_begin_;
+    log_.cover(fresh_begin_);
+    return log_.save_root({first_block_data(), root_bytes});
+  }
+  /// Keeps the step's writes, updates the hash, and frees the memory whose release was postponed. Must not be called
+  /// if detail::pending_trap() reports a failure, even if the handler caught the exception.
+  void commit() {
+    if (has_used_allocator_) return commit_allocations();
+    if (log_.has_entries()) hash_log();
+    log_.clear();
+  }
+  /// Rolls back the step's writes, including those of the allocator.
+  void undo();
+
+  /// Saves a range in the undo log. Call it before every write. Ignores addresses outside the arena. Throws TrapError
+  /// if the log is full, so destructors must not call it.
+  void before_write(void* address, std::size_t bytes);
+  /// A faster before_write() for a range that does not cross a multiple of 16.
+  void before_small_write(void* address, std::size_t bytes);
+  /// An inline before_write() for whole units, whose number is preferably a constant.
+  [[gnu::always_inline]] void before_unit_write(void* address, std::size_t bytes) {
+    if (!try_save(address, bytes / 16)) [[unlikely]]
+      before_other_write(address, bytes);
+  }
+  /// Saves a const range in the undo log, in case a `mutable` member in the range changes. Unlike before_write(), this
+  /// function is allowed in a query, and does not tell the WriteObserver that the range may be written.
+  void preserve(const void* address, std::size_t bytes);
+
+  /// Allocates at least `bytes` of zeroed, 16-byte aligned memory, and does the work of before_write() for its first
+  /// `written_bytes`. Traps with arena_exhausted or shard_full.
+  [[nodiscard]] Link allocate(std::uint32_t bytes, std::uint32_t written_bytes = 0);
+  /// Zeroes and frees a block; ignores a null link. `bytes` must be the size passed to allocate(). If the block is over
+  /// 4096 bytes and an earlier step allocated it, freeing may be postponed until commit, which keeps the undo log
+  /// small. If the undo log is full, detail::pending_trap() reports the failure.
+  void free(Link link, std::uint32_t bytes) noexcept;
+  /// Frees a block that holds only zeros after its first `used_bytes`.
+  void free(Link link, std::uint32_t bytes, std::uint32_t used_bytes) noexcept;
   /// Frees the previous block of a container that has grown. The handler may still hold references into the block, so
   /// the most recent such blocks keep their contents until commit. Writing to one fails the handler (TrapKind::misuse).
   void free_outgrown(Link link, std::uint32_t bytes) noexcept;
@@ -165,23 +207,25 @@ class Arena {
   /// Returns true if a container should postpone destroying `bytes` of elements until commit, because destroying them
   /// now could fill the undo log.
   [[nodiscard]] bool should_defer_disposal(std::uint64_t bytes) const {
-    return (bytes > 1024 || barrier_->has_discarded_much()) && can_fill_log();
+    return (bytes > 1024 || has_discarded_much()) && can_fill_log();
   }
   /// Returns true if a container should allocate a new block instead of overwriting `bytes` of its old one. Overwriting
   /// saves the old contents in the undo log, which could fill it. Each call with a large size adds that size to a total
   /// for the running handler, and returns true once the total exceeds an eighth of the log.
   [[nodiscard]] bool should_replace(std::uint64_t bytes) {
-    if (bytes <= large_block_bytes || !can_fill_log() || !join()) return false;
-    barrier_->discarded_bytes_ += bytes;
-    return barrier_->has_discarded_much();
+    if (bytes <= large_block_bytes || !can_fill_log()) return false;
+    use_allocator();
+    discarded_bytes_ += bytes;
+    return has_discarded_much();
   }
-  /// Postpones the destruction of `object` until the handler commits, so that its contents need not be saved for
-  /// rollback. Copies the object's own bytes to the undo log, and passes that copy to `dispose` at commit. If the log
-  /// is full, WriteBarrier::raised() reports the failure.
+  static constexpr std::size_t max_disposed_bytes = 32;
+  /// Postpones the destruction of `object` until commit, so that its contents need not be saved for rollback. Copies
+  /// the object's own bytes, at most max_disposed_bytes, and passes the copy to `dispose` at commit. If the undo log is
+  /// full, detail::pending_trap() reports the failure.
   void dispose_at_commit(std::span<const std::byte> object, void (*dispose)(const void* copy)) noexcept;
 
-  /// Returns true if allocate(bytes) would reuse a free block.
-  [[nodiscard]] bool has_free_block(std::uint32_t bytes) const { return !top_free_block(size_class(bytes)).is_null(); }
+  /// Keeps `bytes` of the capacity from this step's allocations. A FinalStep may use them.
+  void reserve_capacity(std::uint64_t bytes) { reserved_bytes_ = bytes; }
 
   [[nodiscard]] std::byte* at(Link link) { return at_offset(offset_of(link)); }
   [[nodiscard]] const std::byte* at(Link link) const { return at_offset(offset_of(link)); }
@@ -195,45 +239,8 @@ class Arena {
     return distance_to(address) < contiguous_bytes_ ? distance_to(address) : overflow_.offset_of(address);
   }
   [[nodiscard]] bool contains(const void* address) const { return offset_of(address) != UINT64_MAX; }
-
-  /// Saves a range in the undo log and marks it dirty. Call it before every write. Ignores addresses outside the arena.
-  /// Throws TrapError if the undo log is full, so destructors must not call it.
-  void before_write(void* address, std::size_t bytes) {
-    notify(WriteEvent::declare, address, bytes);
-    const std::uint64_t offset = distance_to(address);
-    if (offset >= undo_limit_) {  // Outside the arena or newly allocated, so there are no old bytes to save.
-      mark(address, bytes);
-      return;
-    }
-    if (!barrier_->is_saved(address, bytes)) save_for_undo(offset, bytes);
-  }
-
-  /// Prefetches the dirty flags (PageState) of the page that `link` points into. A write to the block needs both the
-  /// flags and the block, and this lets the two cache misses overlap.
-  [[gnu::always_inline]] void prefetch_page_state(Link link) const {
-    if (!in_query_) __builtin_prefetch(pages_ + offset_of(link) / page_bytes);
-  }
-
-  /// Saves a const range in the undo log, in case a `mutable` member in the range changes. Unlike before_write(), this
-  /// function is allowed in a query, and does not tell the WriteObserver that the range may be written. Throws
-  /// TrapError if the log is full.
-  void preserve(const void* address, std::size_t bytes);
-
-  /// Reports an event to the barrier's WriteObserver, if there is one. Ignores addresses outside the arena.
-  void notify(WriteEvent event, const void* address, std::size_t bytes) const {
-    if (barrier_->observer_ != nullptr) [[unlikely]]
-      notify_observer(event, address, bytes);
-  }
   /// Returns the arena's used bytes from `offset` on, as far as they are contiguous in memory.
   [[nodiscard]] std::span<std::byte> piece_at(std::uint64_t offset) const;
-  /// Grows the arena's memory to at least `min_bytes`, followed by `arena_guard_bytes` of unused memory in which
-  /// out-of-bounds writes can be detected. May move the arena, so call only between handlers.
-  void reserve_guard(std::uint64_t min_bytes);
-
-  /// Starts undo logging for one handler call and saves the given range (normally the actor struct), so the handler can
-  /// write there without calling before_write(). Returns false if the range does not fit in the undo log.
-  [[nodiscard]] bool begin_step(void* address, std::size_t bytes);
-
   /// Returns the used part of the arena. These bytes are hashed and snapshotted. The result excludes blocks that the
   /// running handler has allocated outside the arena's contiguous memory (see overflow.hpp).
   [[nodiscard]] std::span<const std::byte> image() const {
@@ -241,26 +248,82 @@ class Arena {
   }
   [[nodiscard]] const ArenaHeader& header() const { return *header_; }
   [[nodiscard]] std::uint64_t capacity_bytes() const { return header().capacity_bytes; }
-  /// Returns the number that identifies the arena to its ArenaOwner.
-  [[nodiscard]] std::uint32_t index() const { return index_; }
-  /// The block that holds the actor struct.
-  static constexpr Link first_block{sizeof(ArenaHeader) / 16};
-  /// Returns the address of the actor struct, like at(first_block). The arena must have been created to fit it.
+  /// Returns the capacity that is left for new blocks.
+  [[nodiscard]] std::uint64_t unused_bytes() const {
+    return capacity_bytes() - std::min(capacity_bytes(), header().high_water_bytes + reserved_bytes_);
+  }
   [[nodiscard]] std::byte* first_block_data() const { return base_ + sizeof(ArenaHeader); }
 
+  [[nodiscard]] const UndoLog& undo_log() const { return log_; }
+  /// Returns true if the step has allocated or freed memory.
+  [[nodiscard]] bool has_used_allocator() const { return has_used_allocator_; }
+  /// Returns the header from before the latest step that used the allocator.
+  [[nodiscard]] const ArenaHeader& old_header() const { return old_header_; }
+  /// Returns true if commit() has blocks to free. The undo log then does not list every change of the step.
+  [[nodiscard]] bool has_disposals() const { return !disposals_.empty(); }
+  /// Calls visit(begin, end) for ranges of offsets that together hold all that the step wrote to fresh blocks.
+  template <class Visit>
+  void for_each_fresh(Visit&& visit) const {
+    std::uint64_t begin = fresh_begin_;
+    for (const Unwritten& gap : unwritten_) {
+      if (begin < gap.begin) visit(begin, gap.begin);
+      begin = gap.end;
+    }
+    if (begin < header().high_water_bytes) visit(begin, header().high_water_bytes);
+  }
+
+  /// Sets the observer, which may be null. Call only between steps.
+  void observe_writes(WriteObserver* observer) {
+    observer_ = observer;
+    is_observed_ = observer != nullptr;
+  }
+  /// Reports an event to the WriteObserver, if there is one. Ignores addresses outside the arena.
+  void notify(WriteEvent event, const void* address, std::size_t bytes) const {
+    if (is_observed_) [[unlikely]]
+      notify_observer(event, address, bytes);
+  }
+  /// Grows the arena's memory to at least `min_bytes`, followed by `arena_guard_bytes` of unused memory in which
+  /// out-of-bounds writes can be detected. May move the arena, so call only between steps.
+  void reserve_guard(std::uint64_t min_bytes);
+
  private:
-  friend class WriteBarrier;
   friend class FinalStep;
   friend class QueryStep;
 
-  static constexpr std::uint64_t not_joined = UINT64_MAX;
   static constexpr std::uint64_t large_block_bytes = 4096;
 
+  enum class Mode : std::uint8_t {
+    handler,
+    query,
+    final,     ///< The step cannot be undone, and has no budget.
+    disposal,  ///< commit() is freeing postponed blocks.
+  };
+  /// A copy of the fields that current_at() needs, which saves it a dependent load.
+  struct Current {
+    Arena* arena;
+    std::byte* base;
+    std::uint64_t contiguous_bytes;
+  };
   struct Outgrown {
     Link link;  ///< Null in an unused slot.
     std::uint32_t bytes = 0;
     /// Hash of the block when its container moved out of it. A later change reveals a write through a stale reference.
     std::uint64_t hash = 0;
+  };
+  struct Disposal {
+    alignas(16) std::byte object[max_disposed_bytes];
+    void (*dispose)(const void* copy);
+  };
+  /// The end of a large fresh block, after the last byte that was written. It is often a container's unused capacity.
+  /// Nothing reads it, so its pages stay untouched.
+  struct Unwritten {
+    std::uint64_t begin;
+    std::uint64_t end;
+  };
+  /// The place in a free list at which a size class has its anchor, or would have it.
+  struct FreeList {
+    Link* position = nullptr;     ///< Null if the list is corrupt.
+    FreeBlock* anchor = nullptr;  ///< Null if the class has no free block.
   };
 
   [[nodiscard]] std::uint64_t distance_to(const void* address) const {
@@ -268,99 +331,103 @@ class Arena {
   }
   [[nodiscard]] static std::uint64_t offset_of(Link link) { return std::uint64_t{link.units} << 4; }
   [[nodiscard]] static Link link_at(std::uint64_t offset) { return {static_cast<std::uint32_t>(offset >> 4)}; }
-  [[nodiscard]] ArenaHeader& mutable_header() { return *header_; }
-
-  void mark_lines(std::uint64_t page, std::uint64_t lines) {
-    if (const std::uint64_t clean = lines & ~pages_[page].dirty_lines; clean != 0)
-      owner_->mark_dirty(index_, page, clean);
+  [[nodiscard, gnu::pure, gnu::cold]] static std::byte* current_overflow_at(Link link) noexcept;
+  void publish() {
+    if (current_.arena != this) return;
+    current_.base = base_;
+    current_.contiguous_bytes = contiguous_bytes_;
   }
-  /// Marks the arena's first 64 bytes dirty. They hold the header's allocation counters.
-  void mark_counters() {
-    if (!in_query_) mark_lines(0, 1);
-  }
-  void mark(const void* address, std::uint64_t bytes) {
-    const std::uint64_t offset = distance_to(address);
-    if (offset >= contiguous_bytes_) return overflow_.note_write(address, bytes);
-    if (bytes - 1 >= page_bytes - offset % page_bytes) [[unlikely]]  // The range is empty or spans pages.
-      return mark_slow(offset, bytes);
-    mark_lines(offset / page_bytes, line_mask(offset, bytes));
-  }
-  [[gnu::noinline]] void mark_slow(std::uint64_t offset, std::uint64_t bytes);
 
   [[gnu::cold]] void notify_observer(WriteEvent event, const void* address, std::size_t bytes) const noexcept;
   [[gnu::cold]] void inspect_free_list(std::uint32_t list) const;
 
-  void save_for_undo(std::uint64_t offset, std::size_t bytes);
-  void save_for_undo_slow(std::uint64_t offset, std::size_t bytes);
+  /// Saves `units` from the one at `address` on. Returns false, without a change, if that needs more than an undo
+  /// entry.
+  [[nodiscard, gnu::always_inline]] bool try_save(const void* address, std::size_t units) {
+    const std::uint64_t offset = distance_to(address);
+    const auto* const unit = static_cast<const std::byte*>(address) - reinterpret_cast<std::uintptr_t>(address) % 16;
+    return offset - body_begin_ < unwatched_bytes_ && log_.try_save(unit, offset / 16, units);
+  }
+  void before_other_write(void* address, std::size_t bytes);
   [[nodiscard]] bool save(const void* address, std::size_t bytes);
-  [[nodiscard]] bool save_units(std::uint64_t offset, std::size_t bytes);
-  [[nodiscard]] bool save_chunks(std::uint64_t offset, std::size_t bytes);
+  [[nodiscard]] bool save_other(const void* address, std::size_t bytes, bool is_zeros = false);
+  void note_fresh_write(const void* address, std::size_t bytes);
+  [[noreturn]] void trap_full_log() const;
+  void note_full_log() const;
   /// Returns true if the arena is so large that overwriting all of it could fill the undo log.
   [[nodiscard]] bool can_fill_log() const {
-    return !is_final() && std::min(undo_limit_, header().high_water_bytes) > barrier_->budget_bytes() / 4 * 3;
+    return mode_ == Mode::handler && fresh_begin_ > log_.budget_bytes() / 4 * 3;
   }
-  [[nodiscard]] bool join();
-  [[nodiscard]] bool is_final() const { return undo_limit_ == 0 || in_query_; }
-  void leave_step() {
-    undo_limit_ = not_joined;
-    if (!overflow_.empty()) [[unlikely]]
-      absorb_overflow();
-  }
-  void absorb_overflow();
+  /// Returns true if the handler has freed or replaced more bytes than an eighth of the undo log. Containers use this
+  /// to guess that the log may fill up. They must not use the log's size for that, because its value in the middle of
+  /// an expression depends on the compiler's evaluation order, and so could make replicas allocate differently.
+  [[nodiscard]] bool has_discarded_much() const { return discarded_bytes_ > log_.budget_bytes() / 8; }
 
+  void add_to_hash(std::uint64_t page, HashSum change);
+  void hash_log();
+  void hash_log_with_zeros();
+  void hash_former_zeros(std::uint64_t begin, std::uint64_t end);
+  void commit_allocations();
+  void absorb_overflow();
+  void run_disposals();
+  void end_allocations();
+
+  void use_allocator() {
+    if (has_used_allocator_) return;
+    has_used_allocator_ = true;
+    old_header_ = header();
+    memory_bytes_ = contiguous_bytes_;
+  }
   [[nodiscard]] FreeBlock& free_block(Link link) const {
     return *reinterpret_cast<FreeBlock*>(at_offset(offset_of(link)));
   }
   [[nodiscard]] bool is_block(Link link, std::uint64_t bytes) const;
-  [[nodiscard]] bool check_free_list(std::uint32_t list) const;
-  [[nodiscard]] Link& anchor_position(std::uint32_t list) const;
-  [[nodiscard]] Link top_free_block(std::uint32_t list) const;
-
-  Link take_free_block(Link link, std::uint32_t list, std::uint32_t bytes);
-  Link take_fresh_block(std::uint64_t bytes);
-  void charge_quota(std::uint64_t bytes);
-  [[nodiscard]] bool push_free_block(Link link, std::uint32_t list, std::uint32_t bytes);
-  void undo_growth(std::uint64_t high_water_bytes);
+  [[nodiscard]] FreeList find_free_list(std::uint32_t list) const;
+  [[nodiscard]] bool is_stacked(Link link, std::uint64_t bytes) const;
+  [[nodiscard]] bool save_link(const Link& link);
+  [[nodiscard]] Link allocate_other(std::uint32_t bytes, std::uint32_t written_bytes);
+  [[nodiscard]] Link take_free_block(Link& referrer, std::uint32_t bytes);
+  [[nodiscard]] Link take_fresh_block(std::uint64_t bytes);
+  [[nodiscard]] bool push_free_block(Link link, std::uint32_t list, std::size_t used_bytes);
+  void dispose_block(Link link, std::uint32_t list, std::size_t used_bytes);
 
   void check_unchanged(const Outgrown& block) const;
   void release(Outgrown& block);
   [[gnu::cold]] void release_outgrown_for(std::uint32_t list);
-  void forget_outgrown();
 
-  inline static constinit thread_local Arena* current_ = nullptr;
+  inline static constinit thread_local Current current_{};
 
   std::byte* base_ = nullptr;
   std::uint64_t contiguous_bytes_ = 0;  // Size of the part stored at base_. The rest of the arena is in overflow_.
-  // A write is saved in the undo log only if its offset is below this limit. 0 disables undo logging.
-  std::uint64_t undo_limit_ = not_joined;
-  WriteBarrier* barrier_;
+  std::uint64_t body_begin_ = 0;
+  std::uint64_t fresh_begin_ = 0;
+  std::uint64_t unwatched_bytes_ = 0;  // The size of the body, or 0 if a write to it needs more than an undo entry.
+  std::uint64_t reserved_bytes_ = 0;
   // Normally points to the header at base_. A query uses a separate header, so that allocating its temporary containers
   // does not change the actor's state.
   ArenaHeader* header_ = nullptr;
-  const PageState* pages_ = nullptr;
+  HashSum* sum_ = nullptr;
+  HashSum* page_sums_ = nullptr;
+  ArenaOwner* owner_ = nullptr;
   std::uint32_t index_ = 0;
-  bool in_query_ = false;
-  std::uint64_t outgrown_count_ = 0;  // Number of blocks that growing containers have freed in the running handler.
+  Mode mode_ = Mode::handler;
+  bool is_observed_ = false;
+  bool has_used_allocator_ = false;
+  UndoLog log_;
+  WriteObserver* observer_ = nullptr;
+
+  // These members change only in a step that uses the allocator.
+  ArenaHeader old_header_{};
+  std::uint64_t memory_bytes_ = 0;     // Size of the memory at base_.
+  std::uint64_t discarded_bytes_ = 0;  // Bytes of the body that the step has freed or replaced.
   Overflow overflow_;
-  std::uint64_t memory_bytes_ = 0;
-  ArenaOwner* owner_;
-  MemoryQuota* quota_;
+  std::vector<Unwritten> unwritten_;  // Sorted by offset.
+  std::vector<Disposal> disposals_;
+  std::uint64_t outgrown_count_ = 0;  // Number of blocks that growing containers have freed in the step.
   // The old blocks of the containers that grew most recently, as a circular buffer. They are freed only later, so that
   // a write through a stale reference can be detected.
   Outgrown outgrown_[8];
 };
-
-inline bool WriteBarrier::enter(Arena& arena) {
-  constexpr std::uint32_t units = (sizeof(Enter) + 15) / 16;
-  std::byte* const payload = append({.at = 0, .payload = units, .zeros = 0, .kind = Kind::enter});
-  if (payload == nullptr) return false;
-  const ArenaHeader& header = arena.header();
-  last_enter_ =
-      new (payload) Enter{arena_, last_enter_, header.high_water_bytes, header.allocated_bytes, header.blocks};
-  arena_ = &arena;
-  if (arena.undo_limit_ == Arena::not_joined) arena.undo_limit_ = header.high_water_bytes;
-  return true;
-}
 
 /// Makes this thread's lockstep containers use the given arena until the end of the scope.
 class CurrentArena {
@@ -374,19 +441,12 @@ class CurrentArena {
   Arena* before_;
 };
 
-/// Disables undo logging for a scope. The executor uses it for its own writes between handlers, which are never rolled
-/// back. Written memory is still marked dirty. Also makes `arena` this thread's current arena.
+/// A step that is never rolled back and has no undo budget. It commits at the end of the scope. The executor uses it
+/// for its own writes between handlers. `root_bytes` is as for Arena::begin_step(). Also makes `arena` current.
 class FinalStep {
  public:
-  explicit FinalStep(Arena& arena) : arena_(arena), current_(arena) {
-    LOCKSTEP_ASSERT(arena.barrier_->arena_ == nullptr, "earlier writes must be committed or undone before a FinalStep");
-    arena.barrier_->arena_ = &arena;
-    arena.undo_limit_ = 0;
-  }
-  ~FinalStep() {
-    arena_.barrier_->arena_ = nullptr;
-    arena_.leave_step();
-  }
+  explicit FinalStep(Arena& arena, std::size_t root_bytes = 0);
+  ~FinalStep();
   FinalStep(const FinalStep&) = delete;
   FinalStep& operator=(const FinalStep&) = delete;
 
@@ -396,35 +456,23 @@ class FinalStep {
 };
 
 /// Makes `arena` read-only and current for the scope of a query. Blocks that the query allocates are temporary: they
-/// are not part of the actor's state, and are discarded at the end of the scope. Writing or freeing an older block
-/// traps with `misuse`. Call WriteBarrier::undo_query() after the scope.
+/// are not part of the actor's state. Writing or freeing an older block traps with `misuse`. Call Arena::undo() after
+/// the scope, to restore what Arena::preserve() saved.
 class QueryStep {
  public:
   /// A query's temporary blocks are limited to the arena's capacity or to this value, whichever is larger.
   static constexpr std::uint64_t min_temporary_bytes = 64U << 20U;
 
-  explicit QueryStep(Arena& arena) : arena_(arena), current_(arena) {
-    const std::uint64_t end = arena.header().high_water_bytes;
-    header_.high_water_bytes = arena.contiguous_bytes_ = arena.undo_limit_ = end;
-    header_.capacity_bytes =
-        std::min(end + std::max(arena.capacity_bytes(), min_temporary_bytes), Arena::max_capacity_bytes);
-    arena.header_ = &header_;
-    arena.in_query_ = true;
-  }
-  ~QueryStep() {
-    arena_.header_ = reinterpret_cast<ArenaHeader*>(arena_.base_);
-    arena_.in_query_ = false;
-    arena_.leave_step();
-    arena_.contiguous_bytes_ = arena_.memory_bytes_;
-  }
+  explicit QueryStep(Arena& arena);
+  ~QueryStep();
   QueryStep(const QueryStep&) = delete;
   QueryStep& operator=(const QueryStep&) = delete;
 
  private:
   Arena& arena_;
   CurrentArena current_;
-  // During the query, the arena uses this header instead of its own, so the query's allocations leave no trace.
-  ArenaHeader header_{};
+  std::uint64_t memory_bytes_;
+  ArenaHeader header_{};  // Replaces the arena's own header, so that the query's allocations leave no trace.
 };
 
 }  // namespace lockstep

@@ -13,10 +13,12 @@
 
 #include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/standalone_arena.hpp"
+#include "lockstep/testing/twin_state.hpp"
 
 namespace lockstep::arena_test {
 
 using lockstep::page_bytes;
+using testing::hash_error;
 
 /// Saves the old bytes in the undo log and then writes `value`, as a container does.
 void store(Arena& arena, Link block, std::uint32_t at, std::uint64_t value) {
@@ -39,9 +41,9 @@ class RandomWorkload {
       operate_many();
     } catch (const TrapError& trap) {
       trapped = true;
-      CHECK(trap.kind == fixture_->barrier().raised());
+      CHECK(detail::pending_trap() == (earlier_trap_ == TrapKind::none ? trap.kind : earlier_trap_));
     }
-    trapped = trapped || fixture_->barrier().raised() != TrapKind::none;
+    trapped = trapped || detail::pending_trap() != TrapKind::none;
     if (trapped || random_() % 4 == 0) {
       fixture_->undo();
       blocks_ = before;
@@ -65,6 +67,7 @@ class RandomWorkload {
 
   void operate() {
     Arena& arena = Arena::current();
+    earlier_trap_ = detail::pending_trap();
     const std::uint64_t choice = random_() % 8;
     if (blocks_.empty() || choice < 3) {
       const std::uint64_t magnitude = random_() % 15 + 1;
@@ -89,11 +92,8 @@ class RandomWorkload {
   StandaloneArena* fixture_;
   std::mt19937_64 random_;
   std::vector<Block> blocks_;
+  TrapKind earlier_trap_ = TrapKind::none;  // What free() had recorded before the latest operation.
 };
-
-bool equal(std::span<const std::byte> one, std::span<const std::byte> other) {
-  return one.size() == other.size() && std::memcmp(one.data(), other.data(), one.size()) == 0;
-}
 
 constexpr std::uint64_t workload_capacity = 96 * page_bytes;  // Small enough that the arena sometimes fills up.
 constexpr std::size_t workload_budget = 24'000;
@@ -180,20 +180,18 @@ TEST_CASE("undo after random operations restores the arena's contents and leaves
   }
 }
 
-TEST_CASE("writes mark every changed line dirty") {
-  for (std::uint64_t seed = 200; seed < 204; ++seed) {
-    StandaloneArena fixture(workload_capacity, workload_budget);
-    RandomWorkload workload(fixture, seed);
-    for (int step = 0; step < 200; ++step) {
-      auto before = fixture.copy_image();
-      fixture.clear_marks();
-      workload.step();
-      const auto after = fixture.copy_image();
-      before.resize(after.size());
-      for (std::uint64_t at = 0; at < after.size(); at += dirty_line_bytes) {
-        if (std::memcmp(&before[at], &after[at], std::min(dirty_line_bytes, after.size() - at)) != 0)
-          REQUIRE(fixture.is_marked(at));
+TEST_CASE("the incrementally maintained hash equals a recomputation after every commit and rollback") {
+  for (const std::size_t budget : {UndoLog::min_budget_bytes, workload_budget, StandaloneArena::default_budget_bytes}) {
+    for (std::uint64_t seed = 200; seed < 204; ++seed) {
+      CAPTURE(budget);
+      CAPTURE(seed);
+      StandaloneArena fixture(workload_capacity, budget);
+      RandomWorkload workload(fixture, seed);
+      for (int step = 0; step < 200; ++step) {
+        workload.step();
+        REQUIRE(hash_error(fixture).is_zero());
       }
+      CHECK(fixture.is_zero_beyond_image());
     }
   }
 }
@@ -237,7 +235,7 @@ TEST_CASE("an arena is exhausted exactly at its capacity") {
   for (const std::uint32_t bytes : {256U, 160U}) static_cast<void>(arena.allocate(bytes));
   CHECK(arena.image().size() == page_bytes);
   CHECK_THROWS_AS(static_cast<void>(arena.allocate(1)), TrapError);
-  CHECK(fixture.barrier().raised() == TrapKind::arena_exhausted);
+  CHECK(detail::pending_trap() == TrapKind::arena_exhausted);
   fixture.undo();
   CHECK(arena.image().size() == sizeof(ArenaHeader));
   CHECK_THROWS_AS(static_cast<void>(arena.allocate(UINT32_MAX)), TrapError);
@@ -250,21 +248,21 @@ TEST_CASE("when the undo log is full, a write throws, but free() records the fai
   const Link small = arena.allocate(4'000);
   fixture.commit();
   const auto before = fixture.copy_image();
-  arena.before_write(arena.at(block), 7'000);  // Fill the undo log, so that the next write must overflow it.
-  std::memset(arena.at(block), 1, 7'000);
+  arena.before_write(arena.at(block), 7'800);  // Fill the undo log, so that the next write must overflow it.
+  std::memset(arena.at(block), 1, 7'800);
   CHECK_THROWS_AS(arena.before_write(arena.at(block) + 9'000, 1), TrapError);
   arena.free(small, 4'000);
-  CHECK(fixture.barrier().raised() == TrapKind::write_budget);
+  CHECK(detail::pending_trap() == TrapKind::write_budget);
   fixture.undo();
   CHECK(fixture.has_image(before));
   arena.before_write(arena.at(block), 5'000);
   arena.free(small, 4'000);
-  CHECK(fixture.barrier().raised() == TrapKind::write_budget);
+  CHECK(detail::pending_trap() == TrapKind::write_budget);
   fixture.undo();
   CHECK(fixture.has_image(before));
 }
 
-TEST_CASE("the undo log does not grow on repeated writes to the first or the latest range that it saved") {
+TEST_CASE("the undo log does not grow on repeated writes to ranges that it has saved") {
   StandaloneArena fixture;
   Arena& arena = fixture.arena();
   const Link root = arena.allocate(64);
@@ -272,29 +270,28 @@ TEST_CASE("the undo log does not grow on repeated writes to the first or the lat
   fixture.commit();
   arena.before_write(arena.at(root), 64);
   store(arena, other, 0, 1);
-  const std::size_t used = fixture.barrier().used_bytes();
+  const std::size_t used = fixture.arena().undo_log().used_bytes();
   for (std::uint32_t i = 0; i < 100; ++i) store(arena, other, 8, i), store(arena, root, i % 8 * 8, i);
-  CHECK(fixture.barrier().used_bytes() == used);
+  CHECK(fixture.arena().undo_log().used_bytes() == used);
 }
 
 TEST_CASE("writes to memory allocated since the last commit add nothing to the undo log") {
   StandaloneArena fixture;
   Arena& arena = fixture.arena();
   const Link block = arena.allocate(100'000);
-  const std::size_t used = fixture.barrier().used_bytes();
+  const std::size_t used = fixture.arena().undo_log().used_bytes();
   for (std::uint32_t at = 0; at < 99'000; at += 8) store(arena, block, at, 1);
-  CHECK(fixture.barrier().used_bytes() == used);
+  CHECK(fixture.arena().undo_log().used_bytes() == used);
 }
 
-TEST_CASE("writes with undo logging disabled (FinalStep) produce the same bytes and dirty pages as normal writes") {
+TEST_CASE("a FinalStep may exceed the undo budget, and produces the same bytes and hash as a normal step") {
   constexpr std::uint32_t large_bytes = 3 * page_bytes;
   StandaloneArena fixture;
-  StandaloneArena final_fixture(StandaloneArena::default_capacity_bytes, WriteBarrier::min_log_bytes);
+  StandaloneArena final_fixture(StandaloneArena::default_capacity_bytes, UndoLog::min_budget_bytes);
   std::array<Link, 3> blocks;
   const auto begin = [&](StandaloneArena& into) {
     blocks = {into.arena().allocate(64), into.arena().allocate(large_bytes), into.arena().allocate(128)};
     into.commit();
-    into.clear_marks();
   };
   const auto change = [&](Arena& arena) {
     for (std::uint32_t at = 0; at < large_bytes; at += 16) store(arena, blocks[1], at, at + 1);
@@ -312,16 +309,15 @@ TEST_CASE("writes with undo logging disabled (FinalStep) produce the same bytes 
   {
     const FinalStep step(final_fixture.arena());
     change(final_fixture.arena());
-    CHECK(final_fixture.barrier().used_bytes() == 0);
+    CHECK(detail::pending_trap() == TrapKind::none);
   }
   const std::vector<std::byte> image = fixture.copy_image();
   CHECK(final_fixture.has_image(image));
-  for (std::uint64_t at = 0; at < image.size(); at += dirty_line_bytes) {
-    CAPTURE(at);
-    CHECK(final_fixture.is_marked(at) == fixture.is_marked(at));
-  }
+  CHECK(hash_error(fixture).is_zero());
+  CHECK(hash_error(final_fixture).is_zero());
   store(final_fixture.arena(), blocks[2], 0, 1);
-  CHECK(final_fixture.barrier().used_bytes() != 0);  // Undo logging has resumed.
+  CHECK(final_fixture.arena().undo_log().used_bytes() != 0);
+  CHECK_THROWS_AS(final_fixture.arena().before_write(final_fixture.arena().at(blocks[1]), large_bytes), TrapError);
   final_fixture.undo();
   CHECK(final_fixture.has_image(image));
 }
@@ -330,44 +326,60 @@ TEST_CASE("before_write ignores addresses outside the arena") {
   StandaloneArena fixture;
   std::uint64_t elsewhere = 0;
   fixture.arena().before_write(&elsewhere, sizeof elsewhere);
-  CHECK(fixture.barrier().used_bytes() == 0);
+  CHECK(fixture.arena().undo_log().used_bytes() == 0);
   static_cast<void>(fixture.arena().allocate(8));
-  const std::size_t used = fixture.barrier().used_bytes();
+  const std::size_t used = fixture.arena().undo_log().used_bytes();
   fixture.arena().before_write(&elsewhere, sizeof elsewhere);
-  CHECK(fixture.barrier().used_bytes() == used);
+  CHECK(fixture.arena().undo_log().used_bytes() == used);
   CHECK_FALSE(fixture.arena().contains(&elsewhere));
 }
 
-TEST_CASE("undo reverts interleaved writes to several arenas") {
-  StandaloneArena fixture;
-  StandaloneArena second;
-  struct AlwaysDirty final : ArenaOwner {
-    void mark_dirty(std::uint32_t, std::uint64_t, std::uint64_t) override {}
-    ArenaMemory grow(std::uint32_t, std::uint64_t) override { return {}; }
-    PageState marks{UINT64_MAX};
-  } owner;
-  Arena guest(fixture.barrier(), owner);
-  guest.attach({{second.arena().at({}), page_bytes}, &owner.marks});
-  Arena& host = fixture.arena();
-  const Link in_host = host.allocate(32);
-  const Link in_guest = guest.allocate(32);
-  fixture.commit();
-  const auto host_before = fixture.copy_image();
-  const std::vector<std::byte> guest_before(guest.image().begin(), guest.image().end());
+TEST_CASE("interleaved steps of two arenas are undone and committed independently") {
+  StandaloneArena one;
+  StandaloneArena other;
+  const Link in_one = one.arena().allocate(32);
+  const Link in_other = other.arena().allocate(32);
+  one.commit(), other.commit();
+  const auto one_before = one.copy_image();
+  const auto other_before = other.copy_image();
   for (std::uint64_t iteration = 1; iteration < 5; ++iteration) {
-    store(host, in_host, 8, iteration);
-    store(guest, in_guest, 16, iteration);
-    store(host, host.allocate(64), 0, iteration);
-    store(guest, guest.allocate(64), 0, iteration);
-    guest.free(guest.allocate(8), 8);
+    store(one.arena(), in_one, 8, iteration);
+    store(other.arena(), in_other, 16, iteration);
+    store(one.arena(), one.arena().allocate(64), 0, iteration);
+    store(other.arena(), other.arena().allocate(64), 0, iteration);
+    other.arena().free(other.arena().allocate(8), 8);
   }
-  fixture.undo();
-  CHECK(fixture.has_image(host_before));
-  CHECK(equal(guest.image(), guest_before));
-  store(host, in_host, 0, 1);
-  store(guest, in_guest, 0, 1);
-  fixture.commit();
-  CHECK(*reinterpret_cast<const std::uint64_t*>(guest.at(in_guest)) == 1);
+  one.undo(), other.undo();
+  CHECK(one.has_image(one_before));
+  CHECK(other.has_image(other_before));
+  store(one.arena(), in_one, 0, 1);
+  store(other.arena(), in_other, 0, 1);
+  one.undo(), other.commit();
+  CHECK(one.has_image(one_before));
+  CHECK(*reinterpret_cast<const std::uint64_t*>(other.arena().at(in_other)) == 1);
+}
+
+TEST_CASE("a commit frees blocks that are larger than the smallest undo log, at any offset") {
+  for (std::uint32_t shift = 16; shift <= UndoLog::span_bytes; shift += 48) {
+    CAPTURE(shift);
+    StandaloneArena fixture(workload_capacity, UndoLog::min_budget_bytes);
+    Arena& arena = fixture.arena();
+    for (std::uint32_t done = 0; done < shift; done += 16) static_cast<void>(arena.allocate(16));
+    const std::uint64_t allocated_bytes = arena.header().allocated_bytes;
+    std::vector<std::pair<Link, std::uint32_t>> blocks;
+    for (const std::uint32_t bytes : {4'097U, 5'000U, 5'120U, 70'001U, 70'001U}) {
+      blocks.emplace_back(arena.allocate(bytes), bytes);
+      arena.before_write(arena.at(blocks.back().first), bytes);
+      std::memset(arena.at(blocks.back().first), 0xAB, bytes);
+    }
+    fixture.commit();
+    for (const auto& [link, bytes] : blocks) arena.free(link, bytes);
+    REQUIRE(detail::pending_trap() == TrapKind::none);
+    fixture.commit();
+    CHECK(arena.header().allocated_bytes == allocated_bytes);
+    CHECK(std::ranges::count(arena.image(), std::byte{0xAB}) < 16);  // Only a link can still have this byte.
+    CHECK(hash_error(fixture).is_zero());
+  }
 }
 
 TEST_CASE("validation rejects a copy of an arena whose size or capacity does not match its header") {
@@ -386,7 +398,7 @@ TEST_CASE("a fixed workload produces arena contents with a known hash") {
   RandomWorkload workload(fixture, 42);
   for (int step = 0; step < 300; ++step) workload.step();
   // If this hash changes, so do the state hashes of existing journals: increment ArenaHeader::current_layout.
-  CHECK(lockstep::xxh3_128(fixture.arena().image()).hex() == "1da0f180a41daa0e343e77d66940049e");
+  CHECK(lockstep::xxh3_128(fixture.arena().image()).hex() == "30fb7a7f2a202150f7a787b35d168869");
 }
 
 TEST_CASE("a write to any word of a free block's header causes a trap when the allocator reaches that word") {
@@ -403,7 +415,7 @@ TEST_CASE("a write to any word of a free block's header causes a trap when the a
       const auto before = fixture.copy_image();
       for (int i = 0; i < 3; ++i) static_cast<void>(arena.allocate(32));
       arena.free(blocks[2], 32);
-      REQUIRE(fixture.barrier().raised() == TrapKind::misuse);
+      REQUIRE(detail::pending_trap() == TrapKind::misuse);
       CHECK(std::string_view(detail::first_trap.what).contains("replay verify --checked"));
       fixture.undo();
       CHECK(fixture.copy_image() == before);

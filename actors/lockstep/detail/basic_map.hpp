@@ -203,8 +203,10 @@ class alignas(8) BasicMap {
   /// Allocates an entry. The key and value are constructed separately, so that any padding between them stays zero.
   template <class... Value>
   [[gnu::always_inline]] static Link make_entry(Key key, Value&&... value) {
-    const Link link = allocate_block(Index::block_bytes());
-    value_type& entry = writable(Index::entry(link));
+    // The debugger recognises a new entry as a write of exactly its size (replay/trace/value_locator.cpp).
+    constexpr bool fills_block = Index::block_bytes() == sizeof(value_type);
+    const Link link = allocate_block(Index::block_bytes(), fills_block ? sizeof(value_type) : 0);
+    value_type& entry = fills_block ? Index::entry(link) : writable(Index::entry(link));
     ::new (static_cast<void*>(const_cast<K*>(&entry.first))) K(Traits::make(key));
     ::new (static_cast<void*>(&entry.second)) V(std::forward<Value>(value)...);
     return link;

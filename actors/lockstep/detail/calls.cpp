@@ -1,18 +1,34 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lockstep/detail/calls.hpp"
 
+#include <algorithm>
 #include <cstring>
 
 #include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
 
-TimerId ActorCalls::open(const Address& callee, std::uint32_t request_type, std::span<const std::byte> request,
-                         std::uint32_t answer_bytes) {
-  const CallRecord record{
-      .callee = callee, .request_type = request_type, .request_bytes = static_cast<std::uint32_t>(request.size())};
-  const TimerId id = timers_.set(never, 0, call_slot_type, object_bytes(record), record.answer_offset() + answer_bytes);
-  write(find(id)->request().data(), request);
+void ActorCalls::reserve(std::uint64_t units) {
+  if (arena_.header().high_water_bytes + 16 * units > arena_.capacity_bytes())
+    detail::trap(TrapKind::arena_exhausted, "arena_bytes", arena_.capacity_bytes());
+  header_.reserved_units = static_cast<std::uint32_t>(units);
+  arena_.reserve_capacity(16 * units);
+}
+
+TimerId ActorCalls::store(const Delivery& outcome) {
+  close(outcome);
+  const CallRecord record{.callee = outcome.sender,
+                          .request_type = outcome.message_type,
+                          .request_bytes = static_cast<std::uint32_t>(outcome.call_request.size()),
+                          .answer_bytes = static_cast<std::uint32_t>(outcome.payload.size()),
+                          .failure = outcome.failure,
+                          .principal = outcome.principal};
+  const std::uint64_t used_bytes = arena_.header().high_water_bytes;
+  const TimerId id =
+      timers_.set(never, 0, call_slot_type, object_bytes(record), record.answer_offset() + outcome.answer.max_bytes);
+  header_.reserved_units -= static_cast<std::uint32_t>((arena_.header().high_water_bytes - used_bytes) / 16);
+  write(find(id)->request().data(), outcome.call_request);
+  write(find(id)->answer().data(), outcome.payload);
   return id;
 }
 
@@ -22,17 +38,11 @@ const CallRecord* ActorCalls::find(TimerId id) const {
   return reinterpret_cast<const CallRecord*>(slot->payload.data());
 }
 
-std::uint16_t ActorCalls::store_outcome(TimerId id, std::span<const std::byte> answer, TrapKind failure,
-                                        Principal principal) {
-  const CallRecord* const stored = find(id);
-  CallRecord record = *stored;
-  record.answer_bytes = static_cast<std::uint32_t>(answer.size());
-  record.failure = failure;
-  record.principal = principal;
-  if (record.attempts != UINT16_MAX) ++record.attempts;
-  write(stored, object_bytes(record));
-  write(stored->answer().data(), answer);
-  return record.attempts;
+std::uint16_t ActorCalls::count_failure(TimerId id) {
+  const std::uint16_t& attempts = find(id)->attempts;
+  const auto counted = static_cast<std::uint16_t>(std::min(attempts + 1, int{UINT16_MAX}));
+  write(&attempts, object_bytes(counted));
+  return counted;
 }
 
 void ActorCalls::write(const void* to, std::span<const std::byte> from) {

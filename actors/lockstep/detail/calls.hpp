@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ActorCalls stores an actor's open calls in its arena, so that they are hashed, snapshotted and rolled back with its
-/// state. A call is open from Context::call() until its answered() or failed() handler commits.
+/// ActorCalls keeps track of an actor's calls, which ensures that each ends with exactly one outcome. A call is *open*
+/// from Context::call() until its outcome is delivered. Its request travels to the callee and back, so the caller only
+/// counts the call and reserves room for it.
 ///
-/// Each call is stored as an entry in the actor's timer table, and the timer's id is the call's id. The timer has a
-/// deadline only while a failed answered() or failed() handler is waiting to be retried. The timer's payload reserves
-/// room for the answer, so storing the result of the call cannot fail:
+/// If answered() or failed() then traps, the call is *stuck*. It is stored in the reserved room, as an entry in the
+/// actor's timer table whose deadline is the time of the next attempt:
 ///
-///     CallRecord (48 bytes) | request, zero-padded to a multiple of 16 bytes | room for the answer
+///     CallRecord (48 bytes) | request, zero-padded to a multiple of 16 bytes | answer
 ///
 /// Use it only on the thread that runs the actor, like ActorTimers.
 
@@ -17,12 +17,13 @@
 #include <span>
 #include <type_traits>
 
+#include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/timers.hpp"
 #include "lockstep/trap.hpp"
 
 namespace lockstep {
 
-/// Pending calls to other actors are stored in timer slots. This message type distinguishes them from real timers.
+/// Stuck calls are stored in timer slots. This message type distinguishes them from real timers.
 inline constexpr std::uint32_t call_slot_type = 0;
 
 struct CallRecord {
@@ -49,20 +50,31 @@ class ActorCalls {
   /// The deadline of a call that has no retry scheduled.
   static constexpr std::int64_t never = INT64_MAX;
 
-  ActorCalls(Arena& arena, ActorHeader& header) : arena_(arena), timers_(arena, header) {}
+  ActorCalls(Arena& arena, ActorHeader& header) : arena_(arena), header_(header), timers_(arena, header) {}
 
-  /// Stores a new call and returns its id. Throws TrapError if the arena or the undo log is full.
-  [[nodiscard]] TimerId open(const Address& callee, std::uint32_t request_type, std::span<const std::byte> request,
-                             std::uint32_t answer_bytes);
-  /// Returns null if `id` is not an open call.
+  /// Counts a new call. Throws TrapError if the arena has no room to store it.
+  void open(const EffectHeader& request) {
+    timers_.reserve_slot();
+    const std::uint64_t units = header_.call_units + units_for(request.length, request.answer);
+    if (units > header_.reserved_units) reserve(units);
+    header_.call_units = static_cast<std::uint32_t>(units);
+    header_.open_calls += 1;
+  }
+  /// Ends the open call that has this outcome.
+  void close(const Delivery& outcome) {
+    header_.call_units -= static_cast<std::uint32_t>(units_for(outcome.call_request.size(), outcome.answer));
+    header_.open_calls -= 1;
+  }
+  /// Turns the open call that has this outcome into a stuck call, and returns its id. Cannot fail in a FinalStep.
+  [[nodiscard]] TimerId store(const Delivery& outcome);
+  /// Returns null if `id` is not a stuck call.
   [[nodiscard]] const CallRecord* find(TimerId id) const;
-  /// Saves the result of a call after the caller's answered() or failed() handler has failed, so that the handler can
-  /// be retried. Returns the number of times that the handler has failed.
-  std::uint16_t store_outcome(TimerId id, std::span<const std::byte> answer, TrapKind failure, Principal principal);
+  /// Counts a failed attempt to handle the outcome of a stuck call. Returns the number of such attempts.
+  std::uint16_t count_failure(TimerId id);
   void retry_at(TimerId id, std::int64_t deadline_ns) { timers_.reschedule(id, deadline_ns); }
-  void close(TimerId id) { timers_.cancel(id); }
+  void remove(TimerId id) { timers_.cancel(id); }
 
-  /// Calls visit(id, record, retry_deadline_ns) for each open call.
+  /// Calls visit(id, record, retry_deadline_ns) for each stuck call.
   template <class Visit>
   void for_each(Visit&& visit) const {
     timers_.for_each([&](std::int64_t deadline_ns, TimerId id) {
@@ -71,10 +83,17 @@ class ActorCalls {
   }
 
  private:
+  /// Returns the size of the block that store() would allocate, in 16-byte units.
+  [[nodiscard]] static std::uint64_t units_for(std::size_t request_bytes, const ExpectedAnswer& answer) {
+    const std::size_t bytes = sizeof(CallRecord) + padded_bytes(request_bytes) + answer.max_bytes;
+    return class_bytes(size_class(static_cast<std::uint32_t>(bytes))) / 16;
+  }
+  void reserve(std::uint64_t units);
   /// Copies `from` to `to`, which points into a call's payload.
   void write(const void* to, std::span<const std::byte> from);
 
   Arena& arena_;
+  ActorHeader& header_;
   ActorTimers timers_;
 };
 

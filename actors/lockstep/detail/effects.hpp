@@ -2,21 +2,17 @@
 #pragma once
 
 /// EffectStage buffers the running handler's effects (replies, sends and timers) in preallocated memory. The executor
-/// flushes them when the handler returns, or drops them if it fails. The size limits are stored in the journal, so they
+/// routes them when the handler returns, or drops them if it fails. The size limits are stored in the journal, so they
 /// are the same on every replica. Each executor owns one EffectStage. Not thread-safe.
 ///
-/// An effect is an EffectHeader and a payload, zero-padded to a multiple of 16 bytes. The same bytes are added to the
-/// running hash of all effects and passed to the receiving executor.
+/// An effect is an EffectHeader and a payload, zero-padded to a multiple of 16 bytes. It does not repeat what the
+/// handler's Delivery knows, such as the sender and the client.
 ///
-///      0        4      5        6      8              12       16          24           32        40
-///     +--------+------+--------+------+--------------+--------+-----------+------------+---------+---------+
-///     | length | kind | detail | trap | message type | origin | cause seq | cause time | session | request |
-///     +--------+------+--------+------+--------------+--------+-----------+------------+---------+---------+
-///     | sender type | target type | sender key | target key | counter | principal | call | payload, zeros to 16 ...
-///     +-------------+-------------+------------+------------+---------+-----------+------+
-///      48            52            56           64           72        80          88     96
+///      0        4      5      6      8              12            16           24            28             32
+///     +--------+------+------+------+--------------+-------------+------------+-------------+--------------+---------
+///     | length | kind | role | trap | message type | target type | target key | answer type | answer bytes | payload
+///     +--------+------+------+------+--------------+-------------+------------+-------------+--------------+---------
 
-#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
@@ -28,8 +24,8 @@
 
 #include "lockstep/address.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/encode.hpp"
+#include "lockstep/detail/units.hpp"
 #include "lockstep/limits.hpp"
 #include "lockstep/trap.hpp"
 
@@ -38,11 +34,10 @@ namespace lockstep {
 enum class EffectKind : std::uint8_t {
   nothing = 0,     ///< The client's request completed without a reply.
   reply = 1,       ///< Reply to the originating client.
-  send = 2,        ///< Message to an actor; `detail` is the MessageRole.
+  send = 2,        ///< Message to an actor.
   trap = 3,        ///< Reports that the handler failed. Its replies and sends were discarded.
-  rejection = 4,   ///< The request did not run, or its reply is no longer cached; `detail` is the reason.
-  session = 5,     ///< Session notification for a client; `detail` is the event.
-  incomplete = 6,  ///< Like `trap`, but earlier handlers of the same request took effect.
+  incomplete = 4,  ///< Like `trap`, but earlier handlers of the same request took effect.
+  pending = 5,     ///< Tells the shard that received a request that one of its messages waits for the next batch.
 };
 
 /// The role of an actor-to-actor message in the request/answer exchange that Context::call() starts.
@@ -53,58 +48,57 @@ enum class MessageRole : std::uint8_t {
   retry = 3,    ///< A stored `outcome`, delivered again because the caller failed to handle it.
 };
 
+/// The answer that a caller has declared in its Call<>.
+struct ExpectedAnswer {
+  std::uint32_t type = 0;
+  std::uint32_t max_bytes = 0;
+};
+
 struct EffectHeader {
   std::uint32_t length = 0;  ///< Payload size in bytes.
   EffectKind kind = EffectKind::reply;
-  std::uint8_t detail = 0;
+  MessageRole role = MessageRole::plain;
   TrapKind trap = TrapKind::none;
   std::uint32_t message_type = 0;
-  std::uint32_t origin = 0;  ///< Shard that received the request and replies to the client.
-  /// Sequence number of the record that caused this effect. If a timer caused it, that of the batch's first record.
-  std::uint64_t cause_seq = 0;
-  std::int64_t cause_time_ns = 0;  ///< Timestamp of the originating record or timer.
-  std::uint64_t session = 0;       ///< Session of the originating request, or 0.
-  std::uint64_t request = 0;
-  std::uint32_t sender_type = 0;
   std::uint32_t target_type = 0;  ///< Type id of the destination actor, or 0 if the destination is a client.
-  std::uint64_t sender_key = 0;
   std::uint64_t target_key = 0;
-  std::uint64_t counter = 0;    ///< Number of messages and replies that the sender produced before this one.
-  std::uint64_t principal = 0;  ///< The authenticated client of the originating request, or 0.
-  std::uint64_t call = 0;       ///< Id of the call within the calling actor, or 0 if the effect is not part of a call.
+  ExpectedAnswer answer = {};  ///< Set for a call and for its outcome.
 
-  [[nodiscard]] Address sender() const { return {sender_type, 0, sender_key}; }
   [[nodiscard]] Address target() const { return {target_type, 0, target_key}; }
-  void set_sender(const Address& address) {
-    sender_type = address.type;
-    sender_key = address.key;
+  /// Returns the payload, which follows the header in memory.
+  [[nodiscard]] std::span<const std::byte> payload() const {
+    return {reinterpret_cast<const std::byte*>(this + 1), length};
   }
+  /// Returns the size of the header, the payload and its padding.
+  [[nodiscard]] std::size_t size() const { return sizeof *this + padded_bytes(length); }
   /// Turns this effect into a message to the actor at `address`.
-  void send_to(const Address& address, MessageRole role) {
+  void send_to(const Address& address, MessageRole as) {
     kind = EffectKind::send;
-    detail = static_cast<std::uint8_t>(role);
+    role = as;
     target_type = address.type;
     target_key = address.key;
   }
 };
-static_assert(sizeof(EffectHeader) == 96 && alignof(EffectHeader) == 8);
-static_assert(offsetof(EffectHeader, origin) == 12 && offsetof(EffectHeader, cause_seq) == 16);
-static_assert(offsetof(EffectHeader, session) == 32 && offsetof(EffectHeader, sender_type) == 48);
-static_assert(offsetof(EffectHeader, sender_key) == 56 && offsetof(EffectHeader, counter) == 72);
-static_assert(offsetof(EffectHeader, principal) == 80 && offsetof(EffectHeader, call) == 88);
-static_assert(std::has_unique_object_representations_v<EffectHeader>);
-
-/// Adds one effect (such as a reply or a sent message) to the running hash `effects` and returns the result.
-[[nodiscard]] inline Digest chain_effect(const Digest& effects, std::span<const std::byte> effect) {
-  Digest chained = xxh3_128(effect, effects.low);
-  chained.high += effects.high;
-  return chained;
-}
+static_assert(sizeof(EffectHeader) == 32 && std::has_unique_object_representations_v<EffectHeader>);
+static_assert(offsetof(EffectHeader, message_type) == 8 && offsetof(EffectHeader, target_key) == 16);
 
 /// Returns the buffer space that a reply or sent message needs, including header and padding.
 [[nodiscard]] constexpr std::size_t effect_bytes(std::size_t payload_bytes) {
-  return sizeof(EffectHeader) + ((payload_bytes + 15) & ~std::size_t{15});
+  return sizeof(EffectHeader) + padded_bytes(payload_bytes);
 }
+
+/// Iterates over items that are stored back to back and have a size(). Does not validate the sizes.
+template <class Item>
+struct PackedItems {
+  std::span<const std::byte> rest;
+
+  [[nodiscard]] PackedItems begin() const { return *this; }
+  [[nodiscard]] std::default_sentinel_t end() const { return {}; }
+  bool operator==(std::default_sentinel_t) const { return rest.empty(); }
+  const Item& operator*() const { return *reinterpret_cast<const Item*>(rest.data()); }
+  void operator++() { rest = rest.subspan((**this).size()); }
+};
+using Effects = PackedItems<EffectHeader>;
 
 /// A timer set by the running handler. The executor schedules it only if the handler succeeds.
 struct StagedTimer {
@@ -122,123 +116,111 @@ class EffectStage {
         timers_(new StagedTimer[limits.handler_effects]) {}
 
   /// Empties the buffer for the next handler.
-  void begin() {
-    used_bytes_ = 0;
-    effects_ = 0;
-    has_events_ = false;
-    timer_count_ = 0;
-  }
+  void begin() { use_ = {}; }
 
-  /// Buffers an outgoing `M` with a copy of `header`, filling in the length and message type. Returns the copy, which
-  /// the caller must complete before adding another message. Throws TrapError if a limit is exceeded.
+  /// Buffers an `M` as a reply. The caller may change the returned header, to make it a message to an actor. Throws
+  /// TrapError if a limit is exceeded.
   template <Message M, class... Args>
-  EffectHeader& add(const EffectHeader& header, const Args&... args) {
+  EffectHeader& add(const Args&... args) {
     count_one();
     if constexpr (!detail::check_fields<M, Args...>()) {
       std::unreachable();
-    } else if constexpr (has_fixed_size<M, Args...>) {
-      const auto& layout = builder_.layout_of<M>();
-      EffectHeader& staged = open(header, layout.bytes());
-      layout.write(payload_of(staged), args...);
-      staged.message_type = message_id<M>;
-      return staged;
     } else {
-      const std::span<const std::byte> payload = encode<M>(args...);
-      EffectHeader& staged = open(header, payload.size());
-      fill(staged, payload);
-      staged.message_type = message_id<M>;
-      return staged;
+      std::byte* payload = nullptr;
+      write<M>([&](std::size_t bytes) { return payload = open(message_id<M>, bytes); }, args...);
+      return reinterpret_cast<EffectHeader*>(payload)[-1];
+    }
+  }
+
+  /// Encodes an `M` at the address that `place(bytes)` returns, and pads it with zeros to a multiple of 16 bytes.
+  template <Message M, class Place, class... Args>
+  [[gnu::always_inline]] void write(Place&& place, const Args&... args) {
+    if constexpr (!detail::check_fields<M, Args...>()) {
+      std::unreachable();
+    } else if constexpr (has_fixed_size<M, Args...>) {
+      require_not_encoding();
+      const auto& layout = builder_.layout_of<M>();
+      const std::size_t bytes = layout.bytes();
+      if (bytes > limits_.message_bytes) detail::trap(TrapKind::effect_bytes, "message_bytes", limits_.message_bytes);
+      layout.write(place(bytes), args...);
+    } else {
+      const std::span<const std::byte> message = encode<M>(args...);
+      copy_padded(place(message.size()), message);
     }
   }
 
   /// Encodes a message without adding it to the output. The bytes are valid until the next message is encoded.
   template <Message M, class... Args>
   [[nodiscard]] std::span<const std::byte> encode(const Args&... args) {
+    require_not_encoding();
+    use_.is_encoding = true;
+    const std::unique_ptr<bool, EndEncoding> end(&use_.is_encoding);
     return builder_.encode<M>(args...);
   }
 
   /// Buffers a new timer. It counts towards the same limit as replies and sends.
   void add_timer(const StagedTimer& timer) {
     count_one();
-    timers_[timer_count_++] = timer;
+    timers_[use_.timers++] = timer;
   }
 
   /// Records that the handler published to a stream. The event itself is part of the actor's state.
-  void note_event() { has_events_ = true; }
-  [[nodiscard]] bool has_events() const { return has_events_; }
+  void note_event() { use_.has_events = true; }
+  [[nodiscard]] bool has_events() const { return use_.has_events; }
 
-  /// Buffers a message that the executor itself generates. The limits on a handler's output do not apply, but the
-  /// message must fit in the buffer.
-  void add_bytes(const EffectHeader& header, std::span<const std::byte> payload) {
-    LOCKSTEP_ASSERT(lockstep::effect_bytes(payload.size()) <= limits_.handler_effect_bytes - used_bytes_,
-                    "a message generated by the executor must fit in the output buffer");
-    fill(stage(header, payload.size()), payload);
+  /// Discards the buffered output, and buffers an effect of the executor instead. Returns the space for its payload,
+  /// which is at most message_bytes. The caller must fill that space and its padding.
+  std::byte* replace_by(const EffectHeader& header) {
+    use_ = {.bytes = static_cast<std::uint32_t>(header.size())};
+    return reinterpret_cast<std::byte*>(::new (static_cast<void*>(block_.get())) EffectHeader(header) + 1);
   }
 
-  /// Discards the handler's buffered output and replaces it with one entry that reports the failure. If `header` is a
-  /// reply, the entry has EffectKind::trap. Otherwise the entry keeps the kind of `header`.
-  void replace_by_trap(EffectHeader header, TrapKind kind) {
-    if (header.kind == EffectKind::reply) header.kind = EffectKind::trap;
-    header.trap = kind;
-    std::memcpy(block_.get(), &header, sizeof header);
-    used_bytes_ = sizeof header;
-    effects_ = 1;
-    timer_count_ = 0;
-  }
-
-  [[nodiscard]] std::span<const std::byte> staged() const { return {block_.get(), used_bytes_}; }
-  [[nodiscard]] std::span<const StagedTimer> timers() const { return {timers_.get(), timer_count_}; }
-  [[nodiscard]] std::uint32_t count_sends() const {
-    std::uint32_t sends = 0;
-    for (std::size_t at = 0; at != used_bytes_;) {
-      const auto& effect = *reinterpret_cast<const EffectHeader*>(block_.get() + at);
-      sends += effect.kind == EffectKind::send ? 1 : 0;
-      at += lockstep::effect_bytes(effect.length);
-    }
-    return sends;
-  }
+  [[nodiscard]] std::span<const std::byte> staged() const { return {block_.get(), use_.bytes}; }
+  [[nodiscard]] std::span<const StagedTimer> timers() const { return {timers_.get(), use_.timers}; }
 
  private:
   struct Deallocate {
     void operator()(std::byte* block) const { ::operator delete(block, std::align_val_t{64}); }
   };
+  struct EndEncoding {
+    void operator()(bool* is_encoding) const { *is_encoding = false; }
+  };
+  struct alignas(16) Use {
+    std::uint32_t bytes = 0;
+    std::uint32_t effects = 0;
+    std::uint32_t timers = 0;
+    bool has_events = false;
+    bool is_encoding = false;
+    std::uint16_t zero = 0;
+  };
 
-  /// Checks the size limits and reserves space for an outgoing message. The caller writes the payload.
-  EffectHeader& open(const EffectHeader& header, std::size_t payload_bytes) {
-    if (payload_bytes > limits_.message_bytes)
-      detail::trap(TrapKind::effect_bytes, "message_bytes", limits_.message_bytes);
-    const std::size_t bytes = lockstep::effect_bytes(payload_bytes);
-    if (bytes > limits_.handler_effect_bytes - used_bytes_)
+  /// Adds the header of a reply, and returns the space for its payload.
+  std::byte* open(std::uint32_t message_type, std::size_t payload_bytes) {
+    const std::size_t end = use_.bytes + effect_bytes(payload_bytes);
+    if (end > limits_.handler_effect_bytes)
       detail::trap(TrapKind::effect_bytes, "handler_effect_bytes", limits_.handler_effect_bytes);
-    return stage(header, payload_bytes);
+    std::byte* const header = block_.get() + std::exchange(use_.bytes, static_cast<std::uint32_t>(end));
+    ::new (static_cast<void*>(header))
+        EffectHeader{.length = static_cast<std::uint32_t>(payload_bytes), .message_type = message_type};
+    return header + sizeof(EffectHeader);
   }
-  EffectHeader& stage(const EffectHeader& header, std::size_t payload_bytes) {
-    auto* const staged = ::new (static_cast<void*>(block_.get() + used_bytes_)) EffectHeader(header);
-    staged->length = static_cast<std::uint32_t>(payload_bytes);
-    used_bytes_ += static_cast<std::uint32_t>(lockstep::effect_bytes(payload_bytes));
-    return *staged;
-  }
-  [[nodiscard]] static std::byte* payload_of(EffectHeader& staged) { return reinterpret_cast<std::byte*>(&staged + 1); }
-  static void fill(EffectHeader& staged, std::span<const std::byte> payload) {
-    std::byte* const to = payload_of(staged);
-    if (!payload.empty()) std::memcpy(to, payload.data(), payload.size());
-    std::memset(to + payload.size(), 0, -payload.size() & 15U);
-  }
-
   void count_one() {
-    if (effects_ == limits_.handler_effects)
+    if (use_.effects++ >= limits_.handler_effects)
       detail::trap(TrapKind::too_many_effects, "handler_effects", limits_.handler_effects);
-    ++effects_;
+  }
+  /// A lazy field, such as a range or a function, runs application code while the one MessageBuilder is in use.
+  void require_not_encoding() const {
+    if (use_.is_encoding)
+      detail::trap(TrapKind::misuse,
+                   "a field of a message must not reply, send, publish or set a timer while the message is encoded; "
+                   "do that first, and pass the results as the field");
   }
 
+  Use use_;
   Limits limits_;
   MessageBuilder builder_;
   std::unique_ptr<std::byte, Deallocate> block_;
   std::unique_ptr<StagedTimer[]> timers_;
-  std::uint32_t used_bytes_ = 0;
-  std::uint32_t effects_ = 0;
-  std::uint32_t timer_count_ = 0;
-  bool has_events_ = false;
 };
 
 }  // namespace lockstep

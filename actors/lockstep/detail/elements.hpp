@@ -47,9 +47,10 @@ inline void require_sweep_limit(std::size_t limit) {
 }
 
 /// Allocates from the current arena. Throws TrapError{arena_exhausted} if it is full or `bytes` is 4 GiB or more.
-[[nodiscard]] inline Link allocate_block(std::uint64_t bytes) {
+/// The first `written_bytes` of the block need no record_write().
+[[nodiscard]] inline Link allocate_block(std::uint64_t bytes, std::uint64_t written_bytes = 0) {
   if (bytes > UINT32_MAX) trap_oversized_block();
-  return Arena::current().allocate(static_cast<std::uint32_t>(bytes));
+  return Arena::current().allocate(static_cast<std::uint32_t>(bytes), static_cast<std::uint32_t>(written_bytes));
 }
 
 inline void free_block(Link link, std::uint64_t bytes) noexcept {
@@ -62,7 +63,7 @@ inline void free_outgrown_block(Link link, std::uint64_t bytes) noexcept {
 
 template <class T>
 [[nodiscard, gnu::always_inline]] inline T* block_at(Link link) {
-  return reinterpret_cast<T*>(Arena::current().at(link));
+  return reinterpret_cast<T*>(Arena::current_at(link));
 }
 
 /// Saves `count` elements in the undo log. Call it before modifying them. Throws TrapError if the log is full.
@@ -70,12 +71,20 @@ template <class T>
 void record_write(T* first, std::size_t count) {
   Arena::current().before_write(first, count * sizeof(T));
 }
+template <class T>
+void record_write(T* object) {
+  if constexpr (sizeof(T) == alignof(T) && sizeof(T) <= 16) {
+    Arena::current().before_small_write(object, sizeof(T));
+  } else {
+    record_write(object, 1);
+  }
+}
 
 /// Saves an object in the undo log and returns it for writing.
 template <class T>
 [[nodiscard]] T& writable(const T& object) {
   T& result = const_cast<T&>(object);
-  record_write(&result, 1);
+  record_write(&result);
   return result;
 }
 
@@ -99,6 +108,7 @@ void swap_saved(const T& a, const T& b) {
 /// at commit instead, on a bytewise copy of `container`. `element_bytes` is the size of the elements to destroy.
 template <class T, class Free>
 void dispose(const T& container, std::uint64_t element_bytes, Free) noexcept {
+  static_assert(sizeof(T) <= Arena::max_disposed_bytes);
   if (element_bytes == 0 || !Arena::current().should_defer_disposal(element_bytes)) return Free{}(container);
   Arena::current().dispose_at_commit(std::as_bytes(std::span(&container, 1)),
                                      [](const void* copy) { Free{}(*static_cast<const T*>(copy)); });

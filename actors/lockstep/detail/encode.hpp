@@ -52,8 +52,7 @@ class FixedBlock final : public flatbuffers::Allocator {
 template <class Fields>
 inline constexpr bool few_scalars = false;
 template <class... Fields>
-inline constexpr bool few_scalars<std::tuple<Fields...>> =
-    sizeof...(Fields) != 0 && sizeof...(Fields) <= 32 && (is_scalar_field<Fields> && ...);
+inline constexpr bool few_scalars<std::tuple<Fields...>> = sizeof...(Fields) <= 32 && (is_scalar_field<Fields> && ...);
 
 template <class M>
 struct StructLayout {
@@ -132,7 +131,7 @@ class MessageBuilder {
  private:
   static constexpr std::size_t bookkeeping_bytes = 1U << 20U;
 
-  [[nodiscard]] fbs::FlatWriter& builder() {
+  [[nodiscard, gnu::noinline]] fbs::FlatWriter& builder() {
     if (in_use_) restart();
     return *fbb_;
   }

@@ -56,8 +56,7 @@ void EventLog::grow(std::uint64_t bytes, StreamRetention retention) {
                                                  event_buffer_bytes(smaller) >= used_bytes() + bytes;
        smaller = smaller / 64 * 16)
     larger = smaller;
-  const ArenaHeader& arena = Arena::current().header();
-  const bool is_arena_full = class_bytes(size_class(larger)) > arena.capacity_bytes - arena.high_water_bytes;
+  const bool is_arena_full = class_bytes(size_class(larger)) > Arena::current().unused_bytes();
   if (is_arena_full && !retention.is_held && bytes <= stored_.buffer_bytes) return;
 
   EventLog grown(stored_.dropped, stored_.dropped_time_ns);
@@ -66,7 +65,7 @@ void EventLog::grow(std::uint64_t bytes, StreamRetention retention) {
   grown.stored_.buffer_bytes = event_buffer_bytes(larger);
   if (size() != 0) record_write(grown.block(), used_bytes());
   for_each(0, [&](std::uint64_t, const StoredEvent& event) {
-    grown.write(event, event.message().data());
+    std::ranges::copy(event.message(), grown.push(event, grown.block() + grown.stored_.tail));
     return true;
   });
   free_block(stored_.data, stored_.block_bytes);

@@ -103,15 +103,19 @@ class EventLog {
 
   /// Returns true if append() can store a message of this size without dropping an event.
   [[nodiscard]] bool has_room(std::uint64_t message_bytes, std::uint32_t capacity_bytes) const;
-  /// Adds an event. `message` must not be empty or point into the log.
-  void append(const StoredEvent& event, const std::byte* message, StreamRetention retention) {
+  /// Adds an event, and returns the space for its message. The caller must write the message, which must not be empty,
+  /// and pad it with zeros to a multiple of 16 bytes.
+  [[nodiscard, gnu::always_inline]] std::byte* append(const StoredEvent& event, StreamRetention retention) {
     const std::uint64_t bytes = StoredEvent::bytes_for(event.length);
-    if (!retention.is_held && stored_.block_bytes == retention.capacity_bytes)
-      while (stored_.wrap != 0 && !fits_at_tail(bytes)) drop_oldest();
+    // A stream that has reached its capacity usually drops one event for each new one.
+    if (!retention.is_held && stored_.block_bytes == retention.capacity_bytes && stored_.wrap != 0 &&
+        !fits_at_tail(bytes))
+      drop_oldest();
     if (!fits_at_tail(bytes)) [[unlikely]]
       make_room(bytes, retention);
-    record_write(block() + stored_.tail, bytes);
-    write(event, message);
+    std::byte* const slot = block() + stored_.tail;
+    Arena::current().before_unit_write(slot, bytes);
+    return push(event, slot);
   }
   void drop_oldest() {
     const StoredEvent& oldest = event_at(stored_.head);
@@ -135,14 +139,13 @@ class EventLog {
   [[nodiscard]] std::uint32_t used_bytes() const { return stored_.wrap + stored_.tail - stored_.head; }
   [[nodiscard]] std::uint32_t offset_of(std::uint64_t number) const;
 
-  void write(const StoredEvent& event, const std::byte* message) {
+  /// Writes an event's header to `slot`, which is at the tail, and returns the space for its message.
+  std::byte* push(const StoredEvent& event, std::byte* slot) {
     const auto bytes = static_cast<std::uint32_t>(StoredEvent::bytes_for(event.length));
-    std::byte* const to = block() + stored_.tail;
-    std::memset(to + bytes - 16, 0, 16);
-    std::memcpy(to, &event, sizeof event);
-    std::memcpy(to + sizeof event, message, event.length);
+    ::new (static_cast<void*>(slot)) StoredEvent{event.length, event.message_type, event.time_ns};
     if (++stored_.last % StoredStream::index_interval == 0) index_tail();
     stored_.tail += bytes;
+    return slot + sizeof event;
   }
   void index_tail();
   void make_room(std::uint64_t bytes, StreamRetention retention);

@@ -6,7 +6,9 @@
 
 #include <fstream>
 
+#include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/standalone_arena.hpp"
+#include "lockstep/detail/units.hpp"
 #include "lockstep/state_view.hpp"
 #include "lockstep/stream.hpp"
 #include "test_messages_generated.h"
@@ -22,7 +24,7 @@ std::vector<std::byte> image_after(std::int64_t events) {
   StandaloneArena arena;
   auto& log = *::new (arena.arena().at(arena.arena().allocate(sizeof(Root)))) detail::EventLog;
   for (std::int64_t n = 1; n <= events; ++n)
-    log.append({sizeof n, 7, 256 + n}, reinterpret_cast<const std::byte*>(&n), decltype(Root::feed)::retention);
+    copy_padded(log.append({sizeof n, 7, 256 + n}, decltype(Root::feed)::retention), object_bytes(n));
   arena.commit();
   return arena.copy_image();
 }

@@ -36,7 +36,6 @@ class HashTable {
     const std::uint32_t hash = hash_of(key);
     Link link = buckets_.chain(hash);
     for (; !link.is_null(); link = node(link).next) {
-      Arena::current().prefetch_page_state(link);
       if (node(link).hash == hash && Traits::equal(key_of(link), key)) break;
     }
     return {link, hash};

@@ -39,7 +39,7 @@ class MapIterator {
     if constexpr (IsConst) {
       readable(&entry.second);
     } else {
-      record_write(&entry.second, 1);
+      record_write(&entry.second);
     }
     return entry;
   }

@@ -3,8 +3,8 @@
 
 /// The nodes of Map's B+tree. A node is an array of links, each with a label. Unused slots are zero.
 ///
-/// * A leaf links to entries, in key order. A label is one byte of the key's hash. A lookup compares labels first, so
-///   it usually reads only one entry. FPTree (Oukid et al., SIGMOD 2016) calls such a label a fingerprint.
+/// * A leaf links to entries, in key order. A label is an odd byte from the key's hash. A lookup compares labels first,
+///   so it usually reads only one entry. FPTree (Oukid et al., SIGMOD 2016) calls such a label a fingerprint.
 /// * An inner node links to children. A label is a lower bound of the child's keys. Searches ignore the first label.
 
 #ifdef __SSE2__
@@ -31,23 +31,37 @@ struct MapNode {
   /// Starts loading the node into the cache, so that a search waits for memory only once.
   [[gnu::always_inline]] void prefetch() const {
     const auto* const bytes = reinterpret_cast<const std::byte*>(this);
-    for (std::size_t at = 0; at < sizeof *this; at += 64) __builtin_prefetch(bytes + at);
+    // The search reads the first line at once.
+    for (std::size_t at = 64; at < sizeof *this; at += 64) __builtin_prefetch(bytes + at);
     __builtin_prefetch(bytes + sizeof *this - 1);
   }
+  /// Saves the count, the labels, and the links from `index` to `end`.
+  void save(std::uint32_t index, std::uint32_t end) {
+    auto* const bytes = reinterpret_cast<std::byte*>(this);
+    const auto save_up_to = [&](const void* to) {
+      record_write(bytes, static_cast<std::size_t>(static_cast<const std::byte*>(to) - bytes));
+    };
+    if (index < 16) return save_up_to(links + end);  // One undo entry is cheaper than two.
+    save_up_to(labels + end);
+    record_write(links + index, end - index);
+  }
   void insert(std::uint32_t index, Label label, Link link) {
-    record_write(this, 1);
-    relocate(labels + index + 1, labels + index, count - index);
-    relocate(links + index + 1, links + index, count - index);
+    save(index, count + 1);
+    if (index != count) {
+      relocate(labels + index + 1, labels + index, count - index);
+      relocate(links + index + 1, links + index, count - index);
+    }
     std::construct_at(labels + index, std::move(label));
     links[index] = link;
     ++count;
   }
   void erase(std::uint32_t index) {
-    record_write(this, 1);
+    save(index, count);
     destroy(labels + index, 1);
-    --count;
-    relocate(labels + index, labels + index + 1, count - index);
-    relocate(links + index, links + index + 1, count - index);
+    if (index != --count) {
+      relocate(labels + index, labels + index + 1, count - index);
+      relocate(links + index, links + index + 1, count - index);
+    }
     zero(labels + count, 1);
     zero(links + count, 1);
   }
@@ -69,6 +83,7 @@ using MapLeaf = MapNode<std::uint8_t, 48>;
 static_assert(sizeof(MapLeaf) == 256 && offsetof(MapLeaf, labels) == 16 && offsetof(MapLeaf, links) == 64);
 
 /// Returns a mask with bit i set if entry i of the leaf has the given label (one byte of the hash of the entry's key).
+/// `label` must not be 0, which marks an unused slot.
 [[nodiscard]] inline std::uint64_t match_labels(const MapLeaf& leaf, std::uint8_t label) {
   std::uint64_t matches = 0;
 #ifdef __SSE2__
@@ -80,7 +95,7 @@ static_assert(sizeof(MapLeaf) == 256 && offsetof(MapLeaf, labels) == 16 && offse
 #else
   for (std::uint32_t i = 0; i < MapLeaf::capacity; ++i) matches |= std::uint64_t{leaf.labels[i] == label} << i;
 #endif
-  return matches & ((std::uint64_t{1} << leaf.count) - 1);
+  return matches;
 }
 
 /// Returns the number of children for which an inner node takes about 512 bytes.
@@ -90,27 +105,34 @@ static_assert(sizeof(MapLeaf) == 256 && offsetof(MapLeaf, labels) == 16 && offse
 template <class K>
 using MapInner = MapNode<K, map_inner_capacity(sizeof(K))>;
 
-/// Counts the keys in a sorted array that are <= `key`, using a branchless search.
+/// Counts the keys in a sorted array of at most 127 that are <= `key`. Uses a binary search without branches on the
+/// keys, whose steps are powers of two (Shar's method: Knuth, TAOCP volume 3, section 6.2.1).
 template <class K>
-[[nodiscard]] std::uint32_t count_up_to(const K* keys, std::uint32_t count, KeyArg<K> key) {
-  const auto passes = [&](std::uint32_t index) {
-    return static_cast<std::uint32_t>(!KeyTraits<K>::less(key, KeyTraits<K>::view(keys[index])));
+[[nodiscard, gnu::always_inline]] inline std::size_t count_up_to(const K* keys, std::size_t count, KeyArg<K> key) {
+  if (count == 0) return 0;
+  const auto advance = [&](std::size_t at, std::size_t to) __attribute__((always_inline)) {
+    const bool passes = !KeyTraits<K>::less(key, KeyTraits<K>::view(keys[to - 1]));
+    return __builtin_expect_with_probability(passes, 1, 0.5) ? to : at;
   };
-  std::uint32_t at = 0;
-  if constexpr (std::is_scalar_v<K>) {
-    // The first scan finds the group of 8 keys that contains the result, and the second scans that group. Unlike in a
-    // binary search, the comparisons are independent, so the CPU can overlap them.
-    constexpr std::uint32_t window = 8;
-    if (count >= window) {
-      for (std::uint32_t end = window; end < count; end += window) at += window * passes(end - 1);
-      const std::uint32_t first = at = std::min(at, count - window);
-#pragma GCC unroll 8
-      for (std::uint32_t i = 0; i < window; ++i) at += passes(first + i);
-      return at;
+  const int steps = 63 ^ __builtin_clzll(count);
+  std::size_t at = advance(0, count + 1 - (std::size_t{1} << steps));
+  if constexpr (std::is_scalar_v<K>) {  // Unrolled, a step takes three instructions.
+    // clang-format off
+    switch (steps) {
+      case 6: at = advance(at, at + 32); [[fallthrough]];
+      case 5: at = advance(at, at + 16); [[fallthrough]];
+      case 4: at = advance(at, at + 8); [[fallthrough]];
+      case 3: at = advance(at, at + 4); [[fallthrough]];
+      case 2: at = advance(at, at + 2); [[fallthrough]];
+      case 1: at = advance(at, at + 1); [[fallthrough]];
+      case 0: break;
+      default: __builtin_unreachable();
     }
+    // clang-format on
+  } else {
+    for (std::size_t step = std::size_t{1} << steps; (step /= 2) != 0;) at = advance(at, at + step);
   }
-  for (; count > 1; count -= count / 2) at += count / 2 * passes(at + count / 2 - 1);
-  return count == 0 ? 0 : at + passes(at);
+  return at;
 }
 
 }  // namespace lockstep::detail

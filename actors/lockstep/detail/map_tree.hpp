@@ -40,21 +40,12 @@ class MapTree {
 
   [[nodiscard]] Position find(Key key) const {
     if (size_ == 0) return {};
-    const MapLeaf& leaf = leaf_at(descend(key));
-    leaf.prefetch();
-    for (std::uint64_t matches = match_labels(leaf, label_of(key)); matches != 0; matches &= matches - 1) {
-      const auto index = static_cast<std::uint32_t>(std::countr_zero(matches));
-      if (has_key(leaf.links[index], key)) return position(leaf, index);
-    }
-    if constexpr (!has_bytewise_equality) {
-      const std::uint32_t index = rank(leaf, key);
-      if (index < leaf.count && has_key(leaf.links[index], key)) return position(leaf, index);
-    }
-    return {};
+    const auto [leaf, index] = Arena::is_current_contiguous() ? locate<true>(key) : locate<false>(key);
+    return leaf == nullptr ? Position{} : position(*leaf, static_cast<std::uint32_t>(index));
   }
   [[nodiscard]] Position lower_bound(Key key) const {
     if (size_ == 0) return {};
-    const MapLeaf& leaf = leaf_at(descend(key));
+    const MapLeaf& leaf = descend(key);
     return position_from(leaf, rank(leaf, key));
   }
   [[nodiscard]] Position upper_bound(Key key) const {
@@ -85,11 +76,13 @@ class MapTree {
 
   /// Adds an entry whose key is absent.
   Position insert(Link link) {
-    if (root_.is_null()) root_ = first_ = last_ = allocate_block(sizeof(MapLeaf));
     const Key key = key_of(link);
+    if (root_.is_null())
+      root_ = first_ = last_ = allocate_block(sizeof(MapLeaf), offsetof(MapLeaf, links) + sizeof link);
+    if (size_ == 0 || can_append(key)) return append(link);
     Path path;
-    const Link leaf_link = descend(key, &path);
-    MapLeaf& leaf = leaf_at(leaf_link);
+    MapLeaf& leaf = descend(key, &path);
+    const Link leaf_link = path.depth == 0 ? root_ : path.steps[path.depth - 1].link();
     const std::uint32_t index = rank(leaf, key);
     const Link right = insert_or_split(leaf, index, label_of(key), link, leaf_link == last_);
     ++size_;
@@ -105,10 +98,11 @@ class MapTree {
     const MapLeaf& leaf = leaf_at(last_);
     return leaf.count < MapLeaf::capacity && Traits::less(key_of(leaf.links[leaf.count - 1]), key);
   }
-  void append(Link link) {
+  Position append(Link link) {
     MapLeaf& leaf = leaf_at(last_);
     leaf.insert(leaf.count, label_of(key_of(link)), link);
     ++size_;
+    return position(leaf, leaf.count - 1);
   }
   /// Removes an entry from the tree, but does not free it. The leaf and index cached in `at` must be current, which
   /// checked() ensures.
@@ -116,7 +110,8 @@ class MapTree {
     auto& leaf = const_cast<MapLeaf&>(*at.leaf);
     leaf.erase(at.index);
     --size_;
-    if (leaf.count < MapLeaf::capacity / 4) shrink(key_of(at.link));
+    if (size_ == 0) return Arena::current().free(take().root_, sizeof(MapLeaf), offsetof(MapLeaf, labels));
+    if (leaf.count < MapLeaf::capacity / 4 && first_ != root_) shrink(key_of(at.link));
   }
   /// Frees all nodes, and calls `free_entry(link)` for each entry.
   void free_all(auto free_entry) const noexcept {
@@ -135,9 +130,14 @@ class MapTree {
   // their operator< may ignore some fields, so equivalent keys may have different hashes.
   static constexpr bool has_bytewise_equality = std::is_scalar_v<K> || std::is_same_v<K, String>;
 
+  struct Slot {  // Small enough to be returned in registers.
+    const MapLeaf* leaf = nullptr;
+    std::size_t index = 0;
+  };
   struct Step {
     Inner* parent;
     std::uint32_t child;
+    [[nodiscard]] Link link() const { return parent->links[child]; }
   };
   struct Path {  // The steps from the root to a leaf.
     Step steps[32];
@@ -152,14 +152,15 @@ class MapTree {
   [[nodiscard]] static Key key_of(Link link) { return Traits::view(entry(link).first); }
   [[nodiscard]] static std::uint8_t label_of(Key key) {
     if constexpr (std::is_scalar_v<K>) {  // Fibonacci hashing gives consecutive keys different one-byte labels.
-      return static_cast<std::uint8_t>(static_cast<std::uint64_t>(key) * 0x9E3779B97F4A7C15U >> 56);
+      return static_cast<std::uint8_t>(static_cast<std::uint64_t>(key) * 0x9E3779B97F4A7C15U >> 56 | 1U);
     }
-    return static_cast<std::uint8_t>(Traits::hash(key) >> 56);
+    return static_cast<std::uint8_t>(Traits::hash(key) >> 56 | 1U);
   }
-  [[nodiscard]] static bool has_key(Link link, Key key) {
-    if constexpr (has_bytewise_equality) return key_of(link) == key;
-    return !Traits::less(key_of(link), key) && !Traits::less(key, key_of(link));
+  [[nodiscard]] static bool is_same_key(Key a, Key b) {
+    if constexpr (has_bytewise_equality) return a == b;
+    return !Traits::less(a, b) && !Traits::less(b, a);
   }
+  [[nodiscard]] static bool has_key(Link link, Key key) { return is_same_key(key_of(link), key); }
   /// Counts the keys of a leaf that are < `key`.
   [[nodiscard]] static std::uint32_t rank(const MapLeaf& leaf, Key key) {
     const auto is_before = [&](Link link) { return Traits::less(key_of(link), key); };
@@ -175,17 +176,38 @@ class MapTree {
     return leaf.next.is_null() ? Position{} : position(leaf_at(leaf.next), 0);
   }
 
-  /// Returns the leaf whose range contains `key`.
-  Link descend(Key key, Path* path = nullptr) const {
-    Link link = root_;
-    for (std::uint32_t level = level_of(root_); level != 0; --level) {
-      Inner& node = inner_at(link);
-      if (link != root_) node.prefetch();
-      const std::uint32_t child = count_up_to(node.labels + 1, node.count - 1, key);
-      if (path != nullptr) path->steps[path->depth++] = {&node, child};
-      link = node.links[child];
+  template <bool is_contiguous>
+  [[nodiscard, gnu::always_inline]] static std::byte* bytes_at(Link link) {
+    return is_contiguous ? Arena::current_base() + std::uint64_t{link.units} * 16 : block_at<std::byte>(link);
+  }
+  template <bool is_contiguous>
+  [[nodiscard, gnu::noinline]] Slot locate(Key key) const {
+    const MapLeaf& leaf = descend<is_contiguous>(key);
+    leaf.prefetch();
+    for (std::uint64_t matches = match_labels(leaf, label_of(key)); matches != 0; matches &= matches - 1) {
+      const auto index = static_cast<std::size_t>(__builtin_ctzll(matches));
+      const auto& found = *reinterpret_cast<const Entry*>(bytes_at<is_contiguous>(leaf.links[index]));
+      if (is_same_key(Traits::view(found.first), key)) return {&leaf, index};
     }
-    return link;
+    if constexpr (!has_bytewise_equality) {
+      const std::uint32_t index = rank(leaf, key);
+      if (index < leaf.count && has_key(leaf.links[index], key)) return {&leaf, index};
+    }
+    return {};
+  }
+  /// Returns the leaf whose range contains `key`.
+  template <bool is_contiguous = false>
+  [[gnu::always_inline]] MapLeaf& descend(Key key, Path* path = nullptr) const {
+    std::byte* node = bytes_at<is_contiguous>(root_);
+    for (std::uint32_t level = reinterpret_cast<const std::uint32_t*>(node)[offsetof(MapLeaf, level) / 4];
+         level != 0;) {
+      auto& inner = *reinterpret_cast<Inner*>(node);
+      const std::size_t child = count_up_to(inner.labels + 1, inner.count - 1, key);
+      if (path != nullptr) path->steps[path->depth++] = {&inner, static_cast<std::uint32_t>(child)};
+      node = bytes_at<is_contiguous>(inner.links[child]);
+      if (--level != 0) reinterpret_cast<Inner*>(node)->prefetch();
+    }
+    return *reinterpret_cast<MapLeaf*>(node);
   }
   /// Makes two leaves adjacent. A null link stands for an end of the list.
   void connect(Link left, Link right) {
@@ -231,7 +253,6 @@ class MapTree {
 
   /// Removes empty nodes and merges sparse nodes on the path to `key`.
   [[gnu::noinline]] void shrink(Key key) {
-    if (size_ == 0) return free_block(take().root_, sizeof(MapLeaf));
     Path path;
     descend(key, &path);
     bool removed = path.depth != 0 && remove_if_sparse<MapLeaf>(path.steps[--path.depth]);

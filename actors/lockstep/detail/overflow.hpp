@@ -9,7 +9,6 @@
 
 #include <cstddef>
 #include <cstdint>
-#include <functional>
 #include <memory>
 #include <span>
 #include <vector>
@@ -33,15 +32,6 @@ class Overflow {
   /// Returns the arena offset of `address`, or UINT64_MAX if no block contains the address.
   [[nodiscard, gnu::pure]] std::uint64_t offset_of(const void* address) const noexcept;
 
-  /// Records how much of a large block has been written, so that for_each_written() can skip the rest. Call before each
-  /// write to a block. Addresses outside the blocks are ignored.
-  void note_write(const void* address, std::uint64_t bytes) {
-    if (has_large_block_) [[unlikely]]
-      extend_written(address, bytes);
-  }
-  /// Calls visit(offset, bytes) for ranges that together hold all non-zero bytes. Does not read the unwritten end of a
-  /// large block, so the time does not depend on the space that a container has only reserved.
-  void for_each_written(const std::function<void(std::uint64_t, std::span<const std::byte>)>& visit) const;
   /// Discards all blocks. Keeps the first extent's memory, so that later handlers can add small blocks without
   /// allocating.
   void clear();
@@ -56,13 +46,10 @@ class Overflow {
     std::uint64_t size = 0;
     std::uint64_t offset = 0;  ///< Arena offset of the first byte.
     std::uint64_t used = 0;
-    std::uint64_t written = 0;  ///< Number of leading bytes that may be nonzero.
   };
   void add_extent(std::uint64_t bytes);
-  void extend_written(const void* address, std::uint64_t bytes) noexcept;
 
   std::uint64_t used_bytes_ = 0;
-  bool has_large_block_ = false;
   std::vector<Extent> extents_;
 };
 

@@ -14,6 +14,7 @@
 #include <type_traits>
 
 #include "lockstep/detail/assert.hpp"
+#include "lockstep/detail/units.hpp"
 
 namespace lockstep::detail {
 
@@ -29,8 +30,9 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
  public:
   /// Builds the sample message that write() copies, using `fbb` as scratch space. `fbb` must be empty and have
   /// ForceDefaults set. It is left in that state.
-  ScalarTable(Create create, flatbuffers::FlatBufferBuilder& fbb) {
+  [[gnu::noinline, gnu::cold]] ScalarTable(Create create, flatbuffers::FlatBufferBuilder& fbb) {
     bytes_ = build(create, fbb, image_, Fields{}...);
+    padded_bytes_ = padded_bytes(bytes_);
     find_fields(create, fbb, std::index_sequence_for<Fields...>());
   }
 
@@ -39,8 +41,8 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
   /// Encodes a message at the 16-byte aligned address `to` and zero-pads it to a multiple of 16.
   template <class... Args>
   void write(std::byte* to, const Args&... values) const {
-    for (std::uint32_t at = 0; at < bytes_; at += 16) std::memcpy(to + at, image_.data() + at, 16);
-    const std::uint16_t* offset = offsets_.data();
+    copy_units(to, image_.data(), padded_bytes_);
+    [[maybe_unused]] const std::uint16_t* offset = offsets_.data();
     (put(to + *offset++, static_cast<Fields>(values)), ...);
   }
 
@@ -79,7 +81,7 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
   /// Finds each field's offset by setting only that field and comparing the result with an all-default message.
   template <std::size_t... is>
   void find_fields(Create create, flatbuffers::FlatBufferBuilder& fbb, std::index_sequence<is...>) {
-    const auto find_one = [&]<std::size_t i>(std::integral_constant<std::size_t, i>) {
+    [[maybe_unused]] const auto find_one = [&]<std::size_t i>(std::integral_constant<std::size_t, i>) {
       Image image{};
       build(create, fbb, image, (is == i ? distinct<Fields>() : Fields{})...);
       std::size_t at = 0;
@@ -90,6 +92,7 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
     (find_one(std::integral_constant<std::size_t, is>()), ...);
   }
 
+  std::size_t padded_bytes_ = 0;
   std::uint32_t bytes_ = 0;
   std::array<std::uint16_t, sizeof...(Fields)> offsets_{};
   alignas(16) Image image_{};

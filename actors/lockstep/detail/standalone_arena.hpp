@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// StandaloneArena lets tests use lockstep containers without an executor. It owns an arena's memory, its dirty bits
-/// and its undo log. Containers on this thread allocate from the newest live instance. The arena never moves. Not
-/// thread-safe.
+/// StandaloneArena lets tests use lockstep containers without an executor. It owns an arena's memory, its hash
+/// and its undo log. A step begins at construction and after each commit() or undo(). Containers on this thread
+/// allocate from the newest live instance. The arena never moves. Not thread-safe.
 
 #include <cstdlib>
 #include <cstring>
@@ -30,24 +30,26 @@ class StandaloneArena final : private ArenaOwner {
   StandaloneArena(std::span<const std::byte> image, std::uint64_t capacity_bytes,
                   std::size_t write_budget_bytes = default_budget_bytes)
       : memory_(zeroed_pages(capacity_bytes, image)),
-        log_(write_budget_bytes / sizeof(Unit)),
-        page_marks_(capacity_bytes / page_bytes),
-        barrier_(std::as_writable_bytes(std::span(log_))),
-        arena_(barrier_, *this),
+        page_sums_(capacity_bytes / page_bytes),
+        arena_(write_budget_bytes),
         before_(Arena::set_current(&arena_)) {
     detail::clear_trap();
     if (image.empty()) Arena::format(memory_.get(), capacity_bytes);
-    arena_.attach({{memory_.get(), capacity_bytes}, page_marks_.data()});
+    arena_.attach(*this, {{memory_.get(), capacity_bytes}, &sum_, page_sums_.data()});
+    begin_step();
   }
   ~StandaloneArena() { Arena::set_current(before_); }
   StandaloneArena(const StandaloneArena&) = delete;
   StandaloneArena& operator=(const StandaloneArena&) = delete;
 
   [[nodiscard]] Arena& arena() { return arena_; }
-  [[nodiscard]] WriteBarrier& barrier() { return barrier_; }
-  void commit() { barrier_.commit(); }
+  void commit() {
+    arena_.commit();
+    begin_step();
+  }
   void undo() {
-    barrier_.undo();
+    arena_.undo();
+    begin_step();
     detail::clear_trap();
   }
   /// Makes containers on this thread use this arena, even if another StandaloneArena was created later.
@@ -64,21 +66,13 @@ class StandaloneArena final : private ArenaOwner {
     return rest.empty() || (rest[0] == std::byte{0} && std::memcmp(&rest[0], &rest[0] + 1, rest.size() - 1) == 0);
   }
 
-  /// Returns true if the 64-byte line that holds byte `offset` is dirty.
-  [[nodiscard]] bool is_marked(std::uint64_t offset) const {
-    return (page_marks_[offset / page_bytes].dirty_lines & line_mask(offset, 1)) != 0;
-  }
-  void clear_marks() { page_marks_.assign(page_marks_.size(), {}); }
+  /// Returns the total that the commits have added to the hash of the bytes after the ArenaHeader.
+  [[nodiscard]] HashSum committed_sum() const { return sum_; }
 
  private:
-  void mark_dirty(std::uint32_t, std::uint64_t page, std::uint64_t lines) override {
-    page_marks_[page].dirty_lines |= lines;
-  }
+  void begin_step() { static_cast<void>(arena_.begin_step(0)); }
   ArenaMemory grow(std::uint32_t, std::uint64_t) override { std::abort(); }  // Unreachable: fully preallocated.
 
-  struct alignas(16) Unit {
-    std::byte bytes[16];
-  };
   struct FreePages {
     void operator()(std::byte* pages) const { ::operator delete[](pages, std::align_val_t{page_bytes}); }
   };
@@ -91,9 +85,8 @@ class StandaloneArena final : private ArenaOwner {
   }
 
   Pages memory_;
-  std::vector<Unit> log_;
-  std::vector<PageState> page_marks_;
-  WriteBarrier barrier_;
+  HashSum sum_ = 0;
+  std::vector<HashSum> page_sums_;
   Arena arena_;
   Arena* before_;
 };

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lockstep/detail/state_converter.hpp"
 
+#include "lockstep/detail/effects.hpp"
+
 #include <fmt/format.h>
 
 #include <bit>
@@ -248,7 +250,8 @@ void StateConverter::convert_stream(const Conversion& how, const StateReader& ol
   old.for_each([&](const StateEntry& entry) {
     const StateReader stored(entry.value, walk_);
     const auto event = stored_header<StoredEvent>(stored);
-    log.append(event, reinterpret_cast<const std::byte*>(stored.bytes().data()) + sizeof event, retention);
+    copy_padded(log.append(event, retention),
+                std::as_bytes(std::span(stored.bytes())).subspan(sizeof event, event.length));
     return true;
   });
   if (how.was->kind.starts_with("held") && log.size() != old.size())

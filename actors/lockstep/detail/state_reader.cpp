@@ -43,7 +43,7 @@ StateReader::Kind StateReader::kind_of(const StateType& type) {
       {"string/1", Kind::string},     {"array", Kind::array},
       {"optional/1", Kind::optional}, {"vector/1", Kind::vector},
       {"ring/2", Kind::ring},         {"pool/1", Kind::pool},
-      {"map/2", Kind::map},           {"hash_map/3", Kind::hash_map},
+      {"map/3", Kind::map},           {"hash_map/3", Kind::hash_map},
       {"stream/1", Kind::stream},     {"held_stream/1", Kind::stream},
       {"event/1", Kind::event}};
   for (const auto& [name, kind] : kinds) {

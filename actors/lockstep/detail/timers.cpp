@@ -8,15 +8,11 @@ namespace lockstep {
 
 TimerId ActorTimers::set(std::int64_t deadline_ns, std::int64_t period_ns, std::uint32_t message_type,
                          std::span<const std::byte> payload, std::uint32_t spare_bytes) {
-  arena_.before_write(&header_, sizeof header_);
-  if (header_.free_timer_slot == 0) grow();
+  reserve_slot();
   const std::uint32_t index = header_.free_timer_slot - 1;
   const std::uint32_t length = static_cast<std::uint32_t>(payload.size()) + spare_bytes;
-  const Link bytes = length == 0 ? Link{} : arena_.allocate(length);
-  if (!payload.empty()) {
-    arena_.before_write(arena_.at(bytes), payload.size());
-    std::memcpy(arena_.at(bytes), payload.data(), payload.size());
-  }
+  const Link bytes = length == 0 ? Link{} : arena_.allocate(length, length);
+  if (!payload.empty()) std::memcpy(arena_.at(bytes), payload.data(), payload.size());
   TimerSlot& slot = slots()[index];
   arena_.before_write(&slot, sizeof slot);
   header_.free_timer_slot = slot.next_free;
@@ -57,7 +53,6 @@ bool ActorTimers::cancel(TimerId id) {
   if (!contains(id)) return false;
   const std::uint32_t index = slot_of(id);
   TimerSlot& slot = slots()[index];
-  arena_.before_write(&header_, sizeof header_);
   arena_.before_write(&slot, sizeof slot);
   arena_.free(slot.payload, slot.length);
   slot = {};
@@ -72,10 +67,6 @@ std::optional<DueTimer> ActorTimers::find(TimerId id) const {
   const TimerSlot& slot = slots()[slot_of(id)];
   if (slot.length == 0) return DueTimer{slot.message_type, {}};
   return DueTimer{slot.message_type, {arena_.at(slot.payload), slot.length}};
-}
-
-bool ActorTimers::contains(TimerId id) const {
-  return id != TimerId::none && slot_of(id) < header_.timer_capacity && slots()[slot_of(id)].id == id;
 }
 
 void ActorTimers::grow() {

@@ -5,8 +5,7 @@
 /// allocated separately. Operations are O(1). A TimerId combines a serial number and a slot index, so ids increase in
 /// creation order and a stale id never matches.
 ///
-/// Use it only on the thread that runs the actor: in a handler call or, between handlers, in a FinalStep scope,
-/// which disables undo logging.
+/// Use it only on the thread that runs the actor: in a handler call or, between handlers, in a FinalStep.
 
 #include <cstddef>
 #include <cstdint>
@@ -47,6 +46,10 @@ class ActorTimers {
   /// Reserves `spare_bytes` of zeroed space after the stored payload, for the caller to fill later.
   TimerId set(std::int64_t deadline_ns, std::int64_t period_ns, std::uint32_t message_type,
               std::span<const std::byte> payload, std::uint32_t spare_bytes = 0);
+  /// Ensures that a slot is free, in addition to one for each open call. Throws like set().
+  void reserve_slot() {
+    if (header_.timer_count + header_.open_calls == header_.timer_capacity) grow();
+  }
   /// Changes the deadline of a pending timer.
   void reschedule(TimerId id, std::int64_t deadline_ns);
   /// Records that a due timer fires at `now_ns`. Moves a periodic timer to its first deadline after `now_ns` and
@@ -58,6 +61,10 @@ class ActorTimers {
   void note_skip(TimerId id);
   /// Returns false if the timer is not pending.
   bool cancel(TimerId id);
+  /// Returns true if the timer is pending.
+  [[nodiscard]] bool contains(TimerId id) const {
+    return id != TimerId::none && slot_of(id) < header_.timer_capacity && slots()[slot_of(id)].id == id;
+  }
   /// Returns the timer's message, or nullopt if the timer is not pending.
   [[nodiscard]] std::optional<DueTimer> find(TimerId id) const;
 
@@ -76,7 +83,6 @@ class ActorTimers {
     return static_cast<std::uint32_t>(static_cast<std::uint64_t>(id) & ((1U << slot_bits) - 1));
   }
   [[nodiscard]] TimerSlot* slots() const { return reinterpret_cast<TimerSlot*>(arena_.at(header_.timer_slots)); }
-  [[nodiscard]] bool contains(TimerId id) const;
   void grow();
 
   Arena& arena_;

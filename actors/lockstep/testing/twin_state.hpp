@@ -3,15 +3,17 @@
 
 /// TwinState keeps two copies of an actor's state at different addresses, for randomised container tests. step()
 /// applies a change to both and checks that their bytes are identical. It also checks that undo restores the previous
-/// bytes, and that every changed 64-byte line of the arena is marked dirty. Tests must not allocate in the arena
-/// outside step(). Not thread-safe.
+/// bytes, and that the incrementally maintained hash equals a recomputation from the bytes. Tests must not allocate in
+/// the arena outside step(). Not thread-safe.
 
 #include <doctest/doctest.h>
 
 #include <cstdint>
 #include <memory>
+#include <utility>
 #include <vector>
 
+#include "base/state_digest.hpp"
 #include "lockstep/detail/standalone_arena.hpp"
 
 namespace lockstep::testing {
@@ -25,6 +27,13 @@ struct Op {
 
 [[nodiscard]] inline std::uint64_t allocated_bytes(StandaloneArena& fixture) {
   return std::as_const(fixture.arena()).header().allocated_bytes;
+}
+
+/// Returns the hash of the bytes after the ArenaHeader, minus all that the commits have added to the hash. The result
+/// is 0 for an arena that began empty, and no step may change it.
+[[nodiscard]] inline Digest hash_error(StandaloneArena& fixture) {
+  const std::span<const std::byte> image = fixture.arena().image();
+  return to_digest(image_sum(image) - page_sum(image.first(sizeof(ArenaHeader))) - fixture.committed_sum());
 }
 
 /// Returns true if `action` raises a misuse trap. Clears the trap.
@@ -60,14 +69,13 @@ class TwinState {
   void step(bool keep, Step&& run) {
     for (auto& twin : twins_) {
       State& state = enter(*twin);
-      twin->clear_marks();
       before_.assign(twin->arena().image().begin(), twin->arena().image().end());
       twin->arena().before_write(&state, sizeof state);
       run(state);
-      REQUIRE(twin->barrier().raised() == TrapKind::none);
+      REQUIRE(detail::pending_trap() == TrapKind::none);
       if (keep) {
         twin->commit();
-        require_changes_marked(*twin);
+        REQUIRE(hash_error(*twin) == (twin == twins_[0] ? relocated_hash_ : Digest{}));
       } else {
         twin->undo();
         REQUIRE(twin->has_image(before_));
@@ -80,20 +88,13 @@ class TwinState {
   void relocate() {
     auto moved = std::make_unique<StandaloneArena>(twins_[0]->arena().image(), capacity_bytes_, log_bytes_);
     std::swap(twins_[0], moved);
+    relocated_hash_ = hash_error(*twins_[0]);
   }
 
   /// Returns true if nothing is allocated except the State struct itself.
   [[nodiscard]] bool owns_nothing() const { return allocated_bytes(*twins_[0]) == start_bytes_; }
 
  private:
-  void require_changes_marked(StandaloneArena& twin) {
-    const std::span<const std::byte> image = twin.arena().image();
-    before_.resize(image.size());
-    for (std::size_t at = 0; at < image.size(); at += dirty_line_bytes) {
-      const bool changed = std::memcmp(&image[at], &before_[at], std::min(dirty_line_bytes, image.size() - at)) != 0;
-      if (changed) REQUIRE(twin.is_marked(at));
-    }
-  }
   State& enter(StandaloneArena& twin) {
     twin.use();
     return *reinterpret_cast<State*>(twin.arena().at(Arena::first_block));
@@ -104,6 +105,7 @@ class TwinState {
   std::unique_ptr<StandaloneArena> twins_[2];
   std::vector<std::byte> before_;
   std::uint64_t start_bytes_ = 0;
+  Digest relocated_hash_;  // Hash of the bytes that the first copy started with.
 };
 
 }  // namespace lockstep::testing

@@ -47,7 +47,7 @@ Problem problem_of(const wire::ErrorBody& error) {
     case WireError::window:
       return {problems::keys_full,
               "the actor's shard has no capacity for more Idempotency-Keys from this client; retry later, or raise "
-              "[genesis] idempotency_bytes"};
+              "[genesis] reply_bytes"};
     default:
       return {{problems::unavailable.status, problems::unavailable.code, error.code}, text};
   }

@@ -38,7 +38,7 @@ struct Faults {
     if (fault == "trap" && salt() != 0) throw std::runtime_error("SALT is set");
     if (fault == "write") values[1000] += 1;
     if (fault == "read") cx.reply<Number>(std::as_const(values)[1001]);
-    for (std::uint32_t i = 0; fault == "sweep" && i < 50'000; ++i) values[i] = i == 9 ? salt() : 1;
+    for (std::uint32_t i = 0; fault == "sweep" && i < 50'000; ++i) values[i] = i == 40'009 ? salt() : 1;
   }
   void on(const Number& m, lockstep::Context&) { plain = m.value(); }
 

@@ -16,6 +16,9 @@
 
 namespace lockstep {
 
+/// A sum of 128-bit products; see base/state_digest.hpp.
+__extension__ using HashSum = unsigned __int128;
+
 struct Digest {
   std::uint64_t low = 0;
   std::uint64_t high = 0;

@@ -4,14 +4,17 @@
 #include <iterator>
 #include <random>
 #include <sstream>
+#include <stdexcept>
+#include <string>
 #include <utility>
 
 #include "lockstep/test_kit.hpp"
+#include "replay/inline_replayer.hpp"
 #include "runtime/executor/trap_reporter.hpp"
 #include "runtime/testing/purse.hpp"
 #include "runtime/testing/snapshot_fixture.hpp"
 
-namespace lockstep::call_manager_test {
+namespace lockstep::calls_test {
 
 using namespace testing;
 using namespace std::chrono_literals;
@@ -179,6 +182,71 @@ TEST_CASE("the failure of a call does not overtake earlier answers from the same
   kit.expect<Done>([](const Done& m) { CHECK(m.a() == 123); });
 }
 
+/// Makes calls of random sizes and sets timers, and then uses all the memory that is left. Its answered() throws during
+/// the first second.
+struct Hoarder {
+  static constexpr auto name = "hoarder";
+  static constexpr std::uint64_t arena_bytes = 32768;
+  using Accepts = lockstep::Accepts<Deposit, Withdraw, Alarm>;
+  using Receives = lockstep::Receives<Do>;
+  using Calls = lockstep::Calls<Call<Do, Do, 200>>;
+
+  std::uint64_t calls = 0;
+  std::uint64_t answers = 0;
+
+  void on(const Deposit& m, Context& cx) {
+    ++calls;
+    cx.call<Do>(ref<Hoarder>(2), 0U, m.account(), 0U, std::string(m.account(), 'q'));
+  }
+  void on(const Withdraw& m, Context&) {
+    static_cast<void>(Arena::current().allocate(static_cast<std::uint32_t>(m.account())));
+  }
+  void on(const Alarm&, Context& cx) { cx.after<Alarm>(24h, 0U); }
+  void on(const Do& m, Context& cx) { cx.answer<Do>(0U, 0U, 0U, std::string(m.a() % 100, 'a')); }
+  void answered(const Do& request, const Do& answer, Context& cx) {
+    if (cx.now() < Time(1s)) throw std::runtime_error("injected failure");
+    if (request.text()->str() == std::string(request.a(), 'q') &&
+        answer.text()->str() == std::string(request.a() % 100, 'a'))
+      ++answers;
+  }
+  void failed(const Do&, TrapKind, Context&) {}
+};
+
+TEST_CASE("an actor whose memory is full keeps the outcomes of all its calls if answered() traps") {
+  for (std::uint64_t seed = 1; seed <= 20; ++seed) {
+    CAPTURE(seed);
+    std::mt19937_64 random(seed);
+    const Genesis genesis({.shards = 2, .message_bytes = 8192}, application<Hoarder>().digest());
+    MemoryJournal journal(genesis, 0, 0);
+    MessageBuilder builder(256);
+    const auto add = [&]<class M>(const auto&... fields) {
+      journal.add({.target = ref<Hoarder>(1).address(), .message_type = message_id<M>}, builder.encode<M>(fields...),
+                  0);
+    };
+    for (std::uint64_t i = 0; i < seed; ++i) {
+      add.operator()<Deposit>(random() % (4096U >> random() % 12), 0);
+      if (random() % 2 == 0) add.operator()<Alarm>(0U);
+    }
+    for (std::uint64_t bytes = Hoarder::arena_bytes; bytes >= 16; bytes /= 2) {
+      for (int i = 0; i < 3; ++i) add.operator()<Withdraw>(bytes, 0);
+      for (std::uint64_t i = 0; i < seed % 4; ++i) add.operator()<Alarm>(0U);
+    }
+    InlineReplayer replica(application<Hoarder>(), genesis, {});
+    const auto hoarder = [&] {
+      return *reinterpret_cast<const Hoarder*>(replica.host(0).find(ref<Hoarder>(1).address())->root());
+    };
+    replica.run(journal.batch(0));
+    replica.run(journal.seal(0));
+    CHECK(replica.host(0).traps().count(TrapKind::arena_exhausted) > 0);
+    CHECK(hoarder().calls > 0);
+    CHECK(replica.host(0).stuck_calls() == hoarder().calls);
+    CHECK(replica.host(0).find(ref<Hoarder>(1).address())->arena->image().size() <= Hoarder::arena_bytes);
+    replica.run(journal.seal(2'000'000'000));
+    CHECK(replica.host(0).stuck_calls() == 0);
+    CHECK(hoarder().answers == hoarder().calls);
+  }
+}
+
 constexpr std::uint64_t purses = 8;
 constexpr std::uint64_t payment_batches = 30;
 
@@ -279,4 +347,4 @@ TEST_CASE("calls conserve money under traps, skips, stops, deferral and snapshot
   }
 }
 
-}  // namespace lockstep::call_manager_test
+}  // namespace lockstep::calls_test

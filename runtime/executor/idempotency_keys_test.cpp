@@ -1,51 +1,48 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/idempotency_table.hpp"
-
 #include <doctest/doctest.h>
 
 #include <map>
 #include <string>
 
-#include "lockstep/detail/standalone_arena.hpp"
 #include "replay/inline_replayer.hpp"
+#include "runtime/testing/session_table_fixture.hpp"
 #include "runtime/testing/workload.hpp"
 
-namespace lockstep::idempotency_table_test {
+namespace lockstep::idempotency_keys_test {
 
 using testing::Op;
 
 constexpr std::int64_t window_ns = 1'000'000'000;
-const Genesis limits({.idempotency_window_ms = 1000, .idempotency_bytes = 256U << 10U}, 0);
+constexpr Limits limits{.idempotency_window_ms = 1000, .reply_bytes = 320U << 10U};
 
-struct Keys {
-  Verdict admit(std::uint64_t key, std::uint64_t principal = 1, std::uint64_t fingerprint = 0) {
-    return table.keys().admit({{keyed_bit, key}, ++seq, now_ns, principal, fingerprint, 1}).verdict;
+struct Keys : testing::SessionTableFixture {
+  Keys() : SessionTableFixture(limits) {}
+
+  /// Admits a request in a new batch and, unless it is a duplicate or is rejected, stores a reply for it.
+  Verdict run(std::uint64_t key, Principal principal = 1, std::size_t reply_bytes = 32) {
+    next_batch();
+    return run_in_batch(key, principal, reply_bytes);
   }
-  /// Admits a request and, unless it is a duplicate or is rejected, stores a reply for it.
-  Verdict run(std::uint64_t key, std::uint64_t principal = 1, std::size_t reply_bytes = 32) {
-    const Verdict verdict = admit(key, principal);
-    if (verdict != Verdict::fresh) return verdict;
-    REQUIRE(table.keys().reply({keyed_bit, key}, {.payload = std::vector<std::byte>(reply_bytes)}));
-    REQUIRE(table.keys().take_waiter({keyed_bit, key}).has_value());
+  Verdict run_in_batch(std::uint64_t key, Principal principal, std::size_t reply_bytes) {
+    const Verdict verdict = admit_key(key, principal).verdict;
+    if (verdict == Verdict::fresh)
+      REQUIRE(reply(keyed_bit, key, std::string(reply_bytes, 'x')).value().route == key_route);
     return verdict;
   }
-
-  StandaloneArena arena;
-  SessionTable table{arena.arena(), limits};
-  std::uint64_t seq = 0;
-  std::int64_t now_ns = 0;
 };
 
 TEST_CASE("a key is remembered for exactly its window, or while its request runs") {
   Keys keys;
-  CHECK(keys.admit(1) == Verdict::fresh);
+  CHECK(keys.admit_key(1).verdict == Verdict::fresh);
   CHECK(keys.run(2) == Verdict::fresh);
-  keys.now_ns = window_ns;
-  CHECK(keys.admit(2) == Verdict::replied);
-  CHECK(keys.admit(2, 1, 99) == Verdict::mismatch);
-  ++keys.now_ns;
-  CHECK(keys.admit(1) == Verdict::attached);
-  CHECK(keys.admit(2) == Verdict::fresh);
+  keys.set_time(window_ns);
+  CHECK(keys.run(2) == Verdict::replied);
+  CHECK(keys.admit_key(2, 1, "another message").verdict == Verdict::mismatch);
+  keys.set_time(window_ns + 1);
+  CHECK(keys.admit_key(1).verdict == Verdict::attached);
+  CHECK(keys.admit_key(2).verdict == Verdict::fresh);
+  CHECK(keys.run(1) == Verdict::attached);
+  CHECK(keys.run(2) == Verdict::attached);
 }
 
 TEST_CASE("a full table rejects the new keys of its largest user and forgets none") {
@@ -53,26 +50,40 @@ TEST_CASE("a full table rejects the new keys of its largest user and forgets non
   std::uint64_t count = 0;
   while (keys.run(count) == Verdict::fresh) ++count;
   CHECK(count > 1100);
-  CHECK(keys.arena.arena().image().size() < limits.idempotency_bytes);
+  CHECK(keys.run(count) == Verdict::keys_full);
+  CHECK(keys.table().saved_bytes(0) < limits.reply_bytes);
   CHECK(keys.run(count, 2, 100'000) == Verdict::fresh);
   CHECK(keys.run(count, 2) == Verdict::lost);
-  for (std::uint64_t key = 0; key < count; ++key) REQUIRE(keys.admit(key) == Verdict::replied);
-  keys.now_ns = window_ns;
+  for (std::uint64_t key = 0; key < count; ++key) REQUIRE(keys.run(key) == Verdict::replied);
+  keys.set_time(window_ns);
   for (std::uint64_t key = count + 1; key < 5 * count; ++key) {
-    keys.now_ns += window_ns / 1000;
+    keys.set_time(keys.now_ns() + window_ns / 1000);
     REQUIRE(keys.run(key) == Verdict::fresh);
   }
-  CHECK(keys.arena.arena().image().size() < limits.idempotency_bytes);
+  CHECK(keys.table().saved_bytes(0) < limits.reply_bytes);
+}
+
+TEST_CASE("a principal that floods a single batch leaves room for the keys and replies of others") {
+  for (const std::size_t reply_bytes : {32U, 4096U, 5000U}) {
+    CAPTURE(reply_bytes);
+    Keys keys;
+    std::uint64_t count = 0;
+    while (keys.run_in_batch(count, 1, reply_bytes) == Verdict::fresh) ++count;
+    CHECK(keys.run(count, 2, reply_bytes) == Verdict::fresh);
+    CHECK(keys.run(count, 2) == Verdict::replied);
+  }
 }
 
 TEST_CASE("a restored table still completes its running requests") {
   Keys keys;
   keys.run(1);
-  keys.admit(2);
-  StandaloneArena copy(keys.arena.copy_image(), StandaloneArena::default_capacity_bytes);
-  SessionTable restored(copy.arena(), limits);
-  CHECK(restored.take_waiting() == RequestKey{keyed_bit, 2});
-  CHECK_FALSE(restored.take_waiting().has_value());
+  keys.admit_key(2);
+  testing::SessionTableFixture restored(limits, keys.save());
+  CHECK(restored.table().running() == 1);
+  CHECK_FALSE(restored.reply(keyed_bit, 1, "second"));
+  CHECK(restored.reply(keyed_bit, 2, "first"));
+  CHECK(restored.table().running() == 0);
+  CHECK(restored.text_of(restored.admit_key(2)) == "first");
 }
 
 /// Returns the single response that each connection receives.
@@ -118,4 +129,4 @@ TEST_CASE("every attempt gets the first outcome, including those that arrive whi
   CHECK(responses(journal, 3) == received);
 }
 
-}  // namespace lockstep::idempotency_table_test
+}  // namespace lockstep::idempotency_keys_test

@@ -11,7 +11,7 @@
 #include "replay/inline_replayer.hpp"
 #include "runtime/testing/session_workload.hpp"
 
-namespace lockstep::session_manager_test {
+namespace lockstep::sessions_test {
 
 using namespace testing;
 using wire::WireError;
@@ -187,16 +187,19 @@ TEST_CASE("retries of a running request wait across batches and share one reply"
   CHECK(one.run.received[0].replies == 2);
 }
 
-TEST_CASE("an unanswered request stays pending until all actor messages have been delivered") {
+TEST_CASE("a request stays pending only until its own actor messages have been delivered") {
   Fixture one;
   one.add(1, Op::pass, 1, 14, 5);
   one.add(2, Op::whisper, 1, 0, 0, 1);
   one.seal();
-  CHECK(one.run.received.empty());
+  REQUIRE(one.run.received.size() == 1);
+  CHECK(one.run.received[0].request == 2);
+  CHECK(one.run.received[0].outcome == Outcome::no_reply);
   one.seal();
   CHECK(one.run.received.empty());
   one.seal();
-  CHECK(one.run.received.size() == 2);
+  REQUIRE(one.run.received.size() == 1);
+  CHECK(one.run.received[0].outcome == Outcome::reply);
   CHECK(one.run.replica.next_due_ns() == NextDue::nothing_due);
 }
 
@@ -296,6 +299,24 @@ TEST_CASE("a reply that does not fit the cache is sent once and its request neve
   CHECK(one.handled(1) == request + 2);
 }
 
+TEST_CASE("a corrupt stored reply is never sent, and changes the hash of a cluster member") {
+  for (const bool is_member : {false, true}) {
+    Fixture one;
+    one.submit(1, Op::reply);
+    const Digest before = one.run.replica.end().root;
+    for (const auto& executor : one.run.replica.all_executors()) {
+      executor->scrubber().start(is_member);
+      for (StoredReply* const stored : executor->sessions().find(one.session)->replies)
+        (stored->length > StoredReply::inline_bytes ? stored->chunks->data[9] : stored->payload[9]) ^= std::byte{1};
+    }
+    const Response retry = one.submit(1, Op::reply);
+    CHECK(retry.is(WireError::reply_lost));
+    CHECK(retry.payload.empty());
+    CHECK((one.run.replica.end().root != before) == is_member);
+    CHECK(one.handled(1) == 3);
+  }
+}
+
 TEST_CASE("session state, effects and replies are independent of the executor count") {
   for (std::uint64_t seed = 1; seed <= 12; ++seed) {
     CAPTURE(seed);
@@ -351,4 +372,4 @@ TEST_CASE("all retries of a request get the same reply on any connection") {
   }
 }
 
-}  // namespace lockstep::session_manager_test
+}  // namespace lockstep::sessions_test

@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/detail/undo_log.hpp"
+
+#include <algorithm>
+#include <bit>
+#include <utility>
+
+#include "lockstep/detail/assert.hpp"
+
+namespace lockstep {
+
+UndoLog::UndoLog(std::size_t budget_bytes) : budget_bytes_(budget_bytes) {
+  LOCKSTEP_ASSERT(budget_bytes >= min_budget_bytes, "the undo log must have at least 4 KiB");
+  replace_buffer(budget_bytes);
+}
+
+bool UndoLog::save(const std::byte* base, std::uint64_t begin, std::uint64_t end) {
+  const std::uint64_t last = (end - 1) / 16;
+  std::uint64_t zeros_end = 0;  // End of the entry of zeros that this call appended last, in units.
+  for (std::uint64_t unit = begin / 16; unit <= last; unit = (unit | 63U) + 1) {
+    std::uint64_t& saved = bitmap_[unit / 64];
+    const std::uint64_t range = (std::uint64_t{2} << std::min(last, unit | 63U) % 64) - (std::uint64_t{1} << unit % 64);
+    while (const std::uint64_t missing = range & ~saved) {
+      const std::uint64_t run = missing & ~(missing + (missing & -missing));  // The lowest run of set bits.
+      const auto skipped = static_cast<std::uint64_t>(std::countr_zero(run));
+      const std::uint64_t first = unit / 64 * 64 + skipped;
+      const auto bytes = static_cast<std::uint32_t>(16 * (static_cast<std::uint64_t>(std::bit_width(run)) - skipped));
+      // Like try_save(), accept an exact entry regardless of charge().
+      if (saves_chunks() && !make_room(sizeof(Entry) + (base == nullptr ? 0 : bytes))) return false;
+      saved |= run;
+      if (base != nullptr) {
+        append(base + 16 * first, first, bytes);
+      } else if (std::exchange(zeros_end, first + bytes / 16) == first) {
+        reinterpret_cast<Entry*>(top_ - sizeof(Entry))->length += bytes;
+      } else {
+        ::new (top_) Entry{static_cast<std::uint32_t>(first), bytes | Entry::zeros_flag};
+        top_ += sizeof(Entry);
+        has_zeros_ = true;
+      }
+    }
+  }
+  return true;
+}
+
+bool UndoLog::charge(std::size_t bytes) {
+  if (!make_room(bytes)) return false;
+  charged_bytes_ += bytes;
+  return true;
+}
+
+inline bool UndoLog::make_room(std::size_t bytes) {
+  if (used_bytes() + bytes <= buffer_bytes_) return true;
+  if (is_unlimited_) replace_buffer(2 * buffer_bytes_);
+  return is_unlimited_;
+}
+
+void UndoLog::set_unlimited(bool is_unlimited) {
+  is_unlimited_ = is_unlimited;
+  if (buffer_bytes_ != budget_bytes_) replace_buffer(budget_bytes_);
+}
+
+[[gnu::noinline]] void UndoLog::replace_buffer(std::size_t bytes) {
+  auto buffer = std::make_unique_for_overwrite<std::byte[]>(bytes);
+  entries_ = buffer.get() + root().size();
+  top_ = std::ranges::copy(contents(), buffer.get()).out;
+  exact_end_ = buffer.get() + budget_bytes_ / 8;
+  buffer_ = std::move(buffer);
+  buffer_bytes_ = bytes;
+}
+
+void UndoLog::forget_zeros(const Entry& entry) {
+  has_zeros_ = false;
+  const std::uint64_t last = (entry.offset() + entry.bytes() - 1) / span_bytes;
+  for (std::uint64_t word = entry.offset() / span_bytes; word <= last; ++word) bitmap_[word] = 0;
+}
+
+void UndoLog::grow_bitmap(std::uint64_t bytes) {
+  // The bitmap is all zeros here, so there is nothing to copy.
+  bitmap_.clear();
+  bitmap_.resize((bytes + bytes / 8) / span_bytes + 1);
+  covered_bytes_ = bitmap_.size() * span_bytes;
+}
+
+}  // namespace lockstep

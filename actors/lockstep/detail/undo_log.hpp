@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// UndoLog holds the old contents of everything that one handler overwrites in its actor's arena. Rollback copies them
+/// back. A commit compares them with the new contents to update the state hash. A cluster member also copies them to
+/// its divergence evidence.
+///
+///     | old ActorHeader and actor struct | Entry, old units | Entry, old units | Entry of zeros | ...
+///
+/// A unit is 16 aligned bytes. A bitmap of the saved units ensures that each is saved once, so the entries never
+/// overlap. An entry with old units lies within one 1 KiB span of the arena, which is one word of the bitmap.
+///
+/// The first eighth of the log holds exactly the units that were written. After that, whole 512-byte chunks are saved,
+/// so the log cannot grow much larger than the arena.
+///
+/// All replicas must agree on whether a handler overflows the log. The space used therefore depends only on the
+/// handler's writes, and the budget is the same on every replica. Not thread-safe.
+
+#include <array>
+#include <cstddef>
+#include <cstdint>
+#include <cstring>
+#include <memory>
+#include <span>
+#include <vector>
+
+#include "lockstep/detail/units.hpp"
+
+namespace lockstep {
+
+class UndoLog {
+ public:
+  static constexpr std::size_t min_budget_bytes = 4096;
+  static constexpr std::uint64_t span_bytes = 1024;
+
+  struct Entry {
+    static constexpr std::uint32_t zeros_flag = 1;
+
+    std::uint32_t first;   ///< Offset in the arena, in units.
+    std::uint32_t length;  ///< Size in bytes. With zeros_flag, the units held only zeros and are not stored.
+
+    [[nodiscard]] bool is_zeros() const { return (length & zeros_flag) != 0; }
+    [[nodiscard]] std::uint64_t offset() const { return std::uint64_t{first} * 16; }
+    [[nodiscard]] std::uint64_t bytes() const { return length & ~zeros_flag; }
+    [[nodiscard]] const std::byte* old() const { return reinterpret_cast<const std::byte*>(this + 1); }
+    /// Returns the space that the entry takes in the log.
+    [[nodiscard]] std::size_t size() const { return sizeof(Entry) + (is_zeros() ? 0 : bytes()); }
+  };
+  static_assert(sizeof(Entry) == 8);
+
+  /// `budget_bytes` must be at least min_budget_bytes. Only the used part of the log takes physical memory.
+  explicit UndoLog(std::size_t budget_bytes);
+
+  /// Prepares the log for an arena of `bytes`.
+  void cover(std::uint64_t bytes) {
+    if (bytes > covered_bytes_) [[unlikely]]
+      grow_bitmap(bytes);
+  }
+  /// Saves the ActorHeader and actor struct in the empty log. Returns false if they do not fit.
+  [[nodiscard]] bool save_root(std::span<const std::byte> root) {
+    if (root.size() > budget_bytes_) return false;
+    entries_ = top_ = buffer_.get() + root.size();
+    std::memcpy(buffer_.get(), root.data(), root.size());
+    return true;
+  }
+
+  /// Saves `count` units at `units`, which is unit number `first` of the arena. Returns false, without a change, if
+  /// save() must be called instead.
+  [[nodiscard, gnu::always_inline]] bool try_save(const void* units, std::uint64_t first, std::size_t count) {
+    if (count - 1 > 63 - first % 64 || top_ >= exact_end_) return false;
+    const std::uint64_t bits =
+        (__builtin_constant_p(count) ? (std::uint64_t{2} << (count - 1)) - 1 : low_bits[count - 1]) << first % 64;
+    std::uint64_t& saved = bitmap_[first / 64];
+    if ((saved & bits) != 0) return (bits & ~saved) == 0;
+    saved |= bits;
+    append(static_cast<const std::byte*>(units), first, 16 * count);
+    return true;
+  }
+  /// Saves the units of [begin, end) that are not saved yet. Pass a null `base` if they hold only zeros. Returns false
+  /// if the log is full.
+  [[nodiscard]] bool save(const std::byte* base, std::uint64_t begin, std::uint64_t end);
+  /// Returns true if the caller of save() must widen its range to whole chunks of chunk_bytes.
+  [[nodiscard]] bool saves_chunks() const { return top_ >= exact_end_; }
+  static constexpr std::uint64_t chunk_bytes = 512;
+
+  /// Counts memory that is kept elsewhere against the budget. Returns false if the log is full.
+  [[nodiscard]] bool charge(std::size_t bytes);
+  /// While `is_unlimited`, the log grows instead of filling up. Call only while the log is empty.
+  void set_unlimited(bool is_unlimited);
+
+  [[nodiscard]] std::size_t used_bytes() const { return contents().size() + charged_bytes_; }
+  [[nodiscard]] std::size_t budget_bytes() const { return budget_bytes_; }
+  [[nodiscard]] std::span<const std::byte> contents() const { return {buffer_.get(), top_}; }
+  /// Returns what save_root() saved.
+  [[nodiscard]] std::span<const std::byte> root() const { return {buffer_.get(), entries_}; }
+  [[nodiscard]] bool has_entries() const { return top_ != entries_; }
+  [[nodiscard]] bool has_zeros() const { return has_zeros_; }
+  [[nodiscard]] const Entry* first_entry() const { return reinterpret_cast<const Entry*>(entries_); }
+  [[nodiscard]] const Entry* end_entry() const { return reinterpret_cast<const Entry*>(top_); }
+  template <class Visit>
+  void for_each(Visit&& visit) const {
+    for (const std::byte* at = entries_; at != top_; at += reinterpret_cast<const Entry*>(at)->size())
+      visit(*reinterpret_cast<const Entry*>(at));
+  }
+
+  /// To empty the log, call forget() for each entry and then clear().
+  void forget(const Entry& entry) { bitmap_[entry.first / 64] = 0; }
+  void forget_zeros(const Entry& entry);
+  void clear() { entries_ = top_ = buffer_.get(); }
+  /// Gives back what charge() has taken.
+  void refund() { charged_bytes_ = 0; }
+
+ private:
+  /// Element i has its lowest i + 1 bits set.
+  static constexpr auto low_bits = [] {
+    std::array<std::uint64_t, 64> masks{};
+    for (std::size_t i = 0; i < masks.size(); ++i) masks[i] = (std::uint64_t{2} << i) - 1;
+    return masks;
+  }();
+
+  [[gnu::always_inline]] void append(const std::byte* units, std::uint64_t first, std::size_t bytes) {
+    std::byte* const entry = top_;
+    top_ = entry + sizeof(Entry) + bytes;
+    ::new (entry) Entry{static_cast<std::uint32_t>(first), static_cast<std::uint32_t>(bytes)};
+    copy_units(entry + sizeof(Entry), units, bytes);
+  }
+  [[nodiscard]] bool make_room(std::size_t bytes);
+  void replace_buffer(std::size_t bytes);
+  void grow_bitmap(std::uint64_t bytes);
+
+  std::byte* top_ = nullptr;
+  std::byte* exact_end_ = nullptr;  // An entry that starts below this address has the exact range, and always fits.
+  std::byte* entries_ = nullptr;
+  std::vector<std::uint64_t> bitmap_;
+  std::uint64_t covered_bytes_ = 0;
+  std::unique_ptr<std::byte[]> buffer_;
+  std::size_t buffer_bytes_ = 0;
+  std::size_t budget_bytes_;
+  std::size_t charged_bytes_ = 0;
+  bool is_unlimited_ = false;
+  bool has_zeros_ = false;
+};
+
+}  // namespace lockstep

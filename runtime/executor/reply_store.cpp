@@ -1,0 +1,118 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/executor/reply_store.hpp"
+
+#include <algorithm>
+#include <bit>
+
+#include "runtime/core/frames.hpp"
+#include "runtime/core/placement.hpp"
+
+namespace lockstep {
+namespace {
+
+constexpr std::size_t chunks_per_list = 512;
+/// An executor keeps up to this many free chunks for itself.
+constexpr std::size_t max_kept_chunks = 8192;
+
+}  // namespace
+
+SharedReplyStore::SharedReplyStore(std::uint32_t executors, std::uint32_t max_lead) : histories_(executors) {
+  for (History& history : histories_) {
+    history.usages.resize(std::bit_ceil(std::size_t{max_lead} + 2));
+    history.count.publish(1);
+  }
+}
+
+ReplyStore::ReplyStore(const Limits& limits, SharedReplyStore& shared, std::uint32_t executor)
+    : shares_(limits.shards), shared_(shared), history_(shared.histories_[executor]), is_active_(limits.shards) {
+  for (const Pool pool : {small, large}) {
+    const std::uint64_t pool_bytes = limits.reply_bytes / 4 * (pool == small ? 3 : 1);
+    own_bytes_[pool] = pool_bytes / 4 / limits.shards;
+    lendable_bytes_[pool] = pool_bytes - own_bytes_[pool] * limits.shards;
+  }
+}
+
+void ReplyStore::end_batch(std::uint64_t running) {
+  // Return the chunks first. Otherwise an executor that borrows the freed memory could allocate new chunks for it.
+  while (free_count_ > max_kept_chunks) return_list();
+  history_.usages[++batches_ & (history_.usages.size() - 1)] = measure(running);
+  history_.count.publish(batches_ + 1);
+  offer_.reset();
+}
+
+void ReplyStore::resume(std::uint64_t running) {
+  may_have_borrowed_ = true;
+  history_.usages[batches_ & (history_.usages.size() - 1)] = measure(running);
+}
+
+SharedReplyStore::Usage ReplyStore::measure(std::uint64_t running) {
+  SharedReplyStore::Usage usage{.running = running};
+  if (!may_have_borrowed_) return usage;
+  for (Share& share : shares_) {
+    for (const Pool pool : {small, large}) {
+      share.borrowed_bytes[pool] = share.used_bytes[pool] - std::min(share.used_bytes[pool], own_bytes_[pool]);
+      usage.borrowed_bytes[pool] += share.borrowed_bytes[pool];
+    }
+  }
+  may_have_borrowed_ = usage.borrowed_bytes[small] + usage.borrowed_bytes[large] != 0;
+  return usage;
+}
+
+ReplyStore::Room ReplyStore::borrow(Pool pool, std::uint32_t shard, std::uint64_t bytes, std::uint64_t held_bytes) {
+  if (!offer_ && !(offer_ = compute_offer())) return Room::unknown;
+  may_have_borrowed_ = true;
+  const std::uint64_t limit = limit_bytes(pool, shard);
+  if (used_bytes(pool, shard) + bytes > limit) return Room::no;
+  // A shard cannot know what the others have taken in this batch, so it assumes that they have as much left as it has.
+  const std::uint64_t free_bytes = (limit - used_bytes(pool, shard)) * offer_->active_shards;
+  const bool is_fair = free_bytes > lendable_bytes_[pool] / 4 || held_bytes <= 4 * free_bytes / shares_.size();
+  return is_fair ? Room::yes : Room::no;
+}
+
+std::uint64_t ReplyStore::limit_bytes(Pool pool, std::uint32_t shard) const {
+  return own_bytes_[pool] + shares_[shard].borrowed_bytes[pool] + offer_.value().share_bytes[pool];
+}
+
+std::optional<ReplyStore::Offer> ReplyStore::compute_offer() {
+  std::array<std::uint64_t, 2> free_bytes = lendable_bytes_;
+  std::uint64_t active = 0;
+  for (const SharedReplyStore::History& history : shared_.histories_) {
+    if (history.count.read() <= batches_) return std::nullopt;
+    const SharedReplyStore::Usage& usage = history.usages[batches_ & (history.usages.size() - 1)];
+    for (const Pool pool : {small, large}) free_bytes[pool] -= std::min(free_bytes[pool], usage.borrowed_bytes[pool]);
+    active += usage.running;
+  }
+  is_active_.assign(shares_.size(), false);
+  for (RecordCursor records(batch_.payload); const std::optional<RecordView> record = records.next();) {
+    const RecordHeader& header = *record->header;
+    if (header.kind != RecordKind::message || !is_durable(header.session)) continue;
+    const Home home = home_of({header.actor_type, 0, header.key}, static_cast<std::uint32_t>(shares_.size()));
+    active += is_active_[home.shard] ? 0U : 1U;
+    is_active_[home.shard] = true;
+  }
+  active = std::clamp<std::uint64_t>(active, 1, shares_.size());
+  return Offer{active, {free_bytes[small] / active, free_bytes[large] / active}};
+}
+
+void ReplyStore::take_list() {
+  const std::lock_guard lock(shared_.mutex_);
+  if (shared_.free_lists_.empty()) {
+    auto& block = shared_.blocks_.emplace_back(std::make_unique_for_overwrite<ReplyChunk[]>(chunks_per_list));
+    for (std::size_t i = chunks_per_list; i-- != 0;) free(&block[i]);
+    return;
+  }
+  free_ = shared_.free_lists_.back();
+  free_count_ = chunks_per_list;
+  shared_.free_lists_.pop_back();
+}
+
+void ReplyStore::return_list() {
+  ReplyChunk* last = free_;
+  for (std::size_t i = 1; i < chunks_per_list; ++i) last = last->next;
+  free_count_ -= chunks_per_list;
+  ReplyChunk* const list = std::exchange(free_, std::exchange(last->next, nullptr));
+  const std::lock_guard lock(shared_.mutex_);
+  shared_.free_lists_.push_back(list);
+}
+
+}  // namespace lockstep

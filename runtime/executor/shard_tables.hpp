@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A shard's *tables* are its replicated state outside the actors. They are never rolled back, so they are kept in
+/// plain memory. A snapshot stores them as one image per shard, in a form that does not depend on the executors:
+///
+///     | TablesHeader | deferred Envelopes | SavedSessions | SavedReply, payload | SavedReply, payload | ...
+///
+/// Shard 0 stores all sessions, in ascending order. The replies of sessions follow, by session and request. The replies
+/// of idempotency keys come last, in the order in which they expire. Each part is a multiple of 16 bytes. Integers are
+/// little-endian.
+
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <vector>
+
+#include "lockstep/detail/effects.hpp"
+#include "runtime/executor/actor_messages.hpp"
+
+namespace lockstep {
+
+struct TablesHeader {
+  static constexpr std::uint32_t current_version = 1;
+
+  std::uint32_t version = current_version;
+  std::uint32_t sessions = 0;
+  std::uint64_t deferred_bytes = 0;
+};
+static_assert(sizeof(TablesHeader) == 16);
+
+struct SavedSession {
+  std::uint64_t number = 0;
+  std::uint64_t secret = 0;
+  std::uint64_t route = 0;            ///< Connection that receives replies (see frames.hpp).
+  std::int64_t last_activity_ns = 0;  ///< Timestamp of the session's last record.
+  std::uint64_t ack_below = 0;        ///< The client has acknowledged all lower request numbers.
+  std::uint64_t zero = 0;
+};
+static_assert(sizeof(SavedSession) == 48 && offsetof(SavedSession, ack_below) == 32);
+
+enum class RequestState : std::uint8_t {
+  running,  ///< The request was accepted and has no reply yet.
+  replied,  ///< The reply is stored.
+  lost,     ///< The reply was sent, but did not fit or was evicted.
+};
+
+/// Describes the first use of an idempotency key.
+struct KeyUse {
+  std::int64_t time_ns = 0;
+  std::uint64_t principal = 0;
+  std::uint64_t fingerprint = 0;  ///< The hash of the message.
+};
+
+struct SavedReply {
+  std::uint64_t session = 0;
+  std::uint64_t request = 0;
+  KeyUse key = {};            ///< Zero for a request of a session.
+  std::uint64_t route = 0;    ///< For a running request of a session, the connection on which it last arrived.
+  std::uint16_t waiters = 0;  ///< The number of times that it arrived there.
+  RequestState state = RequestState::running;
+  std::uint8_t zero[13] = {};
+  EffectHeader reply = {};  ///< Followed by its payload.
+
+  [[nodiscard]] std::size_t size() const { return offsetof(SavedReply, reply) + reply.size(); }
+};
+static_assert(sizeof(SavedReply) == 96 && offsetof(SavedReply, route) == 40 && offsetof(SavedReply, reply) == 64);
+
+/// The tables of one shard, as a snapshot stores them.
+struct SavedTables {
+  std::vector<std::byte> image;
+  std::uint64_t digest = 0;  ///< The tables' part of the shard's state hash.
+};
+
+/// A view of an image whose sizes have been checked.
+struct TablesView {
+  /// `image` is untrusted and 16-byte aligned. Returns nullopt if it is malformed or has another version.
+  [[nodiscard]] static std::optional<TablesView> of(std::span<const std::byte> image) {
+    if (image.size() < sizeof(TablesHeader)) return std::nullopt;
+    const auto& header = *reinterpret_cast<const TablesHeader*>(image.data());
+    image = image.subspan(sizeof header);
+    const std::size_t session_bytes = header.sessions * sizeof(SavedSession);
+    if (header.version != TablesHeader::current_version || header.deferred_bytes > image.size() ||
+        session_bytes > image.size() - header.deferred_bytes)
+      return std::nullopt;
+    const TablesView view{
+        {image.first(header.deferred_bytes)},
+        {reinterpret_cast<const SavedSession*>(image.data() + header.deferred_bytes), header.sessions},
+        {image.subspan(header.deferred_bytes + session_bytes)}};
+    return are_whole(view.deferred) && are_whole(view.replies) ? std::optional(view) : std::nullopt;
+  }
+
+  PackedItems<Envelope> deferred;
+  std::span<const SavedSession> sessions;
+  PackedItems<SavedReply> replies;
+
+ private:
+  template <class Item>
+  [[nodiscard]] static bool are_whole(PackedItems<Item> items) {
+    for (; !items.rest.empty(); ++items)
+      if (items.rest.size() < sizeof(Item) || items.rest.size() < (*items).size()) return false;
+    return true;
+  }
+};
+
+}  // namespace lockstep

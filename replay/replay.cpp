@@ -3,11 +3,13 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <chrono>
 #include <memory>
 #include <thread>
 #include <vector>
 
+#include "base/affinity.hpp"
 #include "runtime/core/runner.hpp"
 
 namespace lockstep {
@@ -66,15 +68,23 @@ class Feed {
   bool at_end_;
 };
 
-/// Runs the executors on dedicated threads or on the calling thread.
+/// Runs the executors on the calling thread, on threads of their own, or on both.
 class ExecutorThreads {
  public:
   ExecutorThreads(Execution& execution, Clock& clock, bool own_threads) : execution_(execution) {
-    if (!own_threads) return;
-    for (std::uint32_t i = 0; i < execution.executors(); ++i)
-      runners_.push_back(
-          std::make_unique<Runner>(RunnerOptions{.name = fmt::format("executor-{}", i), .spin_ns = 20'000}, clock,
-                                   nullptr, std::vector<Agent*>{&execution.agent(i)}));
+    // Executors wait for each other in every batch, so a thread without a core would stall all of them. The calling
+    // thread therefore takes a share unless a core is left for it.
+    const std::size_t cores = own_threads ? std::max<std::size_t>(affinity_cpus().size(), 1) : 1;
+    std::vector<std::vector<Agent*>> shares(std::min<std::size_t>(cores, execution.executors()));
+    for (std::uint32_t i = 0; i < execution.executors(); ++i) shares[i % shares.size()].push_back(&execution.agent(i));
+    if (shares.size() == cores) {
+      own_agents_ = std::move(shares.back());
+      shares.pop_back();
+    }
+    for (const std::vector<Agent*>& agents : shares)
+      runners_.push_back(std::make_unique<Runner>(
+          RunnerOptions{.name = fmt::format("executor-{}", runners_.size()), .spin_ns = spin_ns}, clock, nullptr,
+          agents));
     Runner::connect_peers(runners_);
     for (auto& runner : runners_) runner->start();
   }
@@ -83,15 +93,15 @@ class ExecutorThreads {
   ExecutorThreads(const ExecutorThreads&) = delete;
   ExecutorThreads& operator=(const ExecutorThreads&) = delete;
 
-  /// Lets the executors make progress: runs them on this thread, or wakes them if they have their own threads. In the
-  /// second case, this thread then yields or sleeps, unless it has just queued new batches (`fed`). `last` is the
-  /// newest queued batch.
+  /// Runs this thread's executors and wakes the others. If there was nothing to do and no new batch was queued (`fed`),
+  /// this thread then yields or sleeps. `last` is the newest queued batch.
   void poll_once(bool fed, const BatchHeader& last) {
-    if (runners_.empty())
-      for (std::uint32_t i = 0; i < execution_.executors(); ++i) execution_.agent(i).do_work({});
+    bool has_worked = fed || runners_.empty();
+    for (Agent* const agent : own_agents_) has_worked |= agent->do_work({}) != 0;
     for (auto& runner : runners_) runner->notify();
-    idle_polls_ = fed || runners_.empty() ? 0 : idle_polls_ + 1;
+    idle_polls_ = has_worked ? 0 : idle_polls_ + 1;
     if (idle_polls_ == 0) return;
+    if (!own_agents_.empty() && idle_polls_ < executor_polls_before_sleep) return std::this_thread::yield();
     const std::uint64_t queued_records = (last.index - execution_.pool().executed_by_all()) * last.record_count;
     // Sleep only if the queued batches will probably keep the executors busy for the whole sleep: the batches are
     // large, or this thread has already waited for many polls.
@@ -109,15 +119,18 @@ class ExecutorThreads {
   }
 
  private:
+  static constexpr std::int64_t spin_ns = 500'000;  // Longer than an executor usually waits for the others.
   static constexpr std::uint64_t polls_before_sleep = 64;
+  static constexpr std::uint64_t executor_polls_before_sleep = 4096;  // Applies if this thread runs executors.
   static constexpr std::chrono::microseconds idle_sleep{200};
   // The feeding thread may sleep once this many records per executor are queued. They take longer than idle_sleep to
   // execute, so the executors do not run out of work.
   static constexpr std::uint64_t records_per_sleep = 1500;
 
   Execution& execution_;
+  std::vector<Agent*> own_agents_;  // The executors that run on the calling thread.
   std::vector<std::unique_ptr<Runner>> runners_;
-  std::uint64_t idle_polls_ = 0;  // Consecutive polls that fed no batch to the threads.
+  std::uint64_t idle_polls_ = 0;  // Consecutive polls without work.
 };
 
 Result<void> take_checkpoints(Execution& execution, const ReplaySettings& options, ReplayResult& run) {

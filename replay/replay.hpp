@@ -20,7 +20,7 @@
 namespace lockstep {
 
 struct ReplaySettings {
-  bool own_threads = true;                ///< If true, each executor gets a thread; otherwise all run on the caller's.
+  bool own_threads = true;                ///< If false, the executors run on the caller's thread.
   JournalPosition from;                   ///< Start position; zero means before batch 1.
   std::uint64_t last_index = UINT64_MAX;  ///< Stop after this batch, usually the commit index.
   std::uint32_t perimeters = 0;           ///< Number of client I/O threads. Replay discards the replies sent to them.

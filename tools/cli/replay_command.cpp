@@ -216,7 +216,7 @@ void add_replay(cli::Command parent, const Application& application) {
     command.text("--to", &options->to, "Stop after the batch that contains this sequence number or timestamp");
     command.integer("--executors", &options->replay.replayer.executors,
                     "Number of executors (default: up to 4 for a long journal); does not affect the result", 1, 64);
-    command.choice("--threads", &options->threads, "Use a thread per executor (dedicated) or a single thread (one)",
+    command.choice("--threads", &options->threads, "Use up to one thread per core (dedicated) or a single thread (one)",
                    {"dedicated", "one"});
     if (verify) add_verify_options(command, *options);
     command.text("--log", &options->replay.log_file, "Append cx.log() output to this file");

@@ -9,6 +9,7 @@
 #include "journal/format/directory.hpp"
 #include "journal/write/append_record.hpp"
 #include "replay/release/activation_snapshot.hpp"
+#include "replay/replay.hpp"
 #include "replay/stored_manifest.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
@@ -65,8 +66,11 @@ class OfflineUpgrader {
                               "members with their current release and run `upgrade --admin ADDRESS`",
                               data_, state.replica_id));
     const std::optional<Genesis> current = newest_genesis(disk_, data_);
-    if (!current)
+    if (!current) {
+      if (const auto first = read_genesis(disk_, data_); !first && first.error().code == ErrorCode::incompatible)
+        return std::unexpected(first.error());
       return fail(ErrorCode::incomplete, data_ + ": the journal is empty or unreadable; run `journal verify`");
+    }
     if (config_.seed != 0 && config_.seed != current->cluster_seed)
       return fail(ErrorCode::incompatible, "an upgrade cannot change [genesis] seed; remove the key");
     const auto last = LOCKSTEP_TRY(read_activation(disk_, data_, end_.index));

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <random>
 
+#include "base/host_limits.hpp"
 #include "base/log.hpp"
 #include "journal/repair/repair.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
@@ -158,6 +159,12 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   options.before_changes = [&](bool has_gaps) { return check_before_recovery(env, has_gaps, releases, preflight); };
   Recovered journal = LOCKSTEP_TRY(recover_journal(env.disk(), options));
   derive_sizes(env.config, preflight.genesis, env.application.schema().size());
+  // A snapshot copies the stored replies. All members share the limit, so one node cannot lower it.
+  if (const std::uint64_t bytes = preflight.genesis.reply_bytes; 2 * bytes > host_limits().memory_bytes)
+    log(LogLevel::warning, "host",
+        "clients can exhaust this node's {} MiB of memory, because stored replies can need twice [genesis] reply_bytes "
+        "({} MiB); add memory, or lower reply_bytes in a new journal or with an upgrade",
+        host_limits().memory_bytes >> 20, bytes >> 20);
   if (member != nullptr) member->set_hash_secret(preflight.genesis.hash_secret);
   const bool was_fenced = preflight.fence.has_value();
   if (journal.gaps.empty() && !preflight.replay_start)

@@ -47,6 +47,7 @@ def rlimits():
         crowd = [Redis(node.port("resp")) for _ in range(300)]
         run(program, "snapshot", "take", node.addresses["admin"])
         assert "max_connections is lowered from 4096 to 64" in node.log_text(), node.log_text()
+        assert memory[0] not in limits or "can need twice [genesis] reply_bytes" in node.log_text(), node.log_text()
         crowd.clear()
         node.stop()
     for limit, advice in (("--nofile=40", "ulimit -n"), ("--fsize=1000000", "ulimit -f")):

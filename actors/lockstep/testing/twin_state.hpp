@@ -53,7 +53,7 @@ class TwinState {
   explicit TwinState(std::uint64_t capacity_bytes = std::uint64_t{1} << 22, std::size_t log_bytes = 1U << 22U)
       : capacity_bytes_(capacity_bytes), log_bytes_(log_bytes) {
     for (auto& twin : twins_) {
-      twin = std::make_unique<StandaloneArena>(capacity_bytes_, log_bytes_);
+      twin = make_arena(capacity_bytes_, log_bytes_);
       twin->use();
       REQUIRE(twin->arena().allocate(sizeof(State)) == Arena::first_block);
       ::new (static_cast<void*>(twin->arena().at(Arena::first_block))) State{};
@@ -86,7 +86,7 @@ class TwinState {
 
   /// Moves the first of the two copies of the state to a new memory address.
   void relocate() {
-    auto moved = std::make_unique<StandaloneArena>(twins_[0]->arena().image(), capacity_bytes_, log_bytes_);
+    auto moved = make_arena(twins_[0]->arena().image(), capacity_bytes_, log_bytes_);
     std::swap(twins_[0], moved);
     relocated_hash_ = hash_error(*twins_[0]);
   }
@@ -95,6 +95,12 @@ class TwinState {
   [[nodiscard]] bool owns_nothing() const { return allocated_bytes(*twins_[0]) == start_bytes_; }
 
  private:
+  /// A StandaloneArena makes its predecessor current again when it is destroyed. These arenas outlive each other in any
+  /// order, so they must have no predecessor.
+  static std::unique_ptr<StandaloneArena> make_arena(const auto&... arguments) {
+    Arena::set_current(nullptr);
+    return std::make_unique<StandaloneArena>(arguments...);
+  }
   State& enter(StandaloneArena& twin) {
     twin.use();
     return *reinterpret_cast<State*>(twin.arena().at(Arena::first_block));

@@ -52,6 +52,17 @@ void operator delete(void* memory, std::size_t, std::align_val_t) noexcept {
   release(memory);
 }
 
+// The standard library's array forms call the functions above, but those of AddressSanitizer do not.
+void* operator new[](std::size_t bytes) {
+  return operator new(bytes);
+}
+void operator delete[](void* memory) noexcept {
+  release(memory);
+}
+void operator delete[](void* memory, std::size_t) noexcept {
+  release(memory);
+}
+
 namespace lockstep {
 
 HeapCount heap_count() {

@@ -4,6 +4,7 @@
 # The probe needs only the cross compiler's libraries: fmt, xxHash and FlatBuffers are used as headers only.
 # usage: aarch64.sh BUILD
 set -euo pipefail
+shopt -s extglob
 build=$(readlink -f "${1:?usage: aarch64.sh BUILD}")
 cd "$(dirname "$(readlink -f "$0")")/../.."
 [[ $(uname -m) == x86_64 ]] || { echo "skipped: the host is not x86-64"; exit 77; }
@@ -23,9 +24,12 @@ unit() {
 
 unit actors actors/lockstep/{application,context,manifest,state_descriptor}.cpp actors/lockstep/detail/*.cpp
 unit journal base/*.cpp journal/{disk,format,read}/*.cpp journal/snapshot/snapshots.cpp
-unit runtime runtime/{core,executor,memory}/*.cpp replay/replay.cpp tests/determinism/{no_symbolizer,replay_probe}.cpp
+# executor.cpp inlines all that it can see, which takes very long if that includes the code of fmt's callers.
+unit executor runtime/executor/executor.cpp
+unit runtime runtime/{core,memory}/*.cpp runtime/executor/!(executor).cpp \
+  replay/replay.cpp tests/determinism/{no_symbolizer,replay_probe}.cpp
 # Unused functions refer to sources that were not compiled, so the linker must discard them.
-aarch64-linux-gnu-g++ -pthread -Wl,--gc-sections "$cross"/{actors,journal,runtime}.o -o "$probe.aarch64"
+aarch64-linux-gnu-g++ -pthread -Wl,--gc-sections "$cross"/{actors,journal,executor,runtime}.o -o "$probe.aarch64"
 
 printf '#!/bin/sh\nexec qemu-aarch64 -L /usr/aarch64-linux-gnu "$0.aarch64" "$@"\n' >"$probe"
 chmod +x "$probe"

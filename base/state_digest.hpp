@@ -29,8 +29,9 @@
 
 namespace lockstep {
 
-/// Version of the hash definition above and of the layout of an arena. The journal's first record stores this number.
-inline constexpr std::uint32_t state_hash_version = 3;
+/// Version of the hash definition above, of the layout of an arena and of the assignment of actors to shards. The
+/// journal's first record stores this number.
+inline constexpr std::uint32_t state_hash_version = 4;
 inline constexpr std::size_t state_page_bytes = 4096;
 
 /// Adds or subtracts the halves separately, modulo 2^64.
@@ -66,29 +67,6 @@ inline constexpr auto nh_keys = [] {
   const auto* const words = static_cast<const Word*>(unit);
   const auto* const keys = static_cast<const Word*>(key_pair);
   return HashSum{words[0] + keys[0]} * (words[1] + keys[1]);
-}
-
-/// Adds to `sum` the terms of `bytes` at `now`, and subtracts those of `bytes` at `old`. `bytes` is a positive multiple
-/// of 16. Every commit runs this loop. g++ 12 needs 24 instructions for each unit, and the assembly code needs 16.
-[[gnu::always_inline]] inline void replace_terms(Digest& sum, const std::byte* old, const std::byte* now,
-                                                 const std::byte* keys, std::size_t bytes) {
-#ifdef __x86_64__
-  asm("1: mov -16(%[now],%[at]), %%rax; add -16(%[keys],%[at]), %%rax\n"
-      "   mov -8(%[now],%[at]), %%rdx;  add -8(%[keys],%[at]), %%rdx\n"
-      "   mul %%rdx; add %%rax, %[low]; adc %%rdx, %[high]\n"
-      "   mov -16(%[old],%[at]), %%rax; add -16(%[keys],%[at]), %%rax\n"
-      "   mov -8(%[old],%[at]), %%rdx;  add -8(%[keys],%[at]), %%rdx\n"
-      "   mul %%rdx; sub %%rax, %[low]; sbb %%rdx, %[high]\n"
-      "   sub $16, %[at]; jnz 1b"
-      : [low] "+&r"(sum.low), [high] "+&r"(sum.high), [at] "+&r"(bytes)
-      : [old] "r"(old), [now] "r"(now), [keys] "r"(keys)
-      : "rax", "rdx", "cc", "memory");
-#else
-  HashSum total = HashSum{sum.high} << 64U | sum.low;
-  for (std::size_t at = 0; at != bytes; at += 16)
-    total += nh_product(now + at, keys + at) - nh_product(old + at, keys + at);
-  sum = {static_cast<std::uint64_t>(total), static_cast<std::uint64_t>(total >> 64U)};
-#endif
 }
 
 /// Returns the weight of a page: an output of the generator wyrand, made odd. Page 0 has the weight 1.

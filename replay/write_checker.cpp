@@ -77,7 +77,7 @@ WriteChecker::WriteChecker(ActorHost& host, std::optional<UntrackedWrite> watche
 
 void WriteChecker::before(const Actor& actor, const Handler& handler, const Delivery& delivery) {
   Arena& arena = *actor.arena;
-  arena.reserve_guard(sizeof(ArenaHeader) + class_bytes(size_class(first_block_bytes(*actor.type))));
+  arena.reserve_guard(sizeof(ArenaHeader) + class_bytes(size_class(actor.type->first_block_bytes())));
   actor_ = &actor;
   tracked_ = arena.image().size() <= compared_bytes_per_invocation ? &small_actor_ : &large_actors_[actor.address];
   if (tracked_ == &small_actor_ || tracked_->handler == nullptr) {
@@ -108,7 +108,7 @@ void WriteChecker::begin_user_code() {
   owner_.clear();
   owner_may_change_ = false;
   if (tracked_->handler->is_query()) return;
-  tracked_->shadow.declare(0, sizeof(ArenaHeader) + first_block_bytes(*actor_->type));
+  tracked_->shadow.declare(0, sizeof(ArenaHeader) + actor_->type->first_block_bytes());
   owner_lookups_left_ = is_watched() && watched_->seq == tracked_->seq ? max_owner_lookups : 0;
   look_up_owner();
 }

@@ -195,7 +195,7 @@ struct Unchecked {
     const CurrentArena current = host.enter_thread();
     const Delivery request{
         .target = address, .message_type = message_id<Do>, .payload = builder.encode<Do>(throws, 0U, 0U, what)};
-    return trap_of(host.deliver<false>({.id = {1, 0, 1}}, request, host.shard_of(address)));
+    return trap_of(host.deliver<Path::general>({.id = {1, 0, 1}}, request, host.shard_of(address)));
   }
   TrapKind look(std::uint32_t what) {
     return host.reply({.target = address, .message_type = message_id<Look>, .payload = builder.encode<Look>(what)})

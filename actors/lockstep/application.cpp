@@ -27,17 +27,25 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
     }
   }
   std::size_t handlers = 0;
-  for (const ActorType& actor : actors) handlers += actor.handlers.size();
+  for (const ActorType& actor : actors) handlers += actor.handlers.size() + actor.calls.size();
   table_.resize(std::bit_ceil(4 * handlers + 2));
   mask_ = table_.size() - 1;
   for (const ActorType& actor : actors) {
     has_sends_ = has_sends_ || !actor.sends.empty() || !actor.calls.empty();
+    const auto add_route = [&](std::uint32_t message_type) -> Route& {
+      auto& added = const_cast<Route&>(route(actor.id, message_type));
+      added.ids = ids_of(actor.id, message_type);
+      added.type = &actor;
+      added.type_index = static_cast<std::uint32_t>(&actor - actors.data());
+      added.first_block_bytes = actor.first_block_bytes();
+      return added;
+    };
     for (const Handler& handler : actor.handlers) {
-      const std::uint64_t ids = ids_of(actor.id, handler.message_type);
-      std::size_t at = slot(ids);
-      while (table_[at].handler != nullptr) at = (at + 1) & mask_;
-      table_[at] = {ids, &actor, &handler};
+      Route& added = add_route(handler.message_type);
+      added.handler = &handler;
+      added.handles[0] = handler.handle;
     }
+    for (const CallType& call : actor.calls) add_route(call.request_type).handles[1] = call.outcome.handle;
   }
 }
 

@@ -39,17 +39,22 @@ class Application {
     }
     return nullptr;
   }
-  /// An actor type and its handler for one message type.
+  /// What an actor type does with one message type.
   struct Route {
     std::uint64_t ids = 0;  ///< The ids of both types, or 0.
     const ActorType* type = nullptr;
     const Handler* handler = nullptr;
+    /// Handler::handle for the message, and for the outcome of a call that sent it. Either may be null.
+    decltype(Handler::handle) handles[2] = {};
+    std::uint32_t type_index = 0;         ///< The position of `type` in actors().
+    std::uint32_t first_block_bytes = 0;  ///< That of `type`.
   };
-  /// Returns a route without a handler if the actor type has none for the message type.
+  /// Returns an empty route if the actor type neither handles the message type nor sends it in calls.
   [[nodiscard]] const Route& route(std::uint32_t actor_type, std::uint32_t message_type) const {
     const std::uint64_t ids = ids_of(actor_type, message_type);
-    std::size_t at = slot(ids);
-    while (table_[at].ids != ids && table_[at].handler != nullptr) at = (at + 1) & mask_;
+    std::size_t at = (actor_type ^ message_type) & mask_;  // The ids are already hashes of names.
+    while (table_[at].ids != ids && table_[at].type != nullptr) [[unlikely]]
+      at = (at + 1) & mask_;
     return table_[at];
   }
   /// Returns the actor type's handler for a message type, or null if there is none.
@@ -76,8 +81,6 @@ class Application {
   [[nodiscard]] static std::uint64_t ids_of(std::uint32_t actor_type, std::uint32_t message_type) {
     return std::uint64_t{actor_type} << 32U | message_type;
   }
-  /// The ids are already hashes of names.
-  [[nodiscard]] std::size_t slot(std::uint64_t ids) const { return (ids ^ ids >> 32U) & mask_; }
 
   std::span<const ActorType> actors_;
   std::vector<Route> table_;

@@ -33,6 +33,7 @@ using Time = std::chrono::sys_time<std::chrono::nanoseconds>;
 using Duration = std::chrono::nanoseconds;
 
 struct ActorType;
+class Application;
 
 namespace detail {
 
@@ -49,8 +50,8 @@ consteval bool check_received() {
 
 class Context {
  public:
-  Context(Arena& arena, EffectStage& stage, std::uint64_t cluster_seed)
-      : arena_(arena), stage_(stage), cluster_seed_(cluster_seed) {}
+  Context(const Application& application, Arena& arena, EffectStage& stage, std::uint64_t cluster_seed)
+      : application_(application), arena_(arena), stage_(stage), cluster_seed_(cluster_seed) {}
   Context(const Context&) = delete;
   Context& operator=(const Context&) = delete;
 
@@ -135,7 +136,8 @@ class Context {
   /// the handler succeeds. Traps with TrapKind::stream_full if a HeldStream is full or the event exceeds the stream's
   /// capacity.
   template <Message E, bool is_held, std::uint32_t capacity_bytes, class... Events, class... Args>
-  StreamPosition publish(BasicStream<is_held, capacity_bytes, Events...>& stream, const Args&... fields) {
+  [[gnu::always_inline]] StreamPosition publish(BasicStream<is_held, capacity_bytes, Events...>& stream,
+                                                const Args&... fields) {
     static_assert(detail::is_one_of<E, Events...>,
                   "lockstep: the stream does not list this event type; add it to the stream's template arguments");
     const auto place = [&](std::size_t bytes) __attribute__((always_inline)) {
@@ -180,7 +182,10 @@ class Context {
   /// message in a later batch can create a new actor at the address. The journal keeps the actor's past requests. When
   /// the handler returns, it traps with `open_calls` if this actor still awaits the result of a call(), and with
   /// `held_events` if a HeldStream is not empty.
-  void stop() { header_->stopped = 1; }
+  void stop() {
+    header_->stopped = 1;
+    stage_.note_stop();
+  }
 
   /// Writes a line, prefixed with the sequence number and actor, to the file set by `[log] actor_file` or replay's
   /// --log. Without such a file, `args` are evaluated but not formatted. Lines are truncated to max_log_line_bytes.
@@ -223,6 +228,7 @@ class Context {
   ActorHeader* header_ = nullptr;
   std::uint64_t draws_ = 0;
   bool owes_answer_ = false;  // The message is a call, and the handler has not answered it.
+  const Application& application_;
   Arena& arena_;
   EffectStage& stage_;
   std::uint64_t cluster_seed_;

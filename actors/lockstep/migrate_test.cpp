@@ -127,7 +127,7 @@ TEST_CASE("migrated containers behave as if they had always held the new type") 
 
 TEST_CASE("every compiler migrates to the same bytes") {
   migrated<Containers<Narrow>, Containers<Wide>>(Containers<Narrow>::change, [](Containers<Wide>&) {
-    CHECK(xxh3_64(Arena::current().image()) == 13532070335206659315U);
+    CHECK(xxh3_64(Arena::current().image()) == 6495408183009081220U);
   });
 }
 

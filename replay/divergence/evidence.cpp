@@ -21,8 +21,10 @@ namespace {
 bool is_well_formed(const EvidencePart& part) {
   const std::size_t bytes = part.data().size();
   switch (part.kind()) {
-    case EvidencePart::Kind::step:  // for_each_write() checks it.
-      return true;
+    case EvidencePart::Kind::step:  // for_each_write() checks the rest.
+      return bytes >= unused_step_bytes;
+    case EvidencePart::Kind::write:
+      return bytes % 32 == 0;
     case EvidencePart::Kind::fill:
     case EvidencePart::Kind::effect:
       return bytes % 16 == 0;
@@ -60,13 +62,14 @@ bool is_well_formed(const EvidenceRecord& record) {
 bool for_each_write(const EvidenceRecord& record, const WriteVisitor& visit) {
   for (const EvidencePart& part : record.parts()) {
     if (part.kind() == EvidencePart::Kind::fill) visit(part.offset(), nullptr, part.data());
+    if (part.kind() == EvidencePart::Kind::write)
+      visit(part.offset(), part.data().data(), part.data().subspan(part.data().size() / 2));
     if (part.kind() != EvidencePart::Kind::step) continue;
-    const auto step = std::bit_cast<EvidenceStep>(part.at);
-    if (step.effect_bytes % 16 != 0 || step.effect_bytes > part.data().size()) return false;
-    const std::span<const std::byte> data = part.data().subspan(step.effect_bytes);
+    const std::uint64_t struct_bytes = part.offset();
+    const std::span<const std::byte> data = part.data().subspan(unused_step_bytes);
     const auto entry_at = [&](std::size_t at) { return *reinterpret_cast<const UndoLog::Entry*>(&data[at]); };
-    std::size_t old_bytes = step.struct_bytes;
-    std::size_t new_bytes = step.struct_bytes;
+    std::size_t old_bytes = struct_bytes;
+    std::size_t new_bytes = struct_bytes;
     while (new_bytes % 16 == 0 && old_bytes + new_bytes < data.size()) {
       new_bytes += entry_at(old_bytes).length;
       old_bytes += sizeof(UndoLog::Entry) + entry_at(old_bytes).length;
@@ -77,8 +80,8 @@ bool for_each_write(const EvidenceRecord& record, const WriteVisitor& visit) {
       visit(offset, data.data() + old_at, now.first(bytes));
       now = now.subspan(bytes);
     };
-    visit_next(unrecorded_prefix_bytes, 0, step.struct_bytes);
-    for (std::size_t at = step.struct_bytes; at != old_bytes; at += entry_at(at).size())
+    visit_next(unrecorded_prefix_bytes, 0, struct_bytes);
+    for (std::size_t at = struct_bytes; at != old_bytes; at += entry_at(at).size())
       visit_next(entry_at(at).offset(), at + sizeof(UndoLog::Entry), entry_at(at).length);
   }
   return true;
@@ -87,10 +90,8 @@ bool for_each_write(const EvidenceRecord& record, const WriteVisitor& visit) {
 std::vector<std::span<const std::byte>> recorded_effects(const EvidenceRecord& record) {
   std::vector<std::span<const std::byte>> effects;
   for (const EvidencePart& part : record.parts()) {
-    const bool is_step = part.kind() == EvidencePart::Kind::step;
-    if (!is_step && part.kind() != EvidencePart::Kind::effect) continue;
-    auto rest = is_step ? part.data().first(std::bit_cast<EvidenceStep>(part.at).effect_bytes) : part.data();
-    for (; rest.size() >= sizeof(EffectHeader); rest = rest.subspan(effects.back().size()))
+    if (part.kind() != EvidencePart::Kind::effect) continue;
+    for (auto rest = part.data(); rest.size() >= sizeof(EffectHeader); rest = rest.subspan(effects.back().size()))
       effects.push_back(rest.first(std::min(rest.size(), reinterpret_cast<const EffectHeader*>(rest.data())->size())));
   }
   return effects;

@@ -12,12 +12,12 @@ namespace lockstep::evidence_test {
 
 Evidence example() {
   struct {
-    EvidenceRecord record{.bytes = 128,
+    EvidenceRecord record{.bytes = 152,
                           .info = {.id = {7, 2, 1}, .key = 3, .cause_seq = 19, .actor_type = 5, .message_type = 6}};
-    EvidencePart step{.at = std::bit_cast<std::uint32_t>(EvidenceStep{.effect_bytes = 32, .struct_bytes = 16}),
-                      .bytes_and_kind = 64 << 8};
+    EvidencePart step{.at = 1, .bytes_and_kind = 48 << 8};
+    std::uint64_t unused_old_and_new[6] = {0, 0, 50, 0, 51, 0};
+    EvidencePart effects{.bytes_and_kind = 32 << 8 | std::to_underlying(EvidencePart::Kind::effect)};
     EffectHeader effect{.message_type = 8};
-    std::uint64_t old_and_new[4] = {50, 0, 51, 0};
   } const invocation;
   const RecordedEvidence rings[] = {
       {.chunks = {std::as_bytes(std::span(&invocation, 1))}, .first_batch = 4, .last_batch = 8},

@@ -129,7 +129,7 @@ Result<Inspector::Json> Inspector::image() {
   // gdb learns that the arena has grown only at the handler's next write, so its copy can lack the newest blocks. Those
   // blocks are still zero, so pad the copy with zeros.
   const auto& header = *reinterpret_cast<const ArenaHeader*>(image_.data());
-  arena_bytes_ = std::min(header.high_water_bytes, header.capacity_bytes);
+  arena_bytes_ = std::min(header.high_water_bytes, header.capacity_bytes());
   image_.resize(arena_bytes_);
   return Json(arena_bytes_);
 }

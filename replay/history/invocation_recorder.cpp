@@ -20,7 +20,7 @@ std::uint64_t digest_writes(const Actor& actor, std::vector<WrittenRange>& write
   std::ranges::sort(writes, {}, &WrittenRange::offset);
   std::uint64_t digest = 0;
   std::uint64_t begin = 0;
-  std::uint64_t end = sizeof(ArenaHeader) + first_block_bytes(*actor.type);
+  std::uint64_t end = sizeof(ArenaHeader) + actor.type->first_block_bytes();
   for (const WrittenRange& range : writes) {
     if (range.offset > end) {
       digest = xxh3_64(image.subspan(begin, end - begin), digest + begin);

@@ -77,7 +77,7 @@ inline constexpr std::uint64_t keyed_bit = std::uint64_t{1} << 62;
 /// bits of the session id. is_durable() is true for such an id, although no journal record opens or closes a session
 /// for it.
 [[nodiscard]] constexpr bool is_keyed(std::uint64_t session) {
-  return session / keyed_bit == 1;
+  return static_cast<std::int64_t>(session) >= static_cast<std::int64_t>(keyed_bit);
 }
 
 /// Builds the id of a session that lasts for one connection; the id also identifies the connection. Bits 40-62 hold the

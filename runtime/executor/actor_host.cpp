@@ -41,14 +41,14 @@ void require_stoppable(const Actor& actor) {
 }  // namespace
 
 ActorHost::ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index,
-                     std::uint32_t executors, InvocationMonitor& monitor)
+                     std::uint32_t executors, InvocationMonitor::Options monitor)
     : application_(application),
-      monitor_(monitor),
+      monitor_(application, std::move(monitor)),
       genesis_(genesis),
       environment_(genesis.hash_secret),
       arena_(genesis.handler_write_bytes),
       stage_(genesis),
-      context_(arena_, stage_, genesis.cluster_seed),
+      context_(application, arena_, stage_, genesis.cluster_seed),
       shards_(genesis.shards),
       scratch_(UINT64_MAX, genesis.hash_secret) {
   for (std::uint32_t number = 0; number < genesis.shards; ++number) {
@@ -61,64 +61,60 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
 
 // Handlers.
 
-template <bool is_observed>
+template <Path path>
 std::span<const std::byte> ActorHost::deliver(const InvocationInfo& info, const Delivery& delivery, Shard& shard) {
   stage_.begin();
   monitor_.enter(info);
-  const TrapKind trap = monitor_.is_skipped(info.id) ? TrapKind::skipped : run<is_observed>(delivery, shard);
+  const bool is_skipped = path == Path::general && monitor_.is_skipped(info.id);
+  const TrapKind trap = is_skipped ? TrapKind::skipped : run<path>(delivery, shard);
   monitor_.leave();
   if (trap != TrapKind::none) [[unlikely]]
     stage_failure(delivery, shard, trap);
   return stage_.staged();
 }
 
-template <bool is_observed>
+template <Path path>
 [[gnu::always_inline]] inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
-  const ActorType* type = nullptr;
-  const Handler* handler = nullptr;
-  if (delivery.is_outcome()) {
-    type = application_.actor(delivery.target.type);
-    handler = &type->find_call(delivery.message_type)->outcome;
-  } else {
-    const Application::Route& route = application_.route(delivery.target.type, delivery.message_type);
-    if (route.handler == nullptr || route.handler->is_query()) return TrapKind::no_handler;
-    type = route.type;
-    handler = route.handler;
-  }
+  const Application::Route& route = application_.route(delivery.target.type, delivery.message_type);
+  const bool is_outcome = path != Path::request && delivery.is_outcome();
+  if (route.handles[is_outcome ? 1 : 0] == nullptr) return TrapKind::no_handler;
   std::uint32_t index = shard.memory.find(delivery.target);
   if (index == ShardMemory::none) [[unlikely]] {
-    if (const TrapKind trap = create(delivery, shard, *type, *handler); trap != TrapKind::none) return trap;
+    if (const TrapKind trap = create(delivery, shard, route); trap != TrapKind::none) return trap;
     index = shard.memory.arena_count() - 1;
   }
-  const std::uint32_t root_bytes = first_block_bytes(*type);
+  const std::uint32_t root_bytes = route.first_block_bytes;
   shard.memory.open(index, root_bytes);
   shard.memory.attach(arena_, index);
   actor_.address = delivery.target;
-  actor_.type = type;
+  actor_.type = route.type;
   if (header().stopped != 0) return TrapKind::no_actor;  // The actor stopped earlier in this batch.
 
-  if constexpr (is_observed) observer_->before(actor_, *handler, delivery);
+  const bool is_observed = path == Path::general && observer_ != nullptr;
+  if (is_observed)
+    observer_->before(actor_, is_outcome ? route.type->find_call(delivery.message_type)->outcome : *route.handler,
+                      delivery);
   const TrapKind trap = traps_.guard([&] {
     if (!arena_.begin_step(root_bytes)) [[unlikely]]
       detail::trap(TrapKind::write_budget, "handler_write_bytes", genesis_.handler_write_bytes);
-    call_handler<is_observed>(*type, *handler, delivery);
+    call_handler<path>(route, delivery);
   });
-  if constexpr (is_observed) observer_->after(trap, stage_.staged());
+  if (is_observed) observer_->after(trap, stage_.staged());
   if (trap != TrapKind::none) [[unlikely]] {
     if (recorder_ != nullptr) recorder_->record_trap(monitor_.current(), trap);
     arena_.undo();
-    if constexpr (is_observed) observer_->settled();
+    if (is_observed) observer_->settled();
     if (actor_.is_new()) discard_new_actor(shard);
     return trap;
   }
-  if (recorder_ != nullptr) recorder_->record(monitor_.current(), arena_, stage_.staged());
   const bool has_used_allocator = arena_.has_used_allocator();
-  arena_.commit();
-  if constexpr (is_observed) observer_->settled();
-  metrics_.of(*type).messages_total.add();
-  if (has_used_allocator) metrics_.update(actor_, ArenaUse(arena_.old_header()));
-  if (header().stopped != 0 || !stage_.timers().empty() || publishers_.is_used() || delivery.role == MessageRole::retry)
-      [[unlikely]]
+  recorder_ == nullptr ? arena_.commit() : recorder_->commit(monitor_.current(), arena_, stage_);
+  if (is_observed) observer_->settled();
+  ActorTypeMetrics& metrics = metrics_.at(route.type_index);
+  metrics.messages_total.add();
+  if (has_used_allocator) metrics.update(actor_, arena_.old_header(), arena_.header());
+  if (stage_.has_stopped() || !stage_.timers().empty() || publishers_.is_used() ||
+      (path == Path::general && delivery.role == MessageRole::retry)) [[unlikely]]
     note_changes(delivery);
   return TrapKind::none;
 }
@@ -129,15 +125,16 @@ template <bool is_observed>
   --actor_count_;
 }
 
-[[gnu::noinline]] TrapKind ActorHost::create(const Delivery& delivery, Shard& shard, const ActorType& type,
-                                             const Handler& handler) {
-  if (!handler.keys.contains(delivery.target.key)) return TrapKind::invalid_key;
-  if (!handler.creates) return TrapKind::no_actor;
-  if (Arena::initial_bytes(first_block_bytes(type)) > type.arena_bytes) {
+[[gnu::noinline]] TrapKind ActorHost::create(const Delivery& delivery, Shard& shard, const Application::Route& route) {
+  const ActorType& type = *route.type;
+  if (delivery.is_outcome()) return TrapKind::no_actor;
+  if (!route.handler->keys.contains(delivery.target.key)) return TrapKind::invalid_key;
+  if (!route.handler->creates) return TrapKind::no_actor;
+  if (Arena::initial_bytes(type.first_block_bytes()) > type.arena_bytes) {
     detail::note_trap(TrapKind::arena_exhausted, "arena_bytes", type.arena_bytes);
     return TrapKind::arena_exhausted;
   }
-  const std::uint32_t index = shard.memory.create(delivery.target, type.arena_bytes, first_block_bytes(type));
+  const std::uint32_t index = shard.memory.create(delivery.target, type.arena_bytes, type.first_block_bytes());
   if (index == ShardMemory::none) {
     detail::note_trap(TrapKind::shard_full, "shard_memory_bytes", genesis_.shard_memory_bytes);
     return TrapKind::shard_full;
@@ -151,27 +148,33 @@ template <bool is_observed>
   return TrapKind::none;
 }
 
-template <bool is_observed>
-[[gnu::always_inline]] inline void ActorHost::call_handler(const ActorType& type, const Handler& handler,
-                                                           const Delivery& delivery) {
+template <Path path>
+[[gnu::always_inline]] inline void ActorHost::call_handler(const Application::Route& route, const Delivery& delivery) {
+  constexpr bool is_request = path == Path::request;
   ActorHeader& header = this->header();
   header.last_now_ns = std::max(header.last_now_ns, delivery.stamp_ns);
   arena_.reserve_capacity(std::uint64_t{header.reserved_units} * 16);
-  context_.begin(delivery, type, header);
-  context_.owes_answer_ = delivery.role == MessageRole::call;
+  context_.begin(delivery, *route.type, header);
+  context_.owes_answer_ = !is_request && delivery.role == MessageRole::call;
   if (header.invocations++ == 0) [[unlikely]]
     start_actor();
   const std::byte* message = delivery.payload.data();
-  if (delivery.is_outcome()) {
+  auto handle = route.handles[0];
+  if (!is_request && delivery.is_outcome()) {
+    handle = route.handles[1];
     ActorCalls calls(arena_, header);
-    delivery.is_timer() ? calls.remove(delivery.timer) : calls.close(delivery);
+    if (path == Path::general && delivery.is_timer()) {
+      calls.remove(delivery.timer);
+    } else {
+      calls.close(delivery);
+    }
     message = reinterpret_cast<const std::byte*>(&delivery);
   }
-  if constexpr (is_observed) observer_->prepare_stack();
+  if (path == Path::general && observer_ != nullptr) observer_->prepare_stack();
   environment_.reset();
-  handler.handle(reinterpret_cast<std::byte*>(&header + 1), message, context_);
+  handle(reinterpret_cast<std::byte*>(&header + 1), message, context_);
   arena_.check_outgrown();
-  if (context_.owes_answer_ || header.stopped != 0 || delivery.is_runaway) [[unlikely]]
+  if (stage_.has_stopped() || (!is_request && (context_.owes_answer_ || delivery.is_runaway))) [[unlikely]]
     check_limits(delivery);
 }
 
@@ -270,24 +273,26 @@ template <class Change>
 void ActorHost::change_actor(Shard& shard, std::uint32_t index, Change&& change) {
   actor_.address = shard.memory.owner_of(index);
   actor_.type = application_.actor(actor_.address.type);
-  shard.memory.open(index, first_block_bytes(*actor_.type));
+  shard.memory.open(index, actor_.type->first_block_bytes());
   shard.memory.attach(arena_, index);
-  const ArenaUse before(arena_.header());
+  const ArenaHeader before = arena_.header();
   {
-    const FinalStep step(arena_, first_block_bytes(*actor_.type));
+    const FinalStep step(arena_, actor_.type->first_block_bytes());
     change();
   }
-  metrics_.update(actor_, before);
+  metrics_.of(*actor_.type).update(actor_, before, arena_.header());
 }
 
-template std::span<const std::byte> ActorHost::deliver<false>(const InvocationInfo&, const Delivery&, Shard&);
-template std::span<const std::byte> ActorHost::deliver<true>(const InvocationInfo&, const Delivery&, Shard&);
+template std::span<const std::byte> ActorHost::deliver<Path::request>(const InvocationInfo&, const Delivery&, Shard&);
+template std::span<const std::byte> ActorHost::deliver<Path::message>(const InvocationInfo&, const Delivery&, Shard&);
+template std::span<const std::byte> ActorHost::deliver<Path::general>(const InvocationInfo&, const Delivery&, Shard&);
 
 // Timers.
 
 std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, Shard& shard, std::int64_t now_ns) {
   const std::uint32_t index = find_owner(entry, shard);
   if (index == ShardMemory::none) return std::nullopt;
+  shard.memory.attach(arena_, index);
   const DueTimer due = *ActorTimers(arena_, actor_.header()).find(entry.id);
   timer_payload_.assign(due.payload.begin(), due.payload.end());
   if (due.message_type == call_slot_type) {
@@ -320,14 +325,15 @@ std::int64_t ActorHost::earliest_deadline_ns() {
   return timers_.empty() ? INT64_MAX : timers_.earliest().deadline_ns;
 }
 
-/// Attaches arena_ to the actor that set a timer, and returns its number. Returns `none` if the timer is not pending.
-std::uint32_t ActorHost::find_owner(const TimerIndex::Entry& entry, Shard& shard) {
+/// Returns the number of the actor that set a timer, or `none` if the timer is not pending.
+std::uint32_t ActorHost::find_owner(const TimerIndex::Entry& entry, const Shard& shard) {
   const std::uint32_t index = shard.memory.find(entry.actor);
   if (index == ShardMemory::none) return index;
-  shard.memory.attach(arena_, index);
-  ActorHeader& header = actor_.header();
-  const bool is_pending =
-      header.born == entry.born && header.stopped == 0 && ActorTimers(arena_, header).contains(entry.id);
+  const std::byte* const image = shard.memory.image(index).data();
+  const auto& header = *reinterpret_cast<const ActorHeader*>(image + sizeof(ArenaHeader));
+  const auto* const slots = reinterpret_cast<const TimerSlot*>(image + std::uint64_t{header.timer_slots.units} * 16);
+  const bool is_pending = header.born == entry.born && header.stopped == 0 &&
+                          ActorTimers::contains({slots, header.timer_capacity}, entry.id);
   return is_pending ? index : ShardMemory::none;
 }
 
@@ -425,7 +431,7 @@ Result<void> ActorHost::restore_actor(std::uint32_t number, const Address& addre
                                       GrowingBuffer buffer) {
   ShardMemory& memory = shards_[number]->memory;
   const ActorType* const type = application_.actor(address.type);
-  if (type == nullptr || home_of(address, genesis_.shards).shard != number)
+  if (type == nullptr || lockstep::shard_of(address, genesis_.shards) != number)
     return fail(ErrorCode::incompatible,
                 fmt::format("snapshot arena {} of shard {} belongs to an actor of an unknown type or of another shard",
                             memory.arena_count(), number));
@@ -434,7 +440,7 @@ Result<void> ActorHost::restore_actor(std::uint32_t number, const Address& addre
                 fmt::format("actor {} with key {} {}; the snapshot cannot be used", type->name, address.key, reason));
   };
   if (memory.find(address) != ShardMemory::none) return reject("occurs twice");
-  if (image_bytes < sizeof(ArenaHeader) + first_block_bytes(*type)) return reject("is truncated");
+  if (image_bytes < sizeof(ArenaHeader) + type->first_block_bytes()) return reject("is truncated");
   LOCKSTEP_TRY(memory.restore(address, type->arena_bytes, image_bytes, std::move(buffer)));
   const Actor* const actor = find(address);
   if (actor == nullptr || actor->header().self != address || actor->is_new()) return reject("has an invalid header");

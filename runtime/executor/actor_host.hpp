@@ -36,12 +36,18 @@ namespace lockstep {
 
 class EvidenceRecorder;
 
+/// Selects an instance of the code that runs a handler. The first two leave out the checks that they cannot need.
+enum class Path : std::uint8_t {
+  request,  ///< A client's request, in a batch that has no observer, breakpoint or skip.
+  message,  ///< A message from an actor, in such a batch.
+  general,
+};
+
 class ActorHost {
  public:
-  /// Creates the shards assigned to executor `index` by executor_of(). `application` and `monitor` must outlive this
-  /// object.
+  /// Creates the shards assigned to executor `index` by executor_of(). `application` must outlive this object.
   ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index, std::uint32_t executors,
-            InvocationMonitor& monitor);
+            InvocationMonitor::Options monitor);
 
   /// Prepares the calling thread for deliver() and take_timer(), until the result is destroyed.
   [[nodiscard]] CurrentArena enter_thread() {
@@ -51,9 +57,8 @@ class ActorHost {
   }
 
   /// Runs the handler for `delivery` in `shard`, unless an operator has skipped it. Returns the handler's output in
-  /// order, or one failure report. The result is valid until the next handler or query. The instance for `is_observed`
-  /// also calls the InvocationObserver, which must then be set.
-  template <bool is_observed>
+  /// order, or one failure report. The result is valid until the next handler or query.
+  template <Path path>
   [[nodiscard]] std::span<const std::byte> deliver(const InvocationInfo& info, const Delivery& delivery, Shard& shard);
 
   /// What a query does if its actor does not exist: fail, or run on a temporary, newly constructed actor. The query
@@ -72,6 +77,8 @@ class ActorHost {
   /// Removes a due timer of an actor in `shard`, or reschedules it if it is periodic. Returns the timer's message,
   /// whose payload is valid until the next call. Returns nullopt if the timer was cancelled.
   [[nodiscard]] std::optional<Delivery> take_timer(const TimerIndex::Entry& entry, Shard& shard, std::int64_t now_ns);
+  /// Returns false if the timer was cancelled.
+  [[nodiscard]] bool has_timer(const TimerIndex::Entry& entry);
   /// Returns the earliest deadline of any live timer, or INT64_MAX.
   [[nodiscard]] std::int64_t earliest_deadline_ns();
   [[nodiscard]] TimerIndex& timers() { return timers_; }
@@ -92,6 +99,7 @@ class ActorHost {
   /// between batches.
   void record_to(EvidenceRecorder* evidence) { recorder_ = evidence; }
   [[nodiscard]] EvidenceRecorder* recorder() const { return recorder_; }
+  [[nodiscard]] UndoLog& undo_log() { return arena_.undo_log(); }
   /// Returns the invocation that is running.
   [[nodiscard]] const InvocationInfo& invocation() const { return monitor_.current(); }
 
@@ -107,11 +115,12 @@ class ActorHost {
   [[nodiscard]] Actor* find(const Address& address);
   /// Returns shard `number`, which must belong to this executor.
   [[nodiscard]] Shard& shard(std::uint32_t number) { return *shards_[number]; }
-  [[nodiscard]] Shard& shard_of(const Address& address) { return shard(home_of(address, genesis_.shards).shard); }
+  [[nodiscard]] Shard& shard_of(const Address& address) { return shard(lockstep::shard_of(address, genesis_.shards)); }
   [[nodiscard]] bool owns(std::uint32_t number) const { return shards_[number] != nullptr; }
   /// Returns the ids of this executor's shards in ascending order.
   [[nodiscard]] std::span<const std::uint32_t> owned() const { return owned_; }
   [[nodiscard]] std::uint64_t actor_count() const { return actor_count_; }
+  [[nodiscard]] InvocationMonitor& monitor() { return monitor_; }
   [[nodiscard]] TrapReporter& traps() { return traps_; }
   /// Returns the number of calls whose answered() or failed() handler has failed and awaits a retry. Thread-safe.
   [[nodiscard]] std::uint64_t stuck_calls() const { return stuck_calls_.value(); }
@@ -120,11 +129,11 @@ class ActorHost {
  private:
   /// Returns the header of the actor that arena_ is attached to.
   [[nodiscard]] ActorHeader& header() const { return *reinterpret_cast<ActorHeader*>(arena_.first_block_data()); }
-  template <bool is_observed>
+  template <Path path>
   [[nodiscard]] TrapKind run(const Delivery& delivery, Shard& shard);
-  template <bool is_observed>
-  void call_handler(const ActorType& type, const Handler& handler, const Delivery& delivery);
-  [[nodiscard]] TrapKind create(const Delivery& delivery, Shard& shard, const ActorType& type, const Handler& handler);
+  template <Path path>
+  void call_handler(const Application::Route& route, const Delivery& delivery);
+  [[nodiscard]] TrapKind create(const Delivery& delivery, Shard& shard, const Application::Route& route);
   void start_actor();
   void check_limits(const Delivery& delivery);
   void note_changes(const Delivery& delivery);
@@ -136,11 +145,10 @@ class ActorHost {
 
   [[nodiscard]] TrapKind run_query(const Actor& actor, const Handler& handler, const Delivery& query);
   [[nodiscard]] TrapKind query_initial_state(const ActorType& type, const Handler& handler, const Delivery& query);
-  [[nodiscard]] std::uint32_t find_owner(const TimerIndex::Entry& entry, Shard& shard);
-  [[nodiscard]] bool has_timer(const TimerIndex::Entry& entry);
+  [[nodiscard]] static std::uint32_t find_owner(const TimerIndex::Entry& entry, const Shard& shard);
 
   const Application& application_;
-  InvocationMonitor& monitor_;
+  InvocationMonitor monitor_;
   Genesis genesis_;
   HandlerEnvironment environment_;
   InvocationObserver* observer_ = nullptr;

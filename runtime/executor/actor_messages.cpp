@@ -28,6 +28,7 @@ MessageRings::MessageRings(std::uint32_t executors, std::size_t ring_bytes, std:
 Mailbox::Mailbox() : newest_(&chunks_.emplace_back(mailbox_chunk_bytes).frames) {
   entries_.reserve(first_entries);
   merged_.reserve(first_entries);
+  run_ends_.reserve(first_entries);
 }
 
 [[gnu::noinline]] std::byte* Mailbox::add_chunk(std::size_t bytes) {
@@ -53,17 +54,23 @@ void Mailbox::sort(bool out_of_order) {
   };
   // Each executor's messages usually arrive in order, so merge the sorted runs (a natural merge sort). The merge
   // is stable, which keeps one sender's messages in the order sent.
-  for (auto middle = std::is_sorted_until(entries_.begin(), entries_.end(), is_before); middle != entries_.end();) {
-    merged_.resize(entries_.size());
-    auto to = merged_.begin();
-    for (auto first = entries_.begin(); first != entries_.end();) {
-      const auto last = std::is_sorted_until(middle, entries_.end(), is_before);
-      to = std::merge(first, middle, middle, last, to, is_before);
-      first = last;
-      middle = std::is_sorted_until(first, entries_.end(), is_before);
+  run_ends_.clear();
+  for (auto at = entries_.begin(); at != entries_.end();) {
+    at = std::is_sorted_until(at, entries_.end(), is_before);
+    run_ends_.push_back(&at[-1] + 1);
+  }
+  for (std::size_t width = 1; width < run_ends_.size(); width *= 2) {
+    for (std::size_t run = 0; run + width < run_ends_.size(); run += 2 * width) {
+      Entry* const first = run == 0 ? entries_.data() : run_ends_[run - 1];
+      Entry* right = run_ends_[run + width - 1];
+      Entry* const last = run_ends_[std::min(run + 2 * width, run_ends_.size()) - 1];
+      merged_.assign(first, right);
+      Entry* to = first;
+      for (const Entry& left : merged_) {
+        while (right != last && is_before(*right, left)) *to++ = *right++;
+        *to++ = left;
+      }
     }
-    entries_.swap(merged_);
-    middle = std::is_sorted_until(entries_.begin(), entries_.end(), is_before);
   }
 }
 

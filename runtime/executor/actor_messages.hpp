@@ -13,13 +13,14 @@
 #include <algorithm>
 #include <cstddef>
 #include <cstdint>
+#include <cstring>
 #include <list>
 #include <memory>
 #include <span>
 #include <utility>
 #include <vector>
 
-#include "lockstep/detail/effects.hpp"
+#include "lockstep/detail/delivery.hpp"
 #include "runtime/memory/tick_arena.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
@@ -54,6 +55,17 @@ struct Envelope {
   }
 };
 static_assert(sizeof(Envelope) == 96 && offsetof(Envelope, sender_type) == 48 && offsetof(Envelope, effect) == 64);
+
+/// A Delivery has the first five fields of an Envelope, in the same order. These functions copy them.
+inline constexpr std::size_t cause_bytes = offsetof(Envelope, sender_key);
+static_assert(offsetof(Delivery, sender) - offsetof(Delivery, cause_seq) == cause_bytes);
+inline void copy_cause(Envelope& to, const Delivery& from) {
+  std::memcpy(static_cast<void*>(&to), reinterpret_cast<const std::byte*>(&from) + offsetof(Delivery, cause_seq),
+              cause_bytes);
+}
+inline void copy_cause(Delivery& to, const Envelope& from) {
+  std::memcpy(reinterpret_cast<std::byte*>(&to) + offsetof(Delivery, cause_seq), &from, cause_bytes);
+}
 
 /// Identifies the request or timer that caused a message, directly or through other messages.
 struct CascadeId {
@@ -119,9 +131,11 @@ class Mailbox {
 
   /// Returns `bytes` of space, in which the caller must build an Envelope with this `cause_seq`.
   [[nodiscard]] std::byte* add(std::uint64_t cause_seq, std::size_t bytes) {
+    if (bytes % 16 != 0 || bytes > UINT32_MAX) std::unreachable();
     std::byte* space = newest_->allocate_bytes(static_cast<std::uint32_t>(bytes));
     if (space == nullptr) [[unlikely]]
       space = add_chunk(bytes);
+    if (space == nullptr) std::unreachable();
     may_be_unsorted_ |= cause_seq < std::exchange(next_seq_, cause_seq + 1);
     if (entries_.size() == entries_.capacity()) [[unlikely]]
       grow();
@@ -149,7 +163,8 @@ class Mailbox {
   std::list<Chunk> chunks_;
   TickArena* newest_;
   std::vector<Entry> entries_;
-  std::vector<Entry> merged_;   // Scratch space for sort().
+  std::vector<Entry> merged_;  // This and the next member are scratch space for sort().
+  std::vector<Entry*> run_ends_;
   std::uint64_t next_seq_ = 0;  // A message with a lower cause_seq may belong before the last one.
   bool may_be_unsorted_ = false;
 };

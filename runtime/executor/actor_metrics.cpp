@@ -14,15 +14,16 @@ constexpr std::uint64_t warning_percents[] = {50, 80, 95};
 /// doubling has freed about as many bytes as it now holds, so the arena's freed bytes are normally a good estimate. A
 /// container that was sized with reserve() has freed nothing. To cover that case, an arena with few blocks is assumed
 /// to hold a single container.
-std::uint64_t largest_container_bytes(const Actor& actor, const ArenaUse& use) {
-  const std::uint64_t bytes = use.live_bytes - std::min<std::uint64_t>(use.live_bytes, actor.type->root_bytes);
-  return use.has_few_blocks ? bytes : std::min(bytes, use.used_bytes - use.live_bytes);
+std::uint64_t largest_container_bytes(const Actor& actor, const ArenaHeader& arena) {
+  const std::uint64_t live_bytes = arena.allocated_bytes & -ActorTypeMetrics::live_bytes_step(arena);
+  const std::uint64_t bytes = live_bytes - std::min<std::uint64_t>(live_bytes, actor.type->root_bytes);
+  return ActorTypeMetrics::has_few_blocks(arena) ? bytes : std::min(bytes, arena.high_water_bytes - live_bytes);
 }
 
 /// Estimates how close an actor is to its memory limit, as a percentage of `arena_bytes`. The estimate includes the new
 /// block that the actor's largest container would need in order to double.
-std::uint64_t percent_of_arena(const Actor& actor, const ArenaUse& use) {
-  const std::uint64_t bytes = use.used_bytes + 2 * largest_container_bytes(actor, use.rounded(*actor.type));
+std::uint64_t percent_of_arena(const Actor& actor, const ArenaHeader& arena) {
+  const std::uint64_t bytes = arena.high_water_bytes + 2 * largest_container_bytes(actor, arena);
   if (bytes * 100 < actor.type->arena_bytes) return 0;  // Fast path: most actors use less than 1%.
   return std::min<std::uint64_t>(bytes * 100 / actor.type->arena_bytes, 100);
 }
@@ -53,29 +54,31 @@ std::uint64_t ActorMetrics::messages() const {
 /// UINT64_MAX, which acts as -1 in unsigned arithmetic.
 void ActorMetrics::count(const Actor& actor, std::uint64_t times) {
   ActorTypeMetrics& type = of(*actor.type);
-  const ArenaUse use(actor.arena->header());
+  const ArenaHeader& arena = actor.arena->header();
   type.actors.add(times);
-  type.used_bytes.add(times * use.used_bytes);
-  type.live_bytes.add(times * use.live_bytes);
-  type.by_percent[percent_of_arena(actor, use)].add(times);
+  type.used_bytes.add(times * arena.high_water_bytes);
+  type.live_bytes.add(times * arena.allocated_bytes);
+  type.by_percent[percent_of_arena(actor, arena)].add(times);
 }
 
-[[gnu::noinline]] void ActorMetrics::update_percent(const Actor& actor, const ArenaUse& before) {
-  ActorTypeMetrics& type = of(*actor.type);
-  const ArenaUse after(actor.arena->header());
+[[gnu::noinline]] void ActorTypeMetrics::update_fullness(const Actor& actor, const ArenaHeader& before) {
+  const ArenaHeader& after = actor.arena->header();
+  used_bytes.add(after.high_water_bytes - before.high_water_bytes);
+  // An actor's estimated usage is at most three times its size, so most actors stay below 1%.
+  if (300 * after.high_water_bytes < actor.type->arena_bytes) return;
   const std::uint64_t percent = percent_of_arena(actor, after);
-  type.by_percent[percent].add();
-  type.by_percent[percent_of_arena(actor, before)].add(UINT64_MAX);
-  if (percent <= type.warned_percent) return;
-  const auto is_crossed = [&](std::uint64_t level) { return type.warned_percent < level && level <= percent; };
+  by_percent[percent].add();
+  by_percent[percent_of_arena(actor, before)].add(UINT64_MAX);
+  if (percent <= warned_percent) return;
+  const auto is_crossed = [&](std::uint64_t level) { return warned_percent < level && level <= percent; };
   if (std::ranges::any_of(warning_percents, is_crossed))
     log(LogLevel::warning, "actor",
         "{}/{} has used {}% of its arena of {} bytes and may reach {}% when a container next doubles; "
         "its handlers will trap when the arena is full; "
         "delete data, spread it over more actors or raise arena_bytes",
-        actor.type->name, actor.address.key, after.used_bytes * 100 / actor.type->arena_bytes, actor.type->arena_bytes,
-        percent);
-  type.warned_percent = percent;
+        actor.type->name, actor.address.key, after.high_water_bytes * 100 / actor.type->arena_bytes,
+        actor.type->arena_bytes, percent);
+  warned_percent = percent;
 }
 
 }  // namespace lockstep

@@ -7,8 +7,6 @@
 ///
 /// Executor thread only, except that any thread may read the counters.
 
-#include <array>
-#include <bit>
 #include <cstdint>
 #include <span>
 #include <vector>
@@ -27,28 +25,29 @@ struct alignas(64) ActorTypeMetrics {
   Counter live_bytes;  ///< Total size of the blocks in use.
   /// Histogram of how close the actors are to their memory limit (`arena_bytes`). Element p counts the actors at p%,
   /// rounded down. An actor's usage includes the space needed to double its largest container.
-  std::array<Counter, 101> by_percent;
+  std::vector<Counter> by_percent = std::vector<Counter>(101);
   /// Highest fullness, in percent, already checked for a warning, so that no warning repeats. Executor thread only.
   std::uint64_t warned_percent = 100;
 
   [[nodiscard]] std::uint64_t fullest_percent() const;
-};
-
-/// The sizes of an arena at one time.
-struct ArenaUse {
-  explicit ArenaUse(const ArenaHeader& header)
-      : used_bytes(header.high_water_bytes), live_bytes(header.allocated_bytes), has_few_blocks(header.blocks <= 16) {}
-  bool operator==(const ArenaUse&) const = default;
-  /// Rounds `live_bytes` down by less than 0.1% of the capacity, so that most steps do not change the result.
-  [[nodiscard]] ArenaUse rounded(const ActorType& type) const {
-    ArenaUse use = *this;
-    use.live_bytes &= -std::bit_floor(type.arena_bytes / 1024 | 1U);
-    return use;
+  /// Updates the memory metrics after an actor's arena may have changed.
+  void update(const Actor& actor, const ArenaHeader& before, const ArenaHeader& after) {
+    live_bytes.add(after.allocated_bytes - before.allocated_bytes);
+    if (after.high_water_bytes != before.high_water_bytes ||
+        (after.allocated_bytes ^ before.allocated_bytes) >= live_bytes_step(after) ||
+        has_few_blocks(after) != has_few_blocks(before))
+      update_fullness(actor, before);
   }
 
-  std::uint64_t used_bytes;
-  std::uint64_t live_bytes;
-  bool has_few_blocks;
+  /// The estimate of fullness rounds an arena's live bytes down to a multiple of this power of two, which is below 0.1%
+  /// of its capacity. Most handlers therefore do not change the estimate.
+  [[nodiscard]] static std::uint64_t live_bytes_step(const ArenaHeader& arena) {
+    return std::uint64_t{page_bytes / 1024} << (31 ^ __builtin_clz(arena.capacity_pages));
+  }
+  [[nodiscard]] static bool has_few_blocks(const ArenaHeader& arena) { return arena.blocks <= 16; }
+
+ private:
+  void update_fullness(const Actor& actor, const ArenaHeader& before);
 };
 
 class ActorMetrics {
@@ -59,19 +58,10 @@ class ActorMetrics {
   [[nodiscard]] ActorTypeMetrics& of(const ActorType& type) {
     return by_type_[static_cast<std::size_t>(&type - types_.data())];
   }
+  [[nodiscard]] ActorTypeMetrics& at(std::size_t type_index) { return by_type_[type_index]; }
 
   void add(const Actor& actor) { count(actor, 1); }
   void remove(const Actor& actor) { count(actor, UINT64_MAX); }
-  /// Updates the memory metrics after the actor may have grown or shrunk. `before` is its earlier usage.
-  void update(const Actor& actor, const ArenaUse& before) {
-    ActorTypeMetrics& type = of(*actor.type);
-    const ArenaHeader& after = actor.arena->header();
-    type.live_bytes.add(after.allocated_bytes - before.live_bytes);
-    type.used_bytes.add(after.high_water_bytes - before.used_bytes);
-    // An actor's estimated usage is at most three times its size, so most actors stay below 1%.
-    if (300 * after.high_water_bytes < actor.type->arena_bytes) return;
-    if (ArenaUse(after).rounded(*actor.type) != before.rounded(*actor.type)) update_percent(actor, before);
-  }
   /// Enables the warnings that an arena is filling up. Resets the message counts to exclude the replay at startup.
   void start_serving();
   /// Returns the number of messages delivered to actors of all types.
@@ -84,7 +74,6 @@ class ActorMetrics {
 
  private:
   void count(const Actor& actor, std::uint64_t times);
-  void update_percent(const Actor& actor, const ArenaUse& before);
 
   std::span<const ActorType> types_;
   std::vector<ActorTypeMetrics> by_type_;

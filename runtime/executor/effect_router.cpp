@@ -63,7 +63,7 @@ void EffectRouter::route_request(std::span<const std::byte> effects, const Deliv
                                  StoredReply* stored) {
   if (effects.empty()) [[unlikely]] {
     effects = object_bytes(empty_reply);
-  } else if (!has_reply(effects)) {
+  } else if (frame_at<EffectHeader>(effects).kind == EffectKind::send && !has_reply(effects)) {
     await_reply(request);
   }
   route(effects, request, shard, stored);
@@ -156,7 +156,7 @@ void EffectRouter::send_reply(const Recipient& to, std::uint64_t request, const 
 }
 
 inline bool EffectRouter::put_message(const EffectHeader& effect, const Delivery& cause, std::uint32_t from) {
-  const std::uint32_t shard = effect.kind == EffectKind::send ? home_of(effect.target(), shards_).shard : cause.origin;
+  const std::uint32_t shard = effect.kind == EffectKind::send ? shard_of(effect.target(), shards_) : cause.origin;
   // The outcome of a call takes the request back to the caller, which has not kept a copy.
   const auto request = effect.role == MessageRole::outcome ? cause.payload : std::span<const std::byte>{};
   const std::size_t effect_size = effect.size();
@@ -164,11 +164,7 @@ inline bool EffectRouter::put_message(const EffectHeader& effect, const Delivery
   std::byte* const space = claim_message(shard, cause.cause_seq, bytes);
   if (space == nullptr) return false;
   auto& message = *reinterpret_cast<Envelope*>(space);
-  message.cause_seq = cause.cause_seq;
-  message.cause_time_ns = cause.stamp_ns;
-  message.session = cause.session;
-  message.request = cause.request;
-  message.principal = cause.principal;
+  copy_cause(message, cause);
   message.sender_key = cause.target.key;
   message.sender_type = cause.target.type;
   message.origin = cause.origin;

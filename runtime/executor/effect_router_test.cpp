@@ -45,6 +45,40 @@ struct Chains : ReplierJournal<Forwarder> {
   }
 };
 
+/// Sets a timer that starts a chain of messages, and a later one that it cancels.
+struct Canceller {
+  static constexpr auto name = "canceller";
+  using Accepts = lockstep::Accepts<Pass>;
+  using Sends = lockstep::Sends<Pass>;
+
+  std::uint64_t handled = 0;
+
+  void on(const Pass& m, Context& cx) {
+    ++handled;
+    if (cx.sender().type == 0) {
+      cx.after<Pass>(Duration(10), 9U, 0U, 0U);
+      cx.cancel(cx.after<Pass>(Duration(20), 0U, 0U, 0U));
+    } else if (m.hops() != 0) {
+      cx.send<Pass>(ref<Canceller>(cx.self().key), m.hops() - 1, 0U, 0U);
+    }
+  }
+};
+
+TEST_CASE(
+    "a cancelled timer of a paused shard does not lengthen the round, which a restored replica could not repeat") {
+  Limits pausing = limits;
+  pausing.shard_send_bytes = 1;
+  pausing.checkpoint_interval = 1;
+  ReplierJournal<Canceller> load(pausing);
+  load.add({.request = 1});
+  load.seal();
+  load.advance(100);
+  for (int i = 0; i < 8; ++i) load.seal();
+  DriftingReplica one(application<Canceller>(), load.journal(), {});
+  one.run();
+  check_restores(application<Canceller>(), load.journal(), one);
+}
+
 TEST_CASE("a long chain of messages does not delay the empty replies of other requests") {
   for (const int kind : {0, 1, 2}) {
     CAPTURE(kind);

@@ -30,7 +30,7 @@ inline constexpr std::uint64_t unrecorded_prefix_bytes = sizeof(ArenaHeader) + s
 struct EvidenceHeader {
   Digest checksum = {};  ///< XXH3-128 of the rest of the file.
   std::uint64_t file_magic = magic("LKSTEVID");
-  std::uint32_t version = 2;
+  std::uint32_t version = 3;
   std::uint32_t host_bytes = 0;  ///< Size of the host description, which consists of lines `NAME=VALUE`.
   std::uint64_t node = 0;
   std::uint64_t first_batch = 0;  ///< The file has every EvidenceRecord of batches first_batch to last_batch.
@@ -43,19 +43,17 @@ static_assert(sizeof(EvidenceHeader) == 56 && offsetof(EvidenceHeader, node) == 
   return hash.low + hash.high;
 }
 
-/// Describes a copy of a handler's output and undo log:
+/// The data of a `step` part starts with this many bytes that have no meaning. The part holds a handler's undo log:
 ///
-///     | effects | old actor struct | UndoLog::Entry, old units | ... | new actor struct | new units | ... |
-struct EvidenceStep {
-  std::uint16_t effect_bytes = 0;
-  std::uint16_t struct_bytes = 0;  ///< Size of each copy of the actor struct. May be 0.
-};
+///     | unused | old actor struct | UndoLog::Entry, old units | ... | new actor struct | new units | ... |
+inline constexpr std::size_t unused_step_bytes = 16;
 
 struct EvidencePart {
   enum class Kind : std::uint8_t {
-    step,             ///< An EvidenceStep's data. `at` holds that struct instead of an offset.
+    step,             ///< See above. `at` is the size of the actor struct, in 16-byte units.
+    write,            ///< The old bytes of a range, followed by its new bytes.
     fill,             ///< Only the new bytes of a range, because the old bytes were all zero.
-    effect,           ///< One effect, or only its EffectHeader if the payload did not fit.
+    effect,           ///< Any number of effects, or only an EffectHeader if the payload did not fit.
     omitted_effects,  ///< XXH3-64 of the effects that did not fit in the record.
     omitted_writes,   ///< XXH3-64 of the new bytes that did not fit in the record.
     page_hash,        ///< Hash of a page, folded to 64 bits.

@@ -2,7 +2,6 @@
 #include "runtime/executor/evidence_recorder.hpp"
 
 #include <algorithm>
-#include <bit>
 #include <cstring>
 #include <set>
 #include <utility>
@@ -19,18 +18,9 @@ using PartKind = EvidencePart::Kind;
 constexpr std::size_t record_share_bytes = 64U << 10U;
 constexpr std::size_t max_evidence_record_bytes = 3 * record_share_bytes + 128;
 
-/// A handler's record is one EvidenceStep if its undo log and effects, and its actor struct, are at most this large.
-constexpr std::size_t max_copied_bytes = record_share_bytes / 2;
+/// A handler's record has its whole undo log if the log, the effects and the actor struct are at most this large.
+constexpr std::size_t max_copied_bytes = UndoLog::max_borrowed_bytes;
 constexpr std::size_t max_copied_struct_bytes = 512;
-
-bool has_grown(const Arena& arena) {
-  return arena.has_used_allocator() && arena.header().high_water_bytes != arena.old_header().high_water_bytes;
-}
-
-/// Returns true if the undo log of a step that used the allocator has the old bytes of all its changes.
-[[gnu::noinline]] bool is_logged_in_full(const Arena& arena) {
-  return !has_grown(arena) && !arena.has_disposals() && !arena.undo_log().has_zeros();
-}
 
 EvidencePart part_header(PartKind kind, std::uint64_t offset, std::size_t bytes) {
   return {static_cast<std::uint32_t>(offset / 16), static_cast<std::uint32_t>(bytes << 8U | std::to_underlying(kind))};
@@ -58,13 +48,12 @@ class PartWriter {
   /// Calls on_omitted(offset, bytes) for each range that does not fit.
   void add_writes(const Arena& arena, const auto& on_omitted) {
     const auto add_write = [&](std::uint64_t offset, const std::byte* old, const std::byte* now, std::size_t bytes) {
-      if (!fits(2 * bytes + sizeof(UndoLog::Entry))) {
+      if (!fits(2 * bytes)) {
         omit(now, bytes);
         return on_omitted(offset, bytes);
       }
       if (old == nullptr) return add(PartKind::fill, offset, {now, bytes});
-      put(part_header(PartKind::step, 0, sizeof(UndoLog::Entry) + 2 * bytes));
-      put(UndoLog::Entry{static_cast<std::uint32_t>(offset / 16), static_cast<std::uint32_t>(bytes)});
+      put(part_header(PartKind::write, offset, 2 * bytes));
       top_ = std::copy_n(now, bytes, std::copy_n(old, bytes, top_));
     };
     // Copy new blocks in parts of a fixed size, so that all nodes produce the same record. The blocks may not be
@@ -77,7 +66,7 @@ class PartWriter {
       }
     };
     end_ += record_share_bytes;
-    if (const std::uint64_t end = arena.header().high_water_bytes; has_grown(arena)) {
+    if (const std::uint64_t end = arena.header().high_water_bytes; arena.has_grown()) {
       add_former_zeros(end - 16, end);  // This comes first, so that even a full record shows the arena's new size.
       arena.for_each_fresh(add_former_zeros);
     }
@@ -188,6 +177,7 @@ EvidenceRecorder::EvidenceRecorder(ActorHost& host, std::size_t ring_bytes, std:
 }
 
 void EvidenceRecorder::attach(EvidenceRecorder* recorder) {
+  host_.undo_log().give_back();
   host_.record_to(recorder);
   for (const std::uint32_t shard : host_.owned()) host_.shard(shard).memory.observe_hashes(recorder);
 }
@@ -210,53 +200,57 @@ RecordedEvidence EvidenceRecorder::start_ring(std::uint64_t last_batch) {
   last_start_ = top_ + chunk_bytes - max_evidence_record_bytes;
 }
 
-void EvidenceRecorder::close_chunk() {
+[[gnu::noinline]] void EvidenceRecorder::close_chunk() {
   ring_.chunks[chunk_] = {&ring_.memory[chunk_ * chunk_bytes], top_};
   newest_batch_[chunk_] = batch_;
 }
 
-inline EvidenceRecord& EvidenceRecorder::open_record(const InvocationInfo& info) {
-  if (top_ > last_start_) [[unlikely]] {
-    close_chunk();
-    open_chunk(chunk_ + 1);
-  }
+inline void EvidenceRecorder::make_room() {
+  if (top_ <= last_start_) [[likely]]
+    return;
+  close_chunk();
+  open_chunk(chunk_ + 1);
+}
+
+EvidenceRecord& EvidenceRecorder::open_record(const InvocationInfo& info) {
+  host_.undo_log().give_back();
+  make_room();
   return *new (std::exchange(top_, top_ + sizeof(EvidenceRecord))) EvidenceRecord{.info = info};
 }
 
-void EvidenceRecorder::record(const InvocationInfo& info, const Arena& arena, std::span<const std::byte> effects) {
-  EvidenceRecord& record = open_record(info);
-  const UndoLog& log = arena.undo_log();
+/// The undo log is usually in place already, because each call lends it the space of the next record. The headers of
+/// the record then replace the log's copy of the ActorHeader.
+void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const EffectStage& stage) {
+  static_assert(sizeof(EvidenceRecord) + sizeof(EvidencePart) + unused_step_bytes == sizeof(ActorHeader));
+  UndoLog& log = arena.undo_log();
   const std::byte* const root = arena.first_block_data();
   const std::size_t struct_bytes = log.root().size() - sizeof(ActorHeader);
-  if (log.contents().size() + effects.size() > max_copied_bytes || struct_bytes > max_copied_struct_bytes ||
-      reinterpret_cast<const ActorHeader*>(root)->stopped != 0 ||
-      (arena.has_used_allocator() && !is_logged_in_full(arena))) [[unlikely]]
-    return record_in_parts(record, arena, effects);
-  auto& part = *reinterpret_cast<EvidencePart*>(&record + 1);
-  part.at = std::bit_cast<std::uint32_t>(
-      EvidenceStep{static_cast<std::uint16_t>(effects.size()), static_cast<std::uint16_t>(struct_bytes)});
-  std::byte* top = reinterpret_cast<std::byte*>(&part + 1);
-  const auto append = [&](const std::byte* from, std::size_t bytes) {
-    std::memcpy(std::exchange(top, top + bytes), from, bytes);
-  };
-  append(effects.data(), effects.size());
-  append(log.contents().data() + sizeof(ActorHeader), log.contents().size() - sizeof(ActorHeader));
-  append(arena.first_block_data() + sizeof(ActorHeader), struct_bytes);
-  const std::byte* const base = arena.first_block_data() - sizeof(ArenaHeader);
-  for (const UndoLog::Entry *entry = log.first_entry(), *const end = log.end_entry(); entry != end;) {
-    const std::byte* const now = base + entry->offset();
-    const std::size_t bytes = entry->length;
-    entry = reinterpret_cast<const UndoLog::Entry*>(entry->old() + bytes);
-    std::size_t at = 0;
-    do {
-      std::memcpy(top + at, now + at, 16);
-      asm("" : "+r"(at));  // Keeps the compiler from turning the loop into a call.
-    } while ((at += 16) != bytes);
-    top += bytes;
-  }
-  record.bytes = static_cast<std::uint32_t>(top - reinterpret_cast<std::byte*>(&record));
-  part.bytes_and_kind = part_header(PartKind::step, 0, record.bytes - sizeof record - sizeof part).bytes_and_kind;
-  top_ = top;
+  if (stage.staged().size() > max_copied_bytes || struct_bytes > max_copied_struct_bytes || stage.has_stopped() ||
+      !arena.is_logged_in_full() || (log.contents().data() != top_ && !copy_log(log))) [[unlikely]]
+    return commit_in_parts(info, arena, stage.staged());
+  const auto step = [this] { return reinterpret_cast<EvidencePart*>(top_ + sizeof(EvidenceRecord)); };
+  new (top_) EvidenceRecord{.info = info};
+  step()->at = static_cast<std::uint32_t>(struct_bytes / 16);
+  std::byte* end = top_ + log.contents().size();
+  end = static_cast<std::byte*>(std::memcpy(end, root + sizeof(ActorHeader), struct_bytes)) + struct_bytes;
+  end = arena.commit_and_copy(end);
+  step()->bytes_and_kind =
+      part_header(PartKind::step, 0, static_cast<std::size_t>(end - step()->data().data())).bytes_and_kind;
+  const std::span<const std::byte> effects = stage.staged();
+  new (std::exchange(end, end + sizeof(EvidencePart))) EvidencePart(part_header(PartKind::effect, 0, effects.size()));
+  reinterpret_cast<EvidenceRecord*>(top_)->bytes = static_cast<std::uint32_t>(end + effects.size() - top_);
+  top_ = end + effects.size();
+  std::memcpy(end, effects.data(), effects.size());
+  make_room();
+  log.borrow(top_);
+}
+
+/// Copies a log that is in its own memory to the place of the next record. Returns false if it is too large.
+[[gnu::noinline]] bool EvidenceRecorder::copy_log(const UndoLog& log) {
+  if (log.contents().size() > max_copied_bytes) return false;
+  make_room();
+  std::ranges::copy(log.contents(), top_);
+  return true;
 }
 
 [[gnu::noinline]] void EvidenceRecorder::record_trap(const InvocationInfo& info, TrapKind trap) {
@@ -265,8 +259,9 @@ void EvidenceRecorder::record(const InvocationInfo& info, const Arena& arena, st
   record.bytes = sizeof record;
 }
 
-[[gnu::noinline]] void EvidenceRecorder::record_in_parts(EvidenceRecord& record, const Arena& arena,
+[[gnu::noinline]] void EvidenceRecorder::commit_in_parts(const InvocationInfo& info, Arena& arena,
                                                          std::span<const std::byte> effects) {
+  EvidenceRecord& record = open_record(info);
   PartWriter parts(top_);
   parts.add_effects(effects);
   parts.add_writes(arena, [&](std::uint64_t offset, std::size_t bytes) {
@@ -277,6 +272,7 @@ void EvidenceRecorder::record(const InvocationInfo& info, const Arena& arena, st
   if (reinterpret_cast<const ActorHeader*>(arena.first_block_data())->stopped != 0)
     record.flags |= EvidenceRecord::stopped_actor;
   top_ = parts.finish(record);
+  arena.commit();
 }
 
 void EvidenceRecorder::record_corrupt_page(const Address& actor, std::uint64_t page) {

@@ -43,8 +43,8 @@ class EvidenceRecorder final : private HashObserver {
 
   void begin_batch(std::uint64_t batch) { batch_ = batch; }
   void end_batch() { ring_.last_batch = batch_; }
-  /// Records an invocation that succeeded. Call before its writes are committed.
-  void record(const InvocationInfo& info, const Arena& arena, std::span<const std::byte> effects);
+  /// Records an invocation that succeeded, and commits its step in `arena`.
+  void commit(const InvocationInfo& info, Arena& arena, const EffectStage& stage);
   void record_trap(const InvocationInfo& info, TrapKind trap);
   /// Records that a page of an actor did not match its checksum. Call before ShardMemory::rehash().
   void record_corrupt_page(const Address& actor, std::uint64_t page);
@@ -65,12 +65,14 @@ class EvidenceRecorder final : private HashObserver {
   static constexpr std::size_t chunk_bytes = 1U << 20U;
 
   void on_hashed(const ShardMemory& memory, std::uint32_t index, std::uint64_t head_bytes) override;
-  void record_in_parts(EvidenceRecord& record, const Arena& arena, std::span<const std::byte> effects);
+  void commit_in_parts(const InvocationInfo& info, Arena& arena, std::span<const std::byte> effects);
 
   void attach(EvidenceRecorder* recorder);
   RecordedEvidence start_ring(std::uint64_t last_batch);
   void open_chunk(std::size_t number);
   void close_chunk();
+  void make_room();
+  [[nodiscard]] bool copy_log(const UndoLog& log);
   EvidenceRecord& open_record(const InvocationInfo& info);
   void serve_request();
 

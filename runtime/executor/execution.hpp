@@ -92,7 +92,7 @@ class Execution {
   [[nodiscard]] ReadQueue* reads() { return reads_.get(); }
   /// Returns the executor that owns `actor`.
   [[nodiscard]] std::uint32_t owner(const Address& actor) const {
-    return executor_of(home_of(actor, genesis_.shards).shard, options_.executors);
+    return executor_of(shard_of(actor, genesis_.shards), options_.executors);
   }
 
   /// Sets an executor's sink for Context::log(). Null (the default) disables logging. All executors must be idle.

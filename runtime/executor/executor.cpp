@@ -59,8 +59,7 @@ std::uint64_t digest_of_deferred(const Shard& shard) {
 
 Executor::Executor(const Options& options)
     : options_(options),
-      monitor_(*options.application, options.genesis.shards, options.monitor),
-      host_(*options.application, options.genesis, options.index, options.executors, monitor_),
+      host_(*options.application, options.genesis, options.index, options.executors, options.monitor),
       sessions_(options.genesis, *options.reply_store, options.index, options.executors),
       backlog_(options.genesis),
       router_({.index = options.index,
@@ -82,7 +81,8 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
   }
   // The executor can move to another thread between steps.
   const CurrentArena current = host_.enter_thread();
-  is_observed_ = observer_ != nullptr || pause_invocation_.is_valid() || host_.invocation_observer() != nullptr;
+  is_observed_ = observer_ != nullptr || host_.invocation_observer() != nullptr || pause_seq_ != 0 ||
+                 pause_invocation_.is_valid() || host_.monitor().batch_has_skips();
   while (!must_stop() && advance()) {
     ++progress_;
     if (phase_ != Phase::idle) continue;
@@ -97,7 +97,8 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
 
 void Executor::begin(const BatchView& batch) {
   batch_ = *batch.header;
-  monitor_.begin_batch(batch_.index);
+  host_.monitor().begin_batch(batch_.index);
+  for (const std::uint32_t number : host_.owned()) host_.shard(number).invocations = 0;
   reads_.begin_batch();
   sessions_.begin_batch(batch);
   if (host_.recorder() != nullptr) host_.recorder()->begin_batch(batch_.index);
@@ -129,9 +130,9 @@ bool Executor::advance() {
     case Phase::timers:
       return run_timers();
     case Phase::records:
-      return run_records();
+      return is_observed_ ? run_records<Path::general>() : run_records<Path::request>();
     case Phase::messages:
-      return run_messages();
+      return is_observed_ ? run_messages<Path::general>() : run_messages<Path::message>();
     case Phase::backlog:
       return run_backlog();
     case Phase::close_pass:
@@ -152,7 +153,8 @@ bool Executor::advance() {
 // Requests.
 
 /// This is the path from a record to its reply. All that it calls is inlined, unless it is marked as noinline.
-[[gnu::noinline, gnu::flatten]] bool Executor::run_records() {
+template <Path path>
+bool Executor::run_records() {
   while (is_record(next_record_, records_end_)) {
     const auto& header = *reinterpret_cast<const RecordHeader*>(next_record_);
     __builtin_prefetch(next_record_ + 512);
@@ -160,15 +162,15 @@ bool Executor::advance() {
     if (next_record_ >= prefetched_) [[unlikely]]
       prefetch_actors();
     if (!reads_.run_before(header.seq, header.timestamp_ns)) return false;
+    next_record_ += record_bytes(header.length);
     if (header.kind != RecordKind::message) [[unlikely]] {
       run_control_record(header);
-    } else if (!accept_request(header)) {
+    } else if (!accept_request<path>(header)) {
+      next_record_ = reinterpret_cast<const std::byte*>(&header);
       return false;
     }
-    next_record_ += record_bytes(header.length);
-    if (header.seq == pause_seq_) [[unlikely]]
-      is_paused_ = true;
-    if (must_stop()) return false;
+    if (path == Path::general && header.seq == pause_seq_) is_paused_ = true;
+    if (must_stop<path>()) return false;
   }
   phase_ = backlog_.empty() ? Phase::close_pass : Phase::backlog;
   return true;
@@ -185,7 +187,7 @@ bool Executor::advance() {
     const auto& header = *reinterpret_cast<const RecordHeader*>(prefetched_);
     prefetched_ += record_bytes(header.length);
     const Address target{header.actor_type, 0, header.key};
-    const std::uint32_t shard = home_of(target, options_.genesis.shards).shard;
+    const std::uint32_t shard = shard_of(target, options_.genesis.shards);
     if (!host_.owns(shard)) continue;
     const ShardMemory& memory = host_.shard(shard).memory;
     actors[count++] = {&memory, &memory.prefetch_bucket(target)};
@@ -197,11 +199,12 @@ bool Executor::advance() {
 /// Runs a client request unless it is a duplicate. If the target shard is paused by backpressure, queues the request
 /// instead. The duplicate check comes first, so that it always happens in journal order. Returns false if the request
 /// must be tried again.
-inline bool Executor::accept_request(const RecordHeader& header) {
+template <Path path>
+bool Executor::accept_request(const RecordHeader& header) {
   const bool has_session = is_durable(header.session) && !is_keyed(header.session);
   SessionTable::Session* const session = has_session ? sessions_.find(header.session) : nullptr;
   if (session != nullptr) sessions_.acknowledge(*session, header);
-  const std::uint32_t number = home_of({header.actor_type, 0, header.key}, options_.genesis.shards).shard;
+  const std::uint32_t number = shard_of({header.actor_type, 0, header.key}, options_.genesis.shards);
   if (!host_.owns(number)) return true;
   Shard& shard = host_.shard(number);
   RequestAdmission admission;
@@ -215,7 +218,7 @@ inline bool Executor::accept_request(const RecordHeader& header) {
   if (backlog_.must_wait(number)) [[unlikely]] {
     delay_request(header, number);
   } else {
-    run_request(header, shard, admission.stored);
+    run_request<path>(header, shard, admission.stored);
   }
   return true;
 }
@@ -248,7 +251,8 @@ inline bool Executor::accept_request(const RecordHeader& header) {
   return true;
 }
 
-inline void Executor::run_request(const RecordHeader& header, Shard& shard, StoredReply* stored) {
+template <Path path>
+void Executor::run_request(const RecordHeader& header, Shard& shard, StoredReply* stored) {
   Delivery& request = request_;  // The other fields keep their defaults.
   request.target.type = header.actor_type;
   request.target.key = header.key;
@@ -260,29 +264,32 @@ inline void Executor::run_request(const RecordHeader& header, Shard& shard, Stor
   request.session = header.session;
   request.request = header.request;
   request.principal = record_prefix(header).principal;
-  router_.route_request(deliver(request, shard, InvocationKind::request), request, shard, stored);
+  router_.route_request(deliver<path>(request, shard, InvocationKind::request), request, shard, stored);
 }
 
-inline InvocationInfo Executor::next_invocation(const Delivery& delivery, const Shard& shard, InvocationKind kind) {
+inline InvocationInfo Executor::next_invocation(const Delivery& delivery, Shard& shard, InvocationKind kind) {
   ++handlers_run_;
-  return {monitor_.next_id(shard.number), delivery.target.key,   delivery.cause_seq,
-          delivery.target.type,           delivery.message_type, kind};
+  return {{batch_.index, shard.number, ++shard.invocations},
+          delivery.target.key,
+          delivery.cause_seq,
+          delivery.target.type,
+          delivery.message_type,
+          kind};
 }
 
-inline std::span<const std::byte> Executor::deliver(const Delivery& delivery, Shard& shard, InvocationKind kind) {
-  if (is_observed_) [[unlikely]]
-    return deliver_observed(delivery, shard, kind);
-  return host_.deliver<false>(next_invocation(delivery, shard, kind), delivery, shard);
+template <Path path>
+std::span<const std::byte> Executor::deliver(const Delivery& delivery, Shard& shard, InvocationKind kind) {
+  if constexpr (path == Path::general) return deliver_observed(delivery, shard, kind);
+  return host_.deliver<path>(next_invocation(delivery, shard, kind), delivery, shard);
 }
 
-[[gnu::noinline]] std::span<const std::byte> Executor::deliver_observed(const Delivery& delivery, Shard& shard,
-                                                                        InvocationKind kind) {
+[[gnu::noinline, gnu::flatten]] std::span<const std::byte> Executor::deliver_observed(const Delivery& delivery,
+                                                                                      Shard& shard,
+                                                                                      InvocationKind kind) {
   const InvocationInfo info = next_invocation(delivery, shard, kind);
   const ObservedDelivery observed{info.id, info.kind, batch_round_, delivery, host_};
   if (observer_ != nullptr) observer_->begin_delivery(observed);
-  const std::span<const std::byte> effects = host_.invocation_observer() != nullptr
-                                                 ? host_.deliver<true>(info, delivery, shard)
-                                                 : host_.deliver<false>(info, delivery, shard);
+  const std::span<const std::byte> effects = host_.deliver<Path::general>(info, delivery, shard);
   if (observer_ != nullptr) observer_->end_delivery(observed, effects);
   is_paused_ = info.id == pause_invocation_;
   return effects;
@@ -328,7 +335,7 @@ void Executor::close_session(const RecordView& record) {
 /// Every executor knows every session, but only the owner of one shard tells the client about a change.
 void Executor::notify(std::uint64_t session, std::uint64_t route, SessionEvent event) {
   ++progress_;
-  const std::uint32_t home = shard_of(xxh3_64(object_bytes(session)), options_.genesis.shards);
+  const std::uint32_t home = shard_of({.key = session}, options_.genesis.shards);
   if (!host_.owns(home)) return;
   host_.shard(home).add_effect(xxh3_64_of(session, route + std::to_underlying(event)));
   const bool is_unsolicited = event == SessionEvent::moved || event == SessionEvent::expired;
@@ -345,7 +352,11 @@ bool Executor::run_timers() {
   while (next_due_ != due_.size()) {
     const TimerIndex::Entry& entry = due_[next_due_++];
     Shard& shard = host_.shard_of(entry.actor);
-    backlog_.must_wait(shard.number) ? backlog_.add(shard.number, batch_.first_seq, entry) : run_timer(entry, shard);
+    if (!backlog_.must_wait(shard.number)) {
+      run_timer(entry, shard);
+    } else if (host_.has_timer(entry)) {  // Replicas differ in which cancelled timers their indexes still hold.
+      backlog_.add(shard.number, batch_.first_seq, entry);
+    }
     if (must_stop()) return false;
   }
   phase_ = Phase::records;
@@ -361,7 +372,7 @@ bool Executor::run_timers() {
   // request). All timers of a batch share a cause_seq, so give each timer a distinct `request`.
   timer->request = address_hash(entry.actor) + static_cast<std::uint64_t>(entry.id);
   const InvocationKind kind = timer->is_outcome() ? kind_of_outcome(*timer) : InvocationKind::timer;
-  router_.route(deliver(*timer, shard, kind), *timer, shard);
+  router_.route(deliver<Path::general>(*timer, shard, kind), *timer, shard);
 }
 
 void Executor::run_deferred() {
@@ -369,7 +380,7 @@ void Executor::run_deferred() {
   if (next_deferred_ != messages.size()) {
     const auto& message = frame_at<Envelope>(std::span(messages).subspan(next_deferred_));
     next_deferred_ += message.size();
-    return accept_message(message, batch_.first_time_ns);
+    return accept_message<Path::general>(message, batch_.first_time_ns);
   }
   messages.clear();
   if (messages.capacity() > 64U << 10U) messages.shrink_to_fit();
@@ -378,45 +389,49 @@ void Executor::run_deferred() {
   if (deferred_.empty()) phase_ = Phase::timers;
 }
 
+template <Path path>
 bool Executor::run_messages() {
   for (const std::span<const Mailbox::Entry> entries = router_.received(); next_message_ < entries.size();) {
     const Envelope& message = *entries[next_message_++].message;
-    accept_message(message, message.cause_time_ns);
-    if (must_stop()) return false;
+    accept_message<path>(message, message.cause_time_ns);
+    if (must_stop<path>()) return false;
   }
   router_.clear_received();
   phase_ = backlog_.empty() ? Phase::close_pass : Phase::backlog;
   return true;
 }
 
-inline void Executor::accept_message(const Envelope& message, std::int64_t stamp_ns) {
+template <Path path>
+void Executor::accept_message(const Envelope& message, std::int64_t stamp_ns) {
   // Backpressure delays only messages to actors. A client reply that another shard forwarded is never delayed.
   if (backlog_.must_wait(message.shard) && message.effect.kind == EffectKind::send) [[unlikely]]
     return backlog_.add_message(message, stamp_ns);
-  run_message(message, stamp_ns);
+  run_message<path>(message, stamp_ns);
 }
 
-[[gnu::noinline, gnu::flatten]] void Executor::run_message(const Envelope& message, std::int64_t stamp_ns) {
+template <Path path>
+void Executor::run_message(const Envelope& message, std::int64_t stamp_ns) {
   const EffectHeader& effect = message.effect;
   Shard& shard = host_.shard(message.shard);
-  const Delivery delivery{.target = effect.target(),
-                          .message_type = effect.message_type,
-                          .origin = message.origin,
-                          .payload = effect.payload(),
-                          .cause_seq = message.cause_seq,
-                          .stamp_ns = stamp_ns,
-                          .session = message.session,
-                          .request = message.request,
-                          .principal = message.principal,
-                          .sender = message.sender(),
-                          .role = effect.role,
-                          .is_runaway = backlog_.is_runaway(message),
-                          .failure = effect.trap,
-                          .answer = effect.answer,
-                          .call_request = message.call_request()};
+  Delivery& delivery = message_;  // The other fields keep their defaults.
+  delivery.target.type = effect.target_type;
+  delivery.target.key = effect.target_key;
+  delivery.message_type = effect.message_type;
+  delivery.origin = message.origin;
+  delivery.payload = effect.payload();
+  copy_cause(delivery, message);
+  if (path == Path::general) delivery.stamp_ns = stamp_ns;  // Differs for a deferred message.
+  delivery.sender.type = message.sender_type;
+  delivery.sender.key = message.sender_key;
+  delivery.role = effect.role;
+  delivery.is_runaway = backlog_.is_runaway(message);
+  delivery.failure = effect.trap;
+  delivery.answer = effect.answer;
+  delivery.call_request = delivery.is_outcome() ? message.call_request() : std::span<const std::byte>{};
   std::span<const std::byte> effects;
   if (effect.kind == EffectKind::send) [[likely]] {
-    effects = deliver(delivery, shard, delivery.is_outcome() ? kind_of_outcome(delivery) : InvocationKind::message);
+    effects =
+        deliver<path>(delivery, shard, delivery.is_outcome() ? kind_of_outcome(delivery) : InvocationKind::message);
   } else {  // Another shard forwarded a reply to its origin.
     ++progress_;
     effects = {reinterpret_cast<const std::byte*>(&effect), effect.size()};
@@ -430,10 +445,10 @@ inline void Executor::accept_message(const Envelope& message, std::int64_t stamp
   if (!work_) {
     phase_ = Phase::close_pass;
   } else if (const auto* const message = std::get_if<Backlog::Message>(&*work_)) {
-    run_message(message->envelope(), message->stamp_ns);
+    run_message<Path::general>(message->envelope(), message->stamp_ns);
   } else if (const auto* const record = std::get_if<RecordView>(&*work_)) {
     Shard& shard = host_.shard_of({record->header->actor_type, 0, record->header->key});
-    run_request(*record->header, shard, nullptr);
+    run_request<Path::general>(*record->header, shard, nullptr);
     reads_.note_resumed(shard.number, *record->header);
   } else {
     const auto& timer = std::get<TimerIndex::Entry>(*work_);
@@ -527,7 +542,7 @@ bool Executor::checkpoint() {
 }
 
 void Executor::finish() {
-  monitor_.end_batch();
+  host_.monitor().end_batch();
   sessions_.end_batch();
   if (host_.recorder() != nullptr) host_.recorder()->end_batch();
   phase_ = Phase::idle;

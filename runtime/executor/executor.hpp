@@ -147,18 +147,24 @@ class Executor {
   void run_deferred();
   [[nodiscard]] bool run_timers();
   void run_timer(const TimerIndex::Entry& entry, Shard& shard);
-  [[nodiscard]] bool run_records();
+  template <Path path>
+  [[nodiscard, gnu::noinline, gnu::flatten]] bool run_records();
   void prefetch_actors();
+  template <Path path>
   [[nodiscard]] bool accept_request(const RecordHeader& header);
   void delay_request(const RecordHeader& header, std::uint32_t shard);
   [[nodiscard]] bool answer_without_running(const RecordHeader& header, RequestAdmission admission, Shard& shard);
+  template <Path path>
   void run_request(const RecordHeader& header, Shard& shard, StoredReply* stored);
   void run_control_record(const RecordHeader& header);
   void open_session(const RecordView& record);
   void close_session(const RecordView& record);
   void notify(std::uint64_t session, std::uint64_t route, SessionEvent event);
-  [[nodiscard]] bool run_messages();
+  template <Path path>
+  [[nodiscard, gnu::noinline, gnu::flatten]] bool run_messages();
+  template <Path path>
   void accept_message(const Envelope& message, std::int64_t stamp_ns);
+  template <Path path>
   void run_message(const Envelope& message, std::int64_t stamp_ns);
   [[nodiscard]] bool run_backlog();
   [[nodiscard]] bool close_pass();
@@ -170,16 +176,19 @@ class Executor {
   void finish();
   void publish_due();
 
+  template <Path path>
   [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, Shard& shard, InvocationKind kind);
   [[nodiscard]] std::span<const std::byte> deliver_observed(const Delivery& delivery, Shard& shard,
                                                             InvocationKind kind);
-  [[nodiscard]] InvocationInfo next_invocation(const Delivery& delivery, const Shard& shard, InvocationKind kind);
-  [[nodiscard]] bool must_stop() { return is_paused_ || !router_.flush(); }
+  [[nodiscard]] InvocationInfo next_invocation(const Delivery& delivery, Shard& shard, InvocationKind kind);
+  template <Path path = Path::general>
+  [[nodiscard]] bool must_stop() {
+    return (path == Path::general && is_paused_) || !router_.flush();
+  }
   [[nodiscard]] ShardDigests digests_of(Shard& shard);
   void begin_snapshot();
 
   Options options_;
-  InvocationMonitor monitor_;
   ActorHost host_;
   SessionTable sessions_;
   Backlog backlog_;
@@ -196,6 +205,7 @@ class Executor {
   const std::byte* next_record_ = nullptr;
   const std::byte* records_end_ = nullptr;
   Delivery request_;
+  Delivery message_;
   const std::byte* prefetched_ = nullptr;  // The actors of the records before this address have been prefetched.
   std::uint32_t batch_round_ = 0;
   std::vector<TimerIndex::Entry> due_;
@@ -213,7 +223,7 @@ class Executor {
   DeliveryObserver* observer_ = nullptr;
   InvocationId pause_invocation_;
   std::uint64_t pause_seq_ = 0;
-  bool is_observed_ = false;  // True if there is an observer of any kind, or pause_invocation_ is set.
+  bool is_observed_ = false;  // The batch needs Path::general.
   bool is_paused_ = false;
 
   std::int64_t executed_ns_ = 0;

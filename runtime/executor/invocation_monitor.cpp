@@ -24,11 +24,10 @@ std::int64_t coarse_now_ns() {
 
 }  // namespace
 
-InvocationMonitor::InvocationMonitor(const Application& application, std::uint32_t shards, Options options)
+InvocationMonitor::InvocationMonitor(const Application& application, Options options)
     : options_(std::move(options)),
       own_marker_(options_.marker != nullptr ? nullptr : std::make_unique<CrashMarker>()),
       marker_(options_.marker != nullptr ? *options_.marker : *own_marker_),
-      ordinals_(shards),
       context_{.application = &application, .marker = &marker_} {
   marker_.next_batch = 1;
 }
@@ -36,7 +35,6 @@ InvocationMonitor::InvocationMonitor(const Application& application, std::uint32
 void InvocationMonitor::begin_batch(std::uint64_t batch) {
   batch_ = batch;
   batch_has_skips_ = std::ranges::binary_search(options_.skips, batch, {}, &InvocationId::batch);
-  std::ranges::fill(ordinals_, 0U);
 }
 
 void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connection) {

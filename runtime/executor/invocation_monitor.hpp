@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Tracks each handler call ("invocation") of one executor. Assigns its ID, checks whether an operator chose to skip
-/// it, and records it for the crash handler and the watchdog. Also recovers from crashed queries. Executor thread only.
+/// Tracks each handler call ("invocation") of one executor. Checks whether an operator chose to skip it, and
+/// records it for the crash handler and the watchdog. Also recovers from crashed queries. Executor thread only.
 
 #include <algorithm>
 #include <atomic>
@@ -26,7 +26,7 @@ class InvocationMonitor {
     QueryQuarantine* quarantine = nullptr;  ///< If null, a query has no time limit and its crash ends the process.
   };
 
-  InvocationMonitor(const Application& application, std::uint32_t shards, Options options);
+  InvocationMonitor(const Application& application, Options options);
   InvocationMonitor(const InvocationMonitor&) = delete;
   InvocationMonitor& operator=(const InvocationMonitor&) = delete;
 
@@ -35,8 +35,7 @@ class InvocationMonitor {
   void enter_thread() { marker_.thread.store(prepare_thread_for_crashes(), std::memory_order_relaxed); }
   void end_batch() { marker_.next_batch = batch_ + 1; }
 
-  /// Returns the ID of the shard's next invocation.
-  [[nodiscard]] InvocationId next_id(std::uint32_t shard) { return {batch_, shard, ++ordinals_[shard]}; }
+  [[nodiscard]] bool batch_has_skips() const { return batch_has_skips_; }
   [[nodiscard]] bool is_skipped(const InvocationId& id) const {
     return batch_has_skips_ && std::ranges::binary_search(options_.skips, id);
   }
@@ -82,7 +81,6 @@ class InvocationMonitor {
   CrashMarker& marker_;
   std::uint64_t batch_ = 0;
   bool batch_has_skips_ = false;
-  std::vector<std::uint32_t> ordinals_;  // For each shard, the number of its invocations in this batch.
   Descriptor memory_statistics_;
   CrashContext context_;
 };

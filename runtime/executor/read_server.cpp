@@ -76,7 +76,7 @@ void ReadServer::run(std::span<const std::byte> frame, std::int64_t time_ns) {
 /// true.
 bool ReadServer::delay(std::span<const std::byte> frame) {
   const QueryFrame& query = frame_at<ReadFrame>(frame).query;
-  const auto shard = delayed_.find(home_of({query.actor_type, 0, query.key}, shards_).shard);
+  const auto shard = delayed_.find(shard_of({query.actor_type, 0, query.key}, shards_));
   if (shard == delayed_.end()) return false;
   shard->second.reads[shard->second.last_seq].emplace_back(frame.begin(), frame.end());
   return true;

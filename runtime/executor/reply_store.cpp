@@ -86,9 +86,10 @@ std::optional<ReplyStore::Offer> ReplyStore::compute_offer() {
   for (RecordCursor records(batch_.payload); const std::optional<RecordView> record = records.next();) {
     const RecordHeader& header = *record->header;
     if (header.kind != RecordKind::message || !is_durable(header.session)) continue;
-    const Home home = home_of({header.actor_type, 0, header.key}, static_cast<std::uint32_t>(shares_.size()));
-    active += is_active_[home.shard] ? 0U : 1U;
-    is_active_[home.shard] = true;
+    const std::uint32_t shard =
+        shard_of({header.actor_type, 0, header.key}, static_cast<std::uint32_t>(shares_.size()));
+    active += is_active_[shard] ? 0U : 1U;
+    is_active_[shard] = true;
   }
   active = std::clamp<std::uint64_t>(active, 1, shares_.size());
   return Offer{active, {free_bytes[small] / active, free_bytes[large] / active}};

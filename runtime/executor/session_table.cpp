@@ -23,10 +23,10 @@ constexpr ReplyStore::Pool pool_of(std::uint32_t length) {
   return length <= ReplyStore::max_small_reply_bytes ? ReplyStore::small : ReplyStore::large;
 }
 
-/// Returns the memory that a reply takes in addition to its StoredReply.
+/// Returns the memory that a reply in chunks takes in addition to its StoredReply.
 constexpr std::uint64_t chunk_bytes_for(std::uint32_t length) {
   constexpr std::uint64_t data_bytes = sizeof(ReplyChunk::data);
-  return length <= StoredReply::inline_bytes ? 0 : (length + data_bytes - 1) / data_bytes * sizeof(ReplyChunk);
+  return (length + data_bytes - 1) / data_bytes * sizeof(ReplyChunk);
 }
 
 /// A running request with an idempotency key holds this much, so that any small reply fits.
@@ -151,7 +151,8 @@ void SessionTable::hash_session(const Session& session, int sign) {
 [[gnu::noinline]] void SessionTable::drop_acknowledged(Session& session) {
   std::vector<StoredReply*>& replies = session.replies;
   auto oldest = replies.begin() + static_cast<std::ptrdiff_t>(session.oldest);
-  for (; oldest != replies.end() && (*oldest)->request < session.ack_below; ++oldest) destroy(**oldest);
+  const std::uint64_t ack_below = session.ack_below;
+  for (const auto end = replies.end(); oldest != end && (*oldest)->request < ack_below; ++oldest) destroy(**oldest);
   session.oldest = static_cast<std::size_t>(oldest - replies.begin());
 }
 
@@ -219,7 +220,7 @@ void SessionTable::trim_queues() {
   const KeyUse use{header.timestamp_ns, prefix.principal,
                    siphash13(genesis_.hash_secret, record.payload) + header.message_type};
   if (StoredReply* const known = find_key(header.session, header.request, shard, header.timestamp_ns)) {
-    if (known->key.fingerprint != use.fingerprint) return {Verdict::mismatch};
+    if (known->keyed.use.fingerprint != use.fingerprint) return {Verdict::mismatch};
     if (known->state == RequestState::running && prefix.route != 0) key_waiters_.emplace(known, prefix.route);
     return duplicate_of(*known);
   }
@@ -254,18 +255,18 @@ StoredReply*& SessionTable::bucket_of(std::uint64_t session, std::uint64_t reque
   StoredReply* stored = bucket_of(session, request);
   while (stored != nullptr && (stored->request != request || stored->session != session || stored->shard != shard ||
                                has_expired(*stored, now_ns)))
-    stored = stored->next_in_bucket;
+    stored = stored->keyed.next_in_bucket;
   return stored;
 }
 
 bool SessionTable::has_expired(const StoredReply& stored, std::int64_t now_ns) const {
   return stored.state != RequestState::running &&
-         now_ns > stored.key.time_ns + std::int64_t{genesis_.idempotency_window_ms} * 1'000'000;
+         now_ns > stored.keyed.use.time_ns + std::int64_t{genesis_.idempotency_window_ms} * 1'000'000;
 }
 
 void SessionTable::add_key(StoredReply& stored, const KeyUse& use) {
-  stored.key = use;
-  stored.next_in_bucket = std::exchange(bucket_of(stored.session, stored.request), &stored);
+  stored.keyed.use = use;
+  stored.keyed.next_in_bucket = std::exchange(bucket_of(stored.session, stored.request), &stored);
   keys_[stored.shard].by_expiry.push_back(&stored);
   store_.charge(ReplyStore::small, stored.shard, assured_bytes);
   hold(ReplyStore::small, stored, request_bytes, 1);
@@ -280,20 +281,20 @@ void SessionTable::expire_keys(std::int64_t now_ns, std::uint64_t limit) {
   for (std::uint32_t shard = executor_; shard < genesis_.shards; shard += executors_) {
     std::deque<StoredReply*>& queue = keys_[shard].by_expiry;
     for (std::uint64_t left = std::min<std::uint64_t>(limit, queue.size());
-         left != 0 && now_ns > queue.front()->key.time_ns + window_ns; --left, queue.pop_front()) {
+         left != 0 && now_ns > queue.front()->keyed.use.time_ns + window_ns; --left, queue.pop_front()) {
       StoredReply& stored = *queue.front();
       if (stored.state == RequestState::running) {
         queue.push_back(&stored);
         continue;
       }
       StoredReply** link = &bucket_of(stored.session, stored.request);
-      while (*link != &stored) link = &(*link)->next_in_bucket;
-      *link = stored.next_in_bucket;
+      while (*link != &stored) link = &(*link)->keyed.next_in_bucket;
+      *link = stored.keyed.next_in_bucket;
       hold(ReplyStore::small, stored, request_bytes, -1);
-      digests_[shard] -= hash_of_key(stored.request, stored.key);
+      digests_[shard] -= hash_of_key(stored.request, stored.keyed.use);
       destroy(stored);
     }
-    if (!queue.empty()) next_expiry_ns_ = std::min(next_expiry_ns_, queue.front()->key.time_ns + window_ns);
+    if (!queue.empty()) next_expiry_ns_ = std::min(next_expiry_ns_, queue.front()->keyed.use.time_ns + window_ns);
   }
 }
 
@@ -307,8 +308,8 @@ void SessionTable::hold(ReplyStore::Pool pool, const StoredReply& stored, std::u
   bytes *= static_cast<std::uint64_t>(sign);
   if (!is_keyed(stored.session)) {
     find(stored.session)->chunked_bytes += bytes;
-  } else if (auto& held = keys_[stored.shard].held_bytes; (held[{pool, stored.key.principal}] += bytes) == 0) {
-    held.erase({pool, stored.key.principal});
+  } else if (auto& held = keys_[stored.shard].held_bytes; (held[{pool, stored.keyed.use.principal}] += bytes) == 0) {
+    held.erase({pool, stored.keyed.use.principal});
   }
 }
 
@@ -368,7 +369,7 @@ Room SessionTable::room_for_reply(const StoredReply& stored, std::uint32_t lengt
   const std::uint64_t bytes = chunk_bytes_for(length);
   if (is_keyed(stored.session)) {
     if (pool == ReplyStore::small) return Room::yes;
-    return store_.room(pool, stored.shard, bytes, held_by(pool, stored.shard, stored.key.principal));
+    return store_.room(pool, stored.shard, bytes, held_by(pool, stored.shard, stored.keyed.use.principal));
   }
   const Session& session = *find(stored.session);
   // `chunked_bytes` covers all shards of this executor, so it serves only to skip the exact count.
@@ -424,10 +425,8 @@ inline void SessionTable::complete(StoredReply& stored, const EffectHeader& repl
   stored.trap = reply.trap;
   stored.kind = reply.kind;
   digests_[stored.shard] += stored.hash = hash;
-  if (reply.length > StoredReply::inline_bytes) return keep_payload(stored, reply);
-  const std::uint32_t length = reply.length;
-  for (std::size_t at = 0; at < StoredReply::inline_bytes && at < length; at += 16)
-    std::memcpy(stored.payload + at, reply.payload().data() + at, 16);
+  if (stored.has_chunks()) return keep_payload(stored, reply);
+  if (reply.length != 0) copy_units(stored.payload, reply.payload().data(), padded_bytes(reply.length));
 }
 
 [[gnu::noinline]] void SessionTable::keep_payload(StoredReply& stored, const EffectHeader& reply) {
@@ -450,7 +449,7 @@ inline void SessionTable::complete(StoredReply& stored, const EffectHeader& repl
 }
 
 void SessionTable::mark_lost(StoredReply& stored) {
-  if (stored.length > StoredReply::inline_bytes) free_payload(stored);
+  if (stored.has_chunks()) free_payload(stored);
   digests_[stored.shard] -= stored.hash;
   digests_[stored.shard] += stored.hash = hash_of_lost(stored.session, stored.request);
   stored.state = RequestState::lost;
@@ -460,7 +459,7 @@ void SessionTable::mark_lost(StoredReply& stored) {
 }
 
 inline void SessionTable::destroy(StoredReply& stored) {
-  if (stored.length > StoredReply::inline_bytes) free_payload(stored);
+  if (stored.has_chunks()) free_payload(stored);
   if (stored.state == RequestState::running) --running_;
   digests_[stored.shard] -= stored.hash;
   store_.refund(ReplyStore::small, stored.shard, request_bytes);
@@ -469,7 +468,7 @@ inline void SessionTable::destroy(StoredReply& stored) {
 
 /// Writes the payload, padded with zeros to a multiple of 16 bytes.
 void SessionTable::copy_out(const StoredReply& stored, std::byte* payload) const {
-  if (stored.length <= StoredReply::inline_bytes) return copy_padded(payload, {stored.payload, stored.length});
+  if (!stored.has_chunks()) return copy_padded(payload, {stored.payload, stored.length});
   std::memset(payload + padded_bytes(stored.length) - 16, 0, 16);
   const ReplyChunk* chunk = stored.chunks;
   for (std::size_t done = 0; done < stored.length; done += sizeof chunk->data, chunk = chunk->next)
@@ -524,8 +523,8 @@ void SessionTable::save_reply(const StoredReply& stored, SavedTables& tables) {
   SavedReply fields{
       .session = stored.session, .request = stored.request, .state = stored.state, .reply = header_of(stored)};
   if (is_keyed(stored.session)) {
-    fields.key = stored.key;
-    tables.digest += hash_of_key(stored.request, stored.key);
+    fields.key = stored.keyed.use;
+    tables.digest += hash_of_key(stored.request, stored.keyed.use);
   } else if (stored.state == RequestState::running) {
     fields.route = stored.route;
     fields.waiters = stored.waiters;

@@ -41,7 +41,14 @@ namespace lockstep {
 
 /// The record of one request. It takes one ReplyChunk.
 struct StoredReply {
-  static constexpr std::size_t inline_bytes = 48;
+  /// The largest payload that the record itself holds. A request with an idempotency key needs part of that space.
+  static constexpr std::size_t inline_bytes = 80;
+  static constexpr std::size_t keyed_inline_bytes = 48;
+  struct Keyed {
+    std::byte payload[keyed_inline_bytes];
+    KeyUse use;
+    StoredReply* next_in_bucket;
+  };
 
   std::uint64_t session;
   std::uint64_t request;
@@ -56,15 +63,14 @@ struct StoredReply {
   std::uint16_t waiters;  ///< The number of times that the request arrived on `route`.
   union {
     std::byte payload[inline_bytes];
-    ReplyChunk* chunks;  ///< Holds a payload of more than inline_bytes.
+    ReplyChunk* chunks;  ///< Holds the payload if has_chunks().
+    Keyed keyed;
   };
-  // Only a request with an idempotency key sets these fields.
-  union {
-    KeyUse key;
-  };
-  StoredReply* next_in_bucket;
 
   StoredReply() {}  // NOLINT(modernize-use-equals-default): leaves the fields uninitialised.
+  [[nodiscard]] bool has_chunks() const {
+    return length > keyed_inline_bytes && (length > inline_bytes || is_keyed(session));
+  }
 };
 static_assert(sizeof(StoredReply) == sizeof(ReplyChunk));
 
@@ -152,7 +158,9 @@ class SessionTable {
   void for_each_recipient(StoredReply& stored, Send&& send) {
     if (!is_keyed(stored.session)) [[likely]] {
       const std::uint64_t route = find(stored.session)->route;
-      return send(Recipient{route, stored.route == route ? stored.waiters : std::uint16_t{0}});
+      if (stored.route != route) [[unlikely]]
+        return send(Recipient{route, 0});
+      return send(Recipient{route, stored.waiters});
     }
     send(Recipient{stored.route});
     while (const std::uint64_t route = take_key_waiter(stored)) send(Recipient{route});

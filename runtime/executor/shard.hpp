@@ -30,11 +30,6 @@ struct Actor {
   [[nodiscard]] bool is_new() const { return header().invocations == 0; }
 };
 
-/// Returns the size of an actor's ActorHeader and struct, rounded up to a multiple of 16.
-[[nodiscard]] inline std::uint32_t first_block_bytes(const ActorType& type) {
-  return (static_cast<std::uint32_t>(sizeof(ActorHeader)) + type.root_bytes + 15) / 16 * 16;
-}
-
 /// Returns the hash of an effect and of the request that caused it: NH (base/state_digest.hpp), folded to 64 bits. It
 /// goes into the shard's output hash, and is also the checksum of a stored reply.
 [[nodiscard]] inline std::uint64_t effect_hash(const EffectHeader& effect, std::uint64_t session,
@@ -68,7 +63,8 @@ struct Shard {
   }
 
   const std::uint32_t number;
-  Digest effects;  ///< Running hash of the shard's output: replies, actor messages and failures.
+  std::uint32_t invocations = 0;  ///< Handlers that have started in this batch.
+  Digest effects;                 ///< Running hash of the shard's output: replies, actor messages and failures.
   ShardMemory memory;
   std::vector<std::byte> deferred;  ///< The Envelopes that the next batch delivers first.
 };

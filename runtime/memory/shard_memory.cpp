@@ -96,29 +96,34 @@ void ShardMemory::remove(std::uint32_t index) {
 
 ArenaMemory ShardMemory::grow(std::uint32_t index, std::uint64_t bytes) {
   Slot& grown = slot(index);
+  const std::uint64_t old_pages = grown.pages ? page_count(grown.buffer.bytes().size()) : 0;
   grown.buffer.reserve(bytes);
-  if (grown.buffer.bytes().size() > page_bytes) {
-    const bool had_one_page = !grown.page_sums;
-    if (had_one_page) grown.page_sums = std::make_unique<GrowingArray<HashSum>>();
-    grown.page_sums->reserve(page_count(grown.buffer.bytes().size()));
-    if (had_one_page) (*grown.page_sums)[0] = grown.sum;
+  if (const std::uint64_t pages = page_count(grown.buffer.bytes().size()); pages > 1) {
+    if (old_pages == 0) grown.pages = std::make_unique<GrowingArray<PageHash>>();
+    grown.pages->reserve(pages);
+    PageHash::set_weights({grown.pages->data(), pages}, old_pages);
+    if (old_pages == 0) (*grown.pages)[0].sum = grown.sum;
   }
   return memory_of(index);
 }
 
 /// Adds the terms of an arena's first `bytes` to its sums, or subtracts them.
 template <int sign>
-[[gnu::flatten]] void ShardMemory::hash_prefix(std::uint32_t index, std::uint64_t bytes) {
-  const ArenaMemory memory = memory_of(index);
-  const auto add_page = [&](std::uint64_t page) {
-    const HashSum terms = page_sum(image_page(memory.bytes.first(bytes), page));
-    const HashSum change = sign > 0 ? terms : -terms;
-    memory.page_sums[page] += change;
-    *memory.sum += change * page_weight(page);
+[[gnu::always_inline]] inline void ShardMemory::hash_prefix(std::uint32_t index, std::uint64_t bytes) {
+  Slot& hashed = slot(index);
+  const auto terms_of = [&](std::uint64_t page) {
+    const HashSum terms = page_sum(image_page(hashed.buffer.bytes().first(bytes), page));
+    return sign > 0 ? terms : -terms;
   };
-  add_page(0);
-  for (std::uint64_t page = 1; page < page_count(bytes); ++page) [[unlikely]]
-    add_page(page);
+  if (!hashed.pages) {
+    hashed.sum += terms_of(0);
+    return;
+  }
+  for (std::uint64_t page = 0; page < page_count(bytes); ++page) {
+    const HashSum change = terms_of(page);
+    (*hashed.pages)[page].sum += change;
+    hashed.sum += change * (*hashed.pages)[page].weight;
+  }
 }
 
 void ShardMemory::take_out_head(std::uint32_t index, std::uint32_t root_bytes) {
@@ -153,8 +158,8 @@ void ShardMemory::rehash(std::uint32_t index, std::uint64_t page) {
   const ArenaMemory memory = memory_of(index);
   const HashSum error = page_sum(image_page(memory.bytes, page)) - sum_of(index, page);
   take_out_head(index, 0);
-  memory.page_sums[page] += error;
-  *memory.sum += error * page_weight(page);
+  memory.pages[page].sum += error;
+  *memory.sum += error * memory.pages[page].weight;
   digest();
 }
 

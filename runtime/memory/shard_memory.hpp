@@ -148,7 +148,7 @@ class ShardMemory final : private ArenaOwner {
 
   [[nodiscard]] Digest digest_of(std::uint32_t index) const { return to_digest(slot(index).sum); }
   [[nodiscard]] HashSum sum_of(std::uint32_t index, std::uint64_t page) const {
-    return slot(index).page_sums ? (*slot(index).page_sums)[page] : slot(index).sum;
+    return slot(index).pages ? (*slot(index).pages)[page].sum : slot(index).sum;
   }
   /// Hashes a page again, and returns false if a change to the page has bypassed the write barrier.
   [[nodiscard]] bool is_intact(std::uint32_t index, std::uint64_t page) const;
@@ -169,7 +169,7 @@ class ShardMemory final : private ArenaOwner {
     std::uint32_t type = 0;
     std::uint32_t next = none;  ///< The next arena in the same bucket.
     HashSum sum = 0;
-    std::unique_ptr<GrowingArray<HashSum>> page_sums = {};  ///< Null while the buffer is at most one page.
+    std::unique_ptr<GrowingArray<PageHash>> pages = {};  ///< Null while the buffer is at most one page.
     [[no_unique_address]] GrowingBuffer buffer = {};
     bool is_open = false;
   };
@@ -185,7 +185,7 @@ class ShardMemory final : private ArenaOwner {
   [[nodiscard]] Slot& slot(std::uint32_t index) const { return reinterpret_cast<Slot*>(slots_.data())[index]; }
   [[nodiscard]] ArenaMemory memory_of(std::uint32_t index) {
     Slot& found = slot(index);
-    return {found.buffer.bytes(), &found.sum, found.page_sums ? found.page_sums->data() : &unused_sum_, index};
+    return {found.buffer.bytes(), &found.sum, found.pages ? found.pages->data() : &only_page_, index};
   }
   [[nodiscard]] std::uint32_t& bucket_of(const Address& actor) const {
     const std::uint64_t bucket = hash_(actor.key, actor.type) & mask_;
@@ -205,8 +205,8 @@ class ShardMemory final : private ArenaOwner {
   GrowingBuffer slots_;
   std::uint32_t count_ = 0;
   std::vector<OpenArena> open_;
-  Digest sum_;              // Sum of the terms of the arenas that are not open.
-  HashSum unused_sum_ = 0;  // Receives the page sum of an arena of one page, which equals the arena's sum.
+  Digest sum_;          // Sum of the terms of the arenas that are not open.
+  PageHash only_page_;  // Shared by the arenas of one page. Its sum is unused, because it would equal the arena's.
   MemoryObserver* observer_ = nullptr;
   HashObserver* hash_observer_ = nullptr;
 };

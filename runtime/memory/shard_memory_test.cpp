@@ -26,7 +26,7 @@ constexpr std::uint32_t root_sizes[] = {64, 16, 272, 4000, 9008};
 using Image = std::vector<std::byte>;
 
 void store(Arena& arena, Link block, std::uint32_t at, std::uint64_t value) {
-  at % 16 <= 8 ? arena.before_small_write(arena.at(block) + at, sizeof value)
+  at % 16 <= 8 ? arena.before_fixed_write<1>(arena.at(block) + at, sizeof value)
                : arena.before_write(arena.at(block) + at, sizeof value);
   std::memcpy(arena.at(block) + at, &value, sizeof value);
 }
@@ -303,6 +303,15 @@ TEST_CASE("the directory finds every actor while buckets split and arenas are re
     while (memory.arena_count() != 0) memory.remove(0);
     CHECK(memory.digest().is_zero());
     CHECK(memory.total_bytes() == 0);
+  }
+}
+
+TEST_CASE("actor keys with a fixed stride use most shards") {
+  for (const std::uint64_t stride : {1ULL, 16ULL, 144ULL, 1000ULL, 1'000'000'000ULL, 1ULL << 32U, 1ULL << 48U}) {
+    CAPTURE(stride);
+    std::uint64_t used = 0;
+    for (std::uint64_t i = 0; i < 256; ++i) used |= std::uint64_t{1} << shard_of({name_id("Book"), 0, i * stride}, 64);
+    CHECK(std::popcount(used) >= 56);
   }
 }
 

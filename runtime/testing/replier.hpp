@@ -67,7 +67,7 @@ class ReplierJournal {
   /// Returns the key of an actor in `shard`.
   [[nodiscard]] std::uint64_t actor_in(std::uint32_t shard) const {
     std::uint64_t key = 0;
-    while (home_of(ref<A>(key).address(), journal_.genesis().shards).shard != shard) ++key;
+    while (shard_of(ref<A>(key).address(), journal_.genesis().shards) != shard) ++key;
     return key;
   }
 

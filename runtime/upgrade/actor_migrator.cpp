@@ -67,7 +67,7 @@ Result<std::span<const std::byte>> ActorMigrator::migrate(SnapshotArena& entry, 
       check_deferred(image);
       return image;
     }
-    if (!Arena::is_image(image, old_block<ArenaHeader>(image, {})[0].capacity_bytes))
+    if (!Arena::is_image(image, old_block<ArenaHeader>(image, {})[0].capacity_bytes()))
       throw StateError("the arena is corrupt or has an unknown format");
     const auto type = types_.find(entry.actor_type);
     if (type == types_.end()) throw StateError("the snapshot's manifest lacks this actor type");
@@ -92,7 +92,7 @@ std::span<const std::byte> ActorMigrator::migrate_actor(OldActorType& type, Snap
   check_timers(entry.actor_type, image);
   auto& header = *reinterpret_cast<ArenaHeader*>(image.data());
   const bool must_rebuild = type.conversions.has_value();
-  if (!must_rebuild && header.capacity_bytes == type.now->arena_bytes) return image;
+  if (!must_rebuild && header.capacity_bytes() == type.now->arena_bytes) return image;
 
   // Verify the old image first, because the digest of the migrated image would hide any corruption.
   if (arena_digest(image) != entry.digest) throw StateError("the actor's memory does not match the state hash");
@@ -102,7 +102,7 @@ std::span<const std::byte> ActorMigrator::migrate_actor(OldActorType& type, Snap
   if (result.size() + reserved_bytes > type.now->arena_bytes)
     throw StateError(fmt::format("the state uses {} bytes, but arena_bytes is {}; raise arena_bytes",
                                  result.size() + reserved_bytes, type.now->arena_bytes));
-  if (!must_rebuild) header.capacity_bytes = type.now->arena_bytes;
+  if (!must_rebuild) header.capacity_pages = static_cast<std::uint32_t>(type.now->arena_bytes / page_bytes);
   entry.image_bytes = result.size();
   entry.digest = arena_digest(result);
   return result;
@@ -115,7 +115,7 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const Snap
     auto larger = Region::reserve(actor.arena_bytes, "migration");
     if (!larger) throw StateError(larger.error().message);
     scratch_ = std::move(*larger);
-    unused_page_sums_.reserve(scratch_.size() / page_bytes);
+    unused_pages_.reserve(scratch_.size() / page_bytes);
   }
   std::memset(scratch_.data(), 0, scratch_used_bytes_);
   Arena::format(scratch_.data(), actor.arena_bytes);
@@ -123,7 +123,7 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const Snap
   const FinalStep step(arena_);
   detail::clear_trap();
 
-  std::byte* const block = arena_.at(arena_.allocate(first_block_bytes(actor)));
+  std::byte* const block = arena_.at(arena_.allocate(actor.first_block_bytes()));
   auto* const header = ::new (block) ActorHeader(old_block<ActorHeader>(image, Arena::first_block)[0]);
   header->reserved_units = header->call_units;
   header->timer_slots = copy_timers(image);

@@ -50,7 +50,7 @@ class ActorMigrator final : private ArenaOwner {
 
   /// Returns the scratch arena, in which each actor's new state is built. It is preallocated, so it never has to grow.
   ArenaMemory grow(std::uint32_t, std::uint64_t) override {
-    return {scratch_.bytes(), &unused_sum_, unused_page_sums_.data()};
+    return {scratch_.bytes(), &unused_sum_, unused_pages_.data()};
   }
 
   const Manifest& old_;
@@ -61,7 +61,7 @@ class ActorMigrator final : private ArenaOwner {
   Region scratch_;
   std::size_t scratch_used_bytes_ = 0;
   HashSum unused_sum_ = 0;
-  GrowingArray<HashSum> unused_page_sums_;
+  GrowingArray<PageHash> unused_pages_;
   Arena arena_{UndoLog::min_budget_bytes};
 };
 

@@ -63,6 +63,10 @@ struct ActorType {
   std::span<const StreamType> streams;
 
   [[nodiscard]] StateDescriptor describe() const { return StateDescriptor(table().types()); }
+  /// Returns the size of an actor's ActorHeader and struct, rounded up to a multiple of 16.
+  [[nodiscard]] std::uint32_t first_block_bytes() const {
+    return static_cast<std::uint32_t>(padded_bytes(sizeof(ActorHeader) + root_bytes));
+  }
   /// Returns the entry for this request type in the actor's `Calls` list (the calls that it may make), or null.
   [[nodiscard]] const CallType* find_call(std::uint32_t request_type) const {
     for (const CallType& call : calls) {

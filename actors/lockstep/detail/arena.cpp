@@ -2,7 +2,6 @@
 #include "lockstep/detail/arena.hpp"
 
 #include <algorithm>
-#include <bit>
 #include <cstring>
 #include <utility>
 
@@ -13,24 +12,13 @@
 namespace lockstep {
 namespace {
 
-static_assert(page_bytes == state_page_bytes && page_bytes % UndoLog::span_bytes == 0);
-
-constexpr std::uint32_t small_classes = sizeof(ArenaHeader::small_blocks) / sizeof(Link);
+static_assert(page_bytes == state_page_bytes);
 
 constexpr const char* query_wrote = "a query must not modify the actor's state";
-
-/// Freeing a block adds a copy of the block to the undo log, plus this many bytes: the old value of one free-list link,
-/// and the headers of both log entries.
-constexpr std::uint64_t free_overhead_bytes = 16 + 2 * sizeof(UndoLog::Entry);
 
 /// Returns `bytes` rounded up to a positive multiple of 16.
 constexpr std::size_t whole_units(std::uint32_t bytes) {
   return std::max<std::size_t>(padded_bytes(bytes), 16);
-}
-
-/// Returns true if `block`, which is at `link`, is a plausible free block that is not an anchor.
-bool is_plain(const FreeBlock& block, Link link) {
-  return (block.next_anchor.units | block.size_class | block.zero) == 0 && block.next != link;
 }
 
 struct SizedBlock {
@@ -43,6 +31,58 @@ void free_sized_block(const void* copy) {
   Arena::current().free(link, bytes);
 }
 
+// Every commit runs the next two functions. For one unit, g++ 12 needs about 40 instructions, and the assembly code 26.
+
+/// Returns the terms (base/state_digest.hpp) of an entry's new units, which are at `now`, minus those of its old units.
+/// Optionally copies the new units to `copy`.
+template <bool copies>
+[[gnu::always_inline]] inline Digest change_of_terms(const UndoLog::Entry& entry, const std::byte* now,
+                                                     const std::byte* keys, std::byte* copy) {
+  std::size_t bytes = entry.length;
+#ifdef __x86_64__
+  Digest change;
+  asm volatile(
+      "   xor %k[low], %k[low]; xor %k[high], %k[high]\n"
+      "1: mov -16(%[now],%[at]), %%rax; mov -8(%[now],%[at]), %%rdx\n"
+      "   .if %c[copies]; mov %%rax, -16(%[copy],%[at]); mov %%rdx, -8(%[copy],%[at]); .endif\n"
+      "   add -16(%[keys],%[at]), %%rax; add -8(%[keys],%[at]), %%rdx\n"
+      "   mul %%rdx; add %%rax, %[low]; adc %%rdx, %[high]\n"
+      "   mov -8(%[entry],%[at]), %%rax; mov (%[entry],%[at]), %%rdx\n"
+      "   add -16(%[keys],%[at]), %%rax; add -8(%[keys],%[at]), %%rdx\n"
+      "   mul %%rdx; sub %%rax, %[low]; sbb %%rdx, %[high]\n"
+      "   sub $16, %[at]; jnz 1b"
+      : [low] "=&r"(change.low), [high] "=&r"(change.high), [at] "+&r"(bytes)
+      :
+      [entry] "r"(&entry), [now] "r"(now), [keys] "r"(keys), [copy] "r"(copies ? copy : now), [copies] "i"(int{copies})
+      : "rax", "rdx", "cc", "memory");
+  return change;
+#else
+  if constexpr (copies) std::memcpy(copy, now, bytes);
+  HashSum change = 0;
+  for (std::size_t at = 0; at != bytes; at += 16)
+    change += nh_product(now + at, keys + at) - nh_product(entry.old() + at, keys + at);
+  return to_digest(change);
+#endif
+}
+
+/// Adds `change` to a page's sum, and with the page's weight to the arena's sum.
+[[gnu::always_inline]] inline void add_change(PageHash& page, HashSum& arena_sum, Digest change) {
+#ifdef __x86_64__
+  static_assert(offsetof(PageHash, sum) == 0 && offsetof(PageHash, weight) == 16);
+  asm volatile(
+      "add %%rax, (%[page]); adc %[high], 8(%[page])\n"
+      "imul 16(%[page]), %[high]; mulq 16(%[page]); add %[high], %%rdx\n"
+      "add %%rax, (%[sum]); adc %%rdx, 8(%[sum])"
+      : "+&a"(change.low), [high] "+&r"(change.high)
+      : [page] "r"(&page), [sum] "r"(&arena_sum)
+      : "rdx", "cc", "memory");
+#else
+  const HashSum whole = HashSum{change.high} << 64U | change.low;
+  page.sum += whole;
+  arena_sum += whole * page.weight;
+#endif
+}
+
 [[gnu::cold]] void note_corrupt_free_list() {
   detail::note_trap(TrapKind::misuse,
                     "this or an earlier handler wrote to freed memory, as through a reference to an erased element; "
@@ -51,26 +91,31 @@ void free_sized_block(const void* copy) {
 
 }  // namespace
 
+void PageHash::set_weights(std::span<PageHash> pages, std::uint64_t first) {
+  for (std::uint64_t page = first; page < pages.size(); ++page) pages[page].weight = page_weight(page);
+}
+
 void Arena::format(std::byte* memory, std::uint64_t capacity_bytes, std::uint32_t root_bytes) {
   LOCKSTEP_ASSERT(
       capacity_bytes >= page_bytes && capacity_bytes % page_bytes == 0 && capacity_bytes <= max_capacity_bytes,
       "arena capacity must be a multiple of 4096 between 4 KiB and 64 GiB");
   const std::uint32_t blocks = root_bytes == 0 ? 0 : 1;
   const std::uint64_t allocated = blocks * class_bytes(size_class(root_bytes));
-  new (memory) ArenaHeader{
-      ArenaHeader::current_layout, blocks, capacity_bytes, sizeof(ArenaHeader) + allocated, allocated, {}, {}};
+  const auto pages = static_cast<std::uint32_t>(capacity_bytes / page_bytes);
+  new (memory)
+      ArenaHeader{ArenaHeader::current_layout, blocks, pages, {}, sizeof(ArenaHeader) + allocated, allocated, {}};
 }
 
 bool Arena::is_image(std::span<const std::byte> image, std::uint64_t capacity_bytes) {
   ArenaHeader header;
   if (image.size() < sizeof header || image.size() > capacity_bytes) return false;
   std::memcpy(&header, image.data(), sizeof header);
-  return header.layout == ArenaHeader::current_layout && header.capacity_bytes == capacity_bytes &&
+  return header.layout == ArenaHeader::current_layout && header.capacity_bytes() == capacity_bytes &&
          header.high_water_bytes == image.size() && header.high_water_bytes % 16 == 0;
 }
 
 Arena* Arena::set_current(Arena* arena) {
-  Arena* const before = std::exchange(current_, {arena, nullptr, 0}).arena;
+  Arena* const before = std::exchange(current_, {arena, nullptr, 0, false}).arena;
   if (arena != nullptr) arena->publish();
   return before;
 }
@@ -96,10 +141,6 @@ void Arena::notify_observer(WriteEvent event, const void* address, std::size_t b
 }
 
 // The write barrier.
-
-[[gnu::noinline]] void Arena::before_small_write(void* address, std::size_t bytes) {
-  if (!try_save(address, 1)) before_other_write(address, bytes);
-}
 
 [[gnu::noinline]] void Arena::before_write(void* address, std::size_t bytes) {
   if (!try_save(address, (reinterpret_cast<std::uintptr_t>(address) % 16 + bytes + 15) / 16))
@@ -163,26 +204,26 @@ void Arena::note_full_log() const {
 // Commit and rollback.
 
 inline void Arena::add_to_hash(std::uint64_t page, HashSum change) {
-  page_sums_[page] += change;
-  *sum_ += page == 0 ? change : change * page_weight(page);
+  add_change(pages_[page], *sum_, to_digest(change));
 }
 
-/// Replaces the terms of the saved units in the arena's hash. The log must have entries, and the caller must clear it.
-void Arena::hash_log() {
-  if (log_.has_zeros()) [[unlikely]]
-    return hash_log_with_zeros();
+/// Replaces the terms of the saved units in the arena's hash. The log must have entries, and none of zeros. The caller
+/// must clear it.
+template <bool copies>
+[[gnu::noinline]] std::byte* Arena::hash_log(std::byte* copy) {
   const UndoLog::Entry* entry = log_.first_entry();
   do {
-    const std::uint64_t offset = entry->offset();
-    const std::byte* const old = entry->old();
-    const std::size_t bytes = entry->length;
     log_.forget(*entry);
-    entry = reinterpret_cast<const UndoLog::Entry*>(old + bytes);
-    Digest change;
-    replace_terms(change, old, base_ + offset, nh_key_bytes() + offset % page_bytes, bytes);
-    add_to_hash(offset / page_bytes, std::bit_cast<HashSum>(change));
-  } while (entry != log_.end_entry());
+    const std::uint64_t offset = entry->offset();
+    const Digest change = change_of_terms<copies>(*entry, base_ + offset, nh_key_bytes() + offset % page_bytes, copy);
+    add_change(pages_[entry->offset() / page_bytes], *sum_, change);
+    if constexpr (copies) copy += entry->length;
+    entry = reinterpret_cast<const UndoLog::Entry*>(entry->old() + entry->length);
+  } while (reinterpret_cast<const std::byte*>(entry) != std::to_address(log_.contents().end()));
+  return copies ? copy : nullptr;
 }
+template std::byte* Arena::hash_log<false>(std::byte*);
+template std::byte* Arena::hash_log<true>(std::byte*);
 
 [[gnu::noinline]] void Arena::hash_log_with_zeros() {
   log_.for_each([this](const UndoLog::Entry& entry) {
@@ -202,12 +243,15 @@ void Arena::hash_log() {
   }
 }
 
-void Arena::commit_allocations() {
-  const bool has_grown = header().high_water_bytes != fresh_begin_;
-  if (has_grown && !overflow_.empty()) absorb_overflow();
-  if (log_.has_entries()) hash_log();
+[[gnu::noinline]] void Arena::commit_unlogged() {
+  if (!overflow_.empty()) absorb_overflow();
+  if (log_.has_zeros()) {
+    hash_log_with_zeros();
+  } else if (log_.has_entries()) {
+    hash_log<false>(nullptr);
+  }
   log_.clear();
-  if (has_grown) for_each_fresh([this](std::uint64_t begin, std::uint64_t end) { hash_former_zeros(begin, end); });
+  for_each_fresh([this](std::uint64_t begin, std::uint64_t end) { hash_former_zeros(begin, end); });
   if (has_disposals()) run_disposals();
   end_allocations();
 }
@@ -233,6 +277,7 @@ void Arena::commit_allocations() {
   const CurrentArena current(*this);
   const Mode mode = std::exchange(mode_, Mode::disposal);
   log_.refund();
+  unwatched_bytes_ = 0;  // Sends each block to dispose_block().
   fresh_begin_ = header().high_water_bytes;
   log_.cover(fresh_begin_);
   for (; has_disposals(); disposals_.pop_back()) disposals_.back().dispose(disposals_.back().object);
@@ -241,7 +286,6 @@ void Arena::commit_allocations() {
 
 inline void Arena::end_allocations() {
   has_used_allocator_ = false;
-  discarded_bytes_ = 0;
   unwritten_.clear();
   if (outgrown_count_ == 0) return;
   std::ranges::fill(outgrown_, Outgrown{});
@@ -295,8 +339,9 @@ QueryStep::QueryStep(Arena& arena) : arena_(arena), current_(arena), memory_byte
   static_cast<void>(arena.begin_step(0));
   const std::uint64_t end = arena.fresh_begin_;
   header_.high_water_bytes = arena.contiguous_bytes_ = end;
-  header_.capacity_bytes =
+  const std::uint64_t capacity_bytes =
       std::min(end + std::max(arena.capacity_bytes(), min_temporary_bytes), Arena::max_capacity_bytes);
+  header_.capacity_pages = static_cast<std::uint32_t>((capacity_bytes + page_bytes - 1) / page_bytes);
   arena.header_ = &header_;
   arena.unwatched_bytes_ = arena.reserved_bytes_ = 0;
   arena.mode_ = Arena::Mode::query;
@@ -338,7 +383,7 @@ inline bool Arena::is_block(Link link, std::uint64_t bytes) const {
 
 /// Returns true if `link` refers to a plausible free block of `bytes` that is not an anchor.
 inline bool Arena::is_stacked(Link link, std::uint64_t bytes) const {
-  return is_block(link, bytes) && is_plain(free_block(link), link);
+  return is_block(link, bytes) && free_block(link).is_plain(link);
 }
 
 /// Finds the free blocks of a size class that is not small, and checks each node that the allocator may read. If a node
@@ -364,21 +409,7 @@ inline Arena::FreeList Arena::find_free_list(std::uint32_t list) const {
 }
 
 Link Arena::allocate(std::uint32_t bytes, std::uint32_t written_bytes) {
-  use_allocator();
-  // The usual case: a small block is free, nothing watches it, and the undo log has room.
-  const std::size_t list = (bytes - 1) / 16;
-  if (list >= small_classes || outgrown_count_ != 0) return allocate_other(bytes, written_bytes);
-  const Link link = header().small_blocks[list];
-  const std::uint64_t size = 16 * list + 16;
-  if (offset_of(link) < body_begin_ || offset_of(link) + size > body_begin_ + unwatched_bytes_)
-    return allocate_other(bytes, written_bytes);
-  auto& block = *reinterpret_cast<FreeBlock*>(base_ + offset_of(link));
-  if (!is_plain(block, link) || !log_.try_save(&block, link.units, list + 1))
-    return allocate_other(bytes, written_bytes);
-  header_->small_blocks[list] = std::exchange(block.next, {});
-  header_->allocated_bytes += size;
-  header_->blocks += 1;
-  return link;
+  return allocate_inline(bytes, written_bytes);
 }
 
 [[gnu::noinline]] Link Arena::allocate_other(std::uint32_t bytes, std::uint32_t written_bytes) {
@@ -386,14 +417,14 @@ Link Arena::allocate(std::uint32_t bytes, std::uint32_t written_bytes) {
   const std::uint64_t size = class_bytes(list);
   if (outgrown_count_ != 0) release_outgrown_for(list);
   if (is_observed_) inspect_free_list(list);
+  const std::uint32_t saved_bytes = written_bytes != 0 && bytes <= large_block_bytes ? written_bytes : bytes;
   Link link;
   if (list >= small_classes) {
-    const std::uint32_t saved_bytes = written_bytes != 0 && bytes <= large_block_bytes ? written_bytes : bytes;
     if (const auto [position, anchor] = find_free_list(list); anchor != nullptr)
       link = take_free_block(anchor->next.is_null() ? *position : anchor->next, saved_bytes);
   } else if (Link& top = header_->small_blocks[list]; !top.is_null()) {
     if (is_stacked(top, size)) {
-      link = take_free_block(top, bytes);
+      link = take_free_block(top, saved_bytes);
     } else {
       note_corrupt_free_list();
     }
@@ -428,7 +459,8 @@ inline Link Arena::take_free_block(Link& referrer, std::uint32_t bytes) {
   const std::uint64_t offset = header().high_water_bytes;
   if (bytes > unused_bytes()) {
     if (mode_ == Mode::query)
-      detail::trap(TrapKind::arena_exhausted, "temporary containers of a query", capacity_bytes() - fresh_begin_);
+      detail::trap(TrapKind::arena_exhausted, "temporary containers of a query",
+                   (capacity_bytes() - fresh_begin_) / page_bytes * page_bytes);
     detail::trap(TrapKind::arena_exhausted, "arena_bytes", capacity_bytes());
   }
   if (mode_ == Mode::handler && owner_->used_bytes + bytes > owner_->limit_bytes)
@@ -449,23 +481,10 @@ inline Link Arena::take_free_block(Link& referrer, std::uint32_t bytes) {
 }
 
 void Arena::free(Link link, std::uint32_t bytes) noexcept {
-  // The usual case: the block is small, nothing watches it, and the undo log has room.
-  const std::size_t list = (bytes - 1) / 16;
-  const std::uint64_t size = 16 * list + 16;
-  if (list >= small_classes || offset_of(link) < body_begin_ ||
-      offset_of(link) + size > body_begin_ + unwatched_bytes_ || mode_ == Mode::disposal)
-    return free(link, bytes, bytes);
-  std::byte* const block = base_ + offset_of(link);
-  if (!log_.try_save(block, link.units, list + 1)) return free(link, bytes, bytes);
-  use_allocator();
-  zero_units(block, size);
-  reinterpret_cast<FreeBlock*>(block)->next = std::exchange(header_->small_blocks[list], link);
-  header_->allocated_bytes -= size;
-  header_->blocks -= 1;
-  discarded_bytes_ += bytes + free_overhead_bytes;
+  free_inline(link, bytes, bytes);
 }
 
-[[gnu::noinline]] void Arena::free(Link link, std::uint32_t bytes, std::uint32_t used_bytes) noexcept {
+[[gnu::noinline]] void Arena::free_other(Link link, std::uint32_t bytes, std::uint32_t used_bytes) noexcept {
   if (link.is_null()) return;
   use_allocator();
   const std::uint32_t list = size_class(bytes);
@@ -512,11 +531,11 @@ void Arena::free(Link link, std::uint32_t bytes) noexcept {
 
 /// Frees a block during commit(). Hashes and clears the undo log after each piece, so that even the smallest log fits.
 [[gnu::noinline]] void Arena::dispose_block(Link link, std::uint32_t list, std::size_t used_bytes) {
-  constexpr std::size_t piece_bytes = UndoLog::span_bytes;
+  constexpr std::size_t piece_bytes = 1024;
   static constexpr std::byte zeros[piece_bytes] = {};
   const auto settle = [this](bool has_fit) {
     LOCKSTEP_ASSERT(has_fit, "one piece of a block must fit in the undo log");
-    if (log_.has_entries()) hash_log();
+    if (log_.has_entries()) hash_log<false>(nullptr);
     log_.clear();
   };
   const std::size_t first_bytes = std::min(used_bytes, piece_bytes);

@@ -26,6 +26,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <span>
+#include <utility>
 #include <vector>
 
 #include "lockstep/detail/assert.hpp"
@@ -38,8 +39,6 @@
 
 namespace lockstep {
 
-inline constexpr std::size_t page_bytes = 4096;
-
 /// An offset into an arena, in 16-byte units. 0 means null, because no block can start where the header is.
 struct Link {
   std::uint32_t units = 0;
@@ -48,7 +47,7 @@ struct Link {
 };
 
 /// The header of a free block; the rest of the block is zero. The free blocks of one size class form a stack. For a
-/// class of up to 240 bytes, the stack starts in the ArenaHeader. For a larger class, it starts at the oldest free
+/// class of up to 256 bytes, the stack starts in the ArenaHeader. For a larger class, it starts at the oldest free
 /// block of that class, which is called its anchor.
 struct FreeBlock {
   Link next = {};
@@ -56,35 +55,49 @@ struct FreeBlock {
   Link next_anchor = {};
   std::uint32_t size_class = 0;  ///< Set only in an anchor.
   std::uint32_t zero = 0;
+
+  /// Returns true if this block, which is at `self`, is a plausible free block that is not an anchor.
+  [[nodiscard]] bool is_plain(Link self) const { return (next_anchor.units | size_class | zero) == 0 && next != self; }
 };
 static_assert(sizeof(FreeBlock) == 16);
 
 /// The start of an arena. The block that holds the actor struct follows.
 ///
-///       0  layout | blocks | capacity_bytes
+///       0  layout | blocks | capacity_pages | anchors
 ///      16  high_water_bytes | allocated_bytes     All bytes above the high-water mark are zero.
-///      32  small_blocks[15] | anchors
+///      32  small_blocks[16]
 struct ArenaHeader {
   std::uint32_t layout;            ///< Version of the arena format. Must equal current_layout.
   std::uint32_t blocks;            ///< Number of live blocks.
-  std::uint64_t capacity_bytes;    ///< Maximum size of the arena; a multiple of 4096.
+  std::uint32_t capacity_pages;    ///< Maximum size of the arena.
+  Link anchors;                    ///< The first anchor. They are linked in ascending order of size.
   std::uint64_t high_water_bytes;  ///< End of the used part of the arena. Decreases only on rollback.
   std::uint64_t allocated_bytes;   ///< Total size of live blocks, each rounded up to its size class.
-  Link small_blocks[15];           ///< Entry i is the most recently freed block of size class i.
-  Link anchors;                    ///< The first anchor. They are linked in ascending order of size.
+  Link small_blocks[16];           ///< Entry i is the most recently freed block of size class i.
 
-  static constexpr std::uint32_t current_layout = 3;
+  static constexpr std::uint32_t current_layout = 4;
+
+  [[nodiscard]] std::uint64_t capacity_bytes() const { return capacity_pages * page_bytes; }
 };
-static_assert(sizeof(ArenaHeader) == 96 && offsetof(ArenaHeader, capacity_bytes) == 8);
+static_assert(sizeof(ArenaHeader) == 96 && offsetof(ArenaHeader, capacity_pages) == 8);
 static_assert(offsetof(ArenaHeader, high_water_bytes) == 16 && offsetof(ArenaHeader, allocated_bytes) == 24);
 static_assert(offsetof(ArenaHeader, blocks) == 4 && offsetof(ArenaHeader, small_blocks) == 32);
 
+/// The hash of one page of an arena, and its weight in the arena's hash (base/state_digest.hpp).
+struct PageHash {
+  HashSum sum = 0;
+  std::uint64_t weight = 1;
+
+  /// Sets the weights of the pages from number `first` on.
+  static void set_weights(std::span<PageHash> pages, std::uint64_t first = 0);
+};
+
 /// The current location of an arena and of its hash (base/state_digest.hpp).
 struct ArenaMemory {
-  std::span<std::byte> bytes;    ///< 16-byte aligned. Holds the arena's used bytes, followed by zeros.
-  HashSum* sum = nullptr;        ///< Weighted sum of the pages.
-  HashSum* page_sums = nullptr;  ///< One element for each page of `bytes`.
-  std::uint32_t index = 0;       ///< Identifies the arena to its ArenaOwner.
+  std::span<std::byte> bytes;  ///< 16-byte aligned. Holds the arena's used bytes, followed by zeros.
+  HashSum* sum = nullptr;      ///< Weighted sum of the pages.
+  PageHash* pages = nullptr;   ///< One element for each page of `bytes`.
+  std::uint32_t index = 0;     ///< Identifies the arena to its ArenaOwner.
 };
 
 /// Provides the memory of arenas.
@@ -130,9 +143,9 @@ class Arena {
     header_ = reinterpret_cast<ArenaHeader*>(base_);
     contiguous_bytes_ = memory.bytes.size();
     sum_ = memory.sum;
-    page_sums_ = memory.page_sums;
+    pages_ = memory.pages;
     index_ = memory.index;
-    publish();
+    publish(/*is_contiguous=*/true);
   }
 
   /// Returns the arena of the handler running on this thread.
@@ -140,6 +153,8 @@ class Arena {
     LOCKSTEP_ASSERT(current_.arena != nullptr, "lockstep containers must be used inside a handler");
     return *current_.arena;
   }
+  /// Like current(), for a caller that has called current_at(), which makes the same check.
+  [[nodiscard]] static Arena& current_unchecked() { return *current_.arena; }
   /// Sets this thread's current arena, which may be null, and returns the previous one.
   static Arena* set_current(Arena* arena);
   /// Returns current().at(link). Containers call this for every access.
@@ -150,7 +165,7 @@ class Arena {
   }
 
   /// Returns true if current_at() is always current_base() plus an offset. A search can then skip its checks.
-  [[nodiscard]] static bool is_current_contiguous() { return current().overflow_.empty(); }
+  [[nodiscard]] static bool is_current_contiguous() { return current_.is_contiguous; }
   [[nodiscard]] static std::byte* current_base() { return current_.base; }
 
   /// Starts a step, and saves the first `root_bytes` of the first block, so that they can be written without
@@ -158,16 +173,25 @@ class Arena {
   [[nodiscard]] bool begin_step(std::size_t root_bytes) {
     fresh_begin_ = header().high_water_bytes;
     body_begin_ = sizeof(ArenaHeader) + root_bytes;
-    unwatched_bytes_ = is_observed_ || owner_->watches_writes ? 0 : fresh_begin_ - body_begin_;
+    unwatched_bytes_ = fresh_begin_ - body_begin_;
+    if (is_observed_ || owner_->watches_writes) [[unlikely]]
+      unwatched_bytes_ = 0;
     log_.cover(fresh_begin_);
     return log_.save_root({first_block_data(), root_bytes});
   }
   /// Keeps the step's writes, updates the hash, and frees the memory whose release was postponed. Must not be called
   /// if detail::pending_trap() reports a failure, even if the handler caught the exception.
   void commit() {
-    if (has_used_allocator_) return commit_allocations();
-    if (log_.has_entries()) hash_log();
-    log_.clear();
+    if (!is_logged_in_full()) return commit_unlogged();
+    if (log_.has_entries()) hash_log<false>(nullptr);
+    end_logged_step();
+  }
+  /// Like commit(), for a step that is_logged_in_full(). Also copies the new units of each undo entry to `to`, and
+  /// returns the end of the copy.
+  [[nodiscard]] std::byte* commit_and_copy(std::byte* to) {
+    if (log_.has_entries()) to = hash_log<true>(to);
+    end_logged_step();
+    return to;
   }
   /// Rolls back the step's writes, including those of the allocator.
   void undo();
@@ -175,11 +199,14 @@ class Arena {
   /// Saves a range in the undo log. Call it before every write. Ignores addresses outside the arena. Throws TrapError
   /// if the log is full, so destructors must not call it.
   void before_write(void* address, std::size_t bytes);
-  /// A faster before_write() for a range that does not cross a multiple of 16.
-  void before_small_write(void* address, std::size_t bytes);
-  /// An inline before_write() for whole units, whose number is preferably a constant.
-  [[gnu::always_inline]] void before_unit_write(void* address, std::size_t bytes) {
-    if (!try_save(address, bytes / 16)) [[unlikely]]
+  /// A faster before_write() for a range that is known to overlap exactly this number of units.
+  template <std::size_t units>
+  [[gnu::noinline]] void before_fixed_write(void* address, std::size_t bytes) {
+    if (!try_save(address, units)) before_other_write(address, bytes);
+  }
+  /// An inline before_write() for a range that starts at a multiple of 16.
+  [[gnu::always_inline]] void before_aligned_write(void* address, std::size_t bytes) {
+    if (!try_save(__builtin_assume_aligned(address, 16), padded_bytes(bytes) / 16)) [[unlikely]]
       before_other_write(address, bytes);
   }
   /// Saves a const range in the undo log, in case a `mutable` member in the range changes. Unlike before_write(), this
@@ -193,8 +220,10 @@ class Arena {
   /// 4096 bytes and an earlier step allocated it, freeing may be postponed until commit, which keeps the undo log
   /// small. If the undo log is full, detail::pending_trap() reports the failure.
   void free(Link link, std::uint32_t bytes) noexcept;
-  /// Frees a block that holds only zeros after its first `used_bytes`.
-  void free(Link link, std::uint32_t bytes, std::uint32_t used_bytes) noexcept;
+  /// Inline forms of allocate() and free(), fastest with constant sizes. A freed block holds only zeros after
+  /// `used_bytes`.
+  [[nodiscard, gnu::always_inline]] Link allocate_inline(std::uint32_t bytes, std::uint32_t written_bytes);
+  [[gnu::always_inline]] void free_inline(Link link, std::uint32_t bytes, std::uint32_t used_bytes) noexcept;
   /// Frees the previous block of a container that has grown. The handler may still hold references into the block, so
   /// the most recent such blocks keep their contents until commit. Writing to one fails the handler (TrapKind::misuse).
   void free_outgrown(Link link, std::uint32_t bytes) noexcept;
@@ -247,7 +276,7 @@ class Arena {
     return {base_, std::min(header().high_water_bytes, contiguous_bytes_)};
   }
   [[nodiscard]] const ArenaHeader& header() const { return *header_; }
-  [[nodiscard]] std::uint64_t capacity_bytes() const { return header().capacity_bytes; }
+  [[nodiscard]] std::uint64_t capacity_bytes() const { return header().capacity_bytes(); }
   /// Returns the capacity that is left for new blocks.
   [[nodiscard]] std::uint64_t unused_bytes() const {
     return capacity_bytes() - std::min(capacity_bytes(), header().high_water_bytes + reserved_bytes_);
@@ -255,12 +284,18 @@ class Arena {
   [[nodiscard]] std::byte* first_block_data() const { return base_ + sizeof(ArenaHeader); }
 
   [[nodiscard]] const UndoLog& undo_log() const { return log_; }
+  [[nodiscard]] UndoLog& undo_log() { return log_; }
   /// Returns true if the step has allocated or freed memory.
   [[nodiscard]] bool has_used_allocator() const { return has_used_allocator_; }
   /// Returns the header from before the latest step that used the allocator.
   [[nodiscard]] const ArenaHeader& old_header() const { return old_header_; }
   /// Returns true if commit() has blocks to free. The undo log then does not list every change of the step.
   [[nodiscard]] bool has_disposals() const { return !disposals_.empty(); }
+  [[nodiscard]] bool has_grown() const { return header().high_water_bytes != fresh_begin_; }
+  /// Returns true if the undo log has a copy of the old bytes of all that the step changes, except the ArenaHeader.
+  [[nodiscard]] bool is_logged_in_full() const {
+    return !has_used_allocator_ || (!has_grown() && !has_disposals() && !log_.has_zeros());
+  }
   /// Calls visit(begin, end) for ranges of offsets that together hold all that the step wrote to fresh blocks.
   template <class Visit>
   void for_each_fresh(Visit&& visit) const {
@@ -291,6 +326,10 @@ class Arena {
   friend class QueryStep;
 
   static constexpr std::uint64_t large_block_bytes = 4096;
+  static constexpr std::uint32_t small_classes = sizeof(ArenaHeader::small_blocks) / sizeof(Link);
+  /// Freeing a block adds a copy of the block to the undo log, plus this many bytes: the old value of one free-list
+  /// link, and the headers of both log entries.
+  static constexpr std::uint64_t free_overhead_bytes = 16 + 2 * sizeof(UndoLog::Entry);
 
   enum class Mode : std::uint8_t {
     handler,
@@ -303,6 +342,7 @@ class Arena {
     Arena* arena;
     std::byte* base;
     std::uint64_t contiguous_bytes;
+    bool is_contiguous;
   };
   struct Outgrown {
     Link link;  ///< Null in an unused slot.
@@ -332,10 +372,12 @@ class Arena {
   [[nodiscard]] static std::uint64_t offset_of(Link link) { return std::uint64_t{link.units} << 4; }
   [[nodiscard]] static Link link_at(std::uint64_t offset) { return {static_cast<std::uint32_t>(offset >> 4)}; }
   [[nodiscard, gnu::pure, gnu::cold]] static std::byte* current_overflow_at(Link link) noexcept;
-  void publish() {
+  void publish() { publish(overflow_.empty()); }
+  void publish(bool is_contiguous) {
     if (current_.arena != this) return;
     current_.base = base_;
     current_.contiguous_bytes = contiguous_bytes_;
+    current_.is_contiguous = is_contiguous;
   }
 
   [[gnu::cold]] void notify_observer(WriteEvent event, const void* address, std::size_t bytes) const noexcept;
@@ -347,6 +389,10 @@ class Arena {
     const std::uint64_t offset = distance_to(address);
     const auto* const unit = static_cast<const std::byte*>(address) - reinterpret_cast<std::uintptr_t>(address) % 16;
     return offset - body_begin_ < unwatched_bytes_ && log_.try_save(unit, offset / 16, units);
+  }
+  /// Returns true if a block lies in the body, and a write to it needs only an undo entry.
+  [[nodiscard]] bool is_unwatched(Link link, std::uint64_t bytes) const {
+    return offset_of(link) >= body_begin_ && offset_of(link) + bytes - body_begin_ <= unwatched_bytes_;
   }
   void before_other_write(void* address, std::size_t bytes);
   [[nodiscard]] bool save(const void* address, std::size_t bytes);
@@ -361,22 +407,30 @@ class Arena {
   /// Returns true if the handler has freed or replaced more bytes than an eighth of the undo log. Containers use this
   /// to guess that the log may fill up. They must not use the log's size for that, because its value in the middle of
   /// an expression depends on the compiler's evaluation order, and so could make replicas allocate differently.
-  [[nodiscard]] bool has_discarded_much() const { return discarded_bytes_ > log_.budget_bytes() / 8; }
+  [[nodiscard]] bool has_discarded_much() const {
+    return has_used_allocator_ && discarded_bytes_ > log_.budget_bytes() / 8;
+  }
 
   void add_to_hash(std::uint64_t page, HashSum change);
-  void hash_log();
+  template <bool copies>
+  std::byte* hash_log(std::byte* copy);
   void hash_log_with_zeros();
   void hash_former_zeros(std::uint64_t begin, std::uint64_t end);
-  void commit_allocations();
+  void commit_unlogged();
   void absorb_overflow();
   void run_disposals();
   void end_allocations();
+  void end_logged_step() {
+    log_.clear();
+    has_used_allocator_ = false;
+  }
 
   void use_allocator() {
     if (has_used_allocator_) return;
     has_used_allocator_ = true;
     old_header_ = header();
     memory_bytes_ = contiguous_bytes_;
+    discarded_bytes_ = 0;
   }
   [[nodiscard]] FreeBlock& free_block(Link link) const {
     return *reinterpret_cast<FreeBlock*>(at_offset(offset_of(link)));
@@ -386,6 +440,7 @@ class Arena {
   [[nodiscard]] bool is_stacked(Link link, std::uint64_t bytes) const;
   [[nodiscard]] bool save_link(const Link& link);
   [[nodiscard]] Link allocate_other(std::uint32_t bytes, std::uint32_t written_bytes);
+  void free_other(Link link, std::uint32_t bytes, std::uint32_t used_bytes) noexcept;
   [[nodiscard]] Link take_free_block(Link& referrer, std::uint32_t bytes);
   [[nodiscard]] Link take_fresh_block(std::uint64_t bytes);
   [[nodiscard]] bool push_free_block(Link link, std::uint32_t list, std::size_t used_bytes);
@@ -407,7 +462,7 @@ class Arena {
   // does not change the actor's state.
   ArenaHeader* header_ = nullptr;
   HashSum* sum_ = nullptr;
-  HashSum* page_sums_ = nullptr;
+  PageHash* pages_ = nullptr;
   ArenaOwner* owner_ = nullptr;
   std::uint32_t index_ = 0;
   Mode mode_ = Mode::handler;
@@ -428,6 +483,37 @@ class Arena {
   // a write through a stale reference can be detected.
   Outgrown outgrown_[8];
 };
+
+// The next two functions handle the usual case: the block is small, nothing watches it, and the undo log has room.
+
+inline Link Arena::allocate_inline(std::uint32_t bytes, std::uint32_t written_bytes) {
+  use_allocator();
+  const std::size_t list = (bytes - 1) / 16;
+  if (list >= small_classes || outgrown_count_ != 0) return allocate_other(bytes, written_bytes);
+  const Link link = header().small_blocks[list];
+  if (!is_unwatched(link, padded_bytes(bytes))) return allocate_other(bytes, written_bytes);
+  auto& block = *reinterpret_cast<FreeBlock*>(base_ + offset_of(link));
+  if (!block.is_plain(link) ||
+      !log_.try_save(&block, link.units, padded_bytes(written_bytes != 0 ? written_bytes : bytes) / 16))
+    return allocate_other(bytes, written_bytes);
+  header_->small_blocks[list] = std::exchange(block.next, {});
+  header_->allocated_bytes += padded_bytes(bytes);
+  header_->blocks += 1;
+  return link;
+}
+
+inline void Arena::free_inline(Link link, std::uint32_t bytes, std::uint32_t used_bytes) noexcept {
+  const std::size_t list = (bytes - 1) / 16;
+  if (list >= small_classes || !is_unwatched(link, padded_bytes(bytes))) return free_other(link, bytes, used_bytes);
+  std::byte* const block = base_ + offset_of(link);
+  if (!log_.try_save(block, link.units, padded_bytes(used_bytes) / 16)) return free_other(link, bytes, used_bytes);
+  use_allocator();
+  zero_units(block, padded_bytes(used_bytes));
+  reinterpret_cast<FreeBlock*>(block)->next = std::exchange(header_->small_blocks[list], link);
+  header_->allocated_bytes -= padded_bytes(bytes);
+  header_->blocks -= 1;
+  discarded_bytes_ += bytes + free_overhead_bytes;
+}
 
 /// Makes this thread's lockstep containers use the given arena until the end of the scope.
 class CurrentArena {

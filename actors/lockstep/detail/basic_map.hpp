@@ -59,7 +59,7 @@ class alignas(8) BasicMap {
   [[nodiscard]] const_iterator find(Key key) const { return {index_, index_.find(key)}; }
   [[nodiscard]] bool contains(Key key) const { return peek(key) != nullptr; }
   [[nodiscard]] std::size_t count(Key key) const { return contains(key) ? 1 : 0; }
-  [[nodiscard]] V& at(Key key) { return writable(std::as_const(*this).at(key)); }
+  [[nodiscard]] V& at(Key key) { return writable_value<Index>(std::as_const(*this).at(key)); }
   [[nodiscard]] const V& at(Key key) const {
     const V* const value = peek(key);
     require(value != nullptr, "at() was called with a key that is not in the map");
@@ -73,7 +73,7 @@ class alignas(8) BasicMap {
   /// Returns the value for writing, or null if `key` is absent.
   [[nodiscard]] V* get_if(Key key) {
     const V* const value = peek(key);
-    return value == nullptr ? nullptr : &writable(*value);
+    return value == nullptr ? nullptr : &writable_value<Index>(*value);
   }
   [[nodiscard]] const V* get_if(Key key) const { return peek(key); }
   /// Returns a copy of the value, or `fallback` if `key` is absent.
@@ -82,10 +82,10 @@ class alignas(8) BasicMap {
     return fallback;
   }
 
-  V& operator[](Key key) {
+  [[gnu::always_inline]] V& operator[](Key key) {
     const Position found = index_.find(key);
     if (found.link.is_null()) return Index::entry(add(key, hash_in(found)).link).second;
-    return writable(*readable(&Index::entry(found.link).second));
+    return writable_value<Index>(*readable(&Index::entry(found.link).second));
   }
   template <class... Args>
   std::pair<iterator, bool> try_emplace(Key key, Args&&... args) {
@@ -152,7 +152,7 @@ class alignas(8) BasicMap {
       if (limit == 0) return false;
       if (!cursor.active()) cursor.last.emplace();
       *cursor.last = Index::entry(link).first;
-      visit(std::as_const(*cursor.last), writable(Index::entry(link).second));
+      visit(std::as_const(*cursor.last), writable_value<Index>(Index::entry(link).second));
     }
     cursor.reset();
     return true;
@@ -205,7 +205,7 @@ class alignas(8) BasicMap {
   [[gnu::always_inline]] static Link make_entry(Key key, Value&&... value) {
     // The debugger recognises a new entry as a write of exactly its size (replay/trace/value_locator.cpp).
     constexpr bool fills_block = Index::block_bytes() == sizeof(value_type);
-    const Link link = allocate_block(Index::block_bytes(), fills_block ? sizeof(value_type) : 0);
+    const Link link = Arena::current().allocate_inline(Index::block_bytes(), fills_block ? sizeof(value_type) : 0);
     value_type& entry = fills_block ? Index::entry(link) : writable(Index::entry(link));
     ::new (static_cast<void*>(const_cast<K*>(&entry.first))) K(Traits::make(key));
     ::new (static_cast<void*>(&entry.second)) V(std::forward<Value>(value)...);
@@ -220,7 +220,7 @@ class alignas(8) BasicMap {
   }
   static void free_entry(Link link) noexcept {
     destroy(&Index::entry(link), 1);
-    free_block(link, Index::block_bytes());
+    Arena::current().free_inline(link, Index::block_bytes(), Index::block_bytes());
   }
 
   Index index_;

@@ -25,7 +25,7 @@ TimerId ActorCalls::store(const Delivery& outcome) {
                           .principal = outcome.principal};
   const std::uint64_t used_bytes = arena_.header().high_water_bytes;
   const TimerId id =
-      timers_.set(never, 0, call_slot_type, object_bytes(record), record.answer_offset() + outcome.answer.max_bytes);
+      timers().set(never, 0, call_slot_type, object_bytes(record), record.answer_offset() + outcome.answer.max_bytes);
   header_.reserved_units -= static_cast<std::uint32_t>((arena_.header().high_water_bytes - used_bytes) / 16);
   write(find(id)->request().data(), outcome.call_request);
   write(find(id)->answer().data(), outcome.payload);
@@ -33,7 +33,7 @@ TimerId ActorCalls::store(const Delivery& outcome) {
 }
 
 const CallRecord* ActorCalls::find(TimerId id) const {
-  const std::optional<DueTimer> slot = timers_.find(id);
+  const std::optional<DueTimer> slot = timers().find(id);
   if (!slot || slot->message_type != call_slot_type) return nullptr;
   return reinterpret_cast<const CallRecord*>(slot->payload.data());
 }

@@ -50,11 +50,11 @@ class ActorCalls {
   /// The deadline of a call that has no retry scheduled.
   static constexpr std::int64_t never = INT64_MAX;
 
-  ActorCalls(Arena& arena, ActorHeader& header) : arena_(arena), header_(header), timers_(arena, header) {}
+  ActorCalls(Arena& arena, ActorHeader& header) : arena_(arena), header_(header) {}
 
   /// Counts a new call. Throws TrapError if the arena has no room to store it.
   void open(const EffectHeader& request) {
-    timers_.reserve_slot();
+    timers().reserve_slot();
     const std::uint64_t units = header_.call_units + units_for(request.length, request.answer);
     if (units > header_.reserved_units) reserve(units);
     header_.call_units = static_cast<std::uint32_t>(units);
@@ -71,13 +71,13 @@ class ActorCalls {
   [[nodiscard]] const CallRecord* find(TimerId id) const;
   /// Counts a failed attempt to handle the outcome of a stuck call. Returns the number of such attempts.
   std::uint16_t count_failure(TimerId id);
-  void retry_at(TimerId id, std::int64_t deadline_ns) { timers_.reschedule(id, deadline_ns); }
-  void remove(TimerId id) { timers_.cancel(id); }
+  void retry_at(TimerId id, std::int64_t deadline_ns) { timers().reschedule(id, deadline_ns); }
+  void remove(TimerId id) { timers().cancel(id); }
 
   /// Calls visit(id, record, retry_deadline_ns) for each stuck call.
   template <class Visit>
   void for_each(Visit&& visit) const {
-    timers_.for_each([&](std::int64_t deadline_ns, TimerId id) {
+    timers().for_each([&](std::int64_t deadline_ns, TimerId id) {
       if (const CallRecord* const record = find(id)) visit(id, *record, deadline_ns);
     });
   }
@@ -86,15 +86,15 @@ class ActorCalls {
   /// Returns the size of the block that store() would allocate, in 16-byte units.
   [[nodiscard]] static std::uint64_t units_for(std::size_t request_bytes, const ExpectedAnswer& answer) {
     const std::size_t bytes = sizeof(CallRecord) + padded_bytes(request_bytes) + answer.max_bytes;
-    return class_bytes(size_class(static_cast<std::uint32_t>(bytes))) / 16;
+    return block_bytes_for(static_cast<std::uint32_t>(bytes)) / 16;
   }
+  [[nodiscard]] ActorTimers timers() const { return {arena_, header_}; }
   void reserve(std::uint64_t units);
   /// Copies `from` to `to`, which points into a call's payload.
   void write(const void* to, std::span<const std::byte> from);
 
   Arena& arena_;
   ActorHeader& header_;
-  ActorTimers timers_;
 };
 
 }  // namespace lockstep

@@ -127,12 +127,20 @@ class EffectStage {
       std::unreachable();
     } else {
       std::byte* payload = nullptr;
-      write<M>([&](std::size_t bytes) { return payload = open(message_id<M>, bytes); }, args...);
+      const auto place = [&](std::size_t bytes)
+                             __attribute__((always_inline)) { return payload = open(message_id<M>, bytes); };
+      if constexpr (has_only_strings_and_scalars<M, Args...>) {
+        require_not_encoding();
+        builder_.write_strings<M>(place, args...);
+      } else {
+        write<M>(place, args...);
+      }
       return reinterpret_cast<EffectHeader*>(payload)[-1];
     }
   }
 
   /// Encodes an `M` at the address that `place(bytes)` returns, and pads it with zeros to a multiple of 16 bytes.
+  /// `place` may overwrite or move the text of a string argument.
   template <Message M, class Place, class... Args>
   [[gnu::always_inline]] void write(Place&& place, const Args&... args) {
     if constexpr (!detail::check_fields<M, Args...>()) {
@@ -168,6 +176,10 @@ class EffectStage {
   void note_event() { use_.has_events = true; }
   [[nodiscard]] bool has_events() const { return use_.has_events; }
 
+  /// Records that the handler called Context::stop().
+  void note_stop() { use_.has_stopped = true; }
+  [[nodiscard]] bool has_stopped() const { return use_.has_stopped; }
+
   /// Discards the buffered output, and buffers an effect of the executor instead. Returns the space for its payload,
   /// which is at most message_bytes. The caller must fill that space and its padding.
   std::byte* replace_by(const EffectHeader& header) {
@@ -191,11 +203,12 @@ class EffectStage {
     std::uint32_t timers = 0;
     bool has_events = false;
     bool is_encoding = false;
-    std::uint16_t zero = 0;
+    bool has_stopped = false;
+    std::uint8_t zero = 0;
   };
 
   /// Adds the header of a reply, and returns the space for its payload.
-  std::byte* open(std::uint32_t message_type, std::size_t payload_bytes) {
+  [[gnu::always_inline]] std::byte* open(std::uint32_t message_type, std::size_t payload_bytes) {
     const std::size_t end = use_.bytes + effect_bytes(payload_bytes);
     if (end > limits_.handler_effect_bytes)
       detail::trap(TrapKind::effect_bytes, "handler_effect_bytes", limits_.handler_effect_bytes);

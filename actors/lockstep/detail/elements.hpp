@@ -71,21 +71,34 @@ template <class T>
 void record_write(T* first, std::size_t count) {
   Arena::current().before_write(first, count * sizeof(T));
 }
-template <class T>
+inline constexpr std::size_t unknown_offset = 16;
+/// Saves one object. `offset` is its address modulo 16, if the caller has found it with block_at() and knows that.
+template <std::size_t offset = unknown_offset, class T>
 void record_write(T* object) {
-  if constexpr (sizeof(T) == alignof(T) && sizeof(T) <= 16) {
-    Arena::current().before_small_write(object, sizeof(T));
+  constexpr std::size_t highest_offset = offset == unknown_offset ? 16 - std::min<std::size_t>(alignof(T), 16) : offset;
+  constexpr std::size_t units = padded_bytes(highest_offset + sizeof(T)) / 16;
+  if constexpr (units <= 8 && units == padded_bytes(offset % 16 + sizeof(T)) / 16) {
+    Arena& arena = offset == unknown_offset ? Arena::current() : Arena::current_unchecked();
+    arena.before_fixed_write<units>(object, sizeof(T));
   } else {
     record_write(object, 1);
   }
 }
 
 /// Saves an object in the undo log and returns it for writing.
-template <class T>
+template <std::size_t offset = unknown_offset, class T>
 [[nodiscard]] T& writable(const T& object) {
   T& result = const_cast<T&>(object);
-  record_write(&result);
+  record_write<offset>(&result);
   return result;
+}
+
+/// Like writable(), for the value of an entry in a map whose entries are found by `Index`.
+template <class Index, class V>
+V& writable_value(const V& value) {
+  constexpr std::size_t key_bytes =
+      (sizeof(typename Index::Entry::first_type) + alignof(V) - 1) / alignof(V) * alignof(V);
+  return writable<(Index::block_bytes() - sizeof(typename Index::Entry) + key_bytes) % 16>(value);
 }
 
 /// Returns `first` for read-only access. If T has a `mutable` member, the elements can still change, so they are saved
@@ -119,7 +132,7 @@ template <class T>
 [[nodiscard]] std::uint32_t fitting_capacity(std::uint64_t wanted) {
   if (wanted > UINT32_MAX / sizeof(T)) trap_oversized_block();
   const std::uint64_t bytes = wanted * sizeof(T);
-  const std::uint64_t whole = class_bytes(size_class(static_cast<std::uint32_t>(bytes))) / sizeof(T);
+  const std::uint64_t whole = block_bytes_for(std::max(static_cast<std::uint32_t>(bytes), 1U)) / sizeof(T);
   return static_cast<std::uint32_t>(whole * sizeof(T) > UINT32_MAX ? wanted : whole);
 }
 

@@ -76,6 +76,16 @@ inline constexpr bool has_fixed_size = [] {
   }
 }();
 
+/// True if `M` is a table of scalars and strings, and has at least one string.
+template <Message M, class... Args>
+inline constexpr bool has_only_strings_and_scalars = [] {
+  if constexpr (has_fixed_size<M, Args...>) {
+    return false;
+  } else {
+    return detail::fits_string_table<detail::FieldsOf<M>, Args...>;
+  }
+}();
+
 class MessageBuilder {
  public:
   /// `max_bytes` is the maximum message size. Allocates twice that, plus scratch space.
@@ -97,10 +107,10 @@ class MessageBuilder {
       if (layout.bytes() > max_bytes_) detail::trap(TrapKind::effect_bytes, "message_bytes", max_bytes_);
       layout.write(block_.data(), args...);
       return {block_.data(), layout.bytes()};
-    } else if constexpr (detail::fits_string_table<detail::FieldsOf<M>, Args...>) {
-      const detail::Uninterruptible section;
-      static const detail::StringTable<M> table(builder(), scratch_);
-      return table.write({block_.data(), max_bytes_}, args...);
+    } else if constexpr (has_only_strings_and_scalars<M, Args...>) {
+      std::span<std::byte> message;
+      write_strings<M>([&](std::size_t bytes) { return (message = {block_.data(), bytes}).data(); }, args...);
+      return message;
     } else {
       const detail::Uninterruptible section;
       fbs::FlatWriter& fbb = builder();
@@ -112,6 +122,13 @@ class MessageBuilder {
       in_use_ = false;
       return bytes;
     }
+  }
+
+  /// Encodes a table of scalars and strings at the address that `place(bytes)` returns; see StringTable::write().
+  template <Message M, class Place, class... Args>
+  void write_strings(Place&& place, const Args&... args) {
+    const auto write = [&](auto... values) { string_table<M>().write(max_bytes_, place, values...); };
+    std::apply(write, detail::StringTable<M>::values_of(args...));
   }
 
   /// Returns the encoder for a fixed-size message. Its bytes() returns the size. Its write(to, fields...) encodes to a
@@ -131,6 +148,12 @@ class MessageBuilder {
  private:
   static constexpr std::size_t bookkeeping_bytes = 1U << 20U;
 
+  template <Message M>
+  [[nodiscard]] const detail::StringTable<M>& string_table() {
+    const detail::Uninterruptible section;
+    static const detail::StringTable<M> table(builder(), scratch_);
+    return table;
+  }
   [[nodiscard, gnu::noinline]] fbs::FlatWriter& builder() {
     if (in_use_) restart();
     return *fbb_;

@@ -114,10 +114,10 @@ class EventLog {
     if (!fits_at_tail(bytes)) [[unlikely]]
       make_room(bytes, retention);
     std::byte* const slot = block() + stored_.tail;
-    Arena::current().before_unit_write(slot, bytes);
+    Arena::current_unchecked().before_aligned_write(slot, bytes);
     return push(event, slot);
   }
-  void drop_oldest() {
+  [[gnu::always_inline]] void drop_oldest() {
     const StoredEvent& oldest = event_at(stored_.head);
     stored_.dropped_time_ns = oldest.time_ns;
     stored_.head = stored_.offset_after(stored_.head, oldest.length);
@@ -126,7 +126,7 @@ class EventLog {
   }
 
  private:
-  [[nodiscard]] std::byte* block() const { return block_at<std::byte>(stored_.data); }
+  [[nodiscard, gnu::always_inline]] std::byte* block() const { return block_at<std::byte>(stored_.data); }
   [[nodiscard]] const StoredEvent& event_at(std::uint32_t offset) const {
     return *reinterpret_cast<const StoredEvent*>(block() + offset);
   }

@@ -39,7 +39,7 @@ class MapIterator {
     if constexpr (IsConst) {
       readable(&entry.second);
     } else {
-      record_write(&entry.second);
+      writable_value<Index>(entry.second);
     }
     return entry;
   }

@@ -28,22 +28,15 @@ struct MapNode {
   Label labels[Capacity];
   Link links[Capacity];
 
-  /// Starts loading the node into the cache, so that a search waits for memory only once.
-  [[gnu::always_inline]] void prefetch() const {
-    const auto* const bytes = reinterpret_cast<const std::byte*>(this);
-    // The search reads the first line at once.
-    for (std::size_t at = 64; at < sizeof *this; at += 64) __builtin_prefetch(bytes + at);
-    __builtin_prefetch(bytes + sizeof *this - 1);
-  }
   /// Saves the count, the labels, and the links from `index` to `end`.
-  void save(std::uint32_t index, std::uint32_t end) {
-    auto* const bytes = reinterpret_cast<std::byte*>(this);
-    const auto save_up_to = [&](const void* to) {
-      record_write(bytes, static_cast<std::size_t>(static_cast<const std::byte*>(to) - bytes));
-    };
-    if (index < 16) return save_up_to(links + end);  // One undo entry is cheaper than two.
-    save_up_to(labels + end);
-    record_write(links + index, end - index);
+  [[gnu::always_inline]] void save(std::uint32_t index, std::uint32_t end) {
+    const bool is_one_range = index < 16;  // One undo entry is cheaper than two.
+    const void* const to = is_one_range ? static_cast<const void*>(links + end) : labels + end;
+    const auto bytes = static_cast<std::size_t>(static_cast<const std::byte*>(to) - reinterpret_cast<std::byte*>(this));
+    // Maps inside other containers often have only a few entries.
+    if (is_one_range && padded_bytes(bytes) == 80) return Arena::current_unchecked().before_fixed_write<5>(this, bytes);
+    Arena::current_unchecked().before_aligned_write(this, bytes);
+    if (!is_one_range) record_write(links + index, end - index);
   }
   void insert(std::uint32_t index, Label label, Link link) {
     save(index, count + 1);
@@ -91,6 +84,7 @@ static_assert(sizeof(MapLeaf) == 256 && offsetof(MapLeaf, labels) == 16 && offse
     const __m128i labels = _mm_loadu_si128(reinterpret_cast<const __m128i*>(leaf.labels + i));
     const __m128i equal = _mm_cmpeq_epi8(labels, _mm_set1_epi8(static_cast<char>(label)));
     matches |= static_cast<std::uint64_t>(_mm_movemask_epi8(equal)) << i;
+    if (i == 0 && leaf.count <= 16) break;
   }
 #else
   for (std::uint32_t i = 0; i < MapLeaf::capacity; ++i) matches |= std::uint64_t{leaf.labels[i] == label} << i;

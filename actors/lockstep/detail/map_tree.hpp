@@ -78,7 +78,8 @@ class MapTree {
   Position insert(Link link) {
     const Key key = key_of(link);
     if (root_.is_null())
-      root_ = first_ = last_ = allocate_block(sizeof(MapLeaf), offsetof(MapLeaf, links) + sizeof link);
+      root_ = first_ = last_ =
+          Arena::current().allocate_inline(sizeof(MapLeaf), offsetof(MapLeaf, links) + sizeof link);
     if (size_ == 0 || can_append(key)) return append(link);
     Path path;
     MapLeaf& leaf = descend(key, &path);
@@ -110,7 +111,8 @@ class MapTree {
     auto& leaf = const_cast<MapLeaf&>(*at.leaf);
     leaf.erase(at.index);
     --size_;
-    if (size_ == 0) return Arena::current().free(take().root_, sizeof(MapLeaf), offsetof(MapLeaf, labels));
+    if (size_ == 0)
+      return Arena::current_unchecked().free_inline(take().root_, sizeof(MapLeaf), offsetof(MapLeaf, labels));
     if (leaf.count < MapLeaf::capacity / 4 && first_ != root_) shrink(key_of(at.link));
   }
   /// Frees all nodes, and calls `free_entry(link)` for each entry.
@@ -151,8 +153,9 @@ class MapTree {
   }
   [[nodiscard]] static Key key_of(Link link) { return Traits::view(entry(link).first); }
   [[nodiscard]] static std::uint8_t label_of(Key key) {
-    if constexpr (std::is_scalar_v<K>) {  // Fibonacci hashing gives consecutive keys different one-byte labels.
-      return static_cast<std::uint8_t>(static_cast<std::uint64_t>(key) * 0x9E3779B97F4A7C15U >> 56 | 1U);
+    if constexpr (std::is_scalar_v<K>) {  // Without the square, keys that are 16 apart would often collide.
+      const auto mixed = static_cast<std::uint32_t>(static_cast<std::uint64_t>(key) * 0x9E3779B97F4A7C15U >> 32U);
+      return static_cast<std::uint8_t>(mixed * mixed >> 24U | 1U);
     }
     return static_cast<std::uint8_t>(Traits::hash(key) >> 56 | 1U);
   }
@@ -183,9 +186,8 @@ class MapTree {
   template <bool is_contiguous>
   [[nodiscard, gnu::noinline]] Slot locate(Key key) const {
     const MapLeaf& leaf = descend<is_contiguous>(key);
-    leaf.prefetch();
     for (std::uint64_t matches = match_labels(leaf, label_of(key)); matches != 0; matches &= matches - 1) {
-      const auto index = static_cast<std::size_t>(__builtin_ctzll(matches));
+      const auto index = std::size_t{static_cast<unsigned>(__builtin_ctzll(matches))};
       const auto& found = *reinterpret_cast<const Entry*>(bytes_at<is_contiguous>(leaf.links[index]));
       if (is_same_key(Traits::view(found.first), key)) return {&leaf, index};
     }
@@ -195,17 +197,26 @@ class MapTree {
     }
     return {};
   }
+  /// Starts loading a part of a node into the cache, so that a search waits for memory only once. The search itself
+  /// reads the line at `begin`, or an earlier call has loaded it.
+  template <std::size_t begin, std::size_t end>
+  [[gnu::always_inline]] static void prefetch(const std::byte* node) {
+    for (std::size_t at = begin + 64; at < end; at += 64) __builtin_prefetch(node + at);
+    __builtin_prefetch(node + end - 1);
+  }
   /// Returns the leaf whose range contains `key`.
   template <bool is_contiguous = false>
   [[gnu::always_inline]] MapLeaf& descend(Key key, Path* path = nullptr) const {
     std::byte* node = bytes_at<is_contiguous>(root_);
+    __builtin_prefetch(node + offsetof(MapLeaf, links));
     for (std::uint32_t level = reinterpret_cast<const std::uint32_t*>(node)[offsetof(MapLeaf, level) / 4];
          level != 0;) {
       auto& inner = *reinterpret_cast<Inner*>(node);
       const std::size_t child = count_up_to(inner.labels + 1, inner.count - 1, key);
       if (path != nullptr) path->steps[path->depth++] = {&inner, static_cast<std::uint32_t>(child)};
       node = bytes_at<is_contiguous>(inner.links[child]);
-      if (--level != 0) reinterpret_cast<Inner*>(node)->prefetch();
+      prefetch<0, sizeof(MapLeaf)>(node);
+      if (--level != 0) prefetch<sizeof(MapLeaf), sizeof(Inner)>(node);
     }
     return *reinterpret_cast<MapLeaf*>(node);
   }

@@ -27,6 +27,14 @@ inline constexpr std::uint32_t size_class_count = 112;
   return 4 * quarter + ((size_class - 16) % 4 + 1) * quarter;
 }
 
+/// Returns class_bytes(size_class(bytes)) for a positive `bytes`.
+[[nodiscard]] constexpr std::uint64_t block_bytes_for(std::uint32_t bytes) {
+  const std::uint32_t last = bytes - 1;
+  return std::uint64_t{last < 256 ? last | 15U : last | UINT32_MAX >> (__builtin_clz(last) + 3)} + 1;
+}
+
+static_assert(block_bytes_for(1) == 16 && block_bytes_for(256) == 256 && block_bytes_for(257) == 320);
+static_assert(block_bytes_for(513) == 640 && block_bytes_for(UINT32_MAX) == std::uint64_t{1} << 32);
 static_assert(size_class(1) == 0 && size_class(16) == 0 && size_class(17) == 1 && size_class(256) == 15);
 static_assert(size_class(257) == 16 && size_class(320) == 16 && size_class(321) == 17 && size_class(512) == 19);
 static_assert(class_bytes(15) == 256 && class_bytes(16) == 320 && class_bytes(19) == 512 && class_bytes(20) == 640);

@@ -30,12 +30,13 @@ class StandaloneArena final : private ArenaOwner {
   StandaloneArena(std::span<const std::byte> image, std::uint64_t capacity_bytes,
                   std::size_t write_budget_bytes = default_budget_bytes)
       : memory_(zeroed_pages(capacity_bytes, image)),
-        page_sums_(capacity_bytes / page_bytes),
+        pages_(capacity_bytes / page_bytes),
         arena_(write_budget_bytes),
         before_(Arena::set_current(&arena_)) {
     detail::clear_trap();
+    PageHash::set_weights(pages_);
     if (image.empty()) Arena::format(memory_.get(), capacity_bytes);
-    arena_.attach(*this, {{memory_.get(), capacity_bytes}, &sum_, page_sums_.data()});
+    arena_.attach(*this, {{memory_.get(), capacity_bytes}, &sum_, pages_.data()});
     begin_step();
   }
   ~StandaloneArena() { Arena::set_current(before_); }
@@ -86,7 +87,7 @@ class StandaloneArena final : private ArenaOwner {
 
   Pages memory_;
   HashSum sum_ = 0;
-  std::vector<HashSum> page_sums_;
+  std::vector<PageHash> pages_;
   Arena arena_;
   Arena* before_;
 };

@@ -18,14 +18,15 @@
 #include <vector>
 
 #include "lockstep/detail/table_encoder.hpp"
+#include "lockstep/detail/units.hpp"
 
 namespace lockstep::detail {
 
 template <class Field, class Arg>
 inline constexpr bool is_scalar_or_text =
     is_scalar_field<Field> ? is_scalar_field<Arg>
-                           : std::same_as<Field, flatbuffers::Offset<flatbuffers::String>> && std::is_class_v<Arg> &&
-                                 ByteString<Arg> && !MaybeValue<Arg>;
+                           : std::same_as<Field, flatbuffers::Offset<flatbuffers::String>> && !std::is_pointer_v<Arg> &&
+                                 !std::is_null_pointer_v<Arg> && ByteString<Arg> && !MaybeValue<Arg>;
 
 /// True if each field of the message is a scalar or a string, and no argument has an optional type.
 template <class Fields, class... Args>
@@ -47,23 +48,31 @@ class StringTable<M, std::tuple<Fields...>> {
   StringTable(fbs::FlatWriter& writer, EncoderScratch& scratch)
       : layouts_{build(writer, scratch, ""), build(writer, scratch, "four")} {}
 
-  /// Encodes a message at the start of `to`, which is 16-byte aligned. Traps if the message does not fit.
-  template <class... Args>
-  [[nodiscard]] std::span<const std::byte> write(std::span<std::byte> to, const Args&... args) const {
-    const std::size_t text_bytes = (stored_bytes(static_cast<Value<Fields>>(args)) + ... + 0);
+  /// Encodes a message at the 16-byte aligned address that `place(bytes)` returns, and pads it with zeros to a multiple
+  /// of 16 bytes. Traps if it exceeds `max_bytes`.
+  template <class Place>
+  void write(std::size_t max_bytes, Place&& place, Value<Fields>... values) const {
+    const std::size_t text_bytes = (stored_bytes(values) + ... + 0);
     const Layout& layout = layouts_[text_bytes / 4 % 2];
-    const std::size_t bytes = layout.image.size() + text_bytes;
-    if (bytes > to.size()) trap(TrapKind::effect_bytes, "message_bytes", to.size());
-    std::ranges::copy(layout.image, to.data());
-    [[maybe_unused]] std::byte* strings = to.data() + bytes;
+    const std::size_t bytes = layout.bytes + text_bytes;
+    if (bytes > max_bytes) trap(TrapKind::effect_bytes, "message_bytes", max_bytes);
+    std::byte* const to = place(bytes);
+    std::memset(to + padded_bytes(bytes) - 16, 0, 16);
+    copy_units(to, layout.image.data(), layout.image.size());
+    [[maybe_unused]] std::byte* strings = to + bytes;
     [[maybe_unused]] const std::size_t* offset = layout.offsets.data();
-    (put(to.data() + *offset++, static_cast<Value<Fields>>(args), strings), ...);
-    return to.first(bytes);
+    (put(to + *offset++, values, strings), ...);
+  }
+  /// Converts the arguments from left to right, because a conversion may run application code.
+  template <class... Args>
+  [[nodiscard]] static std::tuple<Value<Fields>...> values_of(const Args&... args) {
+    return {static_cast<Value<Fields>>(args)...};
   }
 
  private:
   struct Layout {
-    std::vector<std::byte> image;  ///< The bytes before the strings.
+    std::vector<std::byte> image;  ///< The bytes before the strings, padded with zeros to a multiple of 16.
+    std::size_t bytes = 0;
     std::array<std::size_t, sizeof...(Fields)> offsets = {};
   };
 
@@ -77,7 +86,7 @@ class StringTable<M, std::tuple<Fields...>> {
     strings -= stored_bytes(text);
     put(field, static_cast<std::uint32_t>(strings - field), strings);
     put(strings, static_cast<std::uint32_t>(text.size()), strings);
-    std::ranges::copy(text, reinterpret_cast<char*>(strings) + 4);
+    if (!text.empty()) std::memcpy(strings + 4, text.data(), text.size());
   }
 
   template <class Field>
@@ -100,7 +109,8 @@ class StringTable<M, std::tuple<Fields...>> {
     const std::size_t bytes = std::apply(encode, std::tuple<Value<Fields>...>{sample<Fields>(first)...});
     const std::uint8_t* const start = writer.GetBufferPointer();
     const auto image = std::as_bytes(std::span(start, bytes));
-    Layout layout{{image.begin(), image.end()}};
+    Layout layout{{image.begin(), image.end()}, bytes};
+    layout.image.resize(padded_bytes(bytes));
     std::ranges::transform(TableEncoder::field_ids<M>(), layout.offsets.begin(), [&](std::size_t id) {
       const auto* const root = flatbuffers::GetRoot<flatbuffers::Table>(start);
       return static_cast<std::size_t>(root->GetAddressOf(fbs::FlatWriter::vtable_offset(id)) - start);

@@ -6,6 +6,11 @@
 
 namespace lockstep {
 
+void ActorTimers::save(TimerSlot& slot) {
+  static_assert(sizeof slot == 40 && alignof(TimerSlot) == 8, "a slot must overlap exactly three units");
+  arena_.before_fixed_write<3>(&slot, sizeof slot);
+}
+
 TimerId ActorTimers::set(std::int64_t deadline_ns, std::int64_t period_ns, std::uint32_t message_type,
                          std::span<const std::byte> payload, std::uint32_t spare_bytes) {
   reserve_slot();
@@ -14,7 +19,7 @@ TimerId ActorTimers::set(std::int64_t deadline_ns, std::int64_t period_ns, std::
   const Link bytes = length == 0 ? Link{} : arena_.allocate(length, length);
   if (!payload.empty()) std::memcpy(arena_.at(bytes), payload.data(), payload.size());
   TimerSlot& slot = slots()[index];
-  arena_.before_write(&slot, sizeof slot);
+  save(slot);
   header_.free_timer_slot = slot.next_free;
   header_.timer_count += 1;
   header_.timers_created += 1;
@@ -25,7 +30,7 @@ TimerId ActorTimers::set(std::int64_t deadline_ns, std::int64_t period_ns, std::
 
 void ActorTimers::reschedule(TimerId id, std::int64_t deadline_ns) {
   TimerSlot& slot = slots()[slot_of(id)];
-  arena_.before_write(&slot, sizeof slot);
+  save(slot);
   slot.deadline_ns = deadline_ns;
 }
 
@@ -36,7 +41,7 @@ std::optional<std::int64_t> ActorTimers::fire(TimerId id, std::int64_t now_ns) {
     return std::nullopt;
   }
   const std::int64_t wait_ns = slot.period_ns - (now_ns - slot.deadline_ns) % slot.period_ns;
-  arena_.before_write(&slot, sizeof slot);
+  save(slot);
   if (slot.next_free != 0) --slot.next_free;
   if (__builtin_add_overflow(now_ns, wait_ns, &slot.deadline_ns)) slot.deadline_ns = INT64_MAX;
   return slot.deadline_ns;
@@ -45,7 +50,7 @@ std::optional<std::int64_t> ActorTimers::fire(TimerId id, std::int64_t now_ns) {
 void ActorTimers::note_skip(TimerId id) {
   if (!contains(id)) return;
   TimerSlot& slot = slots()[slot_of(id)];
-  arena_.before_write(&slot, sizeof slot);
+  save(slot);
   if (std::exchange(slot.next_free, 2U) != 0) cancel(id);
 }
 
@@ -53,7 +58,7 @@ bool ActorTimers::cancel(TimerId id) {
   if (!contains(id)) return false;
   const std::uint32_t index = slot_of(id);
   TimerSlot& slot = slots()[index];
-  arena_.before_write(&slot, sizeof slot);
+  save(slot);
   arena_.free(slot.payload, slot.length);
   slot = {};
   slot.next_free = header_.free_timer_slot;

@@ -62,8 +62,9 @@ class ActorTimers {
   /// Returns false if the timer is not pending.
   bool cancel(TimerId id);
   /// Returns true if the timer is pending.
-  [[nodiscard]] bool contains(TimerId id) const {
-    return id != TimerId::none && slot_of(id) < header_.timer_capacity && slots()[slot_of(id)].id == id;
+  [[nodiscard]] bool contains(TimerId id) const { return contains({slots(), header_.timer_capacity}, id); }
+  [[nodiscard]] static bool contains(std::span<const TimerSlot> slots, TimerId id) {
+    return id != TimerId::none && slot_of(id) < slots.size() && slots[slot_of(id)].id == id;
   }
   /// Returns the timer's message, or nullopt if the timer is not pending.
   [[nodiscard]] std::optional<DueTimer> find(TimerId id) const;
@@ -83,6 +84,7 @@ class ActorTimers {
     return static_cast<std::uint32_t>(static_cast<std::uint64_t>(id) & ((1U << slot_bits) - 1));
   }
   [[nodiscard]] TimerSlot* slots() const { return reinterpret_cast<TimerSlot*>(arena_.at(header_.timer_slots)); }
+  void save(TimerSlot& slot);
   void grow();
 
   Arena& arena_;

@@ -9,22 +9,26 @@
 
 namespace lockstep {
 
-UndoLog::UndoLog(std::size_t budget_bytes) : budget_bytes_(budget_bytes) {
+UndoLog::UndoLog(std::size_t budget_bytes)
+    : budget_bytes_(budget_bytes),
+      borrowed_bytes_(std::min(budget_bytes / 8, max_borrowed_bytes - sizeof(Entry) - 16 * max_entry_units)) {
   LOCKSTEP_ASSERT(budget_bytes >= min_budget_bytes, "the undo log must have at least 4 KiB");
   replace_buffer(budget_bytes);
 }
 
 bool UndoLog::save(const std::byte* base, std::uint64_t begin, std::uint64_t end) {
-  const std::uint64_t last = (end - 1) / 16;
+  const std::uint64_t end_unit = (end + 15) / 16;
   std::uint64_t zeros_end = 0;  // End of the entry of zeros that this call appended last, in units.
-  for (std::uint64_t unit = begin / 16; unit <= last; unit = (unit | 63U) + 1) {
-    std::uint64_t& saved = bitmap_[unit / 64];
-    const std::uint64_t range = (std::uint64_t{2} << std::min(last, unit | 63U) % 64) - (std::uint64_t{1} << unit % 64);
+  for (std::uint64_t unit = begin / 16, count = 0; unit < end_unit; unit += count) {
+    count = std::min({end_unit - unit, max_entry_units, page_units - unit % page_units});
+    Bits& saved = bits_at(unit);
+    const std::uint64_t range = low_bits[count - 1] << unit % 8;
     while (const std::uint64_t missing = range & ~saved) {
       const std::uint64_t run = missing & ~(missing + (missing & -missing));  // The lowest run of set bits.
       const auto skipped = static_cast<std::uint64_t>(std::countr_zero(run));
-      const std::uint64_t first = unit / 64 * 64 + skipped;
+      const std::uint64_t first = unit / 8 * 8 + skipped;
       const auto bytes = static_cast<std::uint32_t>(16 * (static_cast<std::uint64_t>(std::bit_width(run)) - skipped));
+      if (top_ >= fast_end_) give_back();
       // Like try_save(), accept an exact entry regardless of charge().
       if (saves_chunks() && !make_room(sizeof(Entry) + (base == nullptr ? 0 : bytes))) return false;
       saved |= run;
@@ -59,26 +63,35 @@ void UndoLog::set_unlimited(bool is_unlimited) {
   if (buffer_bytes_ != budget_bytes_) replace_buffer(budget_bytes_);
 }
 
+void UndoLog::give_back() {
+  if (begin_ != buffer_.get()) move_to(buffer_.get());
+}
+
+[[gnu::noinline]] void UndoLog::move_to(std::byte* buffer) {
+  entries_ = buffer + root().size();
+  top_ = std::ranges::copy(contents(), buffer).out;
+  begin_ = buffer;
+  fast_end_ = buffer + budget_bytes_ / 8;
+}
+
 [[gnu::noinline]] void UndoLog::replace_buffer(std::size_t bytes) {
   auto buffer = std::make_unique_for_overwrite<std::byte[]>(bytes);
-  entries_ = buffer.get() + root().size();
-  top_ = std::ranges::copy(contents(), buffer.get()).out;
-  exact_end_ = buffer.get() + budget_bytes_ / 8;
+  move_to(buffer.get());
   buffer_ = std::move(buffer);
   buffer_bytes_ = bytes;
 }
 
 void UndoLog::forget_zeros(const Entry& entry) {
   has_zeros_ = false;
-  const std::uint64_t last = (entry.offset() + entry.bytes() - 1) / span_bytes;
-  for (std::uint64_t word = entry.offset() / span_bytes; word <= last; ++word) bitmap_[word] = 0;
+  const std::uint64_t last = (entry.offset() + entry.bytes() - 1) / 16;
+  for (std::uint64_t word = entry.first / 64; word <= last / 64; ++word) bitmap_[word] = 0;
 }
 
 void UndoLog::grow_bitmap(std::uint64_t bytes) {
   // The bitmap is all zeros here, so there is nothing to copy.
   bitmap_.clear();
-  bitmap_.resize((bytes + bytes / 8) / span_bytes + 1);
-  covered_bytes_ = bitmap_.size() * span_bytes;
+  bitmap_.resize((bytes + bytes / 8) / 1024 + 2);
+  covered_bytes_ = (bitmap_.size() - 1) * 1024;  // bits_at() reaches into the next word.
 }
 
 }  // namespace lockstep

@@ -2,13 +2,13 @@
 #pragma once
 
 /// UndoLog holds the old contents of everything that one handler overwrites in its actor's arena. Rollback copies them
-/// back. A commit compares them with the new contents to update the state hash. A cluster member also copies them to
-/// its divergence evidence.
+/// back. A commit compares them with the new contents to update the state hash. A cluster member keeps them as
+/// divergence evidence.
 ///
 ///     | old ActorHeader and actor struct | Entry, old units | Entry, old units | Entry of zeros | ...
 ///
 /// A unit is 16 aligned bytes. A bitmap of the saved units ensures that each is saved once, so the entries never
-/// overlap. An entry with old units lies within one 1 KiB span of the arena, which is one word of the bitmap.
+/// overlap. An entry with old units lies within one page of the arena, and within eight bytes of the bitmap.
 ///
 /// The first eighth of the log holds exactly the units that were written. After that, whole 512-byte chunks are saved,
 /// so the log cannot grow much larger than the arena.
@@ -31,7 +31,7 @@ namespace lockstep {
 class UndoLog {
  public:
   static constexpr std::size_t min_budget_bytes = 4096;
-  static constexpr std::uint64_t span_bytes = 1024;
+  static constexpr std::uint64_t max_entry_units = 56;
 
   struct Entry {
     static constexpr std::uint32_t zeros_flag = 1;
@@ -58,19 +58,22 @@ class UndoLog {
   }
   /// Saves the ActorHeader and actor struct in the empty log. Returns false if they do not fit.
   [[nodiscard]] bool save_root(std::span<const std::byte> root) {
-    if (root.size() > budget_bytes_) return false;
-    entries_ = top_ = buffer_.get() + root.size();
-    std::memcpy(buffer_.get(), root.data(), root.size());
+    if (root.size() >= static_cast<std::size_t>(fast_end_ - begin_)) [[unlikely]] {
+      if (root.size() > budget_bytes_) return false;
+      give_back();
+    }
+    entries_ = top_ = begin_ + root.size();
+    std::memcpy(begin_, root.data(), root.size());
     return true;
   }
 
   /// Saves `count` units at `units`, which is unit number `first` of the arena. Returns false, without a change, if
   /// save() must be called instead.
   [[nodiscard, gnu::always_inline]] bool try_save(const void* units, std::uint64_t first, std::size_t count) {
-    if (count - 1 > 63 - first % 64 || top_ >= exact_end_) return false;
+    if (count - 1 >= max_entry_units || first % page_units > page_units - count || top_ >= fast_end_) return false;
     const std::uint64_t bits =
-        (__builtin_constant_p(count) ? (std::uint64_t{2} << (count - 1)) - 1 : low_bits[count - 1]) << first % 64;
-    std::uint64_t& saved = bitmap_[first / 64];
+        (__builtin_constant_p(count) ? (std::uint64_t{2} << (count - 1)) - 1 : low_bits[count - 1]) << first % 8;
+    Bits& saved = bits_at(first);
     if ((saved & bits) != 0) return (bits & ~saved) == 0;
     saved |= bits;
     append(static_cast<const std::byte*>(units), first, 16 * count);
@@ -80,7 +83,7 @@ class UndoLog {
   /// if the log is full.
   [[nodiscard]] bool save(const std::byte* base, std::uint64_t begin, std::uint64_t end);
   /// Returns true if the caller of save() must widen its range to whole chunks of chunk_bytes.
-  [[nodiscard]] bool saves_chunks() const { return top_ >= exact_end_; }
+  [[nodiscard]] bool saves_chunks() const { return contents().size() >= budget_bytes_ / 8; }
   static constexpr std::uint64_t chunk_bytes = 512;
 
   /// Counts memory that is kept elsewhere against the budget. Returns false if the log is full.
@@ -88,15 +91,23 @@ class UndoLog {
   /// While `is_unlimited`, the log grows instead of filling up. Call only while the log is empty.
   void set_unlimited(bool is_unlimited);
 
+  /// Moves the empty log to `space`, so that a caller who wants to keep its contents need not copy them. The log writes
+  /// less than max_borrowed_bytes there. It returns to its own memory if it needs more, or when give_back() is called.
+  void borrow(std::byte* space) {
+    begin_ = entries_ = top_ = space;
+    fast_end_ = space + borrowed_bytes_;
+  }
+  void give_back();
+  static constexpr std::size_t max_borrowed_bytes = 32U << 10U;
+
   [[nodiscard]] std::size_t used_bytes() const { return contents().size() + charged_bytes_; }
   [[nodiscard]] std::size_t budget_bytes() const { return budget_bytes_; }
-  [[nodiscard]] std::span<const std::byte> contents() const { return {buffer_.get(), top_}; }
+  [[nodiscard]] std::span<const std::byte> contents() const { return {begin_, top_}; }
   /// Returns what save_root() saved.
-  [[nodiscard]] std::span<const std::byte> root() const { return {buffer_.get(), entries_}; }
+  [[nodiscard]] std::span<const std::byte> root() const { return {begin_, entries_}; }
   [[nodiscard]] bool has_entries() const { return top_ != entries_; }
   [[nodiscard]] bool has_zeros() const { return has_zeros_; }
   [[nodiscard]] const Entry* first_entry() const { return reinterpret_cast<const Entry*>(entries_); }
-  [[nodiscard]] const Entry* end_entry() const { return reinterpret_cast<const Entry*>(top_); }
   template <class Visit>
   void for_each(Visit&& visit) const {
     for (const std::byte* at = entries_; at != top_; at += reinterpret_cast<const Entry*>(at)->size())
@@ -104,20 +115,27 @@ class UndoLog {
   }
 
   /// To empty the log, call forget() for each entry and then clear().
-  void forget(const Entry& entry) { bitmap_[entry.first / 64] = 0; }
+  void forget(const Entry& entry) { bits_at(entry.first) = 0; }
   void forget_zeros(const Entry& entry);
-  void clear() { entries_ = top_ = buffer_.get(); }
+  void clear() { entries_ = top_ = begin_; }
   /// Gives back what charge() has taken.
   void refund() { charged_bytes_ = 0; }
 
  private:
+  static constexpr std::uint64_t page_units = page_bytes / 16;
+  using Bits [[gnu::aligned(1)]] = std::uint64_t;
+
   /// Element i has its lowest i + 1 bits set.
   static constexpr auto low_bits = [] {
-    std::array<std::uint64_t, 64> masks{};
+    std::array<std::uint64_t, max_entry_units> masks{};
     for (std::size_t i = 0; i < masks.size(); ++i) masks[i] = (std::uint64_t{2} << i) - 1;
     return masks;
   }();
 
+  /// Returns eight bytes of the bitmap. The first byte holds the bit of `unit`.
+  [[nodiscard]] Bits& bits_at(std::uint64_t unit) {
+    return *reinterpret_cast<Bits*>(reinterpret_cast<std::byte*>(bitmap_.data()) + unit / 8);
+  }
   [[gnu::always_inline]] void append(const std::byte* units, std::uint64_t first, std::size_t bytes) {
     std::byte* const entry = top_;
     top_ = entry + sizeof(Entry) + bytes;
@@ -125,17 +143,20 @@ class UndoLog {
     copy_units(entry + sizeof(Entry), units, bytes);
   }
   [[nodiscard]] bool make_room(std::size_t bytes);
+  void move_to(std::byte* buffer);
   void replace_buffer(std::size_t bytes);
   void grow_bitmap(std::uint64_t bytes);
 
   std::byte* top_ = nullptr;
-  std::byte* exact_end_ = nullptr;  // An entry that starts below this address has the exact range, and always fits.
+  std::byte* fast_end_ = nullptr;  // An entry that starts below this address has the exact range, and always fits.
   std::byte* entries_ = nullptr;
+  std::byte* begin_ = nullptr;
   std::vector<std::uint64_t> bitmap_;
   std::uint64_t covered_bytes_ = 0;
   std::unique_ptr<std::byte[]> buffer_;
   std::size_t buffer_bytes_ = 0;
   std::size_t budget_bytes_;
+  std::size_t borrowed_bytes_;
   std::size_t charged_bytes_ = 0;
   bool is_unlimited_ = false;
   bool has_zeros_ = false;

@@ -131,19 +131,51 @@ std::size_t log_bytes_after(std::size_t budget_bytes, WriteObserver* observer, a
 }
 
 TEST_SUITE("undo_log") {
-  TEST_CASE("an entry omits saved units and ends with its span, unless it holds zeros") {
+  TEST_CASE("an entry omits saved units, and is short and ends with its page unless it holds zeros") {
     const std::vector<std::byte> memory(8 * kib);
     UndoLog log(64 * kib);
     log.cover(memory.size());
-    REQUIRE(log.try_save(&memory[62 * 16], 62, 1));
-    CHECK(log.try_save(&memory[62 * 16], 62, 1));
-    CHECK_FALSE(log.try_save(&memory[62 * 16], 62, 2));
-    CHECK_FALSE(log.try_save(&memory[63 * 16], 63, 2));
-    REQUIRE(log.save(memory.data(), 60 * 16 + 1, 65 * 16 + 1));
-    REQUIRE(log.try_save(&memory[320 * 16], 320, kib / 16));
-    REQUIRE(log.save(nullptr, kib, 8 * kib));
-    const decltype(entries_of(log)) expected{{62, 1}, {60, 2}, {63, 1}, {64, 2}, {320, 64}, {66, -254}, {384, -128}};
+    REQUIRE(log.try_save(&memory[254 * 16], 254, 1));
+    CHECK(log.try_save(&memory[254 * 16], 254, 1));
+    CHECK_FALSE(log.try_save(&memory[254 * 16], 254, 2));
+    CHECK_FALSE(log.try_save(&memory[255 * 16], 255, 2));
+    REQUIRE(log.save(memory.data(), 252 * 16 + 1, 257 * 16 + 1));
+    CHECK_FALSE(log.try_save(&memory[327 * 16], 327, 57));
+    REQUIRE(log.try_save(&memory[327 * 16], 327, 56));
+    REQUIRE(log.save(nullptr, 4 * kib, 8 * kib));
+    const decltype(entries_of(log)) expected{{254, 1},  {252, 2},   {255, 1},   {256, 2},
+                                             {327, 56}, {258, -69}, {383, -129}};
     CHECK(entries_of(log) == expected);
+  }
+
+  TEST_CASE("a log in borrowed space has the same contents as one in its own memory") {
+    std::vector<std::byte> memory(2048 * kib);
+    for (std::size_t i = 0; i < memory.size(); ++i) memory[i] = static_cast<std::byte>(i / 7);
+    for (const std::size_t budget : {16 * kib, 512 * kib}) {
+      for (const std::size_t root_bytes : {0 * kib, 1 * kib, 40 * kib}) {
+        std::vector<std::byte> space(UndoLog::max_borrowed_bytes);
+        UndoLog logs[] = {UndoLog(budget), UndoLog(budget)};
+        logs[1].borrow(space.data());
+        for (UndoLog& log : logs) {
+          log.cover(memory.size());
+          REQUIRE(log.save_root(std::span(memory).first(root_bytes)) == (root_bytes <= budget));
+        }
+        std::mt19937_64 random(budget + root_bytes);
+        for (bool has_fit = true; has_fit;) {
+          const std::uint64_t first = random() % (memory.size() / 16 - 64);
+          const std::uint64_t count = 1 + random() % 64;
+          const auto save = [&](UndoLog& log) {
+            return log.try_save(&memory[16 * first], first, count) ||
+                   log.save(memory.data(), 16 * first, 16 * (first + count));
+          };
+          has_fit = save(logs[0]);
+          REQUIRE(save(logs[1]) == has_fit);
+          REQUIRE(logs[1].saves_chunks() == logs[0].saves_chunks());
+          REQUIRE((logs[1].contents().data() != space.data() || logs[1].contents().size() <= space.size()));
+        }
+        CHECK(std::ranges::equal(logs[0].contents(), logs[1].contents()));
+      }
+    }
   }
 
   TEST_CASE("the log holds each written unit exactly once, with its first contents") {
@@ -185,7 +217,7 @@ TEST_SUITE("undo_log") {
             is_written[unit] = false;
           }
           if (entry.is_zeros()) return void(std::memset(&restored[entry.offset()], 0, entry.bytes()));
-          REQUIRE(entry.offset() / UndoLog::span_bytes == (end - 1) / UndoLog::span_bytes);
+          REQUIRE(entry.offset() / page_bytes == (end - 1) / page_bytes);
           std::memcpy(&restored[entry.offset()], entry.old(), entry.bytes());
         });
         REQUIRE(std::memcmp(restored.data(), before.data(), before.size()) == 0);
@@ -201,7 +233,7 @@ TEST_SUITE("undo_log") {
       std::iota(units.begin(), units.end(), 0);
       std::ranges::shuffle(units, std::mt19937_64(seed));
       CHECK(log_bytes_after(64 * kib / 3 * 4, nullptr, [&](Arena& arena, std::byte* block) {
-              for (const Number unit : units) arena.before_small_write(block + 16 * unit, 8);
+              for (const Number unit : units) arena.before_fixed_write<1>(block + 16 * unit, 8);
             }) != 0);
     }
   }
@@ -221,8 +253,8 @@ TEST_SUITE("undo_log") {
           const Number choice = random() % 8;
           if (choice == 0) arena.before_write(address, random() % 200);
           if (choice == 1) arena.before_write(address, 0);
-          if (choice == 2) arena.before_unit_write(address - (address - block) % 16, 32);
-          if (choice > 2) arena.before_small_write(address, 1);
+          if (choice == 2) arena.before_aligned_write(address - (address - block) % 16, 32);
+          if (choice > 2) arena.before_fixed_write<1>(address, 1);
         }
       };
       REQUIRE(log_bytes_after(4 * kib, nullptr, step) == log_bytes_after(4 * kib, &observer, step));
@@ -236,7 +268,7 @@ TEST_SUITE("undo_log") {
       const auto step = [disposals](Arena& arena, std::byte* block) {
         for (int i = 0; i < disposals; ++i) arena.dispose_at_commit({}, [](const void*) {});
         arena.before_write(block, 400);
-        arena.before_small_write(block + 2 * kib, 8);
+        arena.before_fixed_write<1>(block + 2 * kib, 8);
       };
       REQUIRE(log_bytes_after(4 * kib, nullptr, step) == log_bytes_after(4 * kib, &observer, step));
     }

@@ -9,6 +9,8 @@
 
 namespace lockstep {
 
+inline constexpr std::size_t page_bytes = 4096;
+
 /// Rounds `bytes` up to a multiple of 16.
 [[nodiscard]] constexpr std::size_t padded_bytes(std::size_t bytes) {
   return (bytes + 15) / 16 * 16;
@@ -25,6 +27,7 @@ namespace lockstep {
 
 /// Zeroes `bytes`, which is a positive multiple of 16.
 [[gnu::always_inline]] inline void zero_units(std::byte* to, std::size_t bytes) {
+  if (__builtin_constant_p(bytes) && bytes <= 64) return static_cast<void>(std::memset(to, 0, bytes));
   do {
     asm("" : "+r"(bytes));
     std::memset(to + bytes - 16, 0, 16);

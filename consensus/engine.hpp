@@ -177,6 +177,8 @@ class Engine {
   [[nodiscard]] virtual const Status& status() const = 0;
   /// Returns the latest membership in the log, even if uncommitted.
   [[nodiscard]] virtual const Membership& membership() const = 0;
+  /// Returns null if the log does not hold the entry. The result is valid until the next event.
+  [[nodiscard]] virtual const Entry* entry(Index index) const = 0;
   /// Returns the replication progress of `member`, or nullopt if it is unknown or this node is not the leader.
   [[nodiscard]] virtual std::optional<PeerProgress> progress(NodeId member) const = 0;
 };

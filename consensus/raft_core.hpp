@@ -33,6 +33,9 @@ class RaftCore final : public Engine {
 
   [[nodiscard]] const Status& status() const override { return status_; }
   [[nodiscard]] const Membership& membership() const override { return raft_.membership(); }
+  [[nodiscard]] const Entry* entry(Index index) const override {
+    return raft_.log().holds(index) ? &raft_.log().at(index) : nullptr;
+  }
   [[nodiscard]] std::optional<PeerProgress> progress(NodeId member) const override { return raft_.progress(member); }
 
  private:

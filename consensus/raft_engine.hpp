@@ -74,7 +74,9 @@ struct RaftOptions {
   std::uint32_t election_timeout_ms = 150;
   std::uint32_t heartbeat_ms = 15;
   std::uint32_t install_timeout_ms = 30'000;  ///< Time before the leader resends an unanswered InstallRequest.
-  std::uint32_t in_flight_entries = 4096;     ///< Maximum unacknowledged entries per follower.
+  /// Maximum unacknowledged entries per follower. With 0, append requests have no entries, and the driver must send
+  /// those itself; see Engine::entry().
+  std::uint32_t in_flight_entries = 4096;
   /// Enables Raft's pre-vote, so that a rejoining node cannot depose the leader.
   bool pre_vote = true;
   RaftRules rules{};

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 runtime_sources = files(
+  'cluster/append_sender.cpp',
   'cluster/barrier_queue.cpp',
-  'cluster/catch_up_reader.cpp',
   'cluster/divergence/divergence_monitor.cpp',
   'cluster/divergence/marker_files.cpp',
   'cluster/health/loss_detector.cpp',

@@ -109,8 +109,7 @@ Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig&
   options.address = self->address;
   options.election_timeout_ms = config.election_ms;
   options.heartbeat_ms = config.heartbeat_ms;
-  // Limit unacknowledged entries to the number of batch buffers that a follower has.
-  options.in_flight_entries = config.batch_slabs;
+  options.in_flight_entries = 0;  // AppendSender sends the entries.
   options.install_timeout_ms = install_timeout_ms;
   // Use a fresh seed on each start. Otherwise two members with equal timeouts would split the vote every time.
   std::array<std::uint8_t, sizeof options.seed> seed{};

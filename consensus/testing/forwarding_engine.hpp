@@ -69,6 +69,7 @@ class ForwardingEngine : public Engine {
   }
   [[nodiscard]] const Status& status() const override { return status_; }
   [[nodiscard]] const Membership& membership() const override { return inner_->membership(); }
+  [[nodiscard]] const Entry* entry(Index index) const override { return inner_->entry(index); }
   [[nodiscard]] std::optional<PeerProgress> progress(NodeId member) const override { return inner_->progress(member); }
 
  protected:

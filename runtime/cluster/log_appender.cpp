@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <ranges>
 #include <utility>
 
 #include "base/log.hpp"
@@ -20,9 +21,6 @@ namespace {
 using consensus::AppendRequest;
 using consensus::EntryKind;
 
-/// Limit on the total size of received batches that wait in memory while the journal is busy. Above it, incoming
-/// entries are dropped.
-constexpr std::size_t kept_bytes_limit = 16U << 20U;
 /// Limit on actions queued behind a stalled disk. Above it, outgoing messages are dropped, which Raft tolerates.
 constexpr std::size_t queued_actions_limit = 1024;
 
@@ -77,18 +75,6 @@ LogAppender::DurableAppends LogAppender::take_durable() {
   return durable;
 }
 
-void LogAppender::fit(AppendRequest& request, std::vector<BatchView>& batches) const {
-  std::size_t fitting = 0;
-  while (fitting < request.entries.size()) {
-    const consensus::Index index = request.previous_index + 1 + fitting;
-    const bool has_slab = index <= parts_.sequencer.end().index || parts_.pool.can_open(index);
-    if ((!has_slab && !is_barrier(batches[fitting])) || kept_bytes_ > kept_bytes_limit) break;
-    ++fitting;
-  }
-  request.entries.resize(fitting);
-  batches.resize(fitting);
-}
-
 void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>& batches,
                         consensus::Index first_batch) {
   if (update.vote) actions_.emplace_back(VoteAction{*update.vote});
@@ -109,21 +95,42 @@ void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>&
 }
 
 void LogAppender::keep_batches() {
-  for (Action& each : actions_) {
+  for (Action& each : actions_ | std::views::reverse) {
     auto* const action = std::get_if<AppendAction>(&each);
-    if (action == nullptr || action->batches.empty() || !action->kept.empty()) continue;
-    std::size_t bytes = 0;
-    for (const BatchView& batch : action->batches) bytes += entry_bytes(batch.payload.size());
-    action->kept.resize(bytes);
-    kept_bytes_ += bytes;
-    std::byte* at = action->kept.data();
-    for (BatchView& batch : action->batches) {
-      const std::size_t length = batch.payload.size();
-      std::memcpy(at, batch.header, sizeof(BatchHeader));
-      if (length != 0) std::memcpy(at + sizeof(BatchHeader), batch.payload.data(), length);
-      batch = {reinterpret_cast<const BatchHeader*>(at), {at + sizeof(BatchHeader), length}};
-      at += entry_bytes(length);
-    }
+    if (action == nullptr || action->batches.empty()) continue;
+    if (!action->kept.empty()) break;
+    keep_batches(*action);
+  }
+  merge_last_appends();
+}
+
+/// A burst can have thousands of small requests. They are merged, because several functions read the whole queue.
+void LogAppender::merge_last_appends() {
+  if (actions_.size() < 3) return;  // The first action is running, and its acknowledgement should not wait.
+  auto* const earlier = std::get_if<AppendAction>(&actions_.end()[-2]);
+  auto* const later = std::get_if<AppendAction>(&actions_.back());
+  if (earlier == nullptr || later == nullptr || earlier->batches.empty() || later->batches.empty() ||
+      earlier->append.first_index + earlier->batches.size() != later->append.first_index ||
+      earlier->batches.size() >= AppendSender::max_request_batches)
+    return;
+  earlier->append.ticket = later->append.ticket;
+  std::ranges::move(later->append.entries, std::back_inserter(earlier->append.entries));
+  std::ranges::move(later->batches, std::back_inserter(earlier->batches));
+  std::ranges::move(later->kept, std::back_inserter(earlier->kept));
+  actions_.pop_back();
+}
+
+void LogAppender::keep_batches(AppendAction& action) {
+  std::size_t bytes = 0;
+  for (const BatchView& batch : action.batches) bytes += entry_bytes(batch.payload.size());
+  kept_bytes_ += bytes;
+  std::byte* at = action.kept.emplace_back(bytes).data();
+  for (BatchView& batch : action.batches) {
+    const std::size_t length = batch.payload.size();
+    std::memcpy(at, batch.header, sizeof(BatchHeader));
+    if (length != 0) std::memcpy(at + sizeof(BatchHeader), batch.payload.data(), length);
+    batch = {reinterpret_cast<const BatchHeader*>(at), {at + sizeof(BatchHeader), length}};
+    at += entry_bytes(length);
   }
 }
 
@@ -132,17 +139,11 @@ int LogAppender::run_actions() {
   while (!actions_.empty() && !parts_.state.has_ended()) {
     if (!std::visit([this](auto& action) { return run(action); }, actions_.front())) return done + send_ahead();
     if (const auto* const append = std::get_if<AppendAction>(&actions_.front()); append != nullptr)
-      kept_bytes_ -= append->kept.size();
+      for (const std::vector<std::byte>& copy : append->kept) kept_bytes_ -= copy.size();
     actions_.pop_front();
     ++done;
   }
   return done;
-}
-
-/// Returns true if this node created the batches of `action`, and they are already in memory.
-bool LogAppender::extends_own_log(const AppendAction& action) const {
-  const consensus::Append& append = action.append;
-  return action.batches.empty() && append.first_index + append.entries.size() - 1 <= log_end().index;
 }
 
 /// Lets votes and replies overtake a blocked append, to avoid deadlock. For example, an append may wait for a batch
@@ -151,21 +152,14 @@ bool LogAppender::extends_own_log(const AppendAction& action) const {
 int LogAppender::send_ahead() {
   if (!std::holds_alternative<AppendAction>(actions_.front())) return 0;
   int sent = 0;
-  // Becomes false once the loop skips a queued journal append whose batches are not yet in the local log. An outgoing
-  // AppendRequest queued after it may need those batches, so it must wait too.
-  bool has_batches = true;
   for (auto each = actions_.begin(); each != actions_.end() && !parts_.state.has_ended();) {
     if (std::holds_alternative<InstallAction>(*each)) break;
     if (auto* const vote = std::get_if<VoteAction>(&*each); vote != nullptr && !run(*vote)) break;
-    auto* const message = std::get_if<consensus::Message>(&*each);
-    const bool needs_batches = message != nullptr && std::holds_alternative<AppendRequest>(message->body);
-    const auto* const append = std::get_if<AppendAction>(&*each);
-    if (append != nullptr && !extends_own_log(*append)) has_batches = false;
-    if (append != nullptr || (needs_batches && !has_batches)) {
+    if (std::holds_alternative<AppendAction>(*each)) {
       ++each;
       continue;
     }
-    if (message != nullptr) static_cast<void>(run(*message));
+    if (auto* const message = std::get_if<consensus::Message>(&*each)) static_cast<void>(run(*message));
     each = actions_.erase(each);
     ++sent;
   }
@@ -282,12 +276,9 @@ bool LogAppender::run(const InstallAction& action) {
 /// index to at least the one read from the journal at startup. A lagging follower needs that index to apply its batches
 /// and free their buffers.
 bool LogAppender::run(consensus::Message& message) {
-  if (auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr) {
+  if (auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr)
     request->commit_index = std::max(request->commit_index, committed_before_);
-    if (!request->entries.empty() && request->commit_index >= uncommitted_.front().index)
-      cancel_hint();  // The new entries go to every peer with the commit index, so do not send that index separately.
-  }
-  parts_.peers.send(message, parts_.catch_up.source_for(message.peer));
+  parts_.sender.send(message);
   return true;
 }
 
@@ -299,6 +290,16 @@ consensus::Index LogAppender::agreed_end() const {
   for (const Action& each : actions_)
     if (const auto* const action = std::get_if<AppendAction>(&each); action != nullptr && !action->conflicts_truncated)
       end = std::min(end, action->append.first_index - 1);
+  return end;
+}
+
+consensus::Index LogAppender::sendable_end() const {
+  consensus::Index end = log_end().index;
+  for (const Action& each : actions_) {
+    const auto* const action = std::get_if<AppendAction>(&each);
+    if (action != nullptr && !action->batches.empty() && !action->conflicts_truncated)
+      end = std::min(end, action->append.first_index - 1);
+  }
   return end;
 }
 

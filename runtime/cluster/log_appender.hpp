@@ -4,8 +4,9 @@
 /// LogAppender queues and performs the Raft engine's actions: store a vote, append, install a snapshot, send a message.
 ///
 /// * Actions run in the engine's order, except that votes and messages may overtake a blocked append.
-/// * A message is sent only after earlier votes are durable and the entries it carries are in memory. It does not wait
-///   for earlier appends to reach the disk, so the leader writes and replicates in parallel.
+/// * A message is sent only after earlier votes are durable. It does not wait for earlier appends to reach the disk, so
+/// the
+///   leader writes and replicates in parallel.
 /// * Durable appends are reported to the engine in order. Conflicting entries are truncated only after all earlier
 ///   appends have been reported. The journal then records the truncation, followed by the new entries.
 ///
@@ -19,13 +20,12 @@
 
 #include "consensus/engine.hpp"
 #include "journal/write/writer.hpp"
+#include "runtime/cluster/append_sender.hpp"
 #include "runtime/cluster/barrier_queue.hpp"
-#include "runtime/cluster/catch_up_reader.hpp"
 #include "runtime/cluster/membership/peer_roster.hpp"
 #include "runtime/cluster/repair/repair_responder.hpp"
 #include "runtime/cluster/run_state.hpp"
 #include "runtime/cluster/snapshot/snapshot_transfer.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/core/batch_pool.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
@@ -39,13 +39,12 @@ class LogAppender {
     BatchPool& pool;
     Sequencer& sequencer;
     BarrierQueue& barriers;
-    PeerMesh& peers;
     const std::string& directory;
     RunState& state;
     PeerRoster& roster;
     SnapshotTransfer& snapshots;
     RepairResponder& repair;
-    CatchUpReader& catch_up;
+    AppendSender& sender;
   };
 
   struct DurableAppends {
@@ -67,36 +66,33 @@ class LogAppender {
   /// Returns the appends that became durable since the last call. The caller must report them to the engine.
   [[nodiscard]] DurableAppends take_durable();
 
-  /// Shortens `request` to the entries that fit in the free batch buffers. The leader resends the others later.
-  void fit(consensus::AppendRequest& request, std::vector<BatchView>& batches) const;
+  /// Returns false if more than a leader's window of received batches is waiting for the journal.
+  [[nodiscard]] bool has_room() const { return kept_bytes_ <= AppendSender::window_bytes; }
   /// Queues the actions that the Raft engine requested in `update`, for run_actions(). On a follower, `batches` holds
   /// the data received from the leader, starting at log index `first_batch`.
   void queue(consensus::Update& update, const std::vector<BatchView>& batches = {}, consensus::Index first_batch = 0);
   /// Runs queued actions until one blocks. Returns the number completed.
   int run_actions();
-  /// Copies the batches of pending appends out of the receive buffer before it is reused.
+  /// Copies the batches of the appends that queue() has just added, before the receive buffer is reused.
   void keep_batches();
 
   /// Returns the commit index, capped at the last batch that this node holds in memory or on disk.
   [[nodiscard]] consensus::Index committed_here() const;
+  /// Returns the last batch in memory that no queued append of an earlier leader will replace.
+  [[nodiscard]] consensus::Index sendable_end() const;
   /// Forgets the journal positions of the batches before the commit index `index`. Positions are kept only as
   /// truncation points, and committed batches are never truncated.
   void note_committed(consensus::Index index);
-
-  /// Schedules a broadcast of the commit index. It is cancelled if new entries carry the index to the peers first.
-  void schedule_hint(std::int64_t due_ns) { hint_due_ns_ = due_ns; }
-  void cancel_hint() { hint_due_ns_ = INT64_MAX; }
-  [[nodiscard]] std::int64_t hint_due_ns() const { return hint_due_ns_; }
 
  private:
   /// Raft entries that are waiting to be written to the journal. Each is a batch that this node built, a batch from the
   /// leader, or a new leader's no-op entry, whose batch is not built yet.
   struct AppendAction {
     consensus::Append append;
-    std::size_t placed = 0;               ///< Number of entries already passed to the journal writer.
-    bool conflicts_truncated = false;     ///< True once conflicting entries, if any, are being truncated.
-    std::vector<BatchView> batches = {};  ///< Batches received from the leader; empty if this node leads.
-    std::vector<std::byte> kept = {};     ///< Copy of the data of `batches` that outlives the receive buffer.
+    std::size_t placed = 0;                         ///< Number of entries already passed to the journal writer.
+    bool conflicts_truncated = false;               ///< True once conflicting entries, if any, are being truncated.
+    std::vector<BatchView> batches = {};            ///< Batches received from the leader; empty if this node leads.
+    std::vector<std::vector<std::byte>> kept = {};  ///< Copies of `batches` that outlive the receive buffer.
   };
   struct VoteAction {
     consensus::HardVote vote;
@@ -114,8 +110,9 @@ class LogAppender {
     consensus::Index last_index = 0;
   };
 
+  void keep_batches(AppendAction& action);
+  void merge_last_appends();
   int send_ahead();
-  [[nodiscard]] bool extends_own_log(const AppendAction& action) const;
   // Each run() returns true if the action is complete, so that the next queued action may run.
   [[nodiscard]] bool run(VoteAction& action);
   [[nodiscard]] bool run(AppendAction& action);
@@ -144,7 +141,6 @@ class LogAppender {
   /// The points at which Raft may still truncate the journal: the end of the last committed batch and of each later
   /// one.
   std::deque<JournalPosition> uncommitted_;
-  std::int64_t hint_due_ns_ = INT64_MAX;
 };
 
 }  // namespace lockstep::cluster

@@ -47,9 +47,11 @@ Replicator::Replicator(Parts parts, consensus::StoredState stored, const Journal
                  parts_.snapshots, stored_.snapshot),
       repair_({parts_.engine, parts_.writer, parts_.pool, parts_.peers, parts_.disk, parts_.directory, state_,
                transfer_, snapshots_}),
-      catch_up_({parts_.pool, parts_.sequencer, barriers, parts_.disk, parts_.directory, repair_}),
-      appender_({parts_.engine, parts_.writer, parts_.pool, parts_.sequencer, barriers, parts_.peers, parts_.directory,
-                 state_, roster_, snapshots_, repair_, catch_up_},
+      sender_({parts_.engine, parts_.pool, parts_.sequencer, barriers, parts_.peers, parts_.disk, parts_.directory,
+               state_, repair_},
+              parts_.progress.election_ms),
+      appender_({parts_.engine, parts_.writer, parts_.pool, parts_.sequencer, barriers, parts_.directory, state_,
+                 roster_, snapshots_, repair_, sender_},
                 committed, parts_.crashes.executed_batch),
       skips_({parts_.engine, parts_.pool, parts_.sequencer, parts_.peers, parts_.disk, parts_.directory,
               parts_.leadership, state_, parts_.agreement.self()},
@@ -104,13 +106,12 @@ int Replicator::advance(const Now& now) {
   check_timeout();
   int done = run_actions();
   done += publish_commit(now);
-  done += catch_up_.advance();
   done += keep_snapshots();
   done += fetch_snapshot();
   roster_.update();
   if (parts_.leadership.sequencing.load(std::memory_order_relaxed)) roster_.record_addresses(*this);
   parts_.changer.work(state_.now_ms(), parts_.engine, *this);
-  hint(now);
+  done += send_log(now);
   repair_.reopen_if_corrupt();
   gate_.watch_clock(now);
   step_down();
@@ -166,9 +167,12 @@ bool Replicator::on_message(PeerMessage message) {
   if (auto* const request = std::get_if<AppendRequest>(&message.message.body); request != nullptr) {
     roster_.note_append_request();
     upgrades_.drop_other_releases(message.message.peer, *request, message.batches);
-    appender_.fit(*request, message.batches);
+    // The queue can be full if it still holds the batches of an earlier connection or term. The leader resends.
+    if (!appender_.has_room()) request->entries.clear(), message.batches.clear();
     first_batch = request->previous_index + 1;
   }
+  if (const auto* const reply = std::get_if<consensus::AppendReply>(&message.message.body))
+    sender_.on_reply(message.message.peer, *reply);
   if (snapshots_.take_offer(message.message)) return true;
   const auto done = parts_.engine.receive(state_.now_ms(), std::move(message.message), update_);
   if (!done && done.error().code == ErrorCode::corrupt) {
@@ -213,7 +217,7 @@ int Replicator::publish_commit(const Now& now) {
     pool.committed().publish(committed);
     if (parts_.is_log_only) pool.executed(0).publish(committed);
     appender_.note_committed(committed);
-    if (status.role == Role::leader) appender_.schedule_hint(now.steady_ns + hint_after_ns);
+    if (status.role == Role::leader) hint_due_ns_ = now.steady_ns + hint_after_ns;
     ++moved;
   }
   const consensus::Index applied = std::min(pool.executed_by_all(), status.commit_index);
@@ -242,12 +246,18 @@ int Replicator::release_slabs() {
   return 1;
 }
 
-void Replicator::hint(const Now& now) {
-  if (now.steady_ns < appender_.hint_due_ns()) return;
-  appender_.cancel_hint();
-  parts_.engine.hint(state_.now_ms(), update_);
-  accept({});
-  run_actions();
+int Replicator::send_log(const Now& now) {
+  if (state_.has_ended()) return 0;
+  if (now.steady_ns >= hint_due_ns_) {
+    hint_due_ns_ = INT64_MAX;
+    parts_.engine.hint(state_.now_ms(), update_);
+    accept({});
+    run_actions();
+    sender_.flush_commit_index();
+  }
+  const int done = sender_.poll(parts_.engine.status().role == Role::leader ? appender_.sendable_end() : 0);
+  if (done != 0 && sender_.has_sent_commit_index(parts_.pool.committed().read())) hint_due_ns_ = INT64_MAX;
+  return done;
 }
 
 int Replicator::keep_snapshots() {
@@ -372,7 +382,7 @@ void Replicator::publish_status() {
   publisher_.publish(state_.now_ms(), snapshots_.progress(), progress_.health());
   deadline_ns_ =
       std::min({parts_.writer.deadline_ns(), parts_.peers.deadline_ns(), snapshots_.deadline_ns(), gate_.deadline_ns(),
-                progress_.deadline_ns(), appender_.hint_due_ns(), static_cast<std::int64_t>(timeout_ms()) * 1'000'000});
+                progress_.deadline_ns(), hint_due_ns_, static_cast<std::int64_t>(timeout_ms()) * 1'000'000});
   if (has_deferred_batches_) deadline_ns_ = std::min(deadline_ns_, next_execution_ns_);
 }
 

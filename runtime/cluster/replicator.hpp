@@ -6,12 +6,12 @@
 ///
 ///     sequencer ──sealed──▶ submit ─┐                        ┌─▶ vote: hard state, durable before later actions
 ///     peers ─────messages─▶ receive ├─▶ engine ──▶ actions ──┼─▶ append: slab ▸ journal (after any truncation)
-///     journal ───durable──▶ persist ┤     │      (in order)  └─▶ message: to its peer, with the batches it refers to
+///     journal ───durable──▶ persist ┤     │      (in order)  └─▶ message: to its peer (append_sender.hpp)
 ///     clock ──────────────▶ timeout ┘     └─▶ commit index ──▶ pool.committed ──▶ executors ──▶ applied
 ///
 /// * Raft log entry N is batch N (log_entry.hpp). On every member, `sequencer.end()` is the last batch in the pool.
 /// * Executors run only committed batches. A quorum may commit a batch before it is durable locally.
-/// * A follower drops the entries of an append request for which it has no free batch buffer (slab).
+/// * A follower keeps received batches in a queue until it has free batch buffers (slabs) for them.
 /// * A log-only member stores the log and votes, but never executes batches or leads. It treats a batch as executed as
 ///   soon as the batch commits.
 ///
@@ -28,7 +28,7 @@
 #include "consensus/engine.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/write/writer.hpp"
-#include "runtime/cluster/catch_up_reader.hpp"
+#include "runtime/cluster/append_sender.hpp"
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
 #include "runtime/cluster/hash_secret_agreement.hpp"
@@ -140,7 +140,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   int publish_commit(const Now& now);
   [[nodiscard]] bool defers_execution(consensus::Index committed, const Now& now) const;
   int release_slabs();
-  void hint(const Now& now);
+  int send_log(const Now& now);
   int keep_snapshots();
   int compact_engine_log();
   int fetch_snapshot();
@@ -157,6 +157,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   std::int64_t deadline_ns_ = 0;
   std::int64_t next_execution_ns_ = 0;  ///< When a follower next passes committed batches to its executors.
   bool has_deferred_batches_ = false;
+  std::int64_t hint_due_ns_ = INT64_MAX;  ///< When a leader sends its commit index, unless new batches have carried it.
   std::uint64_t no_election_until_ms_ = 0;
 
   // Declaration order matters: each component holds references only to components declared before it.
@@ -170,7 +171,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   PeerRoster roster_;
   SnapshotTransfer snapshots_;
   RepairResponder repair_;
-  CatchUpReader catch_up_;
+  AppendSender sender_;
   LogAppender appender_;
   SkipAgreement skips_;
   UpgradeChannel upgrades_;

@@ -5,6 +5,7 @@
 #include <doctest/doctest.h>
 
 #include <deque>
+#include <map>
 #include <memory>
 
 #include "base/clock.hpp"
@@ -72,7 +73,10 @@ class ScriptedEngine final : public Engine {
   void limit_recovery_target(Term, Index) override {}
   [[nodiscard]] const Status& status() const override { return status_; }
   [[nodiscard]] const Membership& membership() const override { return membership_; }
-  [[nodiscard]] std::optional<PeerProgress> progress(NodeId) const override { return std::nullopt; }
+  [[nodiscard]] std::optional<PeerProgress> progress(NodeId) const override { return peer_progress; }
+  [[nodiscard]] const Entry* entry(Index index) const override {
+    return log.contains(index) ? &log.at(index) : nullptr;
+  }
 
   // These tests never call the following methods, so they return an error.
   Result<void> installed(std::uint64_t, Update&) override { return unexpected_call(); }
@@ -85,6 +89,8 @@ class ScriptedEngine final : public Engine {
   std::vector<Ticket> persisted_tickets;
   std::vector<NodeId> transfer_targets;
   int hints = 0;
+  std::map<Index, Entry> log;  ///< The entries that the replicator can send.
+  std::optional<PeerProgress> peer_progress;
   Status status_;
   Membership membership_;
 
@@ -184,6 +190,22 @@ struct Fixture {
   }
   void send(Index previous, Index last, Index commit, Term term = 1) {
     leader_mesh->send({1, leader.request(previous, last, commit, term)}, leader);
+  }
+  /// Makes node 1 lead with the entries after `match` up to `last`, and has the engine ask for a stream to node 2.
+  void lead(Index match, Index last) {
+    Index index = match;
+    for (const Entry& entry : leader.request(match, last, 0, 1).entries) engine.log[++index] = entry;
+    engine.status_.role = Role::leader;
+    engine.status_.term = 1;
+    engine.status_.last_index = last;
+    engine.peer_progress = PeerProgress{match};
+    request_heartbeat();
+  }
+  void request_heartbeat() {
+    const Index match = engine.peer_progress.value().match_index;
+    engine.next.messages.push_back({2, leader.request(match, match, 0, 1)});
+    engine.status_.deadline_ms = 0;
+    poll_times(100);
   }
 
   ManualClock clock{1'000'000'000};
@@ -328,29 +350,54 @@ TEST_CASE("a batch is sent from disk if a newer batch reused its buffer, even af
   fixture.leader.rewind_to(5);
   fixture.send(4, 5, 3, 2);
   REQUIRE(is_durable(5));
-  fixture.engine.next.messages.push_back({2, fixture.leader.request(2, 3, 3, 1)});
-  fixture.send(5, 5, 3, 2);
+  fixture.lead(2, 3);
   REQUIRE(fixture.wait([&] { return !fixture.leader.inbox.empty(); }));
   const auto* const sent = std::get_if<AppendRequest>(&fixture.leader.inbox.front().body);
   REQUIRE(sent != nullptr);
   CHECK(sent->entries == fixture.leader.request(2, 3, 3, 1).entries);
 }
 
-TEST_CASE("a follower drops entries it has no buffers for, but still takes the request's commit index") {
+TEST_CASE("a follower keeps the entries that it has no buffers for, and still takes the commit index") {
   Fixture fixture;
-  fixture.send(0, 6, 0);
-  REQUIRE(fixture.wait([&] { return !fixture.engine.received.empty(); }));
-  CHECK(fixture.engine.received == std::vector<std::size_t>{4});
-  fixture.send(4, 6, 2);
-  REQUIRE(fixture.wait([&] { return fixture.engine.received.size() == 2; }));
-  CHECK(fixture.engine.received.back() == 0);
-  CHECK(fixture.pool.committed().read() == 2);
-  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 4; }));
-  fixture.pool.executed(0).publish(2);
-  fixture.poll_times(2);
-  fixture.send(4, 6, 2);
-  REQUIRE(fixture.wait([&] { return fixture.engine.received.size() == 3; }));
-  CHECK(fixture.engine.received.back() == 2);
+  for (Index index = 0; index < 200; ++index) fixture.send(index, index + 1, 0);
+  REQUIRE(fixture.wait([&] { return fixture.engine.received.size() == 200 && fixture.writer->durable_index() == 4; }));
+  CHECK(fixture.engine.received == std::vector<std::size_t>(200, 1));
+  CHECK(fixture.engine.persisted_tickets.back() == 4);
+  fixture.send(200, 200, 200);
+  REQUIRE(fixture.wait([&] {
+    fixture.pool.executed(0).publish(fixture.pool.committed().read());
+    return fixture.engine.persisted_tickets.back() == 200;
+  }));
+  CHECK(fixture.sequencer.end().chain == fixture.leader.batches.back().header.chain);
+}
+
+TEST_CASE("a leader sends a batch again only after a rejection, and once for all rejections of one stream") {
+  Fixture fixture;
+  fixture.send(0, 3, 0);
+  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 3; }));
+  const auto entries_sent = [&] {
+    std::size_t count = 0;
+    for (const Message& message : std::exchange(fixture.leader.inbox, {}))
+      count += std::get<AppendRequest>(message.body).entries.size();
+    return count;
+  };
+  const auto reject = [&] {
+    fixture.leader_mesh->send({1, AppendReply{1, 3, 1}}, fixture.leader);
+    fixture.poll_times(20);
+    fixture.request_heartbeat();
+  };
+  fixture.lead(1, 3);
+  CHECK(entries_sent() == 2);
+  fixture.request_heartbeat();
+  CHECK(std::get<AppendRequest>(fixture.leader.inbox.at(0).body).previous_index == 3);
+  CHECK(entries_sent() == 0);
+  reject();
+  CHECK(entries_sent() == 2);
+  reject();
+  CHECK(entries_sent() == 0);
+  fixture.poll_times(1500);  // After an election timeout, a rejection must belong to the new stream.
+  reject();
+  CHECK(entries_sent() == 2);
 }
 
 TEST_CASE("a heartbeat to one peer does not cancel the broadcast of a new commit index") {

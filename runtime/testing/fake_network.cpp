@@ -223,6 +223,19 @@ void PeerFabric::transmit(FakeSocket& to, std::string_view data) {
   if (to.drops_input || !to.open) return;
   if (!to.inbox.empty()) at_ns = std::max(at_ns, to.inbox.back().at_ns);
   to.inbox_bytes += data.size();
+  if (const auto found = wires_.find({to.remote->node, to.node}); found != wires_.end()) {
+    constexpr std::size_t packet_bytes = 1460;
+    Wire& wire = found->second;
+    wire.bytes += data.size();
+    wire.busy_until_ns = std::max(wire.busy_until_ns, now_ns());
+    for (std::size_t sent = 0; sent < data.size(); sent += packet_bytes) {
+      const std::string_view packet = data.substr(sent, packet_bytes);
+      if (wire.link.bytes_per_second != 0)
+        wire.busy_until_ns += static_cast<std::int64_t>(packet.size() * 1'000'000'000 / wire.link.bytes_per_second);
+      to.inbox.push_back({std::max(at_ns, wire.busy_until_ns + wire.link.one_way_ns), std::string(packet)});
+    }
+    return;
+  }
   // Split at a random byte to exercise frame reassembly.
   const std::size_t first = data.size() < 2 ? data.size() : 1 + random_() % (data.size() - 1);
   to.inbox.push_back({at_ns, std::string(data.substr(0, first))});

@@ -104,6 +104,17 @@ class PeerFabric {
   /// Stalls delivery at one end of a random connection.
   void stall_one(std::int64_t for_ns);
   void set_delay_us(std::uint64_t limit) { delay_us_ = limit; }
+  struct Link {
+    std::int64_t one_way_ns = 0;
+    std::uint64_t bytes_per_second = 0;  ///< In each direction. 0 means unlimited.
+  };
+  /// Adds a fixed delay and a limit on bandwidth to the data between two nodes.
+  void set_link(Node one, Node other, const Link& link) {
+    wires_[{one, other}].link = wires_[{other, one}].link = link;
+  }
+  void reset_links() { wires_.clear(); }
+  /// Returns the bytes sent in one direction since the first set_link() for these nodes.
+  [[nodiscard]] std::uint64_t bytes_sent(Node from, Node to) const { return wires_.at({from, to}).bytes; }
   /// Sets the receive window. A send does not complete while more than this many bytes are undelivered.
   void set_window_bytes(std::size_t limit) { window_bytes_ = limit; }
   [[nodiscard]] std::uint64_t bytes() const { return bytes_; }
@@ -122,6 +133,12 @@ class PeerFabric {
  private:
   using SocketPair = std::array<std::shared_ptr<FakeSocket>, 2>;
 
+  struct Wire {
+    Link link;
+    std::int64_t busy_until_ns = 0;
+    std::uint64_t bytes = 0;
+  };
+
   FakeNetwork& network(Node node) { return networks_.try_emplace(node, *this, node).first->second; }
   /// Picks a random connection that is open on at least one side. Returns null if there is none.
   [[nodiscard]] SocketPair* random_connection();
@@ -134,6 +151,7 @@ class PeerFabric {
   std::set<Node> up_;
   std::vector<SocketPair> connections_;
   std::set<std::pair<Node, Node>> cuts_;
+  std::map<std::pair<Node, Node>, Wire> wires_;
   std::uint64_t delay_us_ = 300;
   std::size_t window_bytes_ = 1U << 20U;
   std::uint32_t last_slot_ = 0;

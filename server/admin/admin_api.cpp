@@ -150,6 +150,7 @@ nlohmann::json members_of(const cluster::MembershipView& view, const cluster::Me
                          {"role", member_role_names[static_cast<std::size_t>(known.role)]}};
     if (known.id != self) entry["connected"] = is_connected;
     if (is_connected && health.has_wrong_clock(known.id)) entry["clock_alarm"] = true;
+    if (health.is_behind(known.id)) entry["behind"] = true;
     if (differs_at != 0) entry["diverged_at"] = differs_at;
     if (progress) {
       entry["durable_batch"] = progress->match_index;

@@ -62,6 +62,7 @@ if get_option('cluster')
     'perimeters': [bank, lockstep, exactly_once_client],
     'poison_cluster': [poison, lockstep],
     'procedures': [poison, lockstep],
+    'far_follower': [kv, lockstep],
     'force_reconfigure': [bank, lockstep, exactly_once_client],
     'log_only_member': [poison, lockstep],
     'two_builds': [bank, lockstep, exactly_once_client],

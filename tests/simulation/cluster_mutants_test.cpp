@@ -97,7 +97,8 @@ std::vector<Mutant> mutants() {
       mutant_in_engine("never sends the commit index", {invariant::convergence}),
       without_rule("treats replaced in-flight writes as durable", &RaftRules::clamp_in_flight, two_journals,
                    directed<truncation_while_writes_are_in_flight>),
-      without_rule("lets the commit index decrease", &RaftRules::monotonic_commit, {invariant::commit_monotonic}),
+      without_rule("lets the commit index decrease", &RaftRules::monotonic_commit, {invariant::commit_monotonic},
+                   directed<a_stream_restarts_below_the_commit_index>),
       mutant_in_node("treats the whole journal as committed on restart", NodeBug::restart_commits_all, two_journals),
       mutant_in_node("does not rewind the sequencer after truncation", NodeBug::skip_rewind, two_journals),
       // A follower may reject the decreasing timestamp, and stop, before the batch commits.

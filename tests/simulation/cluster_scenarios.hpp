@@ -76,6 +76,23 @@ inline void followers_lose_what_they_were_sent(SimulatedMembers& members, TestCl
   members.fabric().heal();
 }
 
+/// Resets connections while a follower has many committed batches that it has not stored. The leader then sends those
+/// again, and the first request ends below the follower's commit index.
+inline void a_stream_restarts_below_the_commit_index(SimulatedMembers& members, TestClients& test_clients,
+                                                     std::uint64_t /*seed*/) {
+  const auto leader = warm_up(members, test_clients);
+  if (!leader) return members.oracle().report_violation(invariant::convergence, "no leader was elected");
+  const std::uint32_t follower = (*leader + 1) % members.size();
+  members.set_disk(follower, SimulatedMembers::Pace::stopped);
+  members.fabric().set_link(*leader, follower, {.bytes_per_second = 2'000'000});
+  for (int times = 0; times < 4; ++times) {
+    members.wait([&] { return test_clients.act(), false; }, 300 * ms_ns);
+    members.fabric().reset_one();
+  }
+  members.set_disk(follower, SimulatedMembers::Pace::normal);
+  members.fabric().reset_links();
+}
+
 /// Repeatedly isolates the leader from its peers but not from clients. Its clock runs at half speed, so it still acts
 /// as leader for a short time after a new one is elected.
 inline void leaders_are_cut_off(SimulatedMembers& members, TestClients& test_clients, std::uint64_t /*seed*/) {

@@ -3,6 +3,7 @@
 // batches.
 #include <doctest/doctest.h>
 
+#include "runtime/cluster/membership/membership_view.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 
 namespace lockstep::member_health_test {
@@ -100,6 +101,56 @@ TEST_CASE_FIXTURE(Fixture, "a leader keeps leading if no quorum would be faster 
   run_for(15 * election_ns);
   CHECK(members.status(leader)->term == term);
   CHECK(not_ready(leader) == reason);
+  heal_and_check();
+}
+
+TEST_CASE_FIXTURE(Fixture, "a far follower keeps up, gets each byte once and completes the quorum promptly") {
+  constexpr std::int64_t round_trip_ns = 80'000'000;
+  PeerFabric& fabric = members.fabric();
+  const auto lag = [&] { return members.status(leader)->last_index - members.status(third)->durable_index; };
+  fabric.set_link(leader, second, {});
+  run_for(10 * election_ns);
+  const std::uint64_t bytes_per_second = fabric.bytes_sent(leader, second) * 1'000'000'000 / (10 * election_ns);
+  PeerFabric::Link link{.one_way_ns = round_trip_ns / 2};
+  SUBCASE("ample bandwidth") {}
+  SUBCASE("the writes fill 70% of the link") {
+    link.bytes_per_second = bytes_per_second * 10 / 7;
+  }
+  fabric.set_link(leader, third, link);
+  const std::uint64_t near_bytes = fabric.bytes_sent(leader, second);
+  const consensus::Index first = members.status(leader)->commit_index;
+  std::uint64_t largest_lag = 0;
+  run_until([&] { return largest_lag = std::max(largest_lag, lag()), false; }, 50 * round_trip_ns);
+  const std::uint64_t batches_per_round_trip = (members.status(leader)->commit_index - first) / 50;
+  REQUIRE(batches_per_round_trip > 16);  // More than a follower has buffers.
+  CHECK(largest_lag < 2 * batches_per_round_trip);
+  CHECK(fabric.bytes_sent(leader, third) < (fabric.bytes_sent(leader, second) - near_bytes) * 105 / 100);
+  CHECK(not_ready(third) == "");
+
+  kill(second);
+  const consensus::Index last = members.status(leader)->last_index;
+  CHECK(run_until([&] { return members.status(leader)->commit_index > last; }, 10 * round_trip_ns));
+  members.start(second);
+  fabric.reset_links();
+  heal_and_check();
+}
+
+TEST_CASE_FIXTURE(Fixture, "a follower whose batches wait for its executors does not blame its disk") {
+  members.pause_executors(third, 100 * election_ns);
+  run_for(20 * election_ns);
+  CHECK(not_ready(third) == "the executors have stalled");
+  heal_and_check();
+}
+
+TEST_CASE_FIXTURE(Fixture, "a follower whose link cannot carry the load is not ready until it has caught up") {
+  members.fabric().set_link(leader, second, {});
+  run_for(10 * election_ns);
+  const std::uint64_t bytes_per_second =
+      members.fabric().bytes_sent(leader, second) * 1'000'000'000 / (10 * election_ns);
+  members.fabric().set_link(leader, third, {.bytes_per_second = bytes_per_second * 6 / 10});
+  CHECK(run_until([&] { return not_ready(third) == cluster::behind_problem; }, 100 * election_ns));
+  CHECK(not_ready(leader) + not_ready(second) == "");
+  members.fabric().reset_links();
   heal_and_check();
 }
 

@@ -11,6 +11,7 @@
 
 #include "base/decimal.hpp"
 #include "base/json_text.hpp"
+#include "runtime/cluster/membership/membership_view.hpp"
 #include "server/admin/admin_client.hpp"
 
 namespace lockstep {
@@ -47,7 +48,8 @@ void read_members(const nlohmann::json& cluster, ClusterRow& row) {
                       .catch_up = text_in(entry, "catch_up"),
                       .diverged_at = number_in(entry, "diverged_at"),
                       .is_connected = is_set(entry, "connected"),
-                      .has_clock_alarm = is_set(entry, "clock_alarm")};
+                      .has_clock_alarm = is_set(entry, "clock_alarm"),
+                      .is_behind = is_set(entry, "behind")};
     if (entry.contains("durable_batch")) known.durable_batch = number_in(entry, "durable_batch");
     row.members.push_back(std::move(known));
   }
@@ -124,6 +126,11 @@ void apply_leader_view(ClusterRow& row, const ClusterRow& leader, const KnownMem
     // Prefer the member's own durable index if it is higher: the leader's match index lags after the member restarts.
     row.lag = leader.last_batch - std::min(leader.last_batch, std::max(row.durable_batch, *known.durable_batch));
   }
+  // The member itself learns this late, because the leader's report waits behind the batches that it lacks.
+  if (known.is_behind && row.not_ready != cluster::behind_problem) {
+    row.notes.push_back(fmt::format("NOT READY: {}", cluster::behind_problem));
+    if (row.not_ready.empty()) row.not_ready = cluster::behind_problem;
+  }
   if (known.role != "learner") return;
   if (known.catch_up == "finished" || row.lag == 0)
     row.notes.emplace_back("caught up; ready for promotion");
@@ -165,12 +172,11 @@ void add_peer_reports(ClusterReport& summary, const ClusterRow& authority) {
 
 /// Returns why a member is not fully healthy, or an empty string.
 std::string member_problem(const ClusterRow& row) {
-  constexpr std::uint64_t max_lag = 64;  // Allows for the batches that are in flight under load.
   if (row.error) return row.error->message;
   if (!row.not_ready.empty()) return row.not_ready;
   if (row.has_clock_alarm) return "the clock disagrees with cluster time";
   if (row.is_disk_full) return "the disk is full";
-  if (row.role == repairing_role || !row.lag || *row.lag > max_lag) return "not caught up with the leader";
+  if (row.role == repairing_role || !row.lag) return "not caught up with the leader";
   return {};
 }
 

@@ -25,6 +25,7 @@ struct KnownMember {
   std::uint64_t diverged_at = 0;               ///< Batch at which the member's state differed from the majority, or 0.
   bool is_connected = false;
   bool has_clock_alarm = false;
+  bool is_behind = false;  ///< The member lacks a batch that was committed long ago. Only the leader reports it.
 };
 
 /// The status of one member.

@@ -24,6 +24,7 @@ void FaultInjector::stop() {
   members_.trace("fault injection stopped");
   members_.fabric().heal();
   members_.fabric().set_delay_us(300);
+  members_.fabric().reset_links();
   members_.fabric().set_window_bytes(1U << 20U);
   for (std::uint32_t i = 0; i < members_.size(); ++i) {
     if (members_.is_up(i) && members_.may_fail(i)) crash_member(i);
@@ -77,7 +78,7 @@ void FaultInjector::start(std::uint32_t member) {
 }
 
 void FaultInjector::inject_network_fault(std::uint32_t member, std::uint32_t other) {
-  switch (below(6)) {
+  switch (below(7)) {
     case 0:
       members_.trace("link from node {} to node {} is down", member + 1, other + 1);
       return members_.fabric().cut(member, other);
@@ -90,6 +91,13 @@ void FaultInjector::inject_network_fault(std::uint32_t member, std::uint32_t oth
       return;
     case 3:
       return members_.fabric().set_delay_us(below(10) == 0 ? 40'000 : 50 + below(2000));
+    case 4: {
+      const PeerFabric::Link link{static_cast<std::int64_t>(below(40'000'000)),
+                                  below(2) * (100'000 + below(2'000'000))};
+      members_.trace("link between nodes {} and {} has a delay of {} ns and {} bytes/s", member + 1, other + 1,
+                     link.one_way_ns, link.bytes_per_second);
+      return members_.fabric().set_link(member, other, link);
+    }
     default:
       members_.trace("all partitions healed");
       return members_.fabric().heal();

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/log.hpp"
+#include "runtime/cluster/membership/membership_view.hpp"
 
 namespace lockstep::cluster {
 
@@ -19,6 +20,7 @@ consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
   if (recent_report(status.leader) != nullptr && std::exchange(followed_term_, status.term) != status.term)
     log(LogLevel::info, "cluster", "following node {}, the leader in term {}", status.leader, status.term);
   parts_.losses.update();
+  if (is_due) watch_followers();
   if (update_verdict(is_clock_off) || has_new_leader || is_due)
     for (const consensus::NodeId peer : parts_.peers.connected()) send_report(peer);
   if (!is_due) return 0;
@@ -33,7 +35,11 @@ void ProgressMonitor::measure() {
   const std::uint64_t now_ms = parts_.state.now_ms();
   // Check whether a new term is waiting to be written to disk. Term 1, in which a new cluster starts, is never written.
   const bool stores_term = status.term > std::max<consensus::Term>(parts_.writer.hard_state().term, 1);
-  disk_.update(now_ms, status.durable_index < status.last_index || stores_term, status.durable_index);
+  // A follower's batches may also wait for the executors to free a buffer, which is not the disk's fault.
+  const JournalWriter& writer = parts_.writer;
+  const bool is_writing =
+      writer.durable_index() < writer.appended_index() || writer.truncating() || !writer.can_append();
+  disk_.update(now_ms, (status.durable_index < status.last_index && is_writing) || stores_term, writer.durable_index());
   execution_.update(now_ms, status.applied_index < status.commit_index, status.applied_index);
 }
 
@@ -42,6 +48,27 @@ void ProgressMonitor::watch_executors() {
                    parts_.engine.status().applied_index + options_.messages());
   const std::uint64_t work = options_.local_work();
   if (std::exchange(local_work_, work) != work) local_work_until_ms_ = parts_.state.now_ms() + options_.local_work_ms;
+}
+
+void ProgressMonitor::watch_followers() {
+  const std::uint64_t now_ms = parts_.state.now_ms();
+  const std::uint64_t limit_ms = std::max<std::uint64_t>(stall_limit_ms, 2 * options_.election_ms);
+  commits_.push_back({now_ms, parts_.engine.status().commit_index});
+  while (commits_.size() > 1 && commits_[1].ms + limit_ms <= now_ms) commits_.pop_front();
+  std::bitset<64> behind;
+  for (const consensus::Member& member : parts_.engine.membership()) {
+    // The match index is 0 until the follower has answered in this term.
+    const consensus::Index stored = parts_.engine.progress(member.id).value_or(consensus::PeerProgress{}).match_index;
+    if (member.id == parts_.self || member.id >= behind.size() || stored == 0 || stored >= commits_.front().index)
+      continue;
+    behind.set(member.id);
+    if (!behind_[member.id] && parts_.peers.is_connected(member.id))
+      log(LogLevel::warning, "cluster",
+          "node {} is {} batches behind, and lacks one that was committed over {} ms ago; "
+          "unless it is catching up after a restart, check its link, disk and CPU",
+          member.id, parts_.engine.status().commit_index - stored, limit_ms);
+  }
+  behind_ = behind;
 }
 
 /// Re-evaluates this member's health. Returns true if the health flags that it reports to peers have changed.
@@ -73,7 +100,8 @@ std::string_view ProgressMonitor::find_problem() const {
   if (status.recovering) return "the node has not caught up with a leader";
   if (status.role != consensus::Role::leader) {
     const ProgressBody* const leader = recent_report(status.leader);
-    return leader != nullptr && leader->has(ProgressBody::is_confirmed_leader) ? "" : "no working leader is known";
+    if (leader == nullptr || !leader->has(ProgressBody::is_confirmed_leader)) return "no working leader is known";
+    return leader->has(ProgressBody::receiver_is_behind) ? behind_problem : "";
   }
   if (2 * (working_followers().size() + 1) <= consensus::voter_count(parts_.engine.membership()))
     return "the leader has not heard from a quorum of working voters recently";
@@ -141,7 +169,9 @@ void ProgressMonitor::send_report(consensus::NodeId peer) {
   own_.disk_ms = disk_.recent_ms();
   own_.execution_ms = execution_.recent_ms();
   own_.acknowledged = parts_.losses.acknowledged();
-  parts_.peers.send(peer, PeerFrameKind::progress, object_bytes(own_));
+  ProgressBody report = own_;
+  if (health().is_behind(peer)) report.flags |= ProgressBody::receiver_is_behind;
+  parts_.peers.send(peer, PeerFrameKind::progress, object_bytes(report));
 }
 
 void ProgressMonitor::on_progress(consensus::NodeId peer, const ProgressBody& report) {

@@ -10,12 +10,15 @@
 ///   batch, and a quorum of other voters is four times as fast. A leader that stays slow for three election timeouts
 ///   steps down.
 ///   If all members are equally slow, the leader stays.
+/// * A follower is *behind* if it has not stored a batch that was committed 2 s ago, or two election timeouts if that
+///   is longer. Writes would stop for as long if the quorum needed it. The leader decides this, and tells the follower.
 /// * During a long batch, executors count as neither stalled nor slow as long as they keep delivering messages.
 ///
 /// Runs on the replicator's thread. If that thread is stuck, heartbeats stop and the peers elect another leader.
 
 #include <bitset>
 #include <cstdint>
+#include <deque>
 #include <functional>
 #include <map>
 #include <optional>
@@ -44,10 +47,12 @@ struct MemberHealth {
   bool has_lost_batches = false;
   std::optional<std::uint64_t> expires_ms = {};  ///< Monotonic time after which the published status is out of date.
   std::bitset<64> wrong_clocks = {};  ///< Bit N is set if node N reports that its clock differs from the majority's.
+  std::bitset<64> behind = {};        ///< On a leader, bit N is set if node N is behind.
 
   [[nodiscard]] bool has_wrong_clock(consensus::NodeId peer) const {
     return peer < wrong_clocks.size() && wrong_clocks[peer];
   }
+  [[nodiscard]] bool is_behind(consensus::NodeId peer) const { return peer < behind.size() && behind[peer]; }
   [[nodiscard]] bool is_stale(std::int64_t steady_ns) const {
     return expires_ms && static_cast<std::uint64_t>(steady_ns / 1'000'000) > *expires_ms;
   }
@@ -70,8 +75,8 @@ class ProgressMonitor final : public ProgressHandler {
   /// transfer leadership, or 0.
   [[nodiscard]] consensus::NodeId poll(bool is_clock_off);
   [[nodiscard]] MemberHealth health() const {
-    return {problem_, parts_.losses.has_lost_batches(), parts_.state.now_ms() + 2 * options_.election_ms,
-            wrong_clocks_};
+    return {problem_, parts_.losses.has_lost_batches(), parts_.state.now_ms() + 2 * options_.election_ms, wrong_clocks_,
+            behind_};
   }
   [[nodiscard]] std::int64_t deadline_ns() const { return static_cast<std::int64_t>(next_report_ms_) * 1'000'000; }
 
@@ -79,6 +84,10 @@ class ProgressMonitor final : public ProgressHandler {
   struct PeerReport {
     ProgressBody body;
     std::uint64_t expires_ms = 0;
+  };
+  struct CommitSample {
+    std::uint64_t ms = 0;
+    consensus::Index index = 0;
   };
 
   void on_connected(consensus::NodeId peer) override {
@@ -89,6 +98,7 @@ class ProgressMonitor final : public ProgressHandler {
 
   void measure();
   void watch_executors();
+  void watch_followers();
   [[nodiscard]] bool update_verdict(bool is_clock_off);
   [[nodiscard]] std::string_view find_stall() const;
   [[nodiscard]] std::string_view find_problem() const;
@@ -110,6 +120,8 @@ class ProgressMonitor final : public ProgressHandler {
   std::uint64_t local_work_until_ms_ = 0;
   std::map<consensus::NodeId, PeerReport> reports_;
   std::bitset<64> wrong_clocks_;
+  std::bitset<64> behind_;
+  std::deque<CommitSample> commits_;  ///< One sample per report. A follower that lacks the first is behind.
   bool has_new_report_ = false;
   bool was_settled_ = false;
   consensus::Term followed_term_ = 0;  ///< Last term for which "following node N" was logged.

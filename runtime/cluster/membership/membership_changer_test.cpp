@@ -45,6 +45,7 @@ class StubEngine final : public Engine {
   Result<void> transfer(std::uint64_t, NodeId, Update&) override { return unexpected_call(); }
   Result<void> catch_up(std::uint64_t, NodeId, Update&) override { return unexpected_call(); }
   void hint(std::uint64_t, Update&) override {}
+  [[nodiscard]] const Entry* entry(Index) const override { return nullptr; }
   void may_lead(bool) override {}
   void start_recovery() override {}
   void limit_recovery_target(Term, Index) override {}

@@ -5,11 +5,15 @@
 
 #include <cstdint>
 #include <optional>
+#include <string_view>
 #include <vector>
 
 #include "consensus/engine.hpp"
 
 namespace lockstep::cluster {
+
+/// Why a follower that is behind (health/progress_monitor.hpp) is not ready.
+inline constexpr std::string_view behind_problem = "the node is too far behind the leader for a prompt failover";
 
 struct MemberView {
   consensus::Member member;

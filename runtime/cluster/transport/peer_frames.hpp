@@ -156,6 +156,7 @@ struct ProgressBody {
   static constexpr std::uint64_t is_confirmed_leader = 4;
   static constexpr std::uint64_t has_lost_batches = 8;
   static constexpr std::uint64_t has_wrong_clock = 16;
+  static constexpr std::uint64_t receiver_is_behind = 32;  ///< Set only by a leader.
 
   std::uint64_t term = 0;
   std::uint64_t leader = 0;

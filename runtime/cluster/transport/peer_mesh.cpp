@@ -118,6 +118,10 @@ bool PeerMesh::is_connected(consensus::NodeId node) const {
   return peer != nullptr && peer->connection != nullptr && peer->connection->link->is_open();
 }
 
+std::optional<io::ConnectionId> PeerMesh::connection_to(consensus::NodeId node) const {
+  return is_connected(node) ? std::optional(find_node(node)->connection->id) : std::nullopt;
+}
+
 bool PeerMesh::lacks_hash_secret(consensus::NodeId node) const {
   return is_connected(node) && find_node(node)->connection->link->lacks_hash_secret();
 }

@@ -18,6 +18,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -113,6 +114,8 @@ class PeerMesh {
   void flush();
 
   [[nodiscard]] bool is_connected(consensus::NodeId node) const;
+  /// Returns nullopt unless is_connected(). A later connection to the node has another ID.
+  [[nodiscard]] std::optional<io::ConnectionId> connection_to(consensus::NodeId node) const;
   /// Returns true if `node` is connected and had no hash secret at its handshake.
   [[nodiscard]] bool lacks_hash_secret(consensus::NodeId node) const;
   [[nodiscard]] std::vector<consensus::NodeId> connected() const;

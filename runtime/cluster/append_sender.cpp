@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/append_sender.hpp"
+
+#include <algorithm>
+#include <utility>
+
+#include "journal/format/block.hpp"
+#include "runtime/cluster/log_entry.hpp"
+
+namespace lockstep::cluster {
+
+namespace {
+
+using consensus::AppendRequest;
+using consensus::Index;
+using consensus::NodeId;
+
+/// The journal bytes that one poll reads for one peer. Even a slow disk reads them well within an election timeout.
+constexpr std::uint64_t step_bytes = 1U << 20U;
+/// A request takes no more batches once it has this size. A follower hears from its leader only when a whole request
+/// has arrived, which takes long on a slow link.
+constexpr std::uint64_t full_request_bytes = 64U << 10U;
+
+}  // namespace
+
+void AppendSender::send(const consensus::Message& message) {
+  if (const auto* const request = std::get_if<AppendRequest>(&message.body))
+    return take_request(message.peer, *request);
+  // The next leader needs the commit index, so that it can free a batch buffer for the first entry of its term.
+  if (const auto found = streams_.find(message.peer); std::holds_alternative<consensus::ElectNow>(message.body) &&
+                                                      found != streams_.end() &&
+                                                      is_current(found->first, found->second))
+    advance(found->first, found->second, /*flushes_commit_index=*/true);
+  parts_.peers.send(message, *this);
+}
+
+void AppendSender::take_request(NodeId peer, const AppendRequest& request) {
+  const std::optional<io::ConnectionId> connection = parts_.peers.connection_to(peer);
+  if (!connection) return;
+  const std::uint64_t now_ms = parts_.state.now_ms();
+  Stream& stream = streams_[peer];
+  const bool is_same_link = stream.connection == *connection && stream.term == request.term;
+  // The engine names an index after the stream's last batch if it has decided to send a snapshot. A request at the
+  // match index may only bring the commit index.
+  const Index match_index = match_index_of(peer);
+  const bool is_elsewhere = match_index >= stream.start
+                                ? request.previous_index > stream.last_index
+                                : request.previous_index != stream.start && request.previous_index != match_index;
+  if (!is_same_link || stream.is_rejected || is_elsewhere) {
+    stream = {.connection = *connection,
+              .term = request.term,
+              .start = request.previous_index,
+              .last_index = request.previous_index,
+              .last_term = request.previous_term,
+              .ambiguous_until_ms = is_same_link ? now_ms + election_ms_ : 0};
+  }
+  stream.commit_index = std::max(stream.commit_index, request.commit_index);
+  stream.is_requested = true;
+  stream.requested_ms = now_ms;
+  stream.has_read_failed = false;
+}
+
+void AppendSender::on_reply(NodeId peer, const consensus::AppendReply& reply) {
+  const auto found = streams_.find(peer);
+  if (reply.rejected_index == 0 || found == streams_.end() || reply.term != found->second.term) return;
+  Stream& stream = found->second;
+  // Replies arrive in order, so none of the previous stream follows the acknowledgement of a batch in this one.
+  if (reply.rejected_index == stream.start || match_index_of(peer) > stream.start ||
+      parts_.state.now_ms() >= stream.ambiguous_until_ms)
+    stream.is_rejected = true;
+}
+
+Index AppendSender::match_index_of(NodeId peer) const {
+  return parts_.engine.progress(peer).value_or(consensus::PeerProgress{}).match_index;
+}
+
+bool AppendSender::is_current(NodeId peer, const Stream& stream) const {
+  const consensus::Status& status = parts_.engine.status();
+  return status.role == consensus::Role::leader && status.term == stream.term &&
+         parts_.peers.connection_to(peer) == stream.connection;
+}
+
+int AppendSender::poll(Index log_end) {
+  log_end_ = log_end;
+  std::erase_if(streams_, [this](const auto& each) { return !is_current(each.first, each.second); });
+  const bool flushes_commit_index = std::exchange(flushes_commit_index_, false);
+  int done = 0;
+  for (auto& [peer, stream] : streams_) done += advance(peer, stream, flushes_commit_index);
+  return done;
+}
+
+bool AppendSender::has_sent_commit_index(Index index) const {
+  return std::ranges::all_of(streams_, [&](const auto& each) { return each.second.sent_commit_index >= index; });
+}
+
+int AppendSender::advance(NodeId peer, Stream& stream, bool flushes_commit_index) {
+  const std::uint64_t now_ms = parts_.state.now_ms();
+  // The engine stops making requests for a peer that is to get no more of the log, such as a former member.
+  if (stream.is_rejected || (!stream.is_requested && now_ms > stream.requested_ms + election_ms_)) return 0;
+  const Index match_index = match_index_of(peer);
+  for (auto& sent = stream.unacknowledged; !sent.empty() && sent.front().last_index <= match_index; sent.pop_front())
+    stream.unacknowledged_bytes -= sent.front().bytes;
+  int done = 0;
+  if (stream.is_seeking) {
+    stream.is_seeking = !stream.reader->pass(step_bytes).value_or(true);
+    ++done;
+  }
+  for (std::uint64_t bytes = 0; stream.unacknowledged_bytes < window_bytes; ++done) {
+    const Index end = sendable_end(stream, match_index);
+    if (stream.last_index >= end) break;
+    const consensus::Entry* const next = parts_.engine.entry(stream.last_index + 1);
+    if (bytes >= step_bytes || next == nullptr || !find(stream, stream.last_index + 1, *next)) break;
+    const std::uint64_t sent = send_request(peer, stream, end);
+    if (sent == 0) break;
+    bytes += sent;
+  }
+  // The engine also makes a request for each new batch and acknowledgement. Those need no heartbeat.
+  const bool needs_heartbeat =
+      std::exchange(stream.is_requested, false) && (!stream.sent_ms || now_ms > *stream.sent_ms + election_ms_ / 30);
+  if (needs_heartbeat || (flushes_commit_index && stream.sent_commit_index < stream.commit_index))
+    send_request(peer, stream, stream.last_index);
+  return done + (stream.is_seeking ? 1 : 0);
+}
+
+/// Returns the index up to which the stream may send batches now.
+Index AppendSender::sendable_end(const Stream& stream, Index match_index) const {
+  const Index end = std::min(parts_.engine.status().last_index, log_end_);
+  // A peer that has rejected a stream may drop the next one too, so it gets one request until it acknowledges a batch.
+  if (stream.ambiguous_until_ms != 0 && match_index <= stream.start && stream.last_index != stream.start) return 0;
+  if (match_index >= stream.start) return std::min(end, match_index + window_batches);
+  // A new leader does not wait a round trip before it sends its barrier, because clients wait for that to commit.
+  const consensus::Entry* const first = parts_.engine.entry(stream.start + 1);
+  const bool is_barrier =
+      first != nullptr && first->kind == consensus::EntryKind::barrier && first->term == stream.term;
+  return std::min(end, stream.start + (is_barrier && stream.ambiguous_until_ms == 0 ? 1 : 0));
+}
+
+/// Sends one request with the stream's next batches, up to index `end` at most. Returns the size of those batches.
+std::uint64_t AppendSender::send_request(NodeId peer, Stream& stream, Index end) {
+  AppendRequest request{stream.term, stream.last_index, stream.last_term, stream.commit_index, {}};
+  for (Index index = stream.last_index + 1; index <= end && request.entries.size() < max_request_batches; ++index)
+    request.entries.push_back(*parts_.engine.entry(index));
+  encoding_ = &stream;
+  encoded_bytes_ = 0;
+  parts_.peers.send({peer, std::move(request)}, *this);
+  stream.sent_ms = parts_.state.now_ms();
+  stream.sent_commit_index = stream.commit_index;
+  if (encoded_bytes_ != 0) stream.unacknowledged.push_back({stream.last_index, encoded_bytes_});
+  stream.unacknowledged_bytes += encoded_bytes_;
+  return encoded_bytes_;
+}
+
+/// Supplies a batch to the encoder, and counts it as sent. The encoder asks twice for a batch that starts a new frame.
+Result<BatchView> AppendSender::batch(Index index, const consensus::Entry& entry) {
+  Stream& stream = *encoding_;
+  const bool is_new = index > stream.last_index;
+  const std::optional<BatchView> found =
+      is_new && encoded_bytes_ >= full_request_bytes ? std::nullopt : find(stream, index, entry);
+  if (!found) return fail(ErrorCode::incomplete, "the batch waits for a later request");
+  if (is_new) encoded_bytes_ += entry_bytes(found->payload.size());
+  stream.last_index = index;
+  stream.last_term = entry.term;
+  return *found;
+}
+
+/// Returns the batch of a Raft entry. The view is valid until the stream reads another batch.
+std::optional<BatchView> AppendSender::find(Stream& stream, Index index, const consensus::Entry& entry) {
+  if (stream.reader && stream.reader->next_index() + window_batches < index) stream.close_reader();
+  std::optional<BatchView> found = parts_.barriers.find(index);
+  const Index end = parts_.sequencer.end().index;
+  // Use the in-memory copy only if its buffer still holds this batch. A newer batch may have overwritten it.
+  if (!found && index <= end && index + parts_.pool.slabs() > end + 1 && parts_.pool.header(index).index == index)
+    found = parts_.pool.view(index);
+  if (!found) {
+    if (stream.has_read_failed || index > parts_.pool.written().read()) return std::nullopt;
+    found = read(stream, index);
+    if (stream.is_seeking) return std::nullopt;
+    if (found && stream.reader->term() != entry.term) found.reset();
+  }
+  if (found && (entry.kind != consensus::EntryKind::batch || descriptor_of(*found->header) == entry.descriptor))
+    return found;
+  stream.close_reader();
+  stream.has_read_failed = true;
+  return std::nullopt;
+}
+
+/// Returns nullopt while the reader is seeking, and if the journal cannot supply the batch.
+std::optional<BatchView> AppendSender::read(Stream& stream, Index index) {
+  if (!stream.reader) {
+    auto reader = JournalReader::begin(parts_.disk, parts_.directory, index);
+    if (!reader) return parts_.repair.note_read_error(reader.error()), std::nullopt;
+    stream.reader.emplace(std::move(*reader));
+    stream.is_seeking = !stream.reader->pass(step_bytes).value_or(true);
+  }
+  // Skip the batches that were sent from memory since the last read.
+  for (std::uint64_t bytes = 0; !stream.is_seeking && stream.reader->next_index() <= index;) {
+    const auto next = stream.reader->next();
+    if (!next) parts_.repair.note_read_error(next.error());
+    stream.last_read = next.value_or(std::nullopt);
+    if (!stream.last_read) break;
+    bytes += block_total_bytes(stream.last_read->payload.size());
+    stream.is_seeking = bytes >= step_bytes && stream.last_read->header->index < index;
+  }
+  return stream.last_read && stream.last_read->header->index == index ? stream.last_read : std::nullopt;
+}
+
+}  // namespace lockstep::cluster

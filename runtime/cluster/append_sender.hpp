@@ -1,0 +1,124 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// AppendSender sends the leader's log to each peer as a *stream*: consecutive append requests on one connection in one
+/// term. TCP delivers a stream completely and in order, so no batch in it is sent twice.
+///
+/// The engine's append requests carry no entries. They tell this class where a stream starts, what the commit index is
+/// and when a heartbeat is due. A stream sends batches once the peer's log is known to match at its start. It then
+/// runs ahead of the acknowledgements by up to one window, which a follower queues until it has stored it. A rejection
+/// ends the stream, and the engine's next request starts another.
+///
+/// Recent batches come from memory. Older ones come from the journal, through one reader per lagging peer. Reads are
+/// blocking. Runs on the replicator's thread.
+
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <optional>
+#include <string>
+
+#include "consensus/engine.hpp"
+#include "journal/disk/disk.hpp"
+#include "journal/read/reader.hpp"
+#include "runtime/cluster/barrier_queue.hpp"
+#include "runtime/cluster/repair/repair_responder.hpp"
+#include "runtime/cluster/run_state.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "runtime/core/batch_pool.hpp"
+#include "runtime/sequencer/sequencer.hpp"
+
+namespace lockstep::cluster {
+
+class AppendSender final : private BatchSource {
+ public:
+  /// The most that a peer may have left to acknowledge. With a round trip of 80 ms, this allows 200 MB and 200,000
+  /// batches per second.
+  static constexpr std::uint64_t window_bytes = 16U << 20U;
+  static constexpr std::uint64_t window_batches = 16'384;
+  static constexpr std::size_t max_request_batches = 64;
+
+  struct Parts {
+    const consensus::Engine& engine;
+    BatchPool& pool;
+    const Sequencer& sequencer;
+    const BarrierQueue& barriers;
+    PeerMesh& peers;
+    Disk& disk;
+    const std::string& directory;
+    const RunState& state;
+    RepairResponder& repair;
+  };
+
+  AppendSender(const Parts& parts, std::uint64_t election_ms) : parts_(parts), election_ms_(election_ms) {}
+
+  /// Takes a message from the engine. An append request has its effect in the next poll(). Others are sent at once.
+  void send(const consensus::Message& message);
+  /// Call for each received reply, before the engine gets it.
+  void on_reply(consensus::NodeId peer, const consensus::AppendReply& reply);
+  /// Sends the batches and heartbeats that are due. Reads at most about 1 MiB for each peer, so that Raft is not
+  /// stalled. `log_end` is the last batch that the pool or the journal holds as the engine's log has it. Returns a
+  /// positive number if it did any work.
+  int poll(consensus::Index log_end);
+
+  /// Makes the next poll() send the commit index to each peer that lacks it, even if there are no new batches.
+  void flush_commit_index() { flushes_commit_index_ = true; }
+  /// Returns true if every stream has carried a commit index of at least `index`.
+  [[nodiscard]] bool has_sent_commit_index(consensus::Index index) const;
+
+ private:
+  struct SentRequest {
+    consensus::Index last_index = 0;
+    std::uint64_t bytes = 0;
+  };
+  struct Stream {
+    io::ConnectionId connection{};
+    consensus::Term term = 0;
+    consensus::Index start = 0;  ///< The index before the stream's first batch.
+    consensus::Index last_index = 0;
+    consensus::Term last_term = 0;
+    bool is_rejected = false;
+    /// Until this time, a rejection may belong to the previous stream. 0 if that had another connection or term.
+    std::uint64_t ambiguous_until_ms = 0;
+
+    consensus::Index commit_index = 0;
+    consensus::Index sent_commit_index = 0;
+    bool is_requested = false;  ///< The engine has made a request since the last poll().
+    std::uint64_t requested_ms = 0;
+    std::optional<std::uint64_t> sent_ms = {};
+
+    std::deque<SentRequest> unacknowledged = {};
+    std::uint64_t unacknowledged_bytes = 0;
+
+    std::optional<JournalReader> reader = {};
+    bool is_seeking = false;
+    bool has_read_failed = false;             ///< Wait for the engine's next request before reading again.
+    std::optional<BatchView> last_read = {};  ///< Points into `reader`.
+
+    void close_reader() {
+      reader.reset();
+      last_read.reset();
+      is_seeking = false;
+    }
+  };
+
+  void take_request(consensus::NodeId peer, const consensus::AppendRequest& request);
+  [[nodiscard]] consensus::Index match_index_of(consensus::NodeId peer) const;
+  [[nodiscard]] bool is_current(consensus::NodeId peer, const Stream& stream) const;
+  int advance(consensus::NodeId peer, Stream& stream, bool flushes_commit_index);
+  [[nodiscard]] consensus::Index sendable_end(const Stream& stream, consensus::Index match_index) const;
+  std::uint64_t send_request(consensus::NodeId peer, Stream& stream, consensus::Index end);
+  [[nodiscard]] Result<BatchView> batch(consensus::Index index, const consensus::Entry& entry) override;
+  [[nodiscard]] std::optional<BatchView> find(Stream& stream, consensus::Index index, const consensus::Entry& entry);
+  [[nodiscard]] std::optional<BatchView> read(Stream& stream, consensus::Index index);
+
+  Parts parts_;
+  std::uint64_t election_ms_;
+  std::map<consensus::NodeId, Stream> streams_;
+  consensus::Index log_end_ = 0;
+  bool flushes_commit_index_ = false;
+  Stream* encoding_ = nullptr;  // The stream whose request is being encoded, and the bytes of its batches so far.
+  std::uint64_t encoded_bytes_ = 0;
+};
+
+}  // namespace lockstep::cluster

@@ -88,7 +88,13 @@ void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>&
           batches.begin() + static_cast<std::ptrdiff_t>(first - first_batch + action.append.entries.size()));
     actions_.emplace_back(std::move(action));
   }
-  if (update.install) actions_.emplace_back(InstallAction{*update.install});
+  if (update.install) {
+    // The snapshot replaces the log. An earlier append could wait for ever, because execution stops and frees no
+    // buffer.
+    std::erase_if(actions_, [](const Action& each) { return std::holds_alternative<AppendAction>(each); });
+    kept_bytes_ = 0;
+    actions_.emplace_back(InstallAction{*update.install});
+  }
   for (consensus::Message& message : update.messages)
     if (actions_.size() < queued_actions_limit) actions_.emplace_back(std::move(message));
   update.clear();

@@ -281,6 +281,15 @@ TEST_CASE("simulation seeds that once exposed bugs now pass") {
   for (const std::uint64_t seed : {430000711ULL, 1430000984ULL, 1430002035ULL}) run(seed, snapshots_often);
 }
 
+TEST_CASE("a follower installs a snapshot while received batches wait for its executors") {
+  for (const std::uint64_t seed : {3'401'390'613U, 3'401'390'647U}) {  // Seeds that reach this state.
+    ClusterCampaign campaign(campaign_application(), seed, {}, snapshots_often);
+    campaign.enable_maintenance();
+    campaign.run();
+    CHECK_MESSAGE(campaign.members().violation().empty(), campaign.members().describe());
+  }
+}
+
 TEST_CASE("random faults lose no acknowledged writes and all members converge") {
   // LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds starting at LOCKSTEP_FIRST_SEED. LOCKSTEP_SECONDS
   // limits the run time.

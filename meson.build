@@ -54,22 +54,19 @@ uring_dep = dependency('liburing', version: '>=2.3')
 xxhash_dep = dependency('libxxhash').partial_dependency(includes: true, compile_args: true)
 
 # libraft before 0.22 can lose acknowledged writes. Without a suitable package, the pinned source is built.
-raft_dep = declare_dependency()
-if get_option('cluster')
-  raft_dep = dependency('raft', version: ['>=0.22.1', '<0.23'], include_type: 'system', required: false,
-    allow_fallback: false)
-  if not raft_dep.found()
-    package_cache = meson.global_source_root() / 'subprojects/packagecache'
-    if get_option('wrap_mode') != 'nodownload'
-      run_command('tools/install/fetch_libraft.sh', package_cache, check: false)
-    endif
-    raft = subproject('raft', required: false)
-    if not raft.found()
-      error('libraft 0.22 is not installed and its source is unavailable. Install it, put the archive named in',
-        'subprojects/raft.wrap into', package_cache + ', or build without clustering (-Dcluster=false).')
-    endif
-    raft_dep = raft.get_variable('raft_dep')
+raft_dep = dependency('raft', version: ['>=0.22.1', '<0.23'], include_type: 'system', required: false,
+  allow_fallback: false)
+if not raft_dep.found()
+  package_cache = meson.global_source_root() / 'subprojects/packagecache'
+  if get_option('wrap_mode') != 'nodownload'
+    run_command('tools/install/fetch_libraft.sh', package_cache, check: false)
   endif
+  raft = subproject('raft', required: false)
+  if not raft.found()
+    error('libraft 0.22 is not installed and its source is unavailable. Install it, or put the archive named in',
+      'subprojects/raft.wrap into', package_cache + '.')
+  endif
+  raft_dep = raft.get_variable('raft_dep')
 endif
 
 # Every schema is compiled with these options. The SDK builds typed messages from the generated traits and names.

@@ -1,6 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "base/clock.hpp"
 
+#include <fstream>
+#include <string>
+
+#include "lockstep/detail/digest.hpp"
+
 #include <ctime>
 
 namespace lockstep {
@@ -22,6 +27,15 @@ std::int64_t SystemClock::steady_ns() {
 }
 std::int64_t SystemClock::boot_ns() {
   return read_ns(CLOCK_BOOTTIME);
+}
+
+std::uint64_t SystemClock::boot_id() {
+  static const std::uint64_t id = [] {
+    std::string text;
+    std::ifstream("/proc/sys/kernel/random/boot_id") >> text;
+    return text.empty() ? 0 : xxh3_64(std::as_bytes(std::span(text)));
+  }();
+  return id;
 }
 
 }  // namespace lockstep

@@ -17,6 +17,8 @@ class Clock {
   [[nodiscard]] virtual std::int64_t steady_ns() = 0;
   /// Like steady_ns(), but also counts the time during which the host was suspended.
   [[nodiscard]] virtual std::int64_t boot_ns() { return steady_ns(); }
+  /// Identifies the origin of boot_ns(), which changes when the host reboots. Returns 0 if it is unknown.
+  [[nodiscard]] virtual std::uint64_t boot_id() { return 0; }
 };
 
 /// Reads CLOCK_REALTIME, CLOCK_MONOTONIC and CLOCK_BOOTTIME. Thread-safe.
@@ -25,6 +27,7 @@ class SystemClock final : public Clock {
   std::int64_t real_ns() override;
   std::int64_t steady_ns() override;
   std::int64_t boot_ns() override;
+  std::uint64_t boot_id() override;
 };
 
 /// A manually advanced clock for tests, simulation and replay. Not thread-safe.

@@ -135,8 +135,8 @@ class Engine {
   virtual Result<Index> submit(std::uint64_t now_ms, std::span<const Descriptor> batches, Update& update) = 0;
 
   /// Proposes a membership that adds, removes or changes the role of at most one member, and returns the entry's index.
-  /// Any number of addresses may change. A new voter must join as a learner and catch up before promotion. Shrinking to
-  /// one voter is rejected. Two voters are allowed, but tolerate no failure.
+  /// Any number of addresses may change. A new voter must join as a learner and catch up before promotion. Only the
+  /// leader can become the sole voter. One or two voters tolerate no failure.
   virtual Result<Index> change_membership(std::uint64_t now_ms, const Membership& membership, Update& update) = 0;
 
   /// Reports that entries up to `index` were passed to the state machine. Requires index <= commit index.

@@ -4,11 +4,7 @@ consensus_sources = files(
   'engine.cpp',
   'entry.cpp',
 )
-if get_option('cluster')
-  consensus_sources += files('raft_adapter.cpp', 'raft_core.cpp', 'raft_library.cpp', 'raft_receiver.cpp')
-else
-  consensus_sources += files('raft_engine_absent.cpp')
-endif
+consensus_sources += files('raft_adapter.cpp', 'raft_core.cpp', 'raft_library.cpp', 'raft_receiver.cpp')
 consensus_deps = [base_dep, raft_dep]
 consensus_lib = static_library('lockstep_consensus', consensus_sources, dependencies: [consensus_deps, pch_dep])
 consensus_dep = declare_dependency(link_with: consensus_lib, dependencies: consensus_deps)
@@ -19,12 +15,10 @@ consensus_tests = files(
   'raft_rules_test.cpp',
   'simulation_test.cpp',
 )
-if get_option('cluster')
-  fakes += files(
-    'testing/engine_mutants.cpp',
-    'testing/simulated_cluster.cpp',
-    'testing/simulated_disk.cpp',
-    'testing/simulated_node.cpp',
-    'testing/simulated_world.cpp',
-  )
-endif
+fakes += files(
+  'testing/engine_mutants.cpp',
+  'testing/simulated_cluster.cpp',
+  'testing/simulated_disk.cpp',
+  'testing/simulated_node.cpp',
+  'testing/simulated_world.cpp',
+)

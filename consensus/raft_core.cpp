@@ -142,8 +142,9 @@ Result<void> RaftCore::check_change(const Membership& next) const {
     if (find_member(next, member.id) == nullptr) ++differences;
   if (differences > 1 || next == raft_.membership())
     return reject(ErrorCode::usage, "exactly one member may be added, removed or changed at a time");
-  if (voter_count(next) == 1 && voter_count(raft_.membership()) > 1)
-    return reject(ErrorCode::usage, "a cluster cannot shrink to one voter");
+  // A sole voter commits its whole log at startup. That is safe only if the voter has appended this entry itself.
+  if (voter_count(next) == 1 && !is_voter(next, options_.id))
+    return reject(ErrorCode::usage, "only the leader can become the sole voter");
   if (!options_.rules.settled_changes_only) return {};
 
   if (!status_.settled) return reject(ErrorCode::busy, "this leader has not applied an entry of its own term yet");

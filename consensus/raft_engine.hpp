@@ -82,8 +82,7 @@ struct RaftOptions {
   RaftRules rules{};
 };
 
-/// Creates an engine. Call start() next. Fails if built without libraft or if the loaded library does not match its
-/// header.
+/// Creates an engine. Call start() next. Fails if the loaded libraft does not match its header.
 [[nodiscard]] Result<std::unique_ptr<Engine>> make_raft_engine(const RaftOptions& options);
 
 }  // namespace lockstep::consensus

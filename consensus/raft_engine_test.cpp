@@ -166,7 +166,7 @@ TEST_CASE_FIXTURE(Elected, "a leader sends its snapshot to a follower that needs
   CHECK(sent<InstallRequest>(offered, 3) == InstallRequest{term, snapshot});
 }
 
-TEST_CASE("a membership change must alter one member, promote only a caught-up learner and leave at least two voters") {
+TEST_CASE("a membership change must alter one member, promote only a caught-up learner and leave no follower alone") {
   EngineGroup group({});
   start_all(group, 3);
   group.elect(1);
@@ -188,7 +188,9 @@ TEST_CASE("a membership change must alter one member, promote only a caught-up l
   EngineGroup pair({});
   start_all(pair, 2);
   pair.elect(1);
-  CHECK(pair.change(1, voters(1)).error().code == ErrorCode::usage);
+  CHECK(pair.change(1, {voters(2)[1]}).error().code == ErrorCode::usage);
+  REQUIRE(pair.change(1, voters(1)));
+  CHECK(pair[1].status().commit_index == pair[1].status().last_index);
 }
 
 TEST_CASE("only the new leader accepts submissions after a leadership transfer") {

@@ -38,8 +38,8 @@ std::uint64_t write_journal(MemoryDisk& disk, const Size& size) {
   REQUIRE(HashLog::open(disk, directory, identity.cluster_id, identity.replica_id, history.size()));
   // Make read_skips() scan the whole journal. It does so only if an operator has skipped a message, so record a skip.
   const InvocationId skipped{history.back().index, 0, 1};
-  REQUIRE(append_skip(disk, directory, skipped, {skipped}, 0, options));
-  return history.size() + 1;
+  REQUIRE(skip_offline(disk, directory, skipped, {skipped}));
+  return history.size();
 }
 
 /// Returns the peak additional heap usage of `work`, in bytes.

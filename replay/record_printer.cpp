@@ -60,6 +60,8 @@ std::string kind_name(RecordKind kind) {
       return "activate";
     case RecordKind::abandon:
       return "abandon";
+    case RecordKind::checkpoint:
+      return "checkpoint";
   }
   return {};
 }
@@ -111,7 +113,7 @@ nlohmann::json control_fields(const RecordView& record) {
   }
   if (kind == RecordKind::membership && verify<control::Membership>(payload))
     return membership_fields(decode<control::Membership>(payload.data()));
-  if (kind == RecordKind::barrier && payload.empty()) return nlohmann::json::object();
+  if (kind == RecordKind::checkpoint) return nlohmann::json::object();
   if (std::uint64_t term = 0; kind == RecordKind::barrier && payload.size() == sizeof term) {
     std::memcpy(&term, payload.data(), sizeof term);
     return {{"term", term}};
@@ -163,7 +165,7 @@ Result<void> RecordPrinter::check_type() const {
   std::vector<std::string> all = names_;
   for (const RecordKind kind :
        {RecordKind::genesis, RecordKind::session_open, RecordKind::session_close, RecordKind::skip, RecordKind::barrier,
-        RecordKind::membership, RecordKind::freeze, RecordKind::activate, RecordKind::abandon})
+        RecordKind::membership, RecordKind::freeze, RecordKind::activate, RecordKind::abandon, RecordKind::checkpoint})
     all.push_back(kind_name(kind));
   std::ranges::sort(all);
   all.erase(std::ranges::unique(all).begin(), all.end());

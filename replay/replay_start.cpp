@@ -25,8 +25,9 @@ Result<std::unique_ptr<Execution>> ReplayStart::execution(const Application& app
   return made;
 }
 
-Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory, std::uint64_t last_index) {
-  auto choice = LOCKSTEP_TRY(choose_snapshot(disk, directory, last_index));
+Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory, std::uint64_t last_index,
+                                      SnapshotUse use) {
+  auto choice = LOCKSTEP_TRY(choose_snapshot(disk, directory, last_index, use));
   for (const std::string& why : choice.skip_reasons) log(LogLevel::warning, "snapshot", "skipped: {}", why);
   if (choice.snapshot) return start_after(std::move(*choice.snapshot));
   ReplayStart start;

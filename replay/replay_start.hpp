@@ -26,8 +26,8 @@ struct ReplayStart {
 };
 
 /// Finds the snapshot or batch to start from, as choose_snapshot() does. Logs and skips corrupt snapshots.
-[[nodiscard]] Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory,
-                                                    std::uint64_t last_index = UINT64_MAX);
+[[nodiscard]] Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory, std::uint64_t last_index,
+                                                    SnapshotUse use = SnapshotUse::inspection);
 
 /// Starts from the snapshot file at `path`, which can be outside the data directory.
 [[nodiscard]] Result<ReplayStart> start_from_snapshot(Disk& disk, const std::string& path);

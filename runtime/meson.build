@@ -51,7 +51,6 @@ runtime_sources = files(
   'executor/crash_markers.cpp',
   'executor/execution.cpp',
   'executor/executor_agent.cpp',
-  'executor/idle_hashes.cpp',
   'executor/actor_metrics.cpp',
   'executor/backlog.cpp',
   'executor/invocation_monitor.cpp',
@@ -110,9 +109,7 @@ runtime_sources = files(
   'perimeter/resp_transaction.cpp',
   'perimeter/subscriptions.cpp',
   'sequencer/session_directory.cpp',
-  'sequencer/standalone_clock.cpp',
   'storage/checkpoint_agent.cpp',
-  'storage/journal_agent.cpp',
   'storage/old_snapshots.cpp',
   'storage/snapshot_agent.cpp',
   'upgrade/actor_migrator.cpp',
@@ -245,9 +242,7 @@ seccomp_tests = files(
   'io/restart_test.cpp',
   'io/uring/zero_copy_test.cpp',
 )
-if get_option('cluster')
-  runtime_tests += files('cluster/membership/force_reconfigure_test.cpp')
-endif
+runtime_tests += files('cluster/membership/force_reconfigure_test.cpp')
 io_test_support = files('io/testing/test_support.cpp')
 fakes += files('testing/fake_network.cpp')
 

@@ -44,7 +44,7 @@ struct TrialResult {
 };
 
 /// Replays the journal with this build and compares the state with the hash log. If `tail_index` is not 0, continues up
-/// to that batch and also compares the per-shard hashes that the previous build saved whenever it was idle.
+/// to that batch and counts the handlers that run.
 Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& genesis,
                                  const StateMachine::ReplayPlan& plan, std::uint64_t tail_index) {
   auto hashes = LOCKSTEP_TRY(hashes_up_to(env.disk(), env.config.data, plan.journal_end.index));
@@ -60,31 +60,13 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
 
   const auto execution = LOCKSTEP_TRY(trial_execution(env, genesis, plan.start));
   auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), env.config.data, settings.from.index + 1));
-  ReplayResult run = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
+  const ReplayResult run = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
   if (run.end.index != 0) LOCKSTEP_TRY(recorded.compare_end(run.final_state));
   if (tail_index == 0 || run.activation) return TrialResult{run.end.index};
-  const auto continue_to = [&](std::uint64_t index) {
-    if (run.activation) return Result<ReplayResult>(run);
-    settings.from = run.end;
-    settings.last_index = index;
-    return replay_journal(reader, *execution, env.clock, settings);
-  };
-
-  ReplayResult verified = run;
-  const auto idle = LOCKSTEP_TRY(IdleHashes::open(env.disk(), env.config.data, genesis.shards));
-  const std::set<std::uint64_t> batches = idle.batches();
-  const bool is_within_journal = *batches.rbegin() <= plan.journal_end.index;
-  for (const std::uint64_t batch : batches) {
-    if (!is_within_journal || batch <= run.end.index) continue;
-    run = LOCKSTEP_TRY(continue_to(batch));
-    if (run.activation) break;
-    if (const auto shard = idle.find_difference(batch, execution->shard_digests()))
-      return fail(ErrorCode::diverged, fmt::format("shard {} differs after batch {}", *shard, batch));
-    // Shards save their hashes at different batches. All shards are verified only up to the oldest of those batches.
-    if (batch == *batches.begin()) verified = run;
-  }
-  run = LOCKSTEP_TRY(continue_to(tail_index));
-  return TrialResult{verified.end.index, run.handlers - verified.handlers};
+  settings.from = run.end;
+  settings.last_index = tail_index;
+  const ReplayResult tail = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
+  return TrialResult{run.end.index, tail.handlers - run.handlers};
 }
 
 Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis, const StateMachine::ReplayPlan& plan,

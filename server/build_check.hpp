@@ -6,7 +6,7 @@
 ///
 /// 1. The replay must reproduce every state hash recorded after the snapshot from which it starts.
 /// 2. No handler may run after the last recorded hash, because its result could not be verified. This holds after a
-///    clean shutdown, and also if the node was killed while idle (runtime/executor/idle_hashes.hpp).
+///    clean shutdown, and also if the node was killed after it had been idle for a second.
 ///
 /// Rule 2 is waived if the previous build halted before a batch that crashed it, so that a fixed build can run that
 /// batch. In a rolling upgrade, rule 2 covers only committed batches, because the members compare their hashes of later

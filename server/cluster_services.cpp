@@ -71,6 +71,21 @@ bool read_number(std::string_view text, Integer& into) {
   return error == std::errc{} && end == text.data() + text.size();
 }
 
+Result<std::unique_ptr<consensus::Engine>> make_engine(const NodeConfig& config, const consensus::Member& self) {
+  consensus::RaftOptions options;
+  options.id = self.id;
+  options.address = self.address;
+  options.election_timeout_ms = config.election_ms;
+  options.heartbeat_ms = config.heartbeat_ms;
+  options.in_flight_entries = 0;  // AppendSender sends the entries.
+  options.install_timeout_ms = install_timeout_ms;
+  // Use a fresh seed on each start. Otherwise two members with equal timeouts would split the vote every time.
+  std::array<std::uint8_t, sizeof options.seed> seed{};
+  fill_random(seed);
+  options.seed = std::bit_cast<std::uint32_t>(seed);
+  return config.make_engine(options);
+}
+
 }  // namespace
 
 Result<consensus::Membership> parse_members(std::string_view text) {
@@ -94,28 +109,20 @@ Result<consensus::Membership> parse_members(std::string_view text) {
 }
 
 ClusterId cluster_id_of(const std::string& name) {
-  return xxh3_128(std::as_bytes(std::span(name)), 1);
+  return Digest::from_hex(name).value_or(xxh3_128(std::as_bytes(std::span(name)), 1));
 }
 
 Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig& config, const Manifest* manifest) {
+  if (config.cluster_node == 0) {
+    std::unique_ptr<ClusterServices> alone(new ClusterServices(1, {{.id = 1, .address = {}}}));
+    alone->is_standalone_ = alone->bootstrap_ = true;
+    return alone;
+  }
   auto members = LOCKSTEP_TRY(parse_members(config.cluster_members));
-  const consensus::Member* const self = consensus::find_member(members, config.cluster_node);
-  if (self == nullptr)
+  if (consensus::find_member(members, config.cluster_node) == nullptr)
     return fail(ErrorCode::usage, fmt::format("[cluster] node {} is not listed in members", config.cluster_node));
   auto key = LOCKSTEP_TRY(read_cluster_key(config.cluster_key));
   auto credentials = LOCKSTEP_TRY(load_credentials(config));
-  consensus::RaftOptions options;
-  options.id = self->id;
-  options.address = self->address;
-  options.election_timeout_ms = config.election_ms;
-  options.heartbeat_ms = config.heartbeat_ms;
-  options.in_flight_entries = 0;  // AppendSender sends the entries.
-  options.install_timeout_ms = install_timeout_ms;
-  // Use a fresh seed on each start. Otherwise two members with equal timeouts would split the vote every time.
-  std::array<std::uint8_t, sizeof options.seed> seed{};
-  fill_random(seed);
-  options.seed = std::bit_cast<std::uint32_t>(seed);
-  auto engine = LOCKSTEP_TRY(config.make_engine(options));
   std::unique_ptr<ClusterServices> member(new ClusterServices(config.cluster_node, std::move(members)));
   member->bootstrap_ = config.cluster_bootstrap;
   member->join_ = config.cluster_join;
@@ -123,13 +130,13 @@ Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig&
   member->cluster_id_ = cluster_id_of(config.cluster_name);
   member->key_ = std::move(key);
   member->credentials_ = std::move(credentials);
-  member->engine_ = std::move(engine);
   return member;
 }
 
 RecoveryOptions ClusterServices::recovery_options(const NodeConfig& config) const {
   RecoveryOptions options;
   options.directory = config.data;
+  if (is_standalone_) return options;
   options.cluster_id = cluster_id_;
   options.replica_id = config.cluster_node;
   options.cluster = true;
@@ -138,6 +145,7 @@ RecoveryOptions ClusterServices::recovery_options(const NodeConfig& config) cons
 }
 
 Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered, const SnapshotReader* snapshot) {
+  if (is_standalone_) return start_log_at_end(recovered), Result<void>{};
   const std::string& directory = recovered.directory;
   stored_ = LOCKSTEP_TRY(read_stored_log(disk, directory, recovered.hard_state.value(), snapshot));
   if (bootstrap_ && !is_initial_member())
@@ -145,6 +153,20 @@ Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered, c
         "[cluster] bootstrap is still set although the cluster exists; remove it, so that members whose disks are "
         "erased cannot create a second cluster");
   return check_log(directory);
+}
+
+/// Treats the whole journal as committed and compacted. It may have been cut from the journal of another cluster, so
+/// its terms and memberships do not matter.
+void ClusterServices::start_log_at_end(const Recovered& recovered) {
+  const HardState& state = recovered.hard_state.value();
+  members_[0].id = self_ = state.node_id();
+  stored_.commit_index = recovered.position.index;
+  stored_.state.vote.term = std::max<consensus::Term>(state.term, 1);
+  if (stored_.commit_index == 0) return;
+  // The engine needs the last entry as well as a snapshot of it.
+  stored_.state.first_index = stored_.commit_index;
+  stored_.state.entries = {consensus::barrier_entry(stored_.state.vote.term)};
+  stored_.state.snapshot = consensus::Snapshot{{stored_.commit_index, stored_.state.vote.term, 1, members_}, {}};
 }
 
 /// Fails if the log has no membership, unless `bootstrap` or `join` is configured. This node need not be a member.
@@ -180,12 +202,27 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
   std::vector<consensus::NodeId> voters;
   for (const consensus::Member& member : newest)
     if (member.role == consensus::MemberRole::voter) voters.push_back(member.id);
-  replicator_ = std::make_unique<Replicator>(
-      Replicator::Parts{*engine_, parts.writer, parts.pool, parts.sequencer, parts.clock, *mesh_, parts.disk,
-                        config.data, leadership_, CheckpointAgreement(self_, std::move(voters)), changer_,
-                        parts.snapshots, parts.is_log_only, parts.skips, parts.crashes, parts.progress,
-                        awaits_secret ? members_ : consensus::Membership()},
-      std::move(stored_.state), parts.committed, barriers_);
+  engine_ = LOCKSTEP_TRY(make_engine(config, *consensus::find_member(members_, self_)));
+  changer_.emplace(self_);
+  Replicator::Options options = parts.options;
+  if (awaits_secret) options.initial_members = members_;
+  replicator_ = std::make_unique<Replicator>(Dependencies{.self = self_,
+                                                          .engine = *engine_,
+                                                          .writer = parts.writer,
+                                                          .pool = parts.pool,
+                                                          .barriers = barriers_,
+                                                          .sequencer = parts.sequencer,
+                                                          .clock = parts.clock,
+                                                          .peers = *mesh_,
+                                                          .disk = parts.disk,
+                                                          .directory = config.data,
+                                                          .leadership = leadership_,
+                                                          .agreement = CheckpointAgreement(self_, std::move(voters)),
+                                                          .snapshots = parts.snapshots,
+                                                          .is_log_only = parts.is_log_only,
+                                                          .is_standalone = is_standalone_,
+                                                          .durability = config.durability},
+                                             *changer_, std::move(stored_.state), parts.committed, options);
   return {};
 }
 
@@ -195,7 +232,7 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   options.manifest = manifest_;
   options.hello = hello;
   options.hello.cluster_id = cluster_id_;
-  options.hello.node = config.cluster_node;
+  options.hello.node = self_;
   options.hello.build = own_build();
   options.hello.upgrades = config.cluster_upgrade ? 1 : 0;
   options.hello.batch_slabs = config.batch_slabs;
@@ -211,6 +248,7 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   options.draw_nonce = fill_random;
   if (credentials_) tls_ = std::make_unique<io::TlsNetwork>(network, *credentials_);
   mesh_ = std::make_unique<PeerMesh>(tls_ != nullptr ? *tls_ : network, std::move(options));
+  if (is_standalone_) return {};
   const bool is_explicit = !config.cluster_listen.empty();
   const auto at = LOCKSTEP_TRY(
       parse_endpoint(is_explicit ? config.cluster_listen : consensus::find_member(members_, self_)->address));

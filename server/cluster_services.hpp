@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Holds the components that only a cluster member needs: Raft log and engine, peer connections and replicator.
+/// Holds a node's Raft log and engine, peer connections and replicator. A standalone node is a cluster of one that has
+/// no peer port.
 ///
 /// At startup, call read_log() to find the last batch known to be committed, replay up to it, then call join() to start
 /// replication. If the journal is missing batches, call repair() instead of join() to fetch them from peers.
@@ -27,23 +28,25 @@ namespace lockstep::cluster {
 /// Parses "1=10.0.0.1:7100 2=10.0.0.2:7100". All members are voters.
 [[nodiscard]] Result<consensus::Membership> parse_members(std::string_view text);
 
-/// Derives the cluster ID from the cluster name.
+/// Derives the cluster ID from the cluster name. A name of 32 hexadecimal digits is the ID itself.
 [[nodiscard]] ClusterId cluster_id_of(const std::string& name);
 
 class ClusterServices {
  public:
-  /// Loads the members and credentials and creates the engine. Fails with `unsupported` in a build without libraft.
+  /// Loads the members and credentials.
   [[nodiscard]] static Result<std::unique_ptr<ClusterServices>> make(const NodeConfig& config,
                                                                      const Manifest* manifest = nullptr);
 
   [[nodiscard]] RecoveryOptions recovery_options(const NodeConfig& config) const;
   [[nodiscard]] const consensus::Membership& initial_members() const { return members_; }
 
-  /// Reads the Raft log from the journal, starting after `snapshot` if given.
+  /// Reads the Raft log from the journal, starting after `snapshot` if given. A standalone node needs none of it.
   [[nodiscard]] Result<void> read_log(Disk& disk, const Recovered& recovered, const SnapshotReader* snapshot);
+  [[nodiscard]] consensus::NodeId self() const { return self_; }
   [[nodiscard]] const StoredLog& stored() const { return stored_; }
   [[nodiscard]] BarrierQueue& barriers() { return barriers_; }
-  [[nodiscard]] MembershipChanger& changer() { return changer_; }
+  /// Call after join().
+  [[nodiscard]] MembershipChanger& changer() { return *changer_; }
   /// Returns true if this start bootstraps a new cluster. Each initial member then creates the first entry locally.
   [[nodiscard]] bool is_bootstrapping() const { return is_initial_member() && hash_secret_ != unknown_hash_secret; }
   /// Sets the hash secret of the genesis record. Call before is_bootstrapping(), join() and repair().
@@ -53,7 +56,7 @@ class ClusterServices {
 
   struct Parts {
     io::Network& network;  ///< For peer traffic only.
-    Disk& disk;
+    Disk& disk;            ///< For blocking calls on any thread.
     JournalWriter& writer;
     BatchPool& pool;
     Sequencer& sequencer;
@@ -62,9 +65,7 @@ class ClusterServices {
     PeerHello hello;             ///< Handshake sent to peers. The caller fills in application, schema_id and genesis.
     JournalPosition committed;
     bool is_log_only = false;  ///< True if the member stores the log but does not execute it.
-    Skips skips = {};
-    CrashHistory crashes = {};
-    ProgressOptions progress = {};
+    Replicator::Options options = {};
   };
   /// Listens for peers and creates the replicator. `config` must match the one passed to make().
   [[nodiscard]] Result<void> join(const NodeConfig& config, const Parts& parts);
@@ -88,18 +89,19 @@ class ClusterServices {
   [[nodiscard]] const io::Endpoint& endpoint() const { return endpoint_; }
 
  private:
-  ClusterServices(consensus::NodeId self, consensus::Membership members)
-      : self_(self), members_(std::move(members)), changer_(self) {}
+  ClusterServices(consensus::NodeId self, consensus::Membership members) : self_(self), members_(std::move(members)) {}
   [[nodiscard]] bool is_initial_member() const {
     return bootstrap_ && !stored_.state.snapshot && stored_.state.entries.empty();
   }
+  void start_log_at_end(const Recovered& recovered);
   [[nodiscard]] Result<void> check_log(const std::string& directory) const;
   [[nodiscard]] Result<void> open_mesh(const NodeConfig& config, io::Network& network, const PeerHello& hello,
                                        std::vector<PeerAddress> peers);
 
   consensus::NodeId self_;
   consensus::Membership members_;  ///< Members listed in the configuration.
-  MembershipChanger changer_;
+  std::optional<MembershipChanger> changer_;
+  bool is_standalone_ = false;
   bool bootstrap_ = false;
   bool join_ = false;
   // Describes this program's types, so that an error can say how a peer's types differ.

@@ -6,10 +6,6 @@
 #include <optional>
 
 #include "runtime/cluster/log_entry.hpp"
-#include "runtime/io/network_split.hpp"
-#include "runtime/sequencer/standalone_clock.hpp"
-#include "runtime/storage/journal_agent.hpp"
-#include "server/boot_record.hpp"
 
 namespace lockstep {
 namespace {
@@ -29,7 +25,9 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachi
                                    .session_limit = session_limit(env.config, state.genesis()),
                                    .snapshots = snapshots,
                                    .checkpoint_interval = state.genesis().checkpoint_interval,
-                                   .hash_secret = state.genesis().hash_secret};
+                                   .hash_secret = state.genesis().hash_secret,
+                                   .idle_checkpoint_ns = 1'000'000'000,
+                                   .starts_at_checkpoint = state.checkpoints().find(after.index).has_value()};
   auto sequencer = std::make_unique<Sequencer>(pool, after, options);
   Execution& execution = state.execution();
   for (const auto& [session, last_activity_ns] : execution.sessions())
@@ -70,81 +68,10 @@ Result<void> load_uncommitted(const NodeEnvironment& env, std::uint64_t commit_i
   }
 }
 
-class LocalLog final : public CommitLog {
- public:
-  /// If `journal` is null, the log is read-only and agents() is empty.
-  LocalLog(const NodeEnvironment& env, StateMachine& state, std::unique_ptr<JournalWriter> journal)
-      : CommitLog(env),
-        boot_record_(env.disk(), env.config.data, env.clock),
-        clock_agent_(clock(), state.replay_end().time_ns, boot_record_.expected_time_ns()),
-        pool_(state.execution().pool()),
-        sequencer_(make_sequencer(env, state, pool_, state.replay_end(), state.execution().snapshots())),
-        writer_(std::move(journal)) {
-    boot_record_.save(clock().real_ns());
-    if (writer_ == nullptr) return;
-    agent_.emplace(*writer_, pool_, env.config.durability, state.execution().snapshots());
-    if (state.replay_end().index == 0) sequencer_->append_genesis(encode(state.genesis()), clock().real_ns());
-  }
-  ~LocalLog() override { boot_record_.save(clock().real_ns()); }
+}  // namespace
 
-  Sequencer& sequencer() override { return *sequencer_; }
-  std::vector<Agent*> agents() override {
-    if (!agent_) return {};
-    return {sequencer_.get(), &*agent_, &clock_agent_};
-  }
-  JournalWriter* writer() override { return writer_.get(); }
-  std::uint64_t sealed_index() const override { return pool_.sealed(); }
-  const LatencyHistogram* sync_latency() const override { return writer_ ? &writer_->sync_latency() : nullptr; }
-  bool lacks_space() const override { return agent_ && agent_->lacks_space(); }
-  bool failed() const override { return agent_ && agent_->failed(); }
-  const Error& failure() const override { return agent_->failure(); }
-  void begin_drain() override { sequencer_->stop_timers(); }
-  bool is_drained() const override {
-    const std::uint64_t sealed = pool_.sealed();
-    return pool_.executed_by_all() == sealed && pool_.written().read() == sealed;
-  }
-
- private:
-  BootRecord boot_record_;
-  StandaloneClock clock_agent_;
-  BatchPool& pool_;
-  std::unique_ptr<Sequencer> sequencer_;
-  std::unique_ptr<JournalWriter> writer_;
-  std::optional<JournalAgent> agent_;
-};
-
-class ReplicatedLog final : public CommitLog {
- public:
-  ReplicatedLog(const NodeEnvironment& env, std::unique_ptr<cluster::ClusterServices> services)
-      : CommitLog(env), member_(std::move(services)) {}
-  Result<void> join(const NodeEnvironment& env, StateMachine& state, Recovered journal, bool is_log_only);
-
-  Sequencer& sequencer() override { return *sequencer_; }
-  std::vector<Agent*> agents() override { return {sequencer_.get(), &replicator()}; }
-  JournalWriter* writer() override { return writer_.get(); }
-  cluster::ClusterServices* member() const override { return member_.get(); }
-  io::Network* shared_network() override { return split_ ? &split_->first() : nullptr; }
-  std::uint64_t sealed_index() const override { return pool_->sealed(); }
-  const LatencyHistogram* sync_latency() const override { return &writer_->sync_latency(); }
-  bool lacks_space() const override { return replicator().lacks_space(); }
-  bool failed() const override { return replicator().failed(); }
-  const Error& failure() const override { return replicator().failure(); }
-  void begin_drain() override { replicator().transfer_leadership(); }
-  /// A member that shuts down waits only for the leadership transfer, because its pending batches may never commit.
-  bool is_drained() const override { return !replicator().is_transferring_leadership(); }
-
- private:
-  cluster::Replicator& replicator() const { return *member_->replicator(); }
-
-  std::optional<BatchPool> log_only_pool_;
-  BatchPool* pool_ = nullptr;
-  std::unique_ptr<Sequencer> sequencer_;
-  std::optional<io::NetworkSplit> split_;
-  std::unique_ptr<cluster::ClusterServices> member_;
-  std::unique_ptr<JournalWriter> writer_;  // Destroyed first: in-flight writes use the batch pool's buffers.
-};
-
-Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state, Recovered journal, bool is_log_only) {
+Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Recovered journal) {
+  const bool is_log_only = state.is_log_only();
   const NodeConfig& config = env.config;
   JournalPosition committed = state.replay_end();
   pool_ = &state.execution().pool();
@@ -160,17 +87,24 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
   }
   SnapshotControl* const snapshots = is_log_only ? nullptr : state.execution().snapshots();
   sequencer_ = make_sequencer(env, state, *pool_, committed, snapshots);
+  const cluster::MembershipHistory history(member_->stored().state);
+  const consensus::Membership& members =
+      history.newest() != nullptr ? history.newest()->membership : member_->initial_members();
+  if (consensus::voter_count(members) == 1 && consensus::is_voter(members, member_->self()))
+    clock_.start_from_wall(journal.position.time_ns, journal.hard_state.value().boot_clock);
   writer_ = LOCKSTEP_TRY(open_writer(env, std::move(journal)));
 
   const bool is_bootstrapping = member_->is_bootstrapping();
   if (is_bootstrapping) {
-    sequencer_->append_genesis(encode(state.genesis()), 0);
+    // The initial members of a cluster each create batch 1, so it cannot have the time of one of them.
+    sequencer_->append_genesis(encode(state.genesis()), env.is_member() ? 0 : clock_.real_ns());
     const bool sealed = sequencer_->seal_control(RecordKind::membership, cluster::encode(member_->initial_members()));
     if (!sealed)
       return fail(ErrorCode::usage, "the first batch does not fit in the batch pool; raise max_bytes in [batches]");
   }
   sequencer_->set_sequencing(false);
-  if (!is_bootstrapping) LOCKSTEP_TRY(load_uncommitted(env, committed.index, *pool_, *sequencer_, member_->barriers()));
+  if (!is_bootstrapping && env.is_member())
+    LOCKSTEP_TRY(load_uncommitted(env, committed.index, *pool_, *sequencer_, member_->barriers()));
 
   const cluster::ProgressOptions progress{.election_ms = config.election_ms,
                                           .messages = [&state] { return state.activity().messages; },
@@ -179,7 +113,7 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
   io::Network* peers = env.reactor().peers();
   if (peers == nullptr) peers = &split_.emplace(env.reactor().network()).second();
   LOCKSTEP_TRY(member_->join(config, {.network = *peers,
-                                      .disk = env.disk(),
+                                      .disk = env.reactor().blocking_disk(),
                                       .writer = *writer_,
                                       .pool = *pool_,
                                       .sequencer = *sequencer_,
@@ -188,32 +122,24 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
                                       .hello = peer_hello(env.application, state.genesis()),
                                       .committed = committed,
                                       .is_log_only = is_log_only,
-                                      .skips = state.skips(),
-                                      .crashes = state.crash_history(),
-                                      .progress = progress}));
+                                      .options = {state.skips(), state.crash_history(), progress}}));
   if (!is_log_only)
     state.checkpoints().set_listener(
         [this](const Checkpoint& checkpoint) { replicator().take_checkpoint(checkpoint); });
   return {};
 }
 
-}  // namespace
-
-CommitLog::CommitLog(const NodeEnvironment& env)
+CommitLog::CommitLog(const NodeEnvironment& env, std::unique_ptr<cluster::ClusterServices> member)
     : clock_(env.clock, {.delay_ns = env.config.clock_jump_delay_s * 1'000'000'000,
-                         .max_ns = env.config.clock_max_jump_s * 1'000'000'000}) {}
+                         .max_ns = env.config.clock_max_jump_s * 1'000'000'000}),
+      network_(env.reactor().network()),
+      member_(std::move(member)) {}
 
-Result<std::unique_ptr<CommitLog>> CommitLog::open(const NodeEnvironment& env, NodeMode mode, StateMachine& state,
-                                                   Recovered journal,
+Result<std::unique_ptr<CommitLog>> CommitLog::open(const NodeEnvironment& env, StateMachine& state, Recovered journal,
                                                    std::unique_ptr<cluster::ClusterServices> member) {
-  if (mode == NodeMode::halted) return std::make_unique<LocalLog>(env, state, nullptr);
-  if (mode == NodeMode::standalone) {
-    auto opened = LOCKSTEP_TRY(open_writer(env, std::move(journal)));
-    return std::make_unique<LocalLog>(env, state, std::move(opened));
-  }
-  auto replicated = std::make_unique<ReplicatedLog>(env, std::move(member));
-  LOCKSTEP_TRY(replicated->join(env, state, std::move(journal), mode == NodeMode::log_only));
-  return replicated;
+  std::unique_ptr<CommitLog> log(new CommitLog(env, std::move(member)));
+  LOCKSTEP_TRY(log->join(env, state, std::move(journal)));
+  return log;
 }
 
 }  // namespace lockstep

@@ -5,8 +5,8 @@
 
 namespace lockstep {
 
-FileSaver::FileSaver(const NodeEnvironment& env, StateMachine& state, IdleHashes& idle_hashes)
-    : checkpoints_(state.checkpoints()), idle_hashes_(idle_hashes), markers_(state.crash_markers()) {
+FileSaver::FileSaver(const NodeEnvironment& env, StateMachine& state)
+    : checkpoints_(state.checkpoints()), markers_(state.crash_markers()) {
   const bool executes = !state.halted_before() && !state.fence();
   if (const auto detached = markers_.detach(env.disk(), env.config.data, executes); !detached)
     log(LogLevel::warning, "node",
@@ -25,7 +25,6 @@ FileSaver::~FileSaver() {
 void FileSaver::save() {
   markers_.save();
   checkpoints_.save();
-  idle_hashes_.save();
 }
 
 }  // namespace lockstep

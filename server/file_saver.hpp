@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Writes three files on a separate thread: the hash log, the hashes of idle shards, and the record of handler crashes.
+/// Writes two files on a separate thread: the hash log and the record of handler crashes.
 /// A stalled file system therefore does not block the node's other threads. Construct this object before those threads
 /// start, and destroy it after they have stopped.
 
@@ -14,7 +14,7 @@ namespace lockstep {
 
 class FileSaver {
  public:
-  FileSaver(const NodeEnvironment& env, StateMachine& state, IdleHashes& idle_hashes);
+  FileSaver(const NodeEnvironment& env, StateMachine& state);
   /// Writes everything that is still pending.
   ~FileSaver();
   FileSaver(const FileSaver&) = delete;
@@ -24,7 +24,6 @@ class FileSaver {
   void save();
 
   CheckpointAgent& checkpoints_;
-  IdleHashes& idle_hashes_;
   CrashMarkers& markers_;
   std::optional<PeriodicThread> thread_;
 };

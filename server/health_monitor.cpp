@@ -101,8 +101,8 @@ std::string HealthMonitor::why_not_ready() const {
   if (state_.fence()) return "the node is fenced";
   if (state_.halted_before()) return "the node is halted";
   if (log_.lacks_space()) return "the disk is full";
-  if (std::string stall = find_stall(); !stall.empty() || log_.member() == nullptr) return stall;
-  const cluster::Replicator& replicator = *log_.member()->replicator();
+  if (std::string stall = find_stall(); !stall.empty()) return stall;
+  const cluster::Replicator& replicator = log_.replicator();
   if (replicator.wants_reopening()) return "the node is restarting";
   const cluster::MemberHealth member = replicator.health();
   if (member.is_stale(now_ns_)) return "replication is not running, so the status is out of date";

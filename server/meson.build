@@ -13,7 +13,6 @@ server_sources = files(
   'admin/skip_endpoint.cpp',
   'admin/upgrade_endpoint.cpp',
   'admin/workload_samples.cpp',
-  'boot_record.cpp',
   'build_check.cpp',
   'bundle_saver.cpp',
   'client_ports.cpp',
@@ -49,12 +48,9 @@ server_dep = declare_dependency(link_with: server_lib, dependencies: replay_dep)
 server_tests = files(
   'admin/admin_server_test.cpp',
   'admin/membership_endpoint_test.cpp',
-  'boot_record_test.cpp',
   'config_test.cpp',
   'host/resources_test.cpp',
   'offline_upgrade_test.cpp',
 )
-if get_option('cluster')
-  server_tests += files('cluster_services_test.cpp')
-endif
+server_tests += files('cluster_services_test.cpp')
 threads_tests += files('node_threads_test.cpp')

@@ -26,8 +26,8 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const r
   if (handover == nullptr) handover = &unused;
   RecoveredNode recovered = LOCKSTEP_TRY(recover_node(*env, *directory, progress, *handover));
   std::unique_ptr<Node> node =
-      LOCKSTEP_TRY(recovered.mode == NodeMode::repairing ? open_repair_node(*env, std::move(recovered))
-                                                         : open_serving_node(*env, std::move(recovered), *handover));
+      LOCKSTEP_TRY(recovered.state == nullptr ? open_repair_node(*env, std::move(recovered))
+                                              : open_serving_node(*env, std::move(recovered), *handover));
   directory->keep();
   node->environment_ = std::move(env);
   node->directory_ = std::move(directory);

@@ -105,7 +105,7 @@ class Node {
   /// Returns true if this member stopped applying the log because its state differs from the majority's. It still
   /// stores the log and votes.
   [[nodiscard]] virtual bool is_fenced() const = 0;
-  /// Returns the Raft status, or nullopt on a standalone node or during journal repair. On a member that has stopped
+  /// Returns the Raft status, or nullopt during journal repair. On a member that has stopped
   /// executing, `applied_index` also counts entries that were stored but not executed.
   [[nodiscard]] virtual std::optional<consensus::Status> consensus_status() const = 0;
   /// Returns the object that accepts membership changes, or null if consensus_status() is empty. Thread-safe.

@@ -11,7 +11,10 @@
 #include "journal/repair/repair.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "journal/write/append_record.hpp"
 #include "replay/release/executable.hpp"
+#include "runtime/cluster/log_entry.hpp"
+#include "runtime/cluster/snapshot/snapshot_manifest.hpp"
 #include "server/build_check.hpp"
 
 namespace lockstep {
@@ -19,17 +22,12 @@ namespace {
 
 /// Builds the first record of a new journal. In a cluster it depends only on the configuration and on the hash secret
 /// that the members have agreed on, so all members build the same record.
-Genesis first_genesis(const NodeEnvironment& env) {
+Genesis first_genesis(const NodeEnvironment& env, const ClusterId& cluster) {
   Genesis first(env.config.genesis, env.application.digest(), env.config.seed);
   first.release = env.application.release();
   first.hash_secret = env.config.hash_secret;
   if (first.hash_secret == unknown_hash_secret && !env.is_member()) first.hash_secret = generate_hash_secret();
-  if (env.config.seed == 0 && env.is_member()) {
-    first.cluster_seed = cluster::cluster_id_of(env.config.cluster_name).low;
-  } else if (env.config.seed == 0) {
-    std::random_device device;  // The seed is journaled, so replay stays deterministic.
-    first.cluster_seed = std::uint64_t{device()} << 32 | device();
-  }
+  if (env.config.seed == 0) first.cluster_seed = cluster.low;
   return first;
 }
 
@@ -78,6 +76,70 @@ Result<void> check_limits(const NodeConfig& config, const Genesis& genesis) {
   return {};
 }
 
+/// Fails unless a member's log shows that the member may continue without its [cluster] section.
+Result<void> require_only_member(const NodeEnvironment& env, const HardState& state, const ReplayStart& start) {
+  const std::string& data = env.config.data;
+  const auto log = cluster::read_stored_log(env.disk(), data, state, start.snapshot ? &*start.snapshot : nullptr);
+  if (log && state.recovery_state == RecoveryState::normal) {
+    const cluster::MembershipHistory history(log->state);
+    const auto* const newest = history.newest();
+    if (newest != nullptr && newest->membership.size() == 1 && newest->membership[0].id == state.node_id()) return {};
+  }
+  return fail(
+      ErrorCode::incompatible,
+      fmt::format("{}: belongs to member {} of a cluster and cannot run standalone; use that member's [cluster] "
+                  "section, or first remove all other members",
+                  data, state.node_id()));
+}
+
+/// Fails if `config` gives a standalone node a [cluster] section with which it cannot found a cluster. The checks keep
+/// a restored copy from becoming a second cluster when the operator meant to replace a member.
+Result<void> check_founder(Disk& disk, const NodeConfig& config, const consensus::Membership& members) {
+  const auto state = load_hard_state(disk, config.data);
+  if (!state || state->is_member()) return {};  // Recovery reports any error.
+  if (config.cluster_bootstrap && members.size() == 1 && config.cluster_node == state->node_id() &&
+      cluster::cluster_id_of(config.cluster_name) == state->cluster_id)
+    return {};
+  return fail(
+      ErrorCode::incompatible,
+      fmt::format("{0}: belongs to a standalone node; to found a cluster with its data, set [cluster] name = "
+                  "\"{1}\", node = {2}, members = \"{2}=HOST:PORT\" and bootstrap = true; to join a cluster, use "
+                  "an empty directory",
+                  config.data, state->cluster_id.hex(), state->node_id()));
+}
+
+/// Turns the journal of a standalone node into the Raft log of a cluster whose only member is that node. Recovery has
+/// synced the journal. The log begins after the newest listed snapshot, and ends with the new membership.
+Result<void> found_cluster(const NodeEnvironment& env, const consensus::Membership& members, const ReplayStart& start,
+                           Recovered journal) {
+  const std::string directory = journal.directory;
+  HardState state = journal.hard_state.value();
+  if (state.activation_index > state.snapshot_index || start.position.index != state.snapshot_index ||
+      journal.position.index == 0)
+    return fail(ErrorCode::incomplete,
+                directory +
+                    ": cannot found a cluster without a current snapshot; start the node without [cluster], run "
+                    "`lockstep snapshot take`, and try again");
+  state.config_bytes = 0;
+  if (start.snapshot) put_log_base(cluster::base_of({start.position.index, 1, 1, members}), state);
+  state.term = std::max<std::uint64_t>(state.term, 1) + 1;
+  state.voted_for = 0;
+  LOCKSTEP_TRY(journal.hard_state.store(state));
+  const DirectoryLock lock = std::move(journal.lock);
+  const JournalOptions options{.segment_bytes = env.config.segment_bytes,
+                               .max_batch_bytes = env.config.max_batch_bytes,
+                               .max_record_bytes = env.config.max_frame_bytes,
+                               .preallocated_segments = 1};
+  LOCKSTEP_TRY(append_record(env.reactor().blocking_disk(), std::move(journal), {.kind = RecordKind::membership},
+                             cluster::encode(members), 0, env.application.schema(), options, state.term));
+  auto file = LOCKSTEP_TRY(HardStateFile::open(env.disk(), directory));
+  state = file.value();
+  state.flags |= hard_state_is_member;
+  log(LogLevel::info, "cluster",
+      "{}: this node now is the only member of a cluster; add others with `lockstep cluster add`", directory);
+  return file.store(state);
+}
+
 /// Runs startup checks before recovery writes anything, so that a failure leaves the directory unchanged.
 Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, ReleaseSwitch& releases,
                                    Preflight& preflight) {
@@ -88,18 +150,14 @@ Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Re
   replay_start.reset();
   if (!has_gaps)
     if (auto start = LOCKSTEP_TRY(find_local_start(env, releases))) replay_start.emplace(std::move(*start));
-  genesis = (replay_start ? replay_start->genesis : newest_genesis(disk, config.data)).value_or(first_genesis(env));
+  const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
+  genesis = (replay_start ? replay_start->genesis : newest_genesis(disk, config.data))
+                .value_or(first_genesis(env, state.cluster_id));
   if (!replay_start) {
     LOCKSTEP_TRY(releases.require({.genesis = genesis}));
     return validate(genesis);
   }
-  const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
-  if (!env.is_member() && state.replica_id != 0)
-    return fail(
-        ErrorCode::incompatible,
-        fmt::format(
-            "{}: belongs to member {} of a cluster and cannot run standalone; use that member's [cluster] section",
-            config.data, state.replica_id));
+  if (!env.is_member() && state.is_member()) LOCKSTEP_TRY(require_only_member(env, state, *replay_start));
   LOCKSTEP_TRY(check_hash_log(disk, config.data, state.cluster_id, state.replica_id));
   if (replay_start->genesis && !releases.is_superseded()) LOCKSTEP_TRY(check_limits(config, genesis));
   return validate(genesis);
@@ -126,7 +184,7 @@ Result<Recovered> recover_journal(Disk& disk, const RecoveryOptions& options) {
 /// started from a state that an upgrade passed in memory, the log is therefore read from the last snapshot on disk.
 Result<void> read_member_log(const NodeEnvironment& env, cluster::ClusterServices& member, const Recovered& journal,
                              const StateMachine::ReplayPlan& plan) {
-  if (!plan.is_handed_over)
+  if (!plan.is_handed_over || !env.is_member())
     return member.read_log(env.disk(), journal, plan.start.snapshot ? &*plan.start.snapshot : nullptr);
   const std::uint64_t index = journal.hard_state.value().snapshot_index;
   if (index == 0) return member.read_log(env.disk(), journal, nullptr);
@@ -134,21 +192,15 @@ Result<void> read_member_log(const NodeEnvironment& env, cluster::ClusterService
   return member.read_log(env.disk(), journal, &stored);
 }
 
-NodeMode serving_mode(bool is_member, const StateMachine& state) {
-  if (is_member) return state.fence() || state.halted_before() ? NodeMode::log_only : NodeMode::member;
-  return state.halted_before() ? NodeMode::halted : NodeMode::standalone;
-}
-
 }  // namespace
 
 Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& directory, const StartProgress& progress,
                                    ReleaseHandover& handover) {
   const NodeConfig& config = env.config;
-  std::unique_ptr<cluster::ClusterServices> member;
-  RecoveryOptions options{.directory = config.data};
+  auto member = LOCKSTEP_TRY(cluster::ClusterServices::make(config, &env.application.manifest()));
+  RecoveryOptions options = member->recovery_options(config);
   if (env.is_member()) {
-    member = LOCKSTEP_TRY(cluster::ClusterServices::make(config, &env.application.manifest()));
-    options = member->recovery_options(config);
+    LOCKSTEP_TRY(check_founder(env.disk(), config, member->initial_members()));
     const bool installed = LOCKSTEP_TRY(apply_pending_install(env.disk(), config.data));
     if (installed)
       log(LogLevel::info, "cluster", "{}: installed a snapshot from a peer; the journal starts after it", config.data);
@@ -165,13 +217,22 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
         "clients can exhaust this node's {} MiB of memory, because stored replies can need twice [genesis] reply_bytes "
         "({} MiB); add memory, or lower reply_bytes in a new journal or with an upgrade",
         host_limits().memory_bytes >> 20, bytes >> 20);
-  if (member != nullptr) member->set_hash_secret(preflight.genesis.hash_secret);
+  member->set_hash_secret(preflight.genesis.hash_secret);
   const bool was_fenced = preflight.fence.has_value();
   if (journal.gaps.empty() && !preflight.replay_start)
     journal.gaps.push_back(missing_snapshot(journal.hard_state.value()));
   if (!journal.gaps.empty())
-    return RecoveredNode{NodeMode::repairing, std::move(journal), preflight.genesis,
-                         was_fenced,          std::move(member),  nullptr};
+    return RecoveredNode{std::move(journal), preflight.genesis, was_fenced, std::move(member), nullptr};
+  if (env.is_member() && !journal.hard_state.value().is_member()) {
+    LOCKSTEP_TRY(found_cluster(env, member->initial_members(), *preflight.replay_start, std::move(journal)));
+    return recover_node(env, directory, progress, handover);
+  }
+  if (HardState state = journal.hard_state.value(); !env.is_member() && state.is_member()) {
+    state.flags &= ~hard_state_is_member;
+    LOCKSTEP_TRY(journal.hard_state.store(state));
+    log(LogLevel::info, "cluster", "{}: node {} is the only member, and now runs standalone", config.data,
+        state.node_id());
+  }
   directory.take_lock(journal);
 
   StateMachine::ReplayPlan plan{.start = std::move(*preflight.replay_start),
@@ -180,22 +241,19 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
                                 .progress = progress};
   LOCKSTEP_TRY(releases.record_start(plan.start, journal.hard_state));
   plan.is_handed_over = releases.is_handed_over();
-  if (member != nullptr) {
-    LOCKSTEP_TRY(read_member_log(env, *member, journal, plan));
-    plan.commit_index = member->stored().commit_index;
-  }
+  LOCKSTEP_TRY(read_member_log(env, *member, journal, plan));
+  if (env.is_member()) plan.commit_index = member->stored().commit_index;
   if (!releases.is_superseded()) LOCKSTEP_TRY(admit_build(env, preflight.genesis, plan, journal.hard_state));
   auto state = LOCKSTEP_TRY(StateMachine::open(env, journal.hard_state.value(), preflight.genesis, std::move(plan)));
   if (state->activation()) return std::unexpected(releases.leave(*state->activation(), journal.hard_state));
   LOCKSTEP_TRY(record_halt(*state, journal.hard_state));
-  if (releases.is_superseded() && member != nullptr)
+  if (releases.is_superseded() && env.is_member())
     return fail(
         ErrorCode::incompatible,
         fmt::format("{0}: the cluster has upgraded from release {1}, but this member is fenced or halted and cannot "
                     "migrate; run `lockstep cluster unfence --data {0}` and restart it, or replace it",
                     config.data, preflight.genesis.release));
-  const NodeMode mode = serving_mode(env.is_member(), *state);
-  return RecoveredNode{mode, std::move(journal), preflight.genesis, was_fenced, std::move(member), std::move(state)};
+  return RecoveredNode{std::move(journal), preflight.genesis, was_fenced, std::move(member), std::move(state)};
 }
 
 cluster::PeerHello peer_hello(const Application& application, const Genesis& genesis) {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The first half of startup: recovers the journal, replays it and chooses the node's mode. Blocking; opens no sockets.
+/// The first half of startup: recovers the journal, replays it and reads the Raft log. Blocking; opens no sockets.
 
 #include <memory>
 
@@ -14,22 +14,12 @@
 
 namespace lockstep {
 
-/// How a node runs. Chosen at startup and fixed until the node is reopened.
-enum class NodeMode {
-  standalone,
-  halted,  ///< A standalone node that serves only queries, because its next message keeps crashing the program.
-  member,
-  log_only,   ///< A member that only stores the log and votes, after a state mismatch or repeated handler crashes.
-  repairing,  ///< A member with gaps in its journal. It only fetches the missing batches.
-};
-
 struct RecoveredNode {
-  NodeMode mode;
   Recovered journal;
   Genesis genesis;
-  bool was_fenced;                                   ///< True if an earlier run had already recorded a state mismatch.
-  std::unique_ptr<cluster::ClusterServices> member;  ///< Cluster components; null on a standalone node.
-  std::unique_ptr<StateMachine> state;               ///< The replayed state; null if the journal needs repair.
+  bool was_fenced;  ///< True if an earlier run had already recorded a state mismatch.
+  std::unique_ptr<cluster::ClusterServices> member;
+  std::unique_ptr<StateMachine> state;  ///< The replayed state; null if the journal needs repair.
 };
 
 /// Recovers and replays the journal. `directory` takes over the directory lock unless the journal needs repair.

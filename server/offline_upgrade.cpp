@@ -60,11 +60,11 @@ class OfflineUpgrader {
     LOCKSTEP_TRY(reader.next());
     end_ = reader.position();
     const HardState& state = reader.hard_state();
-    if (state.replica_id != 0)
+    if (state.is_member())
       return fail(ErrorCode::usage,
                   fmt::format("{}: belongs to member {} of a cluster, and all members must upgrade together; start the "
                               "members with their current release and run `upgrade --admin ADDRESS`",
-                              data_, state.replica_id));
+                              data_, state.node_id()));
     const std::optional<Genesis> current = newest_genesis(disk_, data_);
     if (!current) {
       if (const auto first = read_genesis(disk_, data_); !first && first.error().code == ErrorCode::incompatible)
@@ -99,12 +99,10 @@ class OfflineUpgrader {
   /// Opens the state at the end of the journal.
   Result<SnapshotReader> open_last_state() const {
     std::string reason = "the node did not shut down cleanly or has [snapshots] on_shutdown = false";
-    for (const std::string& path : {data_ + "/" + shutdown_state_name, snapshot_path(end_.index)}) {
-      auto state = SnapshotReader::open(disk_, path);
-      if (state && position_of(state->header()) == end_) return state;
-      if (!state && state.error().code != ErrorCode::io)
-        reason = fmt::format("a file is unusable ({})", state.error().message);
-    }
+    auto state = SnapshotReader::open(disk_, snapshot_path(end_.index));
+    if (state && position_of(state->header()) == end_) return state;
+    if (!state && state.error().code != ErrorCode::io)
+      reason = fmt::format("a file is unusable ({})", state.error().message);
     if (is_halted_)
       return fail(ErrorCode::incomplete,
                   data_ +
@@ -135,10 +133,7 @@ class OfflineUpgrader {
     const SnapshotHeader migrated = LOCKSTEP_TRY(migrate(frozen, &writer));
     LOCKSTEP_TRY(seal_activation_snapshot(writer, migrated, record_.position, application_));
     // Prepare for a crash after the activate record is appended. Startup then repeats the migration, for which it needs
-    // the old state as a snapshot and the batch index of that record.
-    if (frozen.path() != snapshot_path(end_.index))
-      LOCKSTEP_TRY(disk_.rename(frozen.path(), snapshot_path(end_.index)));
-    LOCKSTEP_TRY(disk_.sync_directory(data_));
+    // the batch index of that record.
     HardState next = journal.hard_state.value();
     next.activation_index = record_.position.index;
     LOCKSTEP_TRY(journal.hard_state.store(next));
@@ -149,7 +144,7 @@ class OfflineUpgrader {
                                        .max_record_bytes = block_bytes,
                                        .preallocated_segments = 1};
     LOCKSTEP_TRY(append_record(disk_, std::move(journal), activate_header, encode(record_), end_.time_ns,
-                               application_.schema(), small_segment));
+                               application_.schema(), small_segment, std::max<std::uint64_t>(next.term, 1)));
     return writer.publish();
   }
 
@@ -158,7 +153,8 @@ class OfflineUpgrader {
     const auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(disk_, snapshot_path(index)));
     auto hard_state = LOCKSTEP_TRY(HardStateFile::open(disk_, data_));
     LOCKSTEP_TRY(record_activation_snapshot(hard_state, snapshot, 0));
-    auto hashes = LOCKSTEP_TRY(HashLog::open(disk_, data_, snapshot.header().cluster_id, 0, index));
+    auto hashes =
+        LOCKSTEP_TRY(HashLog::open(disk_, data_, snapshot.header().cluster_id, hard_state.value().replica_id, index));
     LOCKSTEP_TRY(hashes.append(hash_entry(checkpoint_of(snapshot.header()), HashKind::resumed, true)));
     LOCKSTEP_TRY(hashes.sync());
     return remove_unneeded_snapshots(disk_, data_, config_.snapshots_kept, hard_state.value().previous_snapshot_index);

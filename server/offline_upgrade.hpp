@@ -16,9 +16,6 @@
 
 namespace lockstep {
 
-/// The file in which a standalone node saves its state when it stops. It has the format of a snapshot.
-inline constexpr const char* shutdown_state_name = "shutdownstate";
-
 struct OfflineUpgradeOptions {
   bool dry_run = false;  ///< Runs the migration, but writes nothing.
   std::function<void(std::uint64_t bytes, std::uint64_t total_bytes)> on_progress = {};

@@ -68,6 +68,7 @@ struct StoppedNode {
   const Application& swapped = application<Account<Swapped>>();
   const Address account = ref<Account<Original>>(1).address();
   MemoryDisk disk;
+  std::string last_snapshot;
   NodeConfig config;
 
   explicit StoppedNode(std::uint32_t version = execution_version) {
@@ -79,7 +80,7 @@ struct StoppedNode {
     for (int i = 0; i < 3; ++i) journal.add({account, message_id<Do>}, builder.encode<Do>(0U, 101U, 0U, ""), 1);
     journal.seal(1);
     REQUIRE(write_data_directory(disk, "data", writer, journal, {journal.size()}));
-    REQUIRE(disk.rename("data/" + snapshot_name(journal.size()), std::string("data/") + shutdown_state_name));
+    last_snapshot = "data/" + snapshot_name(journal.size());
     REQUIRE(disk.sync_directory("data"));
   }
 
@@ -132,7 +133,7 @@ TEST_CASE_FIXTURE(StoppedNode, "a dry run and a rejected upgrade write nothing")
 }
 
 TEST_CASE_FIXTURE(StoppedNode, "an upgrade rejects a corrupt shutdown state") {
-  disk.flip_bit(std::string("data/") + shutdown_state_name, 8 * (disk_block_bytes + 100));
+  disk.flip_bit(last_snapshot, 8 * (disk_block_bytes + 100));
   CHECK(upgrade_offline(disk, config, swapped, {}).error().code == ErrorCode::corrupt);
   CHECK(balance(disk, original) == 300);
 }

@@ -44,7 +44,7 @@ std::string checked_upgrade_advice(const NodeConfig& config, const Result<Manife
 
 Result<ReplayStart> ReleaseSwitch::choose_start() {
   if (handover_.state) return take_handover();
-  ReplayStart start = LOCKSTEP_TRY(find_replay_start(disk_, config_.data));
+  ReplayStart start = LOCKSTEP_TRY(find_replay_start(disk_, config_.data, UINT64_MAX, SnapshotUse::startup));
   if (!start.genesis) return start;
   const HardState state = LOCKSTEP_TRY(load_hard_state(disk_, config_.data));
   if (state.activation_index > start.position.index) return resume_upgrade(std::move(start));

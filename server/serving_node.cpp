@@ -22,7 +22,6 @@
 #include "server/commit_log.hpp"
 #include "server/file_saver.hpp"
 #include "server/health_monitor.hpp"
-#include "server/offline_upgrade.hpp"
 #include "server/shutdown_deadline.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
 
@@ -38,11 +37,9 @@ std::uint32_t executor_of_actor(const void* execution, const Address& actor) {
 
 class ServingNode final : public Node {
  public:
-  ServingNode(const NodeEnvironment& env, NodeMode mode, std::unique_ptr<StateMachine> state,
-              std::unique_ptr<CommitLog> commit_log)
+  ServingNode(const NodeEnvironment& env, std::unique_ptr<StateMachine> state, std::unique_ptr<CommitLog> commit_log)
       : env_(env),
         config_(env.config),
-        mode_(mode),
         state_(std::move(state)),
         log_(std::move(commit_log)),
         member_(log_->member()) {}
@@ -60,20 +57,19 @@ class ServingNode final : public Node {
   void start() override {
     started_ = true;
     state_->enable_hash_log_pruning();
-    // Delete the state saved at the last shutdown, which is about to become outdated. The file may not exist.
-    if (!env_.is_member()) (void)env_.disk().remove(config_.data + "/" + shutdown_state_name);
+    state_->remove_final_snapshot();
     for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) {
       state_->execution().traps(i).report_to(&trap_log_.sink(i));
-      state_->execution().agent(i).hash_when_idle(*idle_hashes_);
       state_->execution().executor(i).scrubber().start(env_.is_member());
     }
     trap_log_.start();
-    files_.emplace(env_, *state_, *idle_hashes_);
+    files_.emplace(env_, *state_);
     if (state_->records_evidence()) start_bundle_saver();
-    const bool is_overdue = mode_ == NodeMode::standalone && has_overdue_work();
+    const bool elects_itself = !env_.is_member() && !state_->is_log_only();
+    const bool is_overdue = elects_itself && has_overdue_work();
     hold_queries(is_overdue);
     for (auto& runner : runners_) runner->start();
-    if (is_overdue) await_overdue_work();
+    if (elects_itself) await_first_batches(is_overdue);
   }
   Result<void> stop() override;
   Result<void> stop_for_switch(PendingSwitch& next) override;
@@ -82,8 +78,8 @@ class ServingNode final : public Node {
   Health health() const override { return health_.health(); }
   bool failed() const override { return log_->failed(); }
   const Error& failure() const override { return log_->failure(); }
-  bool wants_reopening() const override { return member_ != nullptr && member_->replicator()->wants_reopening(); }
-  HashSecret hash_secret() const override { return member_ != nullptr ? member_->hash_secret() : unknown_hash_secret; }
+  bool wants_reopening() const override { return log_->replicator().wants_reopening(); }
+  HashSecret hash_secret() const override { return member_.hash_secret(); }
   const io::Endpoint& native_endpoint() const override { return native_; }
   const io::Endpoint& resp_endpoint() const override { return resp_; }
   const io::Endpoint& http_endpoint() const override { return http_; }
@@ -91,12 +87,8 @@ class ServingNode final : public Node {
   AdminHandlers admin_handlers() const override;
   std::vector<Result<void>> reload() override;
   bool is_fenced() const override { return state_->fence().has_value(); }
-  std::optional<consensus::Status> consensus_status() const override {
-    return member_ == nullptr ? std::nullopt : std::optional(member_->replicator()->status());
-  }
-  cluster::MembershipChanger* membership_changer() const override {
-    return member_ == nullptr ? nullptr : &member_->changer();
-  }
+  std::optional<consensus::Status> consensus_status() const override { return log_->replicator().status(); }
+  cluster::MembershipChanger* membership_changer() const override { return &member_.changer(); }
   std::string summary() const override;
 
  private:
@@ -107,7 +99,7 @@ class ServingNode final : public Node {
   void start_bundle_saver();
   bool has_overdue_work() const;
   void hold_queries(bool hold);
-  void await_overdue_work();
+  void await_first_batches(bool is_overdue);
   bool poll_drain();
   void stop_threads();
   void close_journal();
@@ -115,7 +107,6 @@ class ServingNode final : public Node {
 
   const NodeEnvironment& env_;
   const NodeConfig& config_;
-  NodeMode mode_;
   io::Endpoint native_;
   io::Endpoint resp_;
   io::Endpoint http_;
@@ -129,11 +120,10 @@ class ServingNode final : public Node {
 
   // Declaration order matters: each field uses those above it. All threads stop before any field is destroyed.
   std::shared_ptr<ClientAccess> access_;
-  std::optional<IdleHashes> idle_hashes_;
   TrapLog trap_log_{env_.layout.executors()};
   std::unique_ptr<StateMachine> state_;
   std::unique_ptr<CommitLog> log_;
-  cluster::ClusterServices* member_;                // Null on a standalone node.
+  cluster::ClusterServices& member_;
   std::vector<std::unique_ptr<ByteRing>> inbound_;  // Requests to the sequencer from each I/O thread but the first.
   std::vector<std::unique_ptr<Perimeter>> perimeters_;
   std::unique_ptr<UpgradeAgent> upgrades_;
@@ -154,11 +144,10 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
   // clients stay connected to that node and cannot follow a change of leader.
   const std::int64_t elected_by_ns = env_.clock.steady_ns() + std::int64_t{config_.election_ms} * 10 * 1'000'000;
   const bool has_led = handover.frozen_at_ns != 0;
-  if (is_handover && !has_led && member_ != nullptr) member_->replicator()->defer_election(elected_by_ns);
+  if (is_handover && !has_led) log_->replicator().defer_election(elected_by_ns);
   // Drop the previous release's sockets if the number of client I/O threads has changed. With one thread, the listener
   // was opened without SO_REUSEPORT, so additional threads could not share its port.
   if (handover.clients.size() != config_.perimeters) handover.clients = std::vector<ClientSockets>(config_.perimeters);
-  idle_hashes_ = LOCKSTEP_TRY(IdleHashes::open(env_.disk(), config_.data, state_->genesis().shards));
   if (!config_.advertise_resp.empty()) advertised_resp_ = LOCKSTEP_TRY(parse_endpoint(config_.advertise_resp));
   for (std::uint32_t i = 0; i < config_.perimeters; ++i) {
     make_perimeter(i);
@@ -170,9 +159,10 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
     LOCKSTEP_TRY(listen(*perimeters_.back(), config_.resp, CodecKind::resp, resp_, inherited));
     LOCKSTEP_TRY(listen(*perimeters_.back(), config_.http, CodecKind::http, http_, inherited));
   }
-  if (member_ != nullptr) state_->execution().reads()->confirm_with(member_->leadership().reads);
-  if (member_ != nullptr)
-    member_->leadership().members.set(client_addresses(config_, member_->peer_address(), native_, http_));
+  if (env_.is_member()) {
+    state_->execution().reads()->confirm_with(member_.leadership().reads);
+    member_.leadership().members.set(client_addresses(config_, member_.peer_address(), native_, http_));
+  }
   make_runners();
   if (config_.admin.empty()) return {};
   admin_ = LOCKSTEP_TRY(AdminServer::start(config_, admin_handlers()));
@@ -182,7 +172,7 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
 
 AdminHandlers ServingNode::admin_handlers() const {
   AdminHandlers all =
-      AdminApi(env_, mode_, *state_, *log_, health_, *upgrades_, perimeters_, native_, resp_, http_).handlers();
+      AdminApi(env_, *state_, *log_, health_, *upgrades_, perimeters_, native_, resp_, http_).handlers();
   all.metrics = [this, others = all.metrics] {
     const std::int64_t expiry_s = admin_expiry_s_.load(std::memory_order_relaxed);
     const Sample expiry{Sample::Kind::gauge,
@@ -202,7 +192,7 @@ std::vector<Result<void>> ServingNode::reload() {
   std::vector<Result<void>> results;
   if (admin_) results = {admin_->load_token(config_), admin_->load_certificate(config_)};
   if (admin_) admin_expiry_s_.store(admin_->certificate_expiry_s(), std::memory_order_relaxed);
-  if (member_ != nullptr) results.push_back(member_->reload_certificate());
+  results.push_back(member_.reload_certificate());
   results.push_back(access_->reload_certificate());
   results.push_back(access_->reload_credentials());
   return results;
@@ -224,8 +214,9 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   routes.disk_full = &health_.rejects_requests();
   routes.executor_of = executor_of_actor;
   routes.context = &state_->execution();
-  routes.halted = mode_ == NodeMode::halted;
-  if (member_ != nullptr) routes.leadership = &member_->leadership();
+  routes.halted = !env_.is_member() && state_->is_log_only();
+  // A standalone node has no other leader to refer clients to, so their requests wait until it has elected itself.
+  if (env_.is_member()) routes.leadership = &member_.leadership();
   Perimeter::Options options;
   options.access = access_.get();
   options.max_connections = config_.max_connections;
@@ -240,16 +231,15 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.codec.session_expiry_ms = state_->genesis().session_expiry_ms;
   // Make connection IDs unique across members. Every member computes every reply, and sends it if it has a connection
   // with the request's connection ID. With equal IDs, another member could send the reply to the wrong client.
-  options.incarnation = state_->identity().incarnation * (env_.is_member() ? 64 : 1) + config_.cluster_node;
+  options.incarnation = state_->identity().incarnation * 64 + member_.self();
   options.index = static_cast<std::uint8_t>(index);
   options.advertised_resp = advertised_resp_;
   options.schema_id = env_.application.schema_id();
   if (env_.resp != nullptr) options.resp = *env_.resp;
   if (!config_.http.empty())
-    options.http = {browser_policy(config_, member_ != nullptr ? member_->peer_address() : ""), config_.cluster_node,
+    options.http = {browser_policy(config_, member_.peer_address()), config_.cluster_node,
                     state_->genesis().idempotency_window_ms};
-  io::Network* const shared = index == 0 ? log_->shared_network() : nullptr;
-  io::Network& network = shared != nullptr ? *shared : env_.reactors[index]->network();
+  io::Network& network = index == 0 ? log_->client_network() : env_.reactors[index]->network();
   perimeters_.push_back(std::make_unique<Perimeter>(network, env_.application, std::move(routes), options));
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
     perimeters_.back()->add_replies(state_->execution().replies(i, index));
@@ -272,7 +262,7 @@ Result<void> ServingNode::listen(Perimeter& perimeter, const std::string& wanted
 void ServingNode::make_runners() {
   NodeAgents agents;
   for (const auto& perimeter : perimeters_) agents.perimeters.push_back(perimeter.get());
-  agents.storage = log_->agents();
+  agents.storage = {&log_->sequencer(), &log_->replicator()};
   agents.storage.push_back(&state_->start_monitoring());
   if (!is_fenced()) agents.storage.push_back(&state_->checkpoints());
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) agents.executors.push_back(&state_->execution().agent(i));
@@ -290,18 +280,17 @@ void ServingNode::make_runners() {
 }
 
 void ServingNode::close_journal() {
-  JournalWriter* const writer = log_->writer();
-  if (writer == nullptr) return;
+  JournalWriter& writer = log_->writer();
   const auto poll_disk = [this] { env_.reactor().run_once(); };
-  journal_closed_ = writer->close(poll_disk);
-  if (journal_closed_ && !is_switching_ && !wants_reopening() && !failed()) journal_closed_ = writer->shrink(poll_disk);
+  journal_closed_ = writer.close(poll_disk);
+  if (journal_closed_ && !is_switching_ && !wants_reopening() && !failed()) journal_closed_ = writer.shrink(poll_disk);
 }
 
 void ServingNode::start_bundle_saver() {
   bundles_.emplace(config_, *state_, [this] {
     for (auto& runner : runners_) runner->notify();
   });
-  member_->replicator()->on_divergence([this](const cluster::DivergenceAlarm& alarm) { bundles_->request(alarm); });
+  log_->replicator().on_divergence([this](const cluster::DivergenceAlarm& alarm) { bundles_->request(alarm); });
 }
 
 /// Returns true if a timer or a deferred message is already due. Call before the threads start.
@@ -315,13 +304,18 @@ void ServingNode::hold_queries(bool hold) {
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) state_->execution().executor(i).hold_queries(hold);
 }
 
-/// Delays queries at startup until the timers that expired while the node was down have fired. This takes a while,
-/// because the journal must first create a segment. If the disk is full or stalled, gives up and lets queries read the
-/// recovered state.
-void ServingNode::await_overdue_work() {
+/// Waits until a standalone node has elected itself and, if `is_overdue`, has fired the timers that expired while it
+/// was down. This takes a while, because the journal must first create a segment. If the disk is full or stalled, gives
+/// up and lets queries read the recovered state.
+void ServingNode::await_first_batches(bool is_overdue) {
   constexpr int max_wait_ms = 10'000;
-  const auto has_executed = [&] { return state_->execution().pool().executed_by_all() > state_->replay_end().index; };
-  for (int ms = 0; ms < max_wait_ms && !has_executed() && !failed() && !log_->lacks_space(); ++ms)
+  const std::uint64_t barrier = std::max<std::uint64_t>(state_->replay_end().index, 1) + 1;
+  const auto is_ready = [&] {
+    return log_->replicator().health().problem.empty() &&
+           member_.leadership().sequencing.load(std::memory_order_relaxed) &&
+           (!is_overdue || state_->execution().pool().executed_by_all() > barrier);
+  };
+  for (int ms = 0; ms < max_wait_ms && !is_ready() && !failed() && !log_->lacks_space(); ++ms)
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   hold_queries(false);
   for (auto& runner : runners_) runner->notify();
@@ -334,15 +328,13 @@ Result<void> ServingNode::stop() {
   upgrades_->stop();
   if (failed()) return std::unexpected(failure());
   LOCKSTEP_TRY(journal_closed_);
-  // A node halted by a crashing handler has no journal writer. Startup has already synced all of its batches.
-  const std::uint64_t durable_index =
-      mode_ == NodeMode::halted ? log_->sealed_index() : log_->writer()->durable_index();
+  const std::uint64_t durable_index = log_->writer().durable_index();
   log_unfinished_work(log_->sealed_index() - durable_index);
   const Result<void> recorded = state_->record_final_hashes(durable_index);
   if (ActorLog* const actor_log = state_->actor_log())
     actor_log->close_within(std::chrono::milliseconds(config_.shutdown_timeout_ms));
-  if (recorded && mode_ == NodeMode::standalone && config_.snapshot_on_shutdown) {
-    if (const auto saved = state_->save_shutdown_state(); !saved)
+  if (recorded && !env_.is_member() && !state_->is_log_only() && !is_switching_ && config_.snapshot_on_shutdown) {
+    if (const auto saved = state_->save_final_snapshot(durable_index); !saved)
       log(LogLevel::warning, "node", "cannot save the state for `upgrade --data`: {}", saved.error().message);
   }
   return recorded;
@@ -370,12 +362,13 @@ bool ServingNode::poll_drain() {
     drain_deadline_ns_ = env_.clock.steady_ns() + std::int64_t{config_.shutdown_timeout_ms} * 1'000'000;
     health_.note_stopping();
     upgrades_->cancel();
-    log_->begin_drain();
+    log_->replicator().begin_drain();
     for (auto& perimeter : perimeters_) perimeter->request_stop(*drain_deadline_ns_ - 500'000'000);
     for (auto& runner : runners_) runner->notify();
   }
   return env_.clock.steady_ns() >= *drain_deadline_ns_ || failed() ||
-         (std::ranges::all_of(perimeters_, &Perimeter::stopped) && (log_->is_drained() || upgrades_->wants_switch()));
+         (std::ranges::all_of(perimeters_, &Perimeter::stopped) &&
+          (log_->replicator().is_drained() || upgrades_->wants_switch()));
 }
 
 void ServingNode::stop_threads() {
@@ -393,8 +386,8 @@ void ServingNode::stop_threads() {
 void ServingNode::log_unfinished_work(std::uint64_t unwritten) const {
   std::uint64_t outstanding = 0;
   for (const auto& perimeter : perimeters_) outstanding += perimeter->metrics().outstanding_total.value();
-  if (outstanding == 0 && (unwritten == 0 || env_.is_member()))
-    return;  // A cluster member can fetch unwritten batches from its peers after a restart.
+  // With fsync, no client was told that an unwritten batch is committed, unless peers have stored it.
+  if (outstanding == 0 && (unwritten == 0 || config_.durability == Durability::fsync)) return;
   log(LogLevel::warning, "node",
       "shutdown_timeout_ms expired with {} requests unanswered and {} batches unwritten{}; {}", outstanding, unwritten,
       log_->lacks_space() ? " because the disk is full" : "",
@@ -417,9 +410,9 @@ std::string ServingNode::summary() const {
 Result<std::unique_ptr<Node>> open_serving_node(const NodeEnvironment& env, RecoveredNode recovered,
                                                 ReleaseHandover& handover) {
   const bool is_handover = recovered.journal.is_handover;
-  auto commit_log = LOCKSTEP_TRY(CommitLog::open(env, recovered.mode, *recovered.state, std::move(recovered.journal),
-                                                 std::move(recovered.member)));
-  auto node = std::make_unique<ServingNode>(env, recovered.mode, std::move(recovered.state), std::move(commit_log));
+  auto commit_log =
+      LOCKSTEP_TRY(CommitLog::open(env, *recovered.state, std::move(recovered.journal), std::move(recovered.member)));
+  auto node = std::make_unique<ServingNode>(env, std::move(recovered.state), std::move(commit_log));
   LOCKSTEP_TRY(node->prepare(handover, is_handover));
   return node;
 }

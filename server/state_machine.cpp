@@ -7,12 +7,10 @@
 #include <utility>
 
 #include "base/log.hpp"
-#include "journal/disk/posix_disk.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/recorded_roots.hpp"
 #include "replay/release/activation_snapshot.hpp"
 #include "replay/state/save_snapshot.hpp"
-#include "server/offline_upgrade.hpp"
 
 namespace lockstep {
 
@@ -20,6 +18,7 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& 
                                                          const Genesis& genesis, ReplayPlan plan) {
   std::unique_ptr<StateMachine> state(new StateMachine(env, identity, genesis));
   state->fence_ = plan.fence;
+  state->start_index_ = plan.start.position.index;
   LOCKSTEP_TRY(state->restore(plan));
   return state;
 }
@@ -111,16 +110,15 @@ Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& pla
   if (config_.handler_timeout_ms != 0)
     watchdog_ = std::make_unique<Watchdog>(std::span(crash_markers_->slots(), env_.layout.executors()),
                                            config_.handler_timeout_ms, config_.query_timeout_ms);
-  return Execution::Options{
-      .executors = env_.layout.executors(),
-      .perimeters = config_.perimeters,
-      .slabs = config_.batch_slabs,
-      .max_batch_bytes = config_.max_batch_bytes,
-      .skips = skips_.all,
-      .crash_markers = crash_markers_->slots(),
-      .capture = {.quota_bytes = config_.snapshot_quota_bytes / env_.layout.executors(),
-                  .quota_grows = config_.snapshot_quota_grows},
-      .own_routes = env_.is_member() ? RouteFilter::of_member(config_.cluster_node) : RouteFilter{}};
+  return Execution::Options{.executors = env_.layout.executors(),
+                            .perimeters = config_.perimeters,
+                            .slabs = config_.batch_slabs,
+                            .max_batch_bytes = config_.max_batch_bytes,
+                            .skips = skips_.all,
+                            .crash_markers = crash_markers_->slots(),
+                            .capture = {.quota_bytes = config_.snapshot_quota_bytes / env_.layout.executors(),
+                                        .quota_grows = config_.snapshot_quota_grows},
+                            .own_routes = RouteFilter::of_member(identity_.node_id())};
 }
 
 /// Opens the file of state hashes and drops those after batch `last_index`, which is the end of the journal.
@@ -224,16 +222,13 @@ void StateMachine::make_snapshots(std::uint64_t newest_index) {
   options.segment_bytes = config_.segment_bytes;
   options.keep = config_.snapshots_kept;
   options.retention = {config_.journal_kept_bytes, static_cast<std::int64_t>(config_.journal_kept_hours) * hour_ns};
-  // A dedicated snapshot thread can use blocking I/O. Without one, snapshots use the event loop's Disk.
-  if (env_.layout.own_threads()) snapshot_disk_ = std::make_unique<PosixDisk>();
-  Disk& disk = env_.layout.own_threads() ? *snapshot_disk_ : env_.disk();
-  snapshots_ = std::make_unique<SnapshotAgent>(disk, *execution_, std::move(options));
+  snapshots_ = std::make_unique<SnapshotAgent>(env_.reactor().blocking_disk(), *execution_, std::move(options));
 }
 
 void StateMachine::enable_hash_log_pruning() {
-  hash_log_disk_ = std::make_unique<PosixDisk>();
-  const auto enabled = hash_log_->enable_pruning(*hash_log_disk_, [this] {
-    const auto reader = JournalReader::open(*hash_log_disk_, config_.data, 0);
+  Disk& disk = env_.reactor().blocking_disk();
+  const auto enabled = hash_log_->enable_pruning(disk, [this, &disk] {
+    const auto reader = JournalReader::open(disk, config_.data, 0);
     return reader ? reader->position().index : 0;
   });
   if (!enabled) log(LogLevel::warning, "node", "the hash log will not be pruned: {}", enabled.error().message);
@@ -281,17 +276,22 @@ Result<void> StateMachine::record_final_hashes(std::uint64_t durable_index) {
   return hash_log_->sync();
 }
 
-Result<void> StateMachine::save_state(const Checkpoint& hashes, const std::string& name) {
+Result<void> StateMachine::save_state(const Checkpoint& hashes) {
   const SnapshotHeader header = snapshot_header_of(hashes, identity_.cluster_id, encode(genesis_));
-  return save_shards(env_.disk(), config_.data, execution_->all_executors(), header, env_.application, name);
+  return save_shards(env_.disk(), config_.data, execution_->all_executors(), header, env_.application);
 }
 
-Result<void> StateMachine::save_shutdown_state() {
+Result<void> StateMachine::save_final_snapshot(std::uint64_t last) {
   BatchPool& pool = execution_->pool();
-  const std::uint64_t last = pool.sealed();
-  if (last == 0 || pool.executed_by_all() != last) return {};
-  return save_state(last == replayed_.end.index ? replayed_.final_state : execution_->end(pool.header(last)),
-                    shutdown_state_name);
+  const auto saved = LOCKSTEP_TRY(list_snapshots(env_.disk(), config_.data));
+  if (last == 0 || pool.executed_by_all() != last || std::ranges::find(saved, last) != saved.end()) return {};
+  return save_state(last == replayed_.end.index ? replayed_.final_state : execution_->end(pool.header(last)));
+}
+
+void StateMachine::remove_final_snapshot() {
+  const std::uint64_t last = replayed_.end.index;
+  if (last > std::max(identity_.snapshot_index, start_index_) && !is_log_only())
+    static_cast<void>(env_.disk().remove(config_.data + "/" + snapshot_name(last)));  // The file may not exist.
 }
 
 }  // namespace lockstep

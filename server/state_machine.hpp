@@ -58,9 +58,12 @@ class StateMachine {
   /// Executes the remaining committed batches and records the hashes after the last one, so that a replay or another
   /// build can verify all of them. Batches up to `durable_index` are on disk. No executor thread may be running.
   [[nodiscard]] Result<void> record_final_hashes(std::uint64_t durable_index);
-  /// Saves the final state at shutdown, so that an offline upgrade (`upgrade --data`) can migrate it. Does nothing
-  /// unless all batches have run. Call after record_final_hashes().
-  [[nodiscard]] Result<void> save_shutdown_state();
+  /// Writes a snapshot of batch `last`, which ends the journal, so that an offline upgrade (`upgrade --data`) can
+  /// migrate it. Does nothing unless that batch has run. Call after record_final_hashes(). The hard state does not list
+  /// this snapshot, so the next start still replays and verifies the journal, and no older snapshot is deleted.
+  [[nodiscard]] Result<void> save_final_snapshot(std::uint64_t last);
+  /// Removes the snapshot that save_final_snapshot() wrote in the previous run, unless the node depends on it.
+  void remove_final_snapshot();
 
   /// Returns the upgrade record at which the startup replay stopped, if any. The state has then been saved for the next
   /// release, and this release must not serve clients.
@@ -70,6 +73,8 @@ class StateMachine {
   [[nodiscard]] const JournalPosition& replay_end() const { return replayed_.end; }
   [[nodiscard]] const std::optional<cluster::Fence>& fence() const { return fence_; }
   [[nodiscard]] const std::optional<CrashMarkers::Crashes>& halted_before() const { return halted_before_; }
+  /// Returns true if the node executes no more batches, because it is fenced or halted.
+  [[nodiscard]] bool is_log_only() const { return fence_ || halted_before_; }
   [[nodiscard]] const Skips& skips() const { return skips_; }
   [[nodiscard]] bool records_evidence() const { return !recorders_.empty(); }
   /// Returns the last batch known to have run, and any handler call that keeps crashing the node. Call before the
@@ -104,7 +109,7 @@ class StateMachine {
   Result<void> fence_after_mismatch(ReplayPlan& plan, const Error& difference);
   Result<void> open_fenced(const JournalPosition& end, const Execution::Options& options);
   void make_snapshots(std::uint64_t newest_index);
-  Result<void> save_state(const Checkpoint& hashes, const std::string& name = {});
+  Result<void> save_state(const Checkpoint& hashes);
   Result<void> open_actor_log();
   void finish_committed_batches();
 
@@ -112,6 +117,7 @@ class StateMachine {
   const NodeConfig& config_;
   HardState identity_;  // The hard state as of startup; never updated.
   Genesis genesis_;
+  std::uint64_t start_index_ = 0;  // The batch of the snapshot from which the node started.
   ReplayResult replayed_;
   std::optional<cluster::Fence> fence_;
   std::optional<CrashMarkers::Crashes> halted_before_;
@@ -120,14 +126,12 @@ class StateMachine {
   // Declaration order matters: each field may refer to those above it.
   std::optional<CrashMarkers> crash_markers_;
   std::unique_ptr<Watchdog> watchdog_;
-  std::unique_ptr<Disk> hash_log_disk_;  // Blocking I/O for the thread that writes the hash log.
   std::unique_ptr<HashLog> hash_log_;
   std::unique_ptr<ActorLog> actor_log_;
   std::unique_ptr<Execution> execution_;
   std::deque<EvidenceRecorder> recorders_;  // One per executor. Only cluster members record their handlers' writes.
   std::unique_ptr<CheckpointAgent> checkpoints_;
   std::unique_ptr<BatchTimer> batch_timer_;
-  std::unique_ptr<Disk> snapshot_disk_;  // Blocking I/O for the snapshot thread; null without that thread.
   std::unique_ptr<SnapshotAgent> snapshots_;
 };
 

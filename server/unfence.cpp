@@ -92,7 +92,7 @@ Result<Unfenced> unfence(Disk& disk, const std::string& directory) {
   LOCKSTEP_TRY(require_journal(disk, directory));
   const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
-  if (state.replica_id == 0)
+  if (!state.is_member())
     return fail(ErrorCode::usage, fmt::format("cannot unfence {}: it belongs to a standalone node", directory));
   const auto evidence = LOCKSTEP_TRY(read_evidence(disk, directory));
   auto crash_markers = LOCKSTEP_TRY(CrashMarkers::open(disk, directory));

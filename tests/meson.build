@@ -40,9 +40,7 @@ unit_tests = {
   # These tests fork, so their process must have no other threads.
   'seccomp': [[seccomp_tests, io_test_support], [runtime_dep, fakes_dep]],
 }
-if get_option('cluster')
-  unit_tests += {'consensus': [consensus_tests, [consensus_dep, fakes_dep]]}
-endif
+unit_tests += {'consensus': [consensus_tests, [consensus_dep, fakes_dep]]}
 foreach name, parts : unit_tests
   program = executable(name + '_test', parts[0], dependencies: [parts[1], doctest_dep, test_pch_dep],
     override_options: 'optimization=0')

@@ -25,29 +25,20 @@ attempt() {
   esac
 }
 
-exit_with() { return "$1"; }
 
 attempt "simulated disk faults" "$here"/faults/torture.sh $form "$build"
 attempt "node simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
   -sf='*/kv_simulation_test.cpp,*/session_simulation_test.cpp'
 cluster=$build/tests/consensus_test
-if [[ -x $cluster ]]; then
-  attempt "Raft simulation, $seeds seeds per fault profile" env LOCKSTEP_SEEDS=$seeds "$cluster" --minimal -sf='*/simulation_test.cpp'
-  attempt "cluster simulation with membership changes and clean shutdowns, seeds 1 to $campaigns" \
-    "$here"/simulation/torture.sh "$build" 0 1 $campaigns
-  attempt "upgrade simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
-    -tc='an upgrade survives*'
-  attempt "cluster simulation, $seconds s" "$here"/simulation/torture.sh "$build" $seconds
-else
-  attempt "cluster simulation (built without libraft)" exit_with 77
-fi
+attempt "Raft simulation, $seeds seeds per fault profile" env LOCKSTEP_SEEDS=$seeds "$cluster" --minimal -sf='*/simulation_test.cpp'
+attempt "cluster simulation with membership changes and clean shutdowns, seeds 1 to $campaigns" \
+  "$here"/simulation/torture.sh "$build" 0 1 $campaigns
+attempt "upgrade simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
+  -tc='an upgrade survives*'
+attempt "cluster simulation, $seconds s" "$here"/simulation/torture.sh "$build" $seconds
 for example in bank kv; do
-  if [[ -x $cluster ]]; then
-    attempt "$rounds rounds of kills, stops and partitions of three members, $example" \
-      python3 "$here"/end_to_end/cluster_rounds.py --build "$build" --example $example --rounds $rounds
-  else
-    attempt "three-member fault injection, $example (built without libraft)" exit_with 77
-  fi
+  attempt "$rounds rounds of kills, stops and partitions of three members, $example" \
+    python3 "$here"/end_to_end/cluster_rounds.py --build "$build" --example $example --rounds $rounds
 done
 kv=$build/examples/kv/kv
 adder=$build/tests/end_to_end/poison/poison

@@ -11,12 +11,12 @@
 #include "bench/journal_modes/hot_thread.hpp"
 #include "bench/support/cpu.hpp"
 #include "bench/support/fatal.hpp"
+#include "bench/support/journal_pump.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/write/writer.hpp"
 #include "runtime/io/reactor.hpp"
 #include "runtime/sequencer/sequencer.hpp"
-#include "runtime/storage/journal_agent.hpp"
 
 namespace lockstep::bench {
 namespace {
@@ -42,10 +42,7 @@ class JournalThread {
 
   /// Waits until all batches handed to the journal are durable.
   void finish() {
-    while (pool_.committed().read() < pool_.sealed()) {
-      if (agent_.failed()) fatal(agent_.failure().message);
-      back_off();
-    }
+    while (pool_.committed().read() < pool_.sealed()) back_off();
   }
   void stop() {
     stop_.store(true, std::memory_order_release);
@@ -82,7 +79,7 @@ class JournalThread {
   std::unique_ptr<io::Reactor> reactor_;
   std::unique_ptr<JournalWriter> writer_;
   BatchPool pool_;
-  JournalAgent agent_;
+  JournalPump agent_;
   std::atomic<bool> ready_{false};  // Release in run(), acquire in the constructor.
   std::atomic<bool> stop_{false};   // Release in stop(), acquire in run().
   std::thread thread_;

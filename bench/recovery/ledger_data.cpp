@@ -10,9 +10,9 @@
 #include "base/clock.hpp"
 #include "bench/snapshot/ledger.hpp"
 #include "bench/support/fatal.hpp"
+#include "bench/support/journal_pump.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
-#include "runtime/storage/journal_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "server/node.hpp"
 
@@ -26,7 +26,7 @@ SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes) 
   LedgerNode node;
   Execution& execution = node.execution();
   auto writer = or_exit(JournalWriter::open(disk, std::move(recovered), {}, LedgerNode::application().schema()));
-  JournalAgent journal(*writer, execution.pool(), Durability::write, execution.snapshots());
+  JournalPump journal(*writer, execution.pool(), Durability::write);
   CheckpointAgent checkpoints(execution.collector(), log, &execution.pool().written());
   SnapshotAgent snapshots(disk, execution,
                           {.directory = directory,
@@ -47,6 +47,10 @@ SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes) 
     execution.agent(0).do_work(now);
     checkpoints.do_work(now);
     snapshots.do_work(now);
+    if (SnapshotControl& control = *execution.snapshots(); control.published.read() != control.stored.read()) {
+      writer->store_snapshots(control.mark);
+      control.stored.publish(control.mark.index);
+    }
     node.take_replies([](std::uint64_t) {});
     if (snapshot_request == 0 && node.replied() > 100'000) snapshot_request = snapshots.request_snapshot();
     if (snapshot_request != 0 && snapshots.reply().done == snapshot_request && bytes_at_snapshot == UINT64_MAX)

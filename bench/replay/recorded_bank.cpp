@@ -11,6 +11,7 @@
 #include "bank.hpp"
 #include "base/clock.hpp"
 #include "bench/support/fatal.hpp"
+#include "bench/support/journal_pump.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "replay/recorded_roots.hpp"
@@ -19,7 +20,6 @@
 #include "runtime/core/runner.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
-#include "runtime/storage/journal_agent.hpp"
 
 namespace lockstep::bench {
 namespace {
@@ -187,7 +187,7 @@ class Recorder {
   std::unique_ptr<JournalWriter> writer_;
   Execution execution_;
   Sequencer sequencer_;
-  JournalAgent journal_;
+  JournalPump journal_;
   CheckpointAgent checkpoints_;
   Runner executor_;
   std::uint64_t replied_ = 0;

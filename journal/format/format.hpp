@@ -155,7 +155,7 @@ struct BlockHeader {
   std::uint32_t total_bytes = 0;  ///< Size of the whole block; a multiple of 4096.
   std::uint32_t payload_bytes = 0;
   std::uint64_t index = 0;
-  std::uint64_t term = 0;  ///< Raft term; 0 on a standalone node.
+  std::uint64_t term = 0;  ///< Raft term.
   std::uint64_t first_seq = 0;
   std::uint32_t record_count = 0;
   std::uint32_t zero0 = 0;
@@ -163,7 +163,7 @@ struct BlockHeader {
   std::int64_t last_time_ns = 0;
   std::uint64_t schema_id = 0;
   std::uint64_t durable_block = 0;  ///< All blocks up to this number were durable before this one was written.
-  std::uint64_t commit_index = 0;   ///< Commit index when the block was written; 0 on a standalone node.
+  std::uint64_t commit_index = 0;   ///< Commit index when the block was written.
   Digest payload_digest;
   Digest prev_chain;
   Digest chain;

@@ -18,7 +18,8 @@
 ///     +---------------+------+------------+-------------+-----------+------+------------+------------+------------+
 ///      200             201    208          216           224         228    232          2280         2312      2320
 ///
-/// The last 512 bytes hold the highest batch index that each cluster member is known to have stored.
+/// The boot clock follows, up to offset 2336. The last 512 bytes hold the highest batch index that each cluster member
+/// is known to have stored.
 ///
 /// A running node locks this file as well as the data directory. Not thread-safe.
 
@@ -40,7 +41,11 @@ inline constexpr std::uint64_t hard_state_file_bytes = hard_state_second_copy + 
 inline constexpr std::uint32_t hard_state_has_skips = 1;
 /// Set if the journal might contain TRUNCATE blocks. Readers must then check whether a later block discards each batch.
 inline constexpr std::uint32_t hard_state_has_truncates = 2;
-inline constexpr std::uint32_t hard_state_known_flags = hard_state_has_skips | hard_state_has_truncates;
+/// Set if the node has peers or may get some. Without this flag the node is standalone, so all its batches are
+/// committed.
+inline constexpr std::uint32_t hard_state_is_member = 4;
+inline constexpr std::uint32_t hard_state_known_flags =
+    hard_state_has_skips | hard_state_has_truncates | hard_state_is_member;
 
 /// Records whether this member may have lost acknowledged batches. Such a member is restricted in voting and cannot
 /// lead until it has received them again. Persists across restarts.
@@ -66,6 +71,14 @@ struct LastBuild {
 };
 static_assert(sizeof(LastBuild) == 32);
 
+/// Cluster time as an offset from the host's boot clock. Until the host reboots, it lets a restarted node tell downtime
+/// from a jump of the wall clock.
+struct BootClock {
+  std::uint64_t boot_id = 0;  ///< See Clock::boot_id(); 0 if unknown.
+  std::int64_t offset_ns = 0;
+};
+static_assert(sizeof(BootClock) == 16);
+
 /// For each node ID, the highest committed batch that the member is known to have stored, or 0.
 using AcknowledgedIndexes = std::array<std::uint64_t, 64>;
 
@@ -76,9 +89,9 @@ struct HardState {
   std::uint16_t copy = 0;   ///< Which of the two on-disk copies this is: 0 or 1.
   std::uint32_t flags = 0;  ///< The hard_state_has_* bits.
   ClusterId cluster_id;
-  std::uint64_t replica_id = 0;
-  std::uint64_t sequence = 0;  ///< Incremented by each update.
-  Digest parent;               ///< Checksum of the previously stored value.
+  std::uint64_t replica_id = 0;  ///< The ID of the member that created the directory, or 0 for a standalone node.
+  std::uint64_t sequence = 0;    ///< Incremented by each update.
+  Digest parent;                 ///< Checksum of the previously stored value.
   std::uint64_t term = 0;
   std::uint64_t voted_for = 0;          ///< 1 + the id of the replica voted for in `term`; 0 means no vote.
   std::uint64_t incarnation = 0;        ///< Number of startups on this directory.
@@ -101,8 +114,13 @@ struct HardState {
   LastBuild last_build;
   /// Index of the latest batch at which this node switched to a new application release, or 0 if it never has.
   std::uint64_t activation_index = 0;
-  std::uint8_t zero2[3584 - 2320] = {};
+  BootClock boot_clock;
+  std::uint8_t zero2[3584 - 2336] = {};
   AcknowledgedIndexes acknowledged = {};
+
+  [[nodiscard]] bool is_member() const { return (flags & hard_state_is_member) != 0; }
+  /// Returns the node's Raft ID. A node that began standalone is node 1.
+  [[nodiscard]] std::uint64_t node_id() const { return replica_id != 0 ? replica_id : 1; }
 };
 static_assert(sizeof(HardState) == 4096 && alignof(HardState) == 8);
 static_assert(offsetof(HardState, acknowledged) == 3584);
@@ -119,7 +137,7 @@ static_assert(offsetof(HardState, durable_index) == 176 && offsetof(HardState, d
 static_assert(offsetof(HardState, recovery_state) == 200 && offsetof(HardState, recovery_target_index) == 208);
 static_assert(offsetof(HardState, config_index) == 216 && offsetof(HardState, config_bytes) == 224);
 static_assert(offsetof(HardState, config) == 232 && offsetof(HardState, last_build) == 2280);
-static_assert(offsetof(HardState, activation_index) == 2312);
+static_assert(offsetof(HardState, activation_index) == 2312 && offsetof(HardState, boot_clock) == 2320);
 
 /// An open hard state file. The destructor closes the file, which releases any lock on it.
 class HardStateFile {

@@ -32,11 +32,12 @@ enum class RecordKind : std::uint8_t {
   session_open = 3,   ///< A client session starts.
   session_close = 4,  ///< A client session ends or expires.
   skip = 5,           ///< An operator's instruction not to run an invocation (payload: InvocationId).
-  barrier = 6,        ///< A no-op. When alone in a batch, it starts a leader's term (payload: u64 term).
+  barrier = 6,        ///< A no-op that starts a leader's term, alone in its batch (payload: u64 term).
   membership = 7,     ///< The new cluster membership. Only record 1 (genesis) can share its batch.
   freeze = 8,         ///< An upgrade starts. See runtime/core/upgrade_record.hpp for this kind and the next two.
   activate = 9,       ///< An upgrade completes: the new release executes all later batches.
   abandon = 10,       ///< The upgrade is cancelled.
+  checkpoint = 11,    ///< The state is hashed here. Alone in its batch, and without a payload.
 };
 
 /// Set if the payload starts with a RecordPrefix. The record's `length` and `check` then include the prefix.

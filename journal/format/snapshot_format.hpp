@@ -51,7 +51,7 @@ struct SnapshotHeader {
   std::uint32_t endian = endian_marker;
   ClusterId cluster_id;
   std::uint64_t index = 0;        ///< Index of the last batch that the snapshot includes.
-  std::uint64_t term = 0;         ///< Raft term; 0 on a standalone node.
+  std::uint64_t term = 0;         ///< Raft term, or 0 if it is not recorded.
   std::uint64_t seq = 0;          ///< Sequence number of the last record that the snapshot includes.
   std::int64_t time_ns = 0;       ///< Last timestamp of batch `index`.
   Digest chain;                   ///< Chain hash of batch `index`.

@@ -11,7 +11,7 @@ namespace lockstep {
 
 struct StoredBatch {
   BatchView batch;
-  std::uint64_t term = 0;    ///< Raft term; 0 on a standalone node.
+  std::uint64_t term = 0;    ///< Raft term.
   bool is_committed = true;  ///< True if the batch is known to be committed.
 };
 

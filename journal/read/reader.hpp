@@ -46,9 +46,9 @@ class JournalReader {
   [[nodiscard]] std::uint64_t next_index() const { return std::max(position_.index + 1, from_index_); }
   /// Returns the position after the last batch read or skipped.
   [[nodiscard]] const JournalPosition& position() const { return position_; }
-  /// Returns the Raft term of the last batch returned; 0 on a standalone node.
+  /// Returns the Raft term of the last batch returned.
   [[nodiscard]] std::uint64_t term() const { return term_; }
-  /// Returns the highest commit index read so far; 0 on a standalone node.
+  /// Returns the highest commit index read so far.
   [[nodiscard]] std::uint64_t commit_index() const { return commit_index_; }
   /// Returns the binary schema with this id, or an empty span if its SCHEMA block has not been read. The id 0
   /// selects the SCHEMA block that was read last.

@@ -6,39 +6,32 @@
 #include <algorithm>
 #include <utility>
 
+#include "journal/disk/directory_lock.hpp"
 #include "journal/disk/owned_file.hpp"
+#include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
-#include "journal/write/append_record.hpp"
-#include "journal/write/recovery.hpp"
 
 namespace lockstep {
 namespace {
 
 constexpr std::string_view skip_file_prefix = "skip-";
 
-/// Information from the journal that append_skip() needs to validate and record a request to skip a message.
+/// Information from the journal that skip_offline() needs to validate a request to skip a message.
 struct SkipContext {
   bool has_batch = false;
-  bool is_skipped = false;
   std::uint64_t snapshot_index = 0;
-  std::vector<std::byte> schema;
 };
 
 Result<SkipContext> read_skip_context(Disk& disk, const std::string& directory, const InvocationId& id) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
   SkipContext found;
-  std::uint64_t schema_id = 0;
   found.snapshot_index = reader.hard_state().snapshot_index;
   for (;;) {
     const auto batch = LOCKSTEP_TRY(reader.next());
     if (!batch) break;
     found.has_batch = found.has_batch || batch->header->index == id.batch;
-    found.is_skipped = found.is_skipped || skipped_by(*batch) == id;
-    schema_id = batch->header->schema_id;
   }
-  const auto schema = reader.schema(schema_id);
-  found.schema.assign(schema.begin(), schema.end());
   return found;
 }
 
@@ -61,7 +54,7 @@ Result<void> check_skippable(Disk& disk, const std::string& directory, const Inv
     return fail(ErrorCode::usage,
                 fmt::format("{}: the journal does not contain batch {}; run `lockstep journal info` to see its range",
                             directory, id.batch));
-  if (found.is_skipped)
+  if (const Skips skips = LOCKSTEP_TRY(read_skips(disk, directory, true)); std::ranges::binary_search(skips.all, id))
     return fail(ErrorCode::usage, fmt::format("{}: invocation {} is already skipped", directory, id.text()));
   const std::uint64_t hashed = LOCKSTEP_TRY(last_hashed_batch(disk, directory));
   history.executed_batch = std::max({history.executed_batch, found.snapshot_index, hashed});
@@ -118,31 +111,19 @@ Result<void> store_skip(Disk& disk, const std::string& directory, const Invocati
   return disk.sync_directory(directory);
 }
 
-Result<std::uint64_t> append_skip(Disk& disk, const std::string& directory, const InvocationId& id,
-                                  const CrashHistory& history, std::int64_t now_ns, const JournalOptions& options,
-                                  std::vector<Finding>* findings) {
-  SkipContext found;
-  const auto validate = [&](bool) -> Result<void> {
-    const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
-    if (state.replica_id != 0)
-      return fail(ErrorCode::usage,
-                  fmt::format("{} belongs to member {} of a cluster; start the members and run "
-                              "`lockstep skip {} --admin ADDRESS` with the admin address of a halted member",
-                              directory, state.replica_id, id.text()));
-    found = LOCKSTEP_TRY(read_skip_context(disk, directory, id));
-    return check_skippable(disk, directory, id, history, found);
-  };
-  auto recovered =
-      LOCKSTEP_TRY(recover(disk, {.directory = directory, .create = false, .before_changes = validate}, findings));
-
-  // Set the flag before appending the record, because replay looks for skip records only if the flag is set.
-  HardState flagged = recovered.hard_state.value();
-  flagged.flags |= hard_state_has_skips;
-  LOCKSTEP_TRY(recovered.hard_state.store(flagged));
-
-  const auto batch = LOCKSTEP_TRY(append_record(disk, std::move(recovered), {.kind = RecordKind::skip},
-                                                std::as_bytes(std::span(&id, 1)), now_ns, found.schema, options));
-  return batch.first_seq;
+Result<void> skip_offline(Disk& disk, const std::string& directory, const InvocationId& id,
+                          const CrashHistory& history) {
+  LOCKSTEP_TRY(require_journal(disk, directory));
+  const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
+  const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
+  if (state.is_member())
+    return fail(ErrorCode::usage,
+                fmt::format("{} belongs to member {} of a cluster; start the members and run "
+                            "`lockstep skip {} --admin ADDRESS` with the admin address of a halted member",
+                            directory, state.node_id(), id.text()));
+  const SkipContext found = LOCKSTEP_TRY(read_skip_context(disk, directory, id));
+  LOCKSTEP_TRY(check_skippable(disk, directory, id, history, found));
+  return store_skip(disk, directory, id);
 }
 
 }  // namespace lockstep

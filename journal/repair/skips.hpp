@@ -5,7 +5,7 @@
 /// crashes the program. The record is appended after the crashing batch, so a replay must scan for skip records before
 /// it executes anything. A hard state flag avoids this scan if the journal has none.
 ///
-/// In a cluster, the members must get past the crash before a leader can append the record. Each member therefore first
+/// A node must get past the crash before it can lead and append the record. Each node therefore first
 /// stores the skip as an empty file, such as `skip-812.5.1` (runtime/cluster/skip_agreement.hpp).
 ///
 /// All functions are stateless and blocking.
@@ -18,8 +18,6 @@
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/format/invocation_id.hpp"
-#include "journal/read/tail_classification.hpp"
-#include "journal/write/writer.hpp"
 
 namespace lockstep {
 
@@ -50,14 +48,10 @@ struct CrashHistory {
   [[nodiscard]] Result<void> require_skippable(const std::string& directory, const InvocationId& id) const;
 };
 
-/// Skips invocation `id` by durably appending a record to the journal of a stopped standalone node. Returns that
-/// record's sequence number. The record's timestamp is the later of `now_ns` and the journal's last timestamp.
-///
-/// Fails without changing anything if `history`, a state hash or a snapshot shows that the invocation was executed.
-/// Otherwise runs journal recovery before appending, and reports any defects in `findings`.
-[[nodiscard]] Result<std::uint64_t> append_skip(Disk& disk, const std::string& directory, const InvocationId& id,
-                                                const CrashHistory& history, std::int64_t now_ns,
-                                                const JournalOptions& options = {},
-                                                std::vector<Finding>* findings = nullptr);
+/// Calls store_skip() for a stopped standalone node, which needs no peer's consent. The node appends the skip record
+/// when it next starts. Fails without changing anything if `history`, a state hash or a snapshot shows that the
+/// invocation was executed.
+[[nodiscard]] Result<void> skip_offline(Disk& disk, const std::string& directory, const InvocationId& id,
+                                        const CrashHistory& history);
 
 }  // namespace lockstep

@@ -10,6 +10,7 @@
 #include "journal/repair/slice.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
+#include "journal/write/append_record.hpp"
 
 namespace lockstep::skips_test {
 
@@ -30,14 +31,26 @@ std::vector<BatchHeader> write_ten_batches(MemoryDisk& disk) {
   return history;
 }
 
+/// Appends a skip record, as a leader does. Returns its sequence number.
+std::uint64_t append_skip(MemoryDisk& disk, const InvocationId& id, std::int64_t now_ns = 0) {
+  auto reader = must(JournalReader::open(disk, "/j", 1));
+  const auto schema = reader.schema(must(reader.next())->header->schema_id);
+  Recovered recovered = must(recover(disk, {.directory = "/j"}));
+  HardState flagged = recovered.hard_state.value();
+  flagged.flags |= hard_state_has_skips;
+  REQUIRE(recovered.hard_state.store(flagged));
+  return must(append_record(disk, std::move(recovered), {.kind = RecordKind::skip}, object_bytes(id), now_ns, schema,
+                            small_journal))
+      .first_seq;
+}
+
 TEST_CASE("skipped messages are recorded in the journal and read back") {
   MemoryDisk disk;
   const auto history = write_ten_batches(disk);
   CHECK(read_skips(disk, "/j").value().all.empty());
-  CHECK(must(append_skip(disk, "/j", first_in(9), {first_in(9)}, history.back().last_time_ns + 5, small_journal)) ==
-        21);
-  CHECK(append_skip(disk, "/j", first_in(2), {first_in(2)}, 0, small_journal).value() ==
-        22);  // The time argument of 0 is raised to the journal's last timestamp.
+  CHECK(append_skip(disk, first_in(9), history.back().last_time_ns + 5) == 21);
+  CHECK(append_skip(disk, first_in(2)) == 22);  // The time of 0 is raised to the journal's last timestamp.
+  REQUIRE(recover(disk, {.directory = "/j"}));
   CHECK(read_skips(disk, "/j").value().all == std::vector{first_in(2), first_in(9)});
 
   auto reader = must(JournalReader::open(disk, "/j", 12));
@@ -62,7 +75,7 @@ TEST_CASE("a skip stored as a file takes effect at once and is listed as unrecor
   MemoryDisk after = disk.after_power_cut(1);
   CHECK(read_skips(after, "/j")->all == std::vector{first_in(9)});
   CHECK(read_skips(after, "/j")->unrecorded == std::vector{first_in(9)});
-  REQUIRE(append_skip(disk, "/j", first_in(9), {first_in(9)}, 0, small_journal));
+  append_skip(disk, first_in(9));
   CHECK(read_skips(disk, "/j")->all == std::vector{first_in(9)});
   CHECK(read_skips(disk, "/j")->unrecorded.empty());
 }
@@ -71,8 +84,7 @@ TEST_CASE("skipping a message is rejected on a cluster member's journal") {
   MemoryDisk disk;
   REQUIRE(recover(disk, {.directory = "/m", .replica_id = 2, .cluster = true, .seed = 1}));
   const MemoryDisk before = disk.copy();
-  check_error(append_skip(disk, "/m", first_in(1), {first_in(1)}, 0, small_journal), ErrorCode::usage,
-              "member 2 of a cluster");
+  check_error(skip_offline(disk, "/m", first_in(1), {first_in(1)}), ErrorCode::usage, "member 2 of a cluster");
   CHECK(disk.has_files_of(before));
 }
 
@@ -81,7 +93,7 @@ TEST_CASE("inspection reports and recovery corrects a hard state that does not r
   const auto history = write_ten_batches(disk);
   const auto bytes = disk.bytes("/j/hardstate");
   const std::vector<std::byte> older(bytes.begin(), bytes.end());
-  REQUIRE(append_skip(disk, "/j", first_in(9), {first_in(9)}, 0, small_journal));
+  append_skip(disk, first_in(9));
   CHECK(inspect_journal(disk, "/j", InspectDepth::blocks)->findings.empty());
   disk.put("/j/hardstate", older);
   CHECK(read_skips(disk, "/j").value().all.empty());
@@ -102,21 +114,21 @@ TEST_CASE("a missing or already skipped message cannot be skipped") {
   write_ten_batches(disk);
   const MemoryDisk before = disk.copy();
   for (const std::uint64_t batch : {0U, 11U, 1000U}) {
-    CHECK(must_fail(append_skip(disk, "/j", first_in(batch), {first_in(batch)}, 0, small_journal))
+    CHECK(must_fail(skip_offline(disk, "/j", first_in(batch), {first_in(batch)}))
               .message.contains("does not contain batch"));
   }
   CHECK(disk.has_files_of(before));
-  REQUIRE(append_skip(disk, "/j", first_in(5), {first_in(5)}, 0, small_journal));
-  CHECK(append_skip(disk, "/j", first_in(5), {first_in(5)}, 0, small_journal).error().message.find("already skipped") !=
+  REQUIRE(skip_offline(disk, "/j", first_in(5), {first_in(5)}));
+  CHECK(skip_offline(disk, "/j", first_in(5), {first_in(5)}).error().message.find("already skipped") !=
         std::string::npos);
-  CHECK_FALSE(append_skip(disk, "/nowhere", first_in(5), {first_in(5)}, 0, small_journal));
+  CHECK_FALSE(skip_offline(disk, "/nowhere", first_in(5), {first_in(5)}));
 }
 
 TEST_CASE("a message that did not crash the node cannot be skipped") {
   MemoryDisk disk;
   write_ten_batches(disk);
-  check_error(append_skip(disk, "/j", first_in(5), {}, 0, small_journal), ErrorCode::usage);
-  const auto another = must_fail(append_skip(disk, "/j", first_in(6), {first_in(5)}, 0, small_journal));
+  check_error(skip_offline(disk, "/j", first_in(5), {}), ErrorCode::usage);
+  const auto another = must_fail(skip_offline(disk, "/j", first_in(6), {first_in(5)}));
   CHECK(another.message.find("the node crashed twice on 5.0.1") != std::string::npos);
   CHECK(read_skips(disk, "/j")->all.empty());
 }
@@ -132,17 +144,15 @@ TEST_CASE("an executed message cannot be skipped") {
     entry.last_seq = 12;
     REQUIRE(log.append(entry));
   }
-  CHECK(append_skip(disk, "/j", first_in(6), {first_in(6)}, 0, small_journal).error().message.find("was executed") !=
-        std::string::npos);
-  CHECK(append_skip(disk, "/j", first_in(7), {first_in(7)}, 0, small_journal));
+  CHECK(skip_offline(disk, "/j", first_in(6), {first_in(6)}).error().message.find("was executed") != std::string::npos);
+  CHECK(skip_offline(disk, "/j", first_in(7), {first_in(7)}));
 }
 
 TEST_CASE("skipping a message is rejected if the state hash log is missing") {
   MemoryDisk disk;
   write_ten_batches(disk);
   REQUIRE(disk.remove("/j/hashlog"));
-  check_error(append_skip(disk, "/j", first_in(5), {first_in(5)}, 0, small_journal), ErrorCode::incomplete,
-              "start the node once");
+  check_error(skip_offline(disk, "/j", first_in(5), {first_in(5)}), ErrorCode::incomplete, "start the node once");
 }
 
 TEST_CASE("skipping a message is rejected until the torn tail of the state hash log is truncated") {
@@ -153,10 +163,10 @@ TEST_CASE("skipping a message is rejected until the torn tail of the state hash 
   std::vector<std::byte> log(valid.begin(), valid.end());
   log.insert(log.end(), corruption.begin(), corruption.end());
   disk.put("/j/hashlog", log);
-  check_error(append_skip(disk, "/j", first_in(5), {first_in(5)}, 0, small_journal), ErrorCode::incomplete);
+  check_error(skip_offline(disk, "/j", first_in(5), {first_in(5)}), ErrorCode::incomplete);
   const auto identity = load_hard_state(disk, "/j").value();
   CHECK(HashLog::open(disk, "/j", identity.cluster_id, identity.replica_id, 10)->torn_bytes() == sizeof(HashEntry));
-  CHECK(append_skip(disk, "/j", first_in(5), {first_in(5)}, 0, small_journal));
+  CHECK(skip_offline(disk, "/j", first_in(5), {first_in(5)}));
 }
 
 TEST_CASE("a message covered by a snapshot cannot be skipped, even with an empty hash log") {
@@ -169,27 +179,21 @@ TEST_CASE("a message covered by a snapshot cannot be skipped, even with an empty
     state.snapshot_chain = history[4].chain;
     REQUIRE(recovered.hard_state.store(state));
   }
-  CHECK(must_fail(append_skip(disk, "/j", first_in(5), {first_in(5)}, 0, small_journal))
-            .message.contains("was executed"));
-  CHECK(append_skip(disk, "/j", first_in(6), {first_in(6)}, 0, small_journal));
+  CHECK(must_fail(skip_offline(disk, "/j", first_in(5), {first_in(5)})).message.contains("was executed"));
+  CHECK(skip_offline(disk, "/j", first_in(6), {first_in(6)}));
 }
 
-TEST_CASE("after a power cut, a message counts as skipped exactly if the record that skips it reached the journal") {
+TEST_CASE("after a power cut, a skip that the command has reported is in effect") {
   for (std::uint64_t step = 1;; ++step) {
     MemoryDisk disk(step);
     const auto history = write_ten_batches(disk);
     const std::uint64_t before = disk.operations();
     disk.fail_at(step, MemoryDisk::Fault::power_cut, 0);
-    const bool done = append_skip(disk, "/j", first_in(4), {first_in(4)}, 0, small_journal).has_value();
+    const bool done = skip_offline(disk, "/j", first_in(4), {first_in(4)}).has_value();
     MemoryDisk after = disk.after_power_cut(step);
     const auto skips = must(read_skips(after, "/j")).all;
     CHECK(skips.size() <= 1);
     if (done) CHECK(skips == std::vector{first_in(4)});
-    std::uint64_t found = 0;
-    auto reader = JournalReader::open(after, "/j", 11);
-    if (reader)
-      while (const auto batch = reader->next().value()) found += batch->header->record_count;
-    CHECK(found == skips.size());
     if (step > disk.operations() - before) break;
   }
 }

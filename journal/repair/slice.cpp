@@ -18,7 +18,7 @@ namespace lockstep {
 namespace {
 
 constexpr std::uint64_t slice_segment_bytes = 64 << 20;
-/// The copied journal has no Raft terms or vote, so it must not carry a cluster member's id.
+/// The copied journal has one Raft term and no vote, so it must not carry a cluster member's id.
 constexpr std::uint64_t standalone_replica_id = 0;
 
 class SliceWriter {
@@ -145,7 +145,9 @@ Result<void> SliceWriter::write_batches() {
     const bool full = segment_ != nullptr && segment_->remaining_bytes() < block_total_bytes(header.payload_bytes);
     if (full || (header.schema_id != schema_id_ && !is_quiet(*batch))) LOCKSTEP_TRY(end_segment());
     if (segment_ == nullptr) LOCKSTEP_TRY(begin_segment(header.schema_id));
-    LOCKSTEP_TRY(segment_->add(batch_block(header), batch->payload));
+    BlockHeader block = batch_block(header);
+    block.term = 1;
+    LOCKSTEP_TRY(segment_->add(block, batch->payload));
     if (is_skip(*batch)) has_skips_ = true;
     if (is_only(*batch, RecordKind::activate)) activation_index_ = header.index;
     position_ = position_after(header);
@@ -186,7 +188,7 @@ Result<void> SliceWriter::write_hard_state() {
   HardState state;
   state.cluster_id = source.cluster_id;
   state.replica_id = standalone_replica_id;
-  state.flags = source.flags;
+  state.flags = source.flags & ~hard_state_is_member;
   if (has_skips_) state.flags |= hard_state_has_skips;
   state.last_build = source.last_build;
   state.activation_index = activation_index_;

@@ -147,8 +147,8 @@ Result<bool> SnapshotWriter::verify() {
   return verifier_->step();
 }
 
-Result<void> SnapshotWriter::publish(const std::string& name) {
-  const std::string path = directory_ + "/" + (name.empty() ? snapshot_name(index_) : name);
+Result<void> SnapshotWriter::publish() {
+  const std::string path = directory_ + "/" + snapshot_name(index_);
   verifier_.reset();
   file_.close();
   LOCKSTEP_TRY(disk_->rename(temporary_path(), path));

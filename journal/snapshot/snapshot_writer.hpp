@@ -45,8 +45,8 @@ class SnapshotWriter {
   [[nodiscard]] Result<void> seal(SnapshotHeader header, std::span<const std::byte> manifest = {});
   /// Reads back up to 1 MiB. Returns true once the whole file is verified.
   [[nodiscard]] Result<bool> verify();
-  /// Durably renames the file to `name`, by default snapshot_name().
-  [[nodiscard]] Result<void> publish(const std::string& name = {});
+  /// Durably renames the file to snapshot_name().
+  [[nodiscard]] Result<void> publish();
 
   /// Returns the snapshot's digest. It is valid once seal() has completed the file.
   [[nodiscard]] const Digest& digest() const { return digest_; }

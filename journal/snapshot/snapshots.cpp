@@ -69,13 +69,13 @@ Result<SnapshotReader> open_verified(Disk& disk, const std::string& path) {
   return SnapshotReader::open(disk, path);
 }
 
-/// On a cluster member, avoids snapshots whose state hash no quorum has confirmed, because their state could differ
-/// from the other members'. Drops them from `snapshots` if the journal can be replayed from batch 1. Otherwise moves
-/// them to the end, as a last resort.
-void put_unconfirmed_last(Disk& disk, const std::string& directory, bool has_first_batch,
+/// Avoids the snapshots that the hard state does not list. On a member, no quorum has confirmed their state hash, so
+/// their state could differ from the other members'. Drops them from `snapshots` if the journal can be replayed from
+/// batch 1. Otherwise moves them to the end, as a last resort.
+void put_unconfirmed_last(Disk& disk, const std::string& directory, bool has_first_batch, SnapshotUse use,
                           std::vector<std::uint64_t>& snapshots) {
   const auto state = load_hard_state(disk, directory);
-  if (!state || state->replica_id == 0) return;
+  if (!state || (!state->is_member() && use != SnapshotUse::startup)) return;
   const auto named =
       std::ranges::find_if(snapshots, [&](std::uint64_t index) { return index <= state->snapshot_index; });
   const auto unnamed = std::rotate(snapshots.begin(), named, snapshots.end());
@@ -154,14 +154,15 @@ Result<std::vector<std::uint64_t>> segments_after_snapshot(Disk& disk, const std
                           directory, snapshot.index + 1));
 }
 
-Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory, std::uint64_t last_index) {
+Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory, std::uint64_t last_index,
+                                       SnapshotUse use) {
   const auto whole = LOCKSTEP_TRY(begins_at_first_batch(disk, directory));
   SnapshotChoice choice;
   auto found = LOCKSTEP_TRY(list_snapshots(disk, directory));
   const auto later = std::ranges::rotate(found, std::ranges::lower_bound(found, last_index, std::greater{}));
   std::ranges::reverse(later);
   if (whole) found.erase(later.begin(), later.end());
-  put_unconfirmed_last(disk, directory, whole, found);
+  put_unconfirmed_last(disk, directory, whole, use, found);
   for (const std::uint64_t index : found) {
     const std::string path = directory + "/" + snapshot_name(index);
     auto reader = open_verified(disk, path);

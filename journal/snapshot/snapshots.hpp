@@ -39,10 +39,12 @@ struct SnapshotChoice {
 [[nodiscard]] Result<std::vector<std::uint64_t>> segments_after_snapshot(Disk& disk, const std::string& directory,
                                                                          const SnapshotHeader& snapshot);
 
+enum class SnapshotUse { startup, inspection };
 /// Selects the newest usable snapshot at or before batch `last_index`. If there is none, selects a replay from batch 1
-/// or, if the journal was pruned, the oldest snapshot after `last_index`. On a cluster member, snapshots not yet
-/// recorded in the hard state are tried last. Call after recover().
+/// or, if the journal was pruned, the oldest snapshot after `last_index`. At startup, and always on a cluster member,
+/// snapshots that the hard state does not list are tried last. Call after recover().
 [[nodiscard]] Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory,
-                                                     std::uint64_t last_index = UINT64_MAX);
+                                                     std::uint64_t last_index = UINT64_MAX,
+                                                     SnapshotUse use = SnapshotUse::inspection);
 
 }  // namespace lockstep

@@ -42,6 +42,7 @@ HardState JournalMaintenance::next_state(std::uint64_t newest_segment_id, std::u
     if (pending_mark_->base.index != 0) put_log_base(pending_mark_->base, next);
   }
   next.acknowledged = acknowledged_;
+  next.boot_clock = boot_clock_;
   if (pending_vote_) next.term = pending_vote_->term, next.voted_for = pending_vote_->voted_for;
   if (truncate_flag_pending_) next.flags |= hard_state_has_truncates;
   if (normal_state_pending_) next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;

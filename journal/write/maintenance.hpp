@@ -30,7 +30,7 @@ struct SnapshotMark {
   /// Last batch included in the previous snapshot, which is kept as a fallback; 0 if there is none. Equals `index` if
   /// the disk has no space to keep the previous snapshot.
   std::uint64_t previous_index = 0;
-  LogBase base = {};  ///< Raft metadata that must survive pruning. Unused on a standalone node.
+  LogBase base = {};  ///< Raft metadata that must survive pruning.
 };
 
 /// The starting point of a segment that has not been pruned.
@@ -62,6 +62,7 @@ class JournalMaintenance {
     acknowledged_ = indexes;
     acknowledged_pending_ = acknowledged_pending_ || is_urgent;
   }
+  void set_boot_clock(const BootClock& clock) { boot_clock_ = clock; }
   void request_normal_state() { normal_state_pending_ = true; }
   void request_vote(std::uint64_t term, std::uint64_t voted_for) { pending_vote_ = Vote{term, voted_for}; }
   [[nodiscard]] bool due(std::uint64_t durable_index) const;
@@ -97,6 +98,7 @@ class JournalMaintenance {
   std::optional<std::uint64_t> keep_from_index_;
   std::optional<Vote> pending_vote_;
   AcknowledgedIndexes acknowledged_ = state_.acknowledged;
+  BootClock boot_clock_ = state_.boot_clock;
   bool acknowledged_pending_ = false;
   bool normal_state_pending_ = false;
   bool truncate_flag_pending_ = false;

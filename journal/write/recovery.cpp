@@ -82,9 +82,9 @@ Result<void> Recovery::check_identity() const {
     return fail(ErrorCode::incompatible,
                 fmt::format("{} belongs to cluster {}, not {}; check the data directory path", options_.directory,
                             state.cluster_id.hex(), options_.cluster_id->hex()));
-  if (options_.replica_id && *options_.replica_id != state.replica_id)
+  if (options_.replica_id && *options_.replica_id != state.replica_id && *options_.replica_id != state.node_id())
     return fail(ErrorCode::incompatible, fmt::format("{} belongs to replica {}, not {}; check the data directory path",
-                                                     options_.directory, state.replica_id, *options_.replica_id));
+                                                     options_.directory, state.node_id(), *options_.replica_id));
   return {};
 }
 
@@ -411,6 +411,7 @@ Result<void> initialise(Disk& disk, const RecoveryOptions& options, const Journa
   HardState first;
   first.cluster_id = options.cluster_id.value_or(xxh3_128(object_bytes(seed), 1));
   first.replica_id = options.replica_id.value_or(0);
+  if (options.cluster || first.replica_id != 0) first.flags = hard_state_is_member;
   if (options.joins) {
     first.recovery_state = RecoveryState::recovering, first.recovery_target_index = unknown_recovery_target;
     // Start the restart counter (incarnation) at a random value. Otherwise the new member's client connections could be

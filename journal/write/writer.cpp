@@ -19,6 +19,7 @@ constexpr std::uint64_t sync_token = max_inflight_limit;
 constexpr std::uint64_t preallocation_token = max_inflight_limit + 1;
 constexpr std::uint64_t maintenance_token = max_inflight_limit + 2;
 constexpr std::uint64_t packing_token = max_inflight_limit + 3;
+constexpr std::uint64_t task_token = max_inflight_limit + 4;
 
 std::string reason_of(std::int64_t result, std::uint32_t expected) {
   if (result >= 0) return fmt::format("only {} of {} bytes were written", result, expected);
@@ -272,6 +273,7 @@ int JournalWriter::poll(std::int64_t now_ns) {
   done += start_maintenance();
   done += preallocate_segment(now_ns);
   done += start_packing();
+  if (!tasks_.empty()) done += advance_tasks();
   pace_background_tasks();
   return done;
 }
@@ -285,6 +287,24 @@ int JournalWriter::start_packing() {
         return {};
       },
       packing_token);
+  return 1;
+}
+
+void JournalWriter::run_in_background(std::function<void()> work, std::function<void()> done) {
+  tasks_.push_back({std::move(work), std::move(done)});
+  if (tasks_.size() == 1 && !failure_) advance_tasks();
+}
+
+int JournalWriter::advance_tasks() {
+  if (closing_ || first_task_ == FirstTask::running) return 0;
+  if (std::exchange(first_task_, FirstTask::waiting) == FirstTask::finished) {
+    tasks_.front().done();
+    tasks_.pop_front();
+    if (tasks_.empty()) return 1;
+  }
+  first_task_ = FirstTask::running;
+  ++outstanding_;
+  disk_->submit_background([task = &tasks_.front()](Disk&) { return task->work(), Result<void>{}; }, task_token);
   return 1;
 }
 
@@ -311,6 +331,8 @@ int JournalWriter::reap(std::int64_t now_ns) {
       finish_preallocation(now_ns);
     } else if (completion.token == packing_token) {
       packing_.finish();
+    } else if (completion.token == task_token) {
+      first_task_ = FirstTask::finished;
     } else {
       finish_maintenance();
     }

@@ -14,6 +14,7 @@
 /// boundaries. The writer never reads a clock.
 
 #include <algorithm>
+#include <deque>
 #include <functional>
 #include <memory>
 #include <optional>
@@ -65,7 +66,7 @@ class JournalWriter {
   [[nodiscard]] bool can_append() const;
   /// Appends the next batch. It must follow the previous batch, match schema_id(), and use a 4096-aligned buffer padded
   /// by pad_for_journal(). Header and payload must stay valid and unchanged until durable_index() reaches the batch. A
-  /// payload digest mismatch sets failure(). `term` is the Raft term (0 if standalone); the chain hash excludes it.
+  /// payload digest mismatch sets failure(). `term` is the Raft term; the chain hash excludes it.
   void append(const BatchView& batch, std::uint64_t term = 0);
 
   /// Advances the Raft commit index. Later blocks record it, and batches up to it cannot be truncated.
@@ -118,9 +119,17 @@ class JournalWriter {
   void store_acknowledged(const AcknowledgedIndexes& indexes, bool is_urgent) {
     maintenance_.request_acknowledged(indexes, is_urgent);
   }
+  /// Saves `clock` with the next hard state update.
+  void store_boot_clock(const BootClock& clock) { maintenance_.set_boot_clock(clock); }
   /// Resets the hard state's recovery_state to normal, in the background. Call only after the leader has confirmed that
   /// this member holds every batch it may have acknowledged.
   void end_recovering() { maintenance_.request_normal_state(); }
+  /// Runs `work`, which may block, on a background thread. A later poll() calls `done`, unless the writer has failed or
+  /// is closing. Tasks run one at a time, in order.
+  void run_in_background(std::function<void()> work, std::function<void()> done);
+  /// Returns the number of tasks from run_in_background() that have not finished.
+  [[nodiscard]] std::size_t queued_tasks() const { return tasks_.size(); }
+
   /// Returns the index of the oldest batch that was not pruned. If the journal is empty, returns the next index.
   [[nodiscard]] std::uint64_t first_index() const { return maintenance_.first_index(); }
 
@@ -145,6 +154,10 @@ class JournalWriter {
     Digest chain;
     bool written = false;
     WriteMode mode = WriteMode::plain;
+  };
+  struct Task {
+    std::function<void()> work;
+    std::function<void()> done;
   };
   struct Segment {
     FileId file = FileId::none;
@@ -190,6 +203,7 @@ class JournalWriter {
   void begin_sync(std::uint64_t last_block);
   int roll();
   int start_packing();
+  int advance_tasks();
   void pace_background_tasks();
   [[nodiscard]] std::size_t wanted_segments() const;
   [[nodiscard]] bool needs_segment() const;
@@ -266,6 +280,8 @@ class JournalWriter {
   std::uint64_t reserved_bytes_ = 0;
   std::uint64_t verified_index_ = 0;
 
+  std::deque<Task> tasks_;
+  enum class FirstTask { waiting, running, finished } first_task_ = FirstTask::waiting;
   std::optional<Error> failure_;
   std::optional<Error> out_of_space_;
   JournalCounters counters_;

@@ -85,11 +85,11 @@ Result<void> Replayer::load(std::uint64_t batch) {
   start_ = position_ = Position::after(read_);
   reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk, path, read_.index + 1)));
   // Avoid scanning the whole journal for skip records (an operator's orders to skip a message) if possible. A
-  // standalone node sets a flag in its hard state before it appends one, and that flag can be trusted if the hard state
-  // is as new as the journal.
+  // standalone node has a `skip-*` file or a flag in its hard state for each, if that hard state is as new as the
+  // journal.
   const HardState& state = reader_->hard_state();
   const bool is_current =
-      state.replica_id == 0 && state.durable_index >= directory_.last().batch && directory_.releases().size() == 1;
+      !state.is_member() && state.durable_index >= directory_.last().batch && directory_.releases().size() == 1;
   auto skips = LOCKSTEP_TRY(read_skips(disk, path, options_.scan_for_skips && !is_current));
   std::erase(skips.all, options_.unskip);
   execution_ = LOCKSTEP_TRY(from.execution(application_, genesis_,

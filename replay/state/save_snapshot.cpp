@@ -23,7 +23,7 @@ Result<void> save_shard(const Shard& shard, const SavedTables& tables, SnapshotW
 }  // namespace
 
 Result<void> save_shards(Disk& disk, const std::string& to, std::span<const std::unique_ptr<Executor>> executors,
-                         const SnapshotHeader& header, const Application& application, const std::string& name) {
+                         const SnapshotHeader& header, const Application& application) {
   auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, to, header.index));
   std::vector<std::vector<SavedTables>> saved;
   for (const auto& executor : executors) saved.push_back(executor->save_tables());
@@ -33,7 +33,7 @@ Result<void> save_shards(Disk& disk, const std::string& to, std::span<const std:
   }
   LOCKSTEP_TRY(writer.seal(header, application.schema()));
   for (bool verified = false; !verified;) verified = LOCKSTEP_TRY(writer.verify());
-  return writer.publish(name);
+  return writer.publish();
 }
 
 Result<void> save_snapshot(Replayer& replayer, const std::string& to) {

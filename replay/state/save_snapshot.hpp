@@ -8,11 +8,9 @@
 namespace lockstep {
 
 /// Writes all shards of an idle node, in order, as a snapshot in the existing directory `to`.
-/// The default file name is snapshot_name().
 [[nodiscard]] Result<void> save_shards(Disk& disk, const std::string& to,
                                        std::span<const std::unique_ptr<Executor>> executors,
-                                       const SnapshotHeader& header, const Application& application,
-                                       const std::string& name = {});
+                                       const SnapshotHeader& header, const Application& application);
 
 /// Writes the state of `replayer`, which must be at the end of a batch, as a snapshot in the existing directory `to`.
 [[nodiscard]] Result<void> save_snapshot(Replayer& replayer, const std::string& to);

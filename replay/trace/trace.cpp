@@ -144,7 +144,9 @@ const char* why_no_handler(RecordKind kind) {
     case RecordKind::skip:
       return "is an operator's instruction to skip a handler call";
     case RecordKind::barrier:
-      return "is a no-op, such as the first record of a leader's term";
+      return "is the no-op that starts a leader's term";
+    case RecordKind::checkpoint:
+      return "is a checkpoint, at which the state is hashed";
     case RecordKind::freeze:
     case RecordKind::activate:
     case RecordKind::abandon:

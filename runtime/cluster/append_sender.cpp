@@ -15,7 +15,7 @@ using consensus::AppendRequest;
 using consensus::Index;
 using consensus::NodeId;
 
-/// The journal bytes that one poll reads for one peer. Even a slow disk reads them well within an election timeout.
+/// The most that one poll sends to one peer, and that one background task reads for it.
 constexpr std::uint64_t step_bytes = 1U << 20U;
 /// A request takes no more batches once it has this size. A follower hears from its leader only when a whole request
 /// has arrived, which takes long on a slow link.
@@ -31,13 +31,13 @@ void AppendSender::send(const consensus::Message& message) {
                                                       found != streams_.end() &&
                                                       is_current(found->first, found->second))
     advance(found->first, found->second, /*flushes_commit_index=*/true);
-  parts_.peers.send(message, *this);
+  context_.peers.send(message, *this);
 }
 
 void AppendSender::take_request(NodeId peer, const AppendRequest& request) {
-  const std::optional<io::ConnectionId> connection = parts_.peers.connection_to(peer);
+  const std::optional<io::ConnectionId> connection = context_.peers.connection_to(peer);
   if (!connection) return;
-  const std::uint64_t now_ms = parts_.state.now_ms();
+  const std::uint64_t now_ms = context_.state.now_ms();
   Stream& stream = streams_[peer];
   const bool is_same_link = stream.connection == *connection && stream.term == request.term;
   // The engine names an index after the stream's last batch if it has decided to send a snapshot. A request at the
@@ -57,7 +57,7 @@ void AppendSender::take_request(NodeId peer, const AppendRequest& request) {
   stream.commit_index = std::max(stream.commit_index, request.commit_index);
   stream.is_requested = true;
   stream.requested_ms = now_ms;
-  stream.has_read_failed = false;
+  stream.journal->has_failed = false;
 }
 
 void AppendSender::on_reply(NodeId peer, const consensus::AppendReply& reply) {
@@ -66,18 +66,18 @@ void AppendSender::on_reply(NodeId peer, const consensus::AppendReply& reply) {
   Stream& stream = found->second;
   // Replies arrive in order, so none of the previous stream follows the acknowledgement of a batch in this one.
   if (reply.rejected_index == stream.start || match_index_of(peer) > stream.start ||
-      parts_.state.now_ms() >= stream.ambiguous_until_ms)
+      context_.state.now_ms() >= stream.ambiguous_until_ms)
     stream.is_rejected = true;
 }
 
 Index AppendSender::match_index_of(NodeId peer) const {
-  return parts_.engine.progress(peer).value_or(consensus::PeerProgress{}).match_index;
+  return context_.engine.progress(peer).value_or(consensus::PeerProgress{}).match_index;
 }
 
 bool AppendSender::is_current(NodeId peer, const Stream& stream) const {
-  const consensus::Status& status = parts_.engine.status();
+  const consensus::Status& status = context_.engine.status();
   return status.role == consensus::Role::leader && status.term == stream.term &&
-         parts_.peers.connection_to(peer) == stream.connection;
+         context_.peers.connection_to(peer) == stream.connection;
 }
 
 int AppendSender::poll(Index log_end) {
@@ -94,21 +94,17 @@ bool AppendSender::has_sent_commit_index(Index index) const {
 }
 
 int AppendSender::advance(NodeId peer, Stream& stream, bool flushes_commit_index) {
-  const std::uint64_t now_ms = parts_.state.now_ms();
+  const std::uint64_t now_ms = context_.state.now_ms();
   // The engine stops making requests for a peer that is to get no more of the log, such as a former member.
   if (stream.is_rejected || (!stream.is_requested && now_ms > stream.requested_ms + election_ms_)) return 0;
   const Index match_index = match_index_of(peer);
   for (auto& sent = stream.unacknowledged; !sent.empty() && sent.front().last_index <= match_index; sent.pop_front())
     stream.unacknowledged_bytes -= sent.front().bytes;
   int done = 0;
-  if (stream.is_seeking) {
-    stream.is_seeking = !stream.reader->pass(step_bytes).value_or(true);
-    ++done;
-  }
   for (std::uint64_t bytes = 0; stream.unacknowledged_bytes < window_bytes; ++done) {
     const Index end = sendable_end(stream, match_index);
     if (stream.last_index >= end) break;
-    const consensus::Entry* const next = parts_.engine.entry(stream.last_index + 1);
+    const consensus::Entry* const next = context_.engine.entry(stream.last_index + 1);
     if (bytes >= step_bytes || next == nullptr || !find(stream, stream.last_index + 1, *next)) break;
     const std::uint64_t sent = send_request(peer, stream, end);
     if (sent == 0) break;
@@ -119,17 +115,17 @@ int AppendSender::advance(NodeId peer, Stream& stream, bool flushes_commit_index
       std::exchange(stream.is_requested, false) && (!stream.sent_ms || now_ms > *stream.sent_ms + election_ms_ / 30);
   if (needs_heartbeat || (flushes_commit_index && stream.sent_commit_index < stream.commit_index))
     send_request(peer, stream, stream.last_index);
-  return done + (stream.is_seeking ? 1 : 0);
+  return done;
 }
 
 /// Returns the index up to which the stream may send batches now.
 Index AppendSender::sendable_end(const Stream& stream, Index match_index) const {
-  const Index end = std::min(parts_.engine.status().last_index, log_end_);
+  const Index end = std::min(context_.engine.status().last_index, log_end_);
   // A peer that has rejected a stream may drop the next one too, so it gets one request until it acknowledges a batch.
   if (stream.ambiguous_until_ms != 0 && match_index <= stream.start && stream.last_index != stream.start) return 0;
   if (match_index >= stream.start) return std::min(end, match_index + window_batches);
   // A new leader does not wait a round trip before it sends its barrier, because clients wait for that to commit.
-  const consensus::Entry* const first = parts_.engine.entry(stream.start + 1);
+  const consensus::Entry* const first = context_.engine.entry(stream.start + 1);
   const bool is_barrier =
       first != nullptr && first->kind == consensus::EntryKind::barrier && first->term == stream.term;
   return std::min(end, stream.start + (is_barrier && stream.ambiguous_until_ms == 0 ? 1 : 0));
@@ -139,11 +135,11 @@ Index AppendSender::sendable_end(const Stream& stream, Index match_index) const 
 std::uint64_t AppendSender::send_request(NodeId peer, Stream& stream, Index end) {
   AppendRequest request{stream.term, stream.last_index, stream.last_term, stream.commit_index, {}};
   for (Index index = stream.last_index + 1; index <= end && request.entries.size() < max_request_batches; ++index)
-    request.entries.push_back(*parts_.engine.entry(index));
+    request.entries.push_back(*context_.engine.entry(index));
   encoding_ = &stream;
   encoded_bytes_ = 0;
-  parts_.peers.send({peer, std::move(request)}, *this);
-  stream.sent_ms = parts_.state.now_ms();
+  context_.peers.send({peer, std::move(request)}, *this);
+  stream.sent_ms = context_.state.now_ms();
   stream.sent_commit_index = stream.commit_index;
   if (encoded_bytes_ != 0) stream.unacknowledged.push_back({stream.last_index, encoded_bytes_});
   stream.unacknowledged_bytes += encoded_bytes_;
@@ -163,45 +159,59 @@ Result<BatchView> AppendSender::batch(Index index, const consensus::Entry& entry
   return *found;
 }
 
-/// Returns the batch of a Raft entry. The view is valid until the stream reads another batch.
+/// Returns the batch of a Raft entry. The view is valid until the stream asks for another batch.
 std::optional<BatchView> AppendSender::find(Stream& stream, Index index, const consensus::Entry& entry) {
-  if (stream.reader && stream.reader->next_index() + window_batches < index) stream.close_reader();
-  std::optional<BatchView> found = parts_.barriers.find(index);
-  const Index end = parts_.sequencer.end().index;
+  std::optional<BatchView> found = context_.barriers.find(index);
+  const Index end = context_.sequencer.end().index;
   // Use the in-memory copy only if its buffer still holds this batch. A newer batch may have overwritten it.
-  if (!found && index <= end && index + parts_.pool.slabs() > end + 1 && parts_.pool.header(index).index == index)
-    found = parts_.pool.view(index);
-  if (!found) {
-    if (stream.has_read_failed || index > parts_.pool.written().read()) return std::nullopt;
-    found = read(stream, index);
-    if (stream.is_seeking) return std::nullopt;
-    if (found && stream.reader->term() != entry.term) found.reset();
+  if (!found && index <= end && index + context_.pool.slabs() > end + 1 && context_.pool.header(index).index == index)
+    found = context_.pool.view(index);
+  if (!found) found = read(stream, index, entry.term);
+  const bool is_entry =
+      found && (entry.kind != consensus::EntryKind::batch || descriptor_of(*found->header) == entry.descriptor);
+  return is_entry ? found : std::nullopt;
+}
+
+/// Returns a batch that was read ahead. Otherwise starts reading at that batch, and returns nullopt.
+std::optional<BatchView> AppendSender::read(Stream& stream, Index index, consensus::Term term) {
+  ReadAhead& journal = *stream.journal;
+  const Index last = context_.pool.written().read();
+  if (journal.is_reading || journal.has_failed || index > last) return std::nullopt;
+  if (const auto& batches = journal.batches; !batches.empty() && index - batches[0].header.index < batches.size()) {
+    const ReadAhead::Batch& batch = batches[index - batches[0].header.index];
+    if (batch.term == term) return BatchView{&batch.header, batch.payload};
+    stream.journal = std::make_shared<ReadAhead>();
+    stream.journal->has_failed = true;
+    return std::nullopt;
   }
-  if (found && (entry.kind != consensus::EntryKind::batch || descriptor_of(*found->header) == entry.descriptor))
-    return found;
-  stream.close_reader();
-  stream.has_read_failed = true;
+  journal.is_reading = true;
+  context_.writer.run_in_background(
+      [this, ahead = stream.journal, index, last] { ahead->read(context_.disk, context_.directory, index, last); },
+      [this, ahead = stream.journal] {
+        ahead->is_reading = false;
+        ahead->has_failed = ahead->batches.empty();
+        if (const auto error = std::exchange(ahead->error, std::nullopt)) repair_.note_read_error(*error);
+      });
   return std::nullopt;
 }
 
-/// Returns nullopt while the reader is seeking, and if the journal cannot supply the batch.
-std::optional<BatchView> AppendSender::read(Stream& stream, Index index) {
-  if (!stream.reader) {
-    auto reader = JournalReader::begin(parts_.disk, parts_.directory, index);
-    if (!reader) return parts_.repair.note_read_error(reader.error()), std::nullopt;
-    stream.reader.emplace(std::move(*reader));
-    stream.is_seeking = !stream.reader->pass(step_bytes).value_or(true);
+void AppendSender::ReadAhead::read(Disk& disk, const std::string& directory, Index first, Index last) {
+  batches.clear();
+  if (!reader || reader->next_index() > first || reader->next_index() + window_batches < first) {
+    reader.reset();
+    auto opened = JournalReader::open(disk, directory, first);
+    if (!opened) return static_cast<void>(error = opened.error());
+    reader.emplace(std::move(*opened));
   }
-  // Skip the batches that were sent from memory since the last read.
-  for (std::uint64_t bytes = 0; !stream.is_seeking && stream.reader->next_index() <= index;) {
-    const auto next = stream.reader->next();
-    if (!next) parts_.repair.note_read_error(next.error());
-    stream.last_read = next.value_or(std::nullopt);
-    if (!stream.last_read) break;
-    bytes += block_total_bytes(stream.last_read->payload.size());
-    stream.is_seeking = bytes >= step_bytes && stream.last_read->header->index < index;
+  for (std::uint64_t bytes = 0; bytes < step_bytes && reader->next_index() <= last;) {
+    const auto next = reader->next();
+    if (!next) error = next.error();
+    if (!next || !*next || (*next)->header->index > first + batches.size()) return reader.reset();
+    const auto& [header, payload] = **next;
+    if (header->index < first + batches.size()) continue;  // The batch was sent from memory.
+    batches.push_back({*header, reader->term(), {payload.begin(), payload.end()}});
+    bytes += block_total_bytes(payload.size());
   }
-  return stream.last_read && stream.last_read->header->index == index ? stream.last_read : std::nullopt;
 }
 
 }  // namespace lockstep::cluster

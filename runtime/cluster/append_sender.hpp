@@ -9,8 +9,8 @@
 /// runs ahead of the acknowledgements by up to one window, which a follower queues until it has stored it. A rejection
 /// ends the stream, and the engine's next request starts another.
 ///
-/// Recent batches come from memory. Older ones come from the journal, through one reader per lagging peer. Reads are
-/// blocking. Runs on the replicator's thread.
+/// Recent batches come from memory. Older ones come from the journal, through one reader per lagging peer, which
+/// reads in the background. Runs on the replicator's thread.
 
 #include <cstdint>
 #include <deque>
@@ -18,15 +18,9 @@
 #include <optional>
 #include <string>
 
-#include "consensus/engine.hpp"
-#include "journal/disk/disk.hpp"
 #include "journal/read/reader.hpp"
-#include "runtime/cluster/barrier_queue.hpp"
+#include "runtime/cluster/context.hpp"
 #include "runtime/cluster/repair/repair_responder.hpp"
-#include "runtime/cluster/run_state.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
-#include "runtime/core/batch_pool.hpp"
-#include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::cluster {
 
@@ -38,25 +32,14 @@ class AppendSender final : private BatchSource {
   static constexpr std::uint64_t window_batches = 16'384;
   static constexpr std::size_t max_request_batches = 64;
 
-  struct Parts {
-    const consensus::Engine& engine;
-    BatchPool& pool;
-    const Sequencer& sequencer;
-    const BarrierQueue& barriers;
-    PeerMesh& peers;
-    Disk& disk;
-    const std::string& directory;
-    const RunState& state;
-    RepairResponder& repair;
-  };
-
-  AppendSender(const Parts& parts, std::uint64_t election_ms) : parts_(parts), election_ms_(election_ms) {}
+  AppendSender(Context& context, RepairResponder& repair, std::uint64_t election_ms)
+      : context_(context), repair_(repair), election_ms_(election_ms) {}
 
   /// Takes a message from the engine. An append request has its effect in the next poll(). Others are sent at once.
   void send(const consensus::Message& message);
   /// Call for each received reply, before the engine gets it.
   void on_reply(consensus::NodeId peer, const consensus::AppendReply& reply);
-  /// Sends the batches and heartbeats that are due. Reads at most about 1 MiB for each peer, so that Raft is not
+  /// Sends the batches and heartbeats that are due. Sends at most about 1 MiB to each peer, so that Raft is not
   /// stalled. `log_end` is the last batch that the pool or the journal holds as the engine's log has it. Returns a
   /// positive number if it did any work.
   int poll(consensus::Index log_end);
@@ -70,6 +53,21 @@ class AppendSender final : private BatchSource {
   struct SentRequest {
     consensus::Index last_index = 0;
     std::uint64_t bytes = 0;
+  };
+  /// Consecutive batches from the journal. Only the background task uses `reader`, and `batches` while it runs.
+  struct ReadAhead {
+    struct Batch {
+      BatchHeader header;
+      consensus::Term term = 0;
+      std::vector<std::byte> payload;
+    };
+    void read(Disk& disk, const std::string& directory, consensus::Index first, consensus::Index last);
+
+    std::optional<JournalReader> reader;
+    std::vector<Batch> batches;
+    std::optional<Error> error;
+    bool is_reading = false;
+    bool has_failed = false;  ///< Wait for the engine's next request before reading again.
   };
   struct Stream {
     io::ConnectionId connection{};
@@ -90,16 +88,7 @@ class AppendSender final : private BatchSource {
     std::deque<SentRequest> unacknowledged = {};
     std::uint64_t unacknowledged_bytes = 0;
 
-    std::optional<JournalReader> reader = {};
-    bool is_seeking = false;
-    bool has_read_failed = false;             ///< Wait for the engine's next request before reading again.
-    std::optional<BatchView> last_read = {};  ///< Points into `reader`.
-
-    void close_reader() {
-      reader.reset();
-      last_read.reset();
-      is_seeking = false;
-    }
+    std::shared_ptr<ReadAhead> journal = std::make_shared<ReadAhead>();
   };
 
   void take_request(consensus::NodeId peer, const consensus::AppendRequest& request);
@@ -110,9 +99,10 @@ class AppendSender final : private BatchSource {
   std::uint64_t send_request(consensus::NodeId peer, Stream& stream, consensus::Index end);
   [[nodiscard]] Result<BatchView> batch(consensus::Index index, const consensus::Entry& entry) override;
   [[nodiscard]] std::optional<BatchView> find(Stream& stream, consensus::Index index, const consensus::Entry& entry);
-  [[nodiscard]] std::optional<BatchView> read(Stream& stream, consensus::Index index);
+  [[nodiscard]] std::optional<BatchView> read(Stream& stream, consensus::Index index, consensus::Term term);
 
-  Parts parts_;
+  Context& context_;
+  RepairResponder& repair_;
   std::uint64_t election_ms_;
   std::map<consensus::NodeId, Stream> streams_;
   consensus::Index log_end_ = 0;

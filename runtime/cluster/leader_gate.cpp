@@ -11,47 +11,50 @@ namespace lockstep::cluster {
 /// Returns why this node may not accept writes, or null if it may. Being leader is not enough: a sole voter is elected
 /// even if it has stopped applying the log. The text completes the log line "this node stepped down ... because ...".
 const char* LeaderGate::find_obstacle() const {
-  const consensus::Status& status = parts_.engine.status();
-  if (parts_.divergence.is_fenced()) return "it is fenced";
-  if (parts_.state.is_log_only()) return "it has stopped applying the log";
-  if (parts_.state.has_ended()) return "it is stopping or restarting";
+  const consensus::Status& status = context_.engine.status();
+  if (divergence_.is_fenced()) return "it is fenced";
+  if (context_.state.is_log_only()) return "it has stopped applying the log";
+  if (context_.state.has_ended()) return "it is stopping or restarting";
   if (is_clock_off_) return "its clock disagrees with the majority";
   if (!clock_watch_.has_time()) return "it does not know the cluster time";
   if (status.transferring_to != 0) return "it is transferring leadership";
   if (status.role != consensus::Role::leader)
     return status.term != led_term_ ? "a new term has begun"
                                     : "no quorum replied within [cluster] election_ms, or it is no longer a voter";
+  // A standalone node has executed its whole log, so it can answer queries even if a full disk holds up its barrier.
+  if (context_.is_standalone && context_.sequencer.end().index >= status.last_index) return nullptr;
   return status.settled ? nullptr : "it has not yet applied a log entry from the current term";
 }
 
 void LeaderGate::update_candidacy() {
   const bool may_lead =
-      !is_clock_off_ && !parts_.divergence.is_fenced() && !parts_.state.is_log_only() && !parts_.losses.may_be_erased();
-  if (std::exchange(may_lead_, may_lead) != may_lead) parts_.engine.may_lead(may_lead);
+      !is_clock_off_ && !divergence_.is_fenced() && !context_.state.is_log_only() && !losses_.may_be_erased();
+  if (std::exchange(may_lead_, may_lead) != may_lead) context_.engine.may_lead(may_lead);
 }
 
 void LeaderGate::update() {
   update_candidacy();
-  const consensus::Status& status = parts_.engine.status();
+  const consensus::Status& status = context_.engine.status();
   const char* const obstacle = find_obstacle();
   const bool may_sequence = obstacle == nullptr;
-  Leadership& leadership = parts_.leadership;
+  Leadership& leadership = context_.leadership;
   if (leadership.leader.load(std::memory_order_relaxed) != status.leader)
     leadership.leader.store(status.leader, std::memory_order_relaxed);
   if (leadership.sequencing.load(std::memory_order_relaxed) == may_sequence) return;
-  const std::uint64_t batch = parts_.sequencer.end().index;
+  const std::uint64_t batch = context_.sequencer.end().index;
+  const LogLevel level = context_.is_standalone ? LogLevel::debug : LogLevel::info;
   if (may_sequence)
-    log(LogLevel::info, "cluster", "this node is the leader in term {}, after batch {}", status.term, batch);
+    log(level, "cluster", "this node is the leader in term {}, after batch {}", status.term, batch);
   else
-    log(LogLevel::info, "cluster", "this node stepped down in term {}, after batch {}, because {}", status.term, batch,
+    log(level, "cluster", "this node stepped down in term {}, after batch {}, because {}", status.term, batch,
         obstacle);
   led_term_ = status.term;
-  parts_.sequencer.set_sequencing(may_sequence);
+  context_.sequencer.set_sequencing(may_sequence);
   ++changes_;
   if (may_sequence)
     leadership.sequencing.store(true, std::memory_order_relaxed);
   else
-    parts_.sequencer.set_step_downs(leadership.step_down());
+    context_.sequencer.set_step_downs(leadership.step_down());
 }
 
 void LeaderGate::watch_clock(const Now& now) {
@@ -61,12 +64,13 @@ void LeaderGate::watch_clock(const Now& now) {
   const bool has_time = clock_watch_.has_time();
   if (now.steady_ns - clock_requested_ns_ >= (has_time ? ClusterClock::check_interval_ns : startup_interval_ns)) {
     clock_requested_ns_ = now.steady_ns;
-    for (const consensus::NodeId peer : parts_.peers.connected())
-      parts_.peers.send(peer, PeerFrameKind::clock, object_bytes(clock_watch_.request()));
-  } else if (has_time || parts_.engine.status().role != consensus::Role::leader) {
+    for (const consensus::NodeId peer : context_.peers.connected())
+      context_.peers.send(peer, PeerFrameKind::clock, object_bytes(clock_watch_.request()));
+  } else if (has_time || context_.engine.status().role != consensus::Role::leader) {
     return;
   }
-  clock_watch_.check(parts_.engine.membership(), parts_.engine.status().leader, parts_.sequencer.end().time_ns);
+  clock_watch_.check(context_.engine.membership(), context_.engine.status().leader, context_.sequencer.end().time_ns);
+  if (clock_watch_.has_time()) context_.writer.store_boot_clock(context_.clock.boot_clock());
   const std::int64_t ahead_ns = clock_watch_.skew_ns();
   if (is_clock_off_ != (ahead_ns != 0)) {
     is_clock_off_ = ahead_ns != 0;
@@ -78,26 +82,26 @@ void LeaderGate::watch_clock(const Now& now) {
     else
       log(LogLevel::info, "cluster", "this node's clock agrees with the majority again");
   }
-  const consensus::Status& status = parts_.engine.status();
-  if (is_clock_off_ && status.role == consensus::Role::leader && status.transferring_to == 0) parts_.transfer.request();
+  const consensus::Status& status = context_.engine.status();
+  if (is_clock_off_ && status.role == consensus::Role::leader && status.transferring_to == 0) transfer_.request();
 }
 
 void LeaderGate::on_clock(consensus::NodeId peer, const ClockBody& clock) {
   if (const auto reply = clock_watch_.receive(peer, clock))
-    parts_.peers.send(peer, PeerFrameKind::clock, object_bytes(*reply));
+    context_.peers.send(peer, PeerFrameKind::clock, object_bytes(*reply));
 }
 
 int LeaderGate::poll_read_index(const Now& now) {
-  return read_index_.work(now.steady_ns, parts_.engine.status(), parts_.engine.membership(),
-                          parts_.pool.executed_by_all(), [this](consensus::NodeId voter, const TermBody& question) {
-                            parts_.peers.send(voter, PeerFrameKind::term_question, object_bytes(question));
+  return read_index_.work(now.steady_ns, context_.engine.status(), context_.engine.membership(),
+                          context_.pool.executed_by_all(), [this](consensus::NodeId voter, const TermBody& question) {
+                            context_.peers.send(voter, PeerFrameKind::term_question, object_bytes(question));
                           });
 }
 
 /// Answers the leader's ReadIndex leadership check, but only if this node is in the same term as the leader.
 void LeaderGate::on_term_question(consensus::NodeId peer, const TermBody& question) {
-  if (parts_.state.is_working() && parts_.engine.status().term == question.term)
-    parts_.peers.send(peer, PeerFrameKind::term_reply, object_bytes(question));
+  if (context_.state.is_working() && context_.engine.status().term == question.term)
+    context_.peers.send(peer, PeerFrameKind::term_reply, object_bytes(question));
 }
 
 void LeaderGate::on_term_reply(consensus::NodeId peer, const TermBody& reply) {

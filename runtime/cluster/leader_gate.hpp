@@ -9,36 +9,24 @@
 
 #include <cstdint>
 
-#include "consensus/engine.hpp"
+#include "runtime/cluster/context.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
 #include "runtime/cluster/health/loss_detector.hpp"
 #include "runtime/cluster/membership/leadership_transfer.hpp"
 #include "runtime/cluster/read_index.hpp"
-#include "runtime/cluster/run_state.hpp"
 #include "runtime/cluster/transport/clock_watch.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
-#include "runtime/core/batch_pool.hpp"
-#include "runtime/core/leadership.hpp"
-#include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::cluster {
 
-class LeaderGate final : public LeadershipHandler {
+class LeaderGate {
  public:
-  struct Parts {
-    consensus::Engine& engine;
-    const BatchPool& pool;
-    Sequencer& sequencer;
-    PeerMesh& peers;
-    Leadership& leadership;
-    const RunState& state;
-    LeadershipTransfer& transfer;
-    const DivergenceMonitor& divergence;
-    const LossDetector& losses;
-  };
-
-  LeaderGate(const Parts& parts, consensus::NodeId self, ClusterClock& clock)
-      : parts_(parts), read_index_(self, parts.leadership.reads), clock_watch_(self, clock) {}
+  LeaderGate(Context& context, LeadershipTransfer& transfer, DivergenceMonitor& divergence, LossDetector& losses)
+      : context_(context),
+        transfer_(transfer),
+        divergence_(divergence),
+        losses_(losses),
+        read_index_(context.self, context.leadership.reads),
+        clock_watch_(context.self, context.clock) {}
 
   /// Publishes the leader's ID to other threads, and starts or stops accepting client writes.
   void update();
@@ -51,14 +39,18 @@ class LeaderGate final : public LeadershipHandler {
   int poll_read_index(const Now& now);
   [[nodiscard]] std::int64_t deadline_ns() const { return read_index_.deadline_ns(); }
 
+  void on_clock(consensus::NodeId peer, const ClockBody& clock);
+  void on_term_question(consensus::NodeId peer, const TermBody& question);
+  void on_term_reply(consensus::NodeId peer, const TermBody& reply);
+
  private:
-  void on_clock(consensus::NodeId peer, const ClockBody& clock) override;
-  void on_term_question(consensus::NodeId peer, const TermBody& question) override;
-  void on_term_reply(consensus::NodeId peer, const TermBody& reply) override;
   [[nodiscard]] const char* find_obstacle() const;
   void update_candidacy();
 
-  Parts parts_;
+  Context& context_;
+  LeadershipTransfer& transfer_;
+  DivergenceMonitor& divergence_;
+  LossDetector& losses_;
   ReadIndex read_index_;
   ClockWatch clock_watch_;
   std::int64_t clock_requested_ns_ = 0;

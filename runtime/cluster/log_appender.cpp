@@ -26,49 +26,60 @@ constexpr std::size_t queued_actions_limit = 1024;
 
 }  // namespace
 
-LogAppender::LogAppender(const Parts& parts, const JournalPosition& committed, consensus::Index executed)
-    : parts_(parts), committed_before_(committed.index), submitted_(parts.sequencer.end().index) {
-  LOCKSTEP_ASSERT(parts_.pool.committed().read() == committed.index,
+LogAppender::LogAppender(Context& context, PeerRoster& roster, SnapshotTransfer& snapshots, RepairResponder& repair,
+                         AppendSender& sender, const JournalPosition& committed, consensus::Index executed)
+    : context_(context),
+      roster_(roster),
+      snapshots_(snapshots),
+      repair_(repair),
+      sender_(sender),
+      committed_before_(committed.index),
+      submitted_(context.sequencer.end().index) {
+  LOCKSTEP_ASSERT(context_.pool.committed().read() == committed.index,
                   "the batch pool must start at the journal's commit index");
   // A batch that this node has executed was committed, so it must never be truncated. This does not hold if the end of
   // the journal was lost. The lost part may have replaced some batches, so the journal may now hold obsolete batches at
   // the indexes that were executed.
-  const bool is_intact = parts_.writer.hard_state().recovery_state == RecoveryState::normal;
+  const bool is_intact = context_.writer.hard_state().recovery_state == RecoveryState::normal;
   protected_index_ = is_intact ? std::clamp(executed, committed.index, submitted_) : committed.index;
   uncommitted_.push_back(committed);
   for (std::uint64_t index = committed.index + 1; index <= submitted_; ++index)
-    uncommitted_.push_back(position_after(parts_.pool.header(index)));
+    uncommitted_.push_back(position_after(context_.pool.header(index)));
 }
 
 bool LogAppender::persist_initial_log(const consensus::StoredState& stored) {
-  JournalWriter& writer = parts_.writer;
+  JournalWriter& writer = context_.writer;
   if (writer.appended_index() < submitted_) {
     LOCKSTEP_ASSERT(submitted_ == 1, "only the first batch may be missing from the journal at startup");
     if (!writer.can_append()) return false;
-    writer.append(parts_.pool.view(1), stored.entries.front().term);
+    writer.append(context_.pool.view(1), stored.entries.front().term);
   }
   return writer.durable_index() >= submitted_;
 }
 
 std::vector<consensus::Descriptor> LogAppender::take_sealed() {
-  const std::uint64_t sealed = parts_.pool.sealed();
+  const std::uint64_t sealed = context_.pool.sealed();
   std::vector<consensus::Descriptor> descriptors;
   for (std::uint64_t index = submitted_ + 1; index <= sealed; ++index) {
-    descriptors.push_back(descriptor_of(parts_.pool.header(index)));
-    uncommitted_.push_back(position_after(parts_.pool.header(index)));
+    descriptors.push_back(descriptor_of(context_.pool.header(index)));
+    uncommitted_.push_back(position_after(context_.pool.header(index)));
   }
   submitted_ = sealed;
   return descriptors;
 }
 
 void LogAppender::adopt_last_batch() {
-  uncommitted_.push_back(parts_.sequencer.end());
+  uncommitted_.push_back(context_.sequencer.end());
   submitted_ = uncommitted_.back().index;
 }
 
 LogAppender::DurableAppends LogAppender::take_durable() {
   DurableAppends durable;
-  for (; !placed_.empty() && placed_.front().last_index <= parts_.writer.durable_index(); placed_.pop_front()) {
+  const JournalWriter& writer = context_.writer;
+  const consensus::Index stored = context_.durability == Durability::fsync   ? writer.durable_index()
+                                  : context_.durability == Durability::write ? writer.written_index()
+                                                                             : writer.appended_index();
+  for (; !placed_.empty() && placed_.front().last_index <= stored; placed_.pop_front()) {
     durable.newest = placed_.front().ticket;
     ++durable.count;
   }
@@ -81,7 +92,7 @@ void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>&
   for (consensus::Append& append : update.appends) {
     AppendAction action{std::move(append)};
     const consensus::Index first = action.append.first_index;
-    parts_.roster.note_entries(action.append);
+    roster_.note_entries(action.append);
     if (!batches.empty() && first >= first_batch && first - first_batch < batches.size())
       action.batches.assign(
           batches.begin() + static_cast<std::ptrdiff_t>(first - first_batch),
@@ -142,7 +153,7 @@ void LogAppender::keep_batches(AppendAction& action) {
 
 int LogAppender::run_actions() {
   int done = move_barriers_to_pool();
-  while (!actions_.empty() && !parts_.state.has_ended()) {
+  while (!actions_.empty() && !context_.state.has_ended()) {
     if (!std::visit([this](auto& action) { return run(action); }, actions_.front())) return done + send_ahead();
     if (const auto* const append = std::get_if<AppendAction>(&actions_.front()); append != nullptr)
       for (const std::vector<std::byte>& copy : append->kept) kept_bytes_ -= copy.size();
@@ -158,7 +169,7 @@ int LogAppender::run_actions() {
 int LogAppender::send_ahead() {
   if (!std::holds_alternative<AppendAction>(actions_.front())) return 0;
   int sent = 0;
-  for (auto each = actions_.begin(); each != actions_.end() && !parts_.state.has_ended();) {
+  for (auto each = actions_.begin(); each != actions_.end() && !context_.state.has_ended();) {
     if (std::holds_alternative<InstallAction>(*each)) break;
     if (auto* const vote = std::get_if<VoteAction>(&*each); vote != nullptr && !run(*vote)) break;
     if (std::holds_alternative<AppendAction>(*each)) {
@@ -174,20 +185,20 @@ int LogAppender::send_ahead() {
 
 bool LogAppender::run(VoteAction& action) {
   if (!std::exchange(action.asked, true))
-    parts_.writer.store_vote(action.vote.term, stored_vote(action.vote.voted_for));
-  return vote_of(parts_.writer.hard_state()) == action.vote;
+    context_.writer.store_vote(action.vote.term, stored_vote(action.vote.voted_for));
+  return vote_of(context_.writer.hard_state()) == action.vote;
 }
 
 bool LogAppender::run(AppendAction& action) {
   if (!truncate_conflicts(action)) return false;
   for (; action.placed < action.append.entries.size(); ++action.placed) {
     const consensus::Index index = action.append.first_index + action.placed;
-    if (!place_entry(action, action.placed) || !parts_.writer.can_append()) return false;
+    if (!place_entry(action, action.placed) || !context_.writer.can_append()) return false;
     // Store the latest commit index with the batch. A restart loads every batch after the stored commit index into
     // memory, so that index must not lag far behind.
-    parts_.writer.set_commit_index(committed_here());
-    const auto queued = parts_.barriers.find(index);
-    parts_.writer.append(queued ? *queued : parts_.pool.view(index), action.append.entries[action.placed].term);
+    context_.writer.set_commit_index(committed_here());
+    const auto queued = context_.barriers.find(index);
+    context_.writer.append(queued ? *queued : context_.pool.view(index), action.append.entries[action.placed].term);
   }
   placed_.push_back({action.append.ticket, action.append.first_index + action.append.entries.size() - 1});
   return true;
@@ -196,16 +207,16 @@ bool LogAppender::run(AppendAction& action) {
 /// Truncates any conflicting suffix. Returns true when the append can proceed.
 bool LogAppender::truncate_conflicts(AppendAction& action) {
   const consensus::Index first = action.append.first_index;
-  JournalWriter& writer = parts_.writer;
+  JournalWriter& writer = context_.writer;
   action.conflicts_truncated = action.conflicts_truncated || first > writer.appended_index();
   if (action.conflicts_truncated) return true;
   if (first <= protected_index_) {
-    parts_.state.fail_with(
+    context_.state.fail_with(
         {ErrorCode::diverged,
          fmt::format("{}: the cluster has lost committed batches {} to {}: this member executed them, but the leader's "
                      "log has other batches; another member's directory was probably erased or restored; keep this "
                      "directory, which may hold the only copy, and see \"Lost data directory\" in the operations guide",
-                     parts_.directory, first, protected_index_)});
+                     context_.directory, first, protected_index_)});
     return false;
   }
   if (writer.durable_index() != writer.appended_index() || !placed_.empty()) return false;
@@ -213,12 +224,12 @@ bool LogAppender::truncate_conflicts(AppendAction& action) {
   log(LogLevel::info, "cluster", "truncating uncommitted batches {} to {}, which conflict with the leader's log", first,
       writer.appended_index());
   if (auto asked = writer.truncate_to(target); !asked) {
-    parts_.state.fail_with(asked.error());
+    context_.state.fail_with(asked.error());
     return false;
   }
-  parts_.repair.note_truncation();
-  parts_.barriers.truncate_after(target.index);
-  if (!parts_.barriers.end()) parts_.sequencer.rewind_to(target);
+  repair_.note_truncation();
+  context_.barriers.truncate_after(target.index);
+  if (!context_.barriers.end()) context_.sequencer.rewind_to(target);
   submitted_ = truncated_to_ = std::min(target.index, submitted_);
   while (uncommitted_.back().index > target.index) uncommitted_.pop_back();
   action.conflicts_truncated = true;
@@ -237,22 +248,22 @@ bool LogAppender::place_entry(const AppendAction& action, std::size_t entry) {
 }
 
 bool LogAppender::place_batch(const BatchView& batch) {
-  BatchPool& pool = parts_.pool;
+  BatchPool& pool = context_.pool;
   const BatchHeader& header = *batch.header;
   const JournalPosition end = log_end();
   if (header.prev_chain != end.chain || header.first_seq != end.seq + 1 || header.first_time_ns < end.time_ns ||
-      (header.schema_id != parts_.writer.schema_id() && !is_quiet(batch)) ||
+      (header.schema_id != context_.writer.schema_id() && !is_quiet(batch)) ||
       batch.payload.size() > pool.max_batch_bytes()) {
-    parts_.state.fail_with(
+    context_.state.fail_with(
         {ErrorCode::diverged,
          fmt::format("{}: batch {} from the leader does not follow the local journal (it expects chain hash {}, and "
                      "the journal ends with {}) or exceeds [batches] max_bytes; compare the output of `lockstep "
                      "journal dump` on both nodes",
-                     parts_.directory, header.index, header.prev_chain.short_hex(), end.chain.short_hex())});
+                     context_.directory, header.index, header.prev_chain.short_hex(), end.chain.short_hex())});
     return false;
   }
-  if (parts_.barriers.end() || !pool.can_open(header.index)) return parts_.barriers.push(batch);
-  parts_.sequencer.follow(batch);
+  if (context_.barriers.end() || !pool.can_open(header.index)) return context_.barriers.push(batch);
+  context_.sequencer.follow(batch);
   adopt_last_batch();
   return true;
 }
@@ -262,19 +273,20 @@ bool LogAppender::place_batch(const BatchView& batch) {
 /// the queue.
 int LogAppender::move_barriers_to_pool() {
   for (int moved = 0;; ++moved) {
-    const consensus::Index index = parts_.sequencer.end().index + 1;
-    const auto queued = parts_.barriers.find(index);
-    if (!queued || parts_.writer.truncating() || index > parts_.writer.durable_index() || !parts_.pool.can_open(index))
+    const consensus::Index index = context_.sequencer.end().index + 1;
+    const auto queued = context_.barriers.find(index);
+    if (!queued || context_.writer.truncating() || index > context_.writer.durable_index() ||
+        !context_.pool.can_open(index))
       return moved;
-    parts_.sequencer.follow(*queued);
-    parts_.barriers.pop();
+    context_.sequencer.follow(*queued);
+    context_.barriers.pop();
     adopt_last_batch();
   }
 }
 
 /// Starts installing a snapshot. Returns false, because the install stops the replicator, so no later action may run.
 bool LogAppender::run(const InstallAction& action) {
-  parts_.snapshots.install(action.snapshot);
+  snapshots_.install(action.snapshot);
   return false;
 }
 
@@ -284,7 +296,7 @@ bool LogAppender::run(const InstallAction& action) {
 bool LogAppender::run(consensus::Message& message) {
   if (auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr)
     request->commit_index = std::max(request->commit_index, committed_before_);
-  parts_.sender.send(message);
+  sender_.send(message);
   return true;
 }
 
@@ -292,7 +304,7 @@ bool LogAppender::run(consensus::Message& message) {
 consensus::Index LogAppender::agreed_end() const {
   // Exclude batches that replace truncated ones until the truncation is durable. A crash before then would bring back
   // the old batches, so the new ones must not be executed yet.
-  consensus::Index end = parts_.writer.truncating() ? truncated_to_ : parts_.sequencer.end().index;
+  consensus::Index end = context_.writer.truncating() ? truncated_to_ : context_.sequencer.end().index;
   for (const Action& each : actions_)
     if (const auto* const action = std::get_if<AppendAction>(&each); action != nullptr && !action->conflicts_truncated)
       end = std::min(end, action->append.first_index - 1);
@@ -310,7 +322,7 @@ consensus::Index LogAppender::sendable_end() const {
 }
 
 consensus::Index LogAppender::committed_here() const {
-  return std::min(parts_.engine.status().commit_index, agreed_end());
+  return std::min(context_.engine.status().commit_index, agreed_end());
 }
 
 void LogAppender::note_committed(consensus::Index index) {
@@ -318,7 +330,7 @@ void LogAppender::note_committed(consensus::Index index) {
 }
 
 JournalPosition LogAppender::position_following(consensus::Index index) const {
-  if (const auto queued = parts_.barriers.find(index)) return position_after(*queued->header);
+  if (const auto queued = context_.barriers.find(index)) return position_after(*queued->header);
   LOCKSTEP_ASSERT(index >= uncommitted_.front().index && index <= uncommitted_.back().index,
                   "a committed batch must not be truncated");
   return uncommitted_[index - uncommitted_.front().index];

@@ -18,35 +18,16 @@
 #include <variant>
 #include <vector>
 
-#include "consensus/engine.hpp"
-#include "journal/write/writer.hpp"
 #include "runtime/cluster/append_sender.hpp"
-#include "runtime/cluster/barrier_queue.hpp"
+#include "runtime/cluster/context.hpp"
 #include "runtime/cluster/membership/peer_roster.hpp"
 #include "runtime/cluster/repair/repair_responder.hpp"
-#include "runtime/cluster/run_state.hpp"
 #include "runtime/cluster/snapshot/snapshot_transfer.hpp"
-#include "runtime/core/batch_pool.hpp"
-#include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::cluster {
 
 class LogAppender {
  public:
-  struct Parts {
-    const consensus::Engine& engine;
-    JournalWriter& writer;
-    BatchPool& pool;
-    Sequencer& sequencer;
-    BarrierQueue& barriers;
-    const std::string& directory;
-    RunState& state;
-    PeerRoster& roster;
-    SnapshotTransfer& snapshots;
-    RepairResponder& repair;
-    AppendSender& sender;
-  };
-
   struct DurableAppends {
     int count = 0;
     consensus::Ticket newest = 0;
@@ -55,7 +36,8 @@ class LogAppender {
   /// Creates an appender for a recovered log that is known to be committed up to `committed`. All later batches, up to
   /// the sequencer's last one, must already be in the batch pool. `executed` is the last batch that this node executed
   /// before it restarted. It can be past `committed`, because the commit index on disk may lag.
-  LogAppender(const Parts& parts, const JournalPosition& committed, consensus::Index executed);
+  LogAppender(Context& context, PeerRoster& roster, SnapshotTransfer& snapshots, RepairResponder& repair,
+              AppendSender& sender, const JournalPosition& committed, consensus::Index executed);
 
   /// Writes the first batch of a new cluster. Returns true once all of `stored` is durable.
   [[nodiscard]] bool persist_initial_log(const consensus::StoredState& stored);
@@ -63,7 +45,8 @@ class LogAppender {
   [[nodiscard]] std::vector<consensus::Descriptor> take_sealed();
   /// Marks the newest batch as already in the Raft log, so that take_sealed() does not return it.
   void adopt_last_batch();
-  /// Returns the appends that became durable since the last call. The caller must report them to the engine.
+  /// Returns the appends that became as durable as configured since the last call. The caller must report them to the
+  /// engine.
   [[nodiscard]] DurableAppends take_durable();
 
   /// Returns false if more than a leader's window of received batches is waiting for the journal.
@@ -124,11 +107,15 @@ class LogAppender {
   int move_barriers_to_pool();
   /// Returns the position after the log's last batch, including leader no-op entries that still wait for a batch
   /// buffer.
-  [[nodiscard]] JournalPosition log_end() const { return parts_.barriers.end().value_or(parts_.sequencer.end()); }
+  [[nodiscard]] JournalPosition log_end() const { return context_.barriers.end().value_or(context_.sequencer.end()); }
   [[nodiscard]] consensus::Index agreed_end() const;
   [[nodiscard]] JournalPosition position_following(consensus::Index index) const;
 
-  Parts parts_;
+  Context& context_;
+  PeerRoster& roster_;
+  SnapshotTransfer& snapshots_;
+  RepairResponder& repair_;
+  AppendSender& sender_;
   std::deque<Action> actions_;
   std::size_t kept_bytes_ = 0;  ///< Batch bytes buffered in actions_.
   std::deque<Placed> placed_;

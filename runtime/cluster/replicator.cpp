@@ -27,57 +27,35 @@ constexpr std::int64_t follower_execution_interval_ns = 1'000'000;
 
 }  // namespace
 
-Replicator::Replicator(Parts parts, consensus::StoredState stored, const JournalPosition& committed,
-                       BarrierQueue& barriers)
-    : parts_(std::move(parts)),
+Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, consensus::StoredState stored,
+                       const JournalPosition& committed, const Options& options)
+    : context_(std::move(dependencies)),
+      changer_(changer),
       stored_(std::move(stored)),
-      state_(parts_.leadership, parts_.is_log_only),
-      publisher_({parts_.engine, parts_.writer, parts_.peers, parts_.agreement}),
-      losses_({parts_.engine, parts_.writer, parts_.peers, state_, parts_.agreement.self()}),
-      progress_({parts_.engine, parts_.writer, parts_.peers, state_, losses_, parts_.agreement.self()},
-                parts_.progress),
-      transfer_({parts_.engine, parts_.peers, parts_.agreement}),
-      divergence_({parts_.engine, parts_.peers, parts_.disk, parts_.directory, parts_.agreement, state_, transfer_}),
-      gate_({parts_.engine, parts_.pool, parts_.sequencer, parts_.peers, parts_.leadership, state_, transfer_,
-             divergence_, losses_},
-            parts_.agreement.self(), parts_.clock),
-      roster_({parts_.engine, parts_.sequencer, parts_.peers, parts_.disk, parts_.directory, parts_.agreement, state_},
-              stored_),
-      snapshots_({parts_.engine, parts_.writer, parts_.peers, parts_.disk, parts_.directory, state_, divergence_},
-                 parts_.snapshots, stored_.snapshot),
-      repair_({parts_.engine, parts_.writer, parts_.pool, parts_.peers, parts_.disk, parts_.directory, state_,
-               transfer_, snapshots_}),
-      sender_({parts_.engine, parts_.pool, parts_.sequencer, barriers, parts_.peers, parts_.disk, parts_.directory,
-               state_, repair_},
-              parts_.progress.election_ms),
-      appender_({parts_.engine, parts_.writer, parts_.pool, parts_.sequencer, barriers, parts_.directory, state_,
-                 roster_, snapshots_, repair_, sender_},
-                committed, parts_.crashes.executed_batch),
-      skips_({parts_.engine, parts_.pool, parts_.sequencer, parts_.peers, parts_.disk, parts_.directory,
-              parts_.leadership, state_, parts_.agreement.self()},
-             parts_.skips, parts_.crashes),
-      upgrades_({parts_.engine, parts_.writer, parts_.pool, parts_.peers, parts_.leadership, state_, snapshots_,
-                 parts_.agreement.self()}),
-      hash_secret_(parts_.peers, state_, parts_.agreement.self(), parts_.initial_members) {}
+      publisher_(context_),
+      losses_(context_),
+      progress_(context_, losses_, options.progress),
+      transfer_(context_),
+      divergence_(context_, transfer_),
+      gate_(context_, transfer_, divergence_, losses_),
+      roster_(context_, stored_),
+      snapshots_(context_, divergence_, stored_.snapshot),
+      repair_(context_, transfer_, snapshots_),
+      sender_(context_, repair_, options.progress.election_ms),
+      appender_(context_, roster_, snapshots_, repair_, sender_, committed, options.crashes.executed_batch),
+      skips_(context_, options.skips, options.crashes),
+      upgrades_(context_, snapshots_),
+      hash_secret_(context_, options.initial_members) {}
 
 int Replicator::do_work(const Now& now) {
-  state_.set_time(now);
+  context_.state.set_time(now);
   const std::uint64_t changes_before = gate_.changes();
   int done = work_on_log(now);
   // Drain network events even if the replicator has not started or has stopped.
-  done += parts_.peers.poll(now, {.raft = this,
-                                  .leadership = &gate_,
-                                  .progress = &progress_,
-                                  .removal = &roster_,
-                                  .checkpoints = &divergence_,
-                                  .snapshots = &snapshots_,
-                                  .repair = &repair_,
-                                  .skips = &skips_,
-                                  .upgrades = &upgrades_,
-                                  .hash_secret = &hash_secret_});
+  done += context_.peers.poll(now, *this);
   hash_secret_.poll();
-  if (state_.is_working()) done += advance(now);
-  parts_.peers.flush();
+  if (context_.state.is_working()) done += advance(now);
+  context_.peers.flush();
   // Count a change of leadership as work done. A thread that has done work wakes the other client I/O threads, which
   // then notice the change.
   return done + (gate_.changes() != changes_before ? 1 : 0);
@@ -85,19 +63,19 @@ int Replicator::do_work(const Now& now) {
 
 /// Polls the journal writer, submits new batches to the Raft engine and reports those that became durable.
 int Replicator::work_on_log(const Now& now) {
-  if (state_.has_ended()) return 0;
-  int done = parts_.writer.poll(now.steady_ns);
+  if (context_.state.has_ended()) return 0;
+  int done = context_.writer.poll(now.steady_ns);
   publisher_.watch_space();
-  if (parts_.writer.failure()) {
-    state_.fail_with(*parts_.writer.failure());
+  if (context_.writer.failure()) {
+    context_.state.fail_with(*context_.writer.failure());
     return done + 1;
   }
-  if (!state_.is_working() && !start()) {
-    deadline_ns_ = parts_.writer.deadline_ns();
+  if (!context_.state.is_working() && !start()) {
+    deadline_ns_ = context_.writer.deadline_ns();
     return done;
   }
   done += skips_.poll();
-  if (losses_.take_batch_request() && !lacks_space()) parts_.sequencer.seal_padding();
+  if (losses_.take_batch_request() && !lacks_space()) context_.sequencer.seal_checkpoint();
   done += submit_sealed();
   return done + report_durable();
 }
@@ -105,12 +83,13 @@ int Replicator::work_on_log(const Now& now) {
 int Replicator::advance(const Now& now) {
   check_timeout();
   int done = run_actions();
+  if (context_.durability == Durability::none) done += report_durable();
   done += publish_commit(now);
   done += keep_snapshots();
   done += fetch_snapshot();
   roster_.update();
-  if (parts_.leadership.sequencing.load(std::memory_order_relaxed)) roster_.record_addresses(*this);
-  parts_.changer.work(state_.now_ms(), parts_.engine, *this);
+  if (context_.leadership.sequencing.load(std::memory_order_relaxed)) roster_.record_addresses(*this);
+  changer_.work(context_.state.now_ms(), context_.engine, *this);
   done += send_log(now);
   repair_.reopen_if_corrupt();
   gate_.watch_clock(now);
@@ -128,28 +107,30 @@ int Replicator::advance(const Now& now) {
 /// Starts the Raft engine. In a new cluster, returns false until the first batch is durable.
 bool Replicator::start() {
   if (!appender_.persist_initial_log(stored_)) return false;
-  state_.start();
-  if (parts_.is_log_only) parts_.engine.may_lead(false);
-  accept(parts_.engine.start(state_.now_ms(), std::move(stored_), update_));
-  if (state_.is_working()) losses_.update();
+  context_.state.start();
+  if (context_.is_log_only) context_.engine.may_lead(false);
+  accept(context_.engine.start(context_.state.now_ms(), std::move(stored_), update_));
+  if (context_.state.is_working()) losses_.update();
   return true;
 }
 
 std::uint64_t Replicator::timeout_ms() const {
-  return std::max(parts_.engine.status().deadline_ms, no_election_until_ms_);
+  // A leader without peers sends no heartbeats.
+  if (context_.is_standalone && context_.engine.status().role == Role::leader) return INT64_MAX / 1'000'000;
+  return std::max(context_.engine.status().deadline_ms, no_election_until_ms_);
 }
 
 void Replicator::check_timeout() {
-  if (parts_.engine.status().leader != 0) no_election_until_ms_ = 0;
-  if (state_.now_ms() < timeout_ms()) return;
-  accept(parts_.engine.timeout(state_.now_ms(), update_));
+  if (context_.engine.status().leader != 0) no_election_until_ms_ = 0;
+  if (context_.state.now_ms() < timeout_ms()) return;
+  accept(context_.engine.timeout(context_.state.now_ms(), update_));
 }
 
 int Replicator::submit_sealed() {
   const std::vector<consensus::Descriptor> descriptors = appender_.take_sealed();
   if (descriptors.empty()) return 0;
-  const auto first = parts_.engine.submit(state_.now_ms(), descriptors, update_);
-  LOCKSTEP_ASSERT(!first || *first + descriptors.size() == parts_.pool.sealed() + 1,
+  const auto first = context_.engine.submit(context_.state.now_ms(), descriptors, update_);
+  LOCKSTEP_ASSERT(!first || *first + descriptors.size() == context_.pool.sealed() + 1,
                   "the last Raft log index must equal the index of the last batch proposed");
   accept(first ? Result<void>{} : std::unexpected(first.error()));
   return static_cast<int>(descriptors.size());
@@ -157,12 +138,66 @@ int Replicator::submit_sealed() {
 
 int Replicator::report_durable() {
   const auto [count, newest] = appender_.take_durable();
-  if (count != 0) accept(parts_.engine.persisted(state_.now_ms(), newest, update_));
+  if (count != 0) accept(context_.engine.persisted(context_.state.now_ms(), newest, update_));
   return count;
 }
 
-bool Replicator::on_message(PeerMessage message) {
-  if (!state_.is_working()) return true;
+void Replicator::on_connected(consensus::NodeId peer, bool is_log_only) {
+  progress_.on_connected(peer);
+  skips_.on_connected(peer);
+  divergence_.on_handshake_done(peer, is_log_only);
+}
+
+Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, std::span<const std::byte> body) {
+  switch (kind) {
+    case PeerFrameKind::checkpoint:
+      divergence_.on_checkpoint(peer, LOCKSTEP_TRY(read_checkpoint(body)));
+      return {};
+    case PeerFrameKind::clock:
+      gate_.on_clock(peer, LOCKSTEP_TRY(read_clock(body)));
+      return {};
+    case PeerFrameKind::term_question:
+      gate_.on_term_question(peer, LOCKSTEP_TRY(read_term(body)));
+      return {};
+    case PeerFrameKind::term_reply:
+      gate_.on_term_reply(peer, LOCKSTEP_TRY(read_term(body)));
+      return {};
+    case PeerFrameKind::skip:
+      skips_.on_skip(peer, LOCKSTEP_TRY(read_skip(body)));
+      return {};
+    case PeerFrameKind::progress:
+      progress_.on_progress(peer, LOCKSTEP_TRY(read_progress(body)));
+      return {};
+    case PeerFrameKind::upgrade:
+      upgrades_.on_upgrade(peer, LOCKSTEP_TRY(decode_upgrade_message(body)));
+      return {};
+    case PeerFrameKind::hash_secret:
+      hash_secret_.on_hash_secret(peer, LOCKSTEP_TRY(read_hash_secret(body)));
+      return {};
+    case PeerFrameKind::removed:
+      roster_.on_removed(peer, LOCKSTEP_TRY(read_removed(body)).index);
+      return {};
+    case PeerFrameKind::snapshot_fetch:
+      snapshots_.on_snapshot_fetch(peer, LOCKSTEP_TRY(read_snapshot_fetch(body)));
+      return {};
+    case PeerFrameKind::snapshot_piece: {
+      const SnapshotPiece piece = LOCKSTEP_TRY(read_snapshot_piece(body));
+      snapshots_.on_snapshot_piece(piece, body.subspan(sizeof piece));
+      return {};
+    }
+    case PeerFrameKind::batch_fetch:
+      repair_.on_batch_fetch(peer, LOCKSTEP_TRY(read_batch_fetch(body)));
+      return {};
+    case PeerFrameKind::batch_piece:
+      repair_.on_batch_piece(peer, LOCKSTEP_TRY(read_batch_piece(body)));
+      return {};
+    default:
+      return on_message(LOCKSTEP_TRY(read_message(peer, kind, body)));
+  }
+}
+
+Result<void> Replicator::on_message(PeerMessage message) {
+  if (!context_.state.is_working()) return {};
   consensus::Index first_batch = 0;
   if (auto* const request = std::get_if<AppendRequest>(&message.message.body); request != nullptr) {
     roster_.note_append_request();
@@ -173,24 +208,24 @@ bool Replicator::on_message(PeerMessage message) {
   }
   if (const auto* const reply = std::get_if<consensus::AppendReply>(&message.message.body))
     sender_.on_reply(message.message.peer, *reply);
-  if (snapshots_.take_offer(message.message)) return true;
-  const auto done = parts_.engine.receive(state_.now_ms(), std::move(message.message), update_);
+  if (snapshots_.take_offer(message.message)) return {};
+  const auto done = context_.engine.receive(context_.state.now_ms(), std::move(message.message), update_);
   if (!done && done.error().code == ErrorCode::corrupt) {
     log(LogLevel::error, "cluster", "{}", done.error().message);
-    return false;
+    return fail(ErrorCode::corrupt, "peer violated the Raft protocol");
   }
   if (!done) {
-    state_.fail_with(done.error());
-    return true;
+    context_.state.fail_with(done.error());
+    return {};
   }
   appender_.queue(update_, message.batches, first_batch);
   run_actions();
   appender_.keep_batches();
-  return true;
+  return {};
 }
 
 void Replicator::accept(const Result<void>& done) {
-  if (!done) return state_.fail_with(done.error());
+  if (!done) return context_.state.fail_with(done.error());
   appender_.queue(update_);
 }
 
@@ -201,28 +236,28 @@ int Replicator::run_actions() {
 
 int Replicator::publish_commit(const Now& now) {
   has_deferred_batches_ = false;
-  if (state_.has_ended()) return 0;
-  BatchPool& pool = parts_.pool;
-  const consensus::Status& status = parts_.engine.status();
+  if (context_.state.has_ended()) return 0;
+  BatchPool& pool = context_.pool;
+  const consensus::Status& status = context_.engine.status();
   int moved = release_slabs();
   if (status.installing) return moved;
   const std::uint64_t committed = appender_.committed_here();
-  parts_.writer.set_commit_index(committed);
+  context_.writer.set_commit_index(committed);
   has_deferred_batches_ = defers_execution(committed, now);
   if (committed > pool.committed().read() && !has_deferred_batches_ && !divergence_.is_fenced() &&
       !upgrades_.is_copying()) {
     next_execution_ns_ = now.steady_ns + follower_execution_interval_ns;
     skips_.note_committed(committed);
-    if (state_.has_ended()) return moved + 1;
+    if (context_.state.has_ended()) return moved + 1;
     pool.committed().publish(committed);
-    if (parts_.is_log_only) pool.executed(0).publish(committed);
+    if (context_.is_log_only) pool.executed(0).publish(committed);
     appender_.note_committed(committed);
-    if (status.role == Role::leader) hint_due_ns_ = now.steady_ns + hint_after_ns;
+    if (status.role == Role::leader && !context_.is_standalone) hint_due_ns_ = now.steady_ns + hint_after_ns;
     ++moved;
   }
   const consensus::Index applied = std::min(pool.executed_by_all(), status.commit_index);
   if (applied > status.applied_index) {
-    accept(parts_.engine.applied(state_.now_ms(), applied, update_));
+    accept(context_.engine.applied(context_.state.now_ms(), applied, update_));
     moved += 1 + run_actions();
   }
   return moved;
@@ -232,63 +267,63 @@ int Replicator::publish_commit(const Now& now) {
 /// every batch would delay the follower's next journal write. The wait does not delay replies, which come from the
 /// leader.
 bool Replicator::defers_execution(consensus::Index committed, const Now& now) const {
-  const std::uint64_t published = parts_.pool.committed().read();
-  return parts_.engine.status().role == Role::follower && now.steady_ns < next_execution_ns_ && committed > published &&
-         committed < published + parts_.pool.slabs() / 4;
+  const std::uint64_t published = context_.pool.committed().read();
+  return context_.engine.status().role == Role::follower && now.steady_ns < next_execution_ns_ &&
+         committed > published && committed < published + context_.pool.slabs() / 4;
 }
 
 /// Allows the buffers of durable batches to be reused. Does nothing during a truncation, when the durable index is out
 /// of date.
 int Replicator::release_slabs() {
-  const std::uint64_t durable = std::min(parts_.writer.durable_index(), parts_.pool.sealed());
-  if (parts_.writer.truncating() || durable <= parts_.pool.written().read()) return 0;
-  parts_.pool.written().publish(durable);
+  const std::uint64_t durable = std::min(context_.writer.durable_index(), context_.pool.sealed());
+  if (context_.writer.truncating() || durable <= context_.pool.written().read()) return 0;
+  context_.pool.written().publish(durable);
   return 1;
 }
 
 int Replicator::send_log(const Now& now) {
-  if (state_.has_ended()) return 0;
+  if (context_.state.has_ended()) return 0;
   if (now.steady_ns >= hint_due_ns_) {
     hint_due_ns_ = INT64_MAX;
-    parts_.engine.hint(state_.now_ms(), update_);
+    context_.engine.hint(context_.state.now_ms(), update_);
     accept({});
     run_actions();
     sender_.flush_commit_index();
   }
-  const int done = sender_.poll(parts_.engine.status().role == Role::leader ? appender_.sendable_end() : 0);
-  if (done != 0 && sender_.has_sent_commit_index(parts_.pool.committed().read())) hint_due_ns_ = INT64_MAX;
+  const int done = sender_.poll(context_.engine.status().role == Role::leader ? appender_.sendable_end() : 0);
+  if (done != 0 && sender_.has_sent_commit_index(context_.pool.committed().read())) hint_due_ns_ = INT64_MAX;
   return done;
 }
 
 int Replicator::keep_snapshots() {
-  if (state_.has_ended()) return 0;
-  if (parts_.is_log_only) return compact_engine_log();
+  if (context_.state.has_ended()) return 0;
+  const int compacted = context_.is_log_only || context_.is_standalone ? compact_engine_log() : 0;
+  if (context_.is_log_only) return compacted;
   const auto kept = snapshots_.retain(lacks_space(), update_);
   accept(kept ? Result<void>{} : std::unexpected(kept.error()));
-  return kept.value_or(0) + run_actions();
+  return compacted + kept.value_or(0) + run_actions();
 }
 
-/// Bounds the in-memory Raft log of a member that stores and votes but does not execute. The engine trims its log only
-/// after a snapshot, and this member takes none, so this function reports a fake, empty one. The fake is never sent to
-/// a peer, because this member never leads. The trimmed entries stay on disk.
+/// Bounds the in-memory Raft log of a node that sends it to no peer: a standalone node or a log-only member. The engine
+/// trims its log only after a snapshot, so this function reports a fake, empty one. The trimmed entries stay on disk.
 int Replicator::compact_engine_log() {
-  const consensus::Index remembered = consensus::Index{4} * parts_.pool.slabs();
-  const consensus::Index applied = parts_.engine.status().applied_index;
+  const consensus::Index remembered = consensus::Index{4} * context_.pool.slabs();
+  const consensus::Index applied = context_.engine.status().applied_index;
   if (applied < compacted_index_ + remembered) return 0;
-  auto mark = parts_.engine.mark(applied);
+  auto mark = context_.engine.mark(applied);
   if (!mark) return 0;  // The entry at `applied` is not durable yet.
   compacted_index_ = applied;
-  accept(parts_.engine.snapshot_taken(state_.now_ms(), {std::move(*mark), {}}, remembered, update_));
+  accept(context_.engine.snapshot_taken(context_.state.now_ms(), {std::move(*mark), {}}, remembered, update_));
   return 1 + run_actions();
 }
 
 /// Advances the snapshot download and passes the verified snapshot to the engine, which installs or ignores it.
 int Replicator::fetch_snapshot() {
-  if (state_.has_ended()) return 0;
+  if (context_.state.has_ended()) return 0;
   const int done = snapshots_.download();
   auto offer = snapshots_.take_downloaded();
   if (!offer) return done;
-  const auto taken = parts_.engine.receive(state_.now_ms(), std::move(*offer), update_);
+  const auto taken = context_.engine.receive(context_.state.now_ms(), std::move(*offer), update_);
   if (!taken && taken.error().code == ErrorCode::corrupt)
     log(LogLevel::error, "cluster", "{}", taken.error().message);
   else
@@ -300,7 +335,11 @@ int Replicator::fetch_snapshot() {
 /// pending client requests are proposed first, and new ones are held back until the membership batch is built.
 Result<std::optional<consensus::Index>> Replicator::change_members(const consensus::Membership& members) {
   const std::vector<std::byte> payload = encode(members);
-  Sequencer& sequencer = parts_.sequencer;
+  Sequencer& sequencer = context_.sequencer;
+  if (context_.is_standalone)
+    return fail(ErrorCode::usage,
+                "cannot change the membership: this node has no peer port; restart it with a [cluster] section, as "
+                "\"Growing a standalone node\" in the operations guide describes");
   if (payload.size() > sequencer.max_payload_bytes())
     return fail(ErrorCode::usage,
                 "cannot change the membership: the member list does not fit in a batch; raise [batches] max_bytes");
@@ -308,18 +347,19 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   sequencer.seal_open();
   submit_sealed();
   const consensus::Index index = sequencer.end().index + 1;
-  if (!state_.is_working() || parts_.engine.status().last_index + 1 != index || !parts_.pool.can_open(index))
+  if (!context_.state.is_working() || context_.engine.status().last_index + 1 != index ||
+      !context_.pool.can_open(index))
     return std::nullopt;
   // Keep a quarter of the batch buffers free for the no-op entries of future leaders. The sequencer applies the same
   // limit to client batches.
-  if (index > parts_.pool.committed().read() + parts_.pool.slabs() - parts_.pool.slabs() / 4) return std::nullopt;
-  const auto given = parts_.engine.change_membership(state_.now_ms(), members, update_);
+  if (index > context_.pool.committed().read() + context_.pool.slabs() - context_.pool.slabs() / 4) return std::nullopt;
+  const auto given = context_.engine.change_membership(context_.state.now_ms(), members, update_);
   if (!given) {
     // If the learner to promote is disconnected, Raft's error says only that the learner lags. Report the real cause.
     const auto is_away = [&](const consensus::Member& member) {
-      const consensus::Member* const before = consensus::find_member(parts_.engine.membership(), member.id);
+      const consensus::Member* const before = consensus::find_member(context_.engine.membership(), member.id);
       return member.role == consensus::MemberRole::voter && before != nullptr &&
-             before->role != consensus::MemberRole::voter && !parts_.peers.is_connected(member.id);
+             before->role != consensus::MemberRole::voter && !context_.peers.is_connected(member.id);
     };
     const auto away = std::ranges::find_if(members, is_away);
     if (away == members.end()) return std::unexpected(given.error());
@@ -330,7 +370,7 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   sequencer.set_sequencing(false);
   const bool sealed = sequencer.seal_control(RecordKind::membership, payload);
   LOCKSTEP_ASSERT(sealed, "the batch pool must have a free buffer for the membership batch");
-  sequencer.set_sequencing(parts_.leadership.sequencing.load(std::memory_order_relaxed));
+  sequencer.set_sequencing(context_.leadership.sequencing.load(std::memory_order_relaxed));
   appender_.adopt_last_batch();
   accept({});
   run_actions();
@@ -338,30 +378,33 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
 }
 
 Result<void> Replicator::start_catch_up(consensus::NodeId learner) {
-  LOCKSTEP_TRY(parts_.engine.catch_up(state_.now_ms(), learner, update_));
+  LOCKSTEP_TRY(context_.engine.catch_up(context_.state.now_ms(), learner, update_));
   accept({});
   run_actions();
   return {};
 }
 
 Result<void> Replicator::transfer_leadership_to(consensus::NodeId node) {
-  if (parts_.peers.is_connected(node) && progress_.health().has_wrong_clock(node))
+  if (context_.peers.is_connected(node) && progress_.health().has_wrong_clock(node))
     return fail(
         ErrorCode::usage,
         fmt::format(
             "cannot transfer leadership: the clock of node {} differs from the majority; check its time service",
             node));
-  LOCKSTEP_TRY(transfer_.start(state_.now_ms(), node, update_));
+  LOCKSTEP_TRY(transfer_.start(context_.state.now_ms(), node, update_));
   accept({});
   run_actions();
   return {};
 }
 
 void Replicator::step_down() {
-  const consensus::Status& status = parts_.engine.status();
+  const consensus::Status& status = context_.engine.status();
   if (!transfer_.is_requested() || status.role != Role::leader || status.transferring_to != 0) return;
-  const auto started = transfer_.start(state_.now_ms(), 0, update_);
-  if (!started && consensus::voter_count(parts_.engine.membership()) > 1)
+  if (Sequencer& sequencer = context_.sequencer; sequencer.is_stopping() && !sequencer.is_hashed())
+    sequencer.seal_checkpoint();
+  submit_sealed();
+  const auto started = transfer_.start(context_.state.now_ms(), 0, update_);
+  if (!started && consensus::voter_count(context_.engine.membership()) > 1)
     log(LogLevel::info, "cluster", "{}; peers will elect a leader after this node stops", started.error().message);
   accept({});
   run_actions();
@@ -369,20 +412,33 @@ void Replicator::step_down() {
   transfer_.clear_request();
 }
 
-bool Replicator::is_transferring_leadership() const {
-  if (failed() || wants_reopening()) return false;
+void Replicator::begin_drain() {
+  context_.sequencer.begin_stopping();
+  if (!context_.is_standalone) transfer_.request();
+}
+
+bool Replicator::is_drained() {
+  if (failed() || wants_reopening()) return true;
+  if (context_.is_standalone) {
+    BatchPool& pool = context_.pool;
+    // No client waits for the batches that a full disk holds up, once the perimeters have stopped.
+    if (context_.is_log_only || (lacks_space() && pool.committed().read() == pool.written().read())) return true;
+    const std::uint64_t sealed = context_.sequencer.is_hashed() ? pool.sealed() : UINT64_MAX;
+    return pool.executed_by_all() == sealed && pool.written().read() == sealed;
+  }
+  // A member waits only for the leadership transfer, because its pending batches may never commit.
   // Read the request flag before the status. step_down() publishes the status before it clears the flag, so in this
   // order at least one of the two shows a pending transfer.
   const bool is_requested = transfer_.is_requested();
   const consensus::Status now = status();
-  return now.role == Role::leader && (is_requested || now.transferring_to != 0);
+  return now.role != Role::leader || (!is_requested && now.transferring_to == 0);
 }
 
 void Replicator::publish_status() {
-  publisher_.publish(state_.now_ms(), snapshots_.progress(), progress_.health());
-  deadline_ns_ =
-      std::min({parts_.writer.deadline_ns(), parts_.peers.deadline_ns(), snapshots_.deadline_ns(), gate_.deadline_ns(),
-                progress_.deadline_ns(), hint_due_ns_, static_cast<std::int64_t>(timeout_ms()) * 1'000'000});
+  publisher_.publish(context_.state.now_ms(), snapshots_.progress(), progress_.health());
+  deadline_ns_ = std::min({context_.writer.deadline_ns(), context_.peers.deadline_ns(), snapshots_.deadline_ns(),
+                           gate_.deadline_ns(), progress_.deadline_ns(), hint_due_ns_,
+                           static_cast<std::int64_t>(timeout_ms()) * 1'000'000});
   if (has_deferred_batches_) deadline_ns_ = std::min(deadline_ns_, next_execution_ns_);
 }
 

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Replicator drives the Raft engine on a cluster member. The sequencer groups client requests into batches. Replicator
-/// proposes each finished (sealed) batch and publishes the commit index to the executors, the threads that apply them.
+/// Replicator drives the Raft engine, also on a standalone node. The sequencer groups client requests into batches.
+/// Replicator proposes each finished (sealed) batch and publishes the commit index to the executors, the threads that
+/// apply them.
 ///
 ///     sequencer ──sealed──▶ submit ─┐                        ┌─▶ vote: hard state, durable before later actions
 ///     peers ─────messages─▶ receive ├─▶ engine ──▶ actions ──┼─▶ append: slab ▸ journal (after any truncation)
@@ -12,6 +13,7 @@
 /// * Raft log entry N is batch N (log_entry.hpp). On every member, `sequencer.end()` is the last batch in the pool.
 /// * Executors run only committed batches. A quorum may commit a batch before it is durable locally.
 /// * A follower keeps received batches in a queue until it has free batch buffers (slabs) for them.
+/// * A standalone node is the only voter. It may commit before its journal is synced (see Durability).
 /// * A log-only member stores the log and votes, but never executes batches or leads. It treats a batch as executed as
 ///   soon as the batch commits.
 ///
@@ -25,11 +27,8 @@
 #include <optional>
 #include <string>
 
-#include "consensus/engine.hpp"
-#include "journal/disk/disk.hpp"
-#include "journal/write/writer.hpp"
 #include "runtime/cluster/append_sender.hpp"
-#include "runtime/cluster/divergence/checkpoint_agreement.hpp"
+#include "runtime/cluster/context.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
 #include "runtime/cluster/hash_secret_agreement.hpp"
 #include "runtime/cluster/health/progress_monitor.hpp"
@@ -40,37 +39,17 @@
 #include "runtime/cluster/membership/membership_view.hpp"
 #include "runtime/cluster/membership/peer_roster.hpp"
 #include "runtime/cluster/repair/repair_responder.hpp"
-#include "runtime/cluster/run_state.hpp"
 #include "runtime/cluster/skip_agreement.hpp"
 #include "runtime/cluster/snapshot/snapshot_transfer.hpp"
 #include "runtime/cluster/status_publisher.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/cluster/upgrade_channel.hpp"
-#include "runtime/core/agent.hpp"
-#include "runtime/core/batch_pool.hpp"
-#include "runtime/core/leadership.hpp"
-#include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::cluster {
 
-class Replicator final : public Agent, private RaftHandler, private MembershipLog {
+class Replicator final : public Agent, private PeerHandler, private MembershipLog {
  public:
-  /// Dependencies. Referenced objects must outlive the replicator.
-  struct Parts {
-    consensus::Engine& engine;  ///< Must not be started yet.
-    JournalWriter& writer;
-    BatchPool& pool;
-    Sequencer& sequencer;  ///< Must not be accepting client requests yet.
-    ClusterClock& clock;
-    PeerMesh& peers;
-    Disk& disk;
-    std::string directory;  ///< Journal directory.
-    Leadership& leadership;
-    CheckpointAgreement agreement;
-    MembershipChanger& changer;
-    SnapshotControl* snapshots = nullptr;  ///< Shared with the snapshot writer. Null disables snapshots.
-    bool is_log_only = false;              ///< The member stores the log and votes, but does not apply batches.
-    Skips skips = {};                      ///< Crashing handler calls that an operator chose to skip.
+  struct Options {
+    Skips skips = {};  ///< Crashing handler calls that an operator chose to skip.
     CrashHistory crashes = {};
     ProgressOptions progress = {};
     /// The members of a new cluster, while this member waits for the hash secret in order to create batch 1.
@@ -78,10 +57,10 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   };
 
   /// `stored` is the Raft state read from disk. In a new cluster, it also holds batch 1, which is not on disk yet.
-  /// `parts.sequencer` must be at the log's end. `parts.pool` must have `committed` as its commit index, and must hold
-  /// all uncommitted batches. Leader no-op entries that did not fit in the pool may be in `barriers` instead.
-  /// `barriers` must outlive the replicator.
-  Replicator(Parts parts, consensus::StoredState stored, const JournalPosition& committed, BarrierQueue& barriers);
+  /// The engine must not be started. The sequencer must be at the log's end, and not sequencing. The pool must have
+  /// `committed` as its commit index, and must hold all uncommitted batches, except for those in the barrier queue.
+  Replicator(Dependencies dependencies, MembershipChanger& changer, consensus::StoredState stored,
+             const JournalPosition& committed, const Options& options);
 
   [[nodiscard]] std::string_view name() const override { return "replicator"; }
   int do_work(const Now& now) override;
@@ -92,10 +71,10 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   /// Sets a callback that runs on the replicator's thread, once for each divergence. Call before that thread starts.
   void on_divergence(DivergenceListener listener) { divergence_.set_listener(std::move(listener)); }
 
-  /// Requests a leadership transfer, for example before shutdown. Thread-safe.
-  void transfer_leadership() { transfer_.request(); }
-  /// Returns true while this node is the leader and a transfer is pending. Thread-safe.
-  [[nodiscard]] bool is_transferring_leadership() const;
+  /// Prepares for shutdown: a leader appends a checkpoint, and transfers leadership if it has peers. Thread-safe.
+  void begin_drain();
+  /// Returns true once the node may stop. Thread-safe.
+  [[nodiscard]] bool is_drained();
 
   /// Asks the cluster to skip a handler call that crashes the program. See SkipAgreement::request(). Thread-safe.
   [[nodiscard]] std::future<Result<void>> request_skip(const InvocationId& id, bool ignore_unreachable) {
@@ -110,11 +89,11 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
 
   /// Returns true while appends are paused because the disk has no space for the next segment.
   [[nodiscard]] bool lacks_space() const { return publisher_.lacks_space(); }
-  [[nodiscard]] bool failed() const { return state_.failed(); }
+  [[nodiscard]] bool failed() const { return context_.state.failed(); }
   /// Returns true if the node needs an in-process restart: after a state mismatch, for repair or to install a snapshot.
-  [[nodiscard]] bool wants_reopening() const { return state_.wants_reopening(); }
+  [[nodiscard]] bool wants_reopening() const { return context_.state.wants_reopening(); }
   /// Returns the error. Valid once failed() is true.
-  [[nodiscard]] const Error& failure() const { return state_.failure(); }
+  [[nodiscard]] const Error& failure() const { return context_.state.failure(); }
   /// Returns the engine status as of the last poll iteration.
   [[nodiscard]] consensus::Status status() const { return publisher_.status(); }
   [[nodiscard]] MemberHealth health() const { return publisher_.health(); }
@@ -125,7 +104,10 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   [[nodiscard]] const ReplicatorCounters& counters() const { return publisher_.counters(); }
 
  private:
-  [[nodiscard]] bool on_message(PeerMessage message) override;
+  void on_connected(consensus::NodeId peer, bool is_log_only) override;
+  [[nodiscard]] Result<void> on_frame(consensus::NodeId peer, PeerFrameKind kind,
+                                      std::span<const std::byte> body) override;
+  [[nodiscard]] Result<void> on_message(PeerMessage message);
   [[nodiscard]] Result<std::optional<consensus::Index>> change_members(const consensus::Membership& members) override;
   [[nodiscard]] Result<void> transfer_leadership_to(consensus::NodeId node) override;
   [[nodiscard]] Result<void> start_catch_up(consensus::NodeId learner) override;
@@ -150,7 +132,8 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   void accept(const Result<void>& done);
   int run_actions();
 
-  Parts parts_;
+  Context context_;
+  MembershipChanger& changer_;
   consensus::StoredState stored_;  ///< Raft state read at startup. start() moves it into the engine.
   consensus::Update update_;
   consensus::Index compacted_index_ = 0;  ///< Applied index when compact_engine_log() last trimmed the log.
@@ -161,7 +144,6 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   std::uint64_t no_election_until_ms_ = 0;
 
   // Declaration order matters: each component holds references only to components declared before it.
-  RunState state_;
   StatusPublisher publisher_;
   LossDetector losses_;
   ProgressMonitor progress_;

@@ -105,11 +105,11 @@ class ScriptedEngine final : public Engine {
 };
 
 /// A fake leader that generates batches and records received messages.
-struct Leader final : BatchSource, RaftHandler {
+struct Leader final : BatchSource, PeerHandler {
   Result<BatchView> batch(Index index, const Entry&) override { return batches[index - 1].view(); }
-  bool on_message(PeerMessage message) override {
-    inbox.push_back(std::move(message.message));
-    return true;
+  Result<void> on_frame(NodeId peer, PeerFrameKind kind, std::span<const std::byte> body) override {
+    if (auto read = read_message(peer, kind, body)) inbox.push_back(std::move(read->message));
+    return {};
   }
 
   /// Truncates the log at `first`. Batches generated afterwards have different contents.
@@ -151,14 +151,22 @@ struct Fixture {
         [&] { return (is_voter || (leader_mesh->is_connected(1) && mesh->is_connected(2))) && writer->can_append(); }));
   }
   void serve(StoredState stored, bool is_log_only) {
-    Replicator::Parts parts{engine,        *writer,
-                            pool,          sequencer,
-                            cluster_clock, *mesh,
-                            disk,          "data",
-                            leadership,    CheckpointAgreement(1, {1, 2}),
-                            changer,       is_log_only ? nullptr : &snapshots,
-                            is_log_only};
-    replicator = std::make_unique<Replicator>(std::move(parts), std::move(stored), JournalPosition{}, barriers);
+    Dependencies parts{1,
+                       engine,
+                       *writer,
+                       pool,
+                       barriers,
+                       sequencer,
+                       cluster_clock,
+                       *mesh,
+                       disk,
+                       "data",
+                       leadership,
+                       CheckpointAgreement(1, {1, 2}),
+                       is_log_only ? nullptr : &snapshots,
+                       is_log_only};
+    replicator = std::make_unique<Replicator>(std::move(parts), changer, std::move(stored), JournalPosition{},
+                                              Replicator::Options{});
   }
   static PeerAddress address_of(std::uint32_t node, bool is_voter = false) {
     return {node, {.host = "10.0.0.1", .port = static_cast<std::uint16_t>(node)}, is_voter};
@@ -176,7 +184,7 @@ struct Fixture {
     const Now now{.real_ns = clock.real_ns(), .steady_ns = clock.steady_ns()};
     replicator->do_work(now);
     for (PeerMesh* const other : {leader_mesh.get(), third_mesh.get()})
-      if (other != nullptr) other->poll(now, {.raft = &leader}), other->flush();
+      if (other != nullptr) other->poll(now, leader), other->flush();
     clock.advance(100'000);
   }
   void poll_times(int count) {
@@ -350,11 +358,17 @@ TEST_CASE("a batch is sent from disk if a newer batch reused its buffer, even af
   fixture.leader.rewind_to(5);
   fixture.send(4, 5, 3, 2);
   REQUIRE(is_durable(5));
+
+  // The read waits for the disk, but heartbeats do not.
+  const auto last_request = [&] { return std::get<AppendRequest>(fixture.leader.inbox.back().body); };
+  fixture.disk.complete_only(0);
   fixture.lead(2, 3);
-  REQUIRE(fixture.wait([&] { return !fixture.leader.inbox.empty(); }));
-  const auto* const sent = std::get_if<AppendRequest>(&fixture.leader.inbox.front().body);
-  REQUIRE(sent != nullptr);
-  CHECK(sent->entries == fixture.leader.request(2, 3, 3, 1).entries);
+  fixture.poll_times(100);
+  REQUIRE_FALSE(fixture.leader.inbox.empty());
+  CHECK(last_request().entries.empty());
+  fixture.disk.complete_only(UINT64_MAX);
+  REQUIRE(fixture.wait([&] { return !last_request().entries.empty(); }));
+  CHECK(last_request().entries == fixture.leader.request(2, 3, 3, 1).entries);
 }
 
 TEST_CASE("a follower keeps the entries that it has no buffers for, and still takes the commit index") {
@@ -434,7 +448,7 @@ TEST_CASE("leadership transfer tries each connected voter in turn and skips thos
   fixture.mesh->set_peers({Fixture::address_of(2), Fixture::address_of(3)}, {});
   const auto asked = [&](int times) {
     fixture.engine.transfer_targets.clear();
-    for (int i = 0; i < times; ++i) fixture.replicator->transfer_leadership(), fixture.poll_once();
+    for (int i = 0; i < times; ++i) fixture.replicator->begin_drain(), fixture.poll_once();
     return fixture.engine.transfer_targets;
   };
   CHECK(asked(2) == std::vector<NodeId>{2, 2});  // Node 3 is not connected.
@@ -494,6 +508,7 @@ TEST_CASE("an old snapshot is kept while a peer downloads it, unless the downloa
   fixture.engine.membership_ = {{1, "10.0.0.1:1", MemberRole::voter}, {2, "10.0.0.1:2", MemberRole::voter}};
   fixture.send(0, 2, 2);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
+  fixture.pool.executed(0).publish(2);
   const auto ask = [&](std::uint64_t offset) {
     const SnapshotPiece piece{.digest = {}, .index = 1, .offset = offset, .length = 4096};
     fixture.leader_mesh->send(1, PeerFrameKind::snapshot_fetch, object_bytes(piece));

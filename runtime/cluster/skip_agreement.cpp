@@ -34,7 +34,7 @@ std::future<Result<void>> SkipAgreement::request(const InvocationId& id, bool ig
 int SkipAgreement::poll() {
   if (!proposal_ && is_busy_.load(std::memory_order_relaxed)) begin_proposal();
   if (proposal_) count_answers();
-  if (parts_.state.now_ms() >= reopen_at_ms_) parts_.state.request_reopening();
+  if (context_.state.now_ms() >= reopen_at_ms_) context_.state.request_reopening();
   return skips_.unrecorded.empty() ? 0 : append_records();
 }
 
@@ -44,15 +44,15 @@ void SkipAgreement::begin_proposal() {
     proposal_ = std::exchange(requested_, std::nullopt);
   }
   if (std::ranges::binary_search(skips_.all, proposal_->id)) return end_proposal({});
-  if (auto allowed = history_.require_skippable(parts_.directory, proposal_->id); !allowed)
+  if (auto allowed = history_.require_skippable(context_.directory, proposal_->id); !allowed)
     return end_proposal(allowed);
-  proposal_->deadline_ms = parts_.state.now_ms() + skip_answer_timeout_ms;
-  proposal_->agreed.insert(parts_.self);
-  for (const consensus::NodeId peer : parts_.peers.connected()) send(peer, proposal_->id, SkipBody::Step::question);
+  proposal_->deadline_ms = context_.state.now_ms() + skip_answer_timeout_ms;
+  proposal_->agreed.insert(context_.self);
+  for (const consensus::NodeId peer : context_.peers.connected()) send(peer, proposal_->id, SkipBody::Step::question);
 }
 
 void SkipAgreement::count_answers() {
-  const consensus::Membership& members = parts_.engine.membership();
+  const consensus::Membership& members = context_.engine.membership();
   std::string silent;
   std::size_t votes = 0;
   for (const consensus::Member& member : members) {
@@ -62,7 +62,7 @@ void SkipAgreement::count_answers() {
       ++votes;
     }
   }
-  if (!silent.empty() && parts_.state.now_ms() < proposal_->deadline_ms) return;
+  if (!silent.empty() && context_.state.now_ms() < proposal_->deadline_ms) return;
   const bool has_majority = votes > consensus::voter_count(members) / 2;
   if (has_majority && (silent.empty() || proposal_->ignore_unreachable)) return end_proposal(adopt(proposal_->id));
   end_proposal(fail(ErrorCode::incomplete, fmt::format("{} did not reply and may have executed invocation {}; {}",
@@ -111,8 +111,8 @@ void SkipAgreement::on_skip(consensus::NodeId peer, const SkipBody& body) {
 }
 
 void SkipAgreement::note_committed(std::uint64_t committed) {
-  for (std::uint64_t index = parts_.pool.committed().read() + 1; index <= committed; ++index) {
-    const auto id = skipped_by(parts_.pool.view(index));
+  for (std::uint64_t index = context_.pool.committed().read() + 1; index <= committed; ++index) {
+    const auto id = skipped_by(context_.pool.view(index));
     if (!id) continue;
     std::erase(skips_.unrecorded, *id);
     static_cast<void>(adopt(*id));
@@ -122,27 +122,27 @@ void SkipAgreement::note_committed(std::uint64_t committed) {
 /// Stores the decision to skip handler call `id`, sends it to peers and restarts the node. A write error is fatal.
 Result<void> SkipAgreement::adopt(const InvocationId& id) {
   if (is_known(id)) return {};
-  if (auto stored = store_skip(parts_.disk, parts_.directory, id); !stored) {
-    parts_.state.fail_with(stored.error());
+  if (auto stored = store_skip(context_.disk, context_.directory, id); !stored) {
+    context_.state.fail_with(stored.error());
     return stored;
   }
   log(LogLevel::warning, "cluster", "the cluster skips invocation {}; replaying the journal without it", id.text());
   skips_.all.insert(std::ranges::lower_bound(skips_.all, id), id);
-  for (const consensus::NodeId peer : parts_.peers.connected()) send(peer, id, SkipBody::Step::decided);
-  reopen_at_ms_ = parts_.state.now_ms() + skip_reopen_delay_ms;
+  for (const consensus::NodeId peer : context_.peers.connected()) send(peer, id, SkipBody::Step::decided);
+  reopen_at_ms_ = context_.state.now_ms() + skip_reopen_delay_ms;
   // Executors read the list of skipped calls only at startup, so restart before they receive another batch.
-  if (!parts_.state.is_log_only()) parts_.state.request_reopening();
+  if (!context_.state.is_log_only()) context_.state.request_reopening();
   return {};
 }
 
 /// On the leader, writes to the log each handler call that an operator chose to skip and that is not logged yet. Runs
 /// once per term. Logging the same skip twice is harmless.
 int SkipAgreement::append_records() {
-  const consensus::Term term = parts_.engine.status().term;
-  if (term == appended_term_ || !parts_.leadership.sequencing.load(std::memory_order_relaxed)) return 0;
+  const consensus::Term term = context_.engine.status().term;
+  if (term == appended_term_ || !context_.leadership.sequencing.load(std::memory_order_relaxed)) return 0;
   int sealed = 0;
   for (const InvocationId& id : skips_.unrecorded) {
-    if (!parts_.sequencer.seal_skip(id)) return sealed;
+    if (!context_.sequencer.seal_skip(id)) return sealed;
     ++sealed;
   }
   appended_term_ = term;
@@ -156,11 +156,11 @@ bool SkipAgreement::is_known(const InvocationId& id) const {
 
 bool SkipAgreement::has_executed(const InvocationId& id) const {
   if (std::ranges::binary_search(skips_.all, id)) return false;
-  return history_.has_executed(id) || (!parts_.state.is_log_only() && id.batch <= parts_.pool.committed().read());
+  return history_.has_executed(id) || (!context_.state.is_log_only() && id.batch <= context_.pool.committed().read());
 }
 
 void SkipAgreement::send(consensus::NodeId peer, const InvocationId& id, SkipBody::Step step) {
-  parts_.peers.send(peer, PeerFrameKind::skip, object_bytes(SkipBody{id, step}));
+  context_.peers.send(peer, PeerFrameKind::skip, object_bytes(SkipBody{id, step}));
 }
 
 }  // namespace lockstep::cluster

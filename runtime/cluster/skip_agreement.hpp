@@ -24,31 +24,15 @@
 #include <set>
 #include <string>
 
-#include "consensus/engine.hpp"
 #include "journal/repair/skips.hpp"
-#include "runtime/cluster/run_state.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
-#include "runtime/core/batch_pool.hpp"
-#include "runtime/sequencer/sequencer.hpp"
+#include "runtime/cluster/context.hpp"
 
 namespace lockstep::cluster {
 
-class SkipAgreement final : public SkipHandler {
+class SkipAgreement {
  public:
-  struct Parts {
-    const consensus::Engine& engine;
-    BatchPool& pool;
-    Sequencer& sequencer;
-    PeerMesh& peers;
-    Disk& disk;
-    const std::string& directory;
-    const Leadership& leadership;
-    RunState& state;
-    consensus::NodeId self;
-  };
-
-  SkipAgreement(const Parts& parts, Skips skips, const CrashHistory& history)
-      : parts_(parts), skips_(std::move(skips)), history_(history) {}
+  SkipAgreement(Context& context, Skips skips, const CrashHistory& history)
+      : context_(context), skips_(std::move(skips)), history_(history) {}
 
   /// Proposes to skip the handler call `id`. Waits up to a second for the peers to answer. All members must confirm
   /// that they have not executed it, or only a majority of the voters if `ignore_unreachable` is set.
@@ -61,8 +45,8 @@ class SkipAgreement final : public SkipHandler {
   /// Call before the executors may run those batches.
   void note_committed(std::uint64_t committed);
 
-  void on_connected(consensus::NodeId peer) override;
-  void on_skip(consensus::NodeId peer, const SkipBody& body) override;
+  void on_connected(consensus::NodeId peer);
+  void on_skip(consensus::NodeId peer, const SkipBody& body);
 
  private:
   struct Proposal {
@@ -82,7 +66,7 @@ class SkipAgreement final : public SkipHandler {
   [[nodiscard]] bool has_executed(const InvocationId& id) const;
   void send(consensus::NodeId peer, const InvocationId& id, SkipBody::Step step);
 
-  Parts parts_;
+  Context& context_;
   Skips skips_;
   CrashHistory history_;
   std::optional<Proposal> proposal_;

@@ -15,7 +15,7 @@ constexpr std::uint64_t members_refresh_interval_ms = 50;
 
 void StatusPublisher::publish(std::uint64_t now_ms, const std::optional<FetchProgress>& download,
                               const MemberHealth& verdict) {
-  const consensus::Status& current = parts_.engine.status();
+  const consensus::Status& current = context_.engine.status();
   if (current.leader != 0 && std::exchange(led_term_, current.term) != current.term) counters_.leaders_total.add();
   const std::lock_guard lock(mutex_);
   status_ = current;
@@ -24,20 +24,20 @@ void StatusPublisher::publish(std::uint64_t now_ms, const std::optional<FetchPro
   health_ = verdict;
   if (now_ms < next_refresh_ms_) return;
   next_refresh_ms_ = now_ms + members_refresh_interval_ms;
-  members_ = view_of(parts_.engine, [this](consensus::NodeId node) { return parts_.peers.is_connected(node); });
-  const auto& diverged = parts_.agreement.differing();
+  members_ = view_of(context_.engine, [this](consensus::NodeId node) { return context_.peers.is_connected(node); });
+  const auto& diverged = context_.agreement.differing();
   for (MemberView& each : members_)
     if (const auto found = diverged.find(each.member.id); found != diverged.end()) each.differs_at = found->second;
 }
 
 void StatusPublisher::watch_space() {
-  const bool lacks = parts_.writer.out_of_space().has_value();
+  const bool lacks = context_.writer.out_of_space().has_value();
   if (lacks == lacks_space()) return;
   lacks_space_.store(lacks, std::memory_order_relaxed);
   if (lacks)
     log(LogLevel::error, "journal",
         "{}; the journal stops once the preallocated segments are full; free disk space or enlarge the disk",
-        parts_.writer.out_of_space()->message);
+        context_.writer.out_of_space()->message);
   else
     log(LogLevel::info, "journal", "disk space is available again");
 }

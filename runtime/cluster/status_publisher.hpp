@@ -8,27 +8,17 @@
 #include <mutex>
 #include <optional>
 
-#include "consensus/engine.hpp"
-#include "journal/write/writer.hpp"
-#include "runtime/cluster/divergence/checkpoint_agreement.hpp"
+#include "runtime/cluster/context.hpp"
 #include "runtime/cluster/health/progress_monitor.hpp"
 #include "runtime/cluster/member_metrics.hpp"
 #include "runtime/cluster/membership/membership_view.hpp"
 #include "runtime/cluster/snapshot/snapshot_fetch.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
 
 namespace lockstep::cluster {
 
 class StatusPublisher {
  public:
-  struct Parts {
-    const consensus::Engine& engine;
-    const JournalWriter& writer;
-    const PeerMesh& peers;
-    const CheckpointAgreement& agreement;
-  };
-
-  explicit StatusPublisher(const Parts& parts) : parts_(parts) {}
+  explicit StatusPublisher(Context& context) : context_(context) {}
 
   void publish(std::uint64_t now_ms, const std::optional<FetchProgress>& download, const MemberHealth& verdict);
   /// Checks whether the journal has run out of disk space, updates lacks_space() and logs each change.
@@ -42,7 +32,7 @@ class StatusPublisher {
   [[nodiscard]] const ReplicatorCounters& counters() const { return counters_; }
 
  private:
-  Parts parts_;
+  Context& context_;
   consensus::Term led_term_ = 0;       ///< Last term with a known leader. Used to count leader changes.
   std::uint64_t next_refresh_ms_ = 0;  ///< Next refresh of members_.
   ReplicatorCounters counters_;

@@ -7,30 +7,15 @@
 #include <cstdint>
 #include <vector>
 
-#include "consensus/engine.hpp"
-#include "journal/write/writer.hpp"
-#include "runtime/cluster/run_state.hpp"
+#include "runtime/cluster/context.hpp"
 #include "runtime/cluster/snapshot/snapshot_transfer.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
-#include "runtime/core/batch_pool.hpp"
 #include "runtime/upgrade/upgrade_group.hpp"
 
 namespace lockstep::cluster {
 
-class UpgradeChannel final : public UpgradeGroup, public UpgradeHandler {
+class UpgradeChannel final : public UpgradeGroup {
  public:
-  struct Parts {
-    const consensus::Engine& engine;
-    const JournalWriter& writer;
-    BatchPool& pool;
-    PeerMesh& peers;
-    const Leadership& leadership;
-    const RunState& state;
-    SnapshotTransfer& snapshots;
-    consensus::NodeId self;
-  };
-
-  explicit UpgradeChannel(const Parts& parts) : parts_(parts) {}
+  UpgradeChannel(Context& context, SnapshotTransfer& snapshots) : context_(context), snapshots_(snapshots) {}
 
   /// Keeps this member from appending batches that a different release of the application wrote, by cutting `request`
   /// off at the first such batch that is not yet committed here. The leader sends them again after this member has
@@ -39,16 +24,17 @@ class UpgradeChannel final : public UpgradeGroup, public UpgradeHandler {
   void drop_other_releases(consensus::NodeId leader, consensus::AppendRequest& request,
                            std::vector<BatchView>& batches);
 
-  [[nodiscard]] std::uint64_t self() const override { return parts_.self; }
-  [[nodiscard]] std::uint64_t term() const override { return parts_.engine.status().term; }
-  [[nodiscard]] bool leads() const override { return parts_.leadership.sequencing.load(std::memory_order_relaxed); }
+  [[nodiscard]] std::uint64_t self() const override { return context_.self; }
+  [[nodiscard]] std::uint64_t term() const override { return context_.engine.status().term; }
+  [[nodiscard]] bool leads() const override { return context_.leadership.sequencing.load(std::memory_order_relaxed); }
   [[nodiscard]] std::vector<Participant> participants() const override;
   void send(std::uint64_t to, const UpgradeMessage& message) override;
 
- private:
-  void on_upgrade(consensus::NodeId peer, const UpgradeMessage& message) override;
+  void on_upgrade(consensus::NodeId peer, const UpgradeMessage& message);
 
-  Parts parts_;
+ private:
+  Context& context_;
+  SnapshotTransfer& snapshots_;
   std::uint64_t next_snapshot_request_ms_ = 0;
 };
 

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A checkpoint is a hash of the state of all shards. It is taken after the first batch whose last sequence number
-/// reaches the next multiple of the checkpoint interval. Each executor writes the digests of its shards into a slot of
-/// the CheckpointCollector's circular buffer, and continues. Once all executors have written to a slot, the thread that
-/// calls poll() combines the digests into a checkpoint. An executor waits only if all slots are full.
+/// A checkpoint is a hash of the state of all shards. It is taken at a checkpoint or freeze record, and after the
+/// first batch whose last sequence number reaches the next multiple of the checkpoint interval. Each executor writes
+/// the digests of its shards into a slot of the CheckpointCollector's circular buffer, and continues. Once all
+/// executors have written to a slot, the thread that calls poll() combines the digests into a checkpoint. An executor
+/// waits only if all slots are full.
 
 #include <cstdint>
 #include <memory>
@@ -42,7 +43,7 @@ struct Checkpoint {
   return (first_seq - 1 + record_count) / interval != (first_seq - 1) / interval;
 }
 [[nodiscard]] inline bool is_checkpoint(const BatchView& batch, std::uint64_t interval) {
-  if (is_quiet(batch) && is_only(batch, RecordKind::freeze)) return true;
+  if (is_quiet(batch) && (is_only(batch, RecordKind::checkpoint) || is_only(batch, RecordKind::freeze))) return true;
   return is_checkpoint(batch.header->first_seq, batch.header->record_count, interval);
 }
 

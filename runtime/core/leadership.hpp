@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Leadership state that the Raft layer shares with the client I/O code. Standalone nodes do not use it. Thread-safe.
+/// Leadership state that the Raft layer shares with the client I/O code. A standalone node's clients do not use it.
+/// Thread-safe.
 
 #include <atomic>
 #include <cstdint>

@@ -32,10 +32,10 @@ struct SnapshotControl {
 
   /// Aborts the current snapshot. The SnapshotAgent clears it once all executors have stopped sending pages.
   std::atomic<bool> abandoned{false};
-  /// Asks the leader's sequencer to reach a checkpoint soon, because a follower needs one to start its own snapshot.
+  /// Asks the leader's sequencer for a checkpoint, because a follower needs one to start its own snapshot.
   /// The sequencer clears the flag at the next checkpoint.
   std::atomic<bool> checkpoint_wanted{false};
-  /// True while the disk of a standalone node is full and a new snapshot would let it delete old journal segments.
+  /// True while the disk of a sole voter is full and a new snapshot would let it delete old journal segments.
   std::atomic<bool> journal_stalled{false};
   /// Requests a snapshot to send to a peer. The snapshot must include at least the batch with this index.
   std::atomic<std::uint64_t> needed{0};

@@ -41,16 +41,7 @@ int ExecutorAgent::execute(const Now& now) {
     pool_.executed(index_).publish(++executed_);
     done += 1 + executor_.serve_streams(now.steady_ns);
   }
-  if (done == 0 && now.steady_ns >= next_hash_ns_ && wants_idle_hash()) record_idle_hashes(now.steady_ns);
   return done;
-}
-
-void ExecutorAgent::record_idle_hashes(std::int64_t now_ns) {
-  digests_.resize(executor_.host().owned().empty() ? 0 : executor_.host().owned().back() + 1);
-  executor_.digest_shards(digests_);
-  for (const std::uint32_t shard : executor_.host().owned()) idle_hashes_->record(shard, executed_, digests_[shard]);
-  hashed_ = executed_;
-  next_hash_ns_ = std::max(next_hash_ns_, now_ns - hash_burst * hash_interval_ns) + hash_interval_ns;
 }
 
 }  // namespace lockstep

@@ -11,7 +11,6 @@
 #include "runtime/core/agent.hpp"
 #include "runtime/core/batch_pool.hpp"
 #include "runtime/executor/executor.hpp"
-#include "runtime/executor/idle_hashes.hpp"
 
 namespace lockstep {
 
@@ -24,33 +23,20 @@ class ExecutorAgent final : public Agent {
   int do_work(const Now& now) override;
   [[nodiscard]] bool may_have_work() const override;
   [[nodiscard]] std::int64_t deadline_ns() const override {
-    return std::min(
-        {wants_idle_hash() ? next_hash_ns_ : INT64_MAX, executor_.streams().deadline_ns(), next_scrub_ns()});
+    return std::min(executor_.streams().deadline_ns(), next_scrub_ns());
   }
-  /// Makes the executor store the state hashes of its shards in `hashes` when it is idle. If the process is killed, a
-  /// new build of the program can verify its replay against them. Call before the executor's thread starts.
-  void hash_when_idle(IdleHashes& hashes) { idle_hashes_ = &hashes; }
   /// Returns the number of batches that had to wait for a snapshot. Thread-safe.
   [[nodiscard]] std::uint64_t delayed_batches() const { return delayed_batches_.value(); }
 
  private:
   /// Limits the batches executed per poll, so that other components on the same thread are not starved.
   static constexpr int batches_per_poll = 4;
-  /// An executor hashes its state when it runs out of batches. To limit the cost, it does so at most once per
-  /// hash_interval_ns on average, and at most hash_burst times in quick succession.
-  static constexpr std::int64_t hash_interval_ns = 100'000'000;
-  static constexpr std::int64_t hash_burst = 64;
-
-  [[nodiscard]] bool wants_idle_hash() const {
-    return idle_hashes_ != nullptr && hashed_ != executed_ && executed_ == pool_.committed().read();
-  }
   int execute(const Now& now);
   /// Returns the time of the next check for memory corruption. The checks pause while queries are stopped, because
   /// another thread may then be hashing the state.
   [[nodiscard]] std::int64_t next_scrub_ns() const {
     return executor_.has_stopped_queries() ? INT64_MAX : executor_.scrubber().deadline_ns();
   }
-  void record_idle_hashes(std::int64_t now_ns);
 
   Executor& executor_;
   BatchPool& pool_;
@@ -60,10 +46,6 @@ class ExecutorAgent final : public Agent {
   std::uint64_t delayed_ = 0;
   Counter delayed_batches_;
   std::atomic<bool> is_blocked_ = false;  // Relaxed: see Agent::may_have_work().
-  IdleHashes* idle_hashes_ = nullptr;
-  std::vector<ShardDigests> digests_;  // Scratch space for record_idle_hashes().
-  std::uint64_t hashed_ = 0;           // Last batch after which the state hashes were stored in idle_hashes_.
-  std::int64_t next_hash_ns_ = 0;
 };
 
 }  // namespace lockstep

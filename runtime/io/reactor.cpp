@@ -2,6 +2,7 @@
 #include "runtime/io/reactor.hpp"
 
 #include "base/log.hpp"
+#include "journal/disk/posix_disk.hpp"
 #include "runtime/io/epoll/epoll_reactor.hpp"
 #include "runtime/io/io_caps.hpp"
 #include "runtime/io/uring/uring_reactor.hpp"
@@ -19,6 +20,11 @@ Result<std::unique_ptr<Reactor>> make_uring(const ReactorOptions& options) {
 }
 
 }  // namespace
+
+Disk& Reactor::blocking_disk() {
+  static PosixDisk& shared = *new PosixDisk;  // Never destroyed, because threads may still use it at exit.
+  return shared;
+}
 
 Result<std::unique_ptr<Reactor>> make_reactor(Backend backend, const ReactorOptions& options) {
   if (backend == Backend::epoll) return EpollReactor::make(options);

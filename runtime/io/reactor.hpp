@@ -37,6 +37,8 @@ class Reactor {
   /// Returns a separate Network for peer connections, or null if they use network().
   [[nodiscard]] virtual Network* peers() { return nullptr; }
   [[nodiscard]] virtual Disk& disk() = 0;
+  /// Returns a Disk with the same files as disk(), on which any thread may make blocking calls.
+  [[nodiscard]] virtual Disk& blocking_disk();
   /// Submits queued operations and collects completions without blocking. Returns the number of completions.
   virtual int run_once() = 0;
   /// Sleeps until I/O completes, wake() is called or the timeout expires (never, if negative). Call run_once() next.

@@ -9,6 +9,10 @@
 
 namespace lockstep {
 
+namespace {
+constexpr JumpPolicy startup_policy{.delay_ns = 10'000'000'000};
+}  // namespace
+
 std::int64_t ClusterClock::real_ns() {
   return std::min(host_.boot_ns(), expiry_ns_.load(std::memory_order_relaxed)) + offset_ns();
 }
@@ -33,6 +37,32 @@ void ClusterClock::set(const ClockOffset& range) {
   expire_after(std::nullopt);
   is_set_ = true;
   jump_.reset();
+}
+
+void ClusterClock::start_from_wall(std::int64_t journal_time_ns, const BootClock& previous) {
+  constexpr std::int64_t day_ns = 86'400'000'000'000;
+  const bool is_same_boot = previous.boot_id != 0 && previous.boot_id == host_.boot_id() &&
+                            previous.offset_ns >= -boot_ns() && previous.offset_ns <= max_time_ns;
+  const std::int64_t ahead_ns =
+      is_same_boot ? wall_ns() - std::max(journal_time_ns, boot_ns() + previous.offset_ns) : 0;
+  doubts_wall_ = ahead_ns > tolerance_ns;
+  set(doubts_wall_ ? ClockOffset{previous.offset_ns, previous.offset_ns} : wall_offset());
+  if (doubts_wall_)
+    log(LogLevel::warning, "clock",
+        "this node's clock has jumped forward by {} s since the previous run; timestamps will use it in {} s; if the "
+        "clock is wrong, stop the node or correct the clock now",
+        ahead_ns / 1'000'000'000, startup_policy.delay_ns / 1'000'000'000);
+  raise_to(journal_time_ns);
+  if (const std::int64_t days = (real_ns() - journal_time_ns) / day_ns; journal_time_ns != 0 && days >= 3)
+    log(LogLevel::warning, "clock",
+        "the journal's last timestamp is {} days old, so all timers that came due since then fire now; if the node was "
+        "not down or idle for that long, check its time service",
+        days);
+}
+
+void ClusterClock::steer_to_wall() {
+  steer(wall_offset(), doubts_wall_ ? startup_policy : policy_);
+  doubts_wall_ = doubts_wall_ && distance_ns(wall_offset()) > tolerance_ns;
 }
 
 void ClusterClock::expire_after(std::optional<std::int64_t> after_ns) {

@@ -4,7 +4,7 @@
 /// ClusterClock supplies cluster time, from which a node takes its timestamps. Timestamps never decrease, so one wrong
 /// reading of the wall clock would be permanent. Cluster time is therefore the host's boot clock, which is monotonic
 /// and counts suspends, plus an offset. A periodic check steers the offset towards a reference: the wall clock on a
-/// standalone node, or the voters' median on a leader (runtime/cluster/transport/clock_watch.hpp).
+/// sole voter, or the voters' median on a leader (runtime/cluster/transport/clock_watch.hpp).
 ///
 /// * A difference within `tolerance_ns` is slewed: cluster time runs up to 10% faster or slower.
 /// * A larger difference is a jump. It is ignored until it satisfies the JumpPolicy, or an operator accepts it.
@@ -18,6 +18,7 @@
 #include <optional>
 
 #include "base/clock.hpp"
+#include "journal/format/hard_state.hpp"
 
 namespace lockstep {
 
@@ -64,6 +65,11 @@ class ClusterClock final : public Clock {
   /// Sets cluster time from a reading of another clock, whose true value lies within `range`. Makes the smallest change
   /// that brings cluster time into that range. If cluster time is not set, starts from the wall clock.
   void set(const ClockOffset& range);
+  /// Sets the cluster time of a sole voter. Accepts a wall clock that is any distance ahead of `journal_time_ns`, so
+  /// that the node can restart after a long downtime. If `previous`, the boot_clock() of the last run, shows that the
+  /// wall clock has jumped, steer_to_wall() first waits 10 seconds for it to be corrected.
+  void start_from_wall(std::int64_t journal_time_ns, const BootClock& previous);
+  [[nodiscard]] BootClock boot_clock() { return {host_.boot_id(), offset_ns()}; }
   /// Makes cluster time stop advancing `after_ns` from now. The next set() restarts it. Calling this function again
   /// replaces the deadline, and nullopt removes it. A member renews the deadline regularly, so that a jump of its boot
   /// clock cannot move cluster time far.
@@ -73,7 +79,7 @@ class ClusterClock final : public Clock {
   /// Moves cluster time towards `reference`. If an operator has accepted a clock jump (request_accept()), moves it to
   /// the local wall clock instead.
   void steer(const ClockOffset& reference, const JumpPolicy& policy);
-  void steer_to_wall() { steer(wall_offset(), policy_); }
+  void steer_to_wall();
   /// Measures how far the local wall clock is from cluster time. Logs when the two start or stop disagreeing.
   void update_alarm();
 
@@ -97,6 +103,7 @@ class ClusterClock final : public Clock {
   std::atomic<std::int64_t> offset_ns_ = 0;
   std::atomic<std::int64_t> expiry_ns_ = 0;  ///< Cluster time stops advancing when the boot clock reaches this value.
   bool is_set_ = false;
+  bool doubts_wall_ = false;  ///< The wall clock jumped while the node was down, and cluster time has not followed.
   std::int64_t steered_at_ns_ = 0;
   std::optional<Jump> jump_;
   std::atomic<bool> is_accepting_ = false;

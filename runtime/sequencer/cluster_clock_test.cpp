@@ -3,7 +3,6 @@
 
 #include <doctest/doctest.h>
 
-#include "runtime/sequencer/standalone_clock.hpp"
 #include "tools/sim/member_clock.hpp"
 
 namespace lockstep::cluster_clock_test {
@@ -12,16 +11,22 @@ constexpr std::int64_t second_ns = 1'000'000'000;
 constexpr std::int64_t year_s = 31'536'000;
 
 struct Standalone {
-  explicit Standalone(std::int64_t downtime_s = 0) : agent(clock, truth.real_ns() - downtime_s * second_ns) {}
+  explicit Standalone(std::int64_t downtime_s = 0) {
+    clock.start_from_wall(truth.real_ns() - downtime_s * second_ns, {});
+  }
   /// Simulates a restart of the node without a reboot of the host, after the wall clock has jumped by `jump_s`.
-  Standalone(std::int64_t journal_ns, std::int64_t jump_s)
-      : agent((host.step(jump_s * second_ns), clock), journal_ns, truth.real_ns()) {}
+  Standalone(std::int64_t journal_ns, std::int64_t jump_s) {
+    host.set_boot_id(7);
+    host.step(jump_s * second_ns);
+    clock.start_from_wall(journal_ns, {7, truth.real_ns() - host.boot_ns()});
+  }
   /// Steps the wall clock, runs for `seconds`, and returns cluster time minus the true time, in seconds.
   std::int64_t after(std::int64_t step_s, int seconds) {
     host.step(step_s * second_ns);
     for (int i = 0; i < 2 * seconds; ++i) {
       truth.advance(second_ns / 2);
-      agent.do_work({clock.real_ns(), clock.steady_ns()});
+      clock.steer_to_wall();
+      clock.update_alarm();
     }
     return (clock.real_ns() - truth.real_ns()) / second_ns;
   }
@@ -29,7 +34,6 @@ struct Standalone {
   ManualClock truth{50 * year_s * second_ns};
   testing::MemberClock host{truth};
   ClusterClock clock{host, {.delay_ns = 60 * second_ns, .max_ns = 86'400 * second_ns}};
-  StandaloneClock agent;
 };
 
 TEST_CASE("a short jump of a standalone node's clock raises an alarm and does not move time") {
@@ -81,6 +85,17 @@ TEST_CASE("a jump while the node was down is followed only if it lasts") {
   };
   CHECK(error_s(9) == 0);
   CHECK(error_s(11) == year_s);
+}
+
+TEST_CASE("an offset from another boot, or an impossible one, does not delay a start") {
+  for (const BootClock previous : {BootClock{8, 0}, BootClock{7, INT64_MAX}, BootClock{7, INT64_MIN}, BootClock{}}) {
+    ManualClock truth{50 * year_s * second_ns};
+    testing::MemberClock host{truth};
+    host.set_boot_id(previous.boot_id == 0 ? 0 : 7);
+    ClusterClock clock(host);
+    clock.start_from_wall(0, previous);
+    CHECK(clock.real_ns() == truth.real_ns());
+  }
 }
 
 }  // namespace lockstep::cluster_clock_test

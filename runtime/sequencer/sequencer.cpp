@@ -17,11 +17,6 @@ namespace {
 
 /// The byte that pads a batch's payload to a whole number of disk blocks. The journal reader verifies the padding.
 constexpr int block_padding_byte = 0xA5;
-/// A snapshot can start only at a checkpoint, which comes every checkpoint_interval records. If a snapshot has been
-/// waiting this long, an idle sequencer adds empty records to reach the next checkpoint.
-constexpr std::int64_t snapshot_idle_delay_ns = 1'000'000'000;
-constexpr std::uint64_t max_padding_records = 1U << 22U;
-
 /// The wall clock has jumped if it advances this much further than the monotonic clock between two polls.
 constexpr std::int64_t clock_jump_ns = 1'000'000'000;
 
@@ -39,7 +34,8 @@ Sequencer::Sequencer(BatchPool& pool, const JournalPosition& end, const Options&
       seq_(end.seq),
       time_ns_(end.time_ns),
       chain_(end.chain),
-      sessions_(options.session_expiry_ns, options.hash_secret) {
+      sessions_(options.session_expiry_ns, options.hash_secret),
+      is_hashed_(options.starts_at_checkpoint || end.index == 0) {
   LOCKSTEP_ASSERT(pool.sealed() == end.index, "the pool's last batch must be the journal's last batch");
   LOCKSTEP_ASSERT(options.seal_depth != 0, "seal_depth must be positive");
 }
@@ -48,7 +44,8 @@ std::byte* Sequencer::claim(std::size_t payload_bytes) {
   LOCKSTEP_ASSERT(payload_bytes <= max_payload_bytes(), "record must fit a batch");
   const auto bytes = static_cast<std::uint32_t>(record_bytes(payload_bytes));
   if (base_ != nullptr && used_bytes_ + bytes > pool_.max_batch_bytes()) seal();
-  if (base_ == nullptr && ((has_blocked_ring_ && first_source() != inbound_.size()) || !open_batch())) return nullptr;
+  if (base_ == nullptr && (!sequencing_ || (has_blocked_ring_ && first_source() != inbound_.size()) || !open_batch()))
+    return nullptr;
   claimed_bytes_ = static_cast<std::uint32_t>(payload_bytes);
   std::memset(base_ + used_bytes_ + bytes - record_alignment, 0, record_alignment);  // Zero the padding.
   return base_ + used_bytes_ + sizeof(RecordHeader);
@@ -68,7 +65,7 @@ void Sequencer::commit(const RecordHeader& header, std::int64_t arrival_ns) {
 }
 
 bool Sequencer::add_read(ReadFrame& read, std::span<const std::byte> message) {
-  if (is_frozen_) return false;
+  if (is_frozen_ || !sequencing_) return false;
   read.batch = read.follows_write ? index_ + (record_count_ != 0 ? 1 : 0) : pool_.committed().read();
   read.seq = seq_;
   read.time_ns = read_ns_ = std::max(read_ns_, read.time_ns);
@@ -109,6 +106,7 @@ void Sequencer::note_session(const RecordHeader& record) {
     case RecordKind::freeze:
     case RecordKind::activate:
     case RecordKind::abandon:
+    case RecordKind::checkpoint:
       break;
   }
 }
@@ -153,7 +151,7 @@ void Sequencer::seal_open() {
 bool Sequencer::seal_control(RecordKind kind, std::span<const std::byte> payload) {
   LOCKSTEP_ASSERT(index_ == 0 || (!sequencing_ && base_ == nullptr),
                   "a cluster control record must not be appended while client records are being sequenced");
-  if (!pool_.can_open(index_ + 1)) return false;
+  if (base_ == nullptr && !open_batch()) return false;
   append_control(kind, payload, time_ns_);
   seal();
   return true;
@@ -167,12 +165,13 @@ bool Sequencer::seal_skip(const InvocationId& id) {
   return true;
 }
 
-void Sequencer::seal_padding() {
-  if (!sequencing_ || is_frozen_ || (base_ == nullptr && !open_batch())) return;
-  // Append two no-op records, because a batch with only one would be mistaken for a new leader's no-op entry.
-  if (record_count_ == 0)
-    for (int i = 0; i < 2; ++i) append_control(RecordKind::barrier, {}, time_ns_);
+bool Sequencer::seal_checkpoint() {
+  if (!sequencing_ || is_frozen_) return false;
+  seal_open();
+  if (base_ == nullptr && !open_batch()) return false;
+  append_control(RecordKind::checkpoint, {}, time_ns_);
   seal();
+  return true;
 }
 
 bool Sequencer::freeze() {
@@ -223,13 +222,12 @@ void Sequencer::follow(const BatchView& next) {
   pool_.header(batch.index) = batch;
   RecordCursor records(next.payload);
   while (const auto record = records.next()) note_session(*record->header);
-  mark_for_snapshot(batch);
+  publish(next);
   end_ = position_after(batch);
   index_ = end_.index;
   seq_ = end_.seq;
   time_ns_ = end_.time_ns;
   chain_ = end_.chain;
-  pool_.publish_sealed(index_);
   if (batch.schema_id == 0) note_activation();
 }
 
@@ -252,7 +250,9 @@ void Sequencer::rewind_to(const JournalPosition& end) {
     if (each.batch > end.index) sessions_.touch(each.session, each.last_activity_ns);
     return each.batch > end.index;
   });
-  if (pool_.sealed() != end.index) pool_.truncate(end.index);
+  if (pool_.sealed() == end.index) return;
+  is_hashed_.store(false, std::memory_order_relaxed);
+  pool_.truncate(end.index);
 }
 
 bool Sequencer::open_batch() {
@@ -275,27 +275,33 @@ void Sequencer::seal() {
                                                  .schema_id = options_.schema_id});
   pool_.header(++index_) = header;
   chain_ = header.chain;
-  mark_for_snapshot(header);
+  publish(pool_.view(index_));
   end_ = {index_, seq_, time_ns_, chain_};
   base_ = nullptr;
   record_count_ = 0;
-  pool_.publish_sealed(index_);
   pool_.prefetch(index_ + 1);
 }
 
-void Sequencer::mark_for_snapshot(const BatchHeader& batch) {
-  const bool wanted = options_.snapshots != nullptr && takes_snapshot(batch);
+/// Makes a complete batch visible to the pool's readers.
+void Sequencer::publish(const BatchView& view) {
+  const BatchHeader& batch = *view.header;
+  const bool is_hashed = is_checkpoint(view, options_.checkpoint_interval);
+  const bool wanted = options_.snapshots != nullptr && takes_snapshot(batch, is_hashed);
   // The flag rarely changes. Skipping the store avoids invalidating the executors' cache line.
   if (bool& flag = pool_.snapshot_wanted(batch.index); flag != wanted) flag = wanted;
+  pool_.publish_sealed(batch.index);
+  // Batch 1 holds the genesis record, and runs no actor code either.
+  if (is_hashed || (!is_quiet(view) && batch.index != 1)) is_hashed_.store(is_hashed, std::memory_order_release);
+  if (is_hashed) idle_seq_ = 0;
 }
 
 /// Returns true if a requested snapshot should be taken after this batch. The sequencer decides, so that all executors
 /// snapshot the same point in the log.
-bool Sequencer::takes_snapshot(const BatchHeader& batch) {
+bool Sequencer::takes_snapshot(const BatchHeader& batch, bool is_hashed) {
   SnapshotControl& control = *options_.snapshots;
   const std::uint64_t sealed = control.sealed_bytes.load(std::memory_order_relaxed);
   control.sealed_bytes.store(sealed + block_total_bytes(batch.payload_bytes), std::memory_order_relaxed);
-  if (!is_checkpoint(pool_.view(batch.index), options_.checkpoint_interval)) return false;
+  if (!is_hashed) return false;
   if (control.checkpoint_wanted.load(std::memory_order_relaxed))
     control.checkpoint_wanted.store(false, std::memory_order_relaxed);
   // Pairs with the release store in SnapshotAgent::begin().
@@ -309,16 +315,15 @@ int Sequencer::do_work(const Now& now) {
   if (!sequencing_ || is_frozen_) return 0;
   watch_clock(now);
   int done = merge_inbound() + expire_sessions(now);
-  if (record_count_ != 0) {
-    if (index_ - pool_.committed().read() < options_.seal_depth) {
-      seal();
-      // Expire sessions again, because the batch just finished may have had no space for their close records.
-      done += 1 + expire_sessions(now);
-    }
-    return done;
+  const bool had_records = record_count_ != 0;
+  if (had_records && index_ - pool_.committed().read() < options_.seal_depth) {
+    seal();
+    // Expire sessions again, because the batch just finished may have had no space for their close records.
+    done += 1 + expire_sessions(now);
   }
-  done += stamp_tick(now);
-  return done + (done == 0 ? pad_to_checkpoint(now) : 0);
+  if (record_count_ != 0) return done;
+  done += append_due_checkpoint(now);
+  return had_records ? done : done + stamp_tick(now);
 }
 
 /// Restarts all session timeouts after startup, an election, a suspend or a forward clock jump. Such gaps do not mean
@@ -439,7 +444,7 @@ int Sequencer::stamp_tick(const Now& now) {
   const std::int64_t due_ns = earliest_due_ns();
   if (due_ns == NextDue::nothing_due) return 0;
   const bool blocks_read = due_ns <= read_ns_ && time_ns_ < read_ns_;
-  if (due_ns != NextDue::messages_deferred && !blocks_read && timers_stopped_.load(std::memory_order_relaxed)) return 0;
+  if (due_ns != NextDue::messages_deferred && !blocks_read && is_stopping()) return 0;
   const std::int64_t stamp_ns = std::max({time_ns_, read_ns_, now.real_ns});
   if (due_ns > stamp_ns) {
     schedule_wakeup(due_ns, now);
@@ -451,26 +456,16 @@ int Sequencer::stamp_tick(const Now& now) {
   return 1;
 }
 
-/// Appends empty records to an idle journal until the next periodic state hash, because a requested snapshot can start
-/// only there. Writes at least two, because a single one would look like the no-op record that a new leader appends.
-int Sequencer::pad_to_checkpoint(const Now& now) {
-  if (options_.snapshots == nullptr || !options_.snapshots->awaits_checkpoint()) {
-    snapshot_due_ns_.reset();
-    return 0;
-  }
-  if (!snapshot_due_ns_) snapshot_due_ns_ = now.steady_ns + snapshot_idle_delay_ns;
-  if (now.steady_ns < *snapshot_due_ns_) {
-    deadline_ns_ = std::min(deadline_ns_, *snapshot_due_ns_);
-    return 0;
-  }
-  std::uint64_t missing = options_.checkpoint_interval - seq_ % options_.checkpoint_interval;
-  if (missing == 1) missing += options_.checkpoint_interval;
-  if (missing > max_padding_records || pool_.executed_by_all() != index_) return 0;
-  missing = std::min<std::uint64_t>(missing, pool_.max_batch_bytes() / sizeof(RecordHeader));
-  if (base_ == nullptr && !open_batch()) return 0;
-  for (; missing != 0; --missing) append_control(RecordKind::barrier, {}, now.real_ns);
-  seal();
-  return 1;
+/// Appends a checkpoint record if a snapshot waits for one, or if the node is idle or stopping and has unhashed state.
+int Sequencer::append_due_checkpoint(const Now& now) {
+  if (options_.snapshots != nullptr && options_.snapshots->awaits_checkpoint()) return seal_checkpoint() ? 1 : 0;
+  if (is_hashed() || options_.idle_checkpoint_ns == 0) return 0;
+  if (is_stopping()) return pool_.executed_by_all() == index_ && seal_checkpoint() ? 1 : 0;
+  // Only a record postpones the checkpoint, so that a frequent timer cannot prevent it.
+  if (std::exchange(idle_seq_, seq_) != seq_) checkpoint_due_ns_ = now.steady_ns + options_.idle_checkpoint_ns;
+  if (now.steady_ns >= checkpoint_due_ns_) return seal_checkpoint() ? 1 : 0;
+  deadline_ns_ = std::min(deadline_ns_, checkpoint_due_ns_);
+  return 0;
 }
 
 }  // namespace lockstep

@@ -8,13 +8,13 @@
 ///
 /// A timestamp is max(arrival time, previous timestamp), so time is monotonic even across restarts. If all batches have
 /// executed but a timer is due or actor messages are undelivered, the sequencer emits an empty batch (a tick) to run
-/// them. The sequencer also writes records that expire idle sessions. If a snapshot is waiting, it writes no-op records
-/// to reach the next checkpoint, where the snapshot can start.
+/// them. The sequencer also writes records that expire idle sessions. It writes a checkpoint record before a snapshot,
+/// when the node has been idle, and at shutdown.
 ///
 /// Client I/O code on the sequencer's thread calls claim() and commit() directly. Other client I/O threads each send
 /// records through a ring buffer; these are read round-robin.
 ///
-/// In a cluster, the sequencer tracks the end of the local log in every role, including replicated batches and
+/// The sequencer tracks the end of the local log in every role, including replicated batches and
 /// truncation. It accepts new records only while the node is the leader and its log holds every committed batch.
 ///
 /// Single-threaded. Callers must validate records.
@@ -57,6 +57,9 @@ class Sequencer final : public Agent {
     SnapshotControl* snapshots = nullptr;       ///< Source of snapshot requests; null disables snapshots.
     std::uint64_t checkpoint_interval = 1024;   ///< Number of records between state hashes.
     HashSecret hash_secret = test_hash_secret;  ///< See Genesis::hash_secret.
+    /// A checkpoint record follows unhashed batches after this long without a record. With 0, none follows them.
+    std::int64_t idle_checkpoint_ns = 0;
+    bool starts_at_checkpoint = false;  ///< The journal's last batch is a checkpoint.
   };
 
   /// Creates a sequencer whose first batch will follow `end`, the current end of the journal. `pool` must start at the
@@ -69,10 +72,13 @@ class Sequencer final : public Agent {
   void add_due(const NextDue& due) { due_.push_back(&due); }
   /// Sets the queue through which add_read() passes queries to the executors. Call before do_work().
   void send_reads_to(ReadQueue* reads) { reads_ = reads; }
-  /// Stops creating batches for timers, so that a shutdown can execute and hash every batch. Thread-safe. The flag is
-  /// relaxed, because it publishes no data.
-  void stop_timers() { timers_stopped_.store(true, std::memory_order_relaxed); }
-
+  /// Stops creating batches for timers, and ends the log with a checkpoint once all batches have executed. Thread-safe.
+  /// The flag is relaxed, because it publishes no data.
+  void begin_stopping() { is_stopping_.store(true, std::memory_order_relaxed); }
+  [[nodiscard]] bool is_stopping() const { return is_stopping_.load(std::memory_order_relaxed); }
+  /// Returns true if no batch after the last checkpoint runs actor code. Thread-safe. Pairs with the release store in
+  /// publish(), so the caller then sees that checkpoint in the pool.
+  [[nodiscard]] bool is_hashed() const { return is_hashed_.load(std::memory_order_acquire); }
   /// Registers a recovered session. Call before do_work().
   void add_session(std::uint64_t session, std::int64_t last_activity_ns) { sessions_.touch(session, last_activity_ns); }
 
@@ -80,8 +86,9 @@ class Sequencer final : public Agent {
   /// claiming space for a session record. Returns false if the batch pool is full; retry on a later poll.
   [[nodiscard]] bool make_room_for(const RecordHeader& next);
 
-  /// Reserves 16-byte aligned payload space in the open batch. Returns nullptr if the pool is full; retry on a later
-  /// poll. Calling it again before commit() discards the reservation. Requires payload_bytes <= max_payload_bytes().
+  /// Reserves 16-byte aligned payload space in the open batch. Returns nullptr if the pool is full or sequencing is
+  /// disabled; retry on a later poll. Calling it again before commit() discards the reservation. Requires payload_bytes
+  /// <= max_payload_bytes().
   [[nodiscard]] std::byte* claim(std::size_t payload_bytes);
   /// Appends the claimed record with a new sequence number and timestamp. All other fields, including the checksum,
   /// come from `header`.
@@ -106,10 +113,9 @@ class Sequencer final : public Agent {
   /// log's last timestamp. Sequencing must be disabled, except in a new journal, where the record joins the first
   /// batch. Returns false if the pool is full.
   [[nodiscard]] bool seal_control(RecordKind kind, std::span<const std::byte> payload);
-  /// Appends a batch even if no request is waiting, so that the followers have something to acknowledge. An empty batch
-  /// is filled with no-op records. Does nothing if sequencing is disabled, an upgrade has paused requests, or the batch
-  /// pool is full.
-  void seal_padding();
+  /// Appends a checkpoint record as a batch of its own. Returns false if sequencing is disabled, an upgrade has paused
+  /// requests, or the batch pool is full.
+  bool seal_checkpoint();
   /// Logs the decision to skip handler call `id`. Sequencing must be enabled. Returns false if the batch pool is full.
   [[nodiscard]] bool seal_skip(const InvocationId& id);
   /// Copies a complete batch, such as one from the leader, to the end of the log. The pool must have space for it.
@@ -159,13 +165,13 @@ class Sequencer final : public Agent {
   [[nodiscard]] bool open_batch();
   void seal();
   void append_control(RecordKind kind, std::span<const std::byte> payload, std::int64_t now_ns);
-  void mark_for_snapshot(const BatchHeader& batch);
-  [[nodiscard]] bool takes_snapshot(const BatchHeader& batch);
+  void publish(const BatchView& view);
+  [[nodiscard]] bool takes_snapshot(const BatchHeader& batch, bool is_hashed);
   [[nodiscard]] std::size_t first_source() const;
   int merge_inbound();
   [[nodiscard]] bool take_frame(ByteRing& ring);
   int stamp_tick(const Now& now);
-  int pad_to_checkpoint(const Now& now);
+  int append_due_checkpoint(const Now& now);
   void note_session(const RecordHeader& header);
   int expire_sessions(const Now& now);
   [[nodiscard]] bool close_session(const SessionDirectory::Expired& idle, std::int64_t now_ns);
@@ -198,7 +204,7 @@ class Sequencer final : public Agent {
   std::uint64_t step_downs_ = 0;
   bool has_blocked_ring_ = false;  ///< A record is stuck in an inbound ring until a batch buffer is free.
   std::vector<const NextDue*> due_;
-  std::atomic<bool> timers_stopped_ = false;
+  std::atomic<bool> is_stopping_ = false;
   SessionDirectory sessions_;
   struct Closed {
     std::uint64_t session = 0;
@@ -207,9 +213,9 @@ class Sequencer final : public Agent {
   };
   /// Sessions whose close record may not be committed yet. If that record is truncated, the session is restored.
   std::vector<Closed> closed_;
-  /// A snapshot can start only at a checkpoint. If a requested snapshot has not started by this monotonic time,
-  /// pad_to_checkpoint() appends filler records to reach the next checkpoint.
-  std::optional<std::int64_t> snapshot_due_ns_;
+  std::atomic<bool> is_hashed_;
+  std::uint64_t idle_seq_ = 0;  ///< The last sequence number when checkpoint_due_ns_ was set.
+  std::int64_t checkpoint_due_ns_ = 0;
   std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< Wall minus monotonic time at the last poll. Detects jumps.
   std::int64_t deadline_ns_ = INT64_MAX;
   std::optional<Activation> activation_;

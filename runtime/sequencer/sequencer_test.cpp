@@ -28,9 +28,14 @@ RecordHeader header_for(std::string_view payload, std::uint64_t request) {
 
 /// A sequencer with four 4 KiB batch buffers. The test advances the cursors of the journal and the executor.
 struct Fixture {
-  explicit Fixture(const JournalPosition& end = {}, std::uint32_t seal_depth = 1, std::uint32_t spare_slabs = 0)
+  explicit Fixture(const JournalPosition& end = {}, std::uint32_t seal_depth = 1, std::uint32_t spare_slabs = 0,
+                   std::int64_t idle_checkpoint_ns = 0)
       : pool({.slabs = 4, .max_batch_bytes = small_batch_bytes, .executors = 1, .last_index = end.index}),
-        sequencer(pool, end, {.seal_depth = seal_depth, .spare_slabs = spare_slabs, .schema_id = 99}) {}
+        sequencer(pool, end,
+                  {.seal_depth = seal_depth,
+                   .spare_slabs = spare_slabs,
+                   .schema_id = 99,
+                   .idle_checkpoint_ns = idle_checkpoint_ns}) {}
 
   bool add(std::string_view payload, std::int64_t arrival_ns) {
     std::byte* const at = sequencer.claim(payload.size());
@@ -395,40 +400,53 @@ TEST_CASE("a follower's sequencer appends replicated batches and continues after
   CHECK(follower.header(2).prev_chain == leader.header(1).chain);
 }
 
-TEST_CASE("an idle sequencer adds empty records after one second so that a requested snapshot can start") {
-  constexpr std::uint64_t interval = 16;
-  constexpr std::int64_t second_ns = 1'000'000'000;
-  for (const std::uint64_t last_seq : {std::uint64_t{32}, std::uint64_t{35}, std::uint64_t{47}}) {
-    CAPTURE(last_seq);
-    BatchPool pool({.slabs = 4, .max_batch_bytes = small_batch_bytes, .executors = 1, .last_index = 5});
-    SnapshotControl control;
-    Sequencer sequencer(pool, {.index = 5, .seq = last_seq, .time_ns = 7, .chain = {}},
-                        {.snapshots = &control, .checkpoint_interval = interval});
-    const auto work = [&](std::int64_t steady_ns) { return sequencer.do_work({.real_ns = 9, .steady_ns = steady_ns}); };
-    CHECK(work(0) == 0);
-    CHECK(work(5 * second_ns) == 0);  // No snapshot is requested yet.
-    control.wanted = true;
-    CHECK(work(6 * second_ns) == 0);
-    CHECK(sequencer.deadline_ns() == 7 * second_ns);
-    CHECK(work(7 * second_ns - 1) == 0);
-    CHECK(work(7 * second_ns) == 1);
-    REQUIRE(pool.sealed() == 6);
-    CHECK(pool.snapshot_wanted(6));
-    const BatchView batch = pool.view(6);
-    CHECK(batch_defect(batch) == std::nullopt);
-    CHECK(batch.header->record_count > 1);  // A one-record batch would be mistaken for a leader's no-op entry.
-    CHECK((last_seq + batch.header->record_count) % interval == 0);
-    CHECK_FALSE(control.wanted);
-    CHECK(work(20 * second_ns) == 0);
-  }
+TEST_CASE("a requested snapshot starts at a checkpoint record") {
+  BatchPool pool({.slabs = 4, .max_batch_bytes = small_batch_bytes, .executors = 1, .last_index = 5});
+  SnapshotControl control;
+  Sequencer sequencer(pool, {.index = 5, .seq = 35, .time_ns = 7, .chain = {}},
+                      {.snapshots = &control, .checkpoint_interval = 16});
+  CHECK(sequencer.do_work({}) == 0);
+  control.wanted = true;
+  CHECK(sequencer.do_work({}) == 1);
+  REQUIRE(pool.sealed() == 6);
+  CHECK(pool.snapshot_wanted(6));
+  CHECK(batch_defect(pool.view(6)) == std::nullopt);
+  CHECK(is_only(pool.view(6), RecordKind::checkpoint));
+  CHECK_FALSE(control.wanted);
+  CHECK(sequencer.do_work({}) == 0);
 }
 
-TEST_CASE("after stop_timers(), deferred messages cause a batch but a due timer does not") {
+TEST_CASE("one checkpoint record follows the last request, when the node is idle or stops") {
+  constexpr std::int64_t idle_ns = 1000;
+  Fixture fixture({}, 1, 0, idle_ns);
+  const auto work_at = [&](std::int64_t steady_ns) { return fixture.work(2 * steady_ns); };
+  for (const std::int64_t now_ns : {100, 900}) {
+    REQUIRE(fixture.add("request", 0));
+    work_at(now_ns);
+    fixture.finish(fixture.pool.sealed());
+  }
+  CHECK_FALSE(fixture.sequencer.is_hashed());
+  CHECK(work_at(900 + idle_ns - 1) == 0);
+  CHECK(fixture.sequencer.deadline_ns() == 900 + idle_ns);
+  SUBCASE("idle") {
+    CHECK(work_at(900 + idle_ns) == 1);
+  }
+  SUBCASE("stopping") {
+    fixture.sequencer.begin_stopping();
+    CHECK(work_at(900 + idle_ns - 1) == 1);
+  }
+  CHECK(is_only(fixture.pool.view(3), RecordKind::checkpoint));
+  CHECK(fixture.sequencer.is_hashed());
+  fixture.finish(3);
+  CHECK(work_at(100 * idle_ns) == 0);
+}
+
+TEST_CASE("after begin_stopping(), deferred messages cause a batch but a due timer does not") {
   BatchPool pool({.slabs = 4, .max_batch_bytes = 16'384, .executors = 1});
   Sequencer sequencer(pool, {}, {});
   NextDue due;
   sequencer.add_due(due);
-  sequencer.stop_timers();
+  sequencer.begin_stopping();
   due.time_ns = 5;
   sequencer.do_work({10, 10});
   CHECK(pool.sealed() == 0);

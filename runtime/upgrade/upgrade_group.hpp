@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The nodes that take part in an online upgrade, as one of them sees them. The base class describes a standalone node,
-/// which has ID 0 and always leads. Use only on the sequencer's thread.
+/// The nodes that take part in an online upgrade, as one of them sees them. Use only on the sequencer's thread.
 
 #include <cstdint>
 #include <utility>
@@ -26,13 +25,13 @@ class UpgradeGroup {
 
   virtual ~UpgradeGroup() = default;
 
-  [[nodiscard]] virtual std::uint64_t self() const { return 0; }
-  [[nodiscard]] virtual std::uint64_t term() const { return 0; }
+  [[nodiscard]] virtual std::uint64_t self() const = 0;
+  [[nodiscard]] virtual std::uint64_t term() const = 0;
   /// Returns true if this node is the leader and may append to the log.
-  [[nodiscard]] virtual bool leads() const { return true; }
-  [[nodiscard]] virtual std::vector<Participant> participants() const { return {{}}; }
+  [[nodiscard]] virtual bool leads() const = 0;
+  [[nodiscard]] virtual std::vector<Participant> participants() const = 0;
   /// Sends a message, which may be lost unless `to` is this node.
-  virtual void send(std::uint64_t /*to*/, const UpgradeMessage& message) { deliver(self(), message); }
+  virtual void send(std::uint64_t to, const UpgradeMessage& message) = 0;
 
   [[nodiscard]] bool has_received() const { return !inbox_.empty(); }
   [[nodiscard]] std::vector<Received> take_received() { return std::exchange(inbox_, {}); }

@@ -161,14 +161,14 @@ nlohmann::json members_of(const cluster::MembershipView& view, const cluster::Me
   return members;
 }
 
-nlohmann::json cluster_json(const NodeConfig& config, cluster::ClusterServices& member, const consensus::Status& status,
-                            bool is_stale) {
+nlohmann::json cluster_json(const NodeConfig& config, const ClusterId& id, cluster::ClusterServices& member,
+                            const consensus::Status& status, bool is_stale) {
   const cluster::Replicator& replicator = *member.replicator();
-  nlohmann::json page{{"node", config.cluster_node},
-                      {"name", config.cluster_name},
+  nlohmann::json page{{"node", member.self()},
+                      {"name", config.cluster_node != 0 ? config.cluster_name : id.hex()},
                       {"build", cluster::own_build().text()},
                       {"encrypted", !config.cluster_certificate.empty()},
-                      {"peers", member.endpoint().text()},
+                      {"peers", config.cluster_node != 0 ? member.endpoint().text() : ""},
                       {"role", role_names[static_cast<std::size_t>(status.role)]},
                       {"term", status.term},
                       {"leader", status.leader},
@@ -183,7 +183,7 @@ nlohmann::json cluster_json(const NodeConfig& config, cluster::ClusterServices& 
                       {"installing", status.installing},
                       {"transferring_to", status.transferring_to},
                       {"disk_full", replicator.lacks_space()},
-                      {"members", members_of(replicator.members(), replicator.health(), config.cluster_node)}};
+                      {"members", members_of(replicator.members(), replicator.health(), member.self())}};
   if (const auto fetching = replicator.fetching())
     page["fetching"] = {{"batch", fetching->index}, {"bytes", fetching->bytes}, {"total_bytes", fetching->total_bytes}};
   return page;
@@ -198,20 +198,17 @@ AdminHandlers AdminApi::handlers() const {
                     .snapshot = [*this](bool request) { return snapshot(request); }};
   all.health = [*this] { return health_.health(); };
   all.accept_clock = [*this] {
-    auto* const member = log_.member();
-    return handle_clock_accept(log_.clock(), member == nullptr
-                                                 ? mode_ == NodeMode::standalone
-                                                 : member->leadership().sequencing.load(std::memory_order_relaxed));
+    return handle_clock_accept(log_.clock(), log_.member().leadership().sequencing.load(std::memory_order_relaxed));
   };
   all.upgrade = std::bind_front(handle_upgrade_request, std::ref(upgrades_), std::cref(log_.clock()));
   all.actor_hashes = [data = env_.config.data](std::uint64_t after, std::uint64_t last) {
     return print_actor_hashes(read_actor_hashes(data, {after, last}));
   };
-  if (auto* const member = log_.member())
-    all.cluster = [member](const std::string& verb, const std::map<std::string, std::string>& parameters) {
-      return verb == "skip" ? cluster::handle_skip_request(*member->replicator(), parameters)
-                            : cluster::handle_membership_request(member->changer(), verb, parameters);
-    };
+  all.cluster = [member = &log_.member()](const std::string& verb,
+                                          const std::map<std::string, std::string>& parameters) {
+    return verb == "skip" ? cluster::handle_skip_request(*member->replicator(), parameters)
+                          : cluster::handle_membership_request(member->changer(), verb, parameters);
+  };
   return all;
 }
 
@@ -228,7 +225,7 @@ std::string AdminApi::metrics() const {
         state_.halted_before() ? 1.0 : 0.0);
   gauge("lockstep_disk_full", "1 if there is no disk space for the next journal segment.",
         log_.lacks_space() ? 1.0 : 0.0);
-  if (auto* const member = log_.member()) {
+  if (auto* const member = &log_.member(); env_.is_member()) {
     if (const auto expiry_s = member->certificate_expiry_s())
       gauge("lockstep_certificate_expiry_timestamp_seconds",
             "Earliest expiry in this member's certificate chain, as Unix time.", *expiry_s);
@@ -266,7 +263,7 @@ std::string AdminApi::metrics() const {
 std::string AdminApi::status() const {
   nlohmann::json page{{"schema", "lockstep.status/1"},
                       {"data", env_.config.data},
-                      {"replica", state_.identity().replica_id},
+                      {"replica", state_.identity().node_id()},
                       {"incarnation", state_.identity().incarnation},
                       {"durability", durability_name(env_.config.durability)},
                       {"io", env_.reactor().backend()},
@@ -288,9 +285,9 @@ std::string AdminApi::status() const {
   page["release"] = state_.genesis().release;
   page["upgrade"] = upgrade_json(upgrades_, state_);
   if (log_.failed()) page["failure"] = log_.failure().message;
-  if (auto* const member = log_.member())
-    page["cluster"] = cluster_json(env_.config, *member, member_status(), is_status_stale());
-  if (mode_ == NodeMode::standalone) page["disk_full"] = log_.lacks_space();
+  page["cluster"] =
+      cluster_json(env_.config, state_.identity().cluster_id, log_.member(), member_status(), is_status_stale());
+  page["disk_full"] = log_.lacks_space();
   if (const auto& fence = state_.fence()) page["fenced"] = {{"at_batch", fence->batch}};
   if (const auto& poison = state_.halted_before())
     page["halted"] = {{"invocation", poison->invocation.id.text()},
@@ -328,13 +325,13 @@ std::uint64_t AdminApi::executed_batch() const {
 }
 
 bool AdminApi::is_status_stale() const {
-  return log_.member()->replicator()->health().is_stale(env_.clock.steady_ns());
+  return log_.replicator().health().is_stale(env_.clock.steady_ns());
 }
 
 /// Returns the Raft status. If this member has stopped executing, reports its last executed batch as the applied index.
 consensus::Status AdminApi::member_status() const {
-  consensus::Status raft = log_.member()->replicator()->status();
-  if (mode_ == NodeMode::log_only) raft.applied_index = executed_batch();
+  consensus::Status raft = log_.replicator().status();
+  if (state_.is_log_only()) raft.applied_index = executed_batch();
   return raft;
 }
 

@@ -20,11 +20,10 @@ class AdminApi {
  public:
   using Perimeters = std::span<const std::unique_ptr<Perimeter>>;
 
-  AdminApi(const NodeEnvironment& env, NodeMode mode, StateMachine& state, CommitLog& commit_log, HealthMonitor& health,
+  AdminApi(const NodeEnvironment& env, StateMachine& state, CommitLog& commit_log, HealthMonitor& health,
            UpgradeAgent& upgrades, Perimeters perimeters, const io::Endpoint& native, const io::Endpoint& resp,
            const io::Endpoint& http)
       : env_(env),
-        mode_(mode),
         state_(state),
         log_(commit_log),
         health_(health),
@@ -47,7 +46,6 @@ class AdminApi {
   [[nodiscard]] bool is_status_stale() const;
 
   const NodeEnvironment& env_;
-  NodeMode mode_;
   StateMachine& state_;
   CommitLog& log_;
   HealthMonitor& health_;

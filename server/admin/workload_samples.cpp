@@ -14,8 +14,7 @@ void add_latency_samples(std::span<const std::unique_ptr<Perimeter>> perimeters,
   std::vector<const LatencyHistogram*> requests;
   for (const auto& perimeter : perimeters) requests.push_back(&perimeter->metrics().request_latency);
   add("lockstep_request_duration_seconds", "Time from reading a request or query to queueing its reply.", requests);
-  if (const LatencyHistogram* const syncs = commit_log.sync_latency())
-    add("lockstep_sync_duration_seconds", "Duration of a journal sync.", {syncs});
+  add("lockstep_sync_duration_seconds", "Duration of a journal sync.", {&commit_log.sync_latency()});
   add("lockstep_commit_duration_seconds",
       "Time from closing a batch, or receiving it from the leader, until it is committed.",
       {&batches.commit_latency()});

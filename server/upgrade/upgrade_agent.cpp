@@ -36,7 +36,7 @@ UpgradeAgent::UpgradeAgent(const NodeEnvironment& env, StateMachine& state, Comm
     : env_(env),
       state_(state),
       sequencer_(commit_log.sequencer()),
-      group_(commit_log.member() != nullptr ? commit_log.member()->replicator()->upgrades() : alone_),
+      group_(commit_log.replicator().upgrades()),
       paused_since_ns_(frozen_at_ns) {}
 
 Result<void> UpgradeAgent::request(UpgradeRequest wanted) {
@@ -153,11 +153,11 @@ bool UpgradeAgent::watch_activation() {
   return true;
 }
 
-/// Records how long the upgrade paused writes. In a cluster, the pause ends when the new release has executed its first
+/// Records how long the upgrade paused writes. The pause ends when the new release has executed its first
 /// batch: the no-op entry that a leader appends after its election.
 void UpgradeAgent::measure_pause() {
   if (paused_since_ns_ == 0) return;
-  if (env_.is_member() && state_.execution().pool().executed_by_all() == state_.replay_end().index) return;
+  if (state_.execution().pool().executed_by_all() == state_.replay_end().index) return;
   const std::lock_guard guard(mutex_);
   status_.pause_ms = static_cast<std::uint64_t>((now_ns_ - std::exchange(paused_since_ns_, 0)) / 1'000'000);
   log(LogLevel::info, "upgrade", "release {} is serving; writes were paused for {} ms", state_.genesis().release,

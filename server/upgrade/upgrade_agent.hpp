@@ -78,7 +78,6 @@ class UpgradeAgent final : public Agent {
   const NodeEnvironment& env_;
   StateMachine& state_;
   Sequencer& sequencer_;
-  UpgradeGroup alone_;
   UpgradeGroup& group_;
   std::int64_t now_ns_ = 0;
   std::int64_t deadline_ns_ = INT64_MAX;

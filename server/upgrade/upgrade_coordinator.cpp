@@ -16,10 +16,6 @@ constexpr std::int64_t order_interval_ns = 100'000'000;
 constexpr std::int64_t reconnect_limit_ns = 1'000'000'000;
 constexpr std::size_t journaled_reason_bytes = 1024;
 
-std::string participant_name(std::uint64_t id) {
-  return id == 0 ? "the node" : fmt::format("node {}", id);
-}
-
 /// Explains how the reports of two members differ, as text that follows "nodes 1 and 2 ". Empty if they agree.
 std::string report_difference(const UpgradeRecord& one, const UpgradeRecord& other) {
   if (one.to.application != other.to.application || one.new_build != other.new_build)
@@ -66,8 +62,8 @@ void UpgradeCoordinator::abandon(std::string reason) {
 void UpgradeCoordinator::on_report(std::uint64_t sender, const UpgradeMessage& report) {
   if (report.header.attempt != request_.attempt) return;
   if (report.header.step == UpgradeStep::failed)
-    abandon(fmt::format("the {} failed on {}: {}", is_frozen() ? "migration" : "trial migration",
-                        participant_name(sender), report.record.reason));
+    abandon(fmt::format("the {} failed on node {}: {}", is_frozen() ? "migration" : "trial migration", sender,
+                        report.record.reason));
   else if (report.header.step == (is_frozen() ? UpgradeStep::migrated : UpgradeStep::rehearsed))
     reports_[sender] = report;
 }
@@ -97,7 +93,7 @@ bool UpgradeCoordinator::has_all_reports() {
     if (!each.is_connected && now_ns_ >= all_connected_ns_ + reconnect_limit_ns)
       abandon(fmt::format("node {0} is unreachable; start it, or pass --without {0}", each.id));
     if (now_ns_ >= deadline_ns_)
-      abandon(fmt::format("{} did not finish the {}", participant_name(each.id),
+      abandon(fmt::format("node {} did not finish the {}", each.id,
                           is_frozen() ? "migration within --max-pause" : "trial migration within --timeout-ms"));
   }
   if (are_connected) all_connected_ns_ = now_ns_;

@@ -2,6 +2,7 @@
 """The actor log contains each line once, even across restarts. A replay writes the same lines with any number of executors.
 usage: actor_log_test.py POISON"""
 
+import json
 import os
 import sys
 import tempfile
@@ -10,12 +11,18 @@ from node import Redis, run
 from support import serve, with_resp
 
 poison, = sys.argv[1:]
-trap = "5 adder/1 trap exception in poison.Add: uncaught exception: trap value"
+trap = "adder/1 trap exception in poison.Add: uncaught exception: trap value"
 
 
 def lines(path):
+    """Returns the lines without their sequence numbers, which it compares with the journal's."""
     with open(path) as file:
-        return file.read().splitlines()
+        logged = [line.split(" ", 1) for line in file.read().splitlines()]
+    added = run(poison, "journal", "dump", data, "--type", "Add", "--json").splitlines()
+    journaled = [json.loads(line)["seq"] for line in added]
+    numbers = sorted({int(seq) for seq, _ in logged})
+    assert numbers == journaled[:len(numbers)], (numbers, journaled)
+    return [text for _, text in logged]
 
 
 def start(data, actor_file):
@@ -38,8 +45,8 @@ with tempfile.TemporaryDirectory() as work:
         assert node.metrics()['lockstep_traps_total{kind="exception"}'] == 1
         node.stop()
         assert node.log_text().count(trap) == 1, node.log_text()
-    expected = ["2 adder/1 adds 1 to 0", "3 adder/1 adds 2 to 1", "4 adder/1 adds 3 to 3", "5 adder/1 adds 665 to 6",
-                trap, "6 adder/1 adds 4 to 6"]
+    expected = ["adder/1 adds 1 to 0", "adder/1 adds 2 to 1", "adder/1 adds 3 to 3", "adder/1 adds 665 to 6",
+                trap, "adder/1 adds 4 to 6"]
     assert lines(live) == expected, lines(live)
 
     with start(data, live) as node:  # Recovery re-executes the journal without logging.
@@ -48,7 +55,7 @@ with tempfile.TemporaryDirectory() as work:
         metrics = node.metrics()
         assert metrics["lockstep_actor_log_dropped_total"] == metrics["lockstep_actor_log_failed"] == 0, metrics
         node.stop()
-    expected.append("7 adder/1 adds 5 to 10")
+    expected.append("adder/1 adds 5 to 10")
     assert lines(live) == expected, lines(live)
 
     with start(data, "") as node:
@@ -56,7 +63,7 @@ with tempfile.TemporaryDirectory() as work:
         assert "lockstep_actor_log_lines_total" not in node.metrics()
         node.stop()
     assert lines(live) == expected, lines(live)
-    expected.append("8 adder/1 adds 6 to 15")
+    expected.append("adder/1 adds 6 to 15")
 
     run(poison, "replay", "run", "--data", data, "--log", replayed)
     assert lines(replayed) == expected, lines(replayed)

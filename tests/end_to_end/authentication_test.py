@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Every client protocol accepts valid tokens and certificates, and rejects missing, wrong and revoked ones.
-usage: authentication_test.py BANK KV [cluster]"""
+usage: authentication_test.py BANK KV"""
 
 import contextlib
 import http.client
@@ -240,4 +240,4 @@ with tempfile.TemporaryDirectory() as work:
     Path("token").write_text(token + "\n")
     run_cases(native_protocol, redis_protocol, http_protocol, commands_verify_the_node_and_files_reload,
               handshakes_count_against_the_limits, exposed_ports_need_a_flag,
-              *([no_certificate_is_both_client_and_peer] if "cluster" in sys.argv else []))
+              no_certificate_is_both_client_and_peer)

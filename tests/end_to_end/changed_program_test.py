@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A changed program either serves the values that the old program acknowledged, or fails to start.
-usage: changed_program_test.py POISON [cluster]"""
+usage: changed_program_test.py POISON"""
 
 import glob
 import os
@@ -17,7 +17,7 @@ from node import Redis, run
 from support import (any_ports, cluster_settings, contents, fails, flip_bit, patched_build, poison_add, poison_probe,
                      poison_total, run_cases, run_json, serve, with_resp)
 
-poison, *with_cluster = sys.argv[1:]
+poison = sys.argv[1]
 host_value, crash_value = 664, 666
 total = 3 * host_value
 
@@ -27,10 +27,15 @@ def always_set(variable):
     return variable, b"PATH".ljust(len(variable), b"\0")
 
 
-def idle_hash_batches(data):
-    with open(data + "/idlehashes", "rb") as file:
-        assert file.read(16) == b"LKSTIDLE" + struct.pack("<Q", 1)
-        return {batch for batch, _ in struct.iter_unpack("<QQ", file.read())}
+def drop_hashes(data):
+    """Leaves only the header of the hash log, as if the node had been killed before its first checkpoint."""
+    os.truncate(data + "/hashlog", 128)
+
+
+def last_hashed_batch(data):
+    with open(data + "/hashlog", "rb") as file:
+        entries = file.read()[128:]
+    return struct.unpack_from("<Q", entries, len(entries) // 128 * 128 - 128 + 24)[0] if len(entries) >= 128 else 0
 
 
 def written(ending):
@@ -46,7 +51,7 @@ def written(ending):
             redis.send(Redis.encode("ADD", crash_value))
             node.finish(status=-signal.SIGSEGV)
         elif ending == "killed":
-            node.wait("all shards are hashed", lambda: idle_hash_batches(data) == {node.status()["batch_sealed"]})
+            node.wait("the idle node has a hash", lambda: last_hashed_batch(data) == node.status()["batch_sealed"])
         else:
             node.stop()
     return data
@@ -79,7 +84,7 @@ def after_a_kill_while_idle():
 
 def after_a_kill_without_hashes():
     data = written("killed")
-    os.unlink(data + "/idlehashes")
+    drop_hashes(data)
     fails_to_start(changed, data, 4, f"--trust-build {new_build}")
     fails_to_start(changed, data, 4, "cannot verify this build", "--trust-build", old_build)
     run(poison, "journal", "cut", data, "--range=1..end", "-o", data + "-backup")
@@ -118,7 +123,7 @@ def backup_and_verify_after_a_change():
 
 def backup_with_a_periodic_timer():
     data = tempfile.mkdtemp(dir=work)
-    with serve(poison, data, *with_resp) as node:
+    with serve(poison, data, *with_resp, settings={"snapshots.on_shutdown": False}) as node:
         Redis(node.port("resp")).ask("FAULT", "beat", "none")
         run(poison, "snapshot", "take", node.addresses["admin"])
         beats = poison_probe(node)["beats"]
@@ -158,7 +163,7 @@ def cluster_member():
         cluster.wait_converged()
         member = (cluster.leader() + 1) % 3
         cluster.kill(member)
-        os.unlink(cluster.data(member) + "/idlehashes")
+        drop_hashes(cluster.data(member))
         fails_to_start(changed, cluster.data(member), 4, "cannot verify this build", "--config", cluster.config(member))
         cluster.start(member)
         cluster.wait_converged()
@@ -191,5 +196,4 @@ with tempfile.TemporaryDirectory() as work:
     renamed = patched_build(poison, old_build, work + "/renamed", (b"\5\0\0\0value\0", b"\5\0\0\0worth\0"))
     run_cases(after_a_clean_shutdown, after_a_kill_while_idle, after_a_kill_without_hashes, hot_fix_after_a_halt,
               backup_and_verify_after_a_change, backup_with_a_periodic_timer, changed_message)
-    if with_cluster:
-        run_cases(cluster_member, peer_with_a_changed_message)
+    run_cases(cluster_member, peer_with_a_changed_message)

@@ -1,16 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Moves the wall clock of running nodes with libfaketime, and checks that a key with a 30-day lifetime survives.
-usage: clock_test.py KV LOCKSTEP [cluster]"""
+usage: clock_test.py KV LOCKSTEP"""
 
-import os
 import sys
 import tempfile
 
 from cluster import Cluster
 from node import Redis, capture
-from support import cluster_settings, fails, run_cases, run_json, serve, set_clock, with_resp
+from support import cluster_settings, fails, forget_boot, run_cases, run_json, serve, set_clock, with_resp
 
-kv, lockstep, *with_cluster = sys.argv[1:]
+kv, lockstep = sys.argv[1:]
 
 
 def write_key(node):
@@ -51,8 +50,7 @@ def standalone_starts_with_wrong_clock():
             with start("+365d") as node:
                 node.wait("the jump is reported", lambda: "since the previous run" in node.log_text())
                 assert key_survives(node)
-        # Without this file, the node cannot tell how long it was down, as after a reboot.
-        os.unlink(f"{work}/data/bootclock")
+        forget_boot(f"{work}/data")  # After a reboot, the node cannot tell how long it was down.
         with start("+365d") as node:
             node.wait("the gap is reported", lambda: "days old" in node.log_text())
             assert not key_survives(node)
@@ -80,4 +78,4 @@ def leader_clock_jumps():
         cluster.wait("all members are healthy", lambda: capture(*status, *cluster.admins(), "--strict").returncode == 0)
 
 
-run_cases(standalone_clock_jumps, standalone_starts_with_wrong_clock, *[leader_clock_jumps] * len(with_cluster))
+run_cases(standalone_clock_jumps, standalone_starts_with_wrong_clock, leader_clock_jumps)

@@ -257,11 +257,7 @@ class Cluster:
         def comparable():
             return capture(self.tool, "hash", "compare", *directories).returncode != 5
 
-        # A short run may have no periodic checkpoint. The checkpoints taken at shutdown can be at different batches,
-        # because each leadership transfer adds a batch.
-        if not comparable():
-            self.nodes[self.leader()].post("/snapshot")
-            self.wait("the members have a checkpoint in common", comparable)
+        self.wait("the members have a checkpoint in common", comparable)
         self.stop()
         run(self.tool, "hash", "compare", *directories)
         for executors, data in enumerate(directories, 1):

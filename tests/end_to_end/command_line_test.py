@@ -221,7 +221,8 @@ def replay_and_dump():
     lines = run(lockstep, "journal", "dump", first, "2..300", "--json").splitlines()
     assert [json.loads(line)["seq"] for line in lines] == list(range(2, 300))
     types = {json.loads(line)["type"] for line in lines}
-    assert types == {"session_open", "bank.Deposit", "bank.Withdraw", "bank.Transfer"}, types
+    assert types - {"checkpoint"} == {"membership", "barrier", "session_open", "bank.Deposit", "bank.Withdraw",
+                                      "bank.Transfer"}, types
     assert all("secret" not in line for line in lines)
     only = run(lockstep, "journal", "dump", first, "--type", "Transfer", "--limit", "3", "--json").splitlines()
     assert [json.loads(line)["type"] for line in only] == ["bank.Transfer"] * 3

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the `dev` command. tutorial_test.py covers its text output and an upgrade.
-usage: dev_test.py BANK KV [cluster]"""
+usage: dev_test.py BANK KV"""
 
 import json
 import os
@@ -97,4 +97,4 @@ def cluster_survives_kills():
 with tempfile.TemporaryDirectory() as work:
     os.environ.update(TMPDIR=work, LOCKSTEP_CLUSTER_ELECTION_MS="1000", LOCKSTEP_JOURNAL_SEGMENT_BYTES=str(16 << 20))
     run_cases(temporary_node_serves_and_leaves_nothing, busy_ports_are_replaced, exec_and_errors,
-              *([cluster_survives_kills] if "cluster" in sys.argv[3:] else []))
+              cluster_survives_kills)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Each journal has its own hash secret, which all members share and which no command shows. Keys that collide under the
 unkeyed hash do not slow a node.
-usage: hash_secret_test.py KV LOCKSTEP [cluster]"""
+usage: hash_secret_test.py KV LOCKSTEP"""
 
 import glob
 import shutil
@@ -14,7 +14,7 @@ from cluster import Cluster
 from node import Redis, run
 from support import cluster_settings, run_cases, serve, with_resp
 
-kv, lockstep, *has_cluster = sys.argv[1:]
+kv, lockstep = sys.argv[1:]
 
 
 def secret_in(genesis):
@@ -132,4 +132,4 @@ def members_share_one_secret():
 
 with tempfile.TemporaryDirectory() as work:
     run_cases(colliding_keys_do_not_halt_a_node, each_journal_has_its_own_secret_and_a_restore_keeps_it,
-              *[members_share_one_secret] * len(has_cluster))
+              members_share_one_secret)

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Well-behaved clients keep working while clients at the same IP address try to exhaust the node.
-usage: hostile_clients_test.py KV [cluster]"""
+usage: hostile_clients_test.py KV"""
 
 import random
 import socket
@@ -95,4 +95,4 @@ def a_member_rejoins_while_all_ports_are_full():
 
 with tempfile.TemporaryDirectory() as work:
     run_cases(clients_survive_each_attack, a_client_that_does_not_read_causes_little_work,
-              *([a_member_rejoins_while_all_ports_are_full] if "cluster" in sys.argv else []))
+              a_member_rejoins_while_all_ports_are_full)

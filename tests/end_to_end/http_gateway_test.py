@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Requests, retries and streams over HTTP, including the commands in the README and in the HTTP guide.
-usage: http_gateway_test.py BANK CANVAS LEDGER_1 LEDGER_2 [cluster]"""
+usage: http_gateway_test.py BANK CANVAS LEDGER_1 LEDGER_2"""
 
 import http.client
 import json
@@ -167,5 +167,4 @@ with tempfile.TemporaryDirectory() as work:
     os.environ["no_proxy"] = "*"
     run_cases(documented_commands_work, outcomes_and_streams, principals_have_their_own_keys_and_streams,
               keys_survive_a_snapshot_and_a_crash, keys_and_connections_survive_an_upgrade)
-    if "cluster" in sys.argv[5:]:
-        run_cases(followers_redirect_and_keys_survive_a_failover)
+    run_cases(followers_redirect_and_keys_survive_a_failover)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that configured limits can be reached, and that docs/reference/limits.md matches the code.
 
-usage: limits_test.py ECHO [cluster]. LOCKSTEP_SEEDS sets the number of random configurations."""
+usage: limits_test.py ECHO. LOCKSTEP_SEEDS sets the number of random configurations."""
 
 import json
 import os
@@ -172,4 +172,4 @@ with tempfile.TemporaryDirectory() as work:
     keys = integer_keys()
     run_cases(reference_page_matches_the_code, one_setting_allows_large_messages, one_setting_allows_large_fan_out,
               default_limits_need_little_address_space, every_valid_configuration_runs,
-              *[cluster_replicates_large_messages] * ("cluster" in sys.argv[2:]))
+              cluster_replicates_large_messages)

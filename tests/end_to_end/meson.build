@@ -12,24 +12,24 @@ alias_target('upgrade_demo', ledgers, ledger_client)
 end_to_end = {
   'actor_log': [poison],
   'admin_access': [poison],
-  'authentication': [bank, kv, get_option('cluster') ? 'cluster' : []],
-  'changed_program': [poison, get_option('cluster') ? 'cluster' : []],
+  'authentication': [bank, kv],
+  'changed_program': [poison],
   'checked_replay': [poison],
   'client_packages': [bank, kv, matching_engine, outbox, canvas],
   'command_line': [bank, kv, lockstep],
-  'debugging_guide': [bank, corpus, corpus_second, inspected, lockstep, sample_journal, get_option('cluster') ? cards : []],
-  'dev': [bank, kv, get_option('cluster') ? 'cluster' : []],
+  'debugging_guide': [bank, corpus, corpus_second, inspected, lockstep, sample_journal, cards],
+  'dev': [bank, kv],
   'full_disk': [poison, kv, lockstep],
   'gdb': [poison, inspected],
-  'hash_secret': [kv, lockstep, get_option('cluster') ? 'cluster' : []],
+  'hash_secret': [kv, lockstep],
   'host': [poison],
-  'hostile_clients': [kv, get_option('cluster') ? 'cluster' : []],
+  'hostile_clients': [kv],
   'http_clients': [bank],
-  'http_gateway': [bank, canvas, ledgers[0], ledgers[1], get_option('cluster') ? 'cluster' : []],
+  'http_gateway': [bank, canvas, ledgers[0], ledgers[1]],
   'journal_tools': [bank, lockstep],
   'kv_commands': [kv],
   'kv_crash': [kv],
-  'limits': [echo, get_option('cluster') ? ['cluster'] : []],
+  'limits': [echo],
   'lint': [inspected, bank, kv, matching_engine],
   'monitoring': [poison],
   'native_protocol': [bank],
@@ -40,37 +40,35 @@ end_to_end = {
   'power_cut': [kv],
   'promtool': [],
   'quiet_executor': [bank],
-  'releases': [ledgers, lockstep, get_option('cluster') ? 'cluster' : []],
-  'redis': [kv, get_option('cluster') ? 'cluster' : []],
+  'releases': [ledgers, lockstep],
+  'redis': [kv],
   'serve_and_bench': [bank],
   'session_crash': [bank, exactly_once_client],
   'snapshot': [kv, lockstep],
   'state': [bank, poison, lockstep],
 }
-if get_option('cluster')
-  end_to_end += {
-    'addresses': [bank, lockstep],
-    'bisect': [cards, bank],
-    'certificates': [bank, lockstep, exactly_once_client],
-    'client_commands': [bank],
-    'client_scenario': [bank, scenario_client],
-    'cluster': [bank, lockstep, exactly_once_client],
-    'deploy': [bank, lockstep],
-    'console': [cards, bank, kv, lockstep],
-    'health': [poison, lockstep],
-    'membership': [bank, lockstep, exactly_once_client],
-    'perimeters': [bank, lockstep, exactly_once_client],
-    'poison_cluster': [poison, lockstep],
-    'procedures': [poison, lockstep],
-    'far_follower': [kv, lockstep],
-    'force_reconfigure': [bank, lockstep, exactly_once_client],
-    'log_only_member': [poison, lockstep],
-    'two_builds': [bank, lockstep, exactly_once_client],
-  }
-endif
+end_to_end += {
+  'addresses': [bank, lockstep],
+  'bisect': [cards, bank],
+  'certificates': [bank, lockstep, exactly_once_client],
+  'client_commands': [bank],
+  'client_scenario': [bank, scenario_client],
+  'cluster': [bank, lockstep, exactly_once_client],
+  'deploy': [bank, lockstep],
+  'console': [cards, bank, kv, lockstep],
+  'health': [poison, lockstep],
+  'membership': [bank, lockstep, exactly_once_client],
+  'perimeters': [bank, lockstep, exactly_once_client],
+  'poison_cluster': [poison, lockstep],
+  'procedures': [poison, lockstep],
+  'far_follower': [kv, lockstep],
+  'force_reconfigure': [bank, lockstep, exactly_once_client],
+  'log_only_member': [poison, lockstep],
+  'two_builds': [bank, lockstep, exactly_once_client],
+}
 # libfaketime and the sanitizers both intercept clock_gettime.
 if get_option('b_sanitize') == 'none'
-  end_to_end += {'clock': [kv, lockstep, get_option('cluster') ? 'cluster' : []]}
+  end_to_end += {'clock': [kv, lockstep]}
 endif
 # Starting the longest tests first shortens a parallel run.
 long_tests = ['client_scenario', 'cluster', 'command_line', 'console', 'kv_commands', 'log_only_member', 'poison_cluster',
@@ -80,33 +78,25 @@ foreach name, programs : end_to_end
     priority: name in long_tests ? 10 : 0)
 endforeach
 
-if get_option('cluster')
-  test('divergence_demo', python, args: [files('divergence_demo.py'), meson.project_build_root()], depends: cards,
-    suite: 'end_to_end', timeout: 300)
-endif
+test('divergence_demo', python, args: [files('divergence_demo.py'), meson.project_build_root()], depends: cards,
+  suite: 'end_to_end', timeout: 300)
 online_upgrade = {'depends': ledgers + ledger_client, 'env': ['LEDGER_PATIENT=1'], 'suite': 'end_to_end', 'timeout': 300}
 upgrade_cases = ['standalone_node_keeps_its_connections']
-if get_option('cluster')
-  test('upgrade_demo', python, args: [files('upgrade_demo.py'), meson.project_build_root()], kwargs: online_upgrade)
-  upgrade_cases += ['failures_leave_the_old_release', 'kill_the_leader', 'kill_all_members', 'hot_fix_then_upgrade']
-endif
+test('upgrade_demo', python, args: [files('upgrade_demo.py'), meson.project_build_root()], kwargs: online_upgrade)
+upgrade_cases += ['failures_leave_the_old_release', 'kill_the_leader', 'kill_all_members', 'hot_fix_then_upgrade']
 foreach name : upgrade_cases
   test('online_' + name, python, args: [files('online_upgrade_test.py'), ledger_client, name], kwargs: online_upgrade)
 endforeach
 test('linearizable', python, args: files('linearizable_test.py'), suite: 'end_to_end')
 # One round for each of seven faults; ./dev torture runs all faults. The long election timeout tolerates a loaded machine.
-if get_option('cluster')
-  faults = {'bank': 'kill,stop,partition,two,inbound,outbound,isolate', 'kv': 'kill,stop,partition,two,full,corrupt,replace'}
-  foreach example, program : {'bank': [bank, history_client], 'kv': [kv]}
-    test('cluster_rounds_' + example, python, suite: 'end_to_end', timeout: 300, priority: 20, depends: [lockstep, program],
-      args: [files('cluster_rounds.py'), '--build', meson.project_build_root(), '--example', example, '--rounds', '7',
-             '--seed', '6444', '--faults', faults[example], '--election-ms', '500'])
-  endforeach
-endif
+faults = {'bank': 'kill,stop,partition,two,inbound,outbound,isolate', 'kv': 'kill,stop,partition,two,full,corrupt,replace'}
+foreach example, program : {'bank': [bank, history_client], 'kv': [kv]}
+  test('cluster_rounds_' + example, python, suite: 'end_to_end', timeout: 300, priority: 20, depends: [lockstep, program],
+    args: [files('cluster_rounds.py'), '--build', meson.project_build_root(), '--example', example, '--rounds', '7',
+           '--seed', '6444', '--faults', faults[example], '--election-ms', '500'])
+endforeach
 
 test('sdk', python, suite: 'end_to_end', timeout: 400, priority: 10, depends: [installed_lib, lockstep],
   args: [files('sdk_test.py'), meson.project_build_root(), meson.project_source_root(), ' '.join(compiler_command)])
-if get_option('cluster')
-  test('tutorial', python, suite: 'end_to_end', timeout: 400, priority: 10, depends: [installed_lib, lockstep],
-    args: [files('tutorial_test.py'), meson.project_build_root(), ' '.join(compiler_command)])
-endif
+test('tutorial', python, suite: 'end_to_end', timeout: 400, priority: 10, depends: [installed_lib, lockstep],
+  args: [files('tutorial_test.py'), meson.project_build_root(), ' '.join(compiler_command)])

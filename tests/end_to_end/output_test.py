@@ -46,7 +46,7 @@ def dump_is_lossless():
 def json_is_valid_for_any_path():
     """A path need not be UTF-8; JSON must be."""
     binary = os.fsencode(work) + b"/bad\xff"
-    shutil.copytree(os.fsencode(work + "/bytes"), binary)
+    shutil.copytree(os.fsencode(work + "/bytes"), binary, ignore=shutil.ignore_patterns(b"snap-*"))
     missing = binary + b"/none"
     for status, command in (
             (0, [lockstep, "journal", "info", binary]), (0, [lockstep, "journal", "verify", binary]),

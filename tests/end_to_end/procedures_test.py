@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Follows two procedures from docs/guides/operations.md: upgrading to a program that behaves differently, and restoring a
-lost cluster from the backup of one member.
+"""Follows three procedures from docs/guides/operations.md: growing a standalone node and shrinking it again, upgrading to
+a program that behaves differently, and restoring a lost cluster from the backup of one member.
 usage: procedures_test.py POISON LOCKSTEP"""
 
 import json
@@ -8,9 +8,10 @@ import shutil
 import sys
 import tempfile
 
-from cluster import Cluster
+from cluster import Cluster, write_config
 from node import Process, run
-from support import cluster_settings, patched_build, poison_add, poison_total, run_json
+from support import (Redis, any_ports, cluster_settings, fails, patched_build, poison_add, poison_total, run_json, serve,
+                     with_resp)
 
 poison, lockstep = sys.argv[1:]
 host_value = 664  # The upgraded program adds one extra for this value.
@@ -28,7 +29,7 @@ def stop_at_snapshot(cluster):
     assert len({snapshot["root"] for snapshot in newest}) == 1, newest
     for i in range(3):
         tail = run(lockstep, "journal", "dump", cluster.data(i), f"{newest[i]['seq']}..end", "--json")
-        assert {json.loads(line)["type"] for line in tail.splitlines()} == {"barrier"}, tail
+        assert {json.loads(line)["type"] for line in tail.splitlines()} <= {"checkpoint", "barrier"}, tail
 
 
 def upgrade(cluster):
@@ -73,6 +74,60 @@ def check_and_stop(cluster, total):
     cluster.wait_healthy()
     cluster.stop_and_verify(replay=False)
 
+
+def add_standalone(data, value, durability="fsync"):
+    """Returns the sum and the cluster ID."""
+    with serve(poison, data, *with_resp, "--durability", durability) as node:
+        fails(5, ["no peer port"], lockstep, "cluster", "add", "2", "127.0.0.1:1", "--admin", node.addresses["admin"])
+        total, cluster_id = Redis(node.port("resp")).ask("ADD", value), node.status()["cluster"]["name"]
+        node.stop()
+    return total, cluster_id
+
+
+def grow_and_shrink(cluster, has_snapshot):
+    data = cluster.data(0)
+    if has_snapshot:
+        with serve(poison, data) as node:
+            run(lockstep, "snapshot", "take", node.addresses["admin"])
+            node.stop()
+    total, cluster_id = add_standalone(data, 5, "none")
+    assert total == 5
+    cluster.initial_members = {1: cluster.peers[0]}
+    founder = {"cluster.node": 1, "cluster.name": cluster_id, "cluster.key_file": cluster.work + "/key",
+               "cluster.members": f"1={cluster.peers[0]}", "cluster.bootstrap": True}
+    for mistake in ({"cluster.name": "other"}, {"cluster.bootstrap": False},
+                    {"cluster.members": f"1={cluster.peers[0]} 2={cluster.peers[1]}"}):
+        fails(4, ["belongs to a standalone node", cluster_id], poison, "serve", "--data", data, *any_ports,
+              "--config", write_config(cluster.config(0), founder, mistake))
+    for i in range(3):
+        cluster.overrides[i] = {"cluster.name": cluster_id}
+    cluster.start(0)
+    assert poison_add(cluster, 1) == 6
+    cluster.add_voter(1, 2)
+    cluster.stop(1)  # One of two voters is no majority.
+    fails(5, ["a leader and a majority"], lockstep, "snapshot", "take", cluster.admin(0), "--timeout-ms", "100")
+    cluster.start(1)
+    cluster.add_voter(2, 3)
+    cluster.kill(0)
+    assert poison_add(cluster, 1) == 7
+    fails(4, ["first remove all other members"], poison, "serve", "--data", data, *any_ports)
+    cluster.start(0)
+    cluster.wait_healthy()
+
+    cluster.change("transfer", 3)
+    for i in 0, 1:
+        cluster.change("remove", i + 1, "--force-below-three")
+        cluster.kill(i)
+    assert poison_add(cluster, 1) == 8
+    cluster.stop()
+    assert add_standalone(cluster.data(2), 1) == (9, cluster_id)
+    run(poison, "replay", "verify", "--data", cluster.data(2))
+
+
+for has_snapshot in False, True:
+    with (tempfile.TemporaryDirectory() as work,
+          Cluster(poison, work, cluster_settings, tool=lockstep, resp=True, start=False) as cluster):
+        grow_and_shrink(cluster, has_snapshot)
 
 with tempfile.TemporaryDirectory() as work, Cluster(poison, work, cluster_settings, tool=lockstep, resp=True) as cluster:
     upgrade(cluster)

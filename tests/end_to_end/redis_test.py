@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The key-value store answers as redis-server does, and works with stock Redis clients.
-usage: redis_test.py KV [cluster]"""
+usage: redis_test.py KV"""
 
 import contextlib
 import os
@@ -125,5 +125,4 @@ with tempfile.TemporaryDirectory() as work:
         run_cases(random_commands_match_redis_server, a_redis_py_pipeline_is_one_request, node_redis_runs_a_transaction)
         node.stop()
     run(kv, "replay", "verify", "--data", work + "/data", "--executors", "2")
-    if "cluster" in sys.argv:
-        run_cases(redis_py_follows_a_failover)
+    run_cases(redis_py_follows_a_failover)

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Upgrades of a stopped node, recovery across releases, and the commands that read an upgraded directory.
-usage: releases_test.py LEDGER-1 LEDGER-2 LEDGER-3 LOCKSTEP [cluster]"""
+usage: releases_test.py LEDGER-1 LEDGER-2 LEDGER-3 LOCKSTEP"""
 
 import glob
 import json
@@ -15,7 +15,7 @@ from cluster import Cluster, write_config
 from node import Node, run
 from support import any_ports, cluster_settings, fails, flip_bit, load, node_settings, patched_build, run_cases, run_json, serve
 
-first, second, third, lockstep, *with_cluster = sys.argv[1:]
+first, second, third, lockstep = sys.argv[1:]
 installed = ("--releases", os.path.dirname(first))
 account = "ledger.Branch/0.accounts[0]"
 
@@ -114,7 +114,7 @@ def other_commands():
     run(lockstep, "journal", "cut", history, "--range=-1..end", "-o", work + "/backup")
     run(third, "replay", "verify", "--data", work + "/backup")
     assert served_balance(third, work + "/backup") == 300
-    run(lockstep, "snapshot", "restore", snapshots(history)[-1], "--data", work + "/restored")
+    run(lockstep, "snapshot", "restore", snapshots(history)[-2], "--data", work + "/restored")
     assert served_balance(third, work + "/restored") == 200
 
 
@@ -236,4 +236,4 @@ with tempfile.TemporaryDirectory() as work:
     history = work + "/history"
     run_cases(three_releases, verify_across_releases, trace_and_blame_across_releases, other_commands, lost_snapshots,
               activation_snapshots_are_kept, same_manifest, data_number_ahead_of_declared_number, check_before_shipping,
-              faulty_hooks, state_across_releases, *([cluster_member] if with_cluster else []))
+              faulty_hooks, state_across_releases, cluster_member)

@@ -80,7 +80,7 @@ def check_meson_subproject():
     (folder / "subprojects").mkdir()
     (folder / "subprojects/lockstep").symlink_to(source)
     run("meson", "setup", folder / "build", folder, "--buildtype=plain", "--force-fallback-for=lockstep",
-        "-Dlockstep:cluster=false", "-Dlockstep:console=disabled")
+        "-Dlockstep:console=disabled")
     run("ninja", "-C", folder / "build", "corner-shop.p/main.cpp.o")
 
 

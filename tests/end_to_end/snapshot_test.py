@@ -15,7 +15,8 @@ kv, lockstep = sys.argv[1:3]
 work = tempfile.TemporaryDirectory(prefix="lockstep-snapshot-")
 pipeline = 10
 keys = [f"key:{i}" for i in range(500)]
-settings = {"snapshots.every_bytes": 0, "snapshots.journal_bytes": 0, "genesis.checkpoint_interval": 64, "genesis.shards": 8}
+settings = {"snapshots.every_bytes": 0, "snapshots.journal_bytes": 0, "snapshots.on_shutdown": False,
+            "genesis.checkpoint_interval": 64, "genesis.shards": 8}
 
 
 def load(redis, first, count):
@@ -45,13 +46,8 @@ with serve(kv, data, *with_resp, settings=settings) as node:
     load(redis, 600, 300)
     redis.ask("SET", "last", "word")
     expected = redis.ask("MGET", *keys)
-    # An idle node waits a second before it forces a checkpoint, so this request times out.
-    run(lockstep, "snapshot", "take", node.addresses["admin"], "--timeout-ms", "100", status=5)
     node.kill()
 assert second["batch"] > first["batch"]
-for path in glob.glob(data + "/snap-*.snp"):
-    if path > second["file"]:  # On a loaded machine, the timed-out request can complete before the kill.
-        os.unlink(path)
 
 listed = run_json(lockstep, "snapshot", "list", data)
 assert [found["batch"] for found in listed["snapshots"]][:2] == [second["batch"], first["batch"]], listed

@@ -39,7 +39,7 @@ def differences(report):
 
 
 def pages_of_a_running_node_add_up_to_its_reply():
-    with serve(bank, data, settings={"genesis.checkpoint_interval": 64}) as node:
+    with serve(bank, data, settings={"genesis.checkpoint_interval": 64, "snapshots.on_shutdown": False}) as node:
         for _ in range(2):
             load(node, 500)
             take_snapshot(node, lambda: load(node, 64))
@@ -65,7 +65,7 @@ def errors_say_what_is_available():
     fails(2, ["neither"], bank, "state", "diff", "50", "60", "bank.Branch/3.accounts[4]", "--data", data)
     fails(5, ["snapshots only at seq", "executable"], lockstep, "state", "show", "--data", data, "--at", "50")
     fails(2, ["same file or directory"], bank, "state", "diff", data, data + "/.")
-    fails(4, ["different application"], poison, "state", "show", "--data", data)
+    fails(4, ["different application"], poison, "state", "show", "--data", data, "--at", "50")
 
 
 def a_snapshot_needs_no_actor_code_and_equals_the_replay():

@@ -7,12 +7,13 @@ import glob
 import json
 import os
 import signal
+import struct
 import sys
 import tempfile
 import time
 from pathlib import Path
 
-from journal_reader import stored_offset
+from journal_reader import digest, stored_offset
 
 from cluster import write_config
 from node import Node, Redis, capture, run
@@ -110,6 +111,18 @@ def flip_bit(path, offset):
         offset = stored_offset(file.read(), offset)
         byte, = os.pread(file.fileno(), 1, offset)
         os.pwrite(file.fileno(), bytes([byte ^ 1]), offset)
+
+
+def forget_boot(data):
+    """Erases the boot clock in a stopped node's hard state, as if the host had rebooted."""
+    with open(f"{data}/hardstate", "r+b") as file:
+        state = bytearray(file.read(4096))
+        state[2320:2336] = bytes(16)
+        state[:16] = digest(bytes(state[16:]))
+        for copy in (0, 1):
+            struct.pack_into("<H", state, 26, copy)
+            file.seek(copy * 65536)
+            file.write(state)
 
 
 def patched_build(program, build_id, path, *replacements):

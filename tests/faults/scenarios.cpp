@@ -254,14 +254,15 @@ Result<std::string> check_vote(const ScenarioState& context, MemoryDisk& left) {
   return verdict;
 }
 
-// Scenario: an offline command appends a journal record that makes replay skip one message.
+// Scenario: an offline command stores a file that makes replay skip one message.
 
 bool skip_first_record(MemoryDisk& disk) {
   const InvocationId first{1, 0, 1};
-  return append_skip(disk, data_directory, first, {first}, 1'000'000, small_journal).has_value();
+  return skip_offline(disk, data_directory, first, {first}).has_value();
 }
 
-/// Creates the state hash log, which append_skip() requires. Returns false if append_skip() fails even without faults.
+/// Creates the state hash log, which skip_offline() requires. Returns false if skip_offline() fails even without
+/// faults.
 bool prepare_skip(ScenarioState& context) {
   if (!prepare_killed(context)) return false;
   const auto state = load_hard_state(context.disk, data_directory);
@@ -274,14 +275,11 @@ void skip(ScenarioState& context) {
   context.done = skip_first_record(context.disk);
 }
 
-/// Checks the journal's invariants, allowing for the one extra batch that append_skip() writes.
 Result<std::string> check_skip(const ScenarioState& context, MemoryDisk& left) {
-  Expectations expected = context.expected;
-  expected.unknown_batches = 1;
-  auto verdict = check_restart(left, expected);
+  auto verdict = check_restart(left, context.expected);
   if (!verdict || !context.done) return verdict;
   const auto skips = LOCKSTEP_TRY(read_skips(left, data_directory));
-  if (skips.all.empty()) return violation("append_skip() succeeded, but its record was lost");
+  if (skips.all.empty()) return violation("skip_offline() succeeded, but the skip was lost");
   return verdict;
 }
 

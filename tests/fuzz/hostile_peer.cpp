@@ -11,9 +11,11 @@
 #include "journal/format/batch.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/cluster/log_entry.hpp"
+#include "runtime/cluster/repair/batch_frames.hpp"
 #include "runtime/cluster/snapshot/snapshot_frames.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/testing/fake_network.hpp"
+#include "runtime/upgrade/upgrade_message.hpp"
 
 namespace lockstep::testing {
 namespace {
@@ -64,7 +66,7 @@ class TestPeer {
 };
 
 /// The member under attack, reused for all fuzz inputs. It has one well-behaved peer, and its clock never advances.
-class Victim final : RaftHandler, SnapshotHandler {
+class Victim final : PeerHandler {
  public:
   Victim() : mesh_(network_, options()) {
     mesh_.set_peers({{friendly_node, {}, true}, {attackers[0], {}, true}}, {{removed_node, 5}});
@@ -102,7 +104,7 @@ class Victim final : RaftHandler, SnapshotHandler {
   void settle(Others others) {
     for (int idle = 0; idle < 3;) {
       others();
-      idle = mesh_.poll({.real_ns = 0, .steady_ns = 1}, {.raft = this, .snapshots = this}) > 0 ? 0 : idle + 1;
+      idle = mesh_.poll({.real_ns = 0, .steady_ns = 1}, *this) > 0 ? 0 : idle + 1;
       mesh_.flush();
     }
   }
@@ -120,10 +122,46 @@ class Victim final : RaftHandler, SnapshotHandler {
     LOCKSTEP_ASSERT(last_received_ == last_sent_, "messages from the well-behaved peer must be delivered");
   }
 
-  bool on_message(PeerMessage message) override {
+  /// Decodes each kind of frame as the replicator does.
+  Result<void> on_frame(consensus::NodeId peer, PeerFrameKind kind, std::span<const std::byte> body) override {
+    const auto checked = [](const auto& read) { return read ? Result<void>{} : std::unexpected(read.error()); };
+    switch (kind) {
+      case PeerFrameKind::checkpoint:
+        return checked(read_checkpoint(body));
+      case PeerFrameKind::clock:
+        return checked(read_clock(body));
+      case PeerFrameKind::term_question:
+      case PeerFrameKind::term_reply:
+        return checked(read_term(body));
+      case PeerFrameKind::skip:
+        return checked(read_skip(body));
+      case PeerFrameKind::progress:
+        return checked(read_progress(body));
+      case PeerFrameKind::upgrade:
+        return checked(decode_upgrade_message(body));
+      case PeerFrameKind::hash_secret:
+        return checked(read_hash_secret(body));
+      case PeerFrameKind::removed:
+        return checked(read_removed(body));
+      case PeerFrameKind::snapshot_fetch:
+        return checked(read_snapshot_fetch(body));
+      case PeerFrameKind::batch_fetch:
+        return checked(read_batch_fetch(body));
+      case PeerFrameKind::batch_piece:
+        return checked(read_batch_piece(body));
+      case PeerFrameKind::snapshot_piece:
+        check_piece(LOCKSTEP_TRY(read_snapshot_piece(body)),
+                    body.subspan(std::min(body.size(), sizeof(SnapshotPiece))));
+        return {};
+      default:
+        check_message(LOCKSTEP_TRY(read_message(peer, kind, body)));
+        return {};
+    }
+  }
+  void check_message(const PeerMessage& message) {
     if (message.message.peer == friendly_node) {
       last_received_ = std::get<consensus::ElectNow>(message.message.body).term;
-      return true;
+      return;
     }
     LOCKSTEP_ASSERT(message.message.peer != removed_node, "messages from a removed member must be dropped");
     const auto* const request = std::get_if<consensus::AppendRequest>(&message.message.body);
@@ -131,9 +169,8 @@ class Victim final : RaftHandler, SnapshotHandler {
                     "a decoded append request must carry one batch per log entry");
     for (const BatchView& batch : message.batches)
       LOCKSTEP_ASSERT(batch.header->payload_digest == xxh3_128(batch.payload), "batch payload must match its digest");
-    return true;
   }
-  void on_snapshot_piece(consensus::NodeId, const SnapshotPiece& piece, std::span<const std::byte> bytes) override {
+  static void check_piece(const SnapshotPiece& piece, std::span<const std::byte> bytes) {
     LOCKSTEP_ASSERT(bytes.size() == piece.length && piece.length <= snapshot_piece_bytes,
                     "snapshot chunk length must match its header and be within the limit");
   }

@@ -23,7 +23,7 @@ HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "end_to_end"))
 from cluster import Cluster, write_config
 from node import run, timeout_s
-from support import cluster_settings, flip_bit, patched_build, run_json, serve, set_clock
+from support import cluster_settings, flip_bit, forget_boot, patched_build, run_json, serve, set_clock
 
 WRITTEN_AT, DAY = 1_767_225_600, 86_400  # 2026-01-01
 GENESIS = {"genesis.shards": 4, "genesis.seed": 1, "genesis.checkpoint_interval": 16,
@@ -129,9 +129,8 @@ def write(work):
         recorded["cluster"] = fill(cluster.nodes[cluster.leader()], cluster.nodes)
         cluster.wait_converged()
         cluster.stop()
-    with open(f"{work}/standalone/bootclock", "r+b") as file:  # Makes every host appear to have rebooted.
-        file.seek(12)
-        file.write(b"00000000-0000-0000-0000-000000000000")
+    for name in ("standalone", "data1", "data2", "data3"):
+        forget_boot(f"{work}/{name}")
     folder.mkdir()
     run("tar", "-C", work, "--sort=name", "--owner=0", "--group=0", "--numeric-owner", f"--mtime=@{WRITTEN_AT}",
         "--exclude=admin.token", "-I", "gzip -9n", "-cf", str(folder / "data.tar.gz"), "standalone",
@@ -192,14 +191,14 @@ def upgrade_keeps_state_and_timers(work, recorded):
         assert node.status()["release"] == 2
         check_clients(node, recorded["standalone"])
         node.stop()
-    Path(data, "bootclock").unlink()
+    forget_boot(data)
     with serve(depot, data, settings=HTTP, env=clock_at(work, 8 * DAY)) as node:
         node.wait("the timers fire", lambda: audit(node).items() >= {"reminders": STORED + ITEMS + 1, "ticks": 1}.items())
 
 
 def damage_is_detected(work, recorded):
     for pattern, offset in ("seg-*1.jnl", 5 * 4096 + 300), ("snap-*.snp", 4096 + 100), ("hashlog", 128 + 50):
-        (file,) = Path(work, "standalone").glob(pattern)
+        file = max(Path(work, "standalone").glob(pattern))
         flip_bit(file, offset)
         try:
             replay_gives_the_recorded_hashes(work, recorded)
@@ -216,7 +215,7 @@ def check(folder):
     # Only an upgrade can open the data of an earlier execution version.
     if recorded["written_by"]["execution_version"] == own["execution_version"]:
         cases += [replay_gives_the_recorded_hashes, damage_is_detected, node_serves]
-        cases += [] if options.no_cluster else [cluster_serves]
+        cases += [cluster_serves]
     else:
         assert not own["version"].startswith(folder.name.rpartition(".")[0] + "."), \
             "a patch version must not change the execution version"
@@ -230,7 +229,6 @@ def check(folder):
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("depot", help="the executable built from depot.cpp")
 parser.add_argument("lockstep", help="the lockstep tool")
-parser.add_argument("--no-cluster", action="store_true", help="omit the members' directories")
 parser.add_argument("--write", action="store_true", help="first write the archive of this version")
 options = parser.parse_args()
 depot, tool = options.depot, options.lockstep

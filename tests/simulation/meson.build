@@ -10,12 +10,10 @@ sanitized = get_option('b_sanitize') != 'none'
 simulations = ['kv_simulation', 'session_simulation']
 simulation_sources = sim_tests
 wraps = []
-if get_option('cluster')
-  simulations += ['cluster_repair', 'cluster_simulation', 'cluster_snapshots', 'fenced_members',
-    'member_health', 'membership_simulation', 'redis_reads', 'stream_simulation', 'upgrade_simulation']
-endif
+simulations += ['cluster_repair', 'cluster_simulation', 'cluster_snapshots', 'fenced_members',
+  'member_health', 'membership_simulation', 'redis_reads', 'stream_simulation', 'upgrade_simulation']
 # An injected bug may cause memory errors, so the mutation tests do not run under sanitizers.
-if get_option('cluster') and not sanitized
+if not sanitized
   simulations += 'cluster_mutants'
   simulation_sources += files('node_bugs.cpp')
   # The functions that node_bugs.cpp wraps. Linking fails if a mangled name is out of date.

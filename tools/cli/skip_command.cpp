@@ -8,7 +8,6 @@
 #include <nlohmann/json.hpp>
 
 #include "base/json_text.hpp"
-#include "base/log.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/skips.hpp"
@@ -40,15 +39,11 @@ Result<CrashHistory> read_crash_history(Disk& disk, const std::string& directory
 Result<void> skip_on_stopped_node(const InvocationId& id, const SkipOptions& options) {
   PosixDisk disk;
   const auto history = LOCKSTEP_TRY(read_crash_history(disk, options.data));
-  std::vector<Finding> findings;
-  const auto seq = LOCKSTEP_TRY(append_skip(disk, options.data, id, history, 0, {}, &findings));
-  for (const Finding& finding : findings) log(LogLevel::warning, "journal", "{}", describe(finding));
-  if (options.json) {
-    print_json_line(
-        {{"schema", "lockstep.skip/2"}, {"invocation", id.text()}, {"data", options.data}, {"skip_record_seq", seq}});
-  } else {
-    fmt::print("{}: invocation {} will be skipped; the skip record is at seq {}\n", options.data, id.text(), seq);
-  }
+  LOCKSTEP_TRY(skip_offline(disk, options.data, id, history));
+  if (options.json)
+    print_json_line({{"schema", "lockstep.skip/2"}, {"invocation", id.text()}, {"data", options.data}});
+  else
+    fmt::print("{}: invocation {} will be skipped when the node starts\n", options.data, id.text());
   return {};
 }
 
@@ -93,7 +88,8 @@ ExitCode skip_command(const SkipOptions& options) {
                                        "the log of the halted node",
                                        options.invocation)});
   if (options.data.empty() == options.admins.empty())
-    return report({ErrorCode::usage, "specify either --data for a stopped standalone node, or --admin for a cluster"});
+    return report(
+        {ErrorCode::usage, "specify either --data for a stopped standalone node, or --admin for running nodes"});
   if (options.data.empty()) return skip_in_cluster(*id, options);
   const auto done = skip_on_stopped_node(*id, options);
   return done ? ExitCode::equal : report(done.error());

@@ -18,6 +18,10 @@ class MemberClock final : public Clock {
   std::int64_t steady_ns() override { return since_ns_ + passed_ns_ + gone_ns() + drifted_ns(); }
   std::int64_t boot_ns() override { return steady_ns() + suspended_ns_; }
 
+  std::uint64_t boot_id() override { return boot_id_; }
+  /// Without this call, each start of a node is like one after a reboot.
+  void set_boot_id(std::uint64_t id) { boot_id_ = id; }
+
   /// Sets the drift rate in parts per million, up to 500,000 in magnitude.
   void drift(std::int64_t ppm) {
     offset_ns_ += drifted_ns();
@@ -44,6 +48,7 @@ class MemberClock final : public Clock {
   std::int64_t offset_ns_ = 0;
   std::int64_t suspended_ns_ = 0;
   std::int64_t ppm_ = 0;
+  std::uint64_t boot_id_ = 0;
 };
 
 }  // namespace lockstep::testing

@@ -109,7 +109,8 @@ bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
     return make_engine(options, seed);
   };
   open(member, resp_, std::move(config), &fabric_.plug_in(member, it.moved_to.value_or(address(member))));
-  LOCKSTEP_ASSERT(it.is_watched || !is_up(member), "a member must create its engine with NodeConfig::make_engine");
+  LOCKSTEP_ASSERT(it.is_watched || !is_up(member) || !at(member).node().consensus_status(),
+                  "a member must create its engine with NodeConfig::make_engine");
   const std::string& rejection = at(member).rejection();
   trace("node {} starts{}{}", member + 1, rejection.empty() ? "" : " and fails: ", rejection);
   if (!rejection.empty() && !may_reject && !(it.is_leaving && rejection.contains("was removed")))

@@ -15,6 +15,7 @@ class SimulatedReactor final : public io::Reactor {
   io::Network& network() override { return network_; }
   io::Network* peers() override { return peers_; }
   Disk& disk() override { return disk_; }
+  Disk& blocking_disk() override { return disk_; }
   int run_once() override { return 0; }
   void wait(std::int64_t) override {}
   void wake() override {}

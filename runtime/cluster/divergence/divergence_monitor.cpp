@@ -9,22 +9,22 @@
 namespace lockstep::cluster {
 
 void DivergenceMonitor::take_checkpoint(const Checkpoint& checkpoint) {
-  if (!parts_.state.is_working()) return;
-  parts_.peers.broadcast(checkpoint);
+  if (!context_.state.is_working()) return;
+  context_.peers.broadcast(checkpoint);
   newest_checkpoint_ = checkpoint;
-  handle_verdict(parts_.agreement.note(parts_.agreement.self(), checkpoint));
+  handle_verdict(context_.agreement.note(context_.self, checkpoint));
 }
 
 /// Resends the newest state hash to a reconnected peer, which may have missed it. In an idle cluster, the peer would
 /// otherwise wait indefinitely for the next hash.
 void DivergenceMonitor::on_handshake_done(consensus::NodeId peer, bool is_log_only) {
-  parts_.agreement.note_log_only(peer, is_log_only);
+  context_.agreement.note_log_only(peer, is_log_only);
   if (newest_checkpoint_)
-    parts_.peers.send(peer, PeerFrameKind::checkpoint, object_bytes(body_of(*newest_checkpoint_)));
+    context_.peers.send(peer, PeerFrameKind::checkpoint, object_bytes(body_of(*newest_checkpoint_)));
 }
 
 void DivergenceMonitor::on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint) {
-  if (parts_.state.is_working()) handle_verdict(parts_.agreement.note(peer, checkpoint));
+  if (context_.state.is_working()) handle_verdict(context_.agreement.note(peer, checkpoint));
 }
 
 void DivergenceMonitor::handle_verdict(const AgreementVerdict& verdict) {
@@ -37,26 +37,26 @@ void DivergenceMonitor::handle_verdict(const AgreementVerdict& verdict) {
     case Agreement::other_differs:
       log(LogLevel::error, "cluster",
           "node {} diverged from the majority at batch {}; see its log for recovery steps:\n{}", verdict.node,
-          verdict.batch, parts_.agreement.describe(verdict.batch));
+          verdict.batch, context_.agreement.describe(verdict.batch));
       return;
     case Agreement::self_differs:
       return fence(verdict);
     case Agreement::undecided:
       break;
   }
-  const std::string known = parts_.agreement.describe(verdict.batch);
-  if (auto written = write_evidence(parts_.disk, parts_.directory, first_line_undecided(verdict.batch) + known);
+  const std::string known = context_.agreement.describe(verdict.batch);
+  if (auto written = write_evidence(context_.disk, context_.directory, first_line_undecided(verdict.batch) + known);
       !written)
     log(LogLevel::error, "cluster", "{}", written.error().message);
-  parts_.state.fail_with(
+  context_.state.fail_with(
       {ErrorCode::diverged, fmt::format("no majority of members agreed on the state at batch {} (hashes in {}/{}); "
                                         "run 'replay bisect' on two members' divergence bundles, fix the cause, then "
                                         "run 'lockstep cluster unfence --data {}' on each member and restart it:\n{}",
-                                        verdict.batch, parts_.directory, evidence_name, parts_.directory, known)});
+                                        verdict.batch, context_.directory, evidence_name, context_.directory, known)});
 }
 
 void DivergenceMonitor::raise_alarm(const AgreementVerdict& verdict) {
-  const CheckpointAgreement& agreement = parts_.agreement;
+  const CheckpointAgreement& agreement = context_.agreement;
   std::erase_if(reported_, [&](consensus::NodeId peer) { return !agreement.differing().contains(peer); });
   if (!listener_ || verdict.kind == Agreement::pending || verdict.kind == Agreement::agreed) return;
   const bool is_in_majority = verdict.kind == Agreement::other_differs;
@@ -67,11 +67,11 @@ void DivergenceMonitor::raise_alarm(const AgreementVerdict& verdict) {
 
 /// Handles a state that differs from the majority's: writes a marker file, then stops executing and leading.
 void DivergenceMonitor::fence(const AgreementVerdict& verdict) {
-  const std::string known = parts_.agreement.describe(verdict.batch);
+  const std::string known = context_.agreement.describe(verdict.batch);
   if (auto written =
-          write_evidence(parts_.disk, parts_.directory, first_line({verdict.batch, verdict.majority}) + known);
+          write_evidence(context_.disk, context_.directory, first_line({verdict.batch, verdict.majority}) + known);
       !written)
-    return parts_.state.fail_with(
+    return context_.state.fail_with(
         {written.error().code,
          fmt::format("this member diverged from the majority at batch {} and cannot write the marker file: {}",
                      verdict.batch, written.error().message)});
@@ -80,18 +80,18 @@ void DivergenceMonitor::fence(const AgreementVerdict& verdict) {
       "does not execute (hashes in {}/{}); run 'replay bisect', fix the cause, stop this member, run "
       "'lockstep cluster unfence --data {}' "
       "and restart it:\n{}",
-      verdict.batch, verdict.majority->seq, parts_.directory, evidence_name, parts_.directory, known);
+      verdict.batch, verdict.majority->seq, context_.directory, evidence_name, context_.directory, known);
   fenced_ = true;
-  parts_.engine.may_lead(false);
-  parts_.transfer.request();
+  context_.engine.may_lead(false);
+  transfer_.request();
 }
 
 void DivergenceMonitor::reopen_if_fenced() {
-  if (!fenced_ || parts_.state.has_ended()) return;
-  const consensus::Status& status = parts_.engine.status();
-  const bool is_transferring = parts_.transfer.is_requested() || status.transferring_to != 0;
+  if (!fenced_ || context_.state.has_ended()) return;
+  const consensus::Status& status = context_.engine.status();
+  const bool is_transferring = transfer_.is_requested() || status.transferring_to != 0;
   if (status.role == consensus::Role::leader && is_transferring) return;
-  parts_.state.request_reopening();
+  context_.state.request_reopening();
 }
 
 }  // namespace lockstep::cluster

@@ -14,12 +14,8 @@
 #include <string>
 #include <utility>
 
-#include "consensus/engine.hpp"
-#include "journal/disk/disk.hpp"
-#include "runtime/cluster/divergence/checkpoint_agreement.hpp"
+#include "runtime/cluster/context.hpp"
 #include "runtime/cluster/membership/leadership_transfer.hpp"
-#include "runtime/cluster/run_state.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
 
 namespace lockstep::cluster {
 
@@ -32,19 +28,9 @@ struct DivergenceAlarm {
 };
 using DivergenceListener = std::function<void(const DivergenceAlarm&)>;
 
-class DivergenceMonitor final : public CheckpointHandler {
+class DivergenceMonitor {
  public:
-  struct Parts {
-    consensus::Engine& engine;
-    PeerMesh& peers;
-    Disk& disk;
-    const std::string& directory;
-    CheckpointAgreement& agreement;
-    RunState& state;
-    LeadershipTransfer& transfer;
-  };
-
-  explicit DivergenceMonitor(const Parts& parts) : parts_(parts) {}
+  DivergenceMonitor(Context& context, LeadershipTransfer& transfer) : context_(context), transfer_(transfer) {}
 
   void set_listener(DivergenceListener listener) { listener_ = std::move(listener); }
   /// Broadcasts this member's state hashes and compares them with those of peers.
@@ -55,16 +41,18 @@ class DivergenceMonitor final : public CheckpointHandler {
 
   /// Returns true if this member's state differs from the majority's. The member must then execute no more batches.
   [[nodiscard]] bool is_fenced() const { return fenced_; }
-  [[nodiscard]] std::uint64_t agreed_batch() const { return parts_.agreement.agreed_batch(); }
+  [[nodiscard]] std::uint64_t agreed_batch() const { return context_.agreement.agreed_batch(); }
+
+  void on_handshake_done(consensus::NodeId peer, bool is_log_only);
+  void on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint);
 
  private:
-  void on_handshake_done(consensus::NodeId peer, bool is_log_only) override;
-  void on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint) override;
   void handle_verdict(const AgreementVerdict& verdict);
   void raise_alarm(const AgreementVerdict& verdict);
   void fence(const AgreementVerdict& verdict);
 
-  Parts parts_;
+  Context& context_;
+  LeadershipTransfer& transfer_;
   std::optional<Checkpoint> newest_checkpoint_;  ///< This member's latest state hashes.
   bool fenced_ = false;
   DivergenceListener listener_;

@@ -11,53 +11,55 @@ namespace lockstep::cluster {
 void LossDetector::merge(consensus::NodeId peer, const AcknowledgedIndexes& reported) {
   reporters_.insert(peer);
   std::ranges::transform(acknowledged_, reported, acknowledged_.begin(), std::ranges::max);
-  if (!parts_.state.is_working()) return;
+  if (!context_.state.is_working()) return;
   update();
   store();
 }
 
 void LossDetector::on_connected() {
   wants_batch_ = true;
-  next_store_ms_ = connected_ms_ = parts_.state.now_ms();
+  next_store_ms_ = connected_ms_ = context_.state.now_ms();
 }
 
 void LossDetector::update() {
-  const consensus::Status& status = parts_.engine.status();
-  const consensus::Membership& members = parts_.engine.membership();
+  const consensus::Status& status = context_.engine.status();
+  const consensus::Membership& members = context_.engine.membership();
   if (status.installing) return;
   AcknowledgedIndexes next = {};  // Omits former members, whose IDs may be reused.
-  next[parts_.self] = acknowledged_[parts_.self];
+  next[context_.self] = acknowledged_[context_.self];
   for (const consensus::Member& member : members) {
     if (member.id >= next.size()) continue;
     const consensus::Index stored =
-        member.id == parts_.self ? status.durable_index
-                                 : parts_.engine.progress(member.id).value_or(consensus::PeerProgress{}).match_index;
+        member.id == context_.self
+            ? status.durable_index
+            : context_.engine.progress(member.id).value_or(consensus::PeerProgress{}).match_index;
     next[member.id] = std::max(acknowledged_[member.id], std::min(stored, status.commit_index));
   }
   // If this is the only member, forget which batches it has acknowledged, so that it never reports them as lost. An
   // operator who runs `cluster force-reconfigure` accepts the remaining log even if batches are missing.
-  if (members.size() == 1 && members[0].id == parts_.self) next[parts_.self] = 0;
+  if (members.size() == 1 && members[0].id == context_.self) next[context_.self] = 0;
   acknowledged_ = next;
   check_own_log();
   log_awaited_member();
 }
 
 bool LossDetector::may_be_erased() const {
-  return parts_.engine.status().last_index == 1 && (awaited_member() != 0 || std::ranges::max(acknowledged_) > 1);
+  return context_.engine.status().last_index == 1 && !context_.is_standalone &&
+         (awaited_member() != 0 || std::ranges::max(acknowledged_) > 1);
 }
 
 /// Returns a member whose report of acknowledged log indexes is still missing, or 0. A new cluster delays its first
 /// election until all members have reported, because the reports reveal an old cluster in which some disks were
 /// erased. A term above 1 means that the first election has already begun.
 consensus::NodeId LossDetector::awaited_member() const {
-  if (parts_.engine.status().term > 1) return 0;
-  for (const consensus::Member& member : parts_.engine.membership())
-    if (member.id != parts_.self && !reporters_.contains(member.id)) return member.id;
+  if (context_.engine.status().term > 1) return 0;
+  for (const consensus::Member& member : context_.engine.membership())
+    if (member.id != context_.self && !reporters_.contains(member.id)) return member.id;
   return 0;
 }
 
 void LossDetector::log_awaited_member() {
-  const std::uint64_t now_ms = parts_.state.now_ms();
+  const std::uint64_t now_ms = context_.state.now_ms();
   if (next_warning_ms_ == 0) next_warning_ms_ = now_ms + 2000;
   if (now_ms < next_warning_ms_ || awaited_member() == 0) return;
   next_warning_ms_ = now_ms + 30'000;
@@ -67,37 +69,37 @@ void LossDetector::log_awaited_member() {
 }
 
 void LossDetector::check_own_log() {
-  const consensus::Status& status = parts_.engine.status();
+  const consensus::Status& status = context_.engine.status();
   if (status.recovering) return;
   if (std::exchange(has_lost_batches_, false))
     log(LogLevel::info, "cluster", "this member has recovered its lost batches and can vote again");
-  if (status.last_index >= acknowledged_[parts_.self]) return;
+  if (status.last_index >= acknowledged_[context_.self]) return;
   const std::string loss = fmt::format(
       "this member has lost acknowledged batches: it had stored batch {}, but its log ends at batch {}; check whether "
       "its data directory was erased or restored from a copy",
-      acknowledged_[parts_.self], status.last_index);
-  if (status.role == consensus::Role::leader) return parts_.state.fail_with({ErrorCode::corrupt, loss});
+      acknowledged_[context_.self], status.last_index);
+  if (status.role == consensus::Role::leader) return context_.state.fail_with({ErrorCode::corrupt, loss});
   log(LogLevel::error, "cluster", "{}; it does not vote until it has caught up with a leader", loss);
   has_lost_batches_ = true;
-  parts_.engine.start_recovery();
+  context_.engine.start_recovery();
 }
 
 /// Saves the last index that each member has acknowledged, so that a member that later loses data can be detected.
 /// Normally writes every 10 s, and more often just after a peer connects. Writes at once if a peer has no saved index
 /// yet, if this member has lost batches, or if a peer has disconnected (it may return with older data).
 void LossDetector::store() {
-  const auto interval_ms = std::min<std::uint64_t>(parts_.state.now_ms() - connected_ms_, 10'000);
-  const AcknowledgedIndexes& stored = parts_.writer.hard_state().acknowledged;
-  bool is_urgent = has_lost_batches_ && stored[parts_.self] <= parts_.engine.status().last_index && lacks_batches();
+  const auto interval_ms = std::min<std::uint64_t>(context_.state.now_ms() - connected_ms_, 10'000);
+  const AcknowledgedIndexes& stored = context_.writer.hard_state().acknowledged;
+  bool is_urgent = has_lost_batches_ && stored[context_.self] <= context_.engine.status().last_index && lacks_batches();
   for (consensus::NodeId node = 1; node < stored.size(); ++node) {
-    if (node == parts_.self || stored[node] == acknowledged_[node]) continue;
+    if (node == context_.self || stored[node] == acknowledged_[node]) continue;
     // An index of 0 or 1 on disk is useless for detecting data loss, because a member with an erased directory
     // recreates batch 1 itself. Replace such an index at once.
-    is_urgent =
-        is_urgent || stored[node] <= 1 || !parts_.peers.is_connected(node) || parts_.state.now_ms() >= next_store_ms_;
+    is_urgent = is_urgent || stored[node] <= 1 || !context_.peers.is_connected(node) ||
+                context_.state.now_ms() >= next_store_ms_;
   }
-  if (is_urgent) next_store_ms_ = parts_.state.now_ms() + interval_ms;
-  parts_.writer.store_acknowledged(acknowledged_, is_urgent);
+  if (is_urgent) next_store_ms_ = context_.state.now_ms() + interval_ms;
+  context_.writer.store_acknowledged(acknowledged_, is_urgent);
 }
 
 }  // namespace lockstep::cluster

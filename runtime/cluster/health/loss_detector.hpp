@@ -20,24 +20,14 @@
 #include <set>
 #include <utility>
 
-#include "consensus/engine.hpp"
-#include "journal/write/writer.hpp"
-#include "runtime/cluster/run_state.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "runtime/cluster/context.hpp"
 
 namespace lockstep::cluster {
 
 class LossDetector {
  public:
-  struct Parts {
-    consensus::Engine& engine;
-    JournalWriter& writer;
-    const PeerMesh& peers;
-    RunState& state;
-    consensus::NodeId self;
-  };
-
-  explicit LossDetector(const Parts& parts) : parts_(parts), acknowledged_(parts.writer.hard_state().acknowledged) {}
+  explicit LossDetector(Context& context)
+      : context_(context), acknowledged_(context.writer.hard_state().acknowledged) {}
 
   /// Merges a peer's report of how far each member has stored the log. Keeps the higher index for each member.
   void merge(consensus::NodeId peer, const AcknowledgedIndexes& reported);
@@ -56,7 +46,7 @@ class LossDetector {
   [[nodiscard]] bool has_lost_batches() const { return has_lost_batches_; }
   /// Returns true if this member lost batches that it had acknowledged, and has not yet stored them all again.
   [[nodiscard]] bool lacks_batches() const {
-    return has_lost_batches_ && parts_.engine.status().durable_index < acknowledged_[parts_.self];
+    return has_lost_batches_ && context_.engine.status().durable_index < acknowledged_[context_.self];
   }
   /// Returns true if this member's data may have been erased: its log has only the first batch, and the cluster is not
   /// known to be new. The member must then not start an election.
@@ -67,7 +57,7 @@ class LossDetector {
   void log_awaited_member();
   void check_own_log();
 
-  Parts parts_;
+  Context& context_;
   AcknowledgedIndexes acknowledged_;
   std::set<consensus::NodeId> reporters_;
   std::uint64_t next_warning_ms_ = 0;

@@ -11,32 +11,32 @@ namespace lockstep::cluster {
 
 consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
   measure();
-  const consensus::Status& status = parts_.engine.status();
-  const bool is_due = parts_.state.now_ms() >= next_report_ms_;
+  const consensus::Status& status = context_.engine.status();
+  const bool is_due = context_.state.now_ms() >= next_report_ms_;
   const bool has_new_leader = status.term != own_.term || status.leader != own_.leader;
   if (!is_due && !has_new_leader && !has_new_report_ && status.settled == was_settled_) return 0;
   has_new_report_ = false;
   was_settled_ = status.settled;
   if (recent_report(status.leader) != nullptr && std::exchange(followed_term_, status.term) != status.term)
     log(LogLevel::info, "cluster", "following node {}, the leader in term {}", status.leader, status.term);
-  parts_.losses.update();
+  losses_.update();
   if (is_due) watch_followers();
   if (update_verdict(is_clock_off) || has_new_leader || is_due)
-    for (const consensus::NodeId peer : parts_.peers.connected()) send_report(peer);
+    for (const consensus::NodeId peer : context_.peers.connected()) send_report(peer);
   if (!is_due) return 0;
-  next_report_ms_ = parts_.state.now_ms() + options_.election_ms / 4 + 1;
-  parts_.losses.store();
+  next_report_ms_ = context_.state.now_ms() + options_.election_ms / 4 + 1;
+  losses_.store();
   watch_executors();
   return choose_successor();
 }
 
 void ProgressMonitor::measure() {
-  const consensus::Status& status = parts_.engine.status();
-  const std::uint64_t now_ms = parts_.state.now_ms();
+  const consensus::Status& status = context_.engine.status();
+  const std::uint64_t now_ms = context_.state.now_ms();
   // Check whether a new term is waiting to be written to disk. Term 1, in which a new cluster starts, is never written.
-  const bool stores_term = status.term > std::max<consensus::Term>(parts_.writer.hard_state().term, 1);
+  const bool stores_term = status.term > std::max<consensus::Term>(context_.writer.hard_state().term, 1);
   // A follower's batches may also wait for the executors to free a buffer, which is not the disk's fault.
-  const JournalWriter& writer = parts_.writer;
+  const JournalWriter& writer = context_.writer;
   const bool is_writing =
       writer.durable_index() < writer.appended_index() || writer.truncating() || !writer.can_append();
   disk_.update(now_ms, (status.durable_index < status.last_index && is_writing) || stores_term, writer.durable_index());
@@ -44,43 +44,43 @@ void ProgressMonitor::measure() {
 }
 
 void ProgressMonitor::watch_executors() {
-  delivery_.update(parts_.state.now_ms(), execution_.has_work(),
-                   parts_.engine.status().applied_index + options_.messages());
+  delivery_.update(context_.state.now_ms(), execution_.has_work(),
+                   context_.engine.status().applied_index + options_.messages());
   const std::uint64_t work = options_.local_work();
-  if (std::exchange(local_work_, work) != work) local_work_until_ms_ = parts_.state.now_ms() + options_.local_work_ms;
+  if (std::exchange(local_work_, work) != work) local_work_until_ms_ = context_.state.now_ms() + options_.local_work_ms;
 }
 
 void ProgressMonitor::watch_followers() {
-  const std::uint64_t now_ms = parts_.state.now_ms();
+  const std::uint64_t now_ms = context_.state.now_ms();
   const std::uint64_t limit_ms = std::max<std::uint64_t>(stall_limit_ms, 2 * options_.election_ms);
-  commits_.push_back({now_ms, parts_.engine.status().commit_index});
+  commits_.push_back({now_ms, context_.engine.status().commit_index});
   while (commits_.size() > 1 && commits_[1].ms + limit_ms <= now_ms) commits_.pop_front();
   std::bitset<64> behind;
-  for (const consensus::Member& member : parts_.engine.membership()) {
+  for (const consensus::Member& member : context_.engine.membership()) {
     // The match index is 0 until the follower has answered in this term.
-    const consensus::Index stored = parts_.engine.progress(member.id).value_or(consensus::PeerProgress{}).match_index;
-    if (member.id == parts_.self || member.id >= behind.size() || stored == 0 || stored >= commits_.front().index)
+    const consensus::Index stored = context_.engine.progress(member.id).value_or(consensus::PeerProgress{}).match_index;
+    if (member.id == context_.self || member.id >= behind.size() || stored == 0 || stored >= commits_.front().index)
       continue;
     behind.set(member.id);
-    if (!behind_[member.id] && parts_.peers.is_connected(member.id))
+    if (!behind_[member.id] && context_.peers.is_connected(member.id))
       log(LogLevel::warning, "cluster",
           "node {} is {} batches behind, and lacks one that was committed over {} ms ago; "
           "unless it is catching up after a restart, check its link, disk and CPU",
-          member.id, parts_.engine.status().commit_index - stored, limit_ms);
+          member.id, context_.engine.status().commit_index - stored, limit_ms);
   }
   behind_ = behind;
 }
 
 /// Re-evaluates this member's health. Returns true if the health flags that it reports to peers have changed.
 bool ProgressMonitor::update_verdict(bool is_clock_off) {
-  const consensus::Status& status = parts_.engine.status();
+  const consensus::Status& status = context_.engine.status();
   problem_ = find_problem();
   std::uint64_t flags = 0;
-  if (!status.recovering && !parts_.state.is_log_only() && !is_clock_off) flags |= ProgressBody::can_lead;
+  if (!status.recovering && !context_.state.is_log_only() && !is_clock_off) flags |= ProgressBody::can_lead;
   if (is_clock_off) flags |= ProgressBody::has_wrong_clock;
   if (!find_stall().empty()) flags |= ProgressBody::is_stalled;
   if (problem_.empty() && status.role == consensus::Role::leader) flags |= ProgressBody::is_confirmed_leader;
-  if (parts_.losses.has_lost_batches()) flags |= ProgressBody::has_lost_batches;
+  if (losses_.has_lost_batches()) flags |= ProgressBody::has_lost_batches;
   own_.term = status.term;
   own_.leader = status.leader;
   return std::exchange(own_.flags, flags) != flags;
@@ -93,17 +93,17 @@ std::string_view ProgressMonitor::find_stall() const {
 }
 
 std::string_view ProgressMonitor::find_problem() const {
-  const consensus::Status& status = parts_.engine.status();
-  if (parts_.losses.has_lost_batches()) return "the node has lost acknowledged batches";
+  const consensus::Status& status = context_.engine.status();
+  if (losses_.has_lost_batches()) return "the node has lost acknowledged batches";
   if (const std::string_view stall = find_stall(); !stall.empty()) return stall;
-  if (parts_.losses.may_be_erased()) return "the node is waiting for all initial members to connect";
+  if (losses_.may_be_erased()) return "the node is waiting for all initial members to connect";
   if (status.recovering) return "the node has not caught up with a leader";
   if (status.role != consensus::Role::leader) {
     const ProgressBody* const leader = recent_report(status.leader);
     if (leader == nullptr || !leader->has(ProgressBody::is_confirmed_leader)) return "no working leader is known";
     return leader->has(ProgressBody::receiver_is_behind) ? behind_problem : "";
   }
-  if (2 * (working_followers().size() + 1) <= consensus::voter_count(parts_.engine.membership()))
+  if (2 * (working_followers().size() + 1) <= consensus::voter_count(context_.engine.membership()))
     return "the leader has not heard from a quorum of working voters recently";
   return status.settled ? "" : "the new leader has not yet applied its first log entry";
 }
@@ -111,15 +111,15 @@ std::string_view ProgressMonitor::find_problem() const {
 /// Returns the peer's report if it is recent and names this member's term and leader, or else null.
 const ProgressBody* ProgressMonitor::recent_report(consensus::NodeId peer) const {
   const auto found = reports_.find(peer);
-  if (found == reports_.end() || parts_.state.now_ms() > found->second.expires_ms) return nullptr;
+  if (found == reports_.end() || context_.state.now_ms() > found->second.expires_ms) return nullptr;
   const ProgressBody& report = found->second.body;
-  const consensus::Status& status = parts_.engine.status();
+  const consensus::Status& status = context_.engine.status();
   return report.term == status.term && report.leader == status.leader ? &report : nullptr;
 }
 
 std::vector<consensus::NodeId> ProgressMonitor::working_followers() const {
   std::vector<consensus::NodeId> working;
-  for (const consensus::Member& member : parts_.engine.membership()) {
+  for (const consensus::Member& member : context_.engine.membership()) {
     const ProgressBody* const report = member.role == consensus::MemberRole::voter ? recent_report(member.id) : nullptr;
     if (report != nullptr && !report->has(ProgressBody::is_stalled | ProgressBody::has_lost_batches))
       working.push_back(member.id);
@@ -130,18 +130,18 @@ std::vector<consensus::NodeId> ProgressMonitor::working_followers() const {
 /// Returns the voters that could replace this leader if it is slow. `own_ms` is how long its last disk sync or batch
 /// took. A replacement must be at least four times as fast. The list is empty unless a quorum is that fast.
 std::vector<consensus::NodeId> ProgressMonitor::faster_candidates(std::uint64_t own_ms) const {
-  if (parts_.engine.status().role != consensus::Role::leader || own_ms <= options_.election_ms / 4) return {};
+  if (context_.engine.status().role != consensus::Role::leader || own_ms <= options_.election_ms / 4) return {};
   std::vector<consensus::NodeId> faster = working_followers();
   std::erase_if(faster, [&](consensus::NodeId peer) {
     return std::max(recent_report(peer)->disk_ms, recent_report(peer)->execution_ms) > own_ms / 4;
   });
-  if (2 * faster.size() <= consensus::voter_count(parts_.engine.membership())) return {};
+  if (2 * faster.size() <= consensus::voter_count(context_.engine.membership())) return {};
   std::erase_if(faster, [&](consensus::NodeId peer) { return !recent_report(peer)->has(ProgressBody::can_lead); });
   return faster;
 }
 
 consensus::NodeId ProgressMonitor::choose_successor() {
-  const std::uint64_t now_ms = parts_.state.now_ms();
+  const std::uint64_t now_ms = context_.state.now_ms();
   const std::uint64_t disk_ms = disk_.has_work() ? disk_.recent_ms() : 0;
   const bool is_working = now_ms < local_work_until_ms_ || delivery_.recent_ms() <= options_.election_ms / 2;
   const std::uint64_t execution_ms = execution_.has_work() && !is_working ? execution_.recent_ms() : 0;
@@ -155,7 +155,7 @@ consensus::NodeId ProgressMonitor::choose_successor() {
   // sync or batch. Wait as long again as the leader has been stalled, limited to 3 to 20 election timeouts.
   if (step_down_at_ms_ == 0)
     step_down_at_ms_ = now_ms + std::clamp(own_ms, 3 * options_.election_ms, 20 * options_.election_ms);
-  if (now_ms < step_down_at_ms_ || parts_.engine.status().transferring_to != 0) return 0;
+  if (now_ms < step_down_at_ms_ || context_.engine.status().transferring_to != 0) return 0;
   // A leadership transfer blocks client requests, so back off further after each failed attempt.
   step_down_at_ms_ = now_ms + std::min<std::uint64_t>(++transfers_, 20) * options_.election_ms;
   const consensus::NodeId successor = candidates[transfers_ % candidates.size()];
@@ -168,10 +168,10 @@ consensus::NodeId ProgressMonitor::choose_successor() {
 void ProgressMonitor::send_report(consensus::NodeId peer) {
   own_.disk_ms = disk_.recent_ms();
   own_.execution_ms = execution_.recent_ms();
-  own_.acknowledged = parts_.losses.acknowledged();
+  own_.acknowledged = losses_.acknowledged();
   ProgressBody report = own_;
   if (health().is_behind(peer)) report.flags |= ProgressBody::receiver_is_behind;
-  parts_.peers.send(peer, PeerFrameKind::progress, object_bytes(report));
+  context_.peers.send(peer, PeerFrameKind::progress, object_bytes(report));
 }
 
 void ProgressMonitor::on_progress(consensus::NodeId peer, const ProgressBody& report) {
@@ -180,13 +180,14 @@ void ProgressMonitor::on_progress(consensus::NodeId peer, const ProgressBody& re
   if (report.has(ProgressBody::has_lost_batches) && !known.body.has(ProgressBody::has_lost_batches))
     log(LogLevel::error, "cluster", "node {} has lost acknowledged batches; it does not vote until it has caught up",
         peer);
-  known = {report, parts_.state.now_ms() + 2 * options_.election_ms};
+  known = {report, context_.state.now_ms() + 2 * options_.election_ms};
   has_new_report_ = true;
   wrong_clocks_[peer] = report.has(ProgressBody::has_wrong_clock);
   // Ignore a former member's report from an older term. It may count batches that `cluster force-reconfigure`
   // discarded, which would look like data loss.
-  if (report.term >= parts_.engine.status().term || consensus::find_member(parts_.engine.membership(), peer) != nullptr)
-    parts_.losses.merge(peer, report.acknowledged);
+  if (report.term >= context_.engine.status().term ||
+      consensus::find_member(context_.engine.membership(), peer) != nullptr)
+    losses_.merge(peer, report.acknowledged);
 }
 
 }  // namespace lockstep::cluster

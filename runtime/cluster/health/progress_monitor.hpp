@@ -25,6 +25,7 @@
 #include <string_view>
 #include <vector>
 
+#include "runtime/cluster/context.hpp"
 #include "runtime/cluster/health/loss_detector.hpp"
 #include "runtime/core/stall_timer.hpp"
 
@@ -58,27 +59,25 @@ struct MemberHealth {
   }
 };
 
-class ProgressMonitor final : public ProgressHandler {
+class ProgressMonitor {
  public:
-  struct Parts {
-    const consensus::Engine& engine;
-    const JournalWriter& writer;
-    PeerMesh& peers;
-    const RunState& state;
-    LossDetector& losses;
-    consensus::NodeId self;
-  };
-
-  ProgressMonitor(const Parts& parts, ProgressOptions options) : parts_(parts), options_(std::move(options)) {}
+  ProgressMonitor(Context& context, LossDetector& losses, ProgressOptions options)
+      : context_(context), losses_(losses), options_(std::move(options)) {}
 
   /// Measures this member's progress and sends a report if one is due. Returns the member to which this leader should
   /// transfer leadership, or 0.
   [[nodiscard]] consensus::NodeId poll(bool is_clock_off);
   [[nodiscard]] MemberHealth health() const {
-    return {problem_, parts_.losses.has_lost_batches(), parts_.state.now_ms() + 2 * options_.election_ms, wrong_clocks_,
+    return {problem_, losses_.has_lost_batches(), context_.state.now_ms() + 2 * options_.election_ms, wrong_clocks_,
             behind_};
   }
   [[nodiscard]] std::int64_t deadline_ns() const { return static_cast<std::int64_t>(next_report_ms_) * 1'000'000; }
+
+  void on_connected(consensus::NodeId peer) {
+    losses_.on_connected();
+    send_report(peer);
+  }
+  void on_progress(consensus::NodeId peer, const ProgressBody& report);
 
  private:
   struct PeerReport {
@@ -89,12 +88,6 @@ class ProgressMonitor final : public ProgressHandler {
     std::uint64_t ms = 0;
     consensus::Index index = 0;
   };
-
-  void on_connected(consensus::NodeId peer) override {
-    parts_.losses.on_connected();
-    send_report(peer);
-  }
-  void on_progress(consensus::NodeId peer, const ProgressBody& report) override;
 
   void measure();
   void watch_executors();
@@ -108,7 +101,8 @@ class ProgressMonitor final : public ProgressHandler {
   [[nodiscard]] consensus::NodeId choose_successor();
   void send_report(consensus::NodeId peer);
 
-  Parts parts_;
+  Context& context_;
+  LossDetector& losses_;
   ProgressOptions options_;
   StallTimer disk_;
   StallTimer execution_;  ///< Measures how long the executors take to finish a batch.

@@ -30,7 +30,7 @@ Result<void> check_member(Disk& disk, const ForceReconfigureRequest& request) {
                             "or run 'lockstep cluster unfence --data {0}' first",
                             directory, fence->batch));
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
-  if (state.replica_id == 0)
+  if (!state.is_member())
     return fail(ErrorCode::usage, fmt::format("{}: cannot reconfigure a standalone node", directory));
   if (state.recovery_target_index == unknown_recovery_target)
     return fail(ErrorCode::usage,
@@ -81,7 +81,7 @@ Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureReq
   HardState state = recovered->hard_state.value();
   const auto log = LOCKSTEP_TRY(read_log(disk, directory, state));
   const MembershipHistory history(log.state);
-  const auto self = static_cast<consensus::NodeId>(state.replica_id);
+  const auto self = state.node_id();
   const consensus::Member* const known =
       history.newest() == nullptr ? nullptr : consensus::find_member(history.newest()->membership, self);
   if (known == nullptr)

@@ -24,7 +24,8 @@ const auto schema = std::as_bytes(std::span(schema_text));
 void make_member(MemoryDisk& disk, std::uint64_t node) {
   const consensus::Membership three{{1, "10.0.0.1:7100"}, {2, "10.0.0.2:7100"}, {3, "10.0.0.3:7100"}};
   for (const std::uint64_t term : {1U, 4U}) {
-    auto recovered = must(recover(disk, {.directory = directory, .replica_id = node, .cluster = true, .seed = term}));
+    auto recovered =
+        must(recover(disk, {.directory = directory, .replica_id = node, .cluster = node != 0, .seed = term}));
     HardState state = recovered.hard_state.value();
     state.term = term;
     REQUIRE(recovered.hard_state.store(state));

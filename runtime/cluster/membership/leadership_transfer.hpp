@@ -8,21 +8,13 @@
 #include <cstdint>
 #include <set>
 
-#include "consensus/engine.hpp"
-#include "runtime/cluster/divergence/checkpoint_agreement.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "runtime/cluster/context.hpp"
 
 namespace lockstep::cluster {
 
 class LeadershipTransfer {
  public:
-  struct Parts {
-    consensus::Engine& engine;
-    const PeerMesh& peers;
-    const CheckpointAgreement& agreement;
-  };
-
-  explicit LeadershipTransfer(const Parts& parts) : parts_(parts) {}
+  explicit LeadershipTransfer(Context& context) : context_(context) {}
 
   void request() { requested_.store(true, std::memory_order_relaxed); }
   /// Clears the request. The caller must first publish a Raft status that shows the transfer in progress. Otherwise
@@ -36,7 +28,7 @@ class LeadershipTransfer {
  private:
   [[nodiscard]] consensus::NodeId next_target();
 
-  Parts parts_;
+  Context& context_;
   std::atomic<bool> requested_{false};  // Release in clear_request(), acquire in is_requested().
   std::set<consensus::NodeId> tried_;   ///< Targets already tried. Cleared once every candidate was tried.
 };

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/decimal.hpp"
 #include "runtime/io/endpoint.hpp"
 
 namespace lockstep::cluster {
@@ -55,12 +56,12 @@ Result<Membership> plan_remove(Membership members, const MembershipRequest& requ
   const bool was_voter = found->role == MemberRole::voter;
   members.erase(found);
   const std::size_t left = consensus::voter_count(members);
-  if (was_voter && left < 2) return reject("cannot reduce a cluster to fewer than two voters");
+  if (left == 0) return reject(fmt::format("cannot remove node {}: it is the only voter", request.node));
   if (was_voter && left < 3 && !request.below_three)
     return reject(
-        fmt::format("only {} voters would remain, so losing one would make the cluster unavailable; add another member "
+        fmt::format("only {} would remain, so losing one would make the cluster unavailable; add another member "
                     "first, or pass --force-below-three",
-                    left));
+                    pluralize(left, "voter")));
   return members;
 }
 

@@ -121,10 +121,12 @@ TEST_CASE("plan_change returns the new membership, or the reason why the request
   CHECK(plan_change(removed, {Kind::remove, 2}) == removed);
 }
 
-TEST_CASE("shrinking to two voters requires --force-below-three, and shrinking to one is rejected") {
+TEST_CASE("shrinking below three voters requires --force-below-three, and the last voter cannot be removed") {
   CHECK(rejection_of(voters(3), {Kind::remove, 3}).find("--force-below-three") != std::string::npos);
   CHECK(plan_change(voters(3), {.kind = Kind::remove, .node = 3, .below_three = true}));
-  CHECK_FALSE(plan_change(voters(2), {.kind = Kind::remove, .node = 2, .below_three = true}));
+  CHECK(rejection_of(voters(2), {Kind::remove, 2}).find("--force-below-three") != std::string::npos);
+  CHECK(plan_change(voters(2), {.kind = Kind::remove, .node = 2, .below_three = true}));
+  CHECK_FALSE(plan_change(voters(1), {.kind = Kind::remove, .node = 1, .below_three = true}));
   Membership with_learner = voters(3);
   with_learner.push_back({4, "10.0.0.4:7100", MemberRole::learner});
   CHECK(plan_change(with_learner, {Kind::remove, 4}));  // Allowed: removing a learner leaves three voters.

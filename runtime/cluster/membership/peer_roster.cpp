@@ -20,45 +20,46 @@ constexpr std::uint64_t address_check_interval_ms = 250;
 
 }  // namespace
 
-PeerRoster::PeerRoster(const Parts& parts, const consensus::StoredState& stored) : parts_(parts), membership_(stored) {
+PeerRoster::PeerRoster(Context& context, const consensus::StoredState& stored)
+    : context_(context), membership_(stored) {
   // Set the state sent in handshakes now, because a peer may connect before the first update().
-  parts_.peers.set_local_state(
-      {.is_empty = parts_.sequencer.end().index == 0, .is_log_only = parts_.state.is_log_only()});
+  context_.peers.set_local_state(
+      {.is_empty = context_.sequencer.end().index == 0, .is_log_only = context_.state.is_log_only()});
 }
 
 bool PeerRoster::has_recent_append() const {
-  return last_append_ms_ != 0 && parts_.state.now_ms() < last_append_ms_ + recent_append_ms;
+  return last_append_ms_ != 0 && context_.state.now_ms() < last_append_ms_ + recent_append_ms;
 }
 
 void PeerRoster::update() {
-  const consensus::Status& status = parts_.engine.status();
-  if (membership_.commit(std::min(status.commit_index, parts_.sequencer.end().index))) membership_changed_ = true;
-  const consensus::NodeId self = parts_.agreement.self();
+  const consensus::Status& status = context_.engine.status();
+  if (membership_.commit(std::min(status.commit_index, context_.sequencer.end().index))) membership_changed_ = true;
+  const consensus::NodeId self = context_.self;
   // `status.leader` alone does not show that there is a leader: on a non-voter, it stays set after the leader has gone.
   // So also require recent traffic. A node that believes it has a leader rejects connections from unknown nodes, and
   // would thus never hear from a new leader that its log does not list yet.
-  const bool follows_leader = status.leader != 0 && parts_.peers.is_connected(status.leader) && has_recent_append();
-  parts_.peers.set_local_state({.is_empty = parts_.sequencer.end().index == 0,
-                                .has_leader_contact = follows_leader,
-                                .leads = status.role == consensus::Role::leader,
-                                .is_log_only = parts_.state.is_log_only()});
+  const bool follows_leader = status.leader != 0 && context_.peers.is_connected(status.leader) && has_recent_append();
+  context_.peers.set_local_state({.is_empty = context_.sequencer.end().index == 0,
+                                  .has_leader_contact = follows_leader,
+                                  .leads = status.role == consensus::Role::leader,
+                                  .is_log_only = context_.state.is_log_only()});
   if (!membership_changed_) return;
   membership_changed_ = false;
   if (membership_.newest() == nullptr) return;  // The log has no membership yet, so keep the configured peers.
   const PeerAddresses known = peer_addresses(membership_, self);
-  parts_.peers.set_peers(known.peers, known.removed);
+  context_.peers.set_peers(known.peers, known.removed);
   if (membership_.committed() == nullptr) return;
   std::vector<consensus::NodeId> voters;
   for (const consensus::Member& member : membership_.committed()->membership)
     if (member.role == consensus::MemberRole::voter) voters.push_back(member.id);
-  parts_.agreement.set_voters(std::move(voters));
+  context_.agreement.set_voters(std::move(voters));
 }
 
 void PeerRoster::record_addresses(MembershipLog& membership_log) {
-  if (parts_.state.now_ms() < next_address_check_ms_) return;
-  next_address_check_ms_ = parts_.state.now_ms() + address_check_interval_ms;
-  const consensus::Membership before = parts_.engine.membership();
-  const consensus::Membership after = with_advertised_addresses(before, parts_.peers);
+  if (context_.state.now_ms() < next_address_check_ms_) return;
+  next_address_check_ms_ = context_.state.now_ms() + address_check_interval_ms;
+  const consensus::Membership before = context_.engine.membership();
+  const consensus::Membership after = with_advertised_addresses(before, context_.peers);
   if (after == before) return;
   if (const auto index = membership_log.change_members(after); !index || !*index) return;  // The next check retries.
   for (std::size_t i = 0; i < after.size(); ++i)
@@ -69,12 +70,12 @@ void PeerRoster::record_addresses(MembershipLog& membership_log) {
 /// Stops this node when a peer reports its removal from the cluster. The report may be stale, because the node may have
 /// been added again. It is therefore ignored if a leader is replicating to this node or the log has a newer membership.
 void PeerRoster::on_removed(consensus::NodeId peer, consensus::Index index) {
-  const consensus::NodeId self = parts_.agreement.self();
+  const consensus::NodeId self = context_.self;
   const MembershipHistory::Change* const newest = membership_.newest();
   const bool was_member = newest != nullptr && (membership_.was_removed(self) ||
                                                 consensus::find_member(newest->membership, self) != nullptr);
-  if (!parts_.state.is_working() || !was_member || has_recent_append() || newest->index > index) return;
-  parts_.state.fail_with(note_removal(parts_.disk, parts_.directory, self, index, peer));
+  if (!context_.state.is_working() || !was_member || has_recent_append() || newest->index > index) return;
+  context_.state.fail_with(note_removal(context_.disk, context_.directory, self, index, peer));
 }
 
 }  // namespace lockstep::cluster

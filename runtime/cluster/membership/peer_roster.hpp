@@ -8,47 +8,33 @@
 #include <cstdint>
 #include <string>
 
-#include "consensus/engine.hpp"
-#include "journal/disk/disk.hpp"
-#include "runtime/cluster/divergence/checkpoint_agreement.hpp"
+#include "runtime/cluster/context.hpp"
 #include "runtime/cluster/membership/membership_changer.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
-#include "runtime/cluster/run_state.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
-#include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::cluster {
 
-class PeerRoster final : public RemovalHandler {
+class PeerRoster {
  public:
-  struct Parts {
-    const consensus::Engine& engine;
-    const Sequencer& sequencer;
-    PeerMesh& peers;
-    Disk& disk;
-    const std::string& directory;
-    CheckpointAgreement& agreement;
-    RunState& state;
-  };
-
-  PeerRoster(const Parts& parts, const consensus::StoredState& stored);
+  PeerRoster(Context& context, const consensus::StoredState& stored);
 
   /// Records the memberships that `append` adds or truncates.
   void note_entries(const consensus::Append& append) {
     if (membership_.append(append.first_index, append.entries)) membership_changed_ = true;
   }
-  void note_append_request() { last_append_ms_ = parts_.state.now_ms(); }
+  void note_append_request() { last_append_ms_ = context_.state.now_ms(); }
   /// Applies membership changes to the peer connections. Once a change commits, also updates the set of voters used to
   /// compare state hashes.
   void update();
   /// On the leader, appends a membership entry if a member advertises an address other than the one in the log.
   void record_addresses(MembershipLog& membership_log);
 
+  void on_removed(consensus::NodeId peer, consensus::Index index);
+
  private:
   [[nodiscard]] bool has_recent_append() const;
-  void on_removed(consensus::NodeId peer, consensus::Index index) override;
 
-  Parts parts_;
+  Context& context_;
   MembershipHistory membership_;
   bool membership_changed_ = true;  ///< The peer and voter sets need updating.
   std::uint64_t next_address_check_ms_ = 0;

@@ -28,7 +28,8 @@ JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, C
       recovered_(std::move(recovered)),
       log_(std::move(left)),
       repair_source_(disk, recovered_.directory, peers.max_body()),
-      fetch_(disk, recovered_.directory, state().cluster_id),
+      fetch_(disk, recovered_.directory, state().cluster_id,
+             [](const auto& work, const auto& done) { work(), done(); }),
       gaps_(recovered_.gaps.begin(), recovered_.gaps.end()),
       first_gap_(gaps_.front()) {
   peers_.set_local_state({.is_empty = false, .has_leader_contact = false, .leads = false});
@@ -40,7 +41,7 @@ JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, C
 
 /// Tells the peer the last index that each member is known to have acknowledged. A cluster's first election waits for
 /// this report from every member, including one that is repairing its journal.
-void JournalRepair::on_connected(consensus::NodeId peer) {
+void JournalRepair::on_connected(consensus::NodeId peer, bool /*is_log_only*/) {
   ProgressBody report;
   report.acknowledged = state().acknowledged;
   peers_.send(peer, PeerFrameKind::progress, object_bytes(report));
@@ -48,7 +49,7 @@ void JournalRepair::on_connected(consensus::NodeId peer) {
 
 int JournalRepair::do_work(const Now& now) {
   now_ns_ = now.steady_ns;
-  int done = peers_.poll(now, {.raft = this, .progress = this, .removal = this, .snapshots = this, .repair = this});
+  int done = peers_.poll(now, *this);
   if (!has_ended()) done += advance();
   peers_.flush();
   const std::int64_t own_ns = asked_ != 0 ? asked_ns_ + retry_ns : backoff_until_ns_;
@@ -386,15 +387,21 @@ void JournalRepair::wait(bool is_alone) {
   log(LogLevel::warning, "cluster", "{}: journal repair is {}", recovered_.directory, waits);
 }
 
-bool JournalRepair::on_message(PeerMessage message) {
-  auto* const offer = std::get_if<consensus::InstallRequest>(&message.message.body);
-  if (!has_ended() && strategy_ == Strategy::install && offer != nullptr)
-    fetch_.offer(message.message.peer, std::move(*offer), now_ns_);
-  return true;
-}
-
-void JournalRepair::on_snapshot_piece(consensus::NodeId, const SnapshotPiece& piece, std::span<const std::byte> bytes) {
-  if (!has_ended()) fetch_.take_piece(piece, bytes, now_ns_);
+Result<void> JournalRepair::on_frame(consensus::NodeId peer, PeerFrameKind kind, std::span<const std::byte> body) {
+  if (kind == PeerFrameKind::install_request) {
+    auto request = LOCKSTEP_TRY(read_install_request(body));
+    if (!has_ended() && strategy_ == Strategy::install) fetch_.offer(peer, std::move(request), now_ns_);
+  } else if (kind == PeerFrameKind::snapshot_piece) {
+    const SnapshotPiece piece = LOCKSTEP_TRY(read_snapshot_piece(body));
+    if (!has_ended()) fetch_.take_piece(piece, body.subspan(sizeof piece), now_ns_);
+  } else if (kind == PeerFrameKind::batch_fetch) {
+    on_batch_fetch(peer, LOCKSTEP_TRY(read_batch_fetch(body)));
+  } else if (kind == PeerFrameKind::batch_piece) {
+    on_batch_piece(peer, LOCKSTEP_TRY(read_batch_piece(body)));
+  } else if (kind == PeerFrameKind::removed) {
+    on_removed(peer, LOCKSTEP_TRY(read_removed(body)).index);
+  }
+  return {};
 }
 
 /// Serves readable batches to a peer while this journal is itself under repair. The peer must verify them.

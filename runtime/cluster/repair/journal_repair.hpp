@@ -46,12 +46,7 @@ struct RepairProgress {
   std::string activity;
 };
 
-class JournalRepair final : public Agent,
-                            private RaftHandler,
-                            private ProgressHandler,
-                            private RemovalHandler,
-                            private SnapshotHandler,
-                            private RepairHandler {
+class JournalRepair final : public Agent, private PeerHandler {
  public:
   static constexpr std::int64_t retry_ns = 1'000'000'000;  ///< Timeout before trying another peer.
   static constexpr std::int64_t backoff_ns = 100'000'000;  ///< Backoff after all peers were tried.
@@ -86,13 +81,12 @@ class JournalRepair final : public Agent,
     bool is_committed = false;
   };
 
-  [[nodiscard]] bool on_message(PeerMessage message) override;
-  void on_connected(consensus::NodeId peer) override;
-  void on_progress(consensus::NodeId /*peer*/, const ProgressBody& /*report*/) override {}
-  void on_removed(consensus::NodeId peer, consensus::Index index) override;
-  void on_snapshot_piece(consensus::NodeId peer, const SnapshotPiece& piece, std::span<const std::byte> bytes) override;
-  void on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted) override;
-  void on_batch_piece(consensus::NodeId peer, const BatchPieceView& reply) override;
+  void on_connected(consensus::NodeId peer, bool is_log_only) override;
+  [[nodiscard]] Result<void> on_frame(consensus::NodeId peer, PeerFrameKind kind,
+                                      std::span<const std::byte> body) override;
+  void on_removed(consensus::NodeId peer, consensus::Index index);
+  void on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted);
+  void on_batch_piece(consensus::NodeId peer, const BatchPieceView& reply);
 
   [[nodiscard]] bool has_ended() const {
     return failed_.load(std::memory_order_relaxed) || wants_reopening_.load(std::memory_order_relaxed);

@@ -20,62 +20,84 @@ constexpr std::uint64_t ignore_corruption_ms = 60'000;
 /// Sends durable batches to a peer that is repairing its journal. Includes uncommitted ones only if the peer knows
 /// their expected hash. Sends none during a local truncation, when the journal may differ from the committed log.
 void RepairResponder::on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted) {
-  if (!parts_.state.is_working()) return;
-  if ((wanted.flags & batch_fetch_checkpoint) != 0) return parts_.snapshots.request_checkpoint();
-  const consensus::Status& status = parts_.engine.status();
+  if (!context_.state.is_working()) return;
+  if ((wanted.flags & batch_fetch_checkpoint) != 0) return snapshots_.request_checkpoint();
+  const consensus::Status& status = context_.engine.status();
   // Serve only durable batches, and report how many of them are committed. Take the commit index from the batch pool,
   // because the Raft engine forgets its own on restart.
-  const consensus::Index end = parts_.writer.truncating() ? 0 : parts_.writer.durable_index();
-  const consensus::Index committed = std::min(parts_.pool.committed().read(), end);
+  const consensus::Index end = context_.writer.truncating() ? 0 : context_.writer.durable_index();
+  const consensus::Index committed = std::min(context_.pool.committed().read(), end);
   BatchPiece local_status{.committed = committed, .flags = batch_piece_intact};
   if (status.role == consensus::Role::leader)
     local_status.term = status.term, local_status.last_index = status.last_index;
-  std::string body;
-  const auto taken = source_.take(peer, wanted, local_status, end, body);
-  if (!taken) note_read_error(taken.error());
-  parts_.peers.send(peer, PeerFrameKind::batch_piece, std::as_bytes(std::span(body)));
-  if ((wanted.flags & batch_fetch_snapshot) != 0) parts_.snapshots.offer_to(peer);
+  struct Reply {
+    std::string body;
+    Result<void> taken;
+  };
+  const auto reply = std::make_shared<Reply>();
+  const auto read = [=, source = source_] {
+    reply->taken = source->take(peer, wanted, local_status, end, reply->body);
+  };
+  const auto send = [=, this, source = source_] {
+    if (source != source_) return;  // The journal was truncated meanwhile.
+    if (!reply->taken) note_read_error(reply->taken.error());
+    context_.peers.send(peer, PeerFrameKind::batch_piece, std::as_bytes(std::span(reply->body)));
+  };
+  if (wanted.last < wanted.first)
+    read(), send();  // The peer wants only the status.
+  else if (context_.may_read_for_peer())
+    context_.writer.run_in_background(read, send);
+  if ((wanted.flags & batch_fetch_snapshot) != 0) snapshots_.offer_to(peer);
 }
 
 void RepairResponder::note_read_error(const Error& error) {
-  if (error.code != ErrorCode::corrupt || is_corrupt_ || parts_.state.now_ms() < next_corruption_check_ms_) return;
+  if (error.code != ErrorCode::corrupt || is_corrupt_ || context_.state.now_ms() < next_corruption_check_ms_) return;
   log(LogLevel::error, "journal", "{}; restarting this node to repair its journal from peers", error.message);
   is_corrupt_ = true;
 }
 
 void RepairResponder::reopen_if_corrupt() {
-  if (!is_corrupt_ || parts_.state.now_ms() < next_corruption_check_ms_) return;
-  next_corruption_check_ms_ = parts_.state.now_ms() + corruption_check_interval_ms;
-  const consensus::Status& status = parts_.engine.status();
-  const auto postpone = [&](std::string_view why) {
-    log(LogLevel::warning, "journal", "{}: {}", parts_.directory, why);
-    is_corrupt_ = false;
-    next_corruption_check_ms_ = parts_.state.now_ms() + ignore_corruption_ms;
-  };
+  if (!is_corrupt_ || context_.state.now_ms() < next_corruption_check_ms_) return;
+  next_corruption_check_ms_ = context_.state.now_ms() + corruption_check_interval_ms;
+  const consensus::Status& status = context_.engine.status();
   if (status.role == consensus::Role::leader) {
-    if (std::ranges::count(parts_.engine.membership(), consensus::MemberRole::voter, &consensus::Member::role) > 1)
-      return parts_.transfer.request();
+    if (std::ranges::count(context_.engine.membership(), consensus::MemberRole::voter, &consensus::Member::role) > 1)
+      return transfer_.request();
     return postpone("cannot repair the journal without another voter to lead; add one with 'lockstep cluster add'");
   }
-  if (status.leader == 0 || status.recovering) return;
-  const auto gaps = find_gaps(parts_.disk, parts_.directory);
-  if (gaps && gaps->empty())
-    return postpone("a journal read reported corruption but a rescan found none; check the disk");
-  parts_.state.request_reopening();
+  if (status.leader == 0 || status.recovering || std::exchange(is_scanning_, true)) return;
+  const auto is_intact = std::make_shared<bool>();
+  context_.writer.run_in_background(
+      [this, is_intact] {
+        const auto gaps = find_gaps(context_.disk, context_.directory);
+        *is_intact = gaps && gaps->empty();
+      },
+      [this, is_intact] {
+        is_scanning_ = false;
+        if (*is_intact) return postpone("a journal read reported corruption but a rescan found none; check the disk");
+        const consensus::Status& now = context_.engine.status();
+        if (now.role != consensus::Role::leader && now.leader != 0) context_.state.request_reopening();
+      });
+}
+
+void RepairResponder::postpone(std::string_view why) {
+  log(LogLevel::warning, "journal", "{}: {}", context_.directory, why);
+  is_corrupt_ = false;
+  next_corruption_check_ms_ = context_.state.now_ms() + ignore_corruption_ms;
 }
 
 void RepairResponder::poll_recovery() {
-  const consensus::Status& status = parts_.engine.status();
-  if (!status.recovering && parts_.writer.hard_state().recovery_state != RecoveryState::normal)
-    parts_.writer.end_recovering();
-  if (!status.recovering || status.leader == 0 || parts_.state.now_ms() < next_leader_query_ms_) return;
-  next_leader_query_ms_ = parts_.state.now_ms() + leader_query_interval_ms;
-  parts_.peers.send(status.leader, PeerFrameKind::batch_fetch, object_bytes(BatchFetch{.first = 1, .last = 0}));
+  const consensus::Status& status = context_.engine.status();
+  if (!status.recovering && context_.writer.hard_state().recovery_state != RecoveryState::normal)
+    context_.writer.end_recovering();
+  if (!status.recovering || status.leader == 0 || context_.state.now_ms() < next_leader_query_ms_) return;
+  next_leader_query_ms_ = context_.state.now_ms() + leader_query_interval_ms;
+  context_.peers.send(status.leader, PeerFrameKind::batch_fetch, object_bytes(BatchFetch{.first = 1, .last = 0}));
 }
 
 void RepairResponder::on_batch_piece(consensus::NodeId /*peer*/, const BatchPieceView& reply) {
-  if (parts_.state.is_working() && reply.piece.term != 0)
-    parts_.engine.limit_recovery_target(reply.piece.term, reply.piece.last_index);
+  if (context_.state.is_working() && reply.piece.term != 0)
+    context_.engine.limit_recovery_target(reply.piece.term, reply.piece.last_index);
 }
 
 }  // namespace lockstep::cluster

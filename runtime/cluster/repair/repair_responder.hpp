@@ -10,37 +10,20 @@
 #include <cstdint>
 #include <string>
 
-#include "consensus/engine.hpp"
-#include "journal/disk/disk.hpp"
-#include "journal/write/writer.hpp"
+#include "runtime/cluster/context.hpp"
 #include "runtime/cluster/membership/leadership_transfer.hpp"
 #include "runtime/cluster/repair/repair_source.hpp"
-#include "runtime/cluster/run_state.hpp"
 #include "runtime/cluster/snapshot/snapshot_transfer.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
-#include "runtime/core/batch_pool.hpp"
 
 namespace lockstep::cluster {
 
-class RepairResponder final : public RepairHandler {
+class RepairResponder {
  public:
-  struct Parts {
-    consensus::Engine& engine;
-    JournalWriter& writer;
-    BatchPool& pool;
-    PeerMesh& peers;
-    Disk& disk;
-    const std::string& directory;
-    RunState& state;
-    LeadershipTransfer& transfer;
-    SnapshotTransfer& snapshots;
-  };
-
-  explicit RepairResponder(const Parts& parts)
-      : parts_(parts), source_(parts.disk, parts.directory, parts.peers.max_body()) {}
+  RepairResponder(Context& context, LeadershipTransfer& transfer, SnapshotTransfer& snapshots)
+      : context_(context), transfer_(transfer), snapshots_(snapshots) {}
 
   /// Discards the cached readers. Must be called when the journal is truncated.
-  void note_truncation() { source_.forget(); }
+  void note_truncation() { source_ = make_source(); }
   /// Records a failed journal read. Ignores errors other than corruption.
   void note_read_error(const Error& error);
   /// If a journal read has reported corruption, rescans the journal. If the scan confirms the corruption, restarts the
@@ -50,12 +33,20 @@ class RepairResponder final : public RepairHandler {
   /// acknowledged. Until then, polls the leader for its last index, which bounds the entries to recover.
   void poll_recovery();
 
- private:
-  void on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted) override;
-  void on_batch_piece(consensus::NodeId peer, const BatchPieceView& reply) override;
+  void on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted);
+  void on_batch_piece(consensus::NodeId peer, const BatchPieceView& reply);
 
-  Parts parts_;
-  RepairSource source_;
+ private:
+  [[nodiscard]] std::shared_ptr<RepairSource> make_source() const {
+    return std::make_shared<RepairSource>(context_.disk, context_.directory, context_.peers.max_body());
+  }
+  void postpone(std::string_view why);
+
+  Context& context_;
+  LeadershipTransfer& transfer_;
+  SnapshotTransfer& snapshots_;
+  std::shared_ptr<RepairSource> source_ = make_source();  ///< Shared with the background tasks that use it.
+  bool is_scanning_ = false;
   bool is_corrupt_ = false;                     ///< Local corruption was found while reading batches for a peer.
   std::uint64_t next_corruption_check_ms_ = 0;  ///< Earliest time for the next attempt to start a journal repair.
   std::uint64_t next_leader_query_ms_ = 0;      ///< When a recovering node next asks the leader for its last index.

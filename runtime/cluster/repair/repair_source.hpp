@@ -4,7 +4,7 @@
 /// RepairSource serves verified batches from the local journal to peers that are repairing theirs. It keeps one reader
 /// per peer for sequential requests. If the local journal is also corrupt, it serves the valid parts.
 ///
-/// Reads are blocking. Runs on the thread that owns the Disk.
+/// Reads are blocking. One thread at a time may ask for batches. Any thread may ask for none.
 
 #include <map>
 #include <string>

@@ -15,9 +15,19 @@ std::string SnapshotFetch::path() const {
   return directory_ + "/" + install_snapshot_name;
 }
 
+void SnapshotFetch::run(std::function<Result<bool>(File&)> work, std::function<void(const Result<bool>&)> done) {
+  const auto result = std::make_shared<Result<bool>>();
+  run_task_([file = file_, result, work = std::move(work)] { *result = work(*file); },
+            [this, file = file_, result, done = std::move(done)] {
+              if (file == file_) done(*result);
+            });
+}
+
 void SnapshotFetch::stop() {
-  file_.close();
-  verifier_.reset();
+  if (file_ != nullptr)
+    run_task_([file = std::exchange(file_, nullptr)] { file->open.close(), file->verifier.reset(); }, [] {});
+  invalid_.reset();
+  is_verifying_ = false;
   offer_.reset();
   stage_ = Stage::idle;
 }
@@ -49,34 +59,54 @@ void SnapshotFetch::begin_newer() {
 void SnapshotFetch::begin() {
   log(LogLevel::info, "cluster", "cannot catch up from the log; fetching node {}'s snapshot of batch {}, {} bytes",
       offer_->peer, offer_->manifest.index, offer_->manifest.file_bytes);
-  static_cast<void>(disk_.remove(path()));  // Remove any file left by an earlier attempt.
-  auto file = disk_.open(path(), OpenMode::create_direct);
-  if (!file) return reject(file.error().message);
-  file_ = OwnedFile(disk_, *file);
-  have_ = asked_ = 0;
+  have_ = written_ = asked_ = 0;
   stage_ = Stage::fetching;
+  file_ = std::make_shared<File>();
+  run(
+      [this](File& file) -> Result<bool> {
+        static_cast<void>(disk_.remove(path()));  // Remove any file left by an earlier attempt.
+        file.open = LOCKSTEP_TRY(OwnedFile::open(disk_, path(), OpenMode::create_direct));
+        return true;
+      },
+      [this](const Result<bool>& created) {
+        if (!created) reject(created.error().message);
+      });
 }
 
 void SnapshotFetch::take_piece(const SnapshotPiece& piece, std::span<const std::byte> bytes, std::int64_t now_ns) {
   if (stage_ != Stage::fetching || piece.digest != offer_->manifest.digest || piece.index != offer_->manifest.index)
     return;
   if (piece.length == 0) return reject("the sender no longer has the file");
-  if (piece.offset != have_ || bytes.size() > offer_->manifest.file_bytes - have_) return;
-  std::memcpy(buffer_.data(), bytes.data(), bytes.size());
-  if (auto written = disk_.write(file_.id(), have_, buffer_.span().first(bytes.size())); !written)
-    return reject(written.error().message);
+  if (piece.offset != have_ || bytes.size() > offer_->manifest.file_bytes - have_ || have_ >= written_ + window_bytes)
+    return;
+  const auto copy = std::make_shared<AlignedBuffer>(bytes.size());
+  std::ranges::copy(bytes, copy->data());
   have_ += bytes.size();
   asked_ = std::max(asked_, have_);
   moved_ns_ = asked_ns_ = now_ns;
+  run(
+      [this, copy, piece](File& file) -> Result<bool> {
+        if (file.open.id() == FileId::none) return false;  // The download is about to be rejected.
+        LOCKSTEP_TRY(disk_.write(file.open.id(), piece.offset, copy->span().first(piece.length)));
+        return true;
+      },
+      [this, piece](const Result<bool>& written) {
+        if (!written) return reject(written.error().message);
+        written_ += piece.length;
+      });
 }
 
 int SnapshotFetch::work(std::int64_t now_ns, const Ask& ask) {
-  if (!offer_ || stage_ == Stage::whole) return 0;
+  if (invalid_) return reject_file(*std::exchange(invalid_, std::nullopt), ask), 1;
+  if (!offer_ || stage_ == Stage::whole || is_verifying_) return 0;
   if (stage_ == Stage::idle) {
     begin();
-  } else if (have_ == offer_->manifest.file_bytes) {
-    if (const auto valid = stage_ == Stage::verifying ? verify() : begin_verifying(); !valid)
-      reject_file(valid.error(), ask);
+  } else if (written_ == offer_->manifest.file_bytes) {
+    verify();
+  } else if (written_ != have_) {
+    moved_ns_ = asked_ns_ = now_ns;  // The sender is not to blame for a slow local disk.
+    request_more(ask);
+    return 0;
   } else if (newer_ && now_ns >= moved_ns_ + give_up_ns) {
     reject("the download stalled");
     moved_ns_ = asked_ns_ = now_ns;
@@ -91,7 +121,7 @@ int SnapshotFetch::work(std::int64_t now_ns, const Ask& ask) {
 
 void SnapshotFetch::request_more(const Ask& ask) {
   const SnapshotManifest& manifest = offer_->manifest;
-  while (asked_ < manifest.file_bytes && asked_ < have_ + window_bytes) {
+  while (asked_ < manifest.file_bytes && asked_ < written_ + window_bytes) {
     const std::uint64_t length = std::min<std::uint64_t>(snapshot_piece_bytes, manifest.file_bytes - asked_);
     ask(offer_->peer, {manifest.digest, manifest.index, asked_, static_cast<std::uint32_t>(length), {}});
     asked_ += length;
@@ -100,25 +130,32 @@ void SnapshotFetch::request_more(const Ask& ask) {
 
 std::int64_t SnapshotFetch::deadline_ns() const {
   if (!offer_ || stage_ == Stage::whole) return INT64_MAX;
-  return stage_ == Stage::fetching ? asked_ns_ + retry_ns : 0;
+  if (stage_ != Stage::fetching) return is_verifying_ ? INT64_MAX : 0;
+  return written_ == have_ ? asked_ns_ + retry_ns : INT64_MAX;
 }
 
-/// Syncs the downloaded file, so that it survives a crash, and starts verifying it.
-Result<void> SnapshotFetch::begin_verifying() {
-  LOCKSTEP_TRY(disk_.sync(file_.id()));
-  file_.close();
-  auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk_, path()));
-  if (const std::string fault = fault_of(reader); !fault.empty()) return fail(ErrorCode::corrupt, fault);
-  verifier_.emplace(std::move(reader));
+/// Verifies the next part of the downloaded file. The first call syncs the file, so that it survives a crash.
+void SnapshotFetch::verify() {
   stage_ = Stage::verifying;
-  return {};
-}
-
-Result<void> SnapshotFetch::verify() {
-  if (!LOCKSTEP_TRY(verifier_->step())) return {};
-  verifier_.reset();
-  stage_ = Stage::whole;
-  return {};
+  is_verifying_ = true;
+  run(
+      [this, offered = offer_->manifest](File& file) -> Result<bool> {
+        if (file.verifier) return file.verifier->step();
+        LOCKSTEP_TRY(disk_.sync(file.open.id()));
+        file.open.close();
+        auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(disk_, path()));
+        if (snapshot.header().cluster_id != cluster_)
+          return fail(ErrorCode::corrupt, "the snapshot belongs to another cluster");
+        if (manifest_of(snapshot) != offered)
+          return fail(ErrorCode::corrupt, "the downloaded file does not match the offered manifest");
+        file.verifier.emplace(std::move(snapshot));
+        return false;
+      },
+      [this](const Result<bool>& is_whole) {
+        is_verifying_ = false;
+        if (!is_whole) invalid_ = is_whole.error();
+        if (is_whole.value_or(false)) stage_ = Stage::whole;
+      });
 }
 
 /// Discards a downloaded file that could not be verified. If its contents are invalid, also tells the sender, which
@@ -129,12 +166,6 @@ void SnapshotFetch::reject_file(const Error& error, const Ask& ask) {
     ask(offer_->peer,
         {.digest = manifest.digest, .index = manifest.index, .length = snapshot_piece_bytes, .rejected = 1});
   reject(error.message);
-}
-
-std::string SnapshotFetch::fault_of(const SnapshotReader& snapshot) const {
-  if (snapshot.header().cluster_id != cluster_) return "the snapshot belongs to another cluster";
-  if (manifest_of(snapshot) != offer_->manifest) return "the downloaded file does not match the offered manifest";
-  return {};
 }
 
 void SnapshotFetch::reject(const std::string& why) {

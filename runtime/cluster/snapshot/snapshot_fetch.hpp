@@ -11,7 +11,7 @@
 /// the attempt, and the leader repeats its offer. Snapshots of the same batch are identical on all members, so a
 /// download can resume from another sender.
 ///
-/// Runs on the thread that owns the Disk.
+/// Single-threaded. All file I/O runs through the `RunTask` function.
 
 #include <functional>
 #include <map>
@@ -41,8 +41,11 @@ class SnapshotFetch {
   /// A download that receives no data for this long is abandoned, if a peer has since offered another snapshot.
   static constexpr std::int64_t give_up_ns = 3'000'000'000;
 
-  SnapshotFetch(Disk& disk, std::string directory, const ClusterId& cluster)
-      : disk_(disk), directory_(std::move(directory)), cluster_(cluster), buffer_(snapshot_piece_bytes) {}
+  /// Runs `work`, which may block, and then `done` on the caller's thread. Tasks must run one at a time, in order.
+  using RunTask = std::function<void(std::function<void()> work, std::function<void()> done)>;
+
+  SnapshotFetch(Disk& disk, std::string directory, const ClusterId& cluster, RunTask run_task)
+      : disk_(disk), directory_(std::move(directory)), cluster_(cluster), run_task_(std::move(run_task)) {}
 
   void offer(consensus::NodeId peer, consensus::InstallRequest request, std::int64_t now_ns);
   /// Writes a received chunk of the snapshot file. Ignores it unless it is the next chunk of the current download.
@@ -69,33 +72,41 @@ class SnapshotFetch {
     SnapshotManifest manifest;
   };
 
+  /// The file of one download. Only tasks use its fields.
+  struct File {
+    OwnedFile open;
+    std::optional<SnapshotVerifier> verifier;
+  };
+
   [[nodiscard]] std::string path() const;
+  /// Runs `work` as a task. Calls `done` with its result, unless the download has ended meanwhile.
+  void run(std::function<Result<bool>(File&)> work, std::function<void(const Result<bool>&)> done);
   void stop();
   void begin_newer();
   void begin();
   void request_more(const Ask& ask);
-  [[nodiscard]] Result<void> begin_verifying();
-  [[nodiscard]] Result<void> verify();
+  void verify();
   void reject_file(const Error& error, const Ask& ask);
-  [[nodiscard]] std::string fault_of(const SnapshotReader& snapshot) const;
   void reject(const std::string& why);
 
   Disk& disk_;
   std::string directory_;
   ClusterId cluster_;
-  AlignedBuffer buffer_;
+  RunTask run_task_;
   Stage stage_ = Stage::idle;
   std::optional<Offer> offer_;  ///< The current download.
   std::optional<Offer> newer_;
   /// For each peer, the batch index of the last snapshot that failed to download. If the peer offers that snapshot
   /// again within give_up_ns, the offer is ignored.
   std::map<consensus::NodeId, std::uint64_t> failed_;
-  OwnedFile file_;
-  std::uint64_t have_ = 0;
+  std::shared_ptr<File> file_;
+  std::uint64_t have_ = 0;  ///< Bytes received.
+  std::uint64_t written_ = 0;
   std::uint64_t asked_ = 0;
-  std::int64_t asked_ns_ = 0;  ///< When data last arrived or requests were last resent.
-  std::int64_t moved_ns_ = 0;  ///< When data last arrived or the download began.
-  std::optional<SnapshotVerifier> verifier_;
+  std::int64_t asked_ns_ = 0;     ///< When data last arrived or requests were last resent.
+  std::int64_t moved_ns_ = 0;     ///< When data last arrived or the download began.
+  bool is_verifying_ = false;     ///< A task of verify() is running.
+  std::optional<Error> invalid_;  ///< Why the file failed verification. work() tells the sender.
 };
 
 /// Reads the `wanted` chunk of a local snapshot file into `output`, as the body of a snapshot_piece frame. If the file

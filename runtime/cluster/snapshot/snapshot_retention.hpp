@@ -9,9 +9,7 @@
 
 #include <optional>
 
-#include "consensus/engine.hpp"
-#include "journal/write/writer.hpp"
-#include "runtime/core/snapshot_control.hpp"
+#include "runtime/cluster/context.hpp"
 
 namespace lockstep::cluster {
 
@@ -21,23 +19,24 @@ class SnapshotRetention {
   /// further is sent the snapshot.
   static constexpr consensus::Index trailing_limit = 1U << 18U;
 
-  /// `control` reports each newly written snapshot, and is null if snapshots are disabled. `newest` is the snapshot
-  /// that the node started from, if any.
-  SnapshotRetention(SnapshotControl* control, JournalWriter& writer, const std::optional<consensus::Snapshot>& newest);
+  /// `newest` is the snapshot that the node started from, if any.
+  SnapshotRetention(Context& context, const std::optional<consensus::Snapshot>& newest)
+      : context_(context), newest_(newest) {}
 
   /// If a new snapshot has been written, stores its index in the hard state and prunes the journal. Waits until
   /// `agreed`, the last batch whose state hash a majority has confirmed, reaches the snapshot's batch. Adds Raft
   /// actions to `update` and returns the amount of work done.
-  [[nodiscard]] Result<int> keep(consensus::Engine& engine, std::uint64_t agreed, std::uint64_t now_ms,
-                                 consensus::Update& update);
+  [[nodiscard]] Result<int> keep(std::uint64_t agreed, consensus::Update& update);
   /// Returns the newest stored snapshot.
   [[nodiscard]] const std::optional<consensus::Snapshot>& newest() const { return newest_; }
 
  private:
-  [[nodiscard]] Result<void> finish(consensus::Engine& engine, std::uint64_t now_ms, consensus::Update& update);
+  [[nodiscard]] Result<void> finish(consensus::Update& update);
+  int force_snapshot();
 
-  SnapshotControl* control_;
-  JournalWriter& writer_;
+  Context& context_;
+  SnapshotControl* const control_ = context_.snapshots;
+  JournalWriter& writer_ = context_.writer;
   std::optional<consensus::Snapshot> newest_;
   std::optional<consensus::SnapshotMark> storing_;  ///< Snapshot metadata being written to the hard state.
 };

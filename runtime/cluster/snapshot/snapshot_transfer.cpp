@@ -20,8 +20,7 @@ constexpr std::uint64_t fetch_pause_ms = 1'000;
 /// milliseconds.
 constexpr std::uint64_t install_ms = 5'000;
 constexpr std::uint64_t install_bytes_per_ms = 20'000;
-/// A snapshot can start only at a checkpoint. A follower that wants one asks the leader at this interval to advance the
-/// log to the next checkpoint.
+/// A snapshot can start only at a checkpoint. A follower that wants one asks the leader for one at this interval.
 constexpr std::uint64_t checkpoint_request_ms = 250;
 
 /// Requests a snapshot of batch `index` or a later one. Returns false if an earlier request already covers it.
@@ -39,29 +38,30 @@ struct EmptyBatchSource final : BatchSource {
 
 }  // namespace
 
-SnapshotTransfer::SnapshotTransfer(const Parts& parts, SnapshotControl* control,
+SnapshotTransfer::SnapshotTransfer(Context& context, DivergenceMonitor& divergence,
                                    const std::optional<consensus::Snapshot>& newest)
-    : parts_(parts),
-      control_(control),
-      retention_(control, parts.writer, newest),
-      fetch_(parts.disk, parts.directory, parts.writer.hard_state().cluster_id) {}
+    : context_(context),
+      divergence_(divergence),
+      retention_(context, newest),
+      fetch_(context.disk, context.directory, context.writer.hard_state().cluster_id,
+             std::bind_front(&JournalWriter::run_in_background, &context.writer)) {}
 
 Result<int> SnapshotTransfer::retain(bool lacks_space, consensus::Update& update) {
   ask_for_checkpoint();
   // A peer that is downloading a snapshot needs that file and the log after it, so prune only if the disk is full.
   const bool waits = awaits_receiver() && !lacks_space;
-  return retention_.keep(parts_.engine, waits ? 0 : parts_.divergence.agreed_batch(), parts_.state.now_ms(), update);
+  return retention_.keep(waits ? 0 : divergence_.agreed_batch(), update);
 }
 
 /// Returns true if pruning must wait, because a peer is still using an older snapshot to catch up. The wait ends when
 /// that peer's log reaches the new snapshot, or when the peer stops making progress.
 bool SnapshotTransfer::awaits_receiver() {
   if (control_ == nullptr || receivers_.empty()) return false;
-  const std::uint64_t now_ms = parts_.state.now_ms();
+  const std::uint64_t now_ms = context_.state.now_ms();
   bool waits = false;
   for (auto& [peer, receiver] : receivers_) {
     if (now_ms >= receiver.hold_until_ms) continue;
-    const auto progress = parts_.engine.progress(peer);
+    const auto progress = context_.engine.progress(peer);
     if (progress && std::exchange(receiver.match_index, progress->match_index) < progress->match_index) {
       const bool has_caught_up =
           receiver.match_index >= std::max(control_->published.read(), receiver.fetched.first + 1);
@@ -74,14 +74,14 @@ bool SnapshotTransfer::awaits_receiver() {
 
 void SnapshotTransfer::ask_for_checkpoint() {
   if (control_ == nullptr || !control_->wanted.load(std::memory_order_relaxed)) return ask_at_ms_.reset();
-  const consensus::Status& status = parts_.engine.status();
-  const std::uint64_t now_ms = parts_.state.now_ms();
+  const consensus::Status& status = context_.engine.status();
+  const std::uint64_t now_ms = context_.state.now_ms();
   if (status.role != consensus::Role::follower || status.leader == 0 || now_ms < ask_at_ms_.value_or(0)) return;
-  // A snapshot can start only at a checkpoint, so ask the leader to advance its log to one. A busy leader soon reaches
+  // A snapshot can start only at a checkpoint, so ask the leader to append one. A busy leader soon reaches
   // one without being asked, so the first call only starts a timer.
   if (std::exchange(ask_at_ms_, now_ms + checkpoint_request_ms))
-    parts_.peers.send(status.leader, PeerFrameKind::batch_fetch,
-                      object_bytes(BatchFetch{.first = 1, .flags = batch_fetch_checkpoint}));
+    context_.peers.send(status.leader, PeerFrameKind::batch_fetch,
+                        object_bytes(BatchFetch{.first = 1, .flags = batch_fetch_checkpoint}));
 }
 
 void SnapshotTransfer::request_checkpoint() {
@@ -95,15 +95,16 @@ void SnapshotTransfer::replace(std::uint64_t index, consensus::NodeId peer) {
   receivers_[peer] = {.fetched = {index, UINT64_MAX}};
   if (!require_snapshot(*control_, index + 1)) return;
   log(LogLevel::warning, "cluster",
-      "{}/{} is unreadable or arrived corrupt at node {}; taking a new snapshot; check both disks", parts_.directory,
+      "{}/{} is unreadable or arrived corrupt at node {}; taking a new snapshot; check both disks", context_.directory,
       snapshot_name(index), peer);
 }
 
 void SnapshotTransfer::offer_to(consensus::NodeId peer) {
   if (has_agreed_snapshot()) {
     EmptyBatchSource no_batches;
-    parts_.peers.send({peer, consensus::InstallRequest{parts_.engine.status().term, *retention_.newest()}}, no_batches);
-  } else if (control_ != nullptr && !parts_.divergence.is_fenced()) {
+    context_.peers.send({peer, consensus::InstallRequest{context_.engine.status().term, *retention_.newest()}},
+                        no_batches);
+  } else if (control_ != nullptr && !divergence_.is_fenced()) {
     require_snapshot(*control_, 1);
   }
 }
@@ -111,12 +112,12 @@ void SnapshotTransfer::offer_to(consensus::NodeId peer) {
 /// Returns true if the newest snapshot may be offered to peers. A majority must have agreed on its state hash, which is
 /// the case once the hard state lists the snapshot. A member that has stopped applying the log offers none.
 bool SnapshotTransfer::has_agreed_snapshot() const {
-  return !parts_.divergence.is_fenced() && !parts_.state.is_log_only() && retention_.newest() &&
-         retention_.newest()->mark.index <= parts_.writer.hard_state().snapshot_index;
+  return !divergence_.is_fenced() && !context_.state.is_log_only() && retention_.newest() &&
+         retention_.newest()->mark.index <= context_.writer.hard_state().snapshot_index;
 }
 
 void SnapshotTransfer::on_snapshot_fetch(consensus::NodeId peer, const SnapshotPiece& wanted) {
-  if (!parts_.state.is_working()) return;
+  if (!context_.state.is_working() || !context_.may_read_for_peer()) return;
   if (wanted.rejected != 0) return replace(wanted.index, peer);
   // The journal is not pruned while a peer downloads a snapshot. Extend that pause only when the peer makes progress.
   // Otherwise a download that keeps restarting would block pruning forever.
@@ -126,44 +127,51 @@ void SnapshotTransfer::on_snapshot_fetch(consensus::NodeId peer, const SnapshotP
     const bool is_last = newest && end == decode_manifest(newest->manifest).value_or(SnapshotManifest{}).file_bytes;
     receiver.fetched = {wanted.index, wanted.offset};
     receiver.hold_until_ms =
-        parts_.state.now_ms() + (is_last ? install_ms + end / install_bytes_per_ms : fetch_pause_ms);
+        context_.state.now_ms() + (is_last ? install_ms + end / install_bytes_per_ms : fetch_pause_ms);
   }
-  std::string body;
-  if (!read_piece_of(parts_.disk, parts_.directory, wanted, body)) replace(wanted.index, peer);
-  parts_.peers.send(peer, PeerFrameKind::snapshot_piece, std::as_bytes(std::span(body)));
+  struct Reply {
+    std::string body;
+    bool is_read = false;
+  };
+  const auto reply = std::make_shared<Reply>();
+  context_.writer.run_in_background(
+      [=, this] { reply->is_read = read_piece_of(context_.disk, context_.directory, wanted, reply->body); },
+      [=, this] {
+        if (!reply->is_read) replace(wanted.index, peer);
+        context_.peers.send(peer, PeerFrameKind::snapshot_piece, std::as_bytes(std::span(reply->body)));
+      });
 }
 
 bool SnapshotTransfer::take_offer(consensus::Message& message) {
   auto* const request = std::get_if<consensus::InstallRequest>(&message.body);
-  const consensus::Status& status = parts_.engine.status();
+  const consensus::Status& status = context_.engine.status();
   if (request == nullptr || request->term < status.term) return false;
   if (request->snapshot.mark.index <= status.commit_index || status.installing) return status.installing;
-  fetch_.offer(message.peer, std::move(*request), parts_.state.now().steady_ns);
+  fetch_.offer(message.peer, std::move(*request), context_.state.now().steady_ns);
   return true;
 }
 
 int SnapshotTransfer::download() {
-  fetch_.drop_through(parts_.engine.status().commit_index);
-  return fetch_.work(parts_.state.now().steady_ns, [this](consensus::NodeId peer, const SnapshotPiece& wanted) {
-    parts_.peers.send(peer, PeerFrameKind::snapshot_fetch, object_bytes(wanted));
+  fetch_.drop_through(context_.engine.status().commit_index);
+  return fetch_.work(context_.state.now().steady_ns, [this](consensus::NodeId peer, const SnapshotPiece& wanted) {
+    context_.peers.send(peer, PeerFrameKind::snapshot_fetch, object_bytes(wanted));
   });
 }
 
-void SnapshotTransfer::on_snapshot_piece(consensus::NodeId, const SnapshotPiece& piece,
-                                         std::span<const std::byte> bytes) {
-  if (parts_.state.is_working()) fetch_.take_piece(piece, bytes, parts_.state.now().steady_ns);
+void SnapshotTransfer::on_snapshot_piece(const SnapshotPiece& piece, std::span<const std::byte> bytes) {
+  if (context_.state.is_working()) fetch_.take_piece(piece, bytes, context_.state.now().steady_ns);
 }
 
 void SnapshotTransfer::install(const consensus::Snapshot& snapshot) {
   const auto manifest = decode_manifest(snapshot.manifest);
   LOCKSTEP_ASSERT(manifest.has_value(), "an installed snapshot must have a valid manifest");
-  auto decided = commit_install(parts_.disk, parts_.directory, parts_.writer.hard_state().cluster_id, manifest->chain,
-                                manifest->digest, base_of(snapshot.mark));
-  if (!decided) return parts_.state.fail_with(decided.error());
+  auto decided = commit_install(context_.disk, context_.directory, context_.writer.hard_state().cluster_id,
+                                manifest->chain, manifest->digest, base_of(snapshot.mark));
+  if (!decided) return context_.state.fail_with(decided.error());
   log(LogLevel::info, "cluster",
       "installing the snapshot of batch {} in place of the local journal, which ends at batch {}", manifest->index,
-      parts_.writer.appended_index());
-  parts_.state.request_reopening();
+      context_.writer.appended_index());
+  context_.state.request_reopening();
 }
 
 }  // namespace lockstep::cluster

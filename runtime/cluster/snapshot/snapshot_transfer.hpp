@@ -10,40 +10,24 @@
 #include <string>
 #include <utility>
 
-#include "consensus/engine.hpp"
-#include "journal/disk/disk.hpp"
-#include "journal/write/writer.hpp"
+#include "runtime/cluster/context.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
-#include "runtime/cluster/run_state.hpp"
 #include "runtime/cluster/snapshot/snapshot_fetch.hpp"
 #include "runtime/cluster/snapshot/snapshot_retention.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
 
 namespace lockstep::cluster {
 
-class SnapshotTransfer final : public SnapshotHandler {
+class SnapshotTransfer {
  public:
-  struct Parts {
-    consensus::Engine& engine;
-    JournalWriter& writer;
-    PeerMesh& peers;
-    Disk& disk;
-    const std::string& directory;
-    RunState& state;
-    const DivergenceMonitor& divergence;
-  };
-
-  /// `control` is the state shared with the thread that writes this node's snapshots, or null if the node takes none.
   /// `newest` is the snapshot from which the node started.
-  SnapshotTransfer(const Parts& parts, SnapshotControl* control, const std::optional<consensus::Snapshot>& newest);
+  SnapshotTransfer(Context& context, DivergenceMonitor& divergence, const std::optional<consensus::Snapshot>& newest);
 
   /// Makes a newly written local snapshot the current Raft snapshot once a majority has confirmed its state hash, then
   /// prunes the journal. Adds Raft engine actions to `update` and returns the amount of work done.
   [[nodiscard]] Result<int> retain(bool lacks_space, consensus::Update& update);
   /// Offers `peer` the newest snapshot if a majority has confirmed its state. Otherwise schedules a new snapshot.
   void offer_to(consensus::NodeId peer);
-  /// Call on the leader when a follower wants to take a snapshot, which can start only at a checkpoint. An idle leader
-  /// then appends no-op batches until its log reaches the next checkpoint.
+  /// Call on the leader when a follower wants to take a snapshot, which can start only at a checkpoint.
   void request_checkpoint();
 
   /// Holds back an InstallSnapshot message until the file that it names is downloaded. Returns false if the message
@@ -59,6 +43,9 @@ class SnapshotTransfer final : public SnapshotHandler {
   [[nodiscard]] std::optional<FetchProgress> progress() const { return fetch_.progress(); }
   [[nodiscard]] std::int64_t deadline_ns() const { return fetch_.deadline_ns(); }
 
+  void on_snapshot_fetch(consensus::NodeId peer, const SnapshotPiece& wanted);
+  void on_snapshot_piece(const SnapshotPiece& piece, std::span<const std::byte> bytes);
+
  private:
   /// A peer that is catching up from a snapshot of this member.
   struct Receiver {
@@ -68,15 +55,14 @@ class SnapshotTransfer final : public SnapshotHandler {
     std::uint64_t hold_until_ms = 0;  ///< Until this time, keep the old journal data that the peer needs.
   };
 
-  void on_snapshot_fetch(consensus::NodeId peer, const SnapshotPiece& wanted) override;
-  void on_snapshot_piece(consensus::NodeId peer, const SnapshotPiece& piece, std::span<const std::byte> bytes) override;
   [[nodiscard]] bool has_agreed_snapshot() const;
   [[nodiscard]] bool awaits_receiver();
   void ask_for_checkpoint();
   void replace(std::uint64_t index, consensus::NodeId peer);
 
-  Parts parts_;
-  SnapshotControl* control_;
+  Context& context_;
+  DivergenceMonitor& divergence_;
+  SnapshotControl* const control_ = context_.snapshots;
   SnapshotRetention retention_;
   SnapshotFetch fetch_;
   std::map<consensus::NodeId, Receiver> receivers_;

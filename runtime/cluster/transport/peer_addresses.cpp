@@ -16,7 +16,9 @@ PeerAddresses peer_addresses(const MembershipHistory& history, consensus::NodeId
       if (member.id == self || is_known) continue;
       // Addresses are validated when added, so a parse error indicates corruption or a different program.
       const auto at = parse_endpoint(member.address);
-      if (!at) log(LogLevel::error, "cluster", "node {} has an invalid address: {}", member.id, at.error().message);
+      // The founder of a cluster had no address while it was standalone.
+      if (!at && !member.address.empty())
+        log(LogLevel::error, "cluster", "node {} has an invalid address: {}", member.id, at.error().message);
       addresses.peers.push_back({member.id, at ? *at : io::Endpoint{}, member.role == consensus::MemberRole::voter});
     }
   };

@@ -9,19 +9,6 @@
 
 namespace lockstep::cluster {
 
-namespace {
-
-/// Delivers the body of a received frame by calling take(*handler, *body). If `handler` is null, the frame is ignored.
-/// Fails if the body could not be decoded.
-template <class Body, class Handler, class Take>
-Result<bool> dispatch(const Result<Body>& body, Handler* handler, Take take) {
-  if (!body) return std::unexpected(body.error());
-  if (handler != nullptr) take(*handler, *body);
-  return true;
-}
-
-}  // namespace
-
 PeerMesh::PeerMesh(io::Network& network, Options options) : network_(network), options_(std::move(options)) {
   self_.hello = options_.hello;
   self_.manifest = options_.manifest;
@@ -152,10 +139,10 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::make_connection(io::ConnectionId
   return connection;
 }
 
-int PeerMesh::poll(const Now& now, const PeerHandlers& handlers) {
+int PeerMesh::poll(const Now& now, PeerHandler& handler) {
   now_ns_ = now.steady_ns;
   const std::span<const io::NetworkEvent> events = network_.poll();
-  for (const io::NetworkEvent& event : events) take_event(event, handlers);
+  for (const io::NetworkEvent& event : events) take_event(event, handler);
   drop_silent();
   send_keepalives();
   std::erase_if(peers_, [](const Peer& peer) { return peer.is_non_member && peer.connection == nullptr; });
@@ -207,7 +194,7 @@ void PeerMesh::accept(io::ConnectionId id) {
   unauthenticated_.back()->usage = {++accepted_, siphash13(options_.hash_secret, std::as_bytes(std::span(host)))};
 }
 
-void PeerMesh::take_event(const io::NetworkEvent& event, const PeerHandlers& handlers) {
+void PeerMesh::take_event(const io::NetworkEvent& event, PeerHandler& handler) {
   if (event.kind == io::NetworkEventKind::accepted) return accept(event.connection);
   if (event.kind == io::NetworkEventKind::closed) return closed(event);
   Connection* const connection = find(event.connection);
@@ -218,10 +205,10 @@ void PeerMesh::take_event(const io::NetworkEvent& event, const PeerHandlers& han
     if (!connection->sending && connection->link->output().empty()) drop(*connection, "");
     return;
   }
-  if (event.kind == io::NetworkEventKind::received) take(*connection, event.data, handlers);
+  if (event.kind == io::NetworkEventKind::received) take(*connection, event.data, handler);
 }
 
-void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, const PeerHandlers& handlers) {
+void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, PeerHandler& handler) {
   PeerLink& link = *connection.link;
   connection.last_received_ns = now_ns_;
   ++connection.usage.uses;
@@ -236,75 +223,29 @@ void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, co
     if (peer == nullptr) return;
     if (!was_open) {
       finish_handshake(*peer);
-      if (handlers.progress != nullptr) handlers.progress->on_connected(peer->address.node);
-      if (handlers.skips != nullptr) handlers.skips->on_connected(peer->address.node);
-      if (handlers.checkpoints != nullptr)
-        handlers.checkpoints->on_handshake_done(peer->address.node, link.is_log_only());
+      handler.on_connected(peer->address.node, link.is_log_only());
     }
     if (!link.frame()) continue;
-    const auto delivered = deliver(peer->address.node, *link.frame(), handlers);
+    const auto delivered = deliver(peer->address.node, *link.frame(), handler);
     if (!delivered) return drop(connection, delivered.error().message);
-    if (!*delivered) return drop(connection, "peer violated the Raft protocol");
   }
 }
 
-/// Dispatches a frame. Returns false if the handler rejects the message.
-Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& frame, const PeerHandlers& handlers) {
+Result<void> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& frame, PeerHandler& handler) {
   switch (frame.kind) {
     case PeerFrameKind::alive:
-      return true;
+      return {};
     case PeerFrameKind::address:
       find_node(node)->advertised = LOCKSTEP_TRY(read_address(frame.body));
-      return true;
-    case PeerFrameKind::client_addresses:
-      return dispatch(read_client_addresses(node, frame.body), options_.directory,
-                      [](auto& directory, const MemberAddresses& member) { directory.set(member); });
-    case PeerFrameKind::checkpoint:
-      return dispatch(read_checkpoint(frame.body), handlers.checkpoints,
-                      [&](auto& handler, const Checkpoint& body) { handler.on_checkpoint(node, body); });
-    case PeerFrameKind::clock:
-      return dispatch(read_clock(frame.body), handlers.leadership,
-                      [&](auto& handler, const ClockBody& clock) { handler.on_clock(node, clock); });
-    case PeerFrameKind::skip:
-      return dispatch(read_skip(frame.body), handlers.skips,
-                      [&](auto& handler, const SkipBody& body) { handler.on_skip(node, body); });
-    case PeerFrameKind::progress:
-      return dispatch(read_progress(frame.body), handlers.progress,
-                      [&](auto& handler, const ProgressBody& report) { handler.on_progress(node, report); });
-    case PeerFrameKind::upgrade:
-      return dispatch(decode_upgrade_message(frame.body), handlers.upgrades,
-                      [&](auto& handler, const UpgradeMessage& body) { handler.on_upgrade(node, body); });
-    case PeerFrameKind::hash_secret:
-      return dispatch(read_hash_secret(frame.body), handlers.hash_secret,
-                      [&](auto& handler, const HashSecret& secret) { handler.on_hash_secret(node, secret); });
-    case PeerFrameKind::removed:
-      return dispatch(read_removed(frame.body), handlers.removal,
-                      [&](auto& handler, const RemovedBody& body) { handler.on_removed(node, body.index); });
-    case PeerFrameKind::snapshot_fetch:
-      return dispatch(read_snapshot_fetch(frame.body), handlers.snapshots,
-                      [&](auto& handler, const SnapshotPiece& wanted) { handler.on_snapshot_fetch(node, wanted); });
-    case PeerFrameKind::snapshot_piece:
-      return dispatch(read_snapshot_piece(frame.body), handlers.snapshots,
-                      [&](auto& handler, const SnapshotPiece& piece) {
-                        handler.on_snapshot_piece(node, piece, frame.body.subspan(sizeof piece));
-                      });
-    case PeerFrameKind::batch_fetch:
-      return dispatch(read_batch_fetch(frame.body), handlers.repair,
-                      [&](auto& handler, const BatchFetch& wanted) { handler.on_batch_fetch(node, wanted); });
-    case PeerFrameKind::batch_piece:
-      return dispatch(read_batch_piece(frame.body), handlers.repair,
-                      [&](auto& handler, const BatchPieceView& piece) { handler.on_batch_piece(node, piece); });
-    case PeerFrameKind::term_question:
-      return dispatch(read_term(frame.body), handlers.leadership,
-                      [&](auto& handler, const TermBody& term) { handler.on_term_question(node, term); });
-    case PeerFrameKind::term_reply:
-      return dispatch(read_term(frame.body), handlers.leadership,
-                      [&](auto& handler, const TermBody& term) { handler.on_term_reply(node, term); });
+      return {};
+    case PeerFrameKind::client_addresses: {
+      MemberAddresses addresses = LOCKSTEP_TRY(read_client_addresses(node, frame.body));
+      if (options_.directory != nullptr) options_.directory->set(std::move(addresses));
+      return {};
+    }
     default:
-      break;
+      return handler.on_frame(node, frame.kind, frame.body);
   }
-  auto message = LOCKSTEP_TRY(read_message(node, frame.kind, frame.body));
-  return handlers.raft == nullptr || handlers.raft->on_message(std::move(message));
 }
 
 /// Attaches a newly authenticated connection to its peer. Drops any older connection, which the peer has abandoned.

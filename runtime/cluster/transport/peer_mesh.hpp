@@ -26,7 +26,6 @@
 #include "base/error.hpp"
 #include "base/eviction.hpp"
 #include "runtime/cluster/transport/dial_list.hpp"
-#include "runtime/cluster/transport/peer_handlers.hpp"
 #include "runtime/cluster/transport/peer_link.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/io/network.hpp"
@@ -49,6 +48,18 @@ struct PeerAddress {
 struct RemovedPeer {
   consensus::NodeId node = 0;
   consensus::Index index = 0;
+};
+
+/// Receives what authenticated peers send. PeerMesh::poll() calls it.
+class PeerHandler {
+ public:
+  virtual ~PeerHandler() = default;
+  /// Called when the handshake with `peer` completes, before any Raft message is sent to it. If `is_log_only`, the peer
+  /// does not apply the log and will send no state hashes.
+  virtual void on_connected(consensus::NodeId /*peer*/, bool /*is_log_only*/) {}
+  /// `body` is valid only during the call. An error closes the connection.
+  [[nodiscard]] virtual Result<void> on_frame(consensus::NodeId peer, PeerFrameKind kind,
+                                              std::span<const std::byte> body) = 0;
 };
 
 class PeerMesh {
@@ -88,7 +99,7 @@ class PeerMesh {
   /// Starts accepting peers. Returns the bound endpoint.
   [[nodiscard]] Result<io::Endpoint> listen(const io::Endpoint& at) { return network_.listen(at); }
 
-  /// Replaces the peer set. Must not be called from a PeerHandlers callback.
+  /// Replaces the peer set. Must not be called from a PeerHandler.
   void set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer> removed);
   /// Facts about this node that decide which peers it connects to, and what it reports in later handshakes.
   struct State {
@@ -103,7 +114,7 @@ class PeerMesh {
   [[nodiscard]] const HashSecret& hash_secret() const { return options_.hash_secret; }
 
   /// Processes network events and dials disconnected peers. Returns the number of events.
-  int poll(const Now& now, const PeerHandlers& handlers);
+  int poll(const Now& now, PeerHandler& handler);
   /// Queues a Raft message, reading its entries from `batches`.
   void send(const consensus::Message& message, BatchSource& batches);
   /// Queues a frame whose body is already encoded.
@@ -163,10 +174,9 @@ class PeerMesh {
   std::unique_ptr<Connection> make_connection(io::ConnectionId id, PeerSide side, consensus::NodeId dialed);
   void dial(Peer& peer);
   void accept(io::ConnectionId id);
-  void take_event(const io::NetworkEvent& event, const PeerHandlers& handlers);
-  [[nodiscard]] Result<bool> deliver(consensus::NodeId node, const PeerLink::Frame& frame,
-                                     const PeerHandlers& handlers);
-  void take(Connection& connection, std::span<const std::byte> bytes, const PeerHandlers& handlers);
+  void take_event(const io::NetworkEvent& event, PeerHandler& handler);
+  [[nodiscard]] Result<void> deliver(consensus::NodeId node, const PeerLink::Frame& frame, PeerHandler& handler);
+  void take(Connection& connection, std::span<const std::byte> bytes, PeerHandler& handler);
   /// Returns the peer that owns `connection`, or null if it is not attached to one.
   [[nodiscard]] Peer* owner(const Connection& connection);
   /// Assigns the connection to its peer and returns the peer. For a removed member, sends a notice and returns null.

@@ -27,17 +27,19 @@ struct NoBatches final : BatchSource {
   }
 };
 
-struct Inbox final : RaftHandler, RemovalHandler, CheckpointHandler {
-  PeerHandlers handlers() { return {.raft = this, .removal = this, .checkpoints = this}; }
-  bool on_message(PeerMessage message) override {
-    messages.push_back(std::move(message.message));
-    return valid;
+struct Inbox final : PeerHandler {
+  Result<void> on_frame(consensus::NodeId peer, PeerFrameKind kind, std::span<const std::byte> body) override {
+    if (kind == PeerFrameKind::checkpoint) {
+      checkpoints.emplace_back(peer, LOCKSTEP_TRY(read_checkpoint(body)));
+    } else if (kind == PeerFrameKind::removed) {
+      removals.emplace_back(peer, LOCKSTEP_TRY(read_removed(body)).index);
+    } else if (kind != PeerFrameKind::hash_secret) {
+      messages.push_back(LOCKSTEP_TRY(read_message(peer, kind, body)).message);
+      if (!valid) return fail(ErrorCode::corrupt, "peer violated the Raft protocol");
+    }
+    return {};
   }
-  void on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint) override {
-    checkpoints.emplace_back(peer, checkpoint);
-  }
-  void on_removed(consensus::NodeId peer, consensus::Index index) override { removals.emplace_back(peer, index); }
-  void on_handshake_done(consensus::NodeId peer, bool is_log_only) override { log_only[peer] = is_log_only; }
+  void on_connected(consensus::NodeId peer, bool is_log_only) override { log_only[peer] = is_log_only; }
   std::map<consensus::NodeId, bool> log_only;
   std::deque<consensus::Message> messages;
   std::deque<std::pair<consensus::NodeId, consensus::Index>> removals;
@@ -80,7 +82,7 @@ struct Simulated {
   void poll_once() {
     for (std::uint32_t i = 0; i < 3; ++i) {
       if (meshes[i] == nullptr) continue;
-      meshes[i]->poll({.real_ns = 0, .steady_ns = clock.steady_ns()}, inboxes[i].handlers());
+      meshes[i]->poll({.real_ns = 0, .steady_ns = clock.steady_ns()}, inboxes[i]);
       meshes[i]->flush();
     }
     clock.advance(100'000);
@@ -237,7 +239,7 @@ TEST_CASE("peer and client connections share one event loop over real sockets") 
       for (std::size_t i = 0; i < 3; ++i) {
         reactors[i]->run_once();
         CHECK(splits[i]->first().poll().empty());
-        meshes[i]->poll({.real_ns = 0, .steady_ns = clock.steady_ns()}, inboxes[i].handlers());
+        meshes[i]->poll({.real_ns = 0, .steady_ns = clock.steady_ns()}, inboxes[i]);
         meshes[i]->flush();
       }
     }

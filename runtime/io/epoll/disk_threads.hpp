@@ -18,9 +18,9 @@
 
 namespace lockstep::io {
 
-/// There is one thread for each kind of background job: preallocating a segment, removing a segment's padding, and
-/// storing Raft's term and vote. Storing a vote therefore never waits for a free thread.
-inline constexpr unsigned background_disk_threads = 3;
+/// There is one thread for each kind of background job: preallocating a segment, removing a segment's padding, file
+/// I/O for peers, and storing Raft's term and vote. Storing a vote therefore never waits for a free thread.
+inline constexpr unsigned background_disk_threads = 4;
 
 class DiskThreads {
  public:

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// io_uring implementation of Disk. Syncs run on a kernel thread, and background jobs on three worker threads. Buffers
+/// io_uring implementation of Disk. Syncs run on a kernel thread, and background jobs on worker threads. Buffers
 /// are not registered with io_uring, because that uses locked memory for no measurable gain. Not thread-safe.
 
 #include <vector>

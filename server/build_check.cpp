@@ -49,7 +49,7 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
                                  const StateMachine::ReplayPlan& plan, std::uint64_t tail_index) {
   auto hashes = LOCKSTEP_TRY(hashes_up_to(env.disk(), env.config.data, plan.journal_end.index));
   ReplaySettings settings;
-  settings.own_threads = env.layout.own_threads();
+  settings.own_threads = !env.config.is_simulated;
   settings.from = plan.start.position;
   settings.last_index = hashes.entries.empty() ? 0 : hashes.entries.back().index;
   if (std::max(settings.last_index, tail_index) <= settings.from.index) return TrialResult{settings.from.index};

@@ -110,9 +110,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
                                           .messages = [&state] { return state.activity().messages; },
                                           .local_work = [&state] { return state.activity().local_work; },
                                           .local_work_ms = std::uint64_t{config.query_timeout_ms} * 5 / 4};
-  io::Network* peers = env.reactor().peers();
-  if (peers == nullptr) peers = &split_.emplace(env.reactor().network()).second();
-  LOCKSTEP_TRY(member_->join(config, {.network = *peers,
+  LOCKSTEP_TRY(member_->join(config, {.network = split_.second(),
                                       .disk = env.reactor().blocking_disk(),
                                       .writer = *writer_,
                                       .pool = *pool_,
@@ -132,7 +130,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
 CommitLog::CommitLog(const NodeEnvironment& env, std::unique_ptr<cluster::ClusterServices> member)
     : clock_(env.clock, {.delay_ns = env.config.clock_jump_delay_s * 1'000'000'000,
                          .max_ns = env.config.clock_max_jump_s * 1'000'000'000}),
-      network_(env.reactor().network()),
+      split_(env.reactor().network()),
       member_(std::move(member)) {}
 
 Result<std::unique_ptr<CommitLog>> CommitLog::open(const NodeEnvironment& env, StateMachine& state, Recovered journal,

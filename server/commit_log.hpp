@@ -30,7 +30,7 @@ class CommitLog {
   /// Use only on the polling thread, or after it has stopped.
   [[nodiscard]] JournalWriter& writer() { return *writer_; }
   /// Returns the first I/O thread's network without the peers' connections.
-  [[nodiscard]] io::Network& client_network() { return split_ ? split_->first() : network_; }
+  [[nodiscard]] io::Network& client_network() { return split_.first(); }
 
   // The remaining functions are thread-safe.
   [[nodiscard]] std::uint64_t sealed_index() const { return pool_->sealed(); }
@@ -45,11 +45,10 @@ class CommitLog {
   Result<void> join(const NodeEnvironment& env, StateMachine& state, Recovered journal);
 
   ClusterClock clock_;
-  io::Network& network_;
+  io::NetworkSplit split_;
   std::optional<BatchPool> log_only_pool_;
   BatchPool* pool_ = nullptr;
   std::unique_ptr<Sequencer> sequencer_;
-  std::optional<io::NetworkSplit> split_;
   std::unique_ptr<cluster::ClusterServices> member_;
   std::unique_ptr<JournalWriter> writer_;  // Destroyed first: its writes and background tasks use the other fields.
 };

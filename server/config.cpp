@@ -143,7 +143,7 @@ std::vector<Key> make_config_keys() {
           "threads", "perimeters", [](auto& c) -> auto& { return c.perimeters; }, 0, 64,
           "Number of client I/O threads. The first also runs the sequencer. 0 chooses automatically."),
       text("threads", "layout", &NodeConfig::threads,
-           "Thread layout: auto, one (single-threaded) or dedicated (a thread per executor)."),
+           "Where executors run: auto, shared (on the first I/O thread) or dedicated (a thread each)."),
       integer(
           "threads", "spin_us", [](auto& c) -> auto& { return c.spin_us; }, -1, 1'000'000,
           "Time an idle thread polls before it sleeps. -1 chooses automatically."),
@@ -433,8 +433,8 @@ Result<void> validate(const NodeConfig& config) {
     return reject(fmt::format("[limits] max_frame_bytes is {}; it must be 0 or at least 256", config.max_frame_bytes));
   if (config.segment_bytes % 4096 != 0)
     return reject(fmt::format("[journal] segment_bytes is {}; it must be a multiple of 4096", config.segment_bytes));
-  if (config.threads != "auto" && config.threads != "one" && config.threads != "dedicated")
-    return reject(fmt::format("[threads] layout must be auto, one or dedicated, not '{}'", config.threads));
+  if (config.threads != "auto" && config.threads != "shared" && config.threads != "dedicated")
+    return reject(fmt::format("[threads] layout must be auto, shared or dedicated, not '{}'", config.threads));
   LOCKSTEP_TRY(validate(Genesis(config.genesis, 0)));
   return validate_cluster(config);
 }

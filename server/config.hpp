@@ -45,7 +45,7 @@ struct NodeConfig {
 
   std::uint32_t executors = 0;                ///< Number of threads that run actors; 0 is automatic.
   std::uint32_t perimeters = 0;               ///< Number of client I/O threads; 0 is automatic.
-  std::string threads = "auto";               ///< "one" thread in total, a "dedicated" one per executor, or "auto".
+  std::string threads = "auto";               ///< Executors on the "shared" I/O thread, on "dedicated" ones, or "auto".
   std::int64_t spin_us = -1;                  ///< Time an idle thread polls before sleeping; -1 is automatic.
   bool pin = false;                           ///< Pin each thread to its own CPU, in order.
   std::uint32_t handler_timeout_ms = 10'000;  ///< Abort the process if a handler runs longer; 0 for no limit.
@@ -88,6 +88,7 @@ struct NodeConfig {
   std::uint32_t heartbeat_ms = 15;
   /// Total memory in which the executors record their recent writes, for diagnosing a divergence; 0 disables this.
   std::uint64_t evidence_bytes = 64 << 20;
+  bool is_simulated = false;  ///< The simulator polls the node, so its startup must not use other threads.
   /// Creates the Raft engine. Not configurable from a file; the simulator replaces it to seed and observe the engine.
   std::function<decltype(consensus::make_raft_engine)> make_engine = consensus::make_raft_engine;
   /// Creates the object that runs the migrations of one online upgrade. Not configurable from a file; `serve` sets it.

@@ -92,8 +92,7 @@ std::string HealthMonitor::why_not_live() const {
   const std::uint64_t limit_ms = std::max<std::uint64_t>(handler_ms, 10'000) * 3 / 2;
   const bool may_run_handlers = handler_ms == 0 || handlers_.current_ms() < limit_ms;
   if (!may_run_handlers && batches_.current_ms() >= limit_ms) return "the executors are stuck";
-  const bool shares_thread = !env_.layout.own_threads() || env_.layout.moves_executor();
-  return may_run_handlers && shares_thread ? "" : find_stuck_thread(limit_ms);
+  return find_stuck_thread(limit_ms);
 }
 
 std::string HealthMonitor::why_not_ready() const {

@@ -16,10 +16,15 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const r
   NodeConfig resolved = config;
   resolved.perimeters = perimeter_count(config, host_limits());
   std::vector<std::unique_ptr<io::Reactor>> reactors(resolved.perimeters);
-  for (auto& reactor : reactors) reactor = LOCKSTEP_TRY(make_reactor());
+  const ThreadLayout layout(resolved);
+  for (auto& reactor : reactors) {
+    // Reserve extra connections so that clients cannot crowd out peers.
+    reactor =
+        LOCKSTEP_TRY(make_reactor({.max_connections = config.max_connections + cluster::PeerMesh::max_peer_connections,
+                                   .changes_owner = &reactor == &reactors[0] && layout.is_shared()}));
+  }
   LOCKSTEP_TRY(validate(config));
-  auto env = std::make_unique<NodeEnvironment>(application, resp, resolved, ThreadLayout(resolved), clock,
-                                               std::move(reactors));
+  auto env = std::make_unique<NodeEnvironment>(application, resp, resolved, layout, clock, std::move(reactors));
   auto directory = std::make_unique<LockedDirectory>(env->disk(), config.data);
 
   ReleaseHandover unused;

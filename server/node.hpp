@@ -11,6 +11,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <vector>
 
@@ -30,13 +31,14 @@ class LockedDirectory;
 struct NodeEnvironment;
 struct PendingSwitch;
 struct ReleaseHandover;
+class Runner;
 class UpgradeAgent;
 namespace cluster {
 class MembershipChanger;
 }
 
 /// Creates the event loop of one client I/O thread. The first one created also handles journal I/O.
-using ReactorFactory = std::function<Result<std::unique_ptr<io::Reactor>>()>;
+using ReactorFactory = std::function<Result<std::unique_ptr<io::Reactor>>(const io::ReactorOptions&)>;
 
 /// Reports replay progress on the thread that calls open(). Returning false cancels startup: open() fails with
 /// ErrorCode::incomplete and leaves the directory as a crash would.
@@ -56,14 +58,10 @@ class Node {
   Node(const Node&) = delete;
   Node& operator=(const Node&) = delete;
 
-  /// Polls each component once on the calling thread and returns the amount of work done. Simulators use this instead
-  /// of start(). Requires the single-threaded layout (`threads` = "one").
-  virtual int poll_once() = 0;
-  /// Like poll_once(), but simulates stuck executors.
-  virtual int poll_without_executors() { return poll_once(); }
-  /// Polls client I/O thread `index`, which must not be 0. poll_once() polls only the first.
-  virtual void poll_perimeter(std::uint32_t /*index*/) {}
-  /// Starts or continues the shutdown of a node that poll_once() drives. Returns true once stop() may be called.
+  /// Returns the poll loops of the node's threads, client I/O threads first. The simulator polls them instead of
+  /// calling start().
+  [[nodiscard]] virtual std::span<const std::unique_ptr<Runner>> runners() = 0;
+  /// Starts or continues the shutdown of a node that the simulator polls. Returns true once stop() may be called.
   [[nodiscard]] virtual bool poll_shutdown() { return true; }
 
   /// Starts the threads. On a standalone node, overdue timers fire before start() returns or any query is answered.

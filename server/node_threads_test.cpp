@@ -107,8 +107,8 @@ std::uint64_t read_pages(const io::Endpoint& admin, const std::atomic<bool>& don
 }
 
 void serve(const NodeConfig& config, Clock& clock) {
-  auto node = Node::open(bank_and_store(), &kv::resp_application, config, clock,
-                         [&] { return io::make_reactor(config.io, {.max_connections = 64}); });
+  auto node =
+      Node::open(bank_and_store(), &kv::resp_application, config, clock, std::bind_front(io::make_reactor, config.io));
   REQUIRE_MESSAGE(node, node.error().message);
   (*node)->start();
   std::array<std::uint64_t, 4> replied{};
@@ -162,10 +162,9 @@ TEST_CASE("a cancelled startup stops replaying and the next startup succeeds") {
   std::uint64_t asked = 0;
   const auto open = [&](std::uint64_t stop_at) {
     asked = 0;
-    return Node::open(
-        bank_and_store(), &kv::resp_application, config, clock,
-        [&] { return io::make_reactor(config.io, {.max_connections = 64}); },
-        [&](std::uint64_t, std::uint64_t) { return ++asked != stop_at; });
+    return Node::open(bank_and_store(), &kv::resp_application, config, clock,
+                      std::bind_front(io::make_reactor, config.io),
+                      [&](std::uint64_t, std::uint64_t) { return ++asked != stop_at; });
   };
   check_error(open(2), ErrorCode::incomplete);
   CHECK(asked == 2);
@@ -183,7 +182,7 @@ TEST_CASE("a configuration that exceeds host memory fails before allocating and 
   config.batch_slabs = 1 << 20;
   config.max_batch_bytes = 64 << 20;  // The batch buffers alone would need 64 TiB.
   const auto rejected = Node::open(bank_and_store(), &kv::resp_application, config, clock,
-                                   [&] { return io::make_reactor(io::Backend::epoll, {.max_connections = 64}); });
+                                   std::bind_front(io::make_reactor, io::Backend::epoll));
   REQUIRE_FALSE(rejected);
   CHECK(rejected.error().message.find("64 executors and 64 perimeters") != std::string::npos);
   CHECK(rejected.error().message.find("GiB of memory") != std::string::npos);
@@ -194,12 +193,13 @@ TEST_CASE("a journal written under mixed load and snapshots replays to the recor
   const ScratchDirectory directory;
   SystemClock clock;
   serve(threaded_config(directory.path()), clock);
-  // The restarted node loads a snapshot and verifies its replay against the first run's hashes. It has one executor and
-  // the automatic layout, so the executor may move between the I/O thread and its own thread.
-  NodeConfig automatic = threaded_config(directory.path());
-  automatic.threads = "auto";
-  automatic.executors = 1;
-  serve(automatic, clock);
+  // The restarted node loads a snapshot and verifies its replay against the first run's hashes. It has one executor on
+  // the I/O thread, whose standby takes over often.
+  NodeConfig shared = threaded_config(directory.path());
+  shared.threads = "shared";
+  shared.heartbeat_ms = 1;
+  shared.executors = 1;
+  serve(shared, clock);
   for (const bool own_threads : {true, false}) {
     const auto run = must(replay(directory.path(), 3, own_threads, clock));
     CHECK(run.handlers > 5 * requests_each);

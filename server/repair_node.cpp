@@ -8,7 +8,6 @@
 #include <utility>
 
 #include "base/json_text.hpp"
-#include "lockstep/detail/assert.hpp"
 #include "replay/hash_response.hpp"
 #include "server/admin/admin_server.hpp"
 #include "server/admin/prometheus_text.hpp"
@@ -28,23 +27,21 @@ class RepairNode final : public Node {
         is_fenced_(fenced),
         member_(std::move(member)),
         repair_(*member_->journal_repair()),
-        runner_({.name = "repair"}, env.clock, &env.reactor(), {&repair_}) {}
+        runner_(std::make_unique<Runner>(RunnerOptions{.name = "repair"}, env.clock, &env.reactor(),
+                                         std::vector<Agent*>{&repair_})) {}
   ~RepairNode() override { (void)stop(); }
   Result<void> open_admin(const Genesis& genesis);
 
-  int poll_once() override {
-    LOCKSTEP_ASSERT(!env_.layout.own_threads(), "manual polling requires the single-threaded layout");
-    return runner_.poll();
-  }
+  std::span<const std::unique_ptr<Runner>> runners() override { return {&runner_, 1}; }
   void start() override {
     started_ = true;
-    runner_.start();
+    runner_->start();
   }
   Result<void> stop() override {
     if (!std::exchange(started_, false)) return {};
     const auto deadline = shutdown_deadline(config_, join_timeout_ms(config_));
-    runner_.request_stop();
-    runner_.join();
+    runner_->request_stop();
+    runner_->join();
     return failed() ? std::unexpected(failure()) : Result<void>{};
   }
 
@@ -80,7 +77,7 @@ class RepairNode final : public Node {
   io::Endpoint unbound_;
   std::unique_ptr<cluster::ClusterServices> member_;
   cluster::JournalRepair& repair_;
-  Runner runner_;
+  std::unique_ptr<Runner> runner_;
   std::unique_ptr<AdminServer> admin_;  // Destroyed first: its handlers read the fields above.
 };
 
@@ -156,9 +153,8 @@ std::string RepairNode::status() const {
 
 Result<std::unique_ptr<Node>> open_repair_node(const NodeEnvironment& env, RecoveredNode recovered) {
   const HardState identity = recovered.journal.hard_state.value();
-  io::Network* const peers = env.reactor().peers();
-  LOCKSTEP_TRY(recovered.member->repair(env.config, peers == nullptr ? env.reactor().network() : *peers, env.disk(),
-                                        std::move(recovered.journal), peer_hello(env.application, recovered.genesis)));
+  LOCKSTEP_TRY(recovered.member->repair(env.config, env.reactor().network(), env.disk(), std::move(recovered.journal),
+                                        peer_hello(env.application, recovered.genesis)));
   auto node = std::make_unique<RepairNode>(env, identity, recovered.was_fenced, std::move(recovered.member));
   LOCKSTEP_TRY(node->open_admin(recovered.genesis));
   return node;

@@ -11,8 +11,6 @@
 
 #include "base/decimal.hpp"
 #include "base/log.hpp"
-#include "lockstep/detail/assert.hpp"
-#include "runtime/core/movable_agent.hpp"
 #include "runtime/executor/trap_log.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_api.hpp"
@@ -47,12 +45,7 @@ class ServingNode final : public Node {
   /// Binds the client and admin ports and sets up the threads without starting them.
   Result<void> prepare(ReleaseHandover& handover, bool is_handover);
 
-  int poll_once() override {
-    LOCKSTEP_ASSERT(!env_.layout.own_threads(), "manual polling requires the single-threaded layout");
-    return runners_[0]->poll();
-  }
-  int poll_without_executors() override { return runners_[0]->poll_except("executor"); }
-  void poll_perimeter(std::uint32_t index) override { runners_[index]->poll(); }
+  std::span<const std::unique_ptr<Runner>> runners() override { return runners_; }
   bool poll_shutdown() override { return started_ = poll_drain(); }
   void start() override {
     started_ = true;
@@ -127,7 +120,6 @@ class ServingNode final : public Node {
   std::vector<std::unique_ptr<ByteRing>> inbound_;  // Requests to the sequencer from each I/O thread but the first.
   std::vector<std::unique_ptr<Perimeter>> perimeters_;
   std::unique_ptr<UpgradeAgent> upgrades_;
-  std::optional<MovableAgent> movable_executor_;
   std::vector<std::unique_ptr<Runner>> runners_;
   mutable HealthMonitor health_{env_, *state_, *log_, runners_};
   std::optional<FileSaver> files_;  // Set while the threads run.
@@ -268,11 +260,6 @@ void ServingNode::make_runners() {
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) agents.executors.push_back(&state_->execution().agent(i));
   agents.storage.push_back(&health_);
   agents.storage.push_back(upgrades_.get());
-  if (env_.layout.moves_executor()) {
-    movable_executor_.emplace(*agents.executors[0], env_.clock);
-    agents.shared_executor = &movable_executor_->on_shared_thread();
-    agents.executors[0] = &movable_executor_->on_own_thread();
-  }
   agents.snapshots = state_->snapshots();
   runners_ = env_.layout.make_runners(agents, log_->clock(), env_.reactors);
   // The journal must be closed on the first runner's thread, which owns the disk's io_uring.
@@ -399,9 +386,7 @@ std::string ServingNode::summary() const {
   const JournalPosition& end = state_->replay_end();
   return fmt::format("{}: {}, seq {}, chain {}; {} {}, durability {}, {}", config_.data, pluralize(end.index, "batch"),
                      end.seq, end.chain.short_hex(), pluralize(env_.layout.executors(), "executor"),
-                     env_.layout.moves_executor() ? "on a dedicated thread when busy"
-                     : env_.layout.own_threads()  ? "on dedicated threads"
-                                                  : "on the client I/O thread",
+                     env_.layout.is_shared() ? "on the client I/O thread" : "on dedicated threads",
                      durability_name(config_.durability), env_.reactor().backend());
 }
 

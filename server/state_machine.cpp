@@ -162,7 +162,7 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
   }
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, config_.data, start.position.index + 1));
   ReplaySettings options;
-  options.own_threads = env_.layout.own_threads();
+  options.own_threads = !config_.is_simulated;
   options.from = start.position;
   options.perimeters = config_.perimeters;
   options.last_index = plan.commit_index;

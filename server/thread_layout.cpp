@@ -29,7 +29,7 @@ std::uint32_t automatic_executors(std::uint32_t perimeters, const HostLimits& ho
 
 std::uint32_t perimeter_count(const NodeConfig& config, const HostLimits& host) {
   if (config.perimeters != 0) return config.perimeters;
-  if (config.threads == "one") return 1;
+  if (config.threads == "shared") return 1;
   const auto affordable =
       std::min<std::uint64_t>({host.cores / 4, host.memory_bytes >> 30, host.open_files / 1024, host.threads / 64});
   return static_cast<std::uint32_t>(std::clamp<std::uint64_t>(affordable, 1, 8));
@@ -38,11 +38,11 @@ std::uint32_t perimeter_count(const NodeConfig& config, const HostLimits& host) 
 ThreadLayout::ThreadLayout(const NodeConfig& config, const HostLimits& host) {
   const std::uint32_t perimeters = perimeter_count(config, host);
   executors_ = config.executors != 0 ? config.executors : automatic_executors(perimeters, host);
-  own_threads_ = config.threads == "auto" ? host.cores > 1 || perimeters > 1 : config.threads == "dedicated";
-  // Only a standalone node runs its executor on the I/O thread. On a member, a slow handler would delay heartbeats.
-  moves_executor_ = own_threads_ && config.threads == "auto" && executors_ == 1 && config.cluster_node == 0;
-  busy_threads_ = own_threads_ ? executors_ + perimeters : 1;
-  spin_ns_ = config.spin_us >= 0 ? config.spin_us * 1000 : (busy_threads_ < host.cores ? 20'000 : 0);
+  // With so few cores, a wakeup for each batch costs more than running in parallel gains.
+  is_shared_ = config.threads == "auto" ? host.cores <= 2 && executors_ == 1 : config.threads == "shared";
+  busy_threads_ = perimeters + (is_shared_ ? 0 : executors_);
+  takeover_ns_ = std::int64_t{config.heartbeat_ms} * 1'000'000;
+  spin_ns_ = config.spin_us >= 0 ? config.spin_us * 1000 : (!is_shared_ && busy_threads_ < host.cores ? 20'000 : 0);
   if (config.pin) pinned_cpus_ = host.cpus;
 }
 
@@ -54,27 +54,21 @@ std::vector<std::unique_ptr<Runner>> ThreadLayout::make_runners(
     const NodeAgents& agents, Clock& clock, std::span<const std::unique_ptr<io::Reactor>> reactors) const {
   std::vector<Agent*> first = agents.storage;
   first.insert(first.begin(), agents.perimeters[0]);
-  // Poll the executor first, right after the reactor has submitted the journal writes. Handlers then run while the disk
-  // is writing.
-  if (agents.shared_executor != nullptr) first.insert(first.begin(), agents.shared_executor);
-  if (!own_threads_) {
-    first.insert(first.end(), agents.executors.begin(), agents.executors.end());
-    if (agents.snapshots != nullptr) first.push_back(agents.snapshots);
-  }
 
   std::vector<std::unique_ptr<Runner>> runners;
-  const auto add = [&](std::string name, io::Reactor* reactor, std::vector<Agent*> polled) {
+  const auto add = [&](std::string name, io::Reactor* reactor, std::vector<Agent*> polled,
+                       std::vector<Agent*> executors) {
     const int cpu = runners.size() < pinned_cpus_.size() ? pinned_cpus_[runners.size()] : -1;
-    const RunnerOptions options{std::move(name), cpu, spin_ns_};
-    runners.push_back(std::make_unique<Runner>(options, clock, reactor, std::move(polled)));
+    const RunnerOptions options{std::move(name), cpu, spin_ns_, takeover_ns_};
+    runners.push_back(std::make_unique<Runner>(options, clock, reactor, std::move(polled), std::move(executors)));
   };
-  add("perimeter", reactors[0].get(), std::move(first));
+  add("perimeter", reactors[0].get(), std::move(first), is_shared_ ? agents.executors : std::vector<Agent*>());
   for (std::size_t i = 1; i < agents.perimeters.size(); ++i)
-    add(fmt::format("perimeter-{}", i), reactors[i].get(), {agents.perimeters[i]});
-  for (std::size_t i = 0; own_threads_ && i < agents.executors.size(); ++i)
-    add(fmt::format("executor-{}", i), nullptr, {agents.executors[i]});
+    add(fmt::format("perimeter-{}", i), reactors[i].get(), {agents.perimeters[i]}, {});
+  for (std::size_t i = 0; !is_shared_ && i < agents.executors.size(); ++i)
+    add(fmt::format("executor-{}", i), nullptr, {}, {agents.executors[i]});
   Runner::connect_peers(runners);
-  if (!own_threads_ || agents.snapshots == nullptr) return runners;
+  if (agents.snapshots == nullptr) return runners;
 
   // The snapshot thread wakes the executor threads when it frees snapshot buffer space. It wakes the first I/O thread
   // to request a state hash. No thread wakes the snapshot thread, so snapshots add no system calls to requests.

@@ -18,9 +18,6 @@ struct NodeAgents {
   std::vector<Agent*> perimeters;
   std::vector<Agent*> storage;  ///< Components that order and store batches; polled in order on the first I/O thread.
   std::vector<Agent*> executors;
-  /// Runs the executor on the first I/O thread under light load. Null unless the executor moves between that thread
-  /// and its own (ThreadLayout::moves_executor()).
-  Agent* shared_executor = nullptr;
   Agent* snapshots = nullptr;  ///< Writes snapshots; null if they are disabled.
 };
 
@@ -33,11 +30,8 @@ class ThreadLayout {
   explicit ThreadLayout(const NodeConfig& config, const HostLimits& host = host_limits());
 
   [[nodiscard]] std::uint32_t executors() const { return executors_; }
-  /// Returns true if each executor and the snapshot agent has its own thread; otherwise they share the I/O thread.
-  [[nodiscard]] bool own_threads() const { return own_threads_; }
-  /// Returns true if the only executor runs on the I/O thread under light load, and moves to its own thread when it is
-  /// busy. See MovableAgent.
-  [[nodiscard]] bool moves_executor() const { return moves_executor_; }
+  /// Returns true if the executors run on the first I/O thread, and false if each has its own.
+  [[nodiscard]] bool is_shared() const { return is_shared_; }
   /// Returns the number of threads that the node needs, including those that are mostly idle.
   [[nodiscard]] std::uint32_t max_threads() const;
 
@@ -47,11 +41,11 @@ class ThreadLayout {
 
  private:
   std::uint32_t executors_;
-  bool own_threads_;
-  bool moves_executor_;
+  bool is_shared_;
   std::uint32_t busy_threads_;
   std::vector<int> pinned_cpus_;  // Empty if threads are not pinned.
   std::int64_t spin_ns_;
+  std::int64_t takeover_ns_;
 };
 
 }  // namespace lockstep

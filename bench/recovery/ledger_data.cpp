@@ -95,7 +95,7 @@ void start_node(const std::string& directory) {
   config.executors = 1;
   config.threads = "dedicated";
   const auto node = or_exit(Node::open(LedgerNode::application(), nullptr, config, clock,
-                                       [] { return io::make_reactor(io::Backend::automatic); }));
+                                       std::bind_front(io::make_reactor, io::Backend::automatic)));
 }
 
 }  // namespace lockstep::bench

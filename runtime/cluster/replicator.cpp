@@ -20,10 +20,7 @@ using consensus::Role;
 
 /// A leader normally sends its commit index along with new entries. If there are none for this long, it sends the
 /// index in a message of its own.
-constexpr std::int64_t hint_after_ns = 100'000;
-/// A follower passes committed batches to its executors at most this often, unless the batch pool is filling up. Waking
-/// the executors for every batch would delay the follower's journal writes.
-constexpr std::int64_t follower_execution_interval_ns = 1'000'000;
+constexpr std::int64_t hint_after_ns = 1'000'000;
 
 }  // namespace
 
@@ -84,7 +81,11 @@ int Replicator::advance(const Now& now) {
   check_timeout();
   int done = run_actions();
   if (context_.durability == Durability::none) done += report_durable();
+  const std::uint64_t committed_before = context_.pool.committed().read();
   done += publish_commit(now);
+  // A commit lets the sequencer seal the open batch. Its I/O then starts before the committed batch executes.
+  if (context_.pool.committed().read() != committed_before && context_.sequencer.do_work(now) != 0)
+    done += submit_sealed() + run_actions();
   done += keep_snapshots();
   done += fetch_snapshot();
   roster_.update();
@@ -235,7 +236,6 @@ int Replicator::run_actions() {
 }
 
 int Replicator::publish_commit(const Now& now) {
-  has_deferred_batches_ = false;
   if (context_.state.has_ended()) return 0;
   BatchPool& pool = context_.pool;
   const consensus::Status& status = context_.engine.status();
@@ -243,10 +243,7 @@ int Replicator::publish_commit(const Now& now) {
   if (status.installing) return moved;
   const std::uint64_t committed = appender_.committed_here();
   context_.writer.set_commit_index(committed);
-  has_deferred_batches_ = defers_execution(committed, now);
-  if (committed > pool.committed().read() && !has_deferred_batches_ && !divergence_.is_fenced() &&
-      !upgrades_.is_copying()) {
-    next_execution_ns_ = now.steady_ns + follower_execution_interval_ns;
+  if (committed > pool.committed().read() && !divergence_.is_fenced() && !upgrades_.is_copying()) {
     skips_.note_committed(committed);
     if (context_.state.has_ended()) return moved + 1;
     pool.committed().publish(committed);
@@ -261,15 +258,6 @@ int Replicator::publish_commit(const Now& now) {
     moved += 1 + run_actions();
   }
   return moved;
-}
-
-/// Returns true if a follower should wait before passing newly committed batches to its executors. Waking them for
-/// every batch would delay the follower's next journal write. The wait does not delay replies, which come from the
-/// leader.
-bool Replicator::defers_execution(consensus::Index committed, const Now& now) const {
-  const std::uint64_t published = context_.pool.committed().read();
-  return context_.engine.status().role == Role::follower && now.steady_ns < next_execution_ns_ &&
-         committed > published && committed < published + context_.pool.slabs() / 4;
 }
 
 /// Allows the buffers of durable batches to be reused. Does nothing during a truncation, when the durable index is out
@@ -439,7 +427,6 @@ void Replicator::publish_status() {
   deadline_ns_ = std::min({context_.writer.deadline_ns(), context_.peers.deadline_ns(), snapshots_.deadline_ns(),
                            gate_.deadline_ns(), progress_.deadline_ns(), hint_due_ns_,
                            static_cast<std::int64_t>(timeout_ms()) * 1'000'000});
-  if (has_deferred_batches_) deadline_ns_ = std::min(deadline_ns_, next_execution_ns_);
 }
 
 }  // namespace lockstep::cluster

@@ -120,7 +120,6 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   int submit_sealed();
   int report_durable();
   int publish_commit(const Now& now);
-  [[nodiscard]] bool defers_execution(consensus::Index committed, const Now& now) const;
   int release_slabs();
   int send_log(const Now& now);
   int keep_snapshots();
@@ -138,8 +137,6 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   consensus::Update update_;
   consensus::Index compacted_index_ = 0;  ///< Applied index when compact_engine_log() last trimmed the log.
   std::int64_t deadline_ns_ = 0;
-  std::int64_t next_execution_ns_ = 0;  ///< When a follower next passes committed batches to its executors.
-  bool has_deferred_batches_ = false;
   std::int64_t hint_due_ns_ = INT64_MAX;  ///< When a leader sends its commit index, unless new batches have carried it.
   std::uint64_t no_election_until_ms_ = 0;
 

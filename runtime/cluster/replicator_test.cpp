@@ -425,7 +425,7 @@ TEST_CASE("a heartbeat to one peer does not cancel the broadcast of a new commit
   CHECK(fixture.engine.hints == 0);
   fixture.engine.next.messages.push_back({2, AppendRequest{1, 1, 1, 1, {}}});
   fixture.engine.status_.deadline_ms = 0;
-  fixture.poll_once();
+  fixture.poll_times(10);
   CHECK(fixture.engine.hints == 1);
 }
 

@@ -14,6 +14,7 @@ namespace lockstep {
 struct Now {
   std::int64_t real_ns = 0;    ///< Unix time for record timestamps. A node reads it from ClusterClock.
   std::int64_t steady_ns = 0;  ///< Monotonic clock, used for deadlines and to measure idle time.
+  bool may_sleep = true;       ///< The thread sleeps if this iteration finds no work. False while it spins.
 };
 
 class Agent {

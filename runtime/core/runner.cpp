@@ -24,8 +24,13 @@ void pin_this_thread(const std::string& name, int cpu) {
 
 }  // namespace
 
-Runner::Runner(RunnerOptions options, Clock& clock, io::Reactor* reactor, std::vector<Agent*> agents)
-    : options_(std::move(options)), clock_(clock), reactor_(reactor), agents_(std::move(agents)) {}
+Runner::Runner(RunnerOptions options, Clock& clock, io::Reactor* reactor, std::vector<Agent*> agents,
+               std::vector<Agent*> executors)
+    : options_(std::move(options)),
+      clock_(clock),
+      reactor_(reactor),
+      agents_(std::move(agents)),
+      executors_(std::move(executors)) {}
 
 Runner::~Runner() {
   request_stop();
@@ -37,62 +42,102 @@ void Runner::start() {
   thread_ = std::thread([this] {
     pthread_setname_np(pthread_self(), options_.name.substr(0, 15).c_str());
     if (options_.cpu >= 0) pin_this_thread(options_.name, options_.cpu);
-    loop();
+    loop(Role::runner);
     if (on_stop_) on_stop_();
+    // The standby must not exit earlier, because the kernel cancels the I/O of a thread that exits.
+    has_exited_.store(1, std::memory_order_relaxed);
+    futex_wake(has_exited_);
   });
+  if (reactor_ != nullptr && !executors_.empty()) standby_ = std::thread([this] { stand_by(); });
 }
 
 void Runner::request_stop() {
-  stop_.store(true, std::memory_order_release);  // Pairs with the acquire load in loop().
+  stop_.store(true, std::memory_order_release);  // Pairs with the acquire load in continues().
   notify();
 }
 
 void Runner::join() {
   if (thread_.joinable()) thread_.join();
+  if (standby_.joinable()) standby_.join();
 }
 
-int Runner::poll() {
-  const Now now{clock_.real_ns(), clock_.steady_ns()};
+int Runner::iterate(Role role, bool may_sleep) {
+  const Now now{clock_.real_ns(), clock_.steady_ns(), may_sleep};
   due_ns_.store(now.steady_ns, std::memory_order_relaxed);
   int done = reactor_ != nullptr ? reactor_->run_once() : 0;
   for (Agent* agent : agents_) done += agent->do_work(now);
-  return done;
+  return role == Role::runner && !executors_.empty() ? done + execute(now) : done;
 }
 
-int Runner::poll_except(std::string_view stuck) {
-  const std::vector<Agent*> all = agents_;
-  std::erase_if(agents_, [&](const Agent* agent) { return agent->name() == stuck; });
-  const int done = poll();
-  agents_ = all;
-  return done;
+int Runner::execute(const Now& now) {
+  int done = 0;
+  // Start the I/O of the next batch first, so that the disk and the peers work while the handlers run.
+  if (reactor_ != nullptr && std::ranges::any_of(executors_, &Agent::may_have_work)) done += reactor_->run_once();
+  turn_.store(++calls_, std::memory_order_release);  // Pairs with the exchange in stand_by().
+  for (Agent* executor : executors_) done += executor->do_work(now);
+  if (turn_.exchange(polling, std::memory_order_relaxed) != taken_over) return done;
+  take_back();
+  return done + 1;
 }
 
-void Runner::loop() {
-  while (!stop_.load(std::memory_order_acquire)) {  // Pairs with request_stop().
-    if (poll() > 0 || spin()) {
+void Runner::take_back() {
+  notify();
+  // Pairs with the release store in stand_by().
+  while (is_returned_.exchange(0, std::memory_order_acquire) == 0) futex_wait(is_returned_, 0, -1);
+  reactor_->change_owner();
+}
+
+void Runner::stand_by() {
+  pthread_setname_np(pthread_self(), "standby");
+  for (std::uint64_t seen = polling; has_exited_.load(std::memory_order_relaxed) == 0;) {
+    futex_wait(has_exited_, 0, options_.takeover_ns);
+    // If the call has changed, the failed exchange stores the current one in `seen`.
+    if (seen == polling) {
+      seen = turn_.load(std::memory_order_relaxed);
+    } else if (turn_.compare_exchange_strong(seen, taken_over, std::memory_order_acquire, std::memory_order_relaxed)) {
+      reactor_->change_owner();
+      loop(Role::standby);
+      is_returned_.store(1, std::memory_order_release);
+      futex_wake(is_returned_);
+    }
+  }
+}
+
+bool Runner::continues(Role role) const {
+  if (role == Role::standby) return turn_.load(std::memory_order_relaxed) == taken_over;
+  return !stop_.load(std::memory_order_acquire);  // Pairs with request_stop().
+}
+
+void Runner::loop(Role role) {
+  // Waking a reactor that does not sleep needs no system call. Its runner therefore announces each iteration as its
+  // last one, which saves an idle iteration before each sleep.
+  const bool polls_first = reactor_ == nullptr || options_.spin_ns != 0;
+  while (continues(role)) {
+    if (polls_first && spin(role)) {
       wake_peers();
       continue;
     }
     asleep_.store(1, std::memory_order_release);          // Pairs with the acquire load in wake_peers().
     std::atomic_thread_fence(std::memory_order_seq_cst);  // Pairs with the fences in notify() and wake_peers().
-    if (poll() > 0) {
+    if (iterate(role, true) > 0) {
       asleep_.store(0, std::memory_order_relaxed);
       wake_peers();
       continue;
     }
     const std::int64_t now_ns = clock_.steady_ns();
-    const std::int64_t deadline_ns = std::max(next_deadline_ns(), now_ns);
+    const std::int64_t deadline_ns = std::max(next_deadline_ns(role), now_ns);
     due_ns_.store(deadline_ns, std::memory_order_relaxed);
-    if (!stop_.load(std::memory_order_acquire)) sleep(deadline_ns == INT64_MAX ? -1 : deadline_ns - now_ns);
+    if (continues(role)) sleep(deadline_ns == INT64_MAX ? -1 : deadline_ns - now_ns);
     asleep_.store(0, std::memory_order_relaxed);
   }
 }
 
-/// Polls for up to `spin_ns`. Returns true as soon as there was work.
-bool Runner::spin() {
-  // poll() stores its start time in due_ns_, so this loop need not read the clock itself.
+/// Polls once, and then for up to `spin_ns`. Returns true as soon as there was work.
+bool Runner::spin(Role role) {
+  if (iterate(role, false) > 0) return true;
+  // iterate() stores its start time in due_ns_, so this loop need not read the clock itself.
   for (const std::int64_t end_ns = due_ns() + options_.spin_ns; due_ns() < end_ns; cpu_relax())
-    if (poll() > 0 || stop_.load(std::memory_order_relaxed)) return true;
+    if (iterate(role, false) > 0 || !continues(role)) return true;
   return false;
 }
 
@@ -125,13 +170,17 @@ void Runner::connect_peers(std::span<const std::unique_ptr<Runner>> runners) {
 void Runner::wake_peers() {
   std::atomic_thread_fence(std::memory_order_seq_cst);  // Pairs with the fence in loop().
   for (Runner* peer : peers_)
-    if (peer->asleep_.load(std::memory_order_acquire) != 0 && std::ranges::any_of(peer->agents_, &Agent::may_have_work))
+    if (peer->asleep_.load(std::memory_order_acquire) != 0 &&
+        (std::ranges::any_of(peer->agents_, &Agent::may_have_work) ||
+         std::ranges::any_of(peer->executors_, &Agent::may_have_work)))
       peer->notify();
 }
 
-std::int64_t Runner::next_deadline_ns() const {
+std::int64_t Runner::next_deadline_ns(Role role) const {
   std::int64_t earliest_ns = INT64_MAX;
   for (const Agent* agent : agents_) earliest_ns = std::min(earliest_ns, agent->deadline_ns());
+  if (role == Role::runner)
+    for (const Agent* executor : executors_) earliest_ns = std::min(earliest_ns, executor->deadline_ns());
   return earliest_ns;
 }
 

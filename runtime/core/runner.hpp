@@ -8,6 +8,13 @@
 /// wakeups, the runner sets `asleep_` and polls once more before sleeping, and other threads issue a fence before
 /// reading the flag.
 ///
+/// A runner with a reactor can also poll executors, so that one thread takes a request from its socket to its reply.
+/// A handler may be slow, so such a runner has a standby thread. If one call of the executors lasts for a whole
+/// `takeover_ns`, the standby polls the other agents until that call returns:
+///
+///     runner    agents, executors, agents, executors ................... agents, executors
+///     standby                                   (takeover_ns)  agents, agents
+///
 /// The creating thread calls start(), request_stop() and join(). notify() is thread-safe. Instead of calling start(),
 /// one thread (such as the simulator) may poll the runner directly.
 
@@ -27,14 +34,17 @@
 namespace lockstep {
 
 struct RunnerOptions {
-  std::string name;          ///< Thread name; truncated to 15 bytes.
-  int cpu = -1;              ///< CPU to pin to, or -1 for no pinning.
-  std::int64_t spin_ns = 0;  ///< Idle polling time before sleeping.
+  std::string name;                       ///< Thread name; truncated to 15 bytes.
+  int cpu = -1;                           ///< CPU to pin to, or -1 for no pinning.
+  std::int64_t spin_ns = 0;               ///< Idle polling time before sleeping.
+  std::int64_t takeover_ns = 15'000'000;  ///< How often the standby thread checks for a slow executor.
 };
 
 class Runner {
  public:
-  Runner(RunnerOptions options, Clock& clock, io::Reactor* reactor, std::vector<Agent*> agents);
+  /// If there are `executors`, a `reactor` must have been created with ReactorOptions::changes_owner.
+  Runner(RunnerOptions options, Clock& clock, io::Reactor* reactor, std::vector<Agent*> agents,
+         std::vector<Agent*> executors = {});
   ~Runner();
   Runner(const Runner&) = delete;
   Runner& operator=(const Runner&) = delete;
@@ -53,9 +63,9 @@ class Runner {
   void join();
 
   /// Runs one poll iteration without sleeping. Returns the number of work items.
-  int poll();
-  /// Like poll(), but omits the agents named `stuck`. Simulates a stuck thread.
-  int poll_except(std::string_view stuck);
+  int poll() { return iterate(Role::runner, true); }
+  /// Like poll(), but omits the executors, as the standby thread does.
+  int poll_as_standby() { return iterate(Role::standby, true); }
   /// Returns the monotonic time at which the latest poll began or, if the runner sleeps, at which it should wake
   /// (INT64_MAX for no deadline). A time far in the past means that the thread is stuck. Thread-safe.
   [[nodiscard]] std::int64_t due_ns() const { return due_ns_.load(std::memory_order_relaxed); }
@@ -68,19 +78,36 @@ class Runner {
   [[nodiscard]] const std::string& name() const { return options_.name; }
 
  private:
-  void loop();
-  [[nodiscard]] bool spin();
+  enum class Role { runner, standby };
+  /// The values of turn_. Any other value is the number of a running call of the executors.
+  static constexpr std::uint64_t polling = 0, taken_over = UINT64_MAX;
+
+  void loop(Role role);
+  [[nodiscard]] bool continues(Role role) const;
+  int iterate(Role role, bool may_sleep);
+  int execute(const Now& now);
+  void take_back();
+  void stand_by();
+  [[nodiscard]] bool spin(Role role);
   void sleep(std::int64_t timeout_ns);
   void wake_peers();
-  [[nodiscard]] std::int64_t next_deadline_ns() const;
+  [[nodiscard]] std::int64_t next_deadline_ns(Role role) const;
 
   RunnerOptions options_;
   Clock& clock_;
   io::Reactor* reactor_;
   std::vector<Agent*> agents_;
+  std::vector<Agent*> executors_;
   std::vector<Runner*> peers_;
   std::function<void()> on_stop_;
   std::thread thread_;
+  std::thread standby_;
+  std::uint64_t calls_ = 0;
+  // The runner releases the agents by storing a call's number. The standby acquires them by exchanging that number for
+  // `taken_over`, and releases them again by setting is_returned_.
+  std::atomic<std::uint64_t> turn_{polling};
+  std::atomic<std::uint32_t> is_returned_{0};
+  std::atomic<std::uint32_t> has_exited_{0};  // Relaxed: it only ends the standby thread.
   std::atomic<bool> stop_{false};
   std::atomic<std::uint64_t> sleeps_{0};
   std::atomic<std::int64_t> due_ns_{INT64_MAX};  // Relaxed: publishes no other data.

@@ -6,6 +6,8 @@
 #include <algorithm>
 #include <memory>
 
+#include "base/testing/results.hpp"
+
 namespace lockstep::runner_test {
 
 /// Passes a counter back and forth, so that both runners repeatedly sleep and wake.
@@ -82,6 +84,60 @@ TEST_CASE("an idle runner sleeps until an agent's deadline") {
   runner.join();
   CHECK(runner.sleeps() >= 1);
   CHECK(runner.sleeps() < 10);
+}
+
+/// Sends a byte to itself through the reactor, again and again.
+class Echo final : public Agent {
+ public:
+  explicit Echo(io::Network& network) : network_(network) { dialed_ = must(network.connect(must(network.listen({})))); }
+  [[nodiscard]] std::string_view name() const override { return "echo"; }
+  int do_work(const Now&) override {
+    const auto events = network_.poll();
+    for (const io::NetworkEvent& event : events) {
+      if (event.kind == io::NetworkEventKind::received) echoes.fetch_add(1, std::memory_order_relaxed);
+      if (event.kind != io::NetworkEventKind::accepted && --awaited_ == 0) {
+        awaited_ = 2;  // One `sent` and one `received` event.
+        network_.send(dialed_, std::as_bytes(std::span("x", 1)));
+      }
+    }
+    return static_cast<int>(events.size());
+  }
+  std::atomic<int> echoes{0};
+
+ private:
+  io::Network& network_;
+  io::ConnectionId dialed_{};
+  int awaited_ = 1;
+};
+
+/// An executor whose calls each last until the echo has advanced, so they end only if another thread polls the echo.
+struct Blocker final : Agent {
+  explicit Blocker(const Echo& other) : echo(other) {}
+  [[nodiscard]] std::string_view name() const override { return "blocker"; }
+  int do_work(const Now&) override {
+    if (calls.load(std::memory_order_relaxed) == 20 || ++polls % 50 != 0) return 0;
+    const int before = echo.echoes.load(std::memory_order_relaxed);
+    while (echo.echoes.load(std::memory_order_relaxed) < before + 3) {
+    }
+    return calls.fetch_add(1, std::memory_order_relaxed), 1;
+  }
+  const Echo& echo;
+  int polls = 0;
+  std::atomic<int> calls{0};
+};
+
+TEST_CASE("the standby thread does the I/O while an executor is busy, and then returns it") {
+  for (const io::Backend backend : {io::Backend::automatic, io::Backend::epoll}) {
+    SystemClock clock;
+    const auto reactor = must(io::make_reactor(backend, {.changes_owner = true}));
+    Echo echo(reactor->network());
+    Blocker blocker(echo);
+    Runner runner({.name = "shared", .takeover_ns = 1'000'000}, clock, reactor.get(), {&echo}, {&blocker});
+    runner.start();
+    while (blocker.calls.load(std::memory_order_relaxed) != 20) std::this_thread::yield();
+    const int before = echo.echoes.load(std::memory_order_relaxed);
+    while (echo.echoes.load(std::memory_order_relaxed) < before + 100) std::this_thread::yield();
+  }
 }
 
 }  // namespace lockstep::runner_test

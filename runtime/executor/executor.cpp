@@ -79,7 +79,7 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
     take_snapshot_ = take_snapshot;
     begin(batch);
   }
-  // The executor can move to another thread between steps.
+  // Several executors can share a thread.
   const CurrentArena current = host_.enter_thread();
   is_observed_ = observer_ != nullptr || host_.invocation_observer() != nullptr || pause_seq_ != 0 ||
                  pause_invocation_.is_valid() || host_.monitor().batch_has_skips();

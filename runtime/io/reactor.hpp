@@ -34,8 +34,6 @@ class Reactor {
  public:
   virtual ~Reactor() = default;
   [[nodiscard]] virtual Network& network() = 0;
-  /// Returns a separate Network for peer connections, or null if they use network().
-  [[nodiscard]] virtual Network* peers() { return nullptr; }
   [[nodiscard]] virtual Disk& disk() = 0;
   /// Returns a Disk with the same files as disk(), on which any thread may make blocking calls.
   [[nodiscard]] virtual Disk& blocking_disk();
@@ -43,6 +41,9 @@ class Reactor {
   virtual int run_once() = 0;
   /// Sleeps until I/O completes, wake() is called or the timeout expires (never, if negative). Call run_once() next.
   virtual void wait(std::int64_t timeout_ns) = 0;
+  /// Makes the calling thread the owner. Requires ReactorOptions::changes_owner. The previous owner must have stopped
+  /// using the reactor, and must not exit while the reactor is in use.
+  virtual void change_owner() {}
   /// Interrupts the current or next wait(). Thread-safe.
   virtual void wake() = 0;
   /// Returns "io_uring" or "epoll".
@@ -59,6 +60,7 @@ struct ReactorOptions {
   std::uint32_t receive_buffer_bytes = 8192;  ///< Size of each buffer. Must be a multiple of 64.
   std::uint32_t submission_entries = 1024;    ///< Size of the io_uring submission queue.
   std::uint32_t completion_entries = 32768;   ///< Size of the io_uring completion queue. The kernel caps it at 65536.
+  bool changes_owner = false;  ///< Allows Reactor::change_owner(), which rules out io_uring's SINGLE_ISSUER.
 };
 
 /// Creates a reactor. If io_uring is blocked or unsupported, `automatic` logs a warning and uses epoll, and `uring`

@@ -34,6 +34,8 @@ struct FakeSocket {
 
 io::ConnectionId FakeNetwork::connect(std::uint32_t listener) {
   const io::ConnectionId id = open_socket(0)->id;
+  // A member's first listener is its peer port.
+  if (fabric_ != nullptr) ++listener;
   accepted_.push_back({.kind = io::NetworkEventKind::accepted, .listener = listener, .connection = id});
   return id;
 }
@@ -61,6 +63,13 @@ void FakeNetwork::set_reading(io::ConnectionId id, bool reading) {
 
 bool FakeNetwork::is_paused(io::ConnectionId id) const {
   return checked(id)->paused;
+}
+
+void FakeNetwork::drop_clients() {
+  std::erase_if(sockets_, [](const auto& socket) { return socket->remote == nullptr; });
+  accepted_.clear();
+  to_client_.clear();
+  listening_ = true;
 }
 
 std::shared_ptr<FakeSocket> FakeNetwork::open_socket(std::uint32_t slot) {
@@ -190,6 +199,7 @@ FakeNetwork& PeerFabric::plug_in(Node node, const std::string& address) {
 
 void PeerFabric::unplug(Node node, bool notify_peers) {
   up_.erase(node);
+  network(node).drop_clients();
   for (const SocketPair& connection : connections_)
     for (const auto& socket : connection) {
       if (socket->node != node) continue;

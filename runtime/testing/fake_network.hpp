@@ -47,6 +47,8 @@ class FakeNetwork final : public io::Network {
   [[nodiscard]] bool is_listening() const { return listening_; }
   [[nodiscard]] std::size_t open_count() const { return sockets_.size(); }
 
+  /// Forgets the test's connections, when the node that served them has gone.
+  void drop_clients();
   /// Adds a socket. The low 32 bits of its connection id are the first unused number at or after `slot`.
   std::shared_ptr<FakeSocket> open_socket(std::uint32_t slot);
 

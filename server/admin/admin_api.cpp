@@ -269,7 +269,7 @@ std::string AdminApi::status() const {
                       {"io", env_.reactor().backend()},
                       {"perimeters", env_.config.perimeters},
                       {"executors", env_.layout.executors()},
-                      {"threads", env_.layout.own_threads() ? "dedicated" : "one"},
+                      {"threads", env_.layout.is_shared() ? "shared" : "dedicated"},
                       {"listen", native_.text()},
                       {"resp", resp_.port == 0 ? "" : resp_.text()},
                       {"http", http_.port == 0 ? "" : http_.text()},

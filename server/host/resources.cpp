@@ -120,10 +120,6 @@ Result<void> fit_to_host(NodeConfig& config, const HostLimits& host) {
   if (rlimit cpu{}; ::getrlimit(RLIMIT_CPU, &cpu) == 0 && cpu.rlim_cur != RLIM_INFINITY)
     log(LogLevel::warning, "host", "the kernel will kill this node after {} s of CPU time; remove ulimit -t",
         cpu.rlim_cur);
-  if (config.threads == "one" && config.perimeters > 1)
-    return fail(ErrorCode::usage,
-                "[threads] layout \"one\" supports only one client I/O thread; set perimeters to 1 or use layout "
-                "\"dedicated\"");
   config.perimeters = perimeter_count(config, host);
   LOCKSTEP_TRY(fit_open_files(config, host.open_files));
   LOCKSTEP_TRY(fit_file_size(config, host.file_bytes));

@@ -27,7 +27,7 @@ def add(node, value):
 
 def cpu_set():
     cpu = max(os.sched_getaffinity(0))
-    for layout, expected in (("auto", "one"), ("dedicated", "dedicated")):
+    for layout, expected in (("auto", "shared"), ("dedicated", "dedicated")):
         with start("--threads", layout, settings={"threads.pin": True}, launcher=("taskset", "-c", str(cpu))) as node:
             assert add(node, 1) == 1
             for thread, name in threads(node).items():

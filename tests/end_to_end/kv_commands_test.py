@@ -136,6 +136,6 @@ def serve_and_check(work, *arguments):
         run(kv, "replay", "verify", "--data", data, "--executors", executors)
 
 
-for layout in ((), ("--perimeters", "2", "--executors", "2"), ("--io", "epoll", "--threads", "one", "--executors", "2")):
+for layout in ((), ("--perimeters", "2", "--executors", "2"), ("--io", "epoll", "--threads", "shared", "--executors", "2")):
     with tempfile.TemporaryDirectory() as directory:
         serve_and_check(directory, *layout)

@@ -127,7 +127,7 @@ def random_settings(seed):
         if validate(settings | {key: value}).returncode == 0:
             settings[key] = value
     for key, values in {"node.durability": ["fsync", "write", "none"], "node.io": ["auto", "epoll"],
-                        "threads.layout": ["auto", "one", "dedicated"], "threads.pin": [False, True]}.items():
+                        "threads.layout": ["auto", "shared", "dedicated"], "threads.pin": [False, True]}.items():
         if validate(changed := settings | {key: rng.choice(values)}).returncode == 0:
             settings = changed
     return settings

@@ -108,7 +108,7 @@ def serve_import_replay(work, *arguments):
     assert "matching.NewOrder" in dump and "ImmediateOrCancel" not in dump, dump
 
 
-for layout in ((), ("--io", "epoll", "--threads", "one", "--executors", "2")):
+for layout in ((), ("--io", "epoll", "--threads", "shared", "--executors", "2")):
     with tempfile.TemporaryDirectory() as directory:
         bad_arguments_and_files(directory)
         serve_import_replay(directory, *layout)

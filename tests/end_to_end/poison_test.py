@@ -19,7 +19,7 @@ fixed = {"POISON_FIXED": "1"}
 def serve(data, executors=2, timeout_ms=100_000, **options):
     config = write_config(data + ".toml", node_settings, {
         "threads.handler_timeout_ms": timeout_ms, "threads.executors": executors,
-        "threads.layout": "dedicated" if executors > 1 else "one"})
+        "threads.layout": "dedicated" if executors > 1 else "shared"})
     return Node(poison, data, *with_resp, "--config", config, **options)
 
 

@@ -62,7 +62,7 @@ int write_until_power_cut(SimulatedMembers& simulation, std::uint64_t seed, int 
   Writer writer{simulated.network().connect(SimulatedNode::resp_listener), already_sent, already_sent};
   while (!simulated.node().failed()) {
     writer.send(simulated.network(), 1 + static_cast<int>(random() % 20));
-    for (int iterations = static_cast<int>(random() % 6); iterations >= 0; --iterations) simulated.node().poll_once();
+    for (int iterations = static_cast<int>(random() % 6); iterations >= 0; --iterations) simulated.poll();
     simulation.clock().advance(static_cast<std::int64_t>(random() % 3'000'000));
     writer.read(simulated.network());
   }

@@ -37,7 +37,7 @@ struct Standalone {
     return client.read();
   }
   void poll() {
-    for (int i = 0; i < 20; ++i) node.node().poll_once();
+    for (int i = 0; i < 20; ++i) node.poll();
   }
 
   SimulatedMembers simulation;
@@ -89,7 +89,7 @@ TEST_CASE("a Redis read sees the earlier writes of its connection and none of th
   for (std::uint32_t seed = 1; seed <= 3; ++seed) {
     Standalone one(seed);
     one.simulation.settle();
-    check_pipelines(one.node.network(), seed, [&] { one.node.node().poll_once(); });
+    check_pipelines(one.node.network(), seed, [&] { one.node.poll(); });
     Cluster three(seed);
     check_pipelines(three.connect().network, seed, [&] { three.members.step(); });
   }

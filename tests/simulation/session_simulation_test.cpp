@@ -74,12 +74,12 @@ class Campaign {
       return;
     }
     // Deliver replies that were sent before the power cut.
-    for (int i = 0; i < 4; ++i) simulated.node().poll_once();
+    for (int i = 0; i < 4; ++i) simulated.poll();
     for (SimulatedClient& client : clients_) client.read(simulated.network());
     simulation_.kill(0, SimulatedMembers::Crash::power_cut, random_());
   }
   void poll_once(SimulatedNode& simulated) {
-    for (std::uint64_t iterations = random_() % 4; iterations > 0; --iterations) simulated.node().poll_once();
+    for (std::uint64_t iterations = random_() % 4; iterations > 0; --iterations) simulated.poll();
     simulation_.clock().advance(static_cast<std::int64_t>(random_() % 3'000'000));
   }
   void finish(SimulatedNode& simulated) {
@@ -88,7 +88,7 @@ class Campaign {
     };
     for (int step = 0; step < 2000 && !done(); ++step) {
       for (SimulatedClient& client : clients_) client.finish(simulated.network());
-      for (int i = 0; i < 3; ++i) simulated.node().poll_once();
+      for (int i = 0; i < 3; ++i) simulated.poll();
       simulation_.clock().advance(100'000);
     }
     REQUIRE(done());
@@ -164,7 +164,7 @@ TEST_CASE("with relaxed durability a power cut loses only unsynced writes") {
         // Stall the disk so that the last writes exist only in memory.
         if (step == 200 && durability != Durability::fsync) simulated.disk().complete_only(0);
         client.act(simulated.network());
-        for (std::uint64_t iterations = random() % 4; iterations > 0; --iterations) simulated.node().poll_once();
+        for (std::uint64_t iterations = random() % 4; iterations > 0; --iterations) simulated.poll();
         simulation.clock().advance(static_cast<std::int64_t>(random() % 3'000'000));
       }
       REQUIRE_FALSE(simulated.node().failed());

@@ -158,10 +158,7 @@ class NodeSupervisor {
 Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   LOCKSTEP_TRY(service_.begin_recovery(config_));
   options_.console->set_suspended(false);
-  // Reserve extra connections so that clients cannot crowd out peers.
-  const io::ReactorOptions reactor_options{.max_connections =
-                                               config_.max_connections + cluster::PeerMesh::max_peer_connections};
-  const auto make_reactor = [&] { return io::make_reactor(config_.io, reactor_options); };
+  const auto make_reactor = std::bind_front(io::make_reactor, config_.io);
   std::optional<Progress> progress;
   const auto show = [&](std::uint64_t seq, std::uint64_t last_seq) {
     if (!progress) progress.emplace("recovering", "messages", last_seq);
@@ -401,7 +398,7 @@ void add_serve(cli::Command parent, const Application& application, const Progra
           "ID of a new build that may serve although the previous build did not shut down cleanly");
   setting("--executors", "threads.executors", "Number of executors, which run actors; 0 chooses automatically");
   setting("--perimeters", "threads.perimeters", "Number of client I/O threads; 0 chooses automatically");
-  setting("--threads", "threads.layout", "Thread layout: auto (default), one or dedicated");
+  setting("--threads", "threads.layout", "Where executors run: auto (default), shared or dedicated threads");
   setting("--spin-us", "threads.spin_us",
           "Microseconds an idle thread polls before sleeping; -1 chooses automatically");
 }

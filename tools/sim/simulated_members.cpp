@@ -15,6 +15,7 @@
 #include "journal/read/reader.hpp"
 #include "journal/repair/inspect.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "runtime/core/runner.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
 #include "tools/sim/simulated_release.hpp"
 
@@ -66,7 +67,7 @@ SimulatedNode& SimulatedMembers::start_standalone(const StandaloneOptions& optio
 void SimulatedMembers::settle() {
   Node& node = at(0).node();
   for (int idle = 0; idle < 20 && !node.failed();) {
-    idle = node.poll_once() > 0 ? 0 : idle + 1;
+    idle = at(0).poll() > 0 ? 0 : idle + 1;
     clock_.advance(20'000);
   }
 }
@@ -316,8 +317,7 @@ void SimulatedMembers::compare() {
   }
 }
 
-void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp, NodeConfig config,
-                            io::Network* peers) {
+void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp, NodeConfig config, FakeNetwork* host) {
   Member& it = members_[member];
   it.clock = std::make_unique<MemberClock>(clock_);
   it.clock->step(it.clock_off_ns);
@@ -334,7 +334,7 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
   it.release = handover_.state ? std::exchange(handover_.needed_release, 0) : releases_.rbegin()->first;
   for (;;) {
     it.node = std::make_unique<SimulatedNode>(*releases_.at(it.release), resp, config, std::move(it.disk), *it.clock,
-                                              peers, &handover_);
+                                              host, &handover_);
     const std::uint32_t needed = std::exchange(handover_, {}).needed_release;
     if (needed == it.release || !releases_.contains(needed)) return;
     it.release = needed;
@@ -351,9 +351,12 @@ void SimulatedMembers::poll_once(std::uint32_t member) {
     MemoryDisk& disk = at(member).disk();
     if (is_due) disk.complete_only(disk.in_flight()), it.next_completion_ns = clock_.steady_ns() + 60'000'000;
   }
-  clock_.steady_ns() < it.executors_paused_until_ns ? node.poll_without_executors() : node.poll_once();
-  for (std::uint32_t i = 1; i < at(member).config().perimeters; ++i)
-    if (random_() % 4 != 0 && clock_.steady_ns() >= it.perimeters_paused_until_ns) node.poll_perimeter(i);
+  const auto runners = node.runners();
+  for (std::size_t i = 0; i < runners.size(); ++i) {
+    const bool is_paused = i < at(member).config().perimeters && clock_.steady_ns() < it.perimeters_paused_until_ns;
+    if (i != 0 && (random_() % 4 == 0 || is_paused)) continue;
+    clock_.steady_ns() < it.executors_paused_until_ns ? runners[i]->poll_as_standby() : runners[i]->poll();
+  }
   read_roots(member);
   if (!node.failed()) return;
   members_[member].failed = true;

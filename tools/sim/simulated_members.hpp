@@ -205,7 +205,7 @@ class SimulatedMembers {
     std::uint64_t hash_log_read_bytes = 0;
   };
 
-  void open(std::uint32_t member, const resp::Application* resp, NodeConfig config, io::Network* peers);
+  void open(std::uint32_t member, const resp::Application* resp, NodeConfig config, FakeNetwork* host);
   void poll_once(std::uint32_t member);
   Result<void> switch_release(std::uint32_t member);
   /// Returns the highest batch timestamp that the simulation accepts as correct. The cluster must tolerate one wrong

@@ -4,16 +4,16 @@
 #include <string_view>
 #include <utility>
 
+#include "runtime/core/runner.hpp"
+
 namespace lockstep::testing {
 namespace {
 
-/// An I/O event loop that borrows its disk and networks from the test. They must outlive it.
+/// An I/O event loop that borrows its disk and network from the test. They must outlive it.
 class SimulatedReactor final : public io::Reactor {
  public:
-  SimulatedReactor(FakeNetwork& network, MemoryDisk& disk, io::Network* peers)
-      : network_(network), disk_(disk), peers_(peers) {}
+  SimulatedReactor(FakeNetwork& network, MemoryDisk& disk) : network_(network), disk_(disk) {}
   io::Network& network() override { return network_; }
-  io::Network* peers() override { return peers_; }
   Disk& disk() override { return disk_; }
   Disk& blocking_disk() override { return disk_; }
   int run_once() override { return 0; }
@@ -24,19 +24,21 @@ class SimulatedReactor final : public io::Reactor {
  private:
   FakeNetwork& network_;
   MemoryDisk& disk_;
-  io::Network* peers_;
 };
 
 }  // namespace
 
 SimulatedNode::SimulatedNode(const Application& application, const resp::Application* resp, NodeConfig config,
-                             MemoryDisk disk, Clock& clock, io::Network* peers, ReleaseHandover* handover)
+                             MemoryDisk disk, Clock& clock, FakeNetwork* host, ReleaseHandover* handover)
     : disk_(std::move(disk)) {
   disk_.shuffle_completions();
   config.data = "/node";
   if (resp != nullptr) config.resp = "127.0.0.1:0";
   config.admin = "";
-  config.threads = "one";
+  // These are the automatic layouts of a small host and of a larger one.
+  config.threads = config.executors == 1 ? "shared" : "dedicated";
+  config.perimeters = std::max(config.perimeters, 1U);
+  config.is_simulated = true;
   config.handler_timeout_ms = 0;  // Handler timeouts are meaningless in simulated time.
   config.segment_bytes = 1 << 20;
   config.max_batch_bytes = 64 << 10;
@@ -47,8 +49,9 @@ SimulatedNode::SimulatedNode(const Application& application, const resp::Applica
   config.genesis = {.shards = 8, .max_rounds = 64, .checkpoint_interval = 64};
   config.seed = 5;
   config.hash_secret = test_hash_secret;
-  const auto reactor = [this, peers]() -> Result<std::unique_ptr<io::Reactor>> {
-    return std::make_unique<SimulatedReactor>(networks_.emplace_back(), disk_, peers);
+  const auto reactor = [&](const io::ReactorOptions&) -> Result<std::unique_ptr<io::Reactor>> {
+    networks_.push_back(networks_.empty() && host != nullptr ? host : &own_networks_.emplace_back());
+    return std::make_unique<SimulatedReactor>(*networks_.back(), disk_);
   };
   auto opened = Node::open(application, resp, config, clock, reactor, {}, handover);
   config_ = std::move(config);
@@ -57,6 +60,12 @@ SimulatedNode::SimulatedNode(const Application& application, const resp::Applica
   } else {
     rejection_ = opened.error().message;
   }
+}
+
+int SimulatedNode::poll() {
+  int done = 0;
+  for (const auto& runner : node_->runners()) done += runner->poll();
+  return done;
 }
 
 }  // namespace lockstep::testing

@@ -7,6 +7,7 @@
 #include <deque>
 #include <memory>
 #include <string>
+#include <vector>
 
 #include "base/clock.hpp"
 #include "journal/testing/memory_disk.hpp"
@@ -20,23 +21,28 @@ class SimulatedNode {
   static constexpr std::uint32_t resp_listener = 1;
 
   /// Starts a node on data directory "/node" with small buffers and segments. Listener 0 serves the binary client
-  /// protocol. A null `resp` disables the Redis protocol. `peers` is null for a standalone node.
+  /// protocol. A null `resp` disables the Redis protocol. `host` is the network of a member's first I/O thread, which
+  /// also carries its peer connections. It is null for a standalone node.
   SimulatedNode(const Application& application, const resp::Application* resp, NodeConfig config, MemoryDisk disk,
-                Clock& clock, io::Network* peers, ReleaseHandover* handover = nullptr);
+                Clock& clock, FakeNetwork* host, ReleaseHandover* handover = nullptr);
   /// Resumes a stalled disk, because the node's destructor waits for in-flight I/O.
   ~SimulatedNode() { disk_.complete_only(UINT64_MAX); }
+
+  /// Polls each thread of the node once. Returns the amount of work done.
+  int poll();
 
   /// Returns the startup error, or an empty string on success.
   [[nodiscard]] const std::string& rejection() const { return rejection_; }
   [[nodiscard]] const NodeConfig& config() const { return config_; }
   [[nodiscard]] lockstep::Node& node() { return *node_; }
   /// Returns the network of the client I/O thread that serves the client with this number.
-  [[nodiscard]] FakeNetwork& network(std::uint64_t client = 0) { return networks_[client % networks_.size()]; }
+  [[nodiscard]] FakeNetwork& network(std::uint64_t client = 0) { return *networks_[client % networks_.size()]; }
   [[nodiscard]] MemoryDisk& disk() { return disk_; }
 
  private:
   NodeConfig config_;
-  std::deque<FakeNetwork> networks_;
+  std::deque<FakeNetwork> own_networks_;
+  std::vector<FakeNetwork*> networks_;
   MemoryDisk disk_;
   std::unique_ptr<lockstep::Node> node_;
   std::string rejection_;

@@ -28,6 +28,7 @@ class EpollReactor final : public Reactor {
   Disk& disk() override { return disk_; }
   int run_once() override;
   void wait(std::int64_t timeout_ns) override;
+  void change_owner() override { owner_ = std::this_thread::get_id(); }
   void wake() override { waker_.wake(); }
   std::string_view backend() const override { return "epoll"; }
   ReactorCounters counters() const override;

@@ -69,16 +69,17 @@ std::string setup_flags_text(unsigned flags) {
   return text;
 }
 
-int IoUring::open(std::uint32_t submission_entries, std::uint32_t completion_entries) {
-  return open_with({}, flag_sets, submission_entries, completion_entries);
+int IoUring::open(std::uint32_t submission_entries, std::uint32_t completion_entries, bool single_issuer) {
+  return open_with({}, std::span(flag_sets).subspan(single_issuer ? 0 : 2), submission_entries, completion_entries);
 }
 
 int IoUring::open_polled(std::uint32_t submission_entries, std::uint32_t completion_entries, unsigned cpu,
-                         unsigned idle_ms) {
+                         unsigned idle_ms, bool single_issuer) {
   io_uring_params params{};
   params.sq_thread_cpu = cpu;
   params.sq_thread_idle = idle_ms;
-  return open_with(params, polled_flag_sets, submission_entries, completion_entries);
+  return open_with(params, std::span(polled_flag_sets).subspan(single_issuer ? 0 : 1), submission_entries,
+                   completion_entries);
 }
 
 int IoUring::open_with(const io_uring_params& params, std::span<const unsigned> steps, std::uint32_t submission_entries,
@@ -126,8 +127,8 @@ int IoUring::bind_to_this_thread() {
   if ((setup_flags_ & IORING_SETUP_R_DISABLED) != 0) {
     if (const int result = abi::enable_rings(ring_); result != 0) return result;
   }
-  // Optional: saves a descriptor lookup per system call. Fails on old kernels.
-  [[maybe_unused]] const int registered = io_uring_register_ring_fd(&ring_);
+  // Optional: saves a descriptor lookup per system call. Only this thread can use the registration.
+  if ((setup_flags_ & IORING_SETUP_SINGLE_ISSUER) != 0) static_cast<void>(io_uring_register_ring_fd(&ring_));
   owner_ = std::this_thread::get_id();
   bound_ = true;
   return 0;

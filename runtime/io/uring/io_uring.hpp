@@ -46,11 +46,12 @@ class IoUring {
   IoUring& operator=(const IoUring&) = delete;
 
   /// Creates the ring, and retries with smaller queues if too little memory can be locked. Returns 0 or -errno.
-  [[nodiscard]] int open(std::uint32_t submission_entries, std::uint32_t completion_entries);
+  /// Without `single_issuer`, several threads may use the ring in turn.
+  [[nodiscard]] int open(std::uint32_t submission_entries, std::uint32_t completion_entries, bool single_issuer = true);
   /// Opens the ring with an SQPOLL thread on `cpu` that sleeps after `idle_ms` without submissions. `idle_ms` must be
   /// at least 1, because the kernel treats 0 as one second.
   [[nodiscard]] int open_polled(std::uint32_t submission_entries, std::uint32_t completion_entries, unsigned cpu,
-                                unsigned idle_ms);
+                                unsigned idle_ms, bool single_issuer = true);
   /// Enables the ring and registers its descriptor for the calling thread. Returns 0 or -errno.
   [[nodiscard]] int bind_to_this_thread();
   /// Cancels in-flight operations. Their buffers must outlive this call. Call on the owning thread or after it exits.

@@ -141,6 +141,7 @@ void UringNetwork::arm_receive(std::uint32_t slot) {
   if (buffer_ring_.available() == 0) return starve(slot);
   Connection& connection = connections_.at(slot);
   connection.receiving = true;
+  connection.receives_on_loan = is_on_loan_;
   ++connection.outstanding;
   ring_.queue(tag_of(TagKind::receive, slot), [&](io_uring_sqe* entry) {
     io_uring_prep_recv_multishot(entry, connection.fd, nullptr, 0, 0);
@@ -295,9 +296,19 @@ void UringNetwork::pause(ConnectionId id) {
     buffers_.hold(connection->held, event.data);
     return true;
   });
-  if (!connection->receiving) return;
-  const Tag receive = tag_of(TagKind::receive, ConnectionTable<Connection>::slot_of(id));
+  if (connection->receiving) cancel_receive(ConnectionTable<Connection>::slot_of(id));
+}
+
+/// on_receive() starts a new receive, unless the connection is paused.
+void UringNetwork::cancel_receive(std::uint32_t slot) {
+  const Tag receive = tag_of(TagKind::receive, slot);
   ring_.queue({}, [&](io_uring_sqe* entry) { io_uring_prep_cancel64(entry, receive.packed(), 0); });
+}
+
+void UringNetwork::set_on_loan(bool on_loan) {
+  is_on_loan_ = on_loan;
+  for (std::uint32_t slot = 0; !on_loan && slot < connections_.slots(); ++slot)
+    if (const Connection& each = connections_.at(slot); each.receiving && each.receives_on_loan) cancel_receive(slot);
 }
 
 void UringNetwork::resume(ConnectionId id) {

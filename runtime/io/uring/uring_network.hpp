@@ -54,6 +54,9 @@ class UringNetwork final : public Network {
   void on_completion(const RingCompletion& completion);
   /// Returns recycled buffers to the kernel and restarts stalled receives and accepts. Call before submitting I/O.
   void prepare();
+  /// Marks the period in which another thread than usual submits the I/O. The kernel completes a receive on the thread
+  /// that started it, so the end of that period restarts the receives of that thread.
+  void set_on_loan(bool on_loan);
   [[nodiscard]] std::int64_t deadline_ns() const { return backoff_until_ns_; }
   /// Returns true if the event loop must call poll() again before it sleeps: events are pending, or a connection is
   /// waiting for the receive buffers that poll() will recycle.
@@ -64,6 +67,7 @@ class UringNetwork final : public Network {
     std::unique_ptr<DialingSocket> dialed;  ///< Keeps the address valid during connect.
     bool ending = false;
     bool receiving = false;         ///< A multishot receive is in flight.
+    bool receives_on_loan = false;  ///< See set_on_loan().
     bool starved = false;           ///< Waiting for a receive buffer.
     bool peer_ended = false;        ///< EOF or an error arrived while paused. resume() reports it.
     int error = 0;                  ///< The errno to report in the `closed` event, or 0.
@@ -81,6 +85,7 @@ class UringNetwork final : public Network {
   [[nodiscard]] Tag tag_of(TagKind kind, std::uint32_t slot);
   void arm_accept(std::uint32_t listener);
   void arm_receive(std::uint32_t slot);
+  void cancel_receive(std::uint32_t slot);
   void arm_send(std::uint32_t slot);
   void starve(std::uint32_t slot);
   void on_accept(const RingCompletion& completion);
@@ -104,6 +109,7 @@ class UringNetwork final : public Network {
   ConnectionTable<Connection> connections_;
   std::vector<Listener> listeners_;
   std::int64_t backoff_until_ns_ = INT64_MAX;
+  bool is_on_loan_ = false;
   ReceiveBuffers buffers_;
   BufferRing buffer_ring_;
   std::deque<ConnectionId> starved_;

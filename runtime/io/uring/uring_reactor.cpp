@@ -38,7 +38,7 @@ UringReactor::~UringReactor() {
 
 Result<void> UringReactor::start(const ReactorOptions& options) {
   LOCKSTEP_TRY(waker_.open());
-  const int result = ring_.open(options.submission_entries, options.completion_entries);
+  const int result = ring_.open(options.submission_entries, options.completion_entries, !options.changes_owner);
   if (result != 0) return std::unexpected(ring_unavailable(-result));
   return network_.start();
 }
@@ -48,8 +48,13 @@ void UringReactor::bind_owner() {
   if (owner_ == caller) return;
   LOCKSTEP_ASSERT(owner_ == std::thread::id(), "a reactor must be polled only by its owning thread");
   LOCKSTEP_ASSERT(ring_.bind_to_this_thread() == 0, "cannot enable the io_uring");
-  owner_ = caller;
+  owner_ = first_owner_ = caller;
   arm_wake();
+}
+
+void UringReactor::change_owner() {
+  owner_ = std::this_thread::get_id();
+  network_.set_on_loan(owner_ != first_owner_);
 }
 
 void UringReactor::arm_wake() {

@@ -27,6 +27,7 @@ class UringReactor final : public Reactor {
   Disk& disk() override { return disk_; }
   int run_once() override;
   void wait(std::int64_t timeout_ns) override;
+  void change_owner() override;
   void wake() override { waker_.wake(); }
   std::string_view backend() const override { return "io_uring"; }
   ReactorCounters counters() const override;
@@ -38,6 +39,7 @@ class UringReactor final : public Reactor {
   void dispatch(const RingCompletion& completion);
 
   std::thread::id owner_;
+  std::thread::id first_owner_;
   ReactorCounts counts_;
   Waker waker_;
   std::uint64_t wake_count_ = 0;  ///< Buffer for eventfd reads.

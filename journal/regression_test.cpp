@@ -406,11 +406,7 @@ TEST_CASE("T54: empty records, empty batches and all-zero payloads survive a res
   OwnedBatch zeros = empty.run->maker().make({5000});
   auto payload = zeros.buffer.span().subspan(sizeof(RecordHeader), 5000);
   std::ranges::fill(payload, std::byte{0});
-  RecordHeader record;
-  std::memcpy(&record, zeros.buffer.data(), sizeof record);
-  record.check = record_check(record, payload);
-  std::memcpy(zeros.buffer.data(), &record, sizeof record);
-  zeros.header.payload_digest = xxh3_128(zeros.view().payload);
+  zeros.header.payload_digest = hash_payload(zeros.view().payload);
   zeros.header.chain = batch_chain(zeros.header);
   REQUIRE(empty.run->append(std::move(zeros)));
   REQUIRE(empty.run->settle());

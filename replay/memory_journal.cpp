@@ -63,7 +63,6 @@ void MemoryJournal::append(RecordHeader header, std::span<const std::byte> paylo
   header.length = static_cast<std::uint32_t>(payload.size());
   header.seq = ++seq_;
   header.timestamp_ns = time_ns_;
-  header.check = record_check(header, payload);
   const std::size_t at = open_.size();
   open_.resize(at + record_bytes(payload.size()));
   std::memcpy(open_.data() + at, &header, sizeof header);

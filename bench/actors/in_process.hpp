@@ -83,7 +83,6 @@ class InProcess {
     header.key = account % bank::branches;
     header.session = session_number(1, 0, 1);
     header.request = 1;
-    header.check = record_check(header, payload);
     message.header = header;
   }
 

@@ -86,7 +86,6 @@ class LockstepRuntime final : public ActorRuntime {
     header.key = transaction.number % shape_.actors;
     header.session = session;
     header.request = transaction.number;
-    header.check = record_check(header, payload);
     sequencer_.commit(header, now_.real_ns);
     return true;
   }

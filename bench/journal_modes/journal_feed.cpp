@@ -92,7 +92,6 @@ RecordHeader header_of(const ExecutionReport& report) {
   header.message_type = 1;
   header.key = report.account();
   header.request = report.number();
-  header.check = record_check(header, std::as_bytes(std::span(&report, 1)));
   return header;
 }
 

@@ -108,7 +108,6 @@ std::vector<Prepared> prepare_messages(Handlers handlers) {
     header.key = is_slow ? account : account % bank::branches;
     header.session = session_number(1, 0, 1);
     header.request = 1;
-    header.check = record_check(header, payload);
   }
   return messages;
 }

@@ -85,7 +85,6 @@ class DepositNode {
     header.key = key;
     header.session = session_number(1, 0, 1);
     header.request = request;
-    header.check = record_check(header, payload);
     sequencer_.commit(header, first_time_ns + time_ns);
     ++sent_;
     return true;

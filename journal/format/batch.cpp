@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "journal/format/batch.hpp"
 
+#include <algorithm>
+
 namespace lockstep {
 namespace {
 
@@ -17,6 +19,17 @@ struct ChainInput {
 static_assert(sizeof(ChainInput) == 72);
 
 }  // namespace
+
+Digest hash_payload(std::span<const std::byte> payload, std::span<std::uint32_t> sector_hashes) {
+  Digest digest;
+  for (std::size_t i = 0; i < sector_count(payload.size()); ++i) {
+    const auto rest = payload.subspan(i * 4096);
+    const Digest pair[] = {digest, xxh3_128(rest.first(std::min<std::size_t>(rest.size(), 4096)))};
+    if (!sector_hashes.empty()) sector_hashes[i] = static_cast<std::uint32_t>(pair[1].low);
+    digest = xxh3_128(std::as_bytes(std::span(pair)));
+  }
+  return digest;
+}
 
 Digest batch_chain(const BatchHeader& header) {
   const ChainInput input{header.prev_chain, header.first_seq,    header.first_time_ns, header.last_time_ns,
@@ -37,7 +50,7 @@ BatchHeader seal_batch(const JournalPosition& after, const BatchContent& content
                      .record_count = content.record_count,
                      .payload_bytes = static_cast<std::uint32_t>(content.payload.size()),
                      .schema_id = only && is_quiet(only->header->kind) ? 0 : content.schema_id,
-                     .payload_digest = xxh3_128(content.payload),
+                     .payload_digest = hash_payload(content.payload, content.sector_hashes),
                      .prev_chain = after.chain,
                      .chain = {}};
   header.chain = batch_chain(header);
@@ -56,7 +69,7 @@ BatchHeader batch_at(const JournalPosition& position) {
 std::optional<const char*> batch_defect(const BatchView& batch) {
   const BatchHeader& header = *batch.header;
   if (header.payload_bytes != batch.payload.size()) return "payload length differs from the batch header";
-  if (header.payload_digest != xxh3_128(batch.payload)) return "payload digest mismatch";
+  if (header.payload_digest != hash_payload(batch.payload)) return "payload digest mismatch";
   if (header.chain != batch_chain(header)) return "chain hash does not match the batch header";
   if (header.last_time_ns < header.first_time_ns) return "last timestamp precedes first timestamp";
   RecordCursor cursor(batch.payload);
@@ -66,7 +79,6 @@ std::optional<const char*> batch_defect(const BatchView& batch) {
     if (record->header->seq != header.first_seq + count) return "sequence numbers have a gap";
     if (record->header->timestamp_ns < time_ns || record->header->timestamp_ns > header.last_time_ns)
       return "record timestamp decreases or is outside the batch's time range";
-    if (record->header->check != record_check(*record->header, record->body())) return "record checksum mismatch";
     if ((record->header->flags & ~record_flag_prefix) != 0)
       return "record has a flag that requires a newer version of lockstep";
     time_ns = record->header->timestamp_ns;

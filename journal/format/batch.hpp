@@ -34,7 +34,7 @@ struct BatchHeader {
   std::uint32_t record_count = 0;
   std::uint32_t payload_bytes = 0;
   std::uint64_t schema_id = 0;  ///< XXH3-64 of the program's manifest (its actor and message types), or 0.
-  Digest payload_digest;        ///< XXH3-128 of the payload.
+  Digest payload_digest;        ///< See hash_payload().
   Digest prev_chain;            ///< Chain hash of the previous batch; zero for batch 1.
   Digest chain;                 ///< Running hash of the journal up to this batch; see batch_chain().
   std::uint64_t zero[4] = {};
@@ -42,6 +42,15 @@ struct BatchHeader {
 static_assert(sizeof(BatchHeader) == 128 && alignof(BatchHeader) == 8);
 static_assert(offsetof(BatchHeader, record_count) == 32 && offsetof(BatchHeader, schema_id) == 40);
 static_assert(offsetof(BatchHeader, payload_digest) == 48 && offsetof(BatchHeader, chain) == 80);
+
+/// Returns the number of 4096-byte sectors that a payload covers.
+[[nodiscard]] constexpr std::size_t sector_count(std::size_t payload_bytes) {
+  return (payload_bytes + 4095) / 4096;
+}
+/// Returns a payload's digest, reading each byte once. The digest starts as zero. For each sector, it is replaced by
+/// the XXH3-128 of itself and the sector's XXH3-128. The last sector may be short. Unless `sector_hashes` is empty, it
+/// receives the low 32 bits of each sector's hash, and must have sector_count() elements.
+[[nodiscard]] Digest hash_payload(std::span<const std::byte> payload, std::span<std::uint32_t> sector_hashes = {});
 
 /// Computes the chain hash: XXH3-128 of the previous chain hash, first seq, both timestamps, schema id, record count,
 /// payload size and payload digest. Journals with the same chain hash at batch N are identical up to N.
@@ -69,6 +78,7 @@ struct BatchContent {
   std::int64_t first_time_ns = 0;
   std::int64_t last_time_ns = 0;
   std::uint64_t schema_id = 0;
+  std::span<std::uint32_t> sector_hashes = {};  ///< Output: see hash_payload().
 };
 /// Builds the header, including its hashes, for a batch that holds `content` and follows position `after`.
 [[nodiscard]] BatchHeader seal_batch(const JournalPosition& after, const BatchContent& content);
@@ -78,6 +88,8 @@ struct BatchContent {
 struct BatchView {
   const BatchHeader* header = nullptr;
   std::span<const std::byte> payload;
+  /// From the call of hash_payload() that computed or verified the digest. If it is empty, the journal hashes again.
+  std::span<const std::uint32_t> sector_hashes = {};
 };
 
 struct RecordView {
@@ -85,7 +97,7 @@ struct RecordView {
   std::span<const std::byte> payload;  ///< The message bytes, without the optional RecordPrefix.
 
   [[nodiscard]] RecordPrefix prefix() const { return record_prefix(*header); }
-  /// Returns the prefix and the payload, which the record's checksum covers.
+  /// Returns the prefix and the payload.
   [[nodiscard]] std::span<const std::byte> body() const {
     return {reinterpret_cast<const std::byte*>(header + 1), header->length};
   }
@@ -118,7 +130,7 @@ class RecordCursor {
   bool corrupt_ = false;
 };
 
-/// Validates the digest, chain hash, record count, sequence numbers, timestamps and record checksums of a batch.
+/// Validates the digest, chain hash, record count, sequence numbers and timestamps of a batch.
 /// Returns the first defect, if any.
 [[nodiscard]] std::optional<const char*> batch_defect(const BatchView& batch);
 

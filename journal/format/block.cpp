@@ -16,10 +16,6 @@ Digest segment_checksum(const SegmentHeader& header) {
   return xxh3_128(std::as_bytes(std::span(&header, 1)).subspan(checksum_bytes));
 }
 
-std::uint32_t sector_hash(std::span<const std::byte> sector) {
-  return static_cast<std::uint32_t>(xxh3_64(sector));
-}
-
 /// Returns true if the sector has an aligned run of 512 zero bytes, which indicates a torn write.
 bool has_zero_piece(std::span<const std::byte> sector) {
   for (std::size_t at = 0; at + device_piece_bytes <= sector.size(); at += device_piece_bytes)
@@ -116,7 +112,10 @@ BlockExamination reject_payload(const BlockExamination& intact, std::span<const 
     const auto sector = sectors.subspan(i * disk_block_bytes, disk_block_bytes);
     std::uint32_t expected = 0;
     std::memcpy(&expected, block.data() + sizeof(BlockHeader) + i * sizeof expected, sizeof expected);
-    if (sector_hash(sector) == expected) continue;
+    const std::size_t used = std::min<std::size_t>(disk_block_bytes, header.payload_bytes - i * disk_block_bytes);
+    std::uint32_t actual = 0;
+    static_cast<void>(hash_payload(sector.first(used), {&actual, 1}));
+    if (actual == expected && is_padding(sector.subspan(used))) continue;
     if (!found) result.bad_offset = offset + header.header_bytes + i * disk_block_bytes;
     found = true;
     all_old = all_old && has_zero_piece(sector);
@@ -147,7 +146,9 @@ std::optional<SegmentHeaderDefect> segment_header_defect(const SegmentHeader& he
     return SegmentHeaderDefect{false, "segment header checksum mismatch"};
   if (header.version != journal_version || header.flags != 0 || header.block_bytes != disk_block_bytes ||
       !all_zero(std::as_bytes(std::span(header.zero))))
-    return SegmentHeaderDefect{true, "the segment was written by a newer version of lockstep"};
+    return SegmentHeaderDefect{true, header.version < journal_version
+                                         ? "the segment was written by an older version of lockstep"
+                                         : "the segment was written by a newer version of lockstep"};
   if (header.endian != endian_marker || header.segment_bytes < min_segment_bytes ||
       header.segment_bytes > max_segment_bytes || header.segment_bytes % disk_block_bytes != 0 ||
       header.max_inflight == 0 || header.max_inflight > max_inflight_limit ||
@@ -166,7 +167,8 @@ bool is_padded_for_journal(std::span<const std::byte> payload) {
   return is_padding({payload.data() + payload.size(), round_up_to_block(payload.size()) - payload.size()});
 }
 
-void build_block(BlockHeader header, std::span<const std::byte> payload, std::span<std::byte> block) {
+Digest build_block(BlockHeader header, std::span<const std::byte> payload, std::span<std::byte> block,
+                   std::span<const std::uint32_t> sector_hashes) {
   header.payload_bytes = static_cast<std::uint32_t>(payload.size());
   header.header_bytes = block_header_bytes(payload.size());
   header.total_bytes = block_total_bytes(payload.size());
@@ -179,16 +181,19 @@ void build_block(BlockHeader header, std::span<const std::byte> payload, std::sp
   if (is_inline) {
     if (!payload.empty()) std::memcpy(block.data() + used, payload.data(), payload.size());
     used += payload.size();
-  } else {
-    for (std::size_t at = 0; at < payload.size(); at += disk_block_bytes, used += sizeof(std::uint32_t)) {
-      const std::uint32_t hash = sector_hash({payload.data() + at, disk_block_bytes});
-      std::memcpy(block.data() + used, &hash, sizeof hash);
-    }
   }
+  const std::span table(reinterpret_cast<std::uint32_t*>(block.data() + sizeof header),
+                        is_inline ? 0 : sector_count(payload.size()));
+  if (sector_hashes.empty())
+    header.payload_digest = hash_payload(payload, table);
+  else
+    std::ranges::copy(sector_hashes.first(table.size()), table.begin());
+  used += table.size_bytes();
   std::ranges::fill(block.subspan(used), journal_padding);
   std::memcpy(block.data(), &header, sizeof header);
   header.checksum = xxh3_128(block.subspan(checksum_bytes));
   std::memcpy(block.data(), &header.checksum, sizeof header.checksum);
+  return header.payload_digest;
 }
 
 BatchHeader batch_header_of(const BlockHeader& block) {
@@ -236,7 +241,7 @@ BlockExamination examine_block(std::span<const std::byte> image, std::uint64_t o
   const auto payload = area.first(header.payload_bytes);
   const auto table_end =
       is_inline ? header.header_bytes : sizeof(BlockHeader) + area.size() / disk_block_bytes * sizeof(std::uint32_t);
-  if (header.payload_digest != xxh3_128(payload) || !is_padding(area.subspan(header.payload_bytes)) ||
+  if (header.payload_digest != hash_payload(payload) || !is_padding(area.subspan(header.payload_bytes)) ||
       !is_padding(block.subspan(table_end, header.header_bytes - table_end)))
     return reject_payload(result, block, offset);
   result.payload = payload;

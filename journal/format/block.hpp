@@ -28,11 +28,11 @@ void pad_for_journal(std::span<std::byte> buffer, std::size_t payload_bytes);
 /// Returns true if the bytes after `payload` were padded by pad_for_journal().
 [[nodiscard]] bool is_padded_for_journal(std::span<const std::byte> payload);
 
-/// Writes `header` into `block` and fills in the lengths, sector hashes, padding and checksum. The caller sets all
-/// other fields, including the payload digest. `block` must be 4096-aligned and hold block_header_bytes(). A payload
-/// that fits in the header's sector is copied into `block`. A larger payload is hashed but not copied, and must already
-/// be padded by pad_for_journal().
-void build_block(BlockHeader header, std::span<const std::byte> payload, std::span<std::byte> block);
+/// Writes `header` into `block` and fills in the lengths, sector hashes, padding and checksum. Without `sector_hashes`,
+/// also computes the payload digest. Returns the block's payload digest. `block` must be 4096-aligned and hold
+/// block_header_bytes(). A payload is copied into `block` only if it fits in the header's sector.
+Digest build_block(BlockHeader header, std::span<const std::byte> payload, std::span<std::byte> block,
+                   std::span<const std::uint32_t> sector_hashes = {});
 
 /// Extracts the batch header from a BATCH block.
 [[nodiscard]] BatchHeader batch_header_of(const BlockHeader& block);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// On-disk journal format, version 1. docs/reference/journal-format.md describes the whole data directory.
+/// On-disk journal format, version 2. docs/reference/journal-format.md describes the whole data directory.
 ///
 /// A segment is a preallocated, zero-filled file that holds a header, data blocks and a final summary block (SEAL). A
 /// block is a whole number of 4096-byte sectors. A sector that holds acknowledged data is never rewritten.
@@ -49,7 +49,7 @@ static_assert(std::endian::native == std::endian::little, "the journal format re
 /// A random id, generated with the cluster's first journal. Zero means unset.
 using ClusterId = Digest;
 
-inline constexpr std::uint16_t journal_version = 1;
+inline constexpr std::uint16_t journal_version = 2;
 inline constexpr std::uint32_t endian_marker = 0x01020304;
 inline constexpr std::uint8_t hash_xxh3 = 1;
 inline constexpr std::byte journal_padding{0xA5};

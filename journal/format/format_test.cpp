@@ -52,7 +52,7 @@ struct Example {
   std::vector<std::byte> schema = std::vector<std::byte>(100, std::byte{0x42});
 };
 
-TEST_CASE("segment, hard state and hash log match the version 1 golden files") {
+TEST_CASE("segment, hard state and hash log match the golden files") {
   Example example;
   for (const std::string& name : example_files) {
     const auto bytes = example.file(name);
@@ -60,7 +60,7 @@ TEST_CASE("segment, hard state and hash log match the version 1 golden files") {
   }
 }
 
-TEST_CASE("T56: the version 1 golden files are readable") {
+TEST_CASE("T56: the golden files are readable") {
   Example example;
   MemoryDisk disk;
   REQUIRE(disk.make_directory("data"));

@@ -61,6 +61,11 @@ Result<HardState> read_hard_state(Disk& disk, FileId file, const std::string& pa
     HardState state;
     std::memcpy(&state, sector.data(), sizeof state);
     if (state.magic != hard_state_magic || state.copy != copy || state.checksum != checksum_of(state)) continue;
+    if (state.version < journal_version)
+      return fail(ErrorCode::incompatible,
+                  fmt::format("{} has journal format {}, but this program reads only format {}; use the program that "
+                              "wrote it, or start with an empty directory",
+                              path, state.version, journal_version));
     if (is_newer(state))
       return fail(ErrorCode::incompatible, fmt::format("{} was written by a newer version of lockstep", path));
     copies[copy] = state;

@@ -35,7 +35,8 @@ Result<void> check_header(const HashLogHeader& header, const std::string& path) 
             path));
   if (header.version != journal_version || header.flags != 0 || header.endian != endian_marker ||
       !all_zero(std::as_bytes(std::span(header.zero))))
-    return fail(ErrorCode::incompatible, fmt::format("{} was written by a newer version of lockstep", path));
+    return fail(ErrorCode::incompatible, fmt::format("{} was written by {} version of lockstep", path,
+                                                     header.version < journal_version ? "an older" : "a newer"));
   return {};
 }
 

@@ -8,13 +8,11 @@
 ///     +--------+------+-------+--------+------------+-------------+--------+---------+---------+-------------+
 ///     | length | kind | flags | zero   | actor type | message type| key    | session | request | ack distance|
 ///     +--------+------+-------+--------+------------+-------------+--------+---------+---------+-------------+
-///     | check  | seq            | timestamp         |  payload, padded with zeros to 16 ...
+///     | zero   | seq            | timestamp         |  payload, padded with zeros to 16 ...
 ///     +--------+----------------+-------------------+
 ///      44       48               56                 64
 ///
-/// The checksum `check` protects the message from the client I/O thread to the actor. It excludes seq and timestamp,
-/// which the sequencer assigns later. The batch digest and continuity checks protect those two fields. Integers are
-/// little-endian. All functions are pure.
+/// The digest of its batch protects a record. Integers are little-endian. All functions are pure.
 
 #include <cstddef>
 #include <cstdint>
@@ -40,7 +38,7 @@ enum class RecordKind : std::uint8_t {
   checkpoint = 11,    ///< The state is hashed here. Alone in its batch, and without a payload.
 };
 
-/// Set if the payload starts with a RecordPrefix. The record's `length` and `check` then include the prefix.
+/// Set if the payload starts with a RecordPrefix. The record's `length` then includes the prefix.
 inline constexpr std::uint8_t record_flag_prefix = 1U << 0U;
 
 /// Describes the client that sent a record. The prefix is not stored if both fields are 0.
@@ -64,15 +62,15 @@ struct RecordHeader {
   std::uint64_t session = 0;       ///< The sending client's session id; 0 if the node generated the record.
   std::uint64_t request = 0;       ///< Request number within the session.
   std::uint32_t ack_distance = 0;  ///< The client no longer needs replies to requests below request - ack_distance.
-  std::uint32_t check = 0;         ///< Checksum; see record_check().
-  std::uint64_t seq = 0;           ///< Sequence number. The journal's records are numbered consecutively from 1.
-  std::int64_t timestamp_ns = 0;   ///< Unix time assigned by the sequencer; never decreases.
+  std::uint32_t zero1 = 0;
+  std::uint64_t seq = 0;          ///< Sequence number. The journal's records are numbered consecutively from 1.
+  std::int64_t timestamp_ns = 0;  ///< Unix time assigned by the sequencer; never decreases.
 };
 static_assert(sizeof(RecordHeader) == 64 && alignof(RecordHeader) == 8);
 static_assert(offsetof(RecordHeader, kind) == 4 && offsetof(RecordHeader, actor_type) == 8);
 static_assert(offsetof(RecordHeader, message_type) == 12 && offsetof(RecordHeader, key) == 16);
 static_assert(offsetof(RecordHeader, session) == 24 && offsetof(RecordHeader, request) == 32);
-static_assert(offsetof(RecordHeader, ack_distance) == 40 && offsetof(RecordHeader, check) == 44);
+static_assert(offsetof(RecordHeader, ack_distance) == 40 && offsetof(RecordHeader, zero1) == 44);
 static_assert(offsetof(RecordHeader, seq) == 48 && offsetof(RecordHeader, timestamp_ns) == 56);
 
 /// Returns the size of a record, including header and padding.
@@ -84,12 +82,6 @@ static_assert(offsetof(RecordHeader, seq) == 48 && offsetof(RecordHeader, timest
 [[nodiscard]] inline RecordPrefix record_prefix(const RecordHeader& header) {
   if ((header.flags & record_flag_prefix) == 0) return {};
   return *reinterpret_cast<const RecordPrefix*>(&header + 1);
-}
-
-/// Returns a record's checksum: the low 32 bits of XXH3-64(payload, seed = XXH3-64(header bytes [0, 44))).
-[[nodiscard]] inline std::uint32_t record_check(const RecordHeader& header, std::span<const std::byte> payload) {
-  const auto covered = std::as_bytes(std::span(&header, 1)).first<offsetof(RecordHeader, check)>();
-  return static_cast<std::uint32_t>(xxh3_64(payload, xxh3_64(covered)));
 }
 
 }  // namespace lockstep

@@ -26,7 +26,7 @@ struct ScanContext {
   bool begins_journal = false;
   bool later_segment_has_blocks = false;
   bool from_middle = false;    ///< The scan resumes after corruption, so its counts are partial.
-  bool check_records = false;  ///< Also verify each record's checksum.
+  bool check_records = false;  ///< Also validate the records of each batch.
   /// The positions to which a TRUNCATE block may rewind the log. If null, any TRUNCATE block is an error.
   UncommittedPositions* uncommitted = nullptr;
   /// Batches whose chain hash is also recorded outside the journal. The scan stores the hash that it finds for each, so

@@ -186,7 +186,7 @@ Result<void> GapFiller::add_kept(SegmentBuilder& file, const KeptBlock& kept) {
   const std::size_t got = source_.read(kept.offset, block.span());
   const bool is_inline = (kept.header.flags & block_flag_inline) != 0;
   const auto payload = block.span().subspan(is_inline ? sizeof(BlockHeader) : kept.header.header_bytes);
-  if (got < block.size() || xxh3_128(payload.first(kept.header.payload_bytes)) != kept.header.payload_digest)
+  if (got < block.size() || hash_payload(payload.first(kept.header.payload_bytes)) != kept.header.payload_digest)
     return fail(ErrorCode::io, fmt::format("repeated reads of {} returned different data; check the disk",
                                            path_of(directory_, gap_.segment_id)));
   return file.add(kept.header, payload.first(kept.header.payload_bytes));

@@ -23,7 +23,6 @@ Result<void> SegmentBuilder::add(BlockHeader header, std::span<const std::byte> 
   header.block_no = ++blocks_;
   header.durable_block = blocks_ - 1;
   header.prev_block = last_checksum_;
-  header.payload_digest = xxh3_128(payload);
   const std::size_t header_bytes = block_header_bytes(payload.size());
   AlignedBuffer block(header_bytes + round_up_to_block(payload.size()));
   const auto area = block.span().subspan(header_bytes);

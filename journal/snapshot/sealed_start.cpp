@@ -21,7 +21,6 @@ Result<void> make_sealed_start(Disk& disk, const std::string& directory, const S
   seal.start(segment, position_of(snapshot));
   const auto payload = seal.payload();
   BlockHeader block = control_header(BlockType::seal, segment, position_of(snapshot));
-  block.payload_digest = xxh3_128(payload);
   block.file_offset = disk_block_bytes;
   block.block_no = 1;
   block.prev_block = segment.checksum;

@@ -65,7 +65,6 @@ class BatchMaker {
     record.timestamp_ns = time_ns;
     const auto payload = buffer.subspan(at + sizeof record, length);
     for (std::byte& byte : payload) byte = static_cast<std::byte>(random_());
-    record.check = record_check(record, payload);
     std::memcpy(buffer.data() + at, &record, sizeof record);
     return record_bytes(length);
   }

@@ -23,7 +23,6 @@ struct RecordBatch {
     record.length = static_cast<std::uint32_t>(payload.size());
     record.seq = after.seq + 1;
     record.timestamp_ns = std::max(after.time_ns, now_ns);
-    record.check = record_check(record, payload);
     std::memcpy(buffer.data(), &record, sizeof record);
     if (!payload.empty()) std::memcpy(buffer.data() + sizeof record, payload.data(), payload.size());
     pad_for_journal(buffer.span(), record_bytes(payload.size()));

@@ -322,7 +322,6 @@ Result<void> Recovery::seal_last() {
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk_, path_of(id), OpenMode::write_direct));
   BlockHeader header = control_header(BlockType::seal, last_header_, position_);
   const auto payload = last_.seal.payload();
-  header.payload_digest = xxh3_128(payload);
   header.file_offset = last_.end_offset;
   header.block_no = last_.next_block_no;
   header.durable_block = last_.next_block_no - 1;

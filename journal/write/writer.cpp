@@ -183,15 +183,13 @@ void JournalWriter::submit_schema() {
   BlockHeader header = control_header(BlockType::schema, segment_.header, position_);
   header.schema_id = schema_id_;
   const std::span<const std::byte> payload = schema_.span().first(schema_bytes_);
-  header.payload_digest = xxh3_128(payload);
   schema_written_ = true;
-  submit(header, payload);
+  submit(header, {.payload = payload});
 }
 
 void JournalWriter::submit_control(BlockType type, std::span<const std::byte> payload) {
   BlockHeader header = control_header(type, segment_.header, position_);
-  header.payload_digest = xxh3_128(payload);
-  submit(header, payload);
+  submit(header, {.payload = payload});
 }
 
 void JournalWriter::submit_batch(const BatchView& batch, std::uint64_t term) {
@@ -205,44 +203,45 @@ void JournalWriter::submit_batch(const BatchView& batch, std::uint64_t term) {
                     logical.index, position_.index, *defect)};
     return;
   }
-  if (logical.payload_bytes != batch.payload.size() || xxh3_128(batch.payload) != logical.payload_digest) {
-    failure_ = Error{ErrorCode::corrupt, fmt::format("batch {} changed in memory after hashing (payload digest "
-                                                     "mismatch) and was not written; check this host's memory",
-                                                     logical.index)};
-    return;
-  }
-  seal_.add_batch(logical, offset_);
-  position_ = position_after(logical);
-  submit(header, batch.payload);
+  const std::uint64_t offset = offset_;
+  if (logical.payload_bytes == batch.payload.size() && submit(header, batch)) return seal_.add_batch(logical, offset);
+  failure_ = Error{ErrorCode::corrupt, fmt::format("batch {} changed in memory after hashing (payload digest "
+                                                   "mismatch) and was not written; check this host's memory",
+                                                   logical.index)};
 }
 
-void JournalWriter::submit(BlockHeader& header, std::span<const std::byte> payload) {
+/// Writes a block. `content` has a header only if it is a batch. Returns false if that batch does not match its digest.
+bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
   LOCKSTEP_ASSERT(slot_free(), "at most max_inflight blocks may be in flight");
-  const bool is_synced = options_.synced_writes && all_durable();
-  ++submitted_;
-  Slot& slot = slot_of(submitted_);
-  slot.mode = is_synced ? WriteMode::synced : WriteMode::plain;
-  if (is_synced) begin_sync(submitted_);
+  const std::span<const std::byte> payload = content.payload;
+  const JournalPosition end = content.header != nullptr ? position_after(*content.header) : position_;
+  Slot& slot = slot_of(submitted_ + 1);
   header.cluster_id = segment_.header.cluster_id;
   header.segment_id = segment_.header.segment_id;
   header.nonce = segment_.header.nonce;
   header.file_offset = offset_;
-  header.block_no = static_cast<std::uint32_t>(submitted_ - segment_base_);
+  header.block_no = static_cast<std::uint32_t>(submitted_ + 1 - segment_base_);
   // Cap the recorded commit index at the truncation point, so that batches about to be removed never appear committed.
-  const std::uint64_t kept_index = truncate_target_ ? truncate_target_->index : position_.index;
+  const std::uint64_t kept_index = truncate_target_ ? truncate_target_->index : end.index;
   header.commit_index = std::min(commit_index_, kept_index);
   header.durable_block = durable_ > segment_base_ ? durable_ - segment_base_ : 0;
   header.prev_block = last_checksum_;
-  build_block(header, payload, slot.block.span());
-  std::memcpy(&last_checksum_, slot.block.data(), sizeof last_checksum_);
+  const std::span<std::byte> block = slot.block.span().first(block_header_bytes(payload.size()));
+  const Digest digest = build_block(header, payload, block, content.sector_hashes);
+  if (content.header != nullptr && digest != content.header->payload_digest) return false;
+  std::memcpy(&last_checksum_, block.data(), sizeof last_checksum_);
+  position_ = end;
 
+  slot.mode = options_.synced_writes && all_durable() ? WriteMode::synced : WriteMode::plain;
+  ++submitted_;
+  if (slot.mode == WriteMode::synced) begin_sync(submitted_);
   slot.offset = offset_;
   slot.block_no = header.block_no;
   slot.total_bytes = block_total_bytes(payload.size());
   slot.index = position_.index;
   slot.chain = position_.chain;
   slot.written = false;
-  slot.pieces[0] = {slot.block.data(), block_header_bytes(payload.size())};
+  slot.pieces[0] = {block.data(), block.size()};
   std::size_t pieces = 1;
   if (payload.size() > inline_payload_bytes) {
     LOCKSTEP_ASSERT(is_padded_for_journal(payload), "batch buffer must be padded by pad_for_journal()");
@@ -259,6 +258,7 @@ void JournalWriter::submit(BlockHeader& header, std::span<const std::byte> paylo
   ++outstanding_;
   disk_->submit_write(segment_.file, slot.offset, std::span(slot.pieces).first(pieces),
                       (submitted_ - 1) % slots_.size(), slot.mode);
+  return true;
 }
 
 int JournalWriter::poll(std::int64_t now_ns) {
@@ -494,11 +494,10 @@ int JournalWriter::truncate() {
     return 1;
   }
   BlockHeader header = control_header(BlockType::truncate, segment_.header, position_);
-  header.payload_digest = xxh3_128(object_bytes(payload));
   position_ = target;
   seal_.rewind_to(target);
   written_index_ = durable_index_ = target.index;
-  submit(header, object_bytes(payload));
+  submit(header, {.payload = object_bytes(payload)});
   truncate_block_ = submitted_;
   truncate_target_.reset();
   return 1;

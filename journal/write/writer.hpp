@@ -65,8 +65,9 @@ class JournalWriter {
   /// Returns true if the limit on in-flight blocks and the free disk space allow one more append().
   [[nodiscard]] bool can_append() const;
   /// Appends the next batch. It must follow the previous batch, match schema_id(), and use a 4096-aligned buffer padded
-  /// by pad_for_journal(). Header and payload must stay valid and unchanged until durable_index() reaches the batch. A
-  /// payload digest mismatch sets failure(). `term` is the Raft term; the chain hash excludes it.
+  /// by pad_for_journal(). Header and payload must stay valid and unchanged until durable_index() reaches the batch. If
+  /// the batch has no sector hashes, a payload digest mismatch sets failure(). `term` is the Raft term; the chain hash
+  /// excludes it.
   void append(const BatchView& batch, std::uint64_t term = 0);
 
   /// Advances the Raft commit index. Later blocks record it, and batches up to it cannot be truncated.
@@ -193,7 +194,7 @@ class JournalWriter {
   void submit_batch(const BatchView& batch, std::uint64_t term);
   void submit_schema();
   void submit_control(BlockType type, std::span<const std::byte> payload);
-  void submit(BlockHeader& header, std::span<const std::byte> payload);
+  bool submit(BlockHeader& header, const BatchView& content);
 
   int reap(std::int64_t now_ns);
   void finish_write(Slot& slot, std::int64_t result);

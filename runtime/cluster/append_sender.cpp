@@ -207,7 +207,7 @@ void AppendSender::ReadAhead::read(Disk& disk, const std::string& directory, Ind
     const auto next = reader->next();
     if (!next) error = next.error();
     if (!next || !*next || (*next)->header->index > first + batches.size()) return reader.reset();
-    const auto& [header, payload] = **next;
+    const auto& [header, payload, sector_hashes] = **next;
     if (header->index < first + batches.size()) continue;  // The batch was sent from memory.
     batches.push_back({*header, reader->term(), {payload.begin(), payload.end()}});
     bytes += block_total_bytes(payload.size());

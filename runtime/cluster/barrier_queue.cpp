@@ -15,7 +15,6 @@ BarrierQueue::Barrier BarrierQueue::build(const JournalPosition& end, consensus:
   RecordHeader record;
   record.kind = RecordKind::barrier;
   record.length = sizeof term;
-  record.check = record_check(record, object_bytes(term));
   record.seq = end.seq + 1;
   record.timestamp_ns = end.time_ns;
   const std::size_t bytes = record_bytes(sizeof term);

@@ -198,7 +198,8 @@ bool LogAppender::run(AppendAction& action) {
     // memory, so that index must not lag far behind.
     context_.writer.set_commit_index(committed_here());
     const auto queued = context_.barriers.find(index);
-    context_.writer.append(queued ? *queued : context_.pool.view(index), action.append.entries[action.placed].term);
+    context_.writer.append(queued ? *queued : context_.pool.hashed_view(index),
+                           action.append.entries[action.placed].term);
   }
   placed_.push_back({action.append.ticket, action.append.first_index + action.append.entries.size() - 1});
   return true;

@@ -26,6 +26,7 @@ BatchPool::BatchPool(const Options& options)
       mask_(options.slabs - 1),
       memory_(allocate_slabs(options)),
       headers_(options.slabs),
+      sector_hashes_(options.slabs * sector_count(options.max_batch_bytes)),
       flags_(options.slabs),
       read_index_(options.last_index),
       sealed_(options.last_index),

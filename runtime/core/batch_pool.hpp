@@ -58,6 +58,15 @@ class BatchPool {
   /// Returns the writable buffer of batch `index`: max_batch_bytes long and 4096-aligned.
   [[nodiscard]] std::byte* payload(std::uint64_t index) { return slab(index); }
   [[nodiscard]] BatchHeader& header(std::uint64_t index) { return headers_[index & mask_]; }
+  /// Returns where to store the sector hashes of batch `index`, whose payload has this size. See hash_payload().
+  [[nodiscard]] std::span<std::uint32_t> sector_hashes(std::uint64_t index, std::size_t payload_bytes) {
+    return {&sector_hashes_[(index & mask_) * sector_count(options_.max_batch_bytes)], sector_count(payload_bytes)};
+  }
+  /// Returns view(index) with the sector hashes that the sequencer has stored.
+  [[nodiscard]] BatchView hashed_view(std::uint64_t index) {
+    const BatchView batch = view(index);
+    return {batch.header, batch.payload, sector_hashes(index, batch.payload.size())};
+  }
   /// Returns the flag that requests a snapshot after batch `index`. Set it before publish_sealed().
   [[nodiscard]] bool& snapshot_wanted(std::uint64_t index) { return flags_[index & mask_].snapshot_wanted; }
   /// Brings the start of the next batch's buffer into this core's cache, so that the first writes to it do not stall.
@@ -109,6 +118,7 @@ class BatchPool {
     bool snapshot_wanted = false;
   };
   std::vector<BatchHeader> headers_;
+  std::vector<std::uint32_t> sector_hashes_;
   std::vector<Flags> flags_;  // Per-batch metadata that is not journaled.
   std::uint64_t read_index_;  ///< Last batch known to be released by all readers. Used only by the sequencer thread.
   SharedCursor sealed_;

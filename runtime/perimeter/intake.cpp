@@ -74,7 +74,6 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   std::byte* const at = routes_.sequencer->claim(header.length);
   if (at == nullptr) return Admission::no_capacity;
   if (!application_.verify(*handler, write_body(at, prefix, message.payload))) return Admission::verification_failed;
-  header.check = record_check(header, {at, header.length});
   routes_.sequencer->commit(header, arrival_ns);
   return Admission::accepted;
 }
@@ -91,10 +90,7 @@ Admission Intake::submit_to_ring(const RecordHeader& header, const RecordPrefix&
   const bool valid = application_.verify(handler, write_body(body.data(), prefix, payload));
   RecordHeader stamped = header;
   stamped.seq = valid ? step_downs_ : 0;
-  if (valid)
-    stamped.check = record_check(stamped, body);
-  else
-    stamped.kind = void_record;
+  if (!valid) stamped.kind = void_record;
   std::memcpy(frame.data(), &stamped, sizeof stamped);
   return valid ? Admission::accepted : Admission::verification_failed;
 }
@@ -113,7 +109,6 @@ Admission Intake::submit_session(RecordKind kind, std::uint64_t session, std::ui
   header.session = session;
   header.request = route;
   header.timestamp_ns = arrival_ns;
-  header.check = record_check(header, body);
   if (routes_.sequencer != nullptr) {
     if (!routes_.sequencer->make_room_for(header)) return Admission::no_capacity;
     std::byte* const at = routes_.sequencer->claim(body.size());

@@ -133,7 +133,6 @@ void Sequencer::append_control(RecordKind kind, std::span<const std::byte> paylo
   RecordHeader header;
   header.kind = kind;
   header.length = static_cast<std::uint32_t>(payload.size());
-  header.check = record_check(header, payload);
   commit(header, now_ns);
 }
 
@@ -220,6 +219,11 @@ void Sequencer::follow(const BatchView& next) {
   std::ranges::copy(next.payload, pool_.payload(batch.index));
   pad_for_journal({pool_.payload(batch.index), pool_.max_batch_bytes()}, next.payload.size());
   pool_.header(batch.index) = batch;
+  const std::span<std::uint32_t> sector_hashes = pool_.sector_hashes(batch.index, next.payload.size());
+  const bool is_intact =
+      !next.sector_hashes.empty() || hash_payload(next.payload, sector_hashes) == batch.payload_digest;
+  LOCKSTEP_ASSERT(is_intact, "a queued batch has changed in memory; check this host's memory");
+  std::ranges::copy(next.sector_hashes, sector_hashes.begin());
   RecordCursor records(next.payload);
   while (const auto record = records.next()) note_session(*record->header);
   publish(next);
@@ -272,7 +276,8 @@ void Sequencer::seal() {
                                                  .record_count = record_count_,
                                                  .first_time_ns = record_count_ == 0 ? time_ns_ : first_time_ns_,
                                                  .last_time_ns = time_ns_,
-                                                 .schema_id = options_.schema_id});
+                                                 .schema_id = options_.schema_id,
+                                                 .sector_hashes = pool_.sector_hashes(index_ + 1, used_bytes_)});
   pool_.header(++index_) = header;
   chain_ = header.chain;
   publish(pool_.view(index_));
@@ -427,7 +432,6 @@ bool Sequencer::close_session(const SessionDirectory::Expired& idle, std::int64_
   header.kind = RecordKind::session_close;
   header.length = static_cast<std::uint32_t>(payload.size());
   header.session = idle.session;
-  header.check = record_check(header, payload);
   commit(header, now_ns);
   return true;
 }

@@ -90,8 +90,7 @@ class Sequencer final : public Agent {
   /// disabled; retry on a later poll. Calling it again before commit() discards the reservation. Requires payload_bytes
   /// <= max_payload_bytes().
   [[nodiscard]] std::byte* claim(std::size_t payload_bytes);
-  /// Appends the claimed record with a new sequence number and timestamp. All other fields, including the checksum,
-  /// come from `header`.
+  /// Appends the claimed record with a new sequence number and timestamp. All other fields come from `header`.
   void commit(const RecordHeader& header, std::int64_t arrival_ns);
 
   /// Queues a read-only query, which will see the effects of all records appended so far and of no later record.

@@ -22,7 +22,6 @@ RecordHeader header_for(std::string_view payload, std::uint64_t request) {
   header.actor_type = 7;
   header.session = 1;
   header.request = request;
-  header.check = record_check(header, bytes_of(payload));
   return header;
 }
 

@@ -280,7 +280,7 @@ def a_paused_replay_gives_the_results_of_the_command():
     fails(2, ["listed twice"], lockstep, "hash", "list", data, data + "/")
     segment = [each for each in run_json(lockstep, "journal", "info", data)["segments"] if each["batches"]][-1]
     file = Path(data, os.path.basename(segment["file"]))
-    batch_magic = b"LKSTBLK1\x01\x00\x01"  # With the version and the type. A corrupt MARK block would lose no record.
+    batch_magic = b"LKSTBLK1\x02\x00\x01"  # With the version and the type. A corrupt MARK block would lose no record.
     flip_bit(file, file.read_bytes().index(batch_magic, segment["used_bytes"] // 2) + 256)
     fails(3, ["cannot be read"], lockstep, "journal", "dump", data, "--last", "5")
 

@@ -32,6 +32,13 @@ def hash64(data, seed=0):
     return xxhash.XXH3_64bits_withSeed(data, len(data), seed)
 
 
+def payload_digest(payload):
+    result = bytes(16)
+    for at in range(0, len(payload), sector):
+        result = digest(result + digest(payload[at:at + sector]))
+    return result
+
+
 def format_digest(value):
     """Formats a digest as the tools print it."""
     return value[::-1].hex()
@@ -57,9 +64,8 @@ def records(payload):
     while at < len(payload):
         header = payload[at:at + 64]
         length, = struct.unpack_from("<I", header, 0)
-        check, seq, time_ns = struct.unpack_from("<IQq", header, 44)
+        seq, time_ns = struct.unpack_from("<Qq", header, 48)
         body = payload[at + 64:at + 64 + length]
-        assert check == hash64(body, hash64(header[:44])) & 0xFFFFFFFF, "record checksum mismatch"
         yield {"kind": header[4], "seq": seq, "time_ns": time_ns, "body": body}
         at += 64 + (length + 15) // 16 * 16
 
@@ -109,7 +115,7 @@ def blocks(segment):
         assert segment[at + 208:at + 224] == previous_digest
         start, end = (at + 256, at + sector) if flags & 1 else (at + header_bytes, at + total)
         payload = segment[start:start + length]
-        assert digest(payload) == segment[at + 160:at + 176] and set(segment[start + length:end]) <= {0xA5}
+        assert payload_digest(payload) == segment[at + 160:at + 176] and set(segment[start + length:end]) <= {0xA5}
         yield Block(at, segment[at + 26], struct.unpack_from("<Q", segment, at + 88)[0], segment[at:at + 256], payload)
         at, number, previous_digest = at + total, number + 1, segment[at:at + 16]
 

@@ -28,7 +28,6 @@ void read_records(std::span<const std::byte> payload) {
   header.first_seq = 1;
   header.last_time_ns = INT64_MAX;
   header.payload_bytes = static_cast<std::uint32_t>(payload.size());
-  header.payload_digest = xxh3_128(payload);
   header.chain = batch_chain(header);
   (void)batch_defect({&header, payload});
   RecordCursor records(payload);

@@ -168,7 +168,8 @@ class Victim final : PeerHandler {
     LOCKSTEP_ASSERT(message.batches.size() == (request == nullptr ? 0 : request->entries.size()),
                     "a decoded append request must carry one batch per log entry");
     for (const BatchView& batch : message.batches)
-      LOCKSTEP_ASSERT(batch.header->payload_digest == xxh3_128(batch.payload), "batch payload must match its digest");
+      LOCKSTEP_ASSERT(batch.header->payload_digest == hash_payload(batch.payload),
+                      "batch payload must match its digest");
   }
   static void check_piece(const SnapshotPiece& piece, std::span<const std::byte> bytes) {
     LOCKSTEP_ASSERT(bytes.size() == piece.length && piece.length <= snapshot_piece_bytes,
@@ -223,7 +224,6 @@ std::string patched_messages(std::span<const std::byte> patches) {
     const std::vector<std::byte> listed = encode(members);
     std::vector<std::byte> record(record_bytes(listed.size()));
     RecordHeader header{.length = static_cast<std::uint32_t>(listed.size()), .kind = RecordKind::membership, .seq = 1};
-    header.check = record_check(header, listed);
     std::memcpy(record.data(), &header, sizeof header);
     std::memcpy(record.data() + sizeof header, listed.data(), listed.size());
     std::vector<std::pair<PeerFrameKind, std::string>> bodies;

@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <cstring>
 #include <optional>
 #include <utility>
@@ -26,7 +27,16 @@ using consensus::VoteRequest;
 std::uint64_t check_of(const PeerFrameHeader& header, std::span<const std::byte> body) {
   std::uint64_t seed = 0;
   std::memcpy(&seed, &header, sizeof seed);
-  return xxh3_64(body, seed);
+  if (header.kind != PeerFrameKind::append_request || body.size() < sizeof(AppendRequestBody))
+    return xxh3_64(body, seed);
+  seed = xxh3_64(body.first(sizeof(AppendRequestBody)), seed);
+  for (std::size_t at = sizeof(AppendRequestBody); at + sizeof(EntryHead) <= body.size();) {
+    EntryHead head;
+    std::memcpy(&head, body.data() + at, sizeof head);
+    seed = xxh3_64(object_bytes(head), seed);
+    at += entry_bytes(head.batch.payload_bytes);
+  }
+  return seed;
 }
 
 void append(std::string& output, std::span<const std::byte> bytes) {
@@ -129,7 +139,10 @@ Result<PeerMessage> read_append(consensus::NodeId peer, std::span<const std::byt
   if (body.zero != 0 || body.zero1 != 0) return bad("reserved bytes are not zero");
   AppendRequest request{body.term, body.previous_index, body.previous_term, body.commit_index, {}};
   PeerMessage result;
-  const auto entries = LOCKSTEP_TRY(read_entries(bytes.subspan(sizeof body), body.entries, body.previous_index + 1));
+  result.sector_hashes.resize(sector_count(bytes.size()) +
+                              std::min<std::size_t>(body.entries, bytes.size() / sizeof(EntryHead)));
+  const auto entries = LOCKSTEP_TRY(
+      read_entries(bytes.subspan(sizeof body), body.entries, body.previous_index + 1, result.sector_hashes));
   for (const StoredBatch& stored : entries) {
     request.entries.push_back(LOCKSTEP_TRY(entry_of(stored.term, stored.batch)));
     result.batches.push_back(stored.batch);
@@ -148,17 +161,22 @@ void write_entry(const StoredBatch& entry, std::string& output) {
 }
 
 Result<std::vector<StoredBatch>> read_entries(std::span<const std::byte> bytes, std::uint32_t entries,
-                                              consensus::Index first_index) {
+                                              consensus::Index first_index, std::span<std::uint32_t> sector_hashes) {
   std::vector<StoredBatch> read;
   for (std::uint32_t i = 0; i < entries; ++i) {
     if (bytes.size() < sizeof(EntryHead)) return bad("truncated entry header");
     const auto& head = *reinterpret_cast<const EntryHead*>(bytes.data());
     const BatchHeader& header = head.batch;
     if (bytes.size() < entry_bytes(header.payload_bytes)) return bad("truncated batch payload");
-    const BatchView batch{&header, bytes.subspan(sizeof head, header.payload_bytes)};
-    if (head.zero != 0 || !all_zero(std::as_bytes(std::span(header.zero)))) return bad("reserved bytes are not zero");
+    const std::size_t sectors = sector_count(header.payload_bytes);
+    const auto hashes = sector_hashes.first(sectors <= sector_hashes.size() ? sectors : 0);
+    sector_hashes = sector_hashes.subspan(hashes.size());
+    const BatchView batch{&header, bytes.subspan(sizeof head, header.payload_bytes), hashes};
+    const auto padding = bytes.first(entry_bytes(header.payload_bytes)).subspan(sizeof head + header.payload_bytes);
+    if (head.zero != 0 || !all_zero(padding) || !all_zero(std::as_bytes(std::span(header.zero))))
+      return bad("reserved bytes are not zero");
     if (header.index != first_index + i) return bad("batch index does not match its entry index");
-    if (header.payload_digest != xxh3_128(batch.payload)) return bad("batch payload digest mismatch");
+    if (header.payload_digest != hash_payload(batch.payload, hashes)) return bad("batch payload digest mismatch");
     if (header.chain != batch_chain(header)) return bad("batch chain hash mismatch");
     read.push_back({batch, head.term});
     bytes = bytes.subspan(entry_bytes(header.payload_bytes));

@@ -42,7 +42,8 @@
 ///     alive            empty: keepalive
 ///
 /// An entry is sent as its term and its batch (log_entry.hpp). A request that does not fit in one frame is split into
-/// several self-contained requests.
+/// several self-contained requests. The check of such a frame covers only the AppendRequestBody and each EntryHead,
+/// each hash seeding the next, because the heads hold the digests of the payloads.
 ///
 /// Decoders validate lengths, kinds, indexes, digests and chain hashes before use. Pure functions; thread-safe.
 
@@ -67,7 +68,7 @@
 namespace lockstep::cluster {
 
 inline constexpr std::uint64_t peer_magic = magic("LKSTPEER");
-inline constexpr std::uint32_t peer_version = 5;
+inline constexpr std::uint32_t peer_version = 6;
 /// Required alignment of a frame body passed to a decoder.
 inline constexpr std::size_t peer_body_alignment = 16;
 
@@ -277,9 +278,10 @@ class BatchSource {
 /// Appends an encoded entry to `output`.
 void write_entry(const StoredBatch& entry, std::string& output);
 /// Decodes exactly `entries` entries starting at `first_index`, and verifies their digests and chain hashes. `bytes`
-/// must be aligned to peer_body_alignment.
+/// must be aligned to peer_body_alignment. If `sector_hashes` has room, the batches keep theirs in it.
 [[nodiscard]] Result<std::vector<StoredBatch>> read_entries(std::span<const std::byte> bytes, std::uint32_t entries,
-                                                            consensus::Index first_index);
+                                                            consensus::Index first_index,
+                                                            std::span<std::uint32_t> sector_hashes = {});
 
 void write_frame(PeerFrameKind kind, std::span<const std::byte> body, std::string& output);
 
@@ -291,6 +293,7 @@ void write_message(const consensus::Message& message, BatchSource& batches, std:
 struct PeerMessage {
   consensus::Message message;
   std::vector<BatchView> batches;
+  std::vector<std::uint32_t> sector_hashes = {};  ///< `batches` point into this array, so do not copy the message.
 };
 
 /// Decodes a Raft message, or fails with `corrupt`. `body` must be aligned to peer_body_alignment.

@@ -5,6 +5,7 @@
 
 #include <optional>
 
+#include "base/log.hpp"
 #include "runtime/cluster/log_entry.hpp"
 
 namespace lockstep {
@@ -93,6 +94,12 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
   if (consensus::voter_count(members) == 1 && consensus::is_voter(members, member_->self()))
     clock_.start_from_wall(journal.position.time_ns, journal.hard_state.value().boot_clock);
   writer_ = LOCKSTEP_TRY(open_writer(env, std::move(journal)));
+  writer_->use_batch_memory(pool_->memory());
+  const int error = is_log_only ? ENOTSUP : env.disk().register_buffer(pool_->memory());
+  has_registered_buffers_ = error == 0;
+  if (error == ENOMEM)
+    log(LogLevel::info, "io", "the batch buffers are not registered with io_uring; that needs {} KiB more in ulimit -l",
+        pool_->memory().size() >> 10);
 
   const bool is_bootstrapping = member_->is_bootstrapping();
   if (is_bootstrapping) {

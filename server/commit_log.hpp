@@ -35,6 +35,7 @@ class CommitLog {
   // The remaining functions are thread-safe.
   [[nodiscard]] std::uint64_t sealed_index() const { return pool_->sealed(); }
   [[nodiscard]] const LatencyHistogram& sync_latency() const { return writer_->sync_latency(); }
+  [[nodiscard]] bool has_registered_buffers() const { return has_registered_buffers_; }
   [[nodiscard]] bool lacks_space() const { return replicator().lacks_space(); }
   [[nodiscard]] bool failed() const { return replicator().failed(); }
   /// Valid only after failed() has returned true.
@@ -48,6 +49,7 @@ class CommitLog {
   io::NetworkSplit split_;
   std::optional<BatchPool> log_only_pool_;
   BatchPool* pool_ = nullptr;
+  bool has_registered_buffers_ = false;
   std::unique_ptr<Sequencer> sequencer_;
   std::unique_ptr<cluster::ClusterServices> member_;
   std::unique_ptr<JournalWriter> writer_;  // Destroyed first: its writes and background tasks use the other fields.

@@ -12,6 +12,7 @@
 
 #include <sys/uio.h>
 
+#include <cerrno>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
@@ -90,6 +91,9 @@ class Disk {
   virtual void free_gradually(FileId /*file*/) {}
 
   // Asynchronous calls.
+  /// Pins `memory`, so that the kernel need not do so for each write of one piece in it (io_uring_register_buffers(3)).
+  /// Returns 0 or an errno. Call at most once, before any write is submitted.
+  [[nodiscard]] virtual int register_buffer(std::span<std::byte> /*memory*/) { return ENOTSUP; }
   /// Writes up to 1024 buffers contiguously at `offset`. Completes with the number of bytes written. The caller must
   /// treat a short write as a failure.
   virtual void submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token,

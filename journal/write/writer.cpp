@@ -226,7 +226,12 @@ bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
   header.commit_index = std::min(commit_index_, kept_index);
   header.durable_block = durable_ > segment_base_ ? durable_ - segment_base_ : 0;
   header.prev_block = last_checksum_;
-  const std::span<std::byte> block = slot.block.span().first(block_header_bytes(payload.size()));
+  const std::size_t header_bytes = block_header_bytes(payload.size());
+  const std::size_t at =
+      reinterpret_cast<std::uintptr_t>(payload.data()) - reinterpret_cast<std::uintptr_t>(batch_memory_.data());
+  const bool is_in_place = at < batch_memory_.size();
+  const auto block =
+      is_in_place ? batch_memory_.subspan(at - header_bytes, header_bytes) : slot.block.span().first(header_bytes);
   const Digest digest = build_block(header, payload, block, content.sector_hashes);
   if (content.header != nullptr && digest != content.header->payload_digest) return false;
   std::memcpy(&last_checksum_, block.data(), sizeof last_checksum_);
@@ -241,11 +246,12 @@ bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
   slot.index = position_.index;
   slot.chain = position_.chain;
   slot.written = false;
-  slot.pieces[0] = {block.data(), block.size()};
+  slot.pieces[0] = {block.data(), is_in_place ? slot.total_bytes : header_bytes};
   std::size_t pieces = 1;
   if (payload.size() > inline_payload_bytes) {
     LOCKSTEP_ASSERT(is_padded_for_journal(payload), "batch buffer must be padded by pad_for_journal()");
-    slot.pieces[pieces++] = {const_cast<std::byte*>(payload.data()), round_up_to_block(payload.size())};
+    if (!is_in_place)
+      slot.pieces[pieces++] = {const_cast<std::byte*>(payload.data()), round_up_to_block(payload.size())};
   }
   offset_ += slot.total_bytes;
   usage_.used_bytes = offset_;

@@ -70,6 +70,10 @@ class JournalWriter {
   /// excludes it.
   void append(const BatchView& batch, std::uint64_t term = 0);
 
+  /// Declares that each batch within `memory` is preceded by block_header_bytes() of unused memory. Such a batch and
+  /// its block header are written as one piece, as Disk::register_buffer() requires.
+  void use_batch_memory(std::span<std::byte> memory) { batch_memory_ = memory; }
+
   /// Advances the Raft commit index. Later blocks record it, and batches up to it cannot be truncated.
   void set_commit_index(std::uint64_t index) { commit_index_ = std::max(commit_index_, index); }
   /// Starts discarding the uncommitted batches after `target`, the end position of the last batch to keep. poll()
@@ -254,6 +258,7 @@ class JournalWriter {
 
   JournalPosition position_;
   /// An appended batch that is waiting for a new segment, or for the number of in-flight blocks to drop.
+  std::span<std::byte> batch_memory_;
   std::optional<BatchView> held_;
   std::uint64_t held_term_ = 0;
   std::uint64_t commit_index_ = 0;

@@ -7,13 +7,14 @@
 #include <new>
 #include <utility>
 
+#include "journal/format/format.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 namespace {
 
-Region allocate_slabs(const BatchPool::Options& options) {
-  const std::size_t bytes = std::size_t{options.slabs} * options.max_batch_bytes;
+Region allocate_slabs(const BatchPool::Options& options, std::size_t stride) {
+  const std::size_t bytes = options.slabs * stride;
   auto memory = options.sparse ? Region::reserve(bytes, "batch pool") : Region::allocate(bytes, "batch pool");
   if (!memory) throw std::bad_alloc();
   return std::move(*memory);
@@ -24,7 +25,8 @@ Region allocate_slabs(const BatchPool::Options& options) {
 BatchPool::BatchPool(const Options& options)
     : options_(options),
       mask_(options.slabs - 1),
-      memory_(allocate_slabs(options)),
+      stride_(block_total_bytes(options.max_batch_bytes)),
+      memory_(allocate_slabs(options, stride_)),
       headers_(options.slabs),
       sector_hashes_(options.slabs * sector_count(options.max_batch_bytes)),
       flags_(options.slabs),

@@ -62,6 +62,8 @@ class BatchPool {
   [[nodiscard]] std::span<std::uint32_t> sector_hashes(std::uint64_t index, std::size_t payload_bytes) {
     return {&sector_hashes_[(index & mask_) * sector_count(options_.max_batch_bytes)], sector_count(payload_bytes)};
   }
+  /// Returns the memory of all buffers. Each is preceded by room for the journal's block header.
+  [[nodiscard]] std::span<std::byte> memory() const { return {memory_.data(), options_.slabs * stride_}; }
   /// Returns view(index) with the sector hashes that the sequencer has stored.
   [[nodiscard]] BatchView hashed_view(std::uint64_t index) {
     const BatchView batch = view(index);
@@ -108,11 +110,12 @@ class BatchPool {
   static constexpr std::size_t slab_alignment = 4096;
 
   [[nodiscard]] std::byte* slab(std::uint64_t index) const {
-    return memory_.data() + (index & mask_) * options_.max_batch_bytes;
+    return memory_.data() + ((index & mask_) + 1) * stride_ - options_.max_batch_bytes;
   }
 
   Options options_;
   std::uint64_t mask_;
+  std::size_t stride_;
   Region memory_;
   struct Flags {
     bool snapshot_wanted = false;

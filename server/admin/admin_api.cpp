@@ -267,6 +267,7 @@ std::string AdminApi::status() const {
                       {"incarnation", state_.identity().incarnation},
                       {"durability", durability_name(env_.config.durability)},
                       {"io", env_.reactor().backend()},
+                      {"registered_buffers", log_.has_registered_buffers()},
                       {"perimeters", env_.config.perimeters},
                       {"executors", env_.layout.executors()},
                       {"threads", env_.layout.is_shared() ? "shared" : "dedicated"},

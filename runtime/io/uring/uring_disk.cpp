@@ -10,11 +10,26 @@ namespace lockstep::io {
 UringDisk::UringDisk(IoUring& ring, const std::function<void()>& notify)
     : ring_(ring), background_("lockstep-disk", background_disk_threads, notify) {}
 
+int UringDisk::register_buffer(std::span<std::byte> memory) {
+  const iovec buffer{memory.data(), memory.size()};
+  const int result = io_uring_register_buffers(ring_.native(), &buffer, 1);
+  if (result == 0) registered_ = memory;
+  return -result;
+}
+
 void UringDisk::submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token,
                              WriteMode mode) {
   const std::uint32_t slot = operations_.begin(file, pieces, token);
   const std::span<const iovec> list = operations_.pieces(slot);
   ring_.queue({TagKind::write, operations_.generation(slot), slot}, [&](io_uring_sqe* entry) {
+    const std::size_t at =
+        reinterpret_cast<std::uintptr_t>(list[0].iov_base) - reinterpret_cast<std::uintptr_t>(registered_.data());
+    if (list.size() == 1 && at < registered_.size()) {
+      io_uring_prep_write_fixed(entry, static_cast<int>(file), list[0].iov_base, static_cast<unsigned>(list[0].iov_len),
+                                offset, 0);
+      entry->rw_flags = write_flags_of(mode);
+      return;
+    }
     io_uring_prep_writev2(entry, static_cast<int>(file), list.data(), static_cast<unsigned>(list.size()), offset,
                           write_flags_of(mode));
   });

@@ -20,6 +20,7 @@ class UringDisk final : public PosixFiles {
   UringDisk(IoUring& ring, const std::function<void()>& notify);
 
   void close(FileId file) override { operations_.close(file); }
+  int register_buffer(std::span<std::byte> memory) override;
   void submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token,
                     WriteMode mode) override;
   void submit_sync(FileId file, std::uint64_t token) override;
@@ -35,6 +36,7 @@ class UringDisk final : public PosixFiles {
 
  private:
   IoUring& ring_;
+  std::span<std::byte> registered_;
   DiskOperations operations_;
   std::vector<DiskCompletion> gathered_;
   std::vector<DiskCompletion> delivered_;

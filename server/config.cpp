@@ -147,6 +147,9 @@ std::vector<Key> make_config_keys() {
       integer(
           "threads", "spin_us", [](auto& c) -> auto& { return c.spin_us; }, -1, 1'000'000,
           "Time an idle thread polls before it sleeps. -1 chooses automatically."),
+      integer(
+          "threads", "sqpoll_cpu", [](auto& c) -> auto& { return c.sqpoll_cpu; }, -1, 4095,
+          "Dedicate this CPU to a kernel thread that submits journal and network I/O (SQPOLL). -1 disables it."),
       flag("threads", "pin", &NodeConfig::pin, "Pin each thread to its own CPU."),
       integer(
           "threads", "handler_timeout_ms", [](auto& c) -> auto& { return c.handler_timeout_ms; }, 0, 86'400'000,
@@ -433,6 +436,8 @@ Result<void> validate(const NodeConfig& config) {
     return reject(fmt::format("[limits] max_frame_bytes is {}; it must be 0 or at least 256", config.max_frame_bytes));
   if (config.segment_bytes % 4096 != 0)
     return reject(fmt::format("[journal] segment_bytes is {}; it must be a multiple of 4096", config.segment_bytes));
+  if (config.sqpoll_cpu >= 0 && config.io == io::Backend::epoll)
+    return reject("[threads] sqpoll_cpu requires io_uring; remove it, or set [node] io = \"uring\"");
   if (config.threads != "auto" && config.threads != "shared" && config.threads != "dedicated")
     return reject(fmt::format("[threads] layout must be auto, shared or dedicated, not '{}'", config.threads));
   LOCKSTEP_TRY(validate(Genesis(config.genesis, 0)));

@@ -48,6 +48,7 @@ struct NodeConfig {
   std::string threads = "auto";               ///< Executors on the "shared" I/O thread, on "dedicated" ones, or "auto".
   std::int64_t spin_us = -1;                  ///< Time an idle thread polls before sleeping; -1 is automatic.
   bool pin = false;                           ///< Pin each thread to its own CPU, in order.
+  std::int32_t sqpoll_cpu = -1;               ///< CPU of the kernel thread that polls the first io_uring; -1 for none.
   std::uint32_t handler_timeout_ms = 10'000;  ///< Abort the process if a handler runs longer; 0 for no limit.
   std::uint32_t query_timeout_ms = 1000;      ///< Fail a query that runs longer.
 

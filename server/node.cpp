@@ -18,10 +18,12 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const r
   std::vector<std::unique_ptr<io::Reactor>> reactors(resolved.perimeters);
   const ThreadLayout layout(resolved);
   for (auto& reactor : reactors) {
+    const bool is_first = &reactor == &reactors[0];
     // Reserve extra connections so that clients cannot crowd out peers.
     reactor =
         LOCKSTEP_TRY(make_reactor({.max_connections = config.max_connections + cluster::PeerMesh::max_peer_connections,
-                                   .changes_owner = &reactor == &reactors[0] && layout.is_shared()}));
+                                   .changes_owner = is_first && layout.is_shared(),
+                                   .sqpoll_cpu = is_first ? config.sqpoll_cpu : -1}));
   }
   LOCKSTEP_TRY(validate(config));
   auto env = std::make_unique<NodeEnvironment>(application, resp, resolved, layout, clock, std::move(reactors));

@@ -35,8 +35,9 @@ std::uint32_t perimeter_count(const NodeConfig& config, const HostLimits& host) 
   return static_cast<std::uint32_t>(std::clamp<std::uint64_t>(affordable, 1, 8));
 }
 
-ThreadLayout::ThreadLayout(const NodeConfig& config, const HostLimits& host) {
+ThreadLayout::ThreadLayout(const NodeConfig& config, HostLimits host) {
   const std::uint32_t perimeters = perimeter_count(config, host);
+  if (std::erase(host.cpus, config.sqpoll_cpu) != 0 && host.cores > 1) --host.cores;
   executors_ = config.executors != 0 ? config.executors : automatic_executors(perimeters, host);
   // With so few cores, a wakeup for each batch costs more than running in parallel gains.
   is_shared_ = config.threads == "auto" ? host.cores <= 2 && executors_ == 1 : config.threads == "shared";

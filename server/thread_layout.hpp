@@ -27,11 +27,12 @@ struct NodeAgents {
 class ThreadLayout {
  public:
   /// Decides which threads the node runs. Settings that `config` leaves automatic are chosen to suit `host`.
-  explicit ThreadLayout(const NodeConfig& config, const HostLimits& host = host_limits());
+  explicit ThreadLayout(const NodeConfig& config, HostLimits host = host_limits());
 
   [[nodiscard]] std::uint32_t executors() const { return executors_; }
   /// Returns true if the executors run on the first I/O thread, and false if each has its own.
   [[nodiscard]] bool is_shared() const { return is_shared_; }
+  [[nodiscard]] std::uint32_t busy_threads() const { return busy_threads_; }
   /// Returns the number of threads that the node needs, including those that are mostly idle.
   [[nodiscard]] std::uint32_t max_threads() const;
 

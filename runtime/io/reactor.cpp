@@ -29,7 +29,7 @@ Disk& Reactor::blocking_disk() {
 Result<std::unique_ptr<Reactor>> make_reactor(Backend backend, const ReactorOptions& options) {
   if (backend == Backend::epoll) return EpollReactor::make(options);
   auto reactor = make_uring(options);
-  if (reactor || backend != Backend::automatic) return reactor;
+  if (reactor || backend != Backend::automatic || options.sqpoll_cpu >= 0) return reactor;
   const std::string& reason = reactor.error().message;
   log(LogLevel::warning, "io", "{}{} Continuing with epoll (--io=auto).", reason, reason.ends_with('.') ? "" : ".");
   return EpollReactor::make(options);

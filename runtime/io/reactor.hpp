@@ -61,6 +61,7 @@ struct ReactorOptions {
   std::uint32_t submission_entries = 1024;    ///< Size of the io_uring submission queue.
   std::uint32_t completion_entries = 32768;   ///< Size of the io_uring completion queue. The kernel caps it at 65536.
   bool changes_owner = false;  ///< Allows Reactor::change_owner(), which rules out io_uring's SINGLE_ISSUER.
+  int sqpoll_cpu = -1;         ///< CPU of a kernel thread that submits the I/O, or -1 for none. Requires io_uring.
 };
 
 /// Creates a reactor. If io_uring is blocked or unsupported, `automatic` logs a warning and uses epoll, and `uring`

@@ -205,7 +205,7 @@ TEST_CASE("io_uring kernel polling (SQPOLL) is rejected without a dedicated CPU"
   const std::vector<int> two{0, 1};
   const std::vector<int> three{0, 1, 4};
   CHECK(!check_polling_cpu(1, two, 2));
-  CHECK(check_polling_cpu(1, two, 2).error().message.find("sqpoll_forced") != std::string::npos);
+  CHECK(check_polling_cpu(1, two, 2).error().message.find("dedicated CPU") != std::string::npos);
   CHECK(check_polling_cpu(4, three, 2));
   CHECK(!check_polling_cpu(4, three, 3));
   CHECK(check_polling_cpu(2, three, 2).error().message.find("may not use") != std::string::npos);

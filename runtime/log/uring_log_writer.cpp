@@ -102,11 +102,11 @@ Result<void> check_polling_cpu(int cpu, std::span<const int> allowed, std::size_
     return fail(ErrorCode::usage,
                 fmt::format("sqpoll_cpu {}: this process may not use that CPU; choose one in its affinity mask", cpu));
   if (allowed.size() > busy_threads) return {};
-  return fail(ErrorCode::usage,
-              fmt::format("sqpoll_cpu {}: the polling thread needs a dedicated CPU, but the log has {} other threads "
-                          "and only {} CPUs are available; unset sqpoll_cpu, or set sqpoll_forced to accept "
-                          "millisecond stalls (docs/guides/troubleshooting.md)",
-                          cpu, busy_threads, allowed.size()));
+  return fail(
+      ErrorCode::usage,
+      fmt::format("sqpoll_cpu {}: the polling thread needs a dedicated CPU, but other threads need {} of the {} "
+                  "available CPUs; unset sqpoll_cpu, or use fewer threads",
+                  cpu, busy_threads, allowed.size()));
 }
 
 }  // namespace lockstep

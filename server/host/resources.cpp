@@ -13,6 +13,7 @@
 
 #include "base/decimal.hpp"
 #include "base/log.hpp"
+#include "runtime/log/uring_log_writer.hpp"
 #include "runtime/memory/region.hpp"
 #include "server/thread_layout.hpp"
 
@@ -121,6 +122,8 @@ Result<void> fit_to_host(NodeConfig& config, const HostLimits& host) {
     log(LogLevel::warning, "host", "the kernel will kill this node after {} s of CPU time; remove ulimit -t",
         cpu.rlim_cur);
   config.perimeters = perimeter_count(config, host);
+  if (config.sqpoll_cpu >= 0)
+    LOCKSTEP_TRY(check_polling_cpu(config.sqpoll_cpu, host.cpus, ThreadLayout(config, host).busy_threads()));
   LOCKSTEP_TRY(fit_open_files(config, host.open_files));
   LOCKSTEP_TRY(fit_file_size(config, host.file_bytes));
   if (config.cluster_node != 0)

@@ -5,12 +5,14 @@ usage: host_test.py POISON"""
 import contextlib
 import json
 import os
+import resource
 import signal
 import socket
 import sys
 import tempfile
 from pathlib import Path
 
+from cluster import write_config
 from node import Node, Redis, capture, free_ports, run, timeout_s, wait_until
 from support import any_ports, fails, reload, run_cases, serve, threads, with_resp
 
@@ -34,6 +36,25 @@ def cpu_set():
                 with contextlib.suppress(ProcessLookupError):
                     assert name.startswith("iou-") or os.sched_getaffinity(thread) == {cpu}
             assert node.status()["threads"] == expected
+
+
+def io_uring_features():
+    cpus = os.sched_getaffinity(0)
+    with start() as node:
+        status = node.status()
+    if status["io"] != "io_uring":
+        return
+    limit = resource.getrlimit(resource.RLIMIT_MEMLOCK)[0]
+    assert status["registered_buffers"] or 0 <= limit < 1 << 30 and "ulimit -l" in node.log_text(), node.log_text()
+    polled = {"threads.sqpoll_cpu": max(cpus), "threads.executors": 1, "threads.perimeters": 1, "threads.layout": "shared"}
+    fails(2, ["needs a dedicated CPU"], "taskset", "-c", str(max(cpus)), program, "serve", "--data", work + "/never",
+          *any_ports, "--config", write_config(work + "/polled.toml", polled))
+    if len(cpus) > 1:
+        with start(settings=polled) as node:
+            assert add(node, 1) == 1
+            poller, = (thread for thread, name in threads(node).items() if name.startswith("iou-sqp"))
+            assert os.sched_getaffinity(poller) == {max(cpus)}
+            node.stop()
 
 
 def rlimits():
@@ -164,4 +185,4 @@ def systemd():
 
 
 with tempfile.TemporaryDirectory() as work:
-    run_cases(cpu_set, rlimits, fresh_volumes, environment, log_rotation, stalled_log, blocked_actor_log, systemd)
+    run_cases(cpu_set, io_uring_features, rlimits, fresh_volumes, environment, log_rotation, stalled_log, blocked_actor_log, systemd)

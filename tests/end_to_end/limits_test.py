@@ -116,7 +116,8 @@ def default_limits_need_little_address_space():
 def random_settings(seed):
     """Sets every integer key. Seed 0 takes the lowest values, and seed 1 the highest that a small host can afford."""
     affordable = {"threads.executors": 4, "threads.perimeters": 3, "threads.spin_us": 100, "batches.slabs": 16,
-                  "journal.segment_bytes": 32 << 20, "limits.max_connections": 10_000, "cluster.node": 0}
+                  "journal.segment_bytes": 32 << 20, "limits.max_connections": 10_000, "cluster.node": 0,
+                  "threads.sqpoll_cpu": -1}
     rng, settings = random.Random(seed), {}
     for key, (default, lowest, highest) in keys.items():
         highest = affordable.get(key, highest)

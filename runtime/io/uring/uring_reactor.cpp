@@ -38,7 +38,12 @@ UringReactor::~UringReactor() {
 
 Result<void> UringReactor::start(const ReactorOptions& options) {
   LOCKSTEP_TRY(waker_.open());
-  const int result = ring_.open(options.submission_entries, options.completion_entries, !options.changes_owner);
+  constexpr unsigned sqpoll_idle_ms = 10;
+  const int result =
+      options.sqpoll_cpu < 0
+          ? ring_.open(options.submission_entries, options.completion_entries, !options.changes_owner)
+          : ring_.open_polled(options.submission_entries, options.completion_entries,
+                              static_cast<unsigned>(options.sqpoll_cpu), sqpoll_idle_ms, !options.changes_owner);
   if (result != 0) return std::unexpected(ring_unavailable(-result));
   return network_.start();
 }

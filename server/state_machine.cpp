@@ -244,7 +244,9 @@ Agent& StateMachine::start_monitoring() {
 Result<void> StateMachine::open_actor_log() {
   if (config_.actor_log.empty()) return {};
   actor_log_ =
-      LOCKSTEP_TRY(ActorLog::open(config_.actor_log, env_.layout.executors(), RecordLogOptions::WhenFull::drop));
+      LOCKSTEP_TRY(ActorLog::open(config_.actor_log, env_.layout.executors(), RecordLogOptions::WhenFull::drop,
+                                  env_.reactor().backend() == "io_uring" ? RecordLogOptions::Writer::automatic
+                                                                         : RecordLogOptions::Writer::blocking));
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) execution_->log_to(i, &actor_log_->sink(i));
   return {};
 }

@@ -9,12 +9,14 @@
 namespace lockstep {
 
 Result<std::unique_ptr<ActorLog>> ActorLog::open(const std::string& path, std::uint32_t executors,
-                                                 RecordLogOptions::WhenFull when_full) {
+                                                 RecordLogOptions::WhenFull when_full,
+                                                 RecordLogOptions::Writer writer) {
   auto opened = LOCKSTEP_TRY(RecordLog::open({.path = path,
                                               .producers = executors,
                                               .ring_bytes = 1 << 20,
                                               .when_full = when_full,
-                                              .longest_sleep_us = 10'000}));
+                                              .longest_sleep_us = 10'000,
+                                              .writer = writer}));
   std::unique_ptr<ActorLog> log(new ActorLog(std::move(opened)));
   for (std::uint32_t i = 0; i < executors; ++i) log->sinks_.emplace_back(log->log_->producer(i));
   return log;

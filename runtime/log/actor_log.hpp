@@ -22,8 +22,9 @@ class ActorLog {
  public:
   /// Opens the log for `executors` threads. A running node passes WhenFull::drop, so that logging never blocks an
   /// actor. Journal replay passes WhenFull::block, so that no line is lost.
-  [[nodiscard]] static Result<std::unique_ptr<ActorLog>> open(const std::string& path, std::uint32_t executors,
-                                                              RecordLogOptions::WhenFull when_full);
+  [[nodiscard]] static Result<std::unique_ptr<ActorLog>> open(
+      const std::string& path, std::uint32_t executors, RecordLogOptions::WhenFull when_full,
+      RecordLogOptions::Writer writer = RecordLogOptions::Writer::automatic);
 
   [[nodiscard]] LogSink& sink(std::uint32_t executor) { return sinks_[executor]; }
   [[nodiscard]] RecordLogCounters counters() const { return log_->counters(); }

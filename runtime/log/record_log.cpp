@@ -53,7 +53,9 @@ Result<std::unique_ptr<LogWriter>> make_writer(const RecordLogOptions& options, 
     }
     uring.poller = {.cpu = options.sqpoll_cpu, .idle_ms = options.sqpoll_idle_ms};
   }
-  return UringLogWriter::open(fd, end, uring);
+  auto writer = UringLogWriter::open(fd, end, uring);
+  if (writer || options.writer == RecordLogOptions::Writer::uring) return writer;
+  return std::make_unique<BlockingLogWriter>(fd, end, options.batch_bytes);
 }
 
 /// Opens and exclusively locks the file. Returns its descriptor and size.

@@ -36,7 +36,8 @@ namespace lockstep {
 
 struct RecordLogOptions {
   /// Output backend. `blocking` uses less CPU, because io_uring passes buffered writes to kernel worker threads.
-  enum class Writer : std::uint8_t { blocking, uring };
+  /// `automatic` uses io_uring if it is available.
+  enum class Writer : std::uint8_t { blocking, uring, automatic };
   /// Behaviour of append() when the ring is full.
   enum class WhenFull : std::uint8_t { block, drop };
 

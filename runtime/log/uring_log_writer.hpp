@@ -3,8 +3,6 @@
 
 /// LogWriter that keeps several io_uring writes in flight. Each has its own file offset, so they may complete in any
 /// order. A write costs one system call, or none with SQPOLL.
-///
-/// Only tests and benchmarks use this writer, through RecordLogOptions::Writer::uring. Nodes use BlockingLogWriter.
 
 #include <memory>
 #include <optional>

@@ -232,7 +232,6 @@ threads_tests += files(
   'log/record_log_test.cpp',
   'perimeter/perimeter_threads_test.cpp',
   'ring/byte_ring_test.cpp',
-  'ring/spsc_ring_test.cpp',
 )
 allocation_tests += files('executor/executor_allocation_test.cpp')
 seccomp_tests = files(

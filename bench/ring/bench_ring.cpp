@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Compares SpscRing with other queues for throughput and round-trip time, and measures the effect of each optimization.
+// Compares ByteRing with other queues for throughput and round-trip time, and measures the effect of each optimization.
 // Items are 8 or 64 bytes. They become visible to the consumer one by one, at intervals ("lazy") or in batches.
-// SpscRing accesses batches in place, while Boost copies them. All queues hold 4,096 items.
+// Each queue has room for at least 4,096 items.
 
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <functional>
 #include <memory>
-#include <type_traits>
 #include <vector>
 
 #include "base/cpu_relax.hpp"
@@ -138,17 +137,14 @@ Case round_trip_case(std::string name) {
 template <class Item>
 std::vector<Case> throughput_cases() {
   std::vector<Case> cases;
-  cases.push_back(single_case<Item, LockstepSingle<Item>>("lockstep single"));
-  cases.push_back(single_case<Item, LockstepLazy<Item>>("lockstep lazy"));
+  cases.push_back(single_case<Item, Lockstep<Item>>("lockstep single"));
+  cases.push_back(single_case<Item, Lockstep<Item, 64>>("lockstep lazy"));
   cases.push_back(single_case<Item, Textbook<Item>>("textbook single"));
   cases.push_back(single_case<Item, BoostSingle<Item>>("boost single"));
   cases.push_back(single_case<Item, Moodycamel<Item>>("moodycamel single"));
   for (const std::size_t batch : {16U, 64U, 256U}) {
-    cases.push_back(batch_case<LockstepBatch<Item>>(fmt::format("lockstep batch {}", batch), batch));
+    cases.push_back(batch_case<Lockstep<Item>>(fmt::format("lockstep batch {}", batch), batch));
     cases.push_back(batch_case<BoostBatch<Item>>(fmt::format("boost batch {}", batch), batch));
-    if constexpr (std::is_same_v<Item, Line>) {
-      cases.push_back(batch_case<LockstepFrames>(fmt::format("lockstep frames {}", batch), batch));
-    }
   }
   return cases;
 }
@@ -156,8 +152,7 @@ std::vector<Case> throughput_cases() {
 template <class Item>
 std::vector<Case> round_trip_cases() {
   std::vector<Case> cases;
-  cases.push_back(round_trip_case<Item, LockstepSingle<Item>>("lockstep single"));
-  cases.push_back(round_trip_case<Item, LockstepLazy<Item>>("lockstep lazy, published"));
+  cases.push_back(round_trip_case<Item, Lockstep<Item>>("lockstep single"));
   cases.push_back(round_trip_case<Item, Flagged<Item>>("per-slot sequence number"));
   cases.push_back(round_trip_case<Item, Textbook<Item>>("textbook single"));
   cases.push_back(round_trip_case<Item, BoostSingle<Item>>("boost single"));
@@ -230,7 +225,7 @@ int run(const Options& options) {
 int main(int argc, char** argv) {
   return lockstep::bench::run(lockstep::bench::parse_options(
       argc, argv,
-      "Compares the SPSC ring with Boost, readerwriterqueue and a textbook ring. Results are grouped by inter-core "
+      "Compares the nodes' ring with Boost, readerwriterqueue and a textbook ring. Results are grouped by inter-core "
       "latency (regime). On a busy machine, run `chrt -f 50 bench_ring`.",
       25));
 }

@@ -20,7 +20,6 @@
 #include "bench/ring/textbook_ring.hpp"
 #include "bench/ring/tunable_ring.hpp"
 #include "runtime/ring/byte_ring.hpp"
-#include "runtime/ring/spsc_ring.hpp"
 
 namespace lockstep::bench {
 
@@ -44,22 +43,52 @@ struct Flagged {
   void popped_all() {}
 };
 
-template <class Item>
-struct LockstepSingle {
-  SpscRing<Item> ring{capacity_items};
-  bool push(const Item& item) { return ring.push(item); }
-  void pushed_all() {}
-  bool pop(Item& item) { return ring.pop(item); }
-  void popped_all() {}
-};
+/// Sends each item as a ByteRing frame, which has an 8-byte header and is padded to 16 bytes. The other thread sees
+/// progress at every `interval`th item.
+template <class Item, unsigned interval = 1>
+struct Lockstep {
+  ByteRing ring{capacity_items * (sizeof(Item) + 8)};
+  alignas(cache_line_bytes) unsigned pushed = 0;
+  alignas(cache_line_bytes) unsigned popped = 0;
 
-template <class Item>
-struct LockstepLazy {
-  SpscRing<Item> ring{capacity_items};
-  bool push(const Item& item) { return ring.push_lazy(item); }
+  bool put(const Item& item) {
+    const auto frame = ring.claim(sizeof item);
+    if (!frame.empty()) std::memcpy(frame.data(), &item, sizeof item);
+    return !frame.empty();
+  }
+  bool take(Item& item) {
+    const auto frame = ring.peek();
+    if (frame.size() != sizeof item) return false;
+    std::memcpy(&item, frame.data(), sizeof item);
+    ring.release();
+    return true;
+  }
+
+  bool push(const Item& item) {
+    const bool fits = put(item);
+    if (!fits || ++pushed % interval == 0) ring.publish();
+    return fits;
+  }
   void pushed_all() { ring.publish(); }
-  bool pop(Item& item) { return ring.pop_lazy(item); }
+  bool pop(Item& item) {
+    if (!take(item)) return false;
+    if (++popped % interval == 0) ring.flush();
+    return true;
+  }
   void popped_all() { ring.flush(); }
+
+  std::size_t push_batch(std::uint64_t first, std::size_t limit) {
+    std::size_t count = 0;
+    while (count < limit && put(Item::make(first + count))) ++count;
+    ring.publish();
+    return count;
+  }
+  std::size_t pop_batch(Checker& checker, std::size_t limit) {
+    std::size_t count = 0;
+    for (Item item{}; count < limit && take(item); ++count) checker.take(item);
+    ring.flush();
+    return count;
+  }
 };
 
 template <class Item, Optimizations enabled>
@@ -87,54 +116,6 @@ struct Moodycamel {
   void pushed_all() {}
   bool pop(Item& item) { return queue.try_dequeue(item); }
   void popped_all() {}
-};
-
-template <class Item>
-struct LockstepBatch {
-  SpscRing<Item> ring{capacity_items};
-
-  std::size_t push_batch(std::uint64_t first, std::size_t limit) {
-    const auto slots = ring.claim(limit);
-    for (auto& slot : slots) slot = Item::make(first++);
-    if (!slots.empty()) ring.commit(slots.size());
-    return slots.size();
-  }
-  std::size_t pop_batch(Checker& checker, std::size_t limit) {
-    const auto items = ring.peek(limit);
-    for (const auto& item : items) checker.take(item);
-    if (!items.empty()) ring.release(items.size());
-    return items.size();
-  }
-};
-
-/// Sends each item as a ByteRing frame, with 16 bytes of overhead. The consumer sees the items a batch at a time.
-struct LockstepFrames {
-  ByteRing ring{capacity_items * (sizeof(Line) + ByteRing::frame_alignment)};
-
-  std::size_t push_batch(std::uint64_t first, std::size_t limit) {
-    std::size_t pushed = 0;
-    for (; pushed < limit; ++pushed) {
-      const auto frame = ring.claim(sizeof(Line));
-      if (frame.empty()) break;
-      const Line item = Line::make(first + pushed);
-      std::memcpy(frame.data(), &item, sizeof item);
-    }
-    ring.publish();
-    return pushed;
-  }
-  std::size_t pop_batch(Checker& checker, std::size_t limit) {
-    std::size_t popped = 0;
-    for (; popped < limit; ++popped) {
-      const auto frame = ring.peek();
-      if (frame.size() != sizeof(Line)) break;
-      Line item;
-      std::memcpy(&item, frame.data(), sizeof item);
-      checker.take(item);
-      ring.release();
-    }
-    ring.flush();
-    return popped;
-  }
 };
 
 /// Uses Boost's array operations. The caller retries the rest of a partially pushed batch.

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SpscRing's algorithm with a switch for each optimization, to measure their effects separately.
+/// ByteRing's algorithm, for items of one size and with a switch for each optimization, to measure their effects
+/// separately.
 
 #include <atomic>
 #include <cstddef>

@@ -19,6 +19,7 @@ base_sources = files(
   'histogram.cpp',
   'host_limits.cpp',
   'host_resolver.cpp',
+  'ipc_channel.cpp',
   'json_text.cpp',
   'log.cpp',
   'output_queue.cpp',

@@ -121,6 +121,7 @@ std::vector<Key> make_config_keys() {
       text("node", "releases", &NodeConfig::releases,
            "Directory with an executable NAME-N for each release N. The node runs the release that matches its data."),
       text("node", "listen", &NodeConfig::listen, "Listen address for the native protocol."),
+      text("node", "ipc", &NodeConfig::ipc, "Path of a Unix socket at which clients on this host get shared memory."),
       text("node", "resp", &NodeConfig::resp, "Listen address for the Redis protocol. Empty disables it."),
       text("node", "advertise_resp", &NodeConfig::advertise_resp,
            "HOST:PORT that Redis Sentinel clients are sent to. Empty uses the local address of their connection."),

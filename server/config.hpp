@@ -33,6 +33,7 @@ struct HttpResponse;
 struct NodeConfig {
   std::string data;                       ///< Data directory.
   std::string listen = "127.0.0.1:7070";  ///< Listen address for lockstep's own client protocol.
+  std::string ipc;                        ///< Path of the Unix socket for shared-memory clients; empty disables it.
   std::string resp;                       ///< Listen address for the Redis protocol; empty disables it.
   std::string advertise_resp;             ///< Address given to Redis Sentinel clients; empty is automatic.
   std::string admin = "127.0.0.1:0";      ///< Listen address of the admin HTTP server; empty disables it.

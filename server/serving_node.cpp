@@ -33,6 +33,12 @@ std::uint32_t executor_of_actor(const void* execution, const Address& actor) {
   return static_cast<const Execution*>(execution)->owner(actor);
 }
 
+/// Returns the previous release's socket for the perimeter's next listener, or -1.
+int next_listener(const Perimeter& perimeter, const ClientSockets& inherited) {
+  const std::size_t index = perimeter.listener_count();
+  return index < inherited.listeners.size() ? inherited.listeners[index].get() : -1;
+}
+
 class ServingNode final : public Node {
  public:
   ServingNode(const NodeEnvironment& env, std::unique_ptr<StateMachine> state, std::unique_ptr<CommitLog> commit_log)
@@ -150,6 +156,10 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
       return fail(ErrorCode::usage, "this program does not support the Redis protocol; omit --resp");
     LOCKSTEP_TRY(listen(*perimeters_.back(), config_.resp, CodecKind::resp, resp_, inherited));
     LOCKSTEP_TRY(listen(*perimeters_.back(), config_.http, CodecKind::http, http_, inherited));
+    if (i != 0 || config_.ipc.empty()) continue;
+    const io::Endpoint local{
+        .host = config_.ipc, .inherited = next_listener(*perimeters_[0], inherited), .is_local = true};
+    LOCKSTEP_TRY(perimeters_[0]->listen(local, CodecKind::native));
   }
   if (env_.is_member()) {
     state_->execution().reads()->confirm_with(member_.leadership().reads);
@@ -211,6 +221,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   if (env_.is_member()) routes.leadership = &member_.leadership();
   Perimeter::Options options;
   options.access = access_.get();
+  options.serves_ipc = index == 0 && !config_.ipc.empty();
   options.max_connections = config_.max_connections;
   options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
   options.max_output_bytes = config_.output_limit_bytes;
@@ -245,8 +256,7 @@ Result<void> ServingNode::listen(Perimeter& perimeter, const std::string& wanted
   at.shared = config_.perimeters > 1;
   at.is_first = bound.port == 0;
   if (bound.port != 0) at.port = bound.port;
-  const std::size_t index = perimeter.listener_count();
-  if (index < inherited.listeners.size()) at.inherited = inherited.listeners[index].get();
+  at.inherited = next_listener(perimeter, inherited);
   bound = LOCKSTEP_TRY(perimeter.listen(at, codec));
   return {};
 }

@@ -12,6 +12,9 @@
 
 #include <cstdint>
 #include <span>
+#include <string>
+#include <string_view>
+#include <vector>
 
 #include "lockstep/address.hpp"
 #include "lockstep/detail/encode.hpp"
@@ -23,7 +26,16 @@ namespace lockstep {
 
 class LoadCommand {
  public:
-  explicit LoadCommand(MessageBuilder& builder) : builder_(builder) {}
+  /// `offered`, unless it is null, collects the names that is_workload() is asked about.
+  explicit LoadCommand(MessageBuilder& builder, std::string_view workload = {},
+                       std::vector<std::string>* offered = nullptr)
+      : builder_(builder), workload_(workload), offered_(offered) {}
+
+  /// Returns true if the user has passed `--workload NAME`. Ask about each of the program's workloads at index 0.
+  [[nodiscard]] bool is_workload(std::string_view name) const {
+    if (offered_ != nullptr) offered_->emplace_back(name);
+    return name == workload_;
+  }
 
   /// Sets the request to an `M` with the given fields. It is sent as a query if the handler is read-only. Call it once.
   template <Message M, class Actor, class... Args>
@@ -42,6 +54,8 @@ class LoadCommand {
 
  private:
   MessageBuilder& builder_;
+  std::string_view workload_;
+  std::vector<std::string>* offered_;
   Address to_;
   std::uint32_t message_type_ = 0;
   bool is_query_ = false;

@@ -35,7 +35,7 @@ bool Client::run_until(std::chrono::milliseconds timeout, const Condition& is_do
     if (std::chrono::steady_clock::now() >= deadline) return false;
     pollfd entry{async_.descriptor(), POLLIN, 0};
     const client::Instant wake_at = std::min({deadline, async_.requester().deadline(), async_.subscriber().deadline()});
-    ::poll(&entry, 1, client::poll_timeout_ms(wake_at));
+    if (const int wait_ms = client::poll_timeout_ms(wake_at); wait_ms != 0) ::poll(&entry, 1, wait_ms);
   }
 }
 

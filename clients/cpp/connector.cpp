@@ -7,6 +7,7 @@
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <sys/socket.h>
+#include <sys/un.h>
 
 #include <cerrno>
 #include <memory>
@@ -20,10 +21,24 @@ Connector::Connector(HostResolver& host, std::uint16_t port, Deadline now, Deadl
       // If an earlier lookup found addresses, wait only 1/8 of the time for the new lookup, then use those addresses.
       resolve_by_(host.addresses() ? now + (connect_by - now) / 8 : connect_by),
       connect_by_(connect_by) {
-  host.refresh();
+  if (!is_local(host.host())) host.refresh();
+}
+
+/// A Unix socket connects or fails at once.
+Connector::Outcome Connector::connect_locally() const {
+  sockaddr_un address{AF_UNIX, {}};
+  const std::string path = host_.host().substr(host_.host().find(':') + 1);
+  Descriptor socket(::socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
+  if (path.copy(address.sun_path, sizeof address.sun_path) == sizeof address.sun_path)
+    errno = ENAMETOOLONG;
+  else if (socket.is_open() &&
+           ::connect(socket.get(), reinterpret_cast<const sockaddr*>(&address), sizeof address) == 0)
+    return ClientSocket(socket.release(), true);
+  return std::unexpected(fmt::format("cannot connect to {}: {}", host_.host(), std::generic_category().message(errno)));
 }
 
 std::optional<Connector::Outcome> Connector::process(Deadline now) {
+  if (is_local(host_.host())) return connect_locally();
   if (addresses_.empty()) {
     const HostAddresses& found = host_.addresses();
     wake_at_ = now + std::chrono::milliseconds(2);  // Poll the lookup, because it has no descriptor to wait for.

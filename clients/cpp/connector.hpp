@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Opens a TCP connection without blocking. Each Connector looks up the host name afresh and tries the addresses in
+/// Opens a connection without blocking. Each Connector looks up the host name afresh and tries the addresses in
 /// order. Not thread-safe.
 
 #include <cstddef>
@@ -31,6 +31,7 @@ class Connector {
   [[nodiscard]] Deadline deadline() const { return wake_at_; }
 
  private:
+  [[nodiscard]] Outcome connect_locally() const;
   [[nodiscard]] int start_next(Deadline now);
   [[nodiscard]] int status(Deadline now) const;
 

@@ -43,7 +43,7 @@ bool Link::process(Instant now, bool is_needed) {
 Instant Link::deadline(bool is_needed) const {
   if (socket_) {
     const bool can_write = !session_.output().empty() && !is_write_blocked_;
-    if (can_write || has_more_input_ || !session_.is_connected()) return {};
+    if (can_write || has_more_input_ || shared_.options.spin || !session_.is_connected()) return {};
     return attempt_ ? attempt_->handshake_by : Instant::max();
   }
   if (connector_) return connector_->deadline();
@@ -80,6 +80,7 @@ void Link::dial(Instant now) {
   connector_.reset();
   if (*outcome) {
     socket_.emplace(std::move(**outcome)).start_tls(shared_.tls, address.host);
+    if (shared_.options.spin) socket_->start_spinning();
     return session_.on_connected();
   }
   errors_[node_] = outcome->error();
@@ -111,8 +112,8 @@ void Link::deliver_responses() {
 
 void Link::drop_socket() {
   const auto& [host, port] = shared_.nodes[node_].address;
-  errors_[node_] = fmt::format("{} {}:{} failed: {}", attempt_ ? "handshake with" : "connection to", host, port,
-                               session_.error().message);
+  errors_[node_] = fmt::format("{} {} failed: {}", attempt_ ? "handshake with" : "connection to",
+                               address_text(host, port), session_.error().message);
   unwatch();
   socket_.reset();
   attempt_.reset();

@@ -5,6 +5,7 @@
 #include <string>
 
 #include "base/decimal.hpp"
+#include "clients/cpp/socket.hpp"
 
 namespace lockstep::client {
 
@@ -22,14 +23,15 @@ void NodeList::learn(std::string_view members) {
     if (colon == std::string_view::npos) continue;
     std::string_view host = line.substr(0, colon);
     if (host.starts_with('[') && host.ends_with(']')) host = host.substr(1, host.size() - 2);
-    if (const auto port = parse_decimal<std::uint16_t>(line.substr(colon + 1))) add({std::string(host), *port});
+    if (const auto port = parse_decimal<std::uint16_t>(line.substr(colon + 1)); port && !is_local(host))
+      add({std::string(host), *port});
   }
 }
 
 void NodeList::add(const NodeAddress& address) {
   if (std::ranges::find(nodes_, address, &Node::address) != nodes_.end()) return;
   nodes_.push_back({address, HostResolver(address.host)});
-  nodes_.back().resolver.refresh();
+  if (!is_local(address.host)) nodes_.back().resolver.refresh();
 }
 
 }  // namespace lockstep::client

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A non-blocking TCP client socket with deadline-based waits. Not thread-safe.
+/// A non-blocking client socket with deadline-based waits. Not thread-safe.
 
 #include <chrono>
 #include <cstddef>
@@ -18,19 +18,31 @@ namespace lockstep::client {
 
 using Deadline = std::chrono::steady_clock::time_point;
 
+/// Returns true if `host` has the form ipc:PATH.
+[[nodiscard]] inline bool is_local(std::string_view host) {
+  return host.starts_with("ipc:");
+}
+/// Returns HOST:PORT or ipc:PATH.
+[[nodiscard]] inline std::string address_text(const std::string& host, std::uint16_t port) {
+  return is_local(host) ? host : host + ":" + std::to_string(port);
+}
+
 /// Returns the timeout argument of poll(2) for `deadline`. Deadline::max() means no limit.
 [[nodiscard]] int poll_timeout_ms(Deadline deadline);
 
 class ClientSocket {
  public:
   /// Takes ownership of a connected, non-blocking socket.
-  explicit ClientSocket(int socket) : descriptor_(socket), transport_(std::make_unique<Transport>(socket)) {}
+  explicit ClientSocket(int socket, bool is_local = false)
+      : descriptor_(socket), transport_(std::make_unique<Transport>(socket, is_local)) {}
   /// Resolves `host` and connects to it. Blocks until the attempt succeeds, fails or reaches `deadline`.
   [[nodiscard]] static std::expected<ClientSocket, std::string> connect(const std::string& host, std::uint16_t port,
                                                                         Deadline deadline);
 
   /// Applies the security settings for a connection to `host`. Call before the first write(). Performs no I/O.
   void start_tls(const TlsContext& context, const std::string& host) { transport_->start_tls(context, host); }
+  /// Promises that the caller polls read() instead of waiting for the socket.
+  void start_spinning() { transport_->start_spinning(); }
 
   /// write() and read() return the number of bytes transferred, or 0 if the call would block. After an error, including
   /// EOF, the socket is unusable.

@@ -29,6 +29,7 @@ Transport::~Transport() {
 }
 
 void Transport::start_tls(const TlsContext& context, const std::string& host) {
+  if (is_local_) return;
   if (context.exposes_token(host))
     error_ = fmt::format("cannot send the token to {} without TLS; enable TLS, or allow a plaintext token", host);
   if (context.openssl == nullptr) return;
@@ -46,7 +47,7 @@ void Transport::start_tls(const TlsContext& context, const std::string& host) {
 
 Transport::Transferred Transport::write(std::span<const std::byte> bytes) {
   if (!error_.empty()) return std::unexpected(error_);
-  if (ssl_ == nullptr) return finish(write_raw(bytes));
+  if (ssl_ == nullptr) return finish(is_local_ ? write_shared(bytes) : write_raw(bytes));
   if (bytes.empty()) return std::size_t{0};
   ERR_clear_error();
   std::size_t written = 0;
@@ -56,6 +57,7 @@ Transport::Transferred Transport::write(std::span<const std::byte> bytes) {
 }
 
 Transport::Transferred Transport::read(std::span<std::byte> into) {
+  if (is_local_) return finish(read_shared(into));
   std::size_t got = 0;
   if (ssl_ != nullptr) {
     ERR_clear_error();
@@ -92,12 +94,49 @@ std::string Transport::tls_error() const {
 }
 
 bool Transport::wants_write(bool has_output) const {
-  if (ssl_ == nullptr || SSL_is_init_finished(ssl_) != 0) return has_output;
+  if (ssl_ == nullptr || SSL_is_init_finished(ssl_) != 0) return has_output && !is_local_;
   return !SSL_want_read(ssl_);
 }
 
 bool Transport::has_buffered_input() const {
-  return ssl_ != nullptr && SSL_has_pending(ssl_) != 0;
+  return may_have_input_ || (ssl_ != nullptr && SSL_has_pending(ssl_) != 0);
+}
+
+std::size_t Transport::write_shared(std::span<const std::byte> bytes) {
+  if (!channel_) return 0;
+  std::size_t written = channel_->write(bytes);
+  has_unsent_ = written != bytes.size();
+  if (has_unsent_ && request_wakeup()) written += channel_->write(bytes.subspan(written));
+  return finish_shared(written);
+}
+
+std::size_t Transport::read_shared(std::span<std::byte> into) {
+  if (!channel_) {
+    auto accepted = IpcChannel::accept(socket_);
+    if (!accepted) error_ = accepted.error().message;
+    if (!accepted || !*accepted) return 0;
+    channel_ = std::move(*accepted);
+  }
+  std::size_t got = channel_->read(into);
+  // Reading the socket discards wakeups, and shows whether the node has gone. A spinning client does that only rarely.
+  if (got == 0 && (!spins_ || ++idle_reads_ % 4096 == 0)) {
+    std::byte wakeups[64];
+    read_raw(wakeups);
+    static_cast<void>(request_wakeup());
+    got = channel_->read(into);
+  }
+  may_have_input_ = got != 0 && !spins_;
+  return finish_shared(got);
+}
+
+bool Transport::request_wakeup() {
+  return !spins_ && channel_->request_wakeup(IpcHeader::wake_on_input | (has_unsent_ ? IpcHeader::wake_on_space : 0));
+}
+
+std::size_t Transport::finish_shared(std::size_t bytes) {
+  if (channel_->take_wakeup()) IpcChannel::wake(socket_);
+  if (channel_->is_corrupt()) error_ = "the memory shared with the node is corrupt";
+  return bytes;
 }
 
 std::size_t Transport::read_raw(std::span<std::byte> into) {

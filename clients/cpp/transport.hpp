@@ -2,7 +2,8 @@
 #pragma once
 
 /// Moves bytes over a non-blocking socket, with or without TLS. The TLS handshake runs inside read() and write().
-/// Not thread-safe.
+/// With a Unix socket, the bytes move through shared memory, and the socket becomes readable when there is progress in
+/// either direction. Not thread-safe.
 
 #include <cstddef>
 #include <cstdint>
@@ -10,6 +11,7 @@
 #include <span>
 #include <string>
 
+#include "base/ipc_channel.hpp"
 #include "clients/cpp/tls.hpp"
 
 struct ssl_st;
@@ -22,13 +24,14 @@ class Transport {
   using Transferred = std::expected<std::size_t, std::string>;
 
   /// Does not take ownership of `socket`.
-  explicit Transport(int socket) : socket_(socket) {}
+  Transport(int socket, bool is_local) : socket_(socket), is_local_(is_local) {}
   ~Transport();
   Transport(const Transport&) = delete;
   Transport& operator=(const Transport&) = delete;
 
   /// See ClientSocket for these functions.
   void start_tls(const TlsContext& context, const std::string& host);
+  void start_spinning() { spins_ = true; }
   [[nodiscard]] Transferred write(std::span<const std::byte> bytes);
   [[nodiscard]] Transferred read(std::span<std::byte> into);
   [[nodiscard]] bool wants_write(bool has_output) const;
@@ -41,12 +44,23 @@ class Transport {
  private:
   [[nodiscard]] Transferred finish(std::size_t bytes);
   [[nodiscard]] std::string tls_error() const;
+  std::size_t write_shared(std::span<const std::byte> bytes);
+  std::size_t read_shared(std::span<std::byte> into);
+  [[nodiscard]] bool request_wakeup();
+  std::size_t finish_shared(std::size_t bytes);
 
   int socket_;
   ssl_st* ssl_ = nullptr;      ///< Owned. Null without TLS.
   std::string error_;          ///< Empty until the connection fails.
   std::uint32_t records_ = 0;  ///< Number of TLS records sent.
   bool has_received_ = false;
+
+  bool is_local_;
+  std::optional<IpcChannel> channel_;  ///< Set once the node has sent the memory.
+  bool spins_ = false;
+  bool has_unsent_ = false;
+  bool may_have_input_ = false;  ///< The last read() did not ask for a wakeup.
+  std::uint32_t idle_reads_ = 0;
 };
 
 }  // namespace lockstep::client

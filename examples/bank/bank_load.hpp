@@ -11,9 +11,11 @@
 
 namespace bank {
 
-/// Generates a workload over 100,000 accounts: 50% deposits, 20% withdrawals and 30% transfers.
+/// Generates a workload over 100,000 accounts: 50% deposits, 20% withdrawals and 30% transfers. The workload
+/// "deposits" has only deposits, over 1,000 accounts.
 inline void load(std::uint64_t index, lockstep::LoadCommand& command) {
-  constexpr std::uint64_t accounts = 100'000;
+  const bool only_deposits = command.is_workload("deposits");
+  const std::uint64_t accounts = only_deposits ? 1'000 : 100'000;
   std::uint64_t random = index * 0x9E3779B97F4A7C15ULL;
   random = (random ^ random >> 31) * 0xBF58476D1CE4E5B9ULL;
   random ^= random >> 29;
@@ -21,7 +23,7 @@ inline void load(std::uint64_t index, lockstep::LoadCommand& command) {
   const auto amount = static_cast<std::int64_t>(1 + (random >> 20) % 1000);
   const auto branch = lockstep::ref<Branch>(account % branches);
   const std::uint64_t dice = (random >> 40) % 10;
-  if (dice < 5) return command.ask<Deposit>(branch, account, amount);
+  if (only_deposits || dice < 5) return command.ask<Deposit>(branch, account, amount);
   if (dice < 7) return command.ask<Withdraw>(branch, account, amount);
   command.ask<Transfer>(branch, account, (random >> 7) % accounts, amount);
 }

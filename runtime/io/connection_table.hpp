@@ -46,6 +46,7 @@ class ConnectionTable {
     return alive ? &connection : nullptr;
   }
 
+  [[nodiscard]] int socket_of(ConnectionId id) { return find(id) != nullptr ? find(id)->fd : -1; }
   [[nodiscard]] Endpoints endpoints(ConnectionId id) {
     const Connection* const connection = find(id);
     return connection == nullptr ? Endpoints{} : endpoints_of(connection->fd);

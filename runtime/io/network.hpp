@@ -29,6 +29,7 @@ struct Endpoint {
   bool shared = false;     ///< Use SO_REUSEPORT. Every listener on the port must set this.
   int inherited = -1;      ///< A socket that already listens at this address. listen() duplicates it.
   bool is_first = false;   ///< With `shared`: fail if another process already listens on the port.
+  bool is_local = false;   ///< `host` is the path of a Unix socket. Only listen() supports it.
   /// Returns HOST:PORT, with an IPv6 host in brackets.
   [[nodiscard]] std::string text() const {
     const bool brackets = host.find(':') != std::string::npos;
@@ -81,6 +82,8 @@ class Network {
   virtual void close(ConnectionId connection) = 0;
   /// Returns a connection's addresses, or default values if they are unknown. Makes system calls.
   [[nodiscard]] virtual Endpoints endpoints(ConnectionId) { return {}; }
+  /// Returns a connection's socket, or -1. The socket may be closed by the next call of this object or its reactor.
+  [[nodiscard]] virtual int socket_of(ConnectionId) { return -1; }
 
   // These functions hand sockets over to the new executable during an upgrade. A release function returns nullopt while
   // operations on the socket are in flight; call it again after the next poll(). It returns a closed Descriptor if

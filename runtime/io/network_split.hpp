@@ -36,6 +36,7 @@ class NetworkSplit {
     void resume(ConnectionId id) override { split_.network_.resume(id); }
     void close(ConnectionId id) override { split_.network_.close(id); }
     Endpoints endpoints(ConnectionId id) override { return split_.network_.endpoints(id); }
+    int socket_of(ConnectionId id) override { return split_.network_.socket_of(id); }
     std::optional<Descriptor> release_listener(std::uint32_t index) override;
     std::optional<Descriptor> release(ConnectionId id, std::string& input) override {
       return split_.network_.release(id, input);

@@ -5,6 +5,8 @@
 #include <netdb.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <sys/stat.h>
+#include <sys/un.h>
 
 #include <cerrno>
 #include <chrono>
@@ -17,6 +19,9 @@
 
 namespace lockstep::io {
 namespace {
+
+constexpr int bind_attempts = 50;
+constexpr auto bind_pause = std::chrono::milliseconds(20);
 
 using AddressList = std::unique_ptr<addrinfo, decltype(&::freeaddrinfo)>;
 
@@ -34,14 +39,12 @@ Result<AddressList> parse_numeric(const Endpoint& at) {
 /// kernel tears down its io_uring.
 int bind_and_listen(int fd, const addrinfo& address, bool shared) {
   const int reuse = shared ? 1 : 0;
-  constexpr int attempts = 50;
-  constexpr auto pause = std::chrono::milliseconds(20);
   for (int attempt = 1;; ++attempt) {
     if (::bind(fd, address.ai_addr, address.ai_addrlen) == 0 &&
         ::setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &reuse, sizeof reuse) == 0 && ::listen(fd, SOMAXCONN) == 0)
       return 0;
-    if (errno != EADDRINUSE || attempt == attempts) return errno;
-    std::this_thread::sleep_for(pause);
+    if (errno != EADDRINUSE || attempt == bind_attempts) return errno;
+    std::this_thread::sleep_for(bind_pause);
   }
 }
 
@@ -102,6 +105,31 @@ Result<ListeningSocket> listen_on_address(const Endpoint& at, const std::string&
   return ListeningSocket{std::move(listener), Endpoint{at.host, port_of(bound), at.shared}};
 }
 
+/// Replaces the file of a socket that nobody listens on, which a killed node leaves behind.
+Result<ListeningSocket> listen_on_path(const Endpoint& at) {
+  const std::string object = "on " + at.host;
+  sockaddr_un address{AF_UNIX, {}};
+  if (at.host.size() >= sizeof address.sun_path) return system_failure("listen", object, ENAMETOOLONG);
+  at.host.copy(address.sun_path, sizeof address.sun_path);
+  const auto* const generic = reinterpret_cast<const sockaddr*>(&address);
+  Descriptor listener(::socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0));
+  for (int attempt = 1; ::bind(listener.get(), generic, sizeof address) != 0; ++attempt) {
+    if (errno != EADDRINUSE || attempt == bind_attempts) return system_failure("listen", object, errno);
+    if (struct stat file{}; ::lstat(address.sun_path, &file) == 0 && !S_ISSOCK(file.st_mode))
+      return fail(ErrorCode::usage, "listen " + object + ": the file exists and is not a socket; choose another path");
+    const Descriptor probe(::socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
+    if (::connect(probe.get(), generic, sizeof address) != 0 && errno == ECONNREFUSED)
+      ::unlink(address.sun_path);
+    else
+      std::this_thread::sleep_for(bind_pause);
+  }
+  // Closing a descriptor that a client has sent can block. Since Linux 6.16, SO_PASSRIGHTS can refuse descriptors.
+  constexpr int pass_rights = 83, off = 0;
+  ::setsockopt(listener.get(), SOL_SOCKET, pass_rights, &off, sizeof off);
+  if (::listen(listener.get(), SOMAXCONN) != 0) return system_failure("listen", object, errno);
+  return ListeningSocket{std::move(listener), at};
+}
+
 }  // namespace
 
 Result<ListeningSocket> open_listener(const Endpoint& at) {
@@ -111,6 +139,7 @@ Result<ListeningSocket> open_listener(const Endpoint& at) {
       return system_failure("listen", "on " + at.text(), errno);
     return ListeningSocket{std::move(copy), Endpoint{at.host, at.port, at.shared}};
   }
+  if (at.is_local) return listen_on_path(at);
   const HostAddresses hosts = resolve_host(at.host);
   if (!hosts)
     return fail(ErrorCode::usage, "listen on " + at.text() + ": " + hosts.error().message +

@@ -15,9 +15,9 @@ Authenticator::Authenticator(io::Network& sockets, const ClientAccess* access) :
   follow_credentials();
 }
 
-void Authenticator::admit(Connection& connection) const {
-  connection.tls = tls_ ? TlsState::handshaking : TlsState::off;
-  connection.authenticated = !tls_ && allows_anonymous();
+void Authenticator::admit(Connection& connection, bool is_local) const {
+  connection.tls = tls_ && !is_local ? TlsState::handshaking : TlsState::off;
+  connection.authenticated = connection.tls == TlsState::off && allows_anonymous();
 }
 
 void Authenticator::finish_handshake(Connection& connection) {

@@ -29,7 +29,8 @@ class Authenticator {
   [[nodiscard]] bool has_queued_handshakes() const { return tls_ && tls_->has_queued_handshakes(); }
 
   /// Initializes a new connection. It starts as authenticated only if TLS is off and anonymous clients are allowed.
-  void admit(Connection& connection) const;
+  /// A local connection never uses TLS.
+  void admit(Connection& connection, bool is_local = false) const;
   /// Authenticates a connection by its certificate, if possible. Call when its TLS handshake is complete.
   void finish_handshake(Connection& connection);
   /// Sets the connection's principal from `token`, or from its certificate if `token` is empty. A client with neither

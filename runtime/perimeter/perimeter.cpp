@@ -33,7 +33,8 @@ std::uint64_t random_secret() {
 
 Perimeter::Perimeter(io::Network& network, const Application& application, Intake::Routes routes,
                      const Options& options)
-    : authenticator_(network, options.access),
+    : ipc_(options.serves_ipc ? std::make_unique<io::IpcNetwork>(network) : nullptr),
+      authenticator_(ipc_ != nullptr ? *ipc_ : network, options.access),
       network_(authenticator_.network()),
       options_(options),
       connections_(options.max_connections + closing_slots, options.incarnation, options.index),
@@ -78,6 +79,7 @@ void Perimeter::inherit(std::vector<KeptConnection> connections, std::int64_t le
 int Perimeter::do_work(const Now& now) {
   now_ = now;
   seen_version_.store(intake_.node_version(), std::memory_order_relaxed);
+  if (ipc_ != nullptr) ipc_->set_may_sleep(now.may_sleep);
   if (resp_) resp_->begin_poll();
   if (http_) http_->begin_poll();
   subscriptions_.begin_poll(now.steady_ns);
@@ -101,7 +103,7 @@ int Perimeter::do_work(const Now& now) {
   metrics_.sent_bytes_total.set(outbox_.bytes_sent());
   is_blocked_.store(!held_.empty() || intake_.is_blocked() || subscriptions_.has_unsent_reads(),
                     std::memory_order_relaxed);
-  return done;
+  return ipc_ != nullptr && ipc_->wants_poll() ? done + 1 : done;
 }
 
 bool Perimeter::may_have_work() const {
@@ -232,7 +234,7 @@ Connection* Perimeter::admit(io::ConnectionId id, CodecKind codec) {
   }
   shares_.add(*connection, network_.endpoints(id).remote.host, now_.steady_ns);
   connection->codec = codec;
-  authenticator_.admit(*connection);
+  authenticator_.admit(*connection, ipc_ != nullptr && ipc_->is_local(id));
   metrics_.connections_total.add();
   update_frame_deadline(*connection, true);
   limit_memory(*connection);

@@ -27,7 +27,7 @@
 
 #include "base/error.hpp"
 #include "runtime/core/agent.hpp"
-#include "runtime/io/network.hpp"
+#include "runtime/io/ipc_network.hpp"
 #include "runtime/perimeter/authenticator.hpp"
 #include "runtime/perimeter/client_shares.hpp"
 #include "runtime/perimeter/client_sockets.hpp"
@@ -47,6 +47,7 @@ namespace lockstep {
 class Perimeter final : public Agent {
  public:
   struct Options {
+    bool serves_ipc = false;  ///< Allows a local listener, for shared-memory clients.
     std::uint32_t max_connections = 10'000;
     std::size_t max_output_bytes = 16U << 20;        ///< A client with more unsent output is disconnected.
     std::size_t max_payload_bytes = 64U << 10;       ///< Maximum payload size of one client message.
@@ -123,6 +124,7 @@ class Perimeter final : public Agent {
   void report_full_disk();
   void close_revoked();
 
+  std::unique_ptr<io::IpcNetwork> ipc_;
   Authenticator authenticator_;
   io::Network& network_;
   Options options_;

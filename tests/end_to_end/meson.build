@@ -26,6 +26,7 @@ end_to_end = {
   'hostile_clients': [kv],
   'http_clients': [bank],
   'http_gateway': [bank, canvas, ledgers[0], ledgers[1]],
+  'ipc': [bank, exactly_once_client],
   'journal_tools': [bank, lockstep],
   'kv_commands': [kv],
   'kv_crash': [kv],

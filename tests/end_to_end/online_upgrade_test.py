@@ -159,13 +159,15 @@ def upgrade_under_redis_load(port, command):
 def standalone_node_keeps_its_connections():
     for options in (("--io", "auto"), ("--io", "epoll", "--perimeters", "2")):
         with (tempfile.TemporaryDirectory() as data,
-              Node(f"{programs}/ledger-1", data, "--releases", programs, *options, *with_resp) as node,
+              Node(f"{programs}/ledger-1", data, "--releases", programs, *options, *with_resp,
+                   "--ipc", data + "/ipc.sock") as node,
               OldClient(programs, [node.port("listen")]) as client):
             upgrade_under_redis_load(node.port("resp"), [f"{programs}/ledger-1", "upgrade", "2", "--max-pause", "100",
                                                          "--admin", node.addresses["admin"]])
             client.wait_rounds()
             client.finish()
             assert node.status()["release"] == 2
+            run(f"{programs}/ledger-2", "query", "ledger.Branch/4", "ledger.GetTotal", "--connect", f"ipc:{data}/ipc.sock")
             node.stop()
 
 

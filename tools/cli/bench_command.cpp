@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <cstdio>
 #include <memory>
 
@@ -21,16 +22,27 @@ struct BenchOptions {
   ClientFlags client;
   LoadOptions load;       ///< The addresses and credentials are taken from `client`.
   std::string hgrm_file;  ///< Optional HdrHistogram output file.
+  std::string workload;
   bool json = false;
 };
 
 /// Adapts Program::load to the load generator.
 class ProgramWorkload final : public Workload {
  public:
-  explicit ProgramWorkload(void (*load)(std::uint64_t, LoadCommand&)) : load_(load), builder_(message_bytes_limit) {}
+  explicit ProgramWorkload(const BenchOptions& options)
+      : load_(options.program.load), name_(options.workload), builder_(message_bytes_limit) {}
+
+  Result<void> check_name() {
+    std::vector<std::string> offered;
+    LoadCommand command(builder_, name_, &offered);
+    load_(0, command);
+    if (name_.empty() || std::ranges::count(offered, name_) != 0) return {};
+    return fail(ErrorCode::usage,
+                fmt::format("unknown workload '{}'; available workloads: {}", name_, choices_text(offered)));
+  }
 
   LoadRequest make(std::uint64_t index) override {
-    LoadCommand command(builder_);
+    LoadCommand command(builder_, name_);
     load_(index, command);
     return {command.is_query() ? wire::FrameKind::query : wire::FrameKind::request, command.to(),
             command.message_type(), command.payload()};
@@ -38,6 +50,7 @@ class ProgramWorkload final : public Workload {
 
  private:
   void (*load_)(std::uint64_t, LoadCommand&);
+  std::string name_;
   MessageBuilder builder_;
 };
 
@@ -53,13 +66,14 @@ Result<void> write_hgrm(const std::string& path, const LoadResult& result) {
 ExitCode bench_command(const BenchOptions& options) {
   const auto at = options.client.resolve();
   if (!at) return report(at.error());
+  if (const auto named = ProgramWorkload(options).check_name(); !named) return report(named.error());
   LoadOptions load = options.load;
   load.security = at->security;
   load.others = at->others;
   load.discover = at->discover;
   load.host = at->host;
   load.port = at->port;
-  const auto factory = [&](std::uint32_t) { return std::make_unique<ProgramWorkload>(options.program.load); };
+  const auto factory = [&](std::uint32_t) { return std::make_unique<ProgramWorkload>(options); };
   Progress progress("loading", "requests", load.requests);
   const auto result = run_load(load, factory, [&](std::uint64_t replied) { progress.update(replied); });
   progress.finish();
@@ -86,6 +100,8 @@ void add_bench(cli::Command parent, const Program& program) {
   command.integer("--depth", &options->load.depth, "Requests in flight per connection", 1, 4096);
   command.integer("--threads", &options->load.threads, "Number of sending threads", 1, 64);
   command.integer("--warmup", &options->load.warmup, "Number of initial requests to exclude from the results");
+  command.text("--workload", &options->workload, "Send this named workload instead of the program's default one");
+  command.flag("--spin", &options->load.spin, "Poll for replies instead of sleeping");
   command.text("--hgrm", &options->hgrm_file, "Write the latency distribution to this file");
   command.json_flag(&options->json);
 }

@@ -9,12 +9,14 @@
 
 #include "base/decimal.hpp"
 #include "base/join.hpp"
+#include "clients/cpp/socket.hpp"
 #include "runtime/io/endpoint.hpp"
 
 namespace lockstep {
 
 void ClientFlags::add_to(cli::Command command) {
-  command.text("--connect", &connect_, "Client HOST:PORT of any member, or a comma-separated list").required();
+  command.text("--connect", &connect_, "Client HOST:PORT or ipc:PATH of any member, or a comma-separated list")
+      .required();
   command.flag("--no-discover", &no_discover_, "Use only the given addresses, not those that the members report");
   security_.add_to(command);
 }
@@ -27,7 +29,7 @@ Result<ClientOptions> ClientFlags::resolve(int timeout_ms) const {
   made.connect_timeout = std::min(made.connect_timeout, made.request_timeout);
   std::stringstream list(connect_);
   for (std::string address; std::getline(list, address, ',');) {
-    const auto at = LOCKSTEP_TRY(parse_endpoint(address));
+    const auto at = client::is_local(address) ? io::Endpoint{address} : LOCKSTEP_TRY(parse_endpoint(address));
     made.others.push_back({at.host, at.port});
   }
   if (made.others.empty()) return fail(ErrorCode::usage, "--connect requires HOST:PORT[,HOST:PORT...]");

@@ -177,7 +177,7 @@ Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   LOCKSTEP_TRY(require_spare_memory());
   service_.attach(*node_);
   if (!serves_clients()) return {};
-  log(LogLevel::info, "node", "serving {}", addresses(*node_));
+  log(LogLevel::info, "node", "serving {}{}", addresses(*node_), config_.ipc.empty() ? "" : ", ipc on " + config_.ipc);
   if (ready_) flush_log();
   return ready_ ? std::exchange(ready_, std::nullopt)->write(ready_file_text(*node_, service_)) : Result<void>{};
 }
@@ -376,6 +376,7 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   setting("--releases", "node.releases", "Directory with an executable NAME-N for each release N");
   setting("--listen", "node.listen",
           "HOST:PORT for the native protocol (default 127.0.0.1:7070; port 0 picks a free port)");
+  setting("--ipc", "node.ipc", "Path of a Unix socket for shared-memory clients, which connect to ipc:PATH");
   setting("--resp", "node.resp", "HOST:PORT for the Redis protocol");
   setting("--http", "http.listen", "HOST:PORT for requests, queries and streams over HTTP");
   setting("--http-origins", "http.origins", "Origins of the web pages that may use --http, separated by commas");

@@ -56,6 +56,7 @@ struct LoadOptions {
   ClientSecurity security = {};
   std::vector<NodeAddress> others = {};  ///< Members to try if `host` is unreachable or is not the leader.
   bool discover = true;                  ///< Also try the addresses that the members report.
+  bool spin = false;                     ///< Poll for replies instead of sleeping.
 };
 
 struct LoadResult {

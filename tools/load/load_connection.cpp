@@ -79,9 +79,10 @@ Result<LoadConnection> LoadConnection::open(const LoadOptions& options, Search& 
   connection.session_.set_token(options.security.token);
   if (options.discover) connection.session_.discover_members();
   const auto done = connection.handshake(deadline, options.depth);
+  if (options.spin) connection.socket_.start_spinning();
   if (done) return connection;
-  const Error error{done.error().code,
-                    fmt::format("handshake with {}:{} failed: {}", host, port, done.error().message)};
+  const Error error{done.error().code, fmt::format("handshake with {} failed: {}", client::address_text(host, port),
+                                                   done.error().message)};
   if (connection.session_.error().code == wire::WireError::not_leader) search.redirect = error;
   search.nodes.learn(connection.session_.take_members());
   return std::unexpected(error);

@@ -106,6 +106,14 @@ void LoadWorker::watch(std::size_t index, bool for_write) {
 }
 
 void LoadWorker::wait(std::int64_t until_ns) {
+  if (options_.spin) {
+    for (Member& member : members_) {
+      if (member.is_retired) continue;
+      receive(member);
+      member.is_writable = member.connection.flush();
+    }
+    return;
+  }
   const std::int64_t left_ns = std::clamp<std::int64_t>(until_ns - steady_ns(), 0, longest_wait_ns);
   const timespec timeout{0, left_ns};
   std::array<epoll_event, 256> events;

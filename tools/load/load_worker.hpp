@@ -2,7 +2,7 @@
 #pragma once
 
 /// One load generator thread. Connection c of C sends requests c, c + C, c + 2C, …, so no shared queue is needed. The
-/// thread sleeps in epoll until a request is due or a reply arrives.
+/// thread sleeps in epoll until a request is due or a reply arrives, unless it spins.
 
 #include <atomic>
 #include <cstdint>

@@ -39,6 +39,7 @@ class EpollNetwork final : public Network {
   std::optional<Descriptor> release(ConnectionId id, std::string& input) override;
   ConnectionId adopt(Descriptor socket) override;
   Endpoints endpoints(ConnectionId id) override { return connections_.endpoints(id); }
+  int socket_of(ConnectionId id) override { return connections_.socket_of(id); }
 
   // Called by the reactor.
   void on_ready(Tag tag, std::uint32_t readiness);

@@ -105,6 +105,13 @@ TlsNetwork::Session* TlsNetwork::find(ConnectionId id) {
   return found == sessions_.end() || found->second->closed_locally ? nullptr : found->second.get();
 }
 
+Result<Endpoint> TlsNetwork::listen(const Endpoint& at) {
+  const Endpoint bound = LOCKSTEP_TRY(network_.listen(at));
+  if (at.is_local) local_listener_ = listeners_;
+  ++listeners_;
+  return bound;
+}
+
 Result<ConnectionId> TlsNetwork::connect(const Endpoint& to) {
   auto id = network_.connect(to);
   if (id) begin(*id, true);
@@ -129,11 +136,9 @@ std::span<const NetworkEvent> TlsNetwork::poll() {
 }
 
 void TlsNetwork::take(const NetworkEvent& event) {
-  if (event.kind == NetworkEventKind::accepted) {
-    begin(event.connection, false);
-    events_.push_back(event);
-    return;
-  }
+  const bool is_new = event.kind == NetworkEventKind::accepted;
+  if (is_new && event.listener != local_listener_) begin(event.connection, false);
+  if (is_new || !sessions_.contains(event.connection)) return events_.push_back(event);
   if (event.kind == NetworkEventKind::closed) return end(event);
   Session* const session = find(event.connection);
   if (session == nullptr) return;  // The connection was closed after this event was queued.
@@ -203,6 +208,7 @@ void TlsNetwork::decrypt(ConnectionId id, Session& session, std::span<const std:
 }
 
 void TlsNetwork::send(ConnectionId id, std::span<const std::byte> bytes) {
+  if (!sessions_.contains(id)) return network_.send(id, bytes);
   Session* const session = find(id);
   if (session == nullptr) return;
   LOCKSTEP_ASSERT(!session->sent_event_pending && !bytes.empty(),
@@ -266,7 +272,6 @@ void TlsNetwork::fail(ConnectionId id, Session& session, std::string why) {
 
 void TlsNetwork::end(const NetworkEvent& event) {
   const auto found = sessions_.find(event.connection);
-  LOCKSTEP_ASSERT(found != sessions_.end(), "a closed connection must have a TLS session");
   Session& session = *found->second;
   if (session.fault.empty() && !session.closed_locally && session.hello_sent && !session.received_any)
     session.fault =

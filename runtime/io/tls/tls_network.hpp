@@ -4,6 +4,7 @@
 /// Adds TLS to another Network. `accepted` and `connected` are reported before the handshake. No application data is
 /// sent or received until the peer's certificate is verified.
 ///
+/// * The connections of a local listener (Endpoint::is_local) do not use TLS.
 /// * There is no handshake timeout. The caller must close silent connections.
 /// * A TLS failure is reported as `closed`, with a message in `data`.
 /// * close_notify is not always sent. The caller's protocol must detect truncation.
@@ -37,7 +38,7 @@ class TlsNetwork final : public Network {
   TlsNetwork(const TlsNetwork&) = delete;
   TlsNetwork& operator=(const TlsNetwork&) = delete;
 
-  Result<Endpoint> listen(const Endpoint& at) override { return network_.listen(at); }
+  Result<Endpoint> listen(const Endpoint& at) override;
   Result<ConnectionId> connect(const Endpoint& to) override;
   void stop_listening() override { network_.stop_listening(); }
   std::span<const NetworkEvent> poll() override;
@@ -82,6 +83,8 @@ class TlsNetwork final : public Network {
   TlsCredentials credentials_;
   bool serves_clients_ = credentials_.serves_clients();
   bool requests_certificates_ = false;
+  std::uint32_t listeners_ = 0;
+  std::uint32_t local_listener_ = UINT32_MAX;
   HandshakeQueue handshakes_;
   std::unordered_map<ConnectionId, std::unique_ptr<Session>> sessions_;
   /// Closed TLS sessions. Kept until the next poll(), because their `closed` events point to their error text.

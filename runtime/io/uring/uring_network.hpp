@@ -49,6 +49,7 @@ class UringNetwork final : public Network {
   std::optional<Descriptor> release(ConnectionId id, std::string& input) override;
   ConnectionId adopt(Descriptor socket) override;
   Endpoints endpoints(ConnectionId id) override { return connections_.endpoints(id); }
+  int socket_of(ConnectionId id) override { return connections_.socket_of(id); }
 
   // Called by the reactor.
   void on_completion(const RingCompletion& completion);

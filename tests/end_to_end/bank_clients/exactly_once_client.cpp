@@ -2,7 +2,7 @@
 // Sends pipelined deposits and transfers to the bank, and checks that each executes exactly once despite node failures.
 // Every deposit adds 1 and returns the new balance, so an account's replies must be 1, 2, 3, ... with no gap or repeat.
 //
-// usage: exactly_once_client PORT[,PORT...] REQUESTS
+// usage: exactly_once_client PORT[,PORT...] REQUESTS, where a PORT may also be ipc:PATH
 // Prints the number of requests sent after every 1000. Exits with status 1 if a check fails.
 #include <fmt/format.h>
 
@@ -119,7 +119,10 @@ int main(int argc, char** argv) {
   lockstep::ClientOptions options;
   std::stringstream ports(argv[1]);
   for (std::string port; std::getline(ports, port, ',');)
-    options.others.push_back({.port = static_cast<std::uint16_t>(std::stoul(port))});
+    options.others.push_back(port.starts_with("ipc:")
+                                 ? lockstep::NodeAddress{.host = port}
+                                 : lockstep::NodeAddress{.port = static_cast<std::uint16_t>(std::stoul(port))});
+  options.host = options.others.front().host;
   options.port = options.others.front().port;
   options.others.erase(options.others.begin());
   options.request_timeout = std::chrono::seconds(60);

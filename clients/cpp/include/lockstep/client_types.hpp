@@ -21,6 +21,8 @@
 
 namespace lockstep {
 
+/// The host `ipc:PATH` selects shared memory with a node on this host that runs with `--ipc PATH`. The port is then
+/// ignored, and TLS is not used.
 struct NodeAddress {
   std::string host = "127.0.0.1";
   std::uint16_t port = 0;
@@ -29,7 +31,7 @@ struct NodeAddress {
 };
 
 struct ClientOptions {
-  std::string host = "127.0.0.1";
+  std::string host = "127.0.0.1";  ///< See NodeAddress.
   std::uint16_t port = 0;
   /// Other cluster members. The client tries them in order when a node is unreachable or is not the leader.
   std::vector<NodeAddress> others = {};
@@ -44,6 +46,9 @@ struct ClientOptions {
   ClientSecurity security = {};
   /// Also use the addresses that the members report, so that one member's address is enough to find the leader.
   bool discover = true;
+  /// Polls for replies instead of sleeping, which takes a whole CPU. AsyncClient::timeout_ms() is then 0 while the
+  /// client is connected. Over shared memory, a request then needs no system call.
+  bool spin = false;
 };
 
 struct ClientError {

@@ -76,7 +76,8 @@ Result<std::optional<IpcChannel>> IpcChannel::accept(int socket) {
   if (got < 0 && (errno == EAGAIN || errno == EINTR)) return std::nullopt;
   if (got <= 0) return fail(ErrorCode::io, "the node closed the connection without sending shared memory; see its log");
   int descriptor = -1;
-  if (const cmsghdr* const rights = CMSG_FIRSTHDR(&message.header); rights != nullptr && rights->cmsg_type == SCM_RIGHTS)
+  if (const cmsghdr* const rights = CMSG_FIRSTHDR(&message.header);
+      rights != nullptr && rights->cmsg_type == SCM_RIGHTS)
     std::memcpy(&descriptor, CMSG_DATA(rights), sizeof descriptor);
   const Descriptor file(descriptor);
   if (struct stat status{}; ::fstat(file.get(), &status) == 0 && std::cmp_equal(status.st_size, file_bytes)) {

@@ -60,7 +60,8 @@ class IpcChannel {
   /// Asks for a wakeup on these IpcHeader events. Returns true if the request is new. The caller must then call read()
   /// and write() again before it sleeps.
   [[nodiscard]] bool request_wakeup(std::uint32_t events);
-  /// Returns true if the other end sleeps and waits for what write() or read() has done. The caller must then wake() it.
+  /// Returns true if the other end sleeps and waits for what write() or read() has done. The caller must then wake()
+  /// it.
   [[nodiscard]] bool take_wakeup();
   static void wake(int socket);
 

@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Counts the instructions and simulated cache misses per request in the replay of fixed journals.
+"""Counts the instructions and simulated cache misses per request in the replay of fixed journals, and in a serving cluster.
 
-Callgrind counts one executor and the journal reader, after the workload has filled its state. A cache miss is a miss in
+In a replay, callgrind counts one executor and the journal reader, after the workload has filled its state. In a cluster, it
+counts one of three members on seeded, simulated I/O, without the cost of that I/O. A cache miss is a miss in
 a simulated last-level cache of 1 MiB. The counts do not depend on the speed or the load of the host."""
 
 import argparse
@@ -17,18 +18,26 @@ import subprocess
 import sys
 import tempfile
 
-# Name: (journal, command of fixed_journal, description).
+# Name: (journal, command of fixed_journal, description), or (None, arguments of served_cluster, description).
 WORKLOADS = {
     "bank": ("bank", "replay", "the requests of `bank bench`, from 16 sessions with 64 in flight"),
     "bank-evidence": ("bank", "replay-with-evidence", "the same, with a cluster member's divergence evidence"),
     "kv": ("kv", "replay", "SET of 64 bytes over a million keys"),
     "exchange": ("exchange", "replay", "orders and cancellations for 20,000 accounts and 16 order books"),
+    "leader": (None, "leader 1024", "a leader that serves the bank's requests, with 1,024 in flight"),
+    "follower": (None, "follower 1024", "its follower"),
+    "leader-lone": (None, "leader 1", "a leader with one request in flight"),
 }
 
 # An instruction belongs to the first component that matches the name of its source file, or else the name of its
 # function. Only actor code has file names, which identify the SDK code that is inlined into handlers. A function that
 # matches nothing, such as memcpy or XXH3, is divided among its callers.
+SIMULATED = "simulated I/O"
 COMPONENTS = {
+    SIMULATED: r"^(testing::|Memory(Disk|File)|SharedBytes|DiskFaults)",
+    "replication": r"^cluster::|^consensus::|^raft_",
+    "perimeter": r"^(Perimeter|Intake|Outbox|Native\w+|ClientShares|Connection\w*|Application|io::)",
+    "sequencer and runner": r"^(Sequencer|Runner|BatchTimer|SessionDirectory)",
     "journal": r"Journal|BlockStream|Segment|LookAhead|BatchPool|replay_journal",
     "sessions": r"session_table|reply_store|Session|ReplyStore",
     "write barrier": r"undo_log|UndoLog|Arena::(before_|save)",
@@ -40,6 +49,7 @@ COMPONENTS = {
     "dispatch": r"Executor|ActorHost|ActorMetrics|Mailbox|Backlog|InvocationMonitor",
 }
 OTHER = "other"
+REPORTED = [*list(COMPONENTS)[1:], OTHER]
 
 RECORDED = pathlib.Path(__file__).with_name("recorded.json")
 TOLERANCE = 0.03
@@ -97,13 +107,13 @@ class Profile:
 
     def per_request(self, requests, top):
         total = collections.Counter()
-        components = {name: collections.Counter() for name in [*COMPONENTS, OTHER]}
+        components = {name: collections.Counter() for name in REPORTED}
         functions = collections.defaultdict(collections.Counter)
         for (function, file), cost in self._own.items():
-            total.update(cost)
-            functions[function].update(cost)
             for component, share in self._shares(function, file).items():
-                components[component].update({event: count * share for event, count in cost.items()})
+                if component != SIMULATED:
+                    for counter in total, functions[function], components[component]:
+                        counter.update({event: count * share for event, count in cost.items()})
 
         def divided(cost):
             return {"instructions": round(cost["instructions"] / requests, 1), "misses": round(cost["misses"] / requests, 2)}
@@ -123,14 +133,17 @@ def run(*command):
 
 
 def count(options, name):
-    journal, replay, _ = WORKLOADS[name]
+    journal, command, _ = WORKLOADS[name]
     profile = options.out / f"{name}.callgrind"
     with tempfile.TemporaryDirectory(dir=options.out) as work:
-        run(options.program, "write", journal, f"{work}/data")
+        if journal:
+            run(options.program, "write", journal, f"{work}/data")
+            counted = options.program, command, journal, f"{work}/data"
+        else:
+            counted = "--collect-atstart=no", options.program.with_name("served_cluster"), *command.split()
         requests = run(shutil.which("valgrind"), "--quiet", "--tool=callgrind", "--instr-atstart=no", "--cache-sim=yes",
                        "--I1=32768,8,64", "--D1=32768,8,64", "--LL=1048576,16,64", "--compress-strings=no",
-                       "--compress-pos=no", f"--callgrind-out-file={work}/out", options.program, replay, journal,
-                       f"{work}/data")
+                       "--compress-pos=no", f"--callgrind-out-file={work}/out", *counted)
         os.replace(f"{work}/out.1", profile)
     return Profile(profile).per_request(int(requests), options.functions)
 
@@ -141,7 +154,7 @@ def print_tables(platform, results):
 
     print(f"Instructions and cache misses per request ({platform})\n")
     print(" " * 24 + "".join(f"{name:>19}" for name in results))
-    for component in [*COMPONENTS, OTHER]:
+    for component in REPORTED:
         print(f"{component:24}" + "".join(cell(result["components"][component]) for result in results.values()))
     print(f"{'total':24}" + "".join(map(cell, results.values())))
     for name, result in results.items():
@@ -173,7 +186,7 @@ def parse_options():
         prog="./dev bench instructions", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter,
         epilog="workloads:\n" + "\n".join(f"  {name:16}{row[2]}" for name, row in WORKLOADS.items()))
     parser.add_argument("--program", type=pathlib.Path, default="build/main/bench/instructions/fixed_journal",
-                        metavar="FILE", help="the build of fixed_journal to measure (default: %(default)s)")
+                        metavar="FILE", help="the build of fixed_journal to measure, with served_cluster beside it (default: %(default)s)")
     parser.add_argument("--out", type=pathlib.Path, default="build/bench-results/instructions", metavar="DIR",
                         help="where to keep WORKLOAD.callgrind, for callgrind_annotate (default: %(default)s)")
     parser.add_argument("--only", nargs="+", choices=WORKLOADS, default=list(WORKLOADS), metavar="WORKLOAD",

@@ -1,15 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "tools/sim/simulated_members.hpp"
 
-#include <sys/mman.h>
-#include <sys/stat.h>
-#include <unistd.h>
-
 #include <algorithm>
 #include <cerrno>
 #include <cstring>
 #include <map>
-#include <string_view>
 
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
@@ -20,21 +15,6 @@
 #include "tools/sim/simulated_release.hpp"
 
 namespace lockstep::testing {
-namespace {
-
-/// Returns the path of an in-memory cluster key file private to this process.
-const std::string& key_file() {
-  static const std::string path = [] {
-    constexpr std::string_view key = "a key for all of the simulated";
-    const int file = ::memfd_create("key", MFD_CLOEXEC);
-    const bool created = ::write(file, key.data(), key.size()) == std::ssize(key) && ::fchmod(file, S_IRUSR) == 0;
-    LOCKSTEP_ASSERT(created, "creating the cluster key file must succeed");
-    return fmt::format("/proc/self/fd/{}", file);
-  }();
-  return path;
-}
-
-}  // namespace
 
 SimulatedMembers::SimulatedMembers(const Application& application, std::uint32_t size, std::uint64_t seed,
                                    EngineFaults faults, std::uint64_t snapshot_every_bytes,
@@ -99,7 +79,6 @@ bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
   config.perimeters = 1 + static_cast<std::uint32_t>(random_() % 3);
   config.cluster_node = member + 1;
   config.cluster_name = "simulated";
-  config.cluster_key = key_file();
   config.cluster_bootstrap = !it.joins;
   config.cluster_join = it.joins;
   config.snapshot_every_bytes = snapshot_every_bytes_;
@@ -325,6 +304,14 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
   ++it.starts;
   it.may_fail = it.failed = it.is_watched = false;
   if (before_poll_) before_poll_(member);
+  // Small sizes make a short run reach the limits.
+  config.segment_bytes = 1 << 20;
+  config.max_batch_bytes = 64 << 10;
+  config.max_frame_bytes = 32 << 10;
+  config.batch_slabs = 8;
+  config.snapshot_quota_bytes = 1 << 20;
+  config.journal_kept_bytes = 0;
+  config.genesis = {.shards = 8, .max_rounds = 64, .checkpoint_interval = 64};
   config.next_release = [this, member] {
     return std::make_shared<SimulatedRelease>([this, member](const MigrationTask& task) -> Result<UpgradeMessage> {
       if (before_migration_) LOCKSTEP_TRY(before_migration_(member, task));

@@ -1,9 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "tools/sim/simulated_node.hpp"
 
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
 #include <string_view>
 #include <utility>
 
+#include "lockstep/detail/assert.hpp"
 #include "runtime/core/runner.hpp"
 
 namespace lockstep::testing {
@@ -26,6 +31,18 @@ class SimulatedReactor final : public io::Reactor {
   MemoryDisk& disk_;
 };
 
+/// Returns the path of an in-memory cluster key file private to this process.
+const std::string& key_file() {
+  static const std::string path = [] {
+    constexpr std::string_view key = "a key for all of the simulated";
+    const int file = ::memfd_create("key", MFD_CLOEXEC);
+    const bool created = ::write(file, key.data(), key.size()) == std::ssize(key) && ::fchmod(file, S_IRUSR) == 0;
+    LOCKSTEP_ASSERT(created, "creating the cluster key file must succeed");
+    return fmt::format("/proc/self/fd/{}", file);
+  }();
+  return path;
+}
+
 }  // namespace
 
 SimulatedNode::SimulatedNode(const Application& application, const resp::Application* resp, NodeConfig config,
@@ -40,13 +57,7 @@ SimulatedNode::SimulatedNode(const Application& application, const resp::Applica
   config.perimeters = std::max(config.perimeters, 1U);
   config.is_simulated = true;
   config.handler_timeout_ms = 0;  // Handler timeouts are meaningless in simulated time.
-  config.segment_bytes = 1 << 20;
-  config.max_batch_bytes = 64 << 10;
-  config.max_frame_bytes = 32 << 10;
-  config.batch_slabs = 8;
-  config.snapshot_quota_bytes = 1 << 20;
-  config.journal_kept_bytes = 0;
-  config.genesis = {.shards = 8, .max_rounds = 64, .checkpoint_interval = 64};
+  if (config.cluster_node != 0) config.cluster_key = key_file();
   config.seed = 5;
   config.hash_secret = test_hash_secret;
   const auto reactor = [&](const io::ReactorOptions&) -> Result<std::unique_ptr<io::Reactor>> {

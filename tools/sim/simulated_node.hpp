@@ -20,7 +20,7 @@ class SimulatedNode {
  public:
   static constexpr std::uint32_t resp_listener = 1;
 
-  /// Starts a node on data directory "/node" with small buffers and segments. Listener 0 serves the binary client
+  /// Starts a node on data directory "/node". Listener 0 serves the binary client
   /// protocol. A null `resp` disables the Redis protocol. `host` is the network of a member's first I/O thread, which
   /// also carries its peer connections. It is null for a standalone node.
   SimulatedNode(const Application& application, const resp::Application* resp, NodeConfig config, MemoryDisk disk,

@@ -100,6 +100,7 @@ class ReplyStore {
     if (free_ == nullptr) [[unlikely]]
       take_list();
     --free_count_;
+    __builtin_prefetch(free_->next);
     return std::exchange(free_, free_->next);
   }
   void free(void* chunk) {

@@ -58,8 +58,11 @@ class Cluster {
       for (; sent_ != end && sent_ - replied_ != in_flight && session_.can_request(); ++sent_) {
         LoadCommand command(builder_);
         workload_.request(sent_, command);
-        session_.send({.kind = wire::FrameKind::request, .message_type = command.message_type(),
-                       .actor_type = command.to().type, .key = command.to().key}, command.payload());
+        session_.send({.kind = wire::FrameKind::request,
+                       .message_type = command.message_type(),
+                       .actor_type = command.to().type,
+                       .key = command.to().key},
+                      command.payload());
       }
       network.client_sends(connection_, session_.output());
       session_.on_written(session_.output().size(), {});

@@ -21,6 +21,8 @@ using consensus::Role;
 /// A leader normally sends its commit index along with new entries. If there are none for this long, it sends the
 /// index in a message of its own.
 constexpr std::int64_t hint_after_ns = 1'000'000;
+/// While only batches flow, tend() runs at most once in this period.
+constexpr std::int64_t tend_interval_ns = 1'000'000;
 
 }  // namespace
 
@@ -86,12 +88,30 @@ int Replicator::advance(const Now& now) {
   // A commit lets the sequencer seal the open batch. Its I/O then starts before the committed batch executes.
   if (context_.pool.committed().read() != committed_before && context_.sequencer.do_work(now) != 0)
     done += submit_sealed() + run_actions();
-  done += keep_snapshots();
+  const bool tends = needs_tending(now);
+  if (tends) done += tend(now);
+  done += send_log(now);
+  done += gate_.poll_read_index(now);
+  if (tends) publish_status();
+  deadline_ns_ = std::min({tends ? tend_deadline_ns_ : std::min(tend_deadline_ns_, now.steady_ns + tend_interval_ns),
+                           context_.writer.deadline_ns(), gate_.deadline_ns(), hint_due_ns_,
+                           static_cast<std::int64_t>(timeout_ms()) * 1'000'000});
+  return done;
+}
+
+bool Replicator::needs_tending(const Now& now) {
+  const consensus::Status& status = context_.engine.status();
+  const Standing standing{status.role, status.term, status.leader, status.settled};
+  return std::exchange(standing_, standing) != standing || now.steady_ns >= next_tend_ns_ || transfer_.is_requested();
+}
+
+/// Does all the work that a batch does not need: snapshots, membership, clocks, health and repair.
+int Replicator::tend(const Now& now) {
+  int done = keep_snapshots();
   done += fetch_snapshot();
   roster_.update();
   if (context_.leadership.sequencing.load(std::memory_order_relaxed)) roster_.record_addresses(*this);
   changer_.work(context_.state.now_ms(), context_.engine, *this);
-  done += send_log(now);
   repair_.reopen_if_corrupt();
   gate_.watch_clock(now);
   step_down();
@@ -100,8 +120,9 @@ int Replicator::advance(const Now& now) {
   divergence_.reopen_if_fenced();
   if (!losses_.lacks_batches()) repair_.poll_recovery();
   gate_.update();
-  done += gate_.poll_read_index(now);
-  publish_status();
+  tend_deadline_ns_ = std::min({context_.peers.deadline_ns(), snapshots_.deadline_ns(), progress_.deadline_ns()});
+  next_tend_ns_ =
+      done != 0 || snapshots_.progress() ? 0 : std::min(tend_deadline_ns_, now.steady_ns + tend_interval_ns);
   return done;
 }
 
@@ -144,12 +165,14 @@ int Replicator::report_durable() {
 }
 
 void Replicator::on_connected(consensus::NodeId peer, bool is_log_only) {
+  next_tend_ns_ = 0;
   progress_.on_connected(peer);
   skips_.on_connected(peer);
   divergence_.on_handshake_done(peer, is_log_only);
 }
 
 Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, std::span<const std::byte> body) {
+  if (kind != PeerFrameKind::append_request && kind != PeerFrameKind::append_reply) next_tend_ns_ = 0;
   switch (kind) {
     case PeerFrameKind::checkpoint:
       divergence_.on_checkpoint(peer, LOCKSTEP_TRY(read_checkpoint(body)));
@@ -424,9 +447,6 @@ bool Replicator::is_drained() {
 
 void Replicator::publish_status() {
   publisher_.publish(context_.state.now_ms(), snapshots_.progress(), progress_.health());
-  deadline_ns_ = std::min({context_.writer.deadline_ns(), context_.peers.deadline_ns(), snapshots_.deadline_ns(),
-                           gate_.deadline_ns(), progress_.deadline_ns(), hint_due_ns_,
-                           static_cast<std::int64_t>(timeout_ms()) * 1'000'000});
 }
 
 }  // namespace lockstep::cluster

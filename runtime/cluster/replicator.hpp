@@ -26,6 +26,7 @@
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <tuple>
 
 #include "runtime/cluster/append_sender.hpp"
 #include "runtime/cluster/context.hpp"
@@ -94,7 +95,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] bool wants_reopening() const { return context_.state.wants_reopening(); }
   /// Returns the error. Valid once failed() is true.
   [[nodiscard]] const Error& failure() const { return context_.state.failure(); }
-  /// Returns the engine status as of the last poll iteration.
+  /// Returns the engine status as of about a millisecond ago.
   [[nodiscard]] consensus::Status status() const { return publisher_.status(); }
   [[nodiscard]] MemberHealth health() const { return publisher_.health(); }
   /// Returns the periodically refreshed view of the members.
@@ -114,6 +115,8 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
 
   int work_on_log(const Now& now);
   int advance(const Now& now);
+  [[nodiscard]] bool needs_tending(const Now& now);
+  int tend(const Now& now);
   [[nodiscard]] bool start();
   [[nodiscard]] std::uint64_t timeout_ms() const;
   void check_timeout();
@@ -139,6 +142,10 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   std::int64_t deadline_ns_ = 0;
   std::int64_t hint_due_ns_ = INT64_MAX;  ///< When a leader sends its commit index, unless new batches have carried it.
   std::uint64_t no_election_until_ms_ = 0;
+  using Standing = std::tuple<consensus::Role, consensus::Term, consensus::NodeId, bool>;
+  Standing standing_;                  ///< Role, term, leader and Status::settled at the last poll.
+  std::int64_t next_tend_ns_ = 0;      ///< Polls before this time skip tend().
+  std::int64_t tend_deadline_ns_ = 0;  ///< When tend() has work even without input.
 
   // Declaration order matters: each component holds references only to components declared before it.
   StatusPublisher publisher_;

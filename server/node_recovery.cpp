@@ -4,7 +4,6 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <random>
 
 #include "base/host_limits.hpp"
 #include "base/log.hpp"
@@ -79,9 +78,10 @@ Result<void> check_limits(const NodeConfig& config, const Genesis& genesis) {
 /// Fails unless a member's log shows that the member may continue without its [cluster] section.
 Result<void> require_only_member(const NodeEnvironment& env, const HardState& state, const ReplayStart& start) {
   const std::string& data = env.config.data;
-  const auto log = cluster::read_stored_log(env.disk(), data, state, start.snapshot ? &*start.snapshot : nullptr);
-  if (log && state.recovery_state == RecoveryState::normal) {
-    const cluster::MembershipHistory history(log->state);
+  if (state.recovery_state == RecoveryState::normal) {
+    const auto log =
+        LOCKSTEP_TRY(cluster::read_stored_log(env.disk(), data, state, start.snapshot ? &*start.snapshot : nullptr));
+    const cluster::MembershipHistory history(log.state);
     const auto* const newest = history.newest();
     if (newest != nullptr && newest->membership.size() == 1 && newest->membership[0].id == state.node_id()) return {};
   }
@@ -92,20 +92,19 @@ Result<void> require_only_member(const NodeEnvironment& env, const HardState& st
                   data, state.node_id()));
 }
 
-/// Fails if `config` gives a standalone node a [cluster] section with which it cannot found a cluster. The checks keep
-/// a restored copy from becoming a second cluster when the operator meant to replace a member.
-Result<void> check_founder(Disk& disk, const NodeConfig& config, const consensus::Membership& members) {
+/// Returns true if `config` gives a standalone node a [cluster] section. Fails if it cannot found a cluster with that.
+/// The checks keep a restored copy from becoming a second cluster when the operator meant to replace a member.
+Result<bool> check_founder(Disk& disk, const NodeConfig& config, const consensus::Membership& members) {
   const auto state = load_hard_state(disk, config.data);
-  if (!state || state->is_member()) return {};  // Recovery reports any error.
-  if (config.cluster_bootstrap && members.size() == 1 && config.cluster_node == state->node_id() &&
+  if (!state || state->is_member()) return false;  // Recovery reports any error.
+  if (members.size() == 1 && config.cluster_node == state->node_id() &&
       cluster::cluster_id_of(config.cluster_name) == state->cluster_id)
-    return {};
-  return fail(
-      ErrorCode::incompatible,
-      fmt::format("{0}: belongs to a standalone node; to found a cluster with its data, set [cluster] name = "
-                  "\"{1}\", node = {2}, members = \"{2}=HOST:PORT\" and bootstrap = true; to join a cluster, use "
-                  "an empty directory",
-                  config.data, state->cluster_id.hex(), state->node_id()));
+    return true;
+  return fail(ErrorCode::incompatible,
+              fmt::format("{0}: belongs to a standalone node; to found a cluster with its data, set [cluster] name = "
+                          "\"{1}\", node = {2} and members = \"{2}=HOST:PORT\"; to join a cluster, use "
+                          "an empty directory",
+                          config.data, state->cluster_id.hex(), state->node_id()));
 }
 
 /// Turns the journal of a standalone node into the Raft log of a cluster whose only member is that node. Recovery has
@@ -158,6 +157,10 @@ Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Re
     return validate(genesis);
   }
   if (!env.is_member() && state.is_member()) LOCKSTEP_TRY(require_only_member(env, state, *replay_start));
+  if (!env.is_member() && state.is_member() && fence)
+    return fail(
+        ErrorCode::diverged,
+        config.data + ": this member is fenced and cannot run standalone; first run `lockstep cluster unfence`");
   LOCKSTEP_TRY(check_hash_log(disk, config.data, state.cluster_id, state.replica_id));
   if (replay_start->genesis && !releases.is_superseded()) LOCKSTEP_TRY(check_limits(config, genesis));
   return validate(genesis);
@@ -200,7 +203,8 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   auto member = LOCKSTEP_TRY(cluster::ClusterServices::make(config, &env.application.manifest()));
   RecoveryOptions options = member->recovery_options(config);
   if (env.is_member()) {
-    LOCKSTEP_TRY(check_founder(env.disk(), config, member->initial_members()));
+    // A founder has no peer from which to fetch what recovery drops, so it recovers as a standalone node.
+    options.cluster = !LOCKSTEP_TRY(check_founder(env.disk(), config, member->initial_members()));
     const bool installed = LOCKSTEP_TRY(apply_pending_install(env.disk(), config.data));
     if (installed)
       log(LogLevel::info, "cluster", "{}: installed a snapshot from a peer; the journal starts after it", config.data);

@@ -54,6 +54,7 @@ Result<BatchHeader> append_record(Disk& disk, Recovered&& recovered, RecordHeade
                                   std::uint64_t term) {
   const JournalPosition after = recovered.position;
   auto writer = LOCKSTEP_TRY(JournalWriter::open(disk, std::move(recovered), options, schema));
+  if (!writer->hard_state().is_member()) writer->set_commit_index(after.index);
   const RecordBatch batch(after, record, payload, now_ns, writer->schema_id());
   LOCKSTEP_TRY(poll_until(*writer, [&] { return writer->can_append(); }));
   writer->append(batch.view(), term);

@@ -11,7 +11,7 @@
 
 namespace lockstep {
 
-/// Durably appends `record` and returns its batch header. Fills in the record's length, sequence number, checksum and
+/// Durably appends `record` and returns its batch header. Fills in the record's length, sequence number and
 /// timestamp (`now_ns`, or the journal's last timestamp if later). `schema` is the schema of the journal's last batch.
 [[nodiscard]] Result<BatchHeader> append_record(Disk& disk, Recovered&& recovered, RecordHeader record,
                                                 std::span<const std::byte> payload, std::int64_t now_ns,

@@ -31,7 +31,7 @@ namespace lockstep::cluster {
 /// wants_reopening() are thread-safe.
 class RunState {
  public:
-  RunState(Leadership& leadership, bool log_only) : leadership_(leadership), is_log_only_(log_only) {}
+  explicit RunState(Leadership& leadership) : leadership_(leadership) {}
 
   void set_time(const Now& time) {
     now_ = time;
@@ -54,7 +54,6 @@ class RunState {
     leadership_.sequencing.store(false, std::memory_order_relaxed);
   }
 
-  [[nodiscard]] bool is_log_only() const { return is_log_only_; }
   [[nodiscard]] bool is_working() const { return started_ && !has_ended(); }
   [[nodiscard]] bool has_ended() const { return failed() || wants_reopening(); }
   [[nodiscard]] bool failed() const { return failed_.load(std::memory_order_acquire); }
@@ -64,7 +63,6 @@ class RunState {
 
  private:
   Leadership& leadership_;
-  const bool is_log_only_;
   Now now_{};
   std::uint64_t now_ms_ = 0;
   bool started_ = false;
@@ -104,7 +102,7 @@ struct Context : Dependencies {
   /// Returns false if peers have asked for more file I/O than the disk has done. They repeat a request that is dropped.
   [[nodiscard]] bool may_read_for_peer() const { return writer.queued_tasks() < 256; }
 
-  RunState state{leadership, is_log_only};
+  RunState state{leadership};
 };
 
 }  // namespace lockstep::cluster

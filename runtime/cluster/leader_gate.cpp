@@ -13,7 +13,7 @@ namespace lockstep::cluster {
 const char* LeaderGate::find_obstacle() const {
   const consensus::Status& status = context_.engine.status();
   if (divergence_.is_fenced()) return "it is fenced";
-  if (context_.state.is_log_only()) return "it has stopped applying the log";
+  if (context_.is_log_only) return "it has stopped applying the log";
   if (context_.state.has_ended()) return "it is stopping or restarting";
   if (is_clock_off_) return "its clock disagrees with the majority";
   if (!clock_watch_.has_time()) return "it does not know the cluster time";
@@ -27,8 +27,7 @@ const char* LeaderGate::find_obstacle() const {
 }
 
 void LeaderGate::update_candidacy() {
-  const bool may_lead =
-      !is_clock_off_ && !divergence_.is_fenced() && !context_.state.is_log_only() && !losses_.may_be_erased();
+  const bool may_lead = !is_clock_off_ && !divergence_.is_fenced() && !context_.is_log_only && !losses_.may_be_erased();
   if (std::exchange(may_lead_, may_lead) != may_lead) context_.engine.may_lead(may_lead);
 }
 

@@ -506,6 +506,10 @@ TEST_CASE("a member offers a snapshot for repair only if a majority confirmed it
 TEST_CASE("an old snapshot is kept while a peer downloads it, unless the download stalls") {
   Fixture fixture;
   fixture.engine.membership_ = {{1, "10.0.0.1:1", MemberRole::voter}, {2, "10.0.0.1:2", MemberRole::voter}};
+  SUBCASE("a voter") {}
+  SUBCASE("the learner of a sole voter") {
+    fixture.engine.membership_[1].role = MemberRole::learner;
+  }
   fixture.send(0, 2, 2);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
   fixture.pool.executed(0).publish(2);

@@ -131,7 +131,7 @@ Result<void> SkipAgreement::adopt(const InvocationId& id) {
   for (const consensus::NodeId peer : context_.peers.connected()) send(peer, id, SkipBody::Step::decided);
   reopen_at_ms_ = context_.state.now_ms() + skip_reopen_delay_ms;
   // Executors read the list of skipped calls only at startup, so restart before they receive another batch.
-  if (!context_.state.is_log_only()) context_.state.request_reopening();
+  if (!context_.is_log_only) context_.state.request_reopening();
   return {};
 }
 
@@ -156,7 +156,7 @@ bool SkipAgreement::is_known(const InvocationId& id) const {
 
 bool SkipAgreement::has_executed(const InvocationId& id) const {
   if (std::ranges::binary_search(skips_.all, id)) return false;
-  return history_.has_executed(id) || (!context_.state.is_log_only() && id.batch <= context_.pool.committed().read());
+  return history_.has_executed(id) || (!context_.is_log_only && id.batch <= context_.pool.committed().read());
 }
 
 void SkipAgreement::send(consensus::NodeId peer, const InvocationId& id, SkipBody::Step step) {

@@ -92,15 +92,22 @@ def grow_and_shrink(cluster, has_snapshot):
             node.stop()
     total, cluster_id = add_standalone(data, 5, "none")
     assert total == 5
+    if has_snapshot:  # Grow a restored backup, with more batches after its snapshot than the node has buffers.
+        with serve(poison, data, *with_resp) as node:
+            redis = Redis(node.port("resp"))
+            assert [redis.ask("ADD", 0) for _ in range(50)] == [5] * 50
+            node.stop()
+        run(lockstep, "journal", "cut", data, "--range=1..end", "-o", data + "-cut")
+        shutil.rmtree(data)
+        shutil.move(data + "-cut", data)
     cluster.initial_members = {1: cluster.peers[0]}
     founder = {"cluster.node": 1, "cluster.name": cluster_id, "cluster.key_file": cluster.work + "/key",
-               "cluster.members": f"1={cluster.peers[0]}", "cluster.bootstrap": True}
-    for mistake in ({"cluster.name": "other"}, {"cluster.bootstrap": False},
-                    {"cluster.members": f"1={cluster.peers[0]} 2={cluster.peers[1]}"}):
+               "cluster.members": f"1={cluster.peers[0]}"}
+    for mistake in ({"cluster.name": "other"}, {"cluster.members": f"1={cluster.peers[0]} 2={cluster.peers[1]}"}):
         fails(4, ["belongs to a standalone node", cluster_id], poison, "serve", "--data", data, *any_ports,
               "--config", write_config(cluster.config(0), founder, mistake))
     for i in range(3):
-        cluster.overrides[i] = {"cluster.name": cluster_id}
+        cluster.overrides[i] = {"cluster.name": cluster_id, "cluster.bootstrap": False}
     cluster.start(0)
     assert poison_add(cluster, 1) == 6
     cluster.add_voter(1, 2)

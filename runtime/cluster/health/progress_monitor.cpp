@@ -76,7 +76,7 @@ bool ProgressMonitor::update_verdict(bool is_clock_off) {
   const consensus::Status& status = context_.engine.status();
   problem_ = find_problem();
   std::uint64_t flags = 0;
-  if (!status.recovering && !context_.state.is_log_only() && !is_clock_off) flags |= ProgressBody::can_lead;
+  if (!status.recovering && !context_.is_log_only && !is_clock_off) flags |= ProgressBody::can_lead;
   if (is_clock_off) flags |= ProgressBody::has_wrong_clock;
   if (!find_stall().empty()) flags |= ProgressBody::is_stalled;
   if (problem_.empty() && status.role == consensus::Role::leader) flags |= ProgressBody::is_confirmed_leader;

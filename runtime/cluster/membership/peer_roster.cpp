@@ -24,7 +24,7 @@ PeerRoster::PeerRoster(Context& context, const consensus::StoredState& stored)
     : context_(context), membership_(stored) {
   // Set the state sent in handshakes now, because a peer may connect before the first update().
   context_.peers.set_local_state(
-      {.is_empty = context_.sequencer.end().index == 0, .is_log_only = context_.state.is_log_only()});
+      {.is_empty = context_.sequencer.end().index == 0, .is_log_only = context_.is_log_only});
 }
 
 bool PeerRoster::has_recent_append() const {
@@ -42,7 +42,7 @@ void PeerRoster::update() {
   context_.peers.set_local_state({.is_empty = context_.sequencer.end().index == 0,
                                   .has_leader_contact = follows_leader,
                                   .leads = status.role == consensus::Role::leader,
-                                  .is_log_only = context_.state.is_log_only()});
+                                  .is_log_only = context_.is_log_only});
   if (!membership_changed_) return;
   membership_changed_ = false;
   if (membership_.newest() == nullptr) return;  // The log has no membership yet, so keep the configured peers.

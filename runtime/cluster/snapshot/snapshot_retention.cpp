@@ -23,7 +23,7 @@ Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& upd
     return 1;
   }
   const consensus::Engine& engine = context_.engine;
-  if (engine.status().applied_index < published || (agreed < published && !context_.is_sole_voter())) return 0;
+  if (engine.status().applied_index < published || agreed < published) return 0;
   // The engine of a standalone node does not keep its entries until the next snapshot.
   auto mark = context_.is_standalone ? consensus::SnapshotMark{published, engine.status().term, 1, engine.membership()}
                                      : engine.mark(published);

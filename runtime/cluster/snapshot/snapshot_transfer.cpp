@@ -50,7 +50,7 @@ Result<int> SnapshotTransfer::retain(bool lacks_space, consensus::Update& update
   ask_for_checkpoint();
   // A peer that is downloading a snapshot needs that file and the log after it, so prune only if the disk is full.
   const bool waits = awaits_receiver() && !lacks_space;
-  return retention_.keep(waits ? 0 : divergence_.agreed_batch(), update);
+  return retention_.keep(waits ? 0 : context_.is_sole_voter() ? UINT64_MAX : divergence_.agreed_batch(), update);
 }
 
 /// Returns true if pruning must wait, because a peer is still using an older snapshot to catch up. The wait ends when
@@ -112,7 +112,7 @@ void SnapshotTransfer::offer_to(consensus::NodeId peer) {
 /// Returns true if the newest snapshot may be offered to peers. A majority must have agreed on its state hash, which is
 /// the case once the hard state lists the snapshot. A member that has stopped applying the log offers none.
 bool SnapshotTransfer::has_agreed_snapshot() const {
-  return !divergence_.is_fenced() && !context_.state.is_log_only() && retention_.newest() &&
+  return !divergence_.is_fenced() && !context_.is_log_only && retention_.newest() &&
          retention_.newest()->mark.index <= context_.writer.hard_state().snapshot_index;
 }
 

@@ -257,8 +257,8 @@ class JournalWriter {
   LatencyHistogram sync_latency_;
 
   JournalPosition position_;
-  /// An appended batch that is waiting for a new segment, or for the number of in-flight blocks to drop.
   std::span<std::byte> batch_memory_;
+  /// An appended batch that is waiting for a new segment, or for the number of in-flight blocks to drop.
   std::optional<BatchView> held_;
   std::uint64_t held_term_ = 0;
   std::uint64_t commit_index_ = 0;

@@ -138,7 +138,7 @@ void measure_snapshots(double seconds, Table& figures) {
     drop_from_cache(directory.path());
     PosixDisk disk;
     const double before_s = now_s();
-    auto start = or_exit(find_replay_start(disk, directory.path()));
+    auto start = or_exit(find_replay_start(disk, directory.path(), UINT64_MAX));
     const auto execution = or_exit(start.execution(LedgerNode::application(), LedgerNode::genesis(), {}));
     rows[1].values.push_back(static_cast<double>(written.bytes) / mib / (now_s() - before_s));
   } while (now_s() - started_s < seconds);

@@ -34,7 +34,8 @@ def stage_of(thread, stack):
 
 def measure(bank, work, seconds):
     """Returns the nanoseconds per request of each stage. Threads do not spin, so waiting is not counted."""
-    settings = {"threads.perimeters": 4, "threads.executors": 1, "threads.spin_us": 0, "cluster.election_ms": 1000}
+    settings = {"threads.perimeters": 4, "threads.executors": 1, "threads.layout": "dedicated",
+                "threads.spin_us": 0, "cluster.election_ms": 1000}
     with Cluster(bank, work, settings) as cluster:
         leader = cluster.leader()
         load = (bank, "bench", "--connect", cluster.address(leader), "--connections", "16", "--depth", "256", "--json")

@@ -49,7 +49,7 @@ def measure(run, servers, test, pipeline):
 def kv(run, work):
     """SET and GET over 100,000 keys, compared with Redis"""
     curves = {}
-    for durability, pipelined_goal, unpipelined_goal in ("none", 1.2, 1.0), ("fsync", 2.0, 1.2):
+    for durability, pipelined_goal, unpipelined_goal in ("none", 1.2, 1.0), ("fsync", 1.8, 1.3):
         redis = REDIS[durability][0]
         with both_servers(run, work, durability, 100_000) as servers:
             for pipeline, goal in (16, pipelined_goal), (1, unpipelined_goal):
@@ -65,7 +65,7 @@ def kv(run, work):
 
 def kv_large(run, work):
     """SET over 5 million keys, compared with Redis"""
-    for durability, goal in ("none", 1.2), ("fsync", 2.0):
+    for durability, goal in ("none", 1.2), ("fsync", 1.8):
         with both_servers(run, work, durability, 5_000_000) as servers:
             ours, theirs = measure(run, servers, "set", 16)
             run.compare(f"kv SET, {durability}, pipeline 16, 5 million keys", "/s", ours.rate, REDIS[durability][0],

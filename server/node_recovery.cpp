@@ -101,7 +101,8 @@ Result<bool> check_founder(Disk& disk, const NodeConfig& config, const consensus
       cluster::cluster_id_of(config.cluster_name) == state->cluster_id)
     return true;
   return fail(ErrorCode::incompatible,
-              fmt::format("{0}: belongs to a standalone node; to found a cluster with its data, set [cluster] name = "
+              fmt::format("{0}: belongs to a standalone node; if no member of its former cluster is running, you can "
+                          "found a new one with its data: use a new key, and set [cluster] name = "
                           "\"{1}\", node = {2} and members = \"{2}=HOST:PORT\"; to join a cluster, use "
                           "an empty directory",
                           config.data, state->cluster_id.hex(), state->node_id()));

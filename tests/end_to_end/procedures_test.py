@@ -4,6 +4,7 @@ a program that behaves differently, and restoring a lost cluster from the backup
 usage: procedures_test.py POISON LOCKSTEP"""
 
 import json
+import os
 import shutil
 import sys
 import tempfile
@@ -84,6 +85,24 @@ def add_standalone(data, value, durability="fsync"):
     return total, cluster_id
 
 
+def found_beside_a_running_cluster(cluster):
+    """Makes the mistake of founding a cluster with the backup, the address and the key of a member."""
+    data, members = cluster.data(0), cluster.initial_members
+    assert members.keys() == {1}
+    cluster.stop(0)
+    shutil.move(data, data + "-kept")
+    run(lockstep, "journal", "cut", data + "-kept", "--range=1..end", "-o", data)
+    cluster.start(0)
+    for _ in range(2):  # Each election is a time without a leader.
+        cluster.restart(leader := cluster.leader(among=(1, 2)), cluster.overrides[leader])
+    cluster.leader(among=(1, 2))
+    cluster.kill(0)
+    assert not any(os.path.exists(cluster.data(i) + "/removed") for i in (1, 2))
+    shutil.rmtree(data)
+    shutil.move(data + "-kept", data)
+    cluster.start(0)
+
+
 def grow_and_shrink(cluster, has_snapshot):
     data = cluster.data(0)
     if has_snapshot:
@@ -120,6 +139,7 @@ def grow_and_shrink(cluster, has_snapshot):
     fails(4, ["first remove all other members"], poison, "serve", "--data", data, *any_ports)
     cluster.start(0)
     cluster.wait_healthy()
+    found_beside_a_running_cluster(cluster)
 
     cluster.change("transfer", 3)
     for i in 0, 1:

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/cluster/membership/membership_history.hpp"
 
+#include <utility>
+
 namespace lockstep::cluster {
 
 MembershipHistory::MembershipHistory(const consensus::StoredState& stored) {
@@ -20,7 +22,7 @@ bool MembershipHistory::append(consensus::Index first_index, std::span<const con
     const consensus::Index index = first_index + at;
     if (entries[at].kind != consensus::EntryKind::membership) continue;
     if (!changes_.empty() && changes_.back().index >= index) {  // Already committed.
-      for (const consensus::Member& member : entries[at].membership) all_time_members_.insert(member.id);
+      remember(entries[at].membership);
       continue;
     }
     changes_.push_back({index, entries[at].membership});
@@ -32,11 +34,17 @@ bool MembershipHistory::append(consensus::Index first_index, std::span<const con
 bool MembershipHistory::commit(consensus::Index index) {
   bool changed = false;
   for (; committed_ < changes_.size() && changes_[committed_].index <= index; ++committed_) {
-    for (const consensus::Member& member : changes_[committed_].membership) all_time_members_.insert(member.id);
+    remember(changes_[committed_].membership);
     changed = true;
   }
   for (; committed_ > 1; --committed_) changes_.pop_front();
   return changed;
+}
+
+void MembershipHistory::remember(const consensus::Membership& membership) {
+  // Raft removes one member at a time, so a larger step is the founding of a cluster or a forced reconfiguration.
+  if (std::exchange(remembered_size_, membership.size()) > 2 && membership.size() == 1) all_time_members_.clear();
+  for (const consensus::Member& member : membership) all_time_members_.insert(member.id);
 }
 
 bool MembershipHistory::was_removed(consensus::NodeId node) const {

@@ -75,6 +75,10 @@ void PeerRoster::on_removed(consensus::NodeId peer, consensus::Index index) {
   const bool was_member = newest != nullptr && (membership_.was_removed(self) ||
                                                 consensus::find_member(newest->membership, self) != nullptr);
   if (!context_.state.is_working() || !was_member || has_recent_append() || newest->index > index) return;
+  // A report from another history is false. This node knows better if it has committed that batch, or still leads.
+  const bool knows_better =
+      context_.pool.committed().read() >= index || context_.engine.status().role == consensus::Role::leader;
+  if (knows_better && !membership_.was_removed(self)) return;
   context_.state.fail_with(note_removal(context_.disk, context_.directory, self, index, peer));
 }
 

@@ -45,6 +45,11 @@ def upgrade(cluster):
 
 
 def back_up(cluster, i, backup):
+    with Process(sys.executable, "-c", "import socket, sys\nnode = socket.create_connection(('127.0.0.1', sys.argv[1]))\n"
+                 "while node.send(b'ADD 0\\r\\n') and node.recv(64): pass", str(cluster.nodes[cluster.leader()].port("resp"))):
+        before = cluster.status(i)["last_batch"]
+        cluster.wait("the journal grows", lambda: cluster.status(i)["last_batch"] > before + 10)
+        run(lockstep, "journal", "cut", cluster.data(i), "--range=-1..end", "-o", backup + "-busy")
     cluster.wait_converged()
     cluster.stop(i)
     run("cp", "-a", cluster.data(i), backup)

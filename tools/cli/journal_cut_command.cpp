@@ -70,8 +70,9 @@ Result<Slice> cut(const Application* application, const JournalCutOptions& optio
   PosixDisk disk;
   const SeqRange range = LOCKSTEP_TRY(range_to_cut(disk, options));
   SliceRequest request{.from = options.from, .to = options.to, .first_seq = range.first, .last_seq = range.last};
-  if (options.range.ends_with("..end") && options.until.empty()) {
-    request.last_seq = UINT64_MAX;  // Also copy trailing batches that fire timers but hold no records.
+  const bool is_to_end = options.range.ends_with("..end") && options.until.empty();
+  if (is_to_end) {
+    ++request.last_seq;  // Also copy trailing batches that fire timers but hold no records.
     request.from_newest_snapshot = options.range == "-1..end";
   }
   if (options.new_snapshot) request.write_snapshot = [&] { return write_new_snapshot(disk, application, request); };
@@ -79,7 +80,7 @@ Result<Slice> cut(const Application* application, const JournalCutOptions& optio
   if (slice && !options.range.empty() && slice->last.seq < range.last)
     fmt::print(stderr, "note: the journal ends at seq {}, so only part of the range {} was copied\n", slice->last.seq,
                options.range);
-  if (slice && request.last_seq != UINT64_MAX) suggest_verifiable_range(disk, request, *slice);
+  if (slice && !is_to_end) suggest_verifiable_range(disk, request, *slice);
   return slice;
 }
 

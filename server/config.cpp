@@ -327,6 +327,8 @@ Result<void> validate_admin(const NodeConfig& config) {
 
 Result<void> validate_cluster(const NodeConfig& config) {
   const auto reject = [](std::string_view text) { return fail(ErrorCode::usage, std::string(text)); };
+  if (config.cluster_node == 0 && !config.cluster_members.empty())
+    return reject("[cluster] members is set, but node is not; set node to this member's ID, or remove the section");
   if (config.cluster_node == 0) return {};
   if (config.cluster_name.empty() || config.cluster_members.empty() || config.cluster_key.empty())
     return reject("[cluster] name, members and key_file are required when node is set");

@@ -130,6 +130,8 @@ def grow_and_shrink(cluster, has_snapshot):
     for mistake in ({"cluster.name": "other"}, {"cluster.members": f"1={cluster.peers[0]} 2={cluster.peers[1]}"}):
         fails(4, ["belongs to a standalone node", cluster_id], poison, "serve", "--data", data, *any_ports,
               "--config", write_config(cluster.config(0), founder, mistake))
+    fails(2, ["node is not"], poison, "serve", "--data", data, *any_ports,
+          "--config", write_config(cluster.config(0), founder, {"cluster.node": 0}))
     for i in range(3):
         cluster.overrides[i] = {"cluster.name": cluster_id, "cluster.bootstrap": False}
     cluster.start(0)

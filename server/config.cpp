@@ -439,6 +439,7 @@ Result<void> validate(const NodeConfig& config) {
     return reject(fmt::format("[limits] max_frame_bytes is {}; it must be 0 or at least 256", config.max_frame_bytes));
   if (config.segment_bytes % 4096 != 0)
     return reject(fmt::format("[journal] segment_bytes is {}; it must be a multiple of 4096", config.segment_bytes));
+  if (config.ipc.starts_with("ipc:")) return reject("[node] ipc must be a path; only clients write ipc: before it");
   if (config.sqpoll_cpu >= 0 && config.io == io::Backend::epoll)
     return reject("[threads] sqpoll_cpu requires io_uring; remove it, or set [node] io = \"uring\"");
   if (config.threads != "auto" && config.threads != "shared" && config.threads != "dedicated")

@@ -114,7 +114,9 @@ Result<ListeningSocket> listen_on_path(const Endpoint& at) {
   const auto* const generic = reinterpret_cast<const sockaddr*>(&address);
   Descriptor listener(::socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0));
   for (int attempt = 1; ::bind(listener.get(), generic, sizeof address) != 0; ++attempt) {
-    if (errno != EADDRINUSE || attempt == bind_attempts) return system_failure("listen", object, errno);
+    if (errno != EADDRINUSE) return system_failure("listen", object, errno);
+    if (attempt == bind_attempts)
+      return fail(ErrorCode::busy, "listen " + object + ": another process listens there; choose another path");
     if (struct stat file{}; ::lstat(address.sun_path, &file) == 0 && !S_ISSOCK(file.st_mode))
       return fail(ErrorCode::usage, "listen " + object + ": the file exists and is not a socket; choose another path");
     const Descriptor probe(::socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));

@@ -267,6 +267,8 @@ std::string AdminApi::status() const {
                       {"incarnation", state_.identity().incarnation},
                       {"durability", durability_name(env_.config.durability)},
                       {"io", env_.reactor().backend()},
+                      {"ipc", env_.config.ipc},
+                      {"sqpoll_cpu", env_.config.sqpoll_cpu},
                       {"registered_buffers", log_.has_registered_buffers()},
                       {"perimeters", env_.config.perimeters},
                       {"executors", env_.layout.executors()},

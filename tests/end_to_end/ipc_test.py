@@ -72,7 +72,7 @@ def requests_queries_and_streams():
             bench(50_000, "--connections", "2", "--depth", "4096")  # This fills the rings.
             bench(5000, "--spin", "--workload", "deposits")
             fails(2, ["available workloads: deposits"], bank, "bench", *connect, "--workload", "none")
-            fails(7, ["bank.sock", "EADDRINUSE"], bank, "serve", "--data", "second", *any_ports, *ipc)
+            fails(7, ["bank.sock", "another path"], bank, "serve", "--data", "second", *any_ports, *ipc)
             other.stop()
         assert not os.path.exists("bank.sock")
     fails(7, ["cannot connect to ipc:bank.sock"], bank, *deposit, "--timeout-ms", "100")
@@ -106,11 +106,8 @@ def hostile_clients():
                 for _ in range(200):
                     offset = rng.choice((client_written, client_read, node_written, node_wake_on, to_node))
                     struct.pack_into("<Q", client.memory, offset, rng.getrandbits(rng.choice((4, 17, 64))))
-        before = node.metrics()["lockstep_connections_total"]
-        with Process(bank, "bench", *connect, "--requests", "1000000000", "--connections", "4", "--depth", "1",
-                     "--rate", "0.001"):
-            node.wait("the client that is to be killed connects",
-                      lambda: node.metrics()["lockstep_connections_total"] >= before + 4)
+        with Process(bank, "subscribe", "bank.Branch/3", "postings", *connect, "--from", "oldest") as killed:
+            killed.wait("the client that is to be killed receives events", killed.output)
         good.finish()
         node.wait("the node notices the dead clients", lambda: node.metrics()["lockstep_connections"] == 0)
         assert "lockstep-ipc" not in Path(f"/proc/{node.process.pid}/maps").read_text()

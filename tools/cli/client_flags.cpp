@@ -29,8 +29,10 @@ Result<ClientOptions> ClientFlags::resolve(int timeout_ms) const {
   made.connect_timeout = std::min(made.connect_timeout, made.request_timeout);
   std::stringstream list(connect_);
   for (std::string address; std::getline(list, address, ',');) {
-    const auto at = client::is_local(address) ? io::Endpoint{address} : LOCKSTEP_TRY(parse_endpoint(address));
-    made.others.push_back({at.host, at.port});
+    const auto at = client::is_local(address) ? io::Endpoint{address} : parse_endpoint(address);
+    if (!at) return fail(ErrorCode::usage, at.error().message + ", or ipc:PATH");
+    if (address == "ipc:") return fail(ErrorCode::usage, "'ipc:' lacks the path of the node's socket");
+    made.others.push_back({at->host, at->port});
   }
   if (made.others.empty()) return fail(ErrorCode::usage, "--connect requires HOST:PORT[,HOST:PORT...]");
   made.host = made.others.front().host;

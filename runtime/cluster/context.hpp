@@ -11,6 +11,7 @@
 #include "base/error.hpp"
 #include "consensus/engine.hpp"
 #include "journal/write/writer.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/cluster/barrier_queue.hpp"
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
@@ -41,7 +42,10 @@ class RunState {
   /// Returns the monotonic time that is passed to the Raft engine.
   [[nodiscard]] std::uint64_t now_ms() const { return now_ms_; }
 
-  void start() { started_ = true; }
+  void start() {
+    LOCKSTEP_ASSERT(!started_, "a replicator must start only once");
+    started_ = true;
+  }
   /// Records the first error and ignores later ones.
   void fail_with(Error error) {
     if (failed_.load(std::memory_order_relaxed)) return;

@@ -65,10 +65,8 @@ int Replicator::work_on_log(const Now& now) {
   if (context_.state.has_ended()) return 0;
   int done = context_.writer.poll(now.steady_ns);
   publisher_.watch_space();
-  if (context_.writer.failure()) {
-    context_.state.fail_with(*context_.writer.failure());
-    return done + 1;
-  }
+  if (context_.writer.failure()) context_.state.fail_with(*context_.writer.failure());
+  if (context_.state.has_ended()) return done + 1;  // The result of a background job can end it too.
   if (!context_.state.is_working() && !start()) {
     deadline_ns_ = context_.writer.deadline_ns();
     return done;

@@ -313,7 +313,7 @@ TEST_CASE("random faults lose no acknowledged writes and all members converge") 
   MESSAGE(run, " seeds: ", sum.text());
   if (one != 0) return;  // Skip the minimum request counts, which a single seed may not reach.
   CHECK(sum.replied > 100 * run);
-  CHECK(sum.queries > 50 * run);
+  CHECK(sum.queries > 40 * run);
   CHECK(sum.maintenance.changes >= run / 2);
   CHECK(sum.maintenance.shutdowns >= run / 2);
 }

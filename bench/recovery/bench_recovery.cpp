@@ -51,8 +51,8 @@ void read_direct(const std::string& directory) {
 struct Batches {
   explicit Batches(const std::string& directory) {
     PosixDisk disk;
-    auto reader =
-        or_exit(JournalReader::open(disk, directory, or_exit(find_replay_start(disk, directory)).position.index + 1));
+    auto reader = or_exit(JournalReader::open(
+        disk, directory, or_exit(find_replay_start(disk, directory, UINT64_MAX)).position.index + 1));
     while (const auto batch = or_exit(reader.next())) {
       headers.push_back(*batch->header);
       payloads.emplace_back(batch->payload.begin(), batch->payload.end());
@@ -65,7 +65,7 @@ struct Batches {
 /// Executes the batches on a dedicated thread, as a restart does. Returns the elapsed seconds.
 double execute(const std::string& directory, const Batches& batches) {
   PosixDisk disk;
-  auto start = or_exit(find_replay_start(disk, directory));
+  auto start = or_exit(find_replay_start(disk, directory, UINT64_MAX));
   auto execution = or_exit(start.execution(LedgerNode::application(), LedgerNode::genesis(),
                                            {.executors = 1, .slabs = 16, .max_batch_bytes = 256U << 10}));
   SystemClock clock;

@@ -23,7 +23,7 @@ Result<Manifest> manifest_of_snapshot(Disk& disk, const std::string& path) {
   return decode_manifest(snapshot.manifest(), path);
 }
 
-/// Reads a snapshot, or a file that `manifest export` wrote.
+/// Reads a snapshot, or a file that `manifest --out FILE` wrote.
 Result<Manifest> manifest_of_file(Disk& disk, const std::string& path) {
   constexpr std::uint64_t max_manifest_bytes = 64U << 20U;
   const OwnedFile file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
@@ -32,7 +32,7 @@ Result<Manifest> manifest_of_file(Disk& disk, const std::string& path) {
   if (first_word != std::bit_cast<std::uint64_t>(ManifestHeader{}.magic)) {
     auto manifest = manifest_of_snapshot(disk, path);
     if (!manifest && !path.ends_with(".snp"))
-      manifest.error().message += "; to create a manifest file, run `manifest export`";
+      manifest.error().message += "; to create a manifest file, run `manifest --out FILE`";
     return manifest;
   }
   std::vector<std::byte> bytes(std::min(LOCKSTEP_TRY(disk.size(file.id())), max_manifest_bytes));

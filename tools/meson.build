@@ -13,7 +13,6 @@ tools_sources = files(
   'cli/doctor_command.cpp',
   'cli/force_reconfigure_command.cpp',
   'cli/hash_command.cpp',
-  'cli/hash_list_command.cpp',
   'cli/journal_command.cpp',
   'cli/journal_cut_command.cpp',
   'cli/journal_repair_command.cpp',

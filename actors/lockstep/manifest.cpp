@@ -167,7 +167,7 @@ std::string summarize_changes(const Manifest& before, const Manifest& after) {
   std::vector<std::string> changes = compare(before, after);
   if (const std::size_t all = changes.size(); all > max_listed) {
     changes.resize(max_listed);
-    changes.push_back(fmt::format("`manifest diff` lists all {} differences", all));
+    changes.push_back(fmt::format("`manifest --diff` lists all {} differences", all));
   }
   std::string summary;
   for (const std::string& change : changes) summary += (summary.empty() ? "" : "; ") + change;

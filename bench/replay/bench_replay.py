@@ -56,7 +56,7 @@ def measure(series, program, cases, rounds):
 
 
 def command_cases(data, messages):
-    commands = [Case("replay run", ["replay", "run"]),
+    commands = [Case("replay verify", ["replay", "verify"]),
                 Case("replay blame of one account", ["replay", "blame", "bank.Branch/0.accounts[0]"], goal=1.5),
                 Case("state show, from the nearest snapshot", ["state", "show", "--at", str(messages)]),
                 *(Case(f"replay verify --jobs {jobs}", ["replay", "verify", "--jobs", str(jobs)]) for jobs in (1, 2, 4))]
@@ -83,7 +83,7 @@ def bisect(options, work):
     with Cluster(cards, work, {"cluster.election_ms": 5000}, start=False) as cluster:
         good, bad = diverge(cluster, options.messages)
     print("\n" + node.run(cards, "journal", "info", good), end="")
-    cases = [Case("replay run of one bundle", ["replay", "run", "--data", good]),
+    cases = [Case("replay verify of one bundle", ["replay", "verify", "--data", good]),
              Case("replay bisect", ["replay", "bisect", good, bad], status=1, goal=3)]
     return measure(f"cards, diverged after {options.messages:,} messages", cards, cases, options.rounds)
 

@@ -64,10 +64,6 @@ Result<FullReplay> replay_once(const DataDirectory& directory, const Application
   ReplayerOptions settings = options.replayer;
   settings.stop_at_mismatch = true;
   if (options.checked) settings.own_threads = false;  // Forbidden calls are detected only on this thread.
-  settings.on_checkpoint = [&](const Checkpoint& checkpoint) {
-    ++result.checkpoints;
-    return options.replayer.on_checkpoint ? options.replayer.on_checkpoint(checkpoint) : Result<void>{};
-  };
   const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, options.from_batch, settings));
   const auto actor_log = LOCKSTEP_TRY(open_actor_log(options.log_file, replayer->execution()));
   const auto run =

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Replays whole batches and compares every checkpoint with the hash log, for `replay run` and `replay verify`.
+/// Replays whole batches and compares every checkpoint with the hash log, for `replay verify`.
 
 #include "replay/history/replayer.hpp"
 #include "replay/intercept/call_checker.hpp"
@@ -29,7 +29,6 @@ struct FullReplay {
   Checkpoint hashes = {};  ///< The hashes after the last batch.
   Verification verification = {};
   std::string not_compared = {};  ///< Why the hash comparison is incomplete. Empty if it is complete.
-  std::uint64_t checkpoints = 0;
   std::uint64_t handlers = 0;
   std::uint64_t traps = 0;
   std::uint32_t parts = 1;  ///< Number of parts that were replayed separately; see replay_in_parallel().

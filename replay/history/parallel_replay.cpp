@@ -20,7 +20,6 @@ void prepend_part(const FullReplay& earlier, FullReplay& later) {
   later.verification.compared += earlier.verification.compared - (both_compared_boundary ? 1 : 0);
   later.verification.not_recorded += earlier.verification.not_recorded;
   later.from = earlier.from;
-  later.checkpoints += earlier.checkpoints;
   later.handlers += earlier.handlers;
   later.traps += earlier.traps;
   ++later.parts;

@@ -35,17 +35,14 @@ inline constexpr Variation variations[] = {
      "a pointer used as a value, or an uninitialised variable"},
     {"executors", "three executors instead of one", "a global variable that actors share"},
     {"restore", "new processes continue from snapshots", "a static, global or thread-local variable"},
-    {"clock", "the clock is 400 days ahead", "a read of the clock instead of cx.now()"},
-    {"environment", "other environment variables", "an environment variable"},
     {"cpu-features", "the C library uses no FMA or AVX", "a libm function such as sin(), exp() or pow()"},
-    {"cpu-count", "another number of CPUs", "code that depends on the number of CPUs"},
     {"build", "another build", "changed code, or behaviour that depends on the compiler or its library"},
 };
 
 /// Returns the environment for a process that runs `variation`, as NAME=VALUE strings.
 [[nodiscard]] std::vector<std::string> environment_for(std::string_view variation);
 
-/// Alters this process's heap, stack or clock for a replay, to expose handlers that depend on them. Create at most one
+/// Alters this process's heap or stack for a replay, to expose handlers that depend on them. Create at most one
 /// in the lifetime of a process.
 class VariedConditions {
  public:

@@ -175,8 +175,11 @@ void Actor::on(const Variable&, Context&) {
   fold(std::getenv("PATH") != nullptr);
 }
 
-void Actor::on(const RequiredVariable&, Context&) {
-  fold(*std::getenv("PATH"));
+/// Crashes if new heap blocks hold garbage.
+void Actor::on(const CrashOnGarbage&, Context& cx) {
+  const std::unique_ptr<Order> order(new Order);
+  set_id(*order, cx.seq());
+  if (order->price == 0xA5A5'A5A5'A5A5'A5A5) fold(*std::getenv("NO_SUCH_VARIABLE"));
 }
 
 void Actor::on(const File&, Context&) {

@@ -19,7 +19,7 @@ struct Actor {
   using Accepts = lockstep::Accepts<Control, Harmless, HashOrder, HashHistory, AddressOrder, AddressValue, Clock,
                                     ClockDays, CycleCounter, Entropy, UninitialisedStack, UninitialisedHeap, Fma, Libm,
                                     ArgumentOrder, SortTies, Static, Threads, ThreadLocal, TimeZone, Variable,
-                                    RequiredVariable, File, Backpressure, CoreCount, ErrorText, Fee>;
+                                    CrashOnGarbage, File, Backpressure, CoreCount, ErrorText, Fee>;
   using Schema = SumBinarySchema;
 
   std::uint64_t sum = 0;
@@ -47,7 +47,7 @@ struct Actor {
   void on(const ThreadLocal&, Context& cx);
   void on(const TimeZone&, Context& cx);
   void on(const Variable&, Context& cx);
-  void on(const RequiredVariable&, Context& cx);
+  void on(const CrashOnGarbage&, Context& cx);
   void on(const File&, Context& cx);
   void on(const Backpressure&, Context& cx);
   void on(const CoreCount&, Context& cx);

@@ -36,10 +36,7 @@ VARIATIONS = {
     "stack-fill": {"UninitialisedStack"},
     "executors": set(),
     "restore": {"HashHistory", "Static", "ThreadLocal"},
-    "clock": {"ClockDays"},
-    "environment": {"Variable"},  # The runtime sets the time zone, so TimeZone does not differ.
     "cpu-features": {"Libm"},
-    "cpu-count": {"CoreCount"},
     "build": {"Fee"},
 }
 # These causes differ only with another compiler or standard library.
@@ -115,9 +112,9 @@ def checked_mode_does_not_stop_a_debugger():
 
 
 def a_variation_that_fails_is_not_equal():
-    data = record("short", ["RequiredVariable"], rounds=1)
-    crashed = matrix(corpus, data, *only("environment"), status=1)["environment"]
-    assert "corpus.RequiredVariable" in crashed["reason"] and "segmentation fault" in crashed["reason"], crashed
+    data = record("short", ["CrashOnGarbage"], rounds=1)
+    crashed = matrix(corpus, data, *only("heap-fill"), status=1)["heap-fill"]
+    assert "corpus.CrashOnGarbage" in crashed["reason"] and "segmentation fault" in crashed["reason"], crashed
     assert matrix(corpus, data, *only("restore"), status=5)["restore"]["verdict"] == "incomplete"
     for other, status, reason in [("/bin/true", 4, "did not replay"), (examples[0], 4, "corpus.Actor"), ("/none", 7, "ENOENT")]:
         assert reason in matrix(corpus, data, *only("build"), "--with", other, status=5)["build"]["reason"]

@@ -65,11 +65,11 @@ with tempfile.TemporaryDirectory() as work:
     assert lines(live) == expected, lines(live)
     expected.append("adder/1 adds 6 to 15")
 
-    run(poison, "replay", "run", "--data", data, "--log", replayed)
+    run(poison, "replay", "verify", "--data", data, "--log", replayed)
     assert lines(replayed) == expected, lines(replayed)
     run(poison, "replay", "verify", "--data", data, "--executors", "3", "--log", replayed_parallel)
     assert lines(replayed_parallel) == expected, lines(replayed_parallel)
-    run(poison, "replay", "run", "--data", data, "--log", work + "/none/file", status=7)
+    run(poison, "replay", "verify", "--data", data, "--log", work + "/none/file", status=7)
 
     # A write error stops the actor log, but the node keeps running.
     with start(data, "/dev/full") as node:

@@ -129,7 +129,7 @@ def backup_with_a_periodic_timer():
         beats = poison_probe(node)["beats"]
         node.wait("the timer fires after the snapshot", lambda: poison_probe(node)["beats"] > beats)
         node.stop()
-    batches = run_json(poison, "replay", "run", "--data", data)["batches"]
+    batches = run_json(poison, "replay", "verify", "--data", data)["batches"]
     backup = run_json(poison, "journal", "cut", data, "--range=-1..end", "-o", data + "-backup")
     assert backup["snapshot"] < backup["last_batch"] == batches
     time.sleep(0.02)  # Wait one period of the timer, so that it is overdue at startup.
@@ -143,18 +143,18 @@ def changed_message():
     before = contents(data)
     difference = "type poison.Add: field value was removed"
     fails_to_start(renamed, data, 4, difference)
-    fails(4, [difference], renamed, "replay", "run", "--data", data)
+    fails(4, [difference], renamed, "replay", "verify", "--data", data)
     assert contents(data) == before
 
     snapshot, = glob.glob(data + "/*.snp")
     for path in (data, snapshot):
-        assert run_json(renamed, "manifest", "show", path) == run_json(poison, "manifest", "show")
-        assert difference in run_json(renamed, "manifest", "diff", path, status=4)["changes"]
-        run(changed, "manifest", "diff", path)
+        assert run_json(renamed, "manifest", path) == run_json(poison, "manifest")
+        assert difference in run_json(renamed, "manifest", "--diff", path, status=4)["changes"]
+        run(changed, "manifest", "--diff", path)
     run(poison, "snapshot", "restore", snapshot, "--data", data + "-restored")
     fails_to_start(renamed, data + "-restored", 4, difference)
     flip_bit(snapshot, os.path.getsize(snapshot) - 2 * 4096)
-    fails(3, ["the manifest is corrupt"], poison, "manifest", "show", snapshot)
+    fails(3, ["the manifest is corrupt"], poison, "manifest", snapshot)
 
 
 def cluster_member():

@@ -29,9 +29,9 @@ with tempfile.TemporaryDirectory() as work:
 
     add(data, [dangling_value, 4])
     report = ["adder/1", "poison.Add", "freed memory that belonged to scratch[0]"]
-    fails(1, report, poison, "replay", "run", *checked, "--threads", "one")
+    fails(1, report, poison, "replay", "verify", *checked, "--threads", "one")
     write = run_json(poison, "replay", "verify", *checked, "--executors", "3", status=1)["untracked_write"]
     seq = write.pop("seq")
     assert write == {"actor": "adder/1", "message": "poison.Add", "field": "scratch[0]"}, write
-    run_json(poison, "replay", "run", "--to", str(seq - 1), *checked)
-    fails(1, report, poison, "replay", "run", "--to", str(seq), *checked)
+    run_json(poison, "replay", "verify", "--to", str(seq - 1), *checked)
+    fails(1, report, poison, "replay", "verify", "--to", str(seq), *checked)

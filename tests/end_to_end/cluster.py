@@ -261,6 +261,8 @@ class Cluster:
         self.stop()
         run(self.tool, "hash", "compare", *directories)
         for executors, data in enumerate(directories, 1):
-            run(self.tool, "journal", "verify", data)
+            # Some tests leave a corrupt snapshot, which gives a nonzero exit status although the journal is valid.
+            verified = capture(self.tool, "journal", "verify", data, "--json")
+            assert json.loads(verified.stdout or "{}").get("valid"), verified
             if replay:
                 run(self.program, "replay", "verify", "--data", data, "--executors", str(executors))

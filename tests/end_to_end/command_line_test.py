@@ -25,7 +25,7 @@ def usage_and_help():
         assert "Exit status" in run(program, "--help")
     for words in (["serve"], ["replay", "verify"], ["journal", "dump"], ["hash", "compare"], ["doctor"], ["bench"]):
         run(bank, *words, "--help")
-    for commands, text in ((("info", "verify"), "the result as JSON"), (("dump", "follow"), "one JSON object per line")):
+    for commands, text in ((("info", "verify"), "the result as JSON"), (("dump",), "one JSON object per line")):
         for command in commands:
             assert text in run(lockstep, "journal", command, "--help"), command
     fails(2, ["required"], bank, "replay", "verify")
@@ -33,12 +33,14 @@ def usage_and_help():
     fails(2, ["fsync", "write", "none"], bank, "serve", "--data", "x", "--durability", "maybe")
     fails(2, ["HOST:PORT"], bank, "serve", "--data", work + "/never", "--listen", "nonsense")
     fails(2, ["needs actor code"], lockstep, "replay", "verify")
-    fails(2, ["'sevre'", "serve, replay"], bank, "sevre")
+    fails(2, ["'sevre'", "serve, cluster"], bank, "sevre")
+    fails(2, ["'hash show'", "hash compare --last"], lockstep, "hash", "show", "x")
+    assert not re.search("stream|boundary|--part", run(bank, "replay", "--help") + run(bank, "replay", "verify", "--help"))
     fails(2, ["'dmp'", "dump"], lockstep, "journal", "dmp", "x")
     fails(2, ["'--durabilty'", "serve --help"], bank, "serve", "--data", "x", "--durabilty", "none")
-    fails(2, ["unexpected option '--bogus'", "hash, manifest"], lockstep, "--bogus")
+    fails(2, ["unexpected option '--bogus'", "journal, state"], lockstep, "--bogus")
     fails(2, ["unexpected option '--bogus'", "verify, dump"], lockstep, "journal", "--bogus", "info")
-    fails(2, ["missing command", "hash, manifest"], lockstep)
+    fails(2, ["missing command", "journal, state"], lockstep)
     fails(2, ["--executors: ", "0 to 64"], bank, "serve", "--data", "x", "--executors", "1000")
     fails(2, ["--spin-us: "], bank, "serve", "--data", "x", "--spin-us", "abc")
     fails(2, ["Redis"], bank, "serve", "--data", work + "/never2", *with_resp)
@@ -46,7 +48,7 @@ def usage_and_help():
         fails(2, ["loopback", "ssh -L"], bank, "serve", "--data", work + "/never3", "--admin", public)
     for flag in ("--listen", "--admin"):
         fails(2, ["0..65535"], bank, "serve", "--data", work + "/never3", flag, "127.0.0.1:99999")
-    fails(2, ["0..65535"], lockstep, "hash", "show", "127.0.0.1:99999")
+    fails(2, ["0..65535"], lockstep, "hash", "compare", "--last=1", "--admin", "127.0.0.1:99999")
     assert not os.path.exists(work + "/never3")
     assert "durability" in run(bank, "serve", "--data", "x", "--dump-config")
 
@@ -71,9 +73,8 @@ def numbers():
     """Numbers must be plain decimals in range. They are never wrapped, clamped or read as octal."""
     too_large = str(2**64)
     bench = ["bench", "--connect", "127.0.0.1:1"]
-    for option in (["replay", "run", "--data", "x", "--executors"],
-                   ["journal", "dump", "x", "--limit"], ["journal", "follow", "x", "--limit"],
-                   ["journal", "follow", "x", "--last"], ["hash", "show", "x", "--at"],
+    for option in (["replay", "verify", "--data", "x", "--executors"], ["journal", "dump", "x", "--limit"],
+                   ["journal", "dump", "--follow", "x", "--last"], ["hash", "compare", "--last=1", "x", "--at"],
                    ["hash", "compare", "x", "y", "--timeout-ms"], ["snapshot", "take", "127.0.0.1:1", "--timeout-ms"],
                    [*bench, "--requests"], [*bench, "--connections"], [*bench, "--warmup"]):
         for number in ("-1", too_large, "010", "0x10", "1e3", "+1"):
@@ -166,7 +167,7 @@ def compare_live_nodes():
         load(other, 3000, "--connections", "3")
         for data in (first, copy):
             node.wait("new hashes are recorded",
-                      lambda: run_json(lockstep, "hash", "show", data)["batch"] > verdict["batch"])
+                      lambda: run_json(lockstep, "hash", "compare", "--last=1", data)["checkpoints"][0]["batch"] > verdict["batch"])
         compare_needs_two_sources(node.addresses["admin"])
         fails(1, ["DIVERGED"], lockstep, "hash", "compare", node.addresses["admin"], other.addresses["admin"])
         node.stop()
@@ -183,16 +184,17 @@ def path_aliases(path):
 
 def compare_needs_two_sources(*nodes):
     for source in (work + "/first", *nodes):
-        fails(2, ["at least two", "hash show"], lockstep, "hash", "compare", source)
+        fails(2, ["at least two", "--last"], lockstep, "hash", "compare", source)
         fails(2, ["at least two"], lockstep, "hash", "compare", source, "--json")
         fails(2, ["listed twice"], lockstep, "hash", "compare", source, source)
         for other in [":" + source.rsplit(":", 1)[1]] if source in nodes else path_aliases(source):
             fails(2, ["listed twice", f"also as {other}"], lockstep, "hash", "compare", source, other)
-        shown = run_json(lockstep, "hash", "show", source)
+        listed = run_json(lockstep, "hash", "compare", "--last=1", "--admin" if source in nodes else "--data", source)
+        shown, = ({**row, **row["hashes"][0]} for row in listed["checkpoints"])
         assert shown["batch"] > 0 and len(shown["root"]) == len(shown["effects"]) == len(shown["chain"]) == 32, shown
-        assert "verdict" not in shown and "equal" not in run(lockstep, "hash", "show", source)
-        assert shown["root"][:16] in run(lockstep, "hash", "show", source, "--at", str(shown["batch"]))
-        fails(2, ["is not a checkpoint"], lockstep, "hash", "show", source, "--at", str(shown["batch"] + 100000))
+        assert "verdict" not in listed and "equal" not in run(lockstep, "hash", "compare", "--last=1", source)
+        assert shown["root"][:16] in run(lockstep, "hash", "compare", "--last=1", source, "--at", str(shown["batch"]))
+        fails(2, ["is not a checkpoint"], lockstep, "hash", "compare", "--last=1", source, "--at", str(shown["batch"] + 100000))
 
 
 def unrelated_journals_are_incompatible():
@@ -214,9 +216,9 @@ def replay_and_dump():
     first = work + "/first"
     verified = run_json(bank, "replay", "verify", "--data", first)
     assert verified["verdict"] == "equal" and verified["compared"] > 0, verified
-    assert 500 <= run_json(bank, "replay", "run", "--to", "500", "--data", first)["seq"] < verified["seq"]
-    fails(2, [f"to seq {verified['seq']} "], bank, "replay", "run", "--to", "999999999", "--data", first)
-    fails(4, ["a different application"], kv, "replay", "run", "--data", first)
+    assert 500 <= run_json(bank, "replay", "verify", "--to", "500", "--data", first)["seq"] < verified["seq"]
+    fails(2, [f"to seq {verified['seq']} "], bank, "replay", "verify", "--to", "999999999", "--data", first)
+    fails(4, ["a different application"], kv, "replay", "verify", "--data", first)
     fails(4, ["a different application"], kv, "serve", "--data", first, *any_ports)
     lines = run(lockstep, "journal", "dump", first, "2..300", "--json").splitlines()
     assert [json.loads(line)["seq"] for line in lines] == list(range(2, 300))
@@ -234,7 +236,7 @@ def replay_and_dump():
     assert len(run(lockstep, "journal", "dump", first, "--range=-3..end").splitlines()) == 3
     fails(2, ["'Transfre'", "similar types: bank.Transfer"], lockstep, "journal", "dump", first, "--type", "Transfre")
     fails(2, ["'Nope'"], lockstep, "journal", "dump", first, "2..9", "--type", "Nope", "--json")
-    fails(2, ["'Nope'"], lockstep, "journal", "follow", first, "--type", "Nope")
+    fails(2, ["'Nope'"], lockstep, "journal", "dump", "--follow", first, "--type", "Nope")
     run(lockstep, "journal", "dump", first, "1..2", "--type", "Transfer")
     run(lockstep, "journal", "verify", first)
 
@@ -247,7 +249,7 @@ def missing_hash_log_is_incomplete():
     os.unlink(unrecorded + "/hashlog")
     fails(5, ["INCOMPLETE"], bank, "replay", "verify", "--data", unrecorded)
     fails(5, ["INCOMPLETE", "has no hashlog"], lockstep, "hash", "compare", work + "/first", unrecorded)
-    fails(5, ["has no hashlog"], lockstep, "hash", "show", unrecorded)
+    fails(5, ["has no hashlog"], lockstep, "hash", "compare", "--last=1", unrecorded)
 
 
 def corrupt_hash_log_is_incomplete():
@@ -264,7 +266,6 @@ def corrupt_hash_log_is_incomplete():
         assert verified["verdict"] == "incomplete" and data + "/hashlog" in verified["reason"], verified
         assert verified["compared"] < whole["compared"] and verified["root"] == whole["root"], verified
         fails(5, ["INCOMPLETE", data + "/hashlog"], bank, "replay", "verify", "--data", data)
-        run(bank, "replay", "run", "--data", data)
         fails(5, ["INCOMPLETE", data], lockstep, "hash", "compare", first, data)
     # Startup recomputes the lost hashes of the batches that it replays.
     with serve(bank, data) as node:
@@ -280,7 +281,6 @@ def corrupt_hash_log_is_incomplete():
         file.write(b"\x5a" * 128)
     verified = run_json(bank, "replay", "verify", "--data", bad_header, status=5)
     assert verified["verdict"] == "incomplete" and "header is corrupt" in verified["reason"], verified
-    run(bank, "replay", "run", "--data", bad_header)
     fails(5, ["header is corrupt"], lockstep, "hash", "compare", first, bad_header)
 
 
@@ -374,7 +374,7 @@ def corrupt_journal_is_rejected():
     flip_bit(path, batches[2].offset + 300)
     fails(3, [segment, "CORRUPT"], lockstep, "journal", "verify", corrupt)
     fails(3, [segment], bank, "serve", "--data", corrupt, *any_ports)
-    fails(3, [segment], bank, "replay", "run", "--data", corrupt)
+    fails(3, [segment], bank, "replay", "verify", "--data", corrupt)
     valid_records_remain_readable(corrupt, segment)
 
 
@@ -394,11 +394,11 @@ def valid_records_remain_readable(corrupt, segment):
     done = capture(lockstep, "journal", "dump", bad_header, "--json")
     assert done.returncode == 3 and segment in done.stderr and "cannot be read;" not in done.stderr, done.stderr
     assert [json.loads(line)["seq"] for line in done.stdout.splitlines()] == whole
-    # A replay that stops before the corruption succeeds.
-    intact = run_json(bank, "replay", "run", "--to", str(lost[0] - 1), "--data", work + "/first")
-    until = run_json(bank, "replay", "run", "--to", str(lost[0] - 1), "--data", corrupt)
+    # A replay that stops before the corruption gives its hashes. The status is 5 if the node recorded none so early.
+    intact = run_json(bank, "replay", "verify", "--to", str(lost[0] - 1), "--data", work + "/first", status=None)
+    until = run_json(bank, "replay", "verify", "--to", str(lost[0] - 1), "--data", corrupt, status=None)
     assert until["seq"] == lost[0] - 1 and until["root"] == intact["root"], (until, intact)
-    fails(3, [segment], bank, "replay", "run", "--to", str(lost[0]), "--data", corrupt)
+    fails(3, [segment], bank, "replay", "verify", "--to", str(lost[0]), "--data", corrupt)
     if lost[0] > 1:
         run(lockstep, "journal", "dump", corrupt, f"1..{lost[0]}")
 
@@ -415,9 +415,9 @@ def invalid_data_directories():
     partial = work + "/partial"
     shutil.copytree(work + "/first", partial)
     os.unlink(partial + "/hardstate")
-    reading = [[bank, "replay", "run", "--data"], [bank, "replay", "verify", "--data"],
-               [bank, "replay", "run", "--to", "5", "--data"], [lockstep, "journal", "info"], [lockstep, "journal", "verify"],
-               [lockstep, "journal", "dump"], [lockstep, "journal", "follow"], [lockstep, "journal", "repair"],
+    reading = [[bank, "replay", "verify", "--data"], [lockstep, "journal", "info", "--quick"],
+               [bank, "replay", "verify", "--to", "5", "--data"], [lockstep, "journal", "info"], [lockstep, "journal", "verify"],
+               [lockstep, "journal", "dump"], [lockstep, "journal", "dump", "--follow"], [lockstep, "journal", "repair"],
                [lockstep, "journal", "cut", "-o", work + "/never-cut"], [lockstep, "skip", "5.0.1", "--data"]]
     for command in reading:
         fails(7, [f"{missing} is not a data directory", "No such file", "specify a node's"], *command, missing)
@@ -426,11 +426,7 @@ def invalid_data_directories():
             fails(2, [f"{directory} contains no journal", "hardstate is missing", "specify a node's"], *command, directory)
         fails(3, [partial, "no hardstate", "interrupted", "backup"], *command, partial)
     assert os.listdir(empty) == [] and os.listdir(foreign) == ["notes.txt"]
-    for subcommand in ("list", "verify"):
-        fails(7, [missing, "No such file", "*.snp"], lockstep, "snapshot", subcommand, missing)
-        fails(7, [a_file, "Not a directory", "*.snp"], lockstep, "snapshot", subcommand, a_file)
-        fails(2, [empty, "contains no journal"], lockstep, "snapshot", subcommand, empty)
-        fails(7, [missing + ".snp", "No such file"], lockstep, "snapshot", subcommand, missing + ".snp")
+    fails(7, [missing + ".snp", "No such file"], lockstep, "journal", "verify", missing + ".snp")
     fails(7, [a_file, "Not a directory", "another location"], bank, "serve", "--data", a_file, *any_ports)
     fails(3, [partial, "interrupted"], bank, "serve", "--data", partial, *any_ports)
     fails(2, [a_file, "specify a directory"], lockstep, "doctor", "--data", a_file)
@@ -442,8 +438,8 @@ def invalid_data_directories():
     first = work + "/first"
     fails(5, ["/nonexistent", "admin address"], lockstep, "hash", "compare", "/nonexistent/journal", first)
     fails(5, ["127.0.0.1:1  ", "not compared: cannot connect"], lockstep, "hash", "compare", "127.0.0.1:1", first)
-    fails(7, ["/nonexistent", "admin address"], lockstep, "hash", "show", "/nonexistent/journal")
-    fails(5, ["127.0.0.1:1: cannot connect"], lockstep, "hash", "show", "127.0.0.1:1")
+    fails(5, ["/nonexistent", "admin address"], lockstep, "hash", "compare", "--last=1", "/nonexistent/journal")
+    fails(5, ["127.0.0.1:1  not compared: cannot connect"], lockstep, "hash", "compare", "--last=1", "127.0.0.1:1")
 
 
 def failed_commands_leave_no_files():

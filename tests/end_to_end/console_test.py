@@ -106,7 +106,7 @@ def cluster_shows_a_failover_and_a_divergence():
         browser.see(".history tbody tr:first-child .after", "20260107")
         check_page()
         fails(5, ["no checkpoint differs"], cards, "replay", "bisect", bundles[0], cluster.admin(1))
-        fails(1, ["DIFFERS"], lockstep, "hash", "list", *cluster.admins())
+        fails(1, ["DIFFERS"], lockstep, "hash", "compare", "--last=20", *cluster.admins())
 
     files = sorted(Path(directory).rglob("*"))
     with Process(cards, "ui", bundles[0], bundles[2]) as ui:
@@ -265,7 +265,7 @@ def a_paused_replay_gives_the_results_of_the_command():
         load(node, 60_000)
         run(lockstep, "snapshot", "take", node.addresses["admin"], "--timeout-ms", "100000")
         load(node, 60_000)
-        snapshot = run_json(lockstep, "journal", "range", data)["snapshots"][0]["seq"]
+        snapshot = run_json(lockstep, "journal", "info", "--quick", data)["snapshots"][0]["seq"]
         for seq in 1000, 55_000, 54_999, 2000, snapshot, snapshot + 55_000, snapshot + 54_000, snapshot - 1:
             shown = json.loads(query(node, f"state?path=bank.Branch/3&at={seq}")["output"])
             expected = run_json(bank, "state", "show", "bank.Branch/3", "--at", str(seq), "--data", data)
@@ -277,7 +277,7 @@ def a_paused_replay_gives_the_results_of_the_command():
             dump = [lockstep, "journal", "dump", data, *arguments]
             assert run(*dump, "--last", "3000").splitlines() == run(*dump).splitlines()[-3000:], arguments
         node.stop()
-    fails(2, ["listed twice"], lockstep, "hash", "list", data, data + "/")
+    fails(2, ["listed twice"], lockstep, "hash", "compare", "--last=20", data, data + "/")
     segment = [each for each in run_json(lockstep, "journal", "info", data)["segments"] if each["batches"]][-1]
     file = Path(data, os.path.basename(segment["file"]))
     batch_magic = b"LKSTBLK1\x02\x00\x01"  # With the version and the type. A corrupt MARK block would lose no record.

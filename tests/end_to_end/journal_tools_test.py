@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs `journal follow`, `cut`, `dump`, `verify` and `repair` on the directories of real nodes.
+"""Runs `journal cut`, `dump`, `verify` and `repair` on the directories of real nodes.
 usage: journal_tools_test.py BANK LOCKSTEP"""
 
 import glob
@@ -55,7 +55,7 @@ def follow_live(data):
         load_until_marked(node, data, 2000)
         before = info(data)["last_seq"]
         for stop in (signal.SIGINT, signal.SIGTERM):
-            command = [lockstep, "journal", "follow", data, "--last", "5", "--json"]
+            command = [lockstep, "journal", "dump", "--follow", data, "--last", "5", "--json"]
             follower = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
             first = [json.loads(follower.stdout.readline()) for _ in range(5)]
             assert [line["seq"] for line in first] == list(range(before - 4, before + 1)), (before, first)
@@ -96,7 +96,7 @@ def single_requests_are_packed(work):
 
 def cut_and_replay(data, work):
     last = info(data)["last_seq"]
-    whole = run_json(bank, "replay", "run", "--data", data)
+    whole = run_json(bank, "replay", "verify", "--data", data)
     before = contents(data)
     out = work + "/whole"
     cut = run_json(lockstep, "journal", "cut", data, "-o", out)
@@ -112,7 +112,7 @@ def cut_and_replay(data, work):
     part = work + "/part"
     cut = run_json(lockstep, "journal", "cut", data, "1..1000", "-o", part)
     assert 999 <= cut["last_seq"] < last, cut
-    assert run_json(bank, "replay", "run", "--data", part)["seq"] == cut["last_seq"]
+    assert run_json(bank, "replay", "verify", "--data", part)["seq"] == cut["last_seq"]
     with serve(bank, part) as node:  # A node can serve the copy.
         load(node, 100)
         node.stop()

@@ -31,7 +31,7 @@ def dump_is_lossless():
         for number, value in enumerate(values):
             client.send(Redis.encode("SET", b"key%d" % number, value) + Redis.encode("SET", b"\xfe" + value, "v"))
             assert client.read() == "OK" and client.read() == "OK"
-        followed = run(lockstep, "journal", "follow", data, "--type", "kv.Set", "--last", "1000", "--limit",
+        followed = run(lockstep, "journal", "dump", "--follow", data, "--type", "kv.Set", "--last", "1000", "--limit",
                        str(2 * len(values)), "--json")
         node.stop()
     dumped = run(lockstep, "journal", "dump", data, "--type", "kv.Set", "--json")
@@ -50,12 +50,11 @@ def json_is_valid_for_any_path():
     missing = binary + b"/none"
     for status, command in (
             (0, [lockstep, "journal", "info", binary]), (0, [lockstep, "journal", "verify", binary]),
-            (0, [lockstep, "hash", "show", binary]), (0, [lockstep, "hash", "compare", binary, work + "/bytes"]),
-            (5, [lockstep, "hash", "compare", missing, binary]), (0, [kv, "replay", "run", "--data", binary]),
-            (0, [kv, "replay", "verify", "--data", binary]), (5, [lockstep, "snapshot", "list", binary]),
-            (5, [lockstep, "snapshot", "verify", binary]), (0, [lockstep, "journal", "repair", binary]),
+            (0, [lockstep, "hash", "compare", "--last=1", binary]), (0, [lockstep, "hash", "compare", binary, work + "/bytes"]),
+            (5, [lockstep, "hash", "compare", missing, binary]), (0, [kv, "replay", "verify", "--data", binary]),
+            (0, [lockstep, "journal", "info", "--quick", binary]), (0, [lockstep, "journal", "repair", binary]),
             (0, [lockstep, "journal", "cut", binary, "1..end", "-o", binary + b"/cut"]),
-            (0, [lockstep, "doctor", "--data", binary]), (7, [kv, "replay", "run", "--data", missing])):
+            (0, [lockstep, "doctor", "--data", binary]), (7, [kv, "replay", "verify", "--data", missing])):
         done = subprocess.run([*command, "--json"], capture_output=True, timeout=60)
         assert done.returncode == status, (command, done)
         report = json.loads(done.stdout.decode("utf-8"))
@@ -70,8 +69,8 @@ def write_errors_are_reported():
     data = work + "/bytes"
     commands = ([lockstep, "journal", "dump", data], [lockstep, "journal", "dump", data, "1", "--json"],
                 [lockstep, "journal", "info", data], [lockstep, "journal", "verify", data, "--json"],
-                [lockstep, "journal", "follow", data, "--limit", "1"], [lockstep, "journal", "follow", data],
-                [lockstep, "hash", "show", data], [kv, "replay", "verify", "--data", data], [kv, "--help"],
+                [lockstep, "journal", "dump", "--follow", data, "--limit", "1"], [lockstep, "journal", "dump", "--follow", data],
+                [lockstep, "hash", "compare", "--last=1", data], [kv, "replay", "verify", "--data", data], [kv, "--help"],
                 [kv, "serve", "--data", data, "--dump-config"], [lockstep, "--version"], [lockstep, "doctor"])
     for command in commands:
         with open("/dev/full", "w") as full:

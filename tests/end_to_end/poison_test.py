@@ -76,7 +76,7 @@ def halted_node_resumes_its_periodic_timer(data):
         node.stop()
     invocation = crash_twice(data, "beat", "null", SIGSEGV, "timer poison.Beat")
     # This replay starts at the beginning of the journal, not at the snapshot.
-    fails(-SIGSEGV, [f"invocation {invocation} "], poison, "replay", "run", "--data", data)
+    fails(-SIGSEGV, [f"invocation {invocation} "], poison, "replay", "verify", "--data", data)
     skip = [lockstep, "skip", "--data", data]
     for _ in range(2):
         with serve(data) as node:

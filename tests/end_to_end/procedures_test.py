@@ -26,7 +26,7 @@ def stop_at_snapshot(cluster):
     cluster.wait_converged()
     cluster.wait_healthy()
     cluster.stop()
-    newest = [run_json(lockstep, "snapshot", "list", cluster.data(i))["snapshots"][0] for i in range(3)]
+    newest = [run_json(lockstep, "journal", "info", "--quick", cluster.data(i))["snapshots"][0] for i in range(3)]
     assert len({snapshot["root"] for snapshot in newest}) == 1, newest
     for i in range(3):
         tail = run(lockstep, "journal", "dump", cluster.data(i), f"{newest[i]['seq']}..end", "--json")

@@ -104,7 +104,7 @@ def other_commands():
     fails(4, ["executable of release 1"], third, "state", "show", "--data", history, "--at", early)
     fails(5, ["is outside release 3"], third, "replay", "gdb", "--data", history, "--at", early)
     fails(0, ["covers only release 2"], second, "replay", "diff", "--data", history, "--with", second)
-    run(third, "manifest", "diff", history)
+    run(third, "manifest", "--diff", history)
     copy = copy_of_history()
     for command in (("journal", "verify"), ("journal", "repair"), ("hash", "compare", history), ("state", "diff", history),
                     ("replay", "bisect", history)):
@@ -170,8 +170,8 @@ def data_number_ahead_of_declared_number():
 
 def check_before_shipping():
     manifest = work + "/manifest"
-    run(second, "manifest", "export", manifest)
-    run(second, "manifest", "diff", manifest)
+    run(second, "manifest", "--out", manifest)
+    run(second, "manifest", "--diff", manifest)
     plan = run_json(third, "upgrade", "--check", manifest)
     assert plan["migrated_actors"] == ["ledger.Branch"] and not plan["tried_migration"], plan
     fails(4, ["counters.rejected would be lost", "no longer send the query ledger.GetRejected"], first, "upgrade", "--check", manifest)

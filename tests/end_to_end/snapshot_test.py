@@ -49,10 +49,10 @@ with serve(kv, data, *with_resp, settings=settings) as node:
     node.kill()
 assert second["batch"] > first["batch"]
 
-listed = run_json(lockstep, "snapshot", "list", data)
+listed = run_json(lockstep, "journal", "info", "--quick", data)
 assert [found["batch"] for found in listed["snapshots"]][:2] == [second["batch"], first["batch"]], listed
-run(lockstep, "snapshot", "verify", data)
-run(lockstep, "snapshot", "verify", second["file"])
+run(lockstep, "journal", "verify", data)
+run(lockstep, "journal", "verify", second["file"])
 
 
 def check(directory, has_all_writes):
@@ -66,7 +66,7 @@ def check(directory, has_all_writes):
         node.stop()
 
 
-replayed = run_json(kv, "replay", "run", "--data", data)
+replayed = run_json(kv, "replay", "verify", "--data", data)
 assert replayed["from_batch"] == 0
 check(data, has_all_writes=True)
 
@@ -97,12 +97,12 @@ with serve(kv, snapshot_only, *with_resp, settings=settings) as node:
     assert last["batch"] == info["last_batch"], (last, info)
     node.stop()
 
-# `snapshot verify` detects a corrupt snapshot. Startup falls back to an older one, or to the journal.
+# `journal verify` detects a corrupt snapshot. Startup falls back to an older one, or to the journal.
 flip_bit(second["file"], 4096 + 600)
-run(lockstep, "snapshot", "verify", data, status=3)
+run(lockstep, "journal", "verify", data, status=3)
 check(data, has_all_writes=True)
 for path in glob.glob(os.path.join(data, "snap-*.snp")):
     os.unlink(path)
 check(data, has_all_writes=True)
-run(lockstep, "snapshot", "list", data, status=5)
+assert run_json(lockstep, "journal", "info", "--quick", data)["snapshots"] == []
 work.cleanup()

@@ -144,7 +144,6 @@ def write(work):
 def check_files(data):
     """Checks each file by itself, because a node would silently do without a corrupt snapshot."""
     run(tool, "journal", "verify", data)
-    run(tool, "snapshot", "verify", data)
 
 
 def check_clients(node, recorded):

@@ -8,6 +8,7 @@
 #include <new>
 #include <string_view>
 #include <system_error>
+#include <utility>
 
 #include "runtime/executor/handler_environment.hpp"
 #include "server/host/resources.hpp"
@@ -45,6 +46,58 @@ constexpr const char* exit_codes =
     "Exit status: 0 success; 1 states differ; 2 usage error; 3 corrupt data; 4 incompatible build or cluster;\n5 "
     "incomplete comparison or operation; 7 system error.";
 
+/// Maps command names that users may expect to the commands that do the job.
+constexpr std::pair<std::string_view, std::string_view> removed_commands[] = {
+    {"hash list", "hash compare --last 20"},
+    {"hash show", "hash compare --last 1"},
+    {"journal follow", "journal dump --follow"},
+    {"journal range", "journal info --quick"},
+    {"manifest diff", "manifest --diff OLD"},
+    {"manifest export", "manifest --out FILE"},
+    {"manifest show", "manifest"},
+    {"replay run", "replay verify"},
+    {"snapshot list", "journal info --quick"},
+    {"snapshot verify", "journal verify"},
+};
+
+void add_commands(cli::Command root, const Application* application, const Program& program) {
+  const cli::Command develop = root.section("Develop an application");
+  if (application == nullptr) {
+    add_new(develop);
+    add_manifest(develop, application);
+  } else {
+    add_dev(develop, *application, program);
+    add_lint(develop, *application);
+    add_manifest(develop, application);
+    add_openapi(develop, *application);
+    const cli::Command client = root.section("Send requests");
+    add_message_commands(client, *application);
+    add_subscribe(client, *application);
+    if (program.load != nullptr) add_bench(client, program);
+  }
+
+  const cli::Command operate = root.section("Operate nodes");
+  if (application != nullptr) add_serve(operate, *application, program);
+  add_cluster(operate);
+  add_upgrade(operate, application);
+  add_snapshot(operate);
+  add_credentials(operate);
+  add_clock(operate);
+  add_skip(operate);
+  add_doctor(operate);
+
+  const cli::Command debug = root.section("Inspect and debug");
+  add_ui(debug, application);
+  add_journal(debug, application);
+  add_state(debug, application);
+  add_hash(debug);
+  if (application == nullptr) return;
+  add_replay(debug, *application);
+  add_paused_replay(root.hidden(), *application);
+  for (const ProgramCommand& own : program.commands)
+    root.section("Commands of this application").add(own.name, own.description);
+}
+
 int parse_and_run(const Application* application, const Program& program, int argc, char** argv) {
   if (argc > 1 && std::string_view(argv[1]) == "--version") {
     print_version_report(application, program, argc > 2 && std::string_view(argv[2]) == "--json");
@@ -61,37 +114,18 @@ int parse_and_run(const Application* application, const Program& program, int ar
     return static_cast<int>(report(
         {ErrorCode::usage, fmt::format("'{}' needs actor code; run it with your application's executable", name)}));
   }
+  for (const auto& [name, replacement] : removed_commands) {
+    if (argc > 2 && name == fmt::format("{} {}", argv[1], argv[2]))
+      return static_cast<int>(
+          report({ErrorCode::usage, fmt::format("unknown command '{}'; use `{}`", name, replacement)}));
+  }
   HandlerEnvironment::prepare_process();
   cli::Parser parser(application != nullptr ? "A lockstep node and its tools"
                                             : "Administration tools for lockstep nodes and data directories");
   cli::Command root = parser.root();
   root.set_version("lockstep " LOCKSTEP_VERSION);
   root.set_footer(exit_codes);
-  if (application == nullptr) add_new(root);
-  if (application != nullptr) {
-    add_dev(root, *application, program);
-    add_serve(root, *application, program);
-    add_replay(root, *application);
-    if (console::is_command_process()) add_paused_replay(root, *application);
-    add_lint(root, *application);
-    add_message_commands(root, *application);
-    add_subscribe(root, *application);
-    add_openapi(root, *application);
-    if (program.load != nullptr) add_bench(root, program);
-    for (const ProgramCommand& own : program.commands) root.add(own.name, own.description);
-  }
-  add_upgrade(root, application);
-  add_state(root, application);
-  add_journal(root, application);
-  add_ui(root, application);
-  add_hash(root);
-  add_manifest(root, application);
-  add_cluster(root);
-  add_clock(root);
-  add_credentials(root);
-  add_snapshot(root);
-  add_skip(root);
-  add_doctor(root);
+  add_commands(root, application, program);
   const auto code = parser.run(argc, argv);
   return static_cast<int>(code ? *code : report(code.error()));
 }

@@ -60,8 +60,7 @@ void add_replay_gdb(cli::Command group, const Application& application) {
   command.text("--watch", &options->watch,
                "Continue to the next change of a value, such as bank.Branch/3.accounts[19]");
   command.text("--gdb", &options->debugger, "The gdb program").show_default();
-  command.choice("--role", &options->role, "Internal: set for the processes that gdb starts",
-                 {"debuggee", "inspector"});
+  command.choice("--role", &options->role, "Set for the processes that gdb starts", {"debuggee", "inspector"}).hidden();
   command.list("GDB_ARGUMENTS", &options->arguments, "Arguments for gdb after --, such as: -- -batch -ex backtrace");
 }
 

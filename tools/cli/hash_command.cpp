@@ -32,7 +32,9 @@ namespace {
 
 struct HashCompareOptions {
   std::vector<std::string> sources;
+  std::vector<std::string> admins;
   std::optional<std::uint64_t> at_batch;
+  std::uint32_t last = 0;  ///< If not 0, the number of checkpoints to list.
   int timeout_ms = 2000;
   bool json = false;
 };
@@ -253,23 +255,136 @@ std::string identity_of(const std::string& source) {
   return (path.has_filename() ? path : path.parent_path()).string();
 }
 
-/// Returns the checkpoint at `at_batch`, or the latest by default.
-Result<Checkpoint> choose_checkpoint(const HashSource& source, std::optional<std::uint64_t> at_batch) {
-  if (!at_batch) return source.checkpoints.back();
-  const auto found = std::ranges::find(source.checkpoints, *at_batch, &Checkpoint::batch);
-  if (found != source.checkpoints.end()) return *found;
-  return fail(ErrorCode::usage,
-              fmt::format("batch {} is not a checkpoint of {}; its checkpoints range from batch {} to {}", *at_batch,
-                          source.name, source.checkpoints.front().batch, source.checkpoints.back().batch));
+/// The checkpoints of all sources at one batch.
+struct HashListRow {
+  std::vector<const Checkpoint*> of_source;  ///< One per source; null if that source has no checkpoint at this batch.
+  bool is_listed = false;
+  bool follows_gap = false;  ///< True if the output omits the row before this one.
+
+  [[nodiscard]] std::ptrdiff_t count(const Checkpoint* equal_to = nullptr) const {
+    return std::ranges::count_if(of_source, [&](const Checkpoint* each) {
+      return each != nullptr && (equal_to == nullptr || *each == *equal_to);
+    });
+  }
+  [[nodiscard]] const Checkpoint& any() const {
+    return **std::ranges::find_if(of_source, [](const Checkpoint* each) { return each != nullptr; });
+  }
+  [[nodiscard]] bool has_difference() const { return count(&any()) != count(); }
+  [[nodiscard]] std::string_view agreement(const Checkpoint* one) const {
+    return count() == 1 ? "alone" : 2 * count(one) > count() ? "equal" : "differs";
+  }
+};
+
+/// Returns the newest `last` rows, the rows around the first difference, and the newest row of each source.
+std::vector<HashListRow> select_hash_rows(const std::vector<HashSource>& sources, std::size_t last) {
+  std::map<std::uint64_t, HashListRow> by_batch;
+  for (std::size_t i = 0; i < sources.size(); ++i) {
+    if (sources[i].error) continue;
+    for (const Checkpoint& checkpoint : sources[i].checkpoints) {
+      by_batch[checkpoint.batch].of_source.resize(sources.size());
+      by_batch[checkpoint.batch].of_source[i] = &checkpoint;
+    }
+    by_batch[sources[i].checkpoints.back().batch].is_listed = true;
+  }
+  std::vector<HashListRow> all, listed;
+  for (auto& [batch, row] : by_batch) all.push_back(std::move(row));
+  const auto different =
+      static_cast<std::size_t>(std::ranges::find_if(all, &HashListRow::has_difference) - all.begin());
+  for (std::size_t i = 0; i < all.size(); ++i) {
+    all[i].is_listed |= all.size() - i <= last || (different < all.size() && i + 3 >= different && i <= different + 1);
+    all[i].follows_gap = !listed.empty() && !all[i - 1].is_listed;
+    if (all[i].is_listed) listed.push_back(all[i]);
+  }
+  return listed;
 }
 
-ExitCode hash_compare_command(const HashCompareOptions& options) {
-  if (options.sources.size() < 2)
-    return report({ErrorCode::usage, "specify at least two sources to compare, or use `hash show` for one"});
-  if (const auto distinct = require_distinct_sources(options.sources); !distinct) return report(distinct.error());
+void print_hash_rows(const std::vector<HashSource>& sources, const std::vector<HashListRow>& rows,
+                     const HashVerdict& verdict) {
+  const auto print_line = [&](const auto& batch, const auto& seq, const auto& cell_of) {
+    std::string line = fmt::format("{:>10}  {:>12}", batch, seq);
+    for (std::size_t i = 0; i < sources.size(); ++i)
+      line += fmt::format("  {:<{}}", cell_of(i), std::max<std::size_t>(24, sources[i].name.size()));
+    fmt::print("{}\n", line.erase(line.find_last_not_of(' ') + 1));
+  };
+  print_line("batch", "seq", [&](std::size_t i) { return sources[i].name; });
+  for (const HashListRow& row : rows) {
+    if (row.follows_gap) fmt::print("{:>10}\n", "...");
+    print_line(row.any().batch, row.any().seq, [&](std::size_t i) -> std::string {
+      const Checkpoint* const at = row.of_source[i];
+      return at == nullptr ? "-" : at->root.short_hex() + (row.agreement(at) == "differs" ? " DIFFERS" : "");
+    });
+  }
+  for (const HashSource& source : sources)
+    if (source.error) fmt::print("{}  not compared: {}\n", source.name, source.error->message);
+  if (verdict.first_different_batch != 0) return fmt::print("DIVERGED at batch {}\n", verdict.first_different_batch);
+  if (!verdict.reason.empty()) fmt::print("INCOMPLETE: {}\n", verdict.reason);
+}
+
+void print_hash_rows_as_json(const std::vector<HashSource>& sources, const std::vector<HashListRow>& rows,
+                             const HashVerdict& verdict) {
+  nlohmann::json out{{"schema", "lockstep.hash.list/1"}, {"checkpoints", nlohmann::json::array()}};
+  for (const HashSource& source : sources) {
+    nlohmann::json& entry = out["sources"].emplace_back(nlohmann::json{{"name", source.name}});
+    if (source.error) entry["error"] = source.error->message;
+  }
+  for (const HashListRow& row : rows) {
+    nlohmann::json entry{{"batch", row.any().batch}, {"seq", row.any().seq}, {"follows_gap", row.follows_gap}};
+    for (const Checkpoint* at : row.of_source)
+      entry["hashes"].push_back(at == nullptr ? nlohmann::json()
+                                              : nlohmann::json{{"root", at->root.hex()},
+                                                               {"effects", at->effects.hex()},
+                                                               {"chain", at->chain.hex()},
+                                                               {"agreement", row.agreement(at)}});
+    out["checkpoints"].push_back(std::move(entry));
+  }
+  if (verdict.first_different_batch != 0) out["first_different_batch"] = verdict.first_different_batch;
+  if (!verdict.reason.empty()) out["reason"] = verdict.reason;
+  print_json_line(out);
+}
+
+/// Removes the checkpoints after `batch`. Fails if a readable source has no checkpoint at that batch.
+Result<void> truncate_after(std::uint64_t batch, std::vector<HashSource>& sources) {
+  for (HashSource& source : sources) {
+    if (source.error) continue;
+    const auto found = std::ranges::find(source.checkpoints, batch, &Checkpoint::batch);
+    if (found == source.checkpoints.end())
+      return fail(ErrorCode::usage,
+                  fmt::format("batch {} is not a checkpoint of {}; its checkpoints range from batch {} to {}", batch,
+                              source.name, source.checkpoints.front().batch, source.checkpoints.back().batch));
+    source.checkpoints.erase(found + 1, source.checkpoints.end());
+  }
+  return {};
+}
+
+Result<ExitCode> list_checkpoints(std::vector<HashSource> sources, const HashCompareOptions& options) {
+  if (options.at_batch) LOCKSTEP_TRY(truncate_after(*options.at_batch, sources));
+  HashVerdict verdict = compare_hashes(sources, std::nullopt);
+  if (verdict.kind == HashVerdict::Kind::incompatible) return fail(ErrorCode::incompatible, verdict.reason);
+  const std::vector<HashListRow> rows = select_hash_rows(sources, options.last);
+  // compare_hashes() checks only the batches that all sources have. Also report a difference at a batch that only
+  // some of the sources have.
+  if (const auto row = std::ranges::find_if(rows, &HashListRow::has_difference); row != rows.end())
+    verdict.first_different_batch = row->any().batch;
+  if (sources.size() == 1 && !sources[0].error) verdict.reason = sources[0].lost;
+  options.json ? print_hash_rows_as_json(sources, rows, verdict) : print_hash_rows(sources, rows, verdict);
+  if (verdict.first_different_batch != 0) return ExitCode::different;
+  return verdict.reason.empty() ? ExitCode::equal : ExitCode::incomplete;
+}
+
+Result<ExitCode> hash_compare_command(const HashCompareOptions& options) {
+  std::vector<std::string> names = options.sources;
+  for (const std::string& admin : options.admins) {
+    LOCKSTEP_TRY(parse_admin_address(admin));
+    names.push_back(admin);
+  }
+  if (names.size() < (options.last == 0 ? 2U : 1U))
+    return fail(ErrorCode::usage,
+                "specify at least two sources with --data or --admin, or one source and --last N to list its hashes");
+  LOCKSTEP_TRY(require_distinct_sources(names));
   std::vector<HashSource> sources;
-  sources.reserve(options.sources.size());
-  for (const std::string& name : options.sources) sources.push_back(load_hash_source(name, options.timeout_ms));
+  sources.reserve(names.size());
+  for (const std::string& name : names) sources.push_back(load_hash_source(name, options.timeout_ms));
+  if (options.last != 0) return list_checkpoints(std::move(sources), options);
   const HashVerdict verdict = compare_hashes(sources, options.at_batch);
   const auto comparisons = compare_actors(sources, verdict, options.timeout_ms);
   if (options.json) {
@@ -289,25 +404,6 @@ ExitCode hash_compare_command(const HashCompareOptions& options) {
       return ExitCode::incompatible;
   }
   return ExitCode::incomplete;
-}
-
-/// Prints a checkpoint of the single source in `options.sources`.
-ExitCode hash_show_command(const HashCompareOptions& options) {
-  const HashSource source = load_hash_source(options.sources.front(), options.timeout_ms);
-  if (source.error) return report({source.error->code, fmt::format("{}: {}", source.name, source.error->message)});
-  const auto at = choose_checkpoint(source, options.at_batch);
-  if (!at) return report(at.error());
-  if (options.json) {
-    nlohmann::json out{{"schema", "lockstep.hash.show/1"}, {"name", source.name}, {"batch", at->batch}};
-    add_checkpoint(out, *at);
-    if (!source.lost.empty()) out["lost"] = source.lost;
-    print_json_line(out);
-  } else {
-    fmt::print("batch {}  seq {}  root {}  effects {}  chain {}\n", with_separators(at->batch),
-               with_separators(at->seq), at->root.short_hex(), at->effects.short_hex(), at->chain.short_hex());
-  }
-  if (source.lost.empty()) return ExitCode::equal;
-  return report({ErrorCode::incomplete, source.lost});
 }
 
 }  // namespace
@@ -340,23 +436,18 @@ HashSource load_hash_source(const std::string& name, int timeout_ms) {
 }
 
 void add_hash(cli::Command parent) {
-  cli::Command group = parent.add("hash", "Show or compare state hashes");
-  const auto add = [&](const char* name, const char* help, const char* source_help, const char* at_help,
-                       ExitCode (*handler)(const HashCompareOptions&)) {
-    auto options = std::make_shared<HashCompareOptions>();
-    cli::Command command = group.add(name, help, [options, handler] { return handler(*options); });
-    cli::Option source = command.list("SOURCE", &options->sources, source_help).required();
-    if (handler == hash_show_command) source.single();
-    command.integer("--at", &options->at_batch, at_help, 1);
-    command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each node", 1, 600'000);
-    add_admin_options(command);
-    command.json_flag(&options->json);
-  };
-  add("compare", "Compare nodes or data directories at their latest common checkpoint",
-      "Two or more admin addresses (HOST:PORT) or data directories", "Compare at this batch", hash_compare_command);
-  add("show", "Print the latest checkpoint of a node or data directory", "Admin address (HOST:PORT) or data directory",
-      "Show the checkpoint at this batch", hash_show_command);
-  add_hash_list(group);
+  auto options = std::make_shared<HashCompareOptions>();
+  cli::Command command = parent.add("hash", "Compare state hashes")
+                             .add("compare", "Compare nodes or data directories at their latest common checkpoint",
+                                  [options] { return conclude(hash_compare_command(*options)); });
+  command.list("SOURCE,--data", &options->sources, "Data directories; without the flag, also admin addresses");
+  command.list("--admin", &options->admins, "Admin addresses (HOST:PORT) of running nodes").comma_separated();
+  command.integer("--at", &options->at_batch, "Compare at this batch", 1);
+  command.integer("--last", &options->last, "List the last N checkpoints side by side; one source suffices", 1,
+                  UINT32_MAX);
+  command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each node", 1, 600'000);
+  add_admin_options(command);
+  command.json_flag(&options->json);
 }
 
 }  // namespace lockstep

@@ -6,7 +6,6 @@
 namespace lockstep {
 
 void add_hash(cli::Command parent);
-void add_hash_list(cli::Command group);
 
 /// Fails if two admin addresses or directories are the same, because they would always compare equal.
 [[nodiscard]] Result<void> require_distinct_sources(const std::vector<std::string>& sources);

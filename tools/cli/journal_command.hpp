@@ -9,7 +9,7 @@ namespace lockstep {
 void add_journal(cli::Command parent, const Application* application);
 
 /// These functions register the subcommands of `lockstep journal`. Called by add_journal().
-void add_journal_readers(cli::Command parent);
+void add_journal_dump(cli::Command parent);
 void add_journal_cut(cli::Command parent, const Application* application);
 void add_journal_repair(cli::Command parent);
 

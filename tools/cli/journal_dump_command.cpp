@@ -30,9 +30,9 @@ struct JournalDumpOptions {
   std::string actor;         ///< TYPE or TYPE/KEY.
   std::string since;
   std::string until;
-  std::uint64_t limit = 0;   ///< Maximum number of records to print; 0 means no limit.
-  std::uint64_t last = 10;   ///< Number of existing messages that `journal follow` prints before new ones.
-  std::uint64_t newest = 0;  ///< If not 0, `journal dump` prints only this many of the last matching records.
+  std::uint64_t limit = 0;            ///< Maximum number of records to print; 0 means no limit.
+  std::optional<std::uint64_t> last;  ///< Start this many records before the end.
+  bool follow = false;
   bool json = false;
 };
 
@@ -158,7 +158,7 @@ std::uint64_t first_batch_to_dump(Disk& disk, const std::string& data, const Seq
   return directory->at_seq(range.first).value_or(Position{}).batch;
 }
 
-/// Returns the part of `range` that holds its last `options.newest` matching records. Searches backwards, in windows of
+/// Returns the part of `range` that holds its last `options.last` matching records. Searches backwards, in windows of
 /// growing size. If the journal is corrupt, the result keeps the end of `range`, so that the dump reaches the
 /// corruption and reports it.
 Result<SeqRange> range_of_newest(Disk& disk, const JournalDumpOptions& options, const StateSelection& actors,
@@ -169,7 +169,7 @@ Result<SeqRange> range_of_newest(Disk& disk, const JournalDumpOptions& options, 
   bool is_intact = !directory.corruption();
   RecordPrinter filter(options.message_type, actors, false);
   Progress progress("searching", "messages", last_seq - range.first + 1);
-  std::uint64_t missing = options.newest, searched = 0;
+  std::uint64_t missing = *options.last, searched = 0;
   for (std::uint64_t last = last_seq, size = 4096;; size *= 8) {
     const SeqRange window{last - std::min(size, last - range.first), last};
     auto reader =
@@ -191,7 +191,7 @@ Result<SeqRange> range_of_newest(Disk& disk, const JournalDumpOptions& options, 
       }
       progress.update(searched);
     }
-    if (is_intact && missing == options.newest && !found.empty()) range.last = found.back();
+    if (is_intact && missing == *options.last && !found.empty()) range.last = found.back();
     missing -= found.size();
     if (missing == 0) return SeqRange{found.front(), range.last};
     if (is_oldest) return range;
@@ -209,13 +209,13 @@ Result<ExitCode> dump(const JournalDumpOptions& options) {
   auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
   range = LOCKSTEP_TRY(limit_to_times(range, options.since, options.until, disk, options.data));
   const auto actors = LOCKSTEP_TRY(actors_to_dump(disk, options));
-  if (options.newest != 0) range = LOCKSTEP_TRY(range_of_newest(disk, options, actors, range));
+  if (options.last) range = LOCKSTEP_TRY(range_of_newest(disk, options, actors, range));
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, first_batch_to_dump(disk, options.data, range)));
   RecordLines lines(options, actors, range);
   SkippingReader batches(reader);
   // Report progress only to the web console. On a terminal, a progress bar would mix with the records.
   std::optional<Progress> progress;
-  if (console::is_command_process() && options.newest == 0) progress.emplace("searching", "messages", 0);
+  if (console::is_command_process() && !options.last) progress.emplace("searching", "messages", 0);
   for (;;) {
     const auto batch = LOCKSTEP_TRY(batches.next());
     if (!batch || !lines.print(reader, *batch)) break;
@@ -227,13 +227,14 @@ Result<ExitCode> dump(const JournalDumpOptions& options) {
   return ExitCode::equal;
 }
 
+/// Prints new records until SIGINT or SIGTERM.
 Result<ExitCode> follow(const JournalDumpOptions& options) {
   constexpr long poll_interval_ms = 20;
   constexpr int batches_per_signal_check = 256;
   const StopSignals signals;
   PosixDisk disk;
   const auto info = LOCKSTEP_TRY(inspect_journal(disk, options.data, InspectDepth::blocks));
-  const std::uint64_t last = std::min(options.last, info.last.seq);
+  const std::uint64_t last = std::min(options.last.value_or(10), info.last.seq);
   const std::uint64_t following = info.last.index + 1;
   // To show the last N messages, start N batches before the end. Some batches are empty, so fewer may be shown.
   const std::uint64_t from = std::max(info.first_index, following - std::min(last, following - 1));
@@ -251,42 +252,33 @@ Result<ExitCode> follow(const JournalDumpOptions& options) {
   return lines.corrupt() ? ExitCode::corrupt : ExitCode::equal;
 }
 
-ExitCode exit_of(const Result<ExitCode>& done) {
-  return done ? *done : report(done.error());
-}
-
-ExitCode journal_dump_command(const JournalDumpOptions& options) {
-  return exit_of(dump(options));
-}
-
-/// Prints new records until SIGINT or SIGTERM.
-ExitCode journal_follow_command(const JournalDumpOptions& options) {
-  return exit_of(follow(options));
+Result<ExitCode> journal_dump_command(const JournalDumpOptions& options) {
+  if (options.follow && !(options.range.empty() && options.since.empty() && options.until.empty()))
+    return fail(ErrorCode::usage, "--follow starts at the end of the journal; remove RANGE, --since and --until");
+  if (!options.follow && options.last == 0U)
+    return fail(ErrorCode::usage, "--last must be at least 1 without --follow");
+  return options.follow ? follow(options) : dump(options);
 }
 
 }  // namespace
 
-void add_journal_readers(cli::Command parent) {
+void add_journal_dump(cli::Command parent) {
   auto options = std::make_shared<JournalDumpOptions>();
-  const auto add = [&](const char* name, const char* help, ExitCode (*handler)(const JournalDumpOptions&)) {
-    cli::Command command = parent.add(name, help, [options, handler] { return handler(*options); });
-    command.text("--type", &options->message_type, "Print only messages whose type name contains this text");
-    command.text("--actor", &options->actor, "Print only requests to this actor (TYPE/KEY) or actor type");
-    command.integer("--limit", &options->limit, "Stop after this many messages", 1);
-    command.flag("--json", &options->json, "Print one JSON object per line");
-    return command;
-  };
-  cli::Command dump_command = add("dump", "Print decoded messages", journal_dump_command);
-  dump_command.data_directory(&options->data, "Data directory", &options->range);
-  dump_command.text("RANGE", &options->range, "Sequence numbers: N, A..B (B excluded) or A..end");
-  dump_command.text("--range", &options->range, "Same as RANGE, but also accepts -N..end (the last N records)");
-  dump_command.text("--since", &options->since, "Print only records from this time on, such as 2026-01-07T10:36:00Z");
-  dump_command.text("--until", &options->until, "Print only records before this time");
-  dump_command.integer("--last", &options->newest, "Print only the last N records that match", 1);
-  cli::Command follow_command =
-      add("follow", "Print messages as they are appended, like tail -f", journal_follow_command);
-  follow_command.data_directory(&options->data, "Data directory");
-  follow_command.integer("--last", &options->last, "Start this many messages before the end (default 10)");
+  cli::Command command =
+      parent.add("dump", "Print decoded messages", [options] { return conclude(journal_dump_command(*options)); });
+  command.data_directory(&options->data, "Data directory", &options->range);
+  command.text("RANGE", &options->range, "Sequence numbers: N, A..B (B excluded) or A..end");
+  command.text("--range", &options->range, "Same as RANGE, but also accepts -N..end (the last N records)");
+  command.text("--since", &options->since, "Print only records from this time on, such as 2026-01-07T10:36:00Z");
+  command.text("--until", &options->until, "Print only records before this time");
+  command.text("--type", &options->message_type, "Print only messages whose type name contains this text");
+  command.text("--actor", &options->actor, "Print only requests to this actor (TYPE/KEY) or actor type");
+  command.integer("--limit", &options->limit, "Stop after this many messages", 1);
+  command.integer(
+      "--last", &options->last,
+      "Print only the last N records that match; with --follow, start N records before the end (default 10)");
+  command.flag("--follow", &options->follow, "Print messages as they are appended, like tail -f");
+  command.flag("--json", &options->json, "Print one JSON object per line");
 }
 
 }  // namespace lockstep

@@ -19,8 +19,8 @@ namespace {
 struct ManifestOptions {
   const Application* application = nullptr;
   std::string path;
-  std::string new_path;
-  std::string file;
+  std::string old_path;
+  std::string out_file;
   bool json = false;
 };
 
@@ -35,36 +35,27 @@ Result<Manifest> chosen_manifest(const Application* application, const std::stri
               "application's executable");
 }
 
-ExitCode show_manifest(const ManifestOptions& options) {
-  const auto manifest = chosen_manifest(options.application, options.path);
-  if (!manifest) return report(manifest.error());
-  const std::string digest = fmt::format("{:016x}", xxh3_64(manifest->encode()));
-  if (options.json) {
-    print_json_line({{"schema", "lockstep.manifest/1"}, {"digest", digest}, {"properties", manifest->properties()}});
-    return ExitCode::equal;
-  }
+void print_manifest(const Manifest& manifest, bool json) {
+  const std::string digest = fmt::format("{:016x}", xxh3_64(manifest.encode()));
+  if (json)
+    return print_json_line(
+        {{"schema", "lockstep.manifest/1"}, {"digest", digest}, {"properties", manifest.properties()}});
   fmt::print("digest = {}\n", digest);
-  for (const auto& [key, value] : manifest->properties()) fmt::print("{} = {}\n", key, value);
-  return ExitCode::equal;
+  for (const auto& [key, value] : manifest.properties()) fmt::print("{} = {}\n", key, value);
 }
 
-ExitCode export_manifest(const ManifestOptions& options) {
-  const auto manifest = chosen_manifest(options.application, options.path);
-  if (!manifest) return report(manifest.error());
-  const std::vector<std::byte> bytes = manifest->encode();
-  std::ofstream file(options.file, std::ios::binary);
+Result<void> save_manifest(const Manifest& manifest, const std::string& path) {
+  const std::vector<std::byte> bytes = manifest.encode();
+  std::ofstream file(path, std::ios::binary);
   file.write(reinterpret_cast<const char*>(bytes.data()), std::ssize(bytes));
   file.close();
-  return file ? ExitCode::equal : report(system_error("write", options.file, errno));
+  if (!file) return system_failure("write", path, errno);
+  return {};
 }
 
-ExitCode diff_manifests(const ManifestOptions& options) {
-  const auto before = chosen_manifest(nullptr, options.path);
-  if (!before) return report(before.error());
-  const auto after = chosen_manifest(options.application, options.new_path);
-  if (!after) return report(after.error());
-  const std::vector<std::string> changes = compare(*before, *after);
-  if (options.json) {
+ExitCode diff_manifests(const Manifest& before, const Manifest& after, bool json) {
+  const std::vector<std::string> changes = compare(before, after);
+  if (json) {
     print_json_line({{"schema", "lockstep.manifest-diff/1"}, {"changes", changes}});
   } else {
     for (const std::string& change : changes) fmt::print("{}\n", change);
@@ -73,24 +64,29 @@ ExitCode diff_manifests(const ManifestOptions& options) {
   return changes.empty() ? ExitCode::equal : ExitCode::incompatible;
 }
 
+Result<ExitCode> manifest_command(const ManifestOptions& options) {
+  const Manifest manifest = LOCKSTEP_TRY(chosen_manifest(options.application, options.path));
+  if (!options.out_file.empty()) LOCKSTEP_TRY(save_manifest(manifest, options.out_file));
+  if (!options.old_path.empty()) {
+    const Manifest old = LOCKSTEP_TRY(chosen_manifest(nullptr, options.old_path));
+    return diff_manifests(old, manifest, options.json);
+  }
+  if (options.out_file.empty() || options.json) print_manifest(manifest, options.json);
+  return ExitCode::equal;
+}
+
 }  // namespace
 
 void add_manifest(cli::Command parent, const Application* application) {
   auto options = std::make_shared<ManifestOptions>();
   options->application = application;
-  cli::Command group = parent.add("manifest", "Show or compare actor types, state layouts and messages");
-  cli::Command show = group.add("show", "Print a manifest", [options] { return show_manifest(*options); });
-  show.text("PATH", &options->path, "Data directory, snapshot or exported manifest (default: this program)");
-  show.json_flag(&options->json);
-  cli::Command save =
-      group.add("export", "Save a manifest for `upgrade --check`", [options] { return export_manifest(*options); });
-  save.text("FILE", &options->file, "File to write").required();
-  save.text("--from", &options->path, "Data directory or snapshot (default: this program)");
-  cli::Command diff = group.add("diff", "List the changes between two manifests; exit with 4 if there are any",
-                                [options] { return diff_manifests(*options); });
-  diff.text("OLD", &options->path, "Data directory, snapshot or exported manifest").required();
-  diff.text("NEW", &options->new_path, "Data directory, snapshot or exported manifest (default: this program)");
-  diff.json_flag(&options->json);
+  cli::Command command = parent.add("manifest", "Show, save or compare actor types, state layouts and messages",
+                                    [options] { return conclude(manifest_command(*options)); });
+  command.text("PATH,--data", &options->path, "Data directory, snapshot or saved manifest (default: this program)");
+  command.text("--diff", &options->old_path,
+               "List the changes since this data directory, snapshot or saved manifest; exit with 4 if there are any");
+  command.text("-o,--out", &options->out_file, "Save the manifest in this file, for `upgrade --check`");
+  command.json_flag(&options->json);
 }
 
 }  // namespace lockstep

@@ -24,6 +24,14 @@ ExitCode report(const Error& error) {
   return exit_code_of(error.code);
 }
 
+ExitCode conclude(const Result<ExitCode>& result) {
+  return result ? *result : report(result.error());
+}
+
+ExitCode conclude(const Result<void>& result) {
+  return result ? ExitCode::equal : report(result.error());
+}
+
 Error stdout_error(int error) {
   const std::string why = error == 0 ? std::string() : fmt::format(": {}", errno_text(error));
   return {ErrorCode::io, fmt::format("cannot write to stdout{}; the output is incomplete", why)};

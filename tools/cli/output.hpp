@@ -17,6 +17,9 @@ void print_json_line(const nlohmann::json& value);
 
 /// Prints an error to stderr and returns its exit code.
 ExitCode report(const Error& error);
+/// Returns the exit code of a command's result, and prints its error if it has one.
+ExitCode conclude(const Result<ExitCode>& result);
+ExitCode conclude(const Result<void>& result);
 
 /// Builds the error for a failed write. `error` is an errno, or 0 if unknown.
 [[nodiscard]] Error stdout_error(int error);

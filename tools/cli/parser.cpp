@@ -48,7 +48,8 @@ std::string usage_error(const CLI::App& app, const CLI::ParseError& error, const
     const std::string word = i < arguments.size() && !arguments[i].starts_with('-') ? arguments[i] : std::string();
     const auto named = std::ranges::find(all, word, [](const CLI::App* each) { return each->get_name(); });
     if (named == all.end()) {
-      const std::string available = join(all, ", ", [](const CLI::App* each) { return each->get_name(); });
+      const auto visible = command->get_subcommands([](const CLI::App* each) { return !each->get_group().empty(); });
+      const std::string available = join(visible, ", ", [](const CLI::App* each) { return each->get_name(); });
       const std::string what = !word.empty()          ? fmt::format("unknown command '{}'", word)
                                : i < arguments.size() ? fmt::format("unexpected option '{}'", arguments[i])
                                                       : "missing command";
@@ -90,9 +91,19 @@ Option Option::show_range(const std::string& range) {
   return *this;
 }
 
+Option Option::hidden() {
+  return Option(option_->group(""));
+}
+
+Command Command::section(const char* heading) const {
+  Command copy = *this;
+  copy.heading_ = heading;
+  return copy;
+}
+
 Command Command::add(const char* name, const char* help, Action action) {
   app_->require_subcommand(1);
-  Command command(app_->add_subcommand(name, help), selected_);
+  Command command(app_->add_subcommand(name, help)->group(heading_), selected_);
   if (action) command.set_action(std::move(action));
   return command;
 }

@@ -41,6 +41,8 @@ class Option {
   Option show_default();
   /// Describes the valid values of an integer in the help text.
   Option show_range(const std::string& range);
+  /// Omits the option from the help text. Use it for options that only a parent process passes.
+  Option hidden();
 
  private:
   CLI::Option* option_;
@@ -54,6 +56,10 @@ class Command {
 
   /// Adds a subcommand. Omit `action` for a group of further subcommands.
   Command add(const char* name, const char* help, Action action = {});
+  /// Returns a handle whose add() lists subcommands under `heading` in the help text.
+  [[nodiscard]] Command section(const char* heading) const;
+  /// Returns a handle whose add() omits subcommands from the help text and from error messages.
+  [[nodiscard]] Command hidden() const { return section(""); }
   void set_action(Action action);
   /// Sets the end of the help text. Subcommands added later inherit it.
   void set_footer(const std::string& footer);
@@ -76,6 +82,7 @@ class Command {
  private:
   CLI::App* app_;
   Action* selected_;
+  const char* heading_ = "Commands";
 };
 
 class Parser {

@@ -230,7 +230,7 @@ class ReleaseRunner {
     return {};
   }
 
-  /// Returns the JSON object that holds the verdict. For `replay run` and `replay verify`, this is the top-level
+  /// Returns the JSON object that holds the verdict. For `replay verify`, this is the top-level
   /// object. For other commands, it is the "verification" member.
   nlohmann::json& verdict() { return replay_.repeats_migrations ? json_ : json_["verification"]; }
 
@@ -268,8 +268,8 @@ class ReleaseRunner {
 
 void ReleaseOptions::add_to(cli::Command command) {
   command.text("--releases", &releases, "Directory with an executable NAME-N for each release N in the journal");
-  command.integer("--part", &part, "Internal: the release that a child process runs", 1, UINT32_MAX);
-  command.text("--part-states", &states, "Internal: the temporary directory of a child process");
+  command.integer("--part", &part, "The release that a child process runs", 1, UINT32_MAX).hidden();
+  command.text("--part-states", &states, "The temporary directory of a child process").hidden();
 }
 
 std::string ReleaseOptions::argument() const {
@@ -341,7 +341,7 @@ void add_replay_boundary(cli::Command replay, const Application& application) {
   };
   auto own = std::make_shared<Options>();
   cli::Command command =
-      replay.add("boundary", "Internal: save the first or last state of a release", [own, &application] {
+      replay.hidden().add("boundary", "Save the first or last state of a release", [own, &application] {
         if (own->states.empty()) return report({ErrorCode::usage, "--part-states is required"});
         const auto save_boundary = own->which == "first" ? save_first_state : save_last_state;
         const auto saved = own->to.empty() ? save_boundary(application, *own, own->data)

@@ -27,7 +27,6 @@ namespace lockstep {
 namespace {
 
 struct ReplayCommandOptions {
-  bool verify = false;
   std::string data;
   std::string from;
   std::string to;
@@ -60,12 +59,6 @@ void print_text(const ReplayCommandOptions& options, const DataDirectory& direct
     fmt::print("note: too few usable snapshots to split the journal among all jobs; raise [snapshots] keep\n");
   if (options.replay.checked) fmt::print("checked mode found no untracked writes or forbidden calls\n");
   if (directory.tail()) fmt::print("note: {}\n", describe(*directory.tail()));
-  if (!options.verify) {
-    if (!options.to.empty())
-      fmt::print("next: {}\n",
-                 next_command("state show --at " + shell_word(options.to) + options.releases.argument(), options.data));
-    return;
-  }
   const Verification& verification = run.verification;
   if (verification.compared != 0)
     fmt::print("{} of {} checkpoints were recorded; their root, effects and chain hashes match\n",
@@ -76,6 +69,9 @@ void print_text(const ReplayCommandOptions& options, const DataDirectory& direct
   if (!run.not_compared.empty())
     fmt::print("INCOMPLETE: equal up to batch {}, later batches not compared: {}\n",
                with_separators(verification.equal_up_to_batch), run.not_compared);
+  if (!options.to.empty())
+    fmt::print("next: {}\n",
+               next_command("state show --at " + shell_word(options.to) + options.releases.argument(), options.data));
 }
 
 void print_json(const ReplayCommandOptions& options, const FullReplay& run, double seconds) {
@@ -89,20 +85,17 @@ void print_json(const ReplayCommandOptions& options, const FullReplay& run, doub
                      {"root", run.hashes.root.hex()},
                      {"effects", run.hashes.effects.hex()},
                      {"chain", run.hashes.chain.hex()},
-                     {"checkpoints", run.checkpoints},
+                     {"checkpoints", verification.compared + verification.not_recorded},
                      {"compared", verification.compared},
                      {"not_recorded", verification.not_recorded},
                      {"equal_up_to_batch", verification.equal_up_to_batch},
                      {"handlers", run.handlers},
                      {"traps", run.traps},
                      {"checked", options.replay.checked},
+                     {"parts", run.parts},
+                     {"verdict", run.not_compared.empty() ? "equal" : "incomplete"},
                      {"seconds", seconds}};
-  if (options.verify) {
-    out["checkpoints"] = verification.compared + verification.not_recorded;  // Also counts the hash of the final state.
-    out["parts"] = run.parts;
-    out["verdict"] = run.not_compared.empty() ? "equal" : "incomplete";
-    if (!run.not_compared.empty()) out["reason"] = run.not_compared;
-  }
+  if (!run.not_compared.empty()) out["reason"] = run.not_compared;
   print_json_line(out);
 }
 
@@ -157,9 +150,9 @@ Result<ExitCode> replay_and_print(const Application& application, ReplayCommandO
       LOCKSTEP_TRY(replay_in_parallel(directory, application, settings, std::max(options.jobs, 1U), finding));
   progress.finish();
   const double seconds = static_cast<double>(SystemClock{}.steady_ns() - started_ns) / 1e9;
-  if (options.verify && options.to.empty()) LOCKSTEP_TRY(directory.require_durable_batches());
+  if (options.to.empty()) LOCKSTEP_TRY(directory.require_durable_batches());
   options.json ? print_json(options, run, seconds) : print_text(options, directory, run, seconds);
-  return options.verify && !run.not_compared.empty() ? ExitCode::incomplete : ExitCode::equal;
+  return run.not_compared.empty() ? ExitCode::equal : ExitCode::incomplete;
 }
 
 ExitCode verify_with_matrix(const Application& application, const ReplayCommandOptions& options) {
@@ -172,14 +165,6 @@ ExitCode verify_with_matrix(const Application& application, const ReplayCommandO
   if (!options.to.empty()) matrix.to = options.to;
   if (options.jobs != 0) matrix.jobs = options.jobs;
   return matrix_command(application, options.data, matrix, options.json);
-}
-
-void add_verify_options(cli::Command command, ReplayCommandOptions& options) {
-  command.integer("--jobs", &options.jobs, "Number of journal ranges, or --matrix replays, to verify in parallel", 1,
-                  256);
-  command.flag("--matrix", &options.use_matrix, "Replay under varied conditions, and name the handlers that differ");
-  command.text("--with", &options.matrix.other_build, "With --matrix: also compare with this executable");
-  command.list("--skip", &options.matrix.skipped, "With --matrix: names of the replays to omit").comma_separated();
 }
 
 ExitCode replay_command(const Application& application, const ReplayCommandOptions& options) {
@@ -200,33 +185,36 @@ ExitCode replay_command(const Application& application, const ReplayCommandOptio
   return code ? *code : report(code.error());
 }
 
+void add_replay_verify(cli::Command group, const Application& application) {
+  auto options = std::make_shared<ReplayCommandOptions>();
+  cli::Command command =
+      group.add("verify", "Replay the journal, print the final hashes and compare with the recorded ones",
+                [options, &application] { return replay_command(application, *options); });
+  options->replay.replayer.executors = 0;
+  command.text("--data", &options->data, "Data directory").required();
+  command.text("--from", &options->from, "Start at the newest snapshot up to this sequence number, timestamp or `end`");
+  command.text("--to", &options->to, "Stop after the batch that contains this sequence number or timestamp");
+  command.integer("--executors", &options->replay.replayer.executors,
+                  "Number of executors (default: up to 4 for a long journal); does not affect the result", 1, 64);
+  command.choice("--threads", &options->threads, "Use up to one thread per core (dedicated) or a single thread (one)",
+                 {"dedicated", "one"});
+  command.integer("--jobs", &options->jobs, "Number of journal ranges, or --matrix replays, to verify in parallel", 1,
+                  256);
+  command.flag("--matrix", &options->use_matrix, "Replay under varied conditions, and name the handlers that differ");
+  command.text("--with", &options->matrix.other_build, "With --matrix: also compare with this executable");
+  command.list("--skip", &options->matrix.skipped, "With --matrix: names of the replays to omit").comma_separated();
+  command.text("--log", &options->replay.log_file, "Append cx.log() output to this file");
+  command.flag("--checked", &options->replay.checked,
+               "Detect untracked writes and forbidden calls, such as a clock read");
+  options->releases.add_to(command);
+  command.json_flag(&options->json);
+}
+
 }  // namespace
 
 void add_replay(cli::Command parent, const Application& application) {
   cli::Command group = parent.add("replay", "Replay a journal offline");
-  const auto add = [&](const char* name, const char* help, bool verify) {
-    auto options = std::make_shared<ReplayCommandOptions>();
-    cli::Command command =
-        group.add(name, help, [options, &application] { return replay_command(application, *options); });
-    options->verify = verify;
-    options->replay.replayer.executors = 0;
-    command.text("--data", &options->data, "Data directory").required();
-    command.text("--from", &options->from,
-                 "Start at the newest snapshot up to this sequence number, timestamp or `end`");
-    command.text("--to", &options->to, "Stop after the batch that contains this sequence number or timestamp");
-    command.integer("--executors", &options->replay.replayer.executors,
-                    "Number of executors (default: up to 4 for a long journal); does not affect the result", 1, 64);
-    command.choice("--threads", &options->threads, "Use up to one thread per core (dedicated) or a single thread (one)",
-                   {"dedicated", "one"});
-    if (verify) add_verify_options(command, *options);
-    command.text("--log", &options->replay.log_file, "Append cx.log() output to this file");
-    command.flag("--checked", &options->replay.checked,
-                 "Detect untracked writes and forbidden calls, such as a clock read");
-    options->releases.add_to(command);
-    command.json_flag(&options->json);
-  };
-  add("run", "Replay the journal and print the final hashes", false);
-  add("verify", "Replay the journal and compare with the recorded hashes", true);
+  add_replay_verify(group, application);
   add_trace(group, application);
   add_blame(group, application);
   add_replay_diff(group, application);

@@ -161,7 +161,8 @@ void add_replay_diff(cli::Command group, const Application& application) {
     const auto done = stream_replay(application, *settings);
     return done ? ExitCode::equal : report(done.error());
   };
-  group.add("stream", "Internal: the child process of diff and verify --matrix", stream)
+  group.hidden()
+      .add("stream", "The child process of diff and verify --matrix", stream)
       .text("SETTINGS", settings.get(), "Provided by the parent process")
       .required();
 }

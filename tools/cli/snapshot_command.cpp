@@ -19,15 +19,9 @@
 #include "server/admin/admin_client.hpp"
 #include "tools/cli/admin_options.hpp"
 #include "tools/cli/output.hpp"
-#include "tools/cli/progress.hpp"
 
 namespace lockstep {
 namespace {
-
-struct SnapshotOptions {
-  std::string at;  ///< Data directory or snapshot file.
-  bool json = false;
-};
 
 struct SnapshotTakeOptions {
   std::string admin;  ///< The node's admin address, as HOST:PORT.
@@ -43,92 +37,6 @@ struct SnapshotRestoreOptions {
 };
 
 constexpr const char* schema = "lockstep.snapshot/1";
-
-/// The result of inspecting one snapshot file.
-struct Found {
-  std::string path;
-  std::optional<SnapshotHeader> header;
-  std::optional<Error> error;
-};
-
-Found inspect_snapshot(Disk& disk, const std::string& path) {
-  auto reader = SnapshotReader::open(disk, path);
-  if (!reader) return {path, std::nullopt, reader.error()};
-  return {path, reader->header(), std::nullopt};
-}
-
-Found verify(Disk& disk, const std::string& path) {
-  auto reader = SnapshotReader::open(disk, path);
-  if (!reader) return {path, std::nullopt, reader.error()};
-  Found found{path, reader->header(), std::nullopt};
-  Progress progress("verifying", "bytes", found.header->image_bytes);
-  SnapshotVerifier verifier(std::move(*reader));
-  for (bool done = false; !done && !found.error; progress.update(verifier.read_bytes())) {
-    const auto step = verifier.step();
-    if (step) done = *step;
-    if (!step) found.error = step.error();
-  }
-  progress.finish();
-  return found;
-}
-
-/// Returns the snapshots in a directory, newest first, or `at` itself if it is a snapshot file.
-Result<std::vector<std::string>> paths_of(Disk& disk, const std::string& at) {
-  if (at.ends_with(".snp")) return std::vector<std::string>{at};
-  const auto found = list_snapshots(disk, at);
-  if (!found)
-    return fail(found.error().code,
-                fmt::format("{}; specify a data directory or a snapshot file (*.snp)", found.error().message));
-  std::vector<std::string> paths;
-  for (const std::uint64_t index : *found) paths.push_back(at + "/" + snapshot_name(index));
-  return paths;
-}
-
-nlohmann::json json_of(const Found& found) {
-  nlohmann::json out{{"file", found.path}};
-  if (found.header)
-    out.update({{"batch", found.header->index},
-                {"seq", found.header->seq},
-                {"time_ns", found.header->time_ns},
-                {"bytes", found.header->total_bytes},
-                {"shards", found.header->shard_count},
-                {"arenas", found.header->arena_count},
-                {"root", found.header->root.hex()},
-                {"effects", found.header->effects.hex()},
-                {"chain", found.header->chain.hex()}});
-  if (found.error) out["error"] = found.error->message;
-  return out;
-}
-
-void print(const Found& found, const char* verdict) {
-  if (found.error) {
-    fmt::print("{}\n", found.error->message);
-    return;
-  }
-  const SnapshotHeader& header = *found.header;
-  fmt::print("batch {}  seq {}  root {}  chain {}  {}  {} bytes  {}\n", with_separators(header.index),
-             with_separators(header.seq), header.root.short_hex(), header.chain.short_hex(),
-             pluralize(header.arena_count, "arena"), with_separators(header.total_bytes), verdict);
-}
-
-ExitCode show(const SnapshotOptions& options, Found (*look)(Disk&, const std::string&), const char* verdict) {
-  PosixDisk disk;
-  const auto paths = paths_of(disk, options.at);
-  if (!paths) return report(paths.error());
-  if (paths->empty())
-    if (auto there = require_journal(disk, options.at); !there) return report(there.error());
-  nlohmann::json all{{"schema", schema}, {"at", options.at}, {"snapshots", nlohmann::json::array()}};
-  ExitCode code = paths->empty() ? ExitCode::incomplete : ExitCode::equal;
-  for (const std::string& path : *paths) {
-    const Found found = look(disk, path);
-    if (found.error) code = exit_code_of(found.error->code);
-    if (!options.json) print(found, verdict);
-    all["snapshots"].push_back(json_of(found));
-  }
-  if (options.json) print_json_line(all);
-  if (paths->empty() && !options.json) fmt::print("{}: no snapshots\n", options.at);
-  return code;
-}
 
 Result<nlohmann::json> parse_page(const Result<std::string>& body, const std::string& at) {
   if (!body) return std::unexpected(body.error());
@@ -159,14 +67,6 @@ Result<nlohmann::json> take(const SnapshotTakeOptions& options) {
   if (const std::string failure = page->value("failure", ""); !failure.empty())
     return fail(ErrorCode::full, fmt::format("{}: the snapshot was abandoned: {}", options.admin, failure));
   return page;
-}
-
-ExitCode snapshot_list_command(const SnapshotOptions& options) {
-  return show(options, inspect_snapshot, "not verified");
-}
-
-ExitCode snapshot_verify_command(const SnapshotOptions& options) {
-  return show(options, verify, "ok");
 }
 
 /// Requests a snapshot and waits for it.
@@ -210,20 +110,11 @@ ExitCode snapshot_restore_command(const SnapshotRestoreOptions& options) {
 }  // namespace
 
 void add_snapshot(cli::Command parent) {
-  cli::Command group = parent.add("snapshot", "Take, list, verify or restore snapshots");
-  const auto add_inspect = [&](const char* name, const char* help, ExitCode (*handler)(const SnapshotOptions&)) {
-    auto options = std::make_shared<SnapshotOptions>();
-    cli::Command command = group.add(name, help, [options, handler] { return handler(*options); });
-    command.text("PATH,--data", &options->at, "Data directory or snapshot file (*.snp)").required();
-    command.json_flag(&options->json);
-  };
-  add_inspect("list", "List snapshots, newest first, without verifying them", snapshot_list_command);
-  add_inspect("verify", "Verify snapshot contents against their state hashes", snapshot_verify_command);
-
+  cli::Command group = parent.add("snapshot", "Take or restore snapshots");
   auto taken = std::make_shared<SnapshotTakeOptions>();
   cli::Command take = group.add("take", "Take a snapshot at a running node's next checkpoint",
                                 [taken] { return snapshot_take_command(*taken); });
-  take.text("ADMIN", &taken->admin, "Admin address (HOST:PORT) of the node").required();
+  take.text("ADMIN,--admin", &taken->admin, "Admin address (HOST:PORT) of the node").required();
   take.integer("--timeout-ms", &taken->timeout_ms, "Time to wait for the snapshot", 1, 86'400'000);
   add_admin_options(take);
   take.json_flag(&taken->json);

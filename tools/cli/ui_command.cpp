@@ -81,7 +81,8 @@ void add_ui(cli::Command parent, const Application* application) {
     const auto done = own->run();
     return done ? ExitCode::equal : report(done.error());
   });
-  command.list("DIR", &own->directories, "Data directory or divergence bundle; add a second one to compare them");
+  command.list("DIR,--data", &own->directories,
+               "Data directory or divergence bundle; add a second one to compare them");
   command.text("--listen", &own->listen, "Loopback HOST:PORT to serve DIR on; port 0 picks a free port").show_default();
   command.text("--releases", &own->releases, "Directory with an executable NAME-N for each release N in the journal");
   command.text("--admin", &own->admin,

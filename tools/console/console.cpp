@@ -34,12 +34,12 @@ class QueryCommand {
       add_admin_command({"cluster", "status", "--metrics", "--timeout-ms=1000"});
       for (const std::string& replica : replicas_) set("--admin", replica);
     } else if (query == "hashes") {
-      add_admin_command({"hash", "list", "--timeout-ms=1000", "--last=12"});
+      add_admin_command({"hash", "compare", "--timeout-ms=1000", "--last=12"});
       add_operands(replicas_);
     } else if (query == "range") {
-      command_ = {{"journal", "range", "--json", "--data=" + data}};
+      command_ = {{"journal", "info", "--quick", "--json", "--data=" + data}};
     } else if (query == "manifest") {
-      command_ = {{"manifest", "show", "--json", "--", data}};
+      command_ = {{"manifest", "--json", "--data=" + data}};
     } else if (query == "messages") {
       command_ = {{"journal", "dump", "--json", "--data=" + data}};
       for (const char* name : {"range", "type", "actor", "since", "until", "limit", "last"})

@@ -15,7 +15,7 @@ export interface Info {
 }
 
 export interface Position { batch: number; seq: number; time: string; ends_batch: boolean; invocation?: string }
-export interface Range { first: Position; last: Position; snapshots: Position[] }
+export interface Range { positions: { first: Position; last: Position; snapshots: Position[] } }
 export interface Verification { verdict: "equal" | "diverged" | "incomplete"; reason?: string }
 
 export interface Member {

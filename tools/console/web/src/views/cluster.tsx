@@ -128,7 +128,7 @@ function Directories() {
     <>
       <h2>Journal</h2>
       <Result query={range}>
-        {({ first, last, snapshots }) => last.batch === 0 ? <Empty title="The journal is empty" /> : (
+        {({ positions: { first, last, snapshots } }) => last.batch === 0 ? <Empty title="The journal is empty" /> : (
           <table>
             <thead><tr><th>Position</th><th class="number">Seq</th><th class="number">Batch</th><th class="wide">Time (UTC)</th></tr></thead>
             <tbody>{row("Start", first)}{snapshots.map((each) => row("Snapshot", each))}{row("End", last)}</tbody>

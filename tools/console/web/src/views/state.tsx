@@ -75,7 +75,7 @@ export function State({ given: { path = "", at, offset } }: { given: Given }) {
   const position = query.state === "done" ? query.data!.source.position : undefined;
   // Take the sequence number from the URL if possible, so that the arrow keys work while the page is still loading.
   const seq = at && /^\d+$/.test(at) ? Number(at) : position?.seq;
-  const first = range.data?.first.seq ?? 0, last = Math.max(range.data?.last.seq ?? 0, position?.seq ?? 0);
+  const first = range.data?.positions.first.seq ?? 0, last = Math.max(range.data?.positions.last.seq ?? 0, position?.seq ?? 0);
   const to = (target: number | string | undefined) => link("state", { path, at: target, offset });
   const back = seq !== undefined && seq > first && to(seq - 1), forward = seq !== undefined && seq < last && to(seq + 1);
   useEffect(() => {

@@ -81,8 +81,8 @@ ExitCode bench_command(const BenchOptions& options) {
   fmt::print("{}", options.json ? load_json(load, *result) + "\n" : load_text(load, *result));
   if (!options.hgrm_file.empty())
     if (const auto written = write_hgrm(options.hgrm_file, *result); !written) return report(written.error());
-  if (result->disconnected) return ExitCode::failed;
-  return result->complete() && result->rejected == 0 ? ExitCode::equal : ExitCode::incomplete;
+  if (result->disconnected) return ExitCode::system_error;
+  return result->complete() && result->rejected == 0 ? ExitCode::success : ExitCode::incomplete;
 }
 
 }  // namespace

@@ -89,7 +89,7 @@ ExitCode bisect_command(const Application& application, const BisectOptions& opt
   progress.finish();
   if (!found) return report(found.error());
   options.json ? print_json_line(*found) : print_bisection(application, *found);
-  return found->cause == Bisection::Cause::none ? ExitCode::equal : ExitCode::different;
+  return found->cause == Bisection::Cause::none ? ExitCode::success : ExitCode::different;
 }
 
 }  // namespace

@@ -44,7 +44,7 @@ void add_clock(cli::Command parent) {
       "accept", "Move cluster time forward to a node's clock. Timers that become due fire; this cannot be undone",
       [options] {
         const auto done = accept_clock(*options);
-        return done ? ExitCode::equal : report(done.error());
+        return done ? ExitCode::success : report(done.error());
       });
   command.text("--admin", &options->admin, "Admin address (HOST:PORT) of the leader or standalone node").required();
   add_admin_options(command);

@@ -93,7 +93,7 @@ ExitCode cluster_change_command(const std::string& path, const ClusterChangeOpti
   } else if (is_done) {
     fmt::print("done: {}\n", reply->message());
   }
-  if (is_done) return ExitCode::equal;
+  if (is_done) return ExitCode::success;
   const std::string what = reply->outcome() == "waiting"
                                ? "the change is still in progress; run `lockstep cluster status`"
                                : reply->message();

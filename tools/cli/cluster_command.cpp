@@ -109,7 +109,7 @@ nlohmann::json json_of(const ClusterRow& row, const ClusterStatusOptions& option
 
 void print_json(const ClusterReport& summary, const ClusterStatusOptions& options) {
   nlohmann::json out{{"schema", "lockstep.cluster.status/1"},
-                     {"healthy", summary.verdict == ExitCode::equal},
+                     {"healthy", summary.verdict == ExitCode::success},
                      {"reason", summary.reason},
                      {"leader", summary.leader},
                      {"voters", summary.voters},

@@ -221,7 +221,7 @@ void assess_health(ClusterReport& summary) {
   if (!leader.not_ready.empty())
     return set_verdict(ExitCode::incomplete,
                        fmt::format("the leader, node {}, is not ready: {}", leader.node, leader.not_ready));
-  set_verdict(ExitCode::equal, {});
+  set_verdict(ExitCode::success, {});
 }
 
 Result<ClusterRow> query_member(const std::string& admin, int timeout_ms) {
@@ -306,7 +306,7 @@ ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vecto
 void require_healthy_members(ClusterReport& summary) {
   for (const ClusterRow& row : summary.rows) {
     const std::string problem = member_problem(row);
-    if (summary.verdict != ExitCode::equal || problem.empty()) continue;
+    if (summary.verdict != ExitCode::success || problem.empty()) continue;
     summary.verdict = ExitCode::incomplete;
     summary.reason = row.node == 0 ? problem : fmt::format("node {}: {}", row.node, problem);
   }

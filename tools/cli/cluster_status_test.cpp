@@ -76,7 +76,7 @@ TEST_CASE("a cluster with a quorum, a leader and equal states is healthy") {
   const auto summary = make_cluster_report(
       {row_of({.node = 1, .role = "leader"}), row_of({.node = 2, .last = 80}), unreachable_row("127.0.0.1:9003")},
       {source("a", 7), source("b", 7)});
-  CHECK(summary.verdict == ExitCode::equal);
+  CHECK(summary.verdict == ExitCode::success);
   CHECK(summary.leader == 1);
   CHECK(summary.voters == 3);
   CHECK(summary.reachable == 2);
@@ -211,7 +211,7 @@ TEST_CASE("a leader that is stalled, stuck or deposed does not make the cluster 
 
 TEST_CASE("a member that lost acknowledged batches makes the cluster unhealthy") {
   std::vector<ClusterRow> rows{row_of({.role = "leader"}), row_of({.node = 2}), row_of({.node = 3})};
-  CHECK(make_cluster_report(rows, {}).verdict == ExitCode::equal);
+  CHECK(make_cluster_report(rows, {}).verdict == ExitCode::success);
   rows[2].has_lost_data = true;
   const ClusterReport summary = make_cluster_report(rows, {});
   CHECK(summary.verdict == ExitCode::incomplete);

@@ -30,7 +30,7 @@ ExitCode cluster_unfence_command(const ClusterUnfenceOptions& options) {
                      {"from_snapshot", unfenced->from_snapshot},
                      {"compared", unfenced->is_compared},
                      {"evidence", unfenced->evidence}});
-    return ExitCode::equal;
+    return ExitCode::success;
   }
   if (!unfenced->evidence.empty())
     fmt::print("{}: moved the state that diverged at batch {} to {}{}\n", options.data, unfenced->diverged_at,
@@ -42,7 +42,7 @@ ExitCode cluster_unfence_command(const ClusterUnfenceOptions& options) {
   fmt::print("{}: the next start replays the journal from {}; fix the program or hardware first\n", options.data,
              unfenced->from_snapshot == 0 ? std::string("the first batch")
                                           : fmt::format("the snapshot of batch {}", unfenced->from_snapshot));
-  return ExitCode::equal;
+  return ExitCode::success;
 }
 
 }  // namespace

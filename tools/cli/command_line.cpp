@@ -150,7 +150,7 @@ int run_command_line(const Application* application, const Program& program, int
   } catch (const std::exception& error) {
     return static_cast<int>(report({ErrorCode::io, fmt::format("fatal error: {}", error.what())}));
   }
-  const bool already_reported = code == static_cast<int>(ExitCode::failed);
+  const bool already_reported = code == static_cast<int>(ExitCode::system_error);
   if (const auto flushed = flush_stdout(); !flushed && !already_reported)
     return static_cast<int>(report(flushed.error()));
   return code;

@@ -172,7 +172,7 @@ void add_credentials(cli::Command parent) {
   const auto verb = [&](const char* name, const char* help, Result<void> (*action)(const CredentialsOptions&)) {
     cli::Command command = group.add(name, help, [options, action] {
       const auto done = action(*options);
-      return done ? ExitCode::equal : report(done.error());
+      return done ? ExitCode::success : report(done.error());
     });
     command.text("FILE", &options->file, "The credentials file; running nodes reload it when it changes").required();
     command.json_flag(&options->json);

@@ -162,7 +162,7 @@ Result<ExitCode> DevCluster::supervise() {
     if (const auto status = command_.reap())
       return static_cast<ExitCode>(WIFEXITED(*status) ? WEXITSTATUS(*status) : 128 + WTERMSIG(*status));
   }
-  return options_.exec.empty() ? ExitCode::equal : ExitCode::incomplete;
+  return options_.exec.empty() ? ExitCode::success : ExitCode::incomplete;
 }
 
 Result<void> DevCluster::reserve_ports(DevNode& node) const {
@@ -216,7 +216,8 @@ Result<void> DevCluster::watch(DevNode& node) {
 /// Reports that a node exited during startup, and returns its exit code. The report includes the end of the node's log,
 /// because a temporary directory is deleted with its logs.
 ExitCode DevCluster::report_startup_failure(const DevNode& node, int status) const {
-  const auto code = WIFEXITED(status) && status != 0 ? static_cast<ExitCode>(WEXITSTATUS(status)) : ExitCode::failed;
+  const auto code =
+      WIFEXITED(status) && status != 0 ? static_cast<ExitCode>(WEXITSTATUS(status)) : ExitCode::system_error;
   std::string text = fmt::format("node {} {} during startup:{}", node.id, exit_text(status), log_tail(node));
   if (code == ExitCode::incompatible || code == ExitCode::different)
     text += fmt::format("\nto discard the data instead, delete {}", directory_.path());

@@ -39,7 +39,7 @@ ExitCode doctor_command(const DoctorOptions& options) {
                                  {"fallback", row.instead},
                                  {"remedy", row.remedy}});
     print_json_line(out);
-    return ExitCode::equal;
+    return ExitCode::success;
   }
   std::size_t feature_width = 7;
   std::size_t here_width = 5;
@@ -59,7 +59,7 @@ ExitCode doctor_command(const DoctorOptions& options) {
     failures += row.good ? 0 : 1;
   }
   fmt::print("{} of {} checks passed\n", rows.size() - failures, rows.size());
-  return ExitCode::equal;
+  return ExitCode::success;
 }
 
 }  // namespace

@@ -8,13 +8,13 @@
 namespace lockstep {
 
 enum class ExitCode : int {
-  equal = 0,         ///< Success; any compared states are equal.
+  success = 0,       ///< Any compared states are equal.
   different = 1,     ///< States differ.
   usage = 2,         ///< Invalid flag, range or configuration.
   corrupt = 3,       ///< Corrupt journal or snapshot.
   incompatible = 4,  ///< Different build or cluster, or a newer format.
   incomplete = 5,    ///< The comparison or operation did not complete.
-  failed = 7,        ///< System error on a port, file or lock.
+  system_error = 7,  ///< An operation on a port, file or lock failed.
 };
 
 [[nodiscard]] constexpr ExitCode exit_code_of(ErrorCode code) {
@@ -34,9 +34,9 @@ enum class ExitCode : int {
     case ErrorCode::busy:
     case ErrorCode::full:
     case ErrorCode::unsupported:
-      return ExitCode::failed;
+      return ExitCode::system_error;
   }
-  return ExitCode::failed;
+  return ExitCode::system_error;
 }
 
 }  // namespace lockstep

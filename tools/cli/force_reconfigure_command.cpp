@@ -37,7 +37,7 @@ ExitCode force_reconfigure_command(const ForceReconfigureOptions& options) {
                      {"address", reconfigured->member.address},
                      {"batch", reconfigured->batch},
                      {"removed", reconfigured->left_out}});
-    return ExitCode::equal;
+    return ExitCode::success;
   }
   const std::string left_out = join(reconfigured->left_out, ", ");
   fmt::print("{}: node {} at {} is the only member from batch {} on\n", options.data, reconfigured->member.id,
@@ -47,7 +47,7 @@ ExitCode force_reconfigure_command(const ForceReconfigureOptions& options) {
         "never restart the removed members ({}) with their old data; clear their directories and add them as new "
         "members\n",
         left_out);
-  return ExitCode::equal;
+  return ExitCode::success;
 }
 
 }  // namespace

@@ -53,7 +53,7 @@ void add_replay_gdb(cli::Command group, const Application& application) {
   auto options = std::make_shared<GdbOptions>();
   cli::Command command = group.add("gdb", "Replay under gdb and stop in a handler", [options, &application] {
     const auto done = gdb_command(*options, application);
-    return done ? ExitCode::equal : report(done.error());
+    return done ? ExitCode::success : report(done.error());
   });
   command.text("--data", &options->data, "Data directory").required();
   command.text("--at", &options->position, "Sequence number, timestamp, invocation ID, start or end").show_default();

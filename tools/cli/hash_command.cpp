@@ -368,7 +368,7 @@ Result<ExitCode> list_checkpoints(std::vector<HashSource> sources, const HashCom
   if (sources.size() == 1 && !sources[0].error) verdict.reason = sources[0].lost;
   options.json ? print_hash_rows_as_json(sources, rows, verdict) : print_hash_rows(sources, rows, verdict);
   if (verdict.first_different_batch != 0) return ExitCode::different;
-  return verdict.reason.empty() ? ExitCode::equal : ExitCode::incomplete;
+  return verdict.reason.empty() ? ExitCode::success : ExitCode::incomplete;
 }
 
 Result<ExitCode> hash_compare_command(const HashCompareOptions& options) {
@@ -395,7 +395,7 @@ Result<ExitCode> hash_compare_command(const HashCompareOptions& options) {
   }
   switch (verdict.kind) {
     case HashVerdict::Kind::equal:
-      return ExitCode::equal;
+      return ExitCode::success;
     case HashVerdict::Kind::diverged:
       return ExitCode::different;
     case HashVerdict::Kind::incomplete:

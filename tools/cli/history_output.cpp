@@ -11,13 +11,13 @@
 namespace lockstep {
 
 ExitCode report_verification(const Verification& verification, const std::string& data) {
-  if (verification.verdict == Verification::Verdict::equal) return ExitCode::equal;
+  if (verification.verdict == Verification::Verdict::equal) return ExitCode::success;
   std::fflush(stdout);
   if (verification.verdict == Verification::Verdict::incomplete) {
     fmt::print(stderr,
                "note: these values come from this replay and may differ from the values that the node had: {}\n",
                verification.reason);
-    return ExitCode::equal;
+    return ExitCode::success;
   }
   fmt::print(stderr,
              "DIVERGED: this replay does not show what the node computed: {}\n"

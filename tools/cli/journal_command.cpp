@@ -96,7 +96,7 @@ struct JournalReport {
     if (journal && !journal->valid()) return ExitCode::corrupt;
     for (const InspectedSnapshot& snapshot : snapshots)
       if (snapshot.error) return exit_code_of(snapshot.error->code);
-    return ExitCode::equal;
+    return ExitCode::success;
   }
 };
 
@@ -198,7 +198,7 @@ void print_verification(const JournalReport& found) {
                pluralize(records, "record"));
   }
   print_snapshots_and_findings(found);
-  if (found.exit_code() != ExitCode::equal)
+  if (found.exit_code() != ExitCode::success)
     return fmt::print("{}\n", found.exit_code() == ExitCode::corrupt ? "CORRUPT" : "NOT VERIFIED");
   fmt::print("{}\n", found.journal && !found.journal->findings.empty() ? "ok, with notes" : "ok");
 }

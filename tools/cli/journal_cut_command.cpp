@@ -110,7 +110,7 @@ ExitCode journal_cut_command(const Application* application, const JournalCutOpt
                slice->snapshot ? fmt::format("after the snapshot of batch {}", with_separators(*slice->snapshot))
                                : std::string("from the first batch"));
   }
-  return ExitCode::equal;
+  return ExitCode::success;
 }
 
 }  // namespace

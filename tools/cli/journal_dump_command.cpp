@@ -224,7 +224,7 @@ Result<ExitCode> dump(const JournalDumpOptions& options) {
   if (reader.tail()) fmt::print(stderr, "note: {}\n", describe(*reader.tail()));
   if (batches.corrupt() || lines.corrupt()) return ExitCode::corrupt;
   LOCKSTEP_TRY(lines.check_filters(options));
-  return ExitCode::equal;
+  return ExitCode::success;
 }
 
 /// Prints new records until SIGINT or SIGTERM.
@@ -249,7 +249,7 @@ Result<ExitCode> follow(const JournalDumpOptions& options) {
     if (at_end) LOCKSTEP_TRY(flush_stdout());
     if ((at_end || printed % batches_per_signal_check == 0) && signals.wait(at_end ? poll_interval_ms : 0)) break;
   }
-  return lines.corrupt() ? ExitCode::corrupt : ExitCode::equal;
+  return lines.corrupt() ? ExitCode::corrupt : ExitCode::success;
 }
 
 Result<ExitCode> journal_dump_command(const JournalDumpOptions& options) {

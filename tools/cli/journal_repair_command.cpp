@@ -85,7 +85,7 @@ ExitCode journal_repair_command(const JournalRepairOptions& options) {
   } else {
     print_text(*repaired);
   }
-  return repaired->valid ? ExitCode::equal : ExitCode::corrupt;
+  return repaired->valid ? ExitCode::success : ExitCode::corrupt;
 }
 
 }  // namespace

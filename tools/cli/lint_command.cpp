@@ -46,7 +46,7 @@ ExitCode lint_command(const Application& application, bool as_json) {
   if (!result) return report(result.error());
   as_json ? print_json_line(result->json()) : print_lint_report(*result);
   if (!result->findings.empty()) return ExitCode::different;
-  return result->is_complete() ? ExitCode::equal : ExitCode::incomplete;
+  return result->is_complete() ? ExitCode::success : ExitCode::incomplete;
 }
 
 }  // namespace

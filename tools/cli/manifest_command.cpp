@@ -61,7 +61,7 @@ ExitCode diff_manifests(const Manifest& before, const Manifest& after, bool json
     for (const std::string& change : changes) fmt::print("{}\n", change);
     if (changes.empty()) fmt::print("the manifests are equal\n");
   }
-  return changes.empty() ? ExitCode::equal : ExitCode::incompatible;
+  return changes.empty() ? ExitCode::success : ExitCode::incompatible;
 }
 
 Result<ExitCode> manifest_command(const ManifestOptions& options) {
@@ -72,7 +72,7 @@ Result<ExitCode> manifest_command(const ManifestOptions& options) {
     return diff_manifests(old, manifest, options.json);
   }
   if (options.out_file.empty() || options.json) print_manifest(manifest, options.json);
-  return ExitCode::equal;
+  return ExitCode::success;
 }
 
 }  // namespace

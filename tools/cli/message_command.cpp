@@ -92,7 +92,7 @@ void add_message_command(cli::Command parent, const Application& application, bo
   options->is_query = is_query;
   cli::Command command = parent.add(options->command(), help, [options, &application] {
     const auto done = send_and_print(application, *options);
-    return done ? ExitCode::equal : report(done.error());
+    return done ? ExitCode::success : report(done.error());
   });
   command.text("ACTOR", &options->actor, "Actor type and key, such as bank.Branch/3").required();
   const char* example = is_query ? "Query type, such as bank.GetBalance" : "Request type, such as bank.Deposit";

@@ -138,7 +138,7 @@ void add_new(cli::Command parent) {
   auto options = std::make_shared<NewOptions>();
   cli::Command command = parent.add("new", "Create a project with an actor and its tests", [options] {
     const auto done = create_project(*options);
-    return done ? ExitCode::equal : report(done.error());
+    return done ? ExitCode::success : report(done.error());
   });
   command.text("NAME", &options->path, "Directory to create; its base name also names the program and its namespace")
       .required();

@@ -10,7 +10,7 @@ namespace lockstep {
 void add_openapi(cli::Command parent, const Application& application) {
   parent.add("openapi", "Print the OpenAPI document of the HTTP interface, as JSON", [&application] {
     fmt::print("{}\n", http::openapi_document(application));
-    return ExitCode::equal;
+    return ExitCode::success;
   });
 }
 

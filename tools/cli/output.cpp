@@ -29,7 +29,7 @@ ExitCode conclude(const Result<ExitCode>& result) {
 }
 
 ExitCode conclude(const Result<void>& result) {
-  return result ? ExitCode::equal : report(result.error());
+  return result ? ExitCode::success : report(result.error());
 }
 
 Error stdout_error(int error) {

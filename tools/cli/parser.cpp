@@ -175,7 +175,7 @@ Result<ExitCode> Parser::run(int argc, char** argv) {
     std::ostringstream text;  // CLI11 also throws for --help and --version.
     app_->exit(error, text, text);
     fmt::print("{}", text.str());
-    return ExitCode::equal;
+    return ExitCode::success;
   }
   return selected_();
 }

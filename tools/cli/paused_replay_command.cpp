@@ -81,7 +81,7 @@ void add_paused_replay(cli::Command parent, const Application& application) {
   auto data = std::make_shared<std::string>();
   cli::Command command = parent.add("paused-replay", "Answer the web console's requests", [data, &application] {
     const auto done = serve_paused_replay(application, *data);
-    return done ? ExitCode::equal : report(done.error());
+    return done ? ExitCode::success : report(done.error());
   });
   command.data_directory(data.get(), "Data directory");
 }

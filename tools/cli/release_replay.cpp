@@ -113,7 +113,7 @@ class ReleaseRunner {
     states_ = LOCKSTEP_TRY(make_temporary_directory("lockstep-releases"));
     const std::vector<Release> selected = LOCKSTEP_TRY(select_releases());
     for (const Release& release : selected) {
-      if (code_ == ExitCode::equal || code_ == ExitCode::incomplete) LOCKSTEP_TRY(run_release(release));
+      if (code_ == ExitCode::success || code_ == ExitCode::incomplete) LOCKSTEP_TRY(run_release(release));
     }
     if (replay_.json_schema != nullptr) print_json();
     return code_;
@@ -157,7 +157,7 @@ class ReleaseRunner {
     if (!executable) return false;
     const ExitCode code =
         LOCKSTEP_TRY(run_child(*executable, release, {"replay", "boundary", which, "--data", replay_.data}));
-    if (code == ExitCode::equal) return true;
+    if (code == ExitCode::success) return true;
     return fail(code == ExitCode::different ? ErrorCode::diverged : ErrorCode::incomplete,
                 fmt::format("{} could not reproduce the {} state of release {}", executable->path(), which,
                             release.genesis.release));
@@ -212,7 +212,7 @@ class ReleaseRunner {
     const std::string output_file = is_json ? states_ + "/result.json" : "";
     const ExitCode code = LOCKSTEP_TRY(run_child(*executable, release, own_arguments(), output_file));
     if (is_json) add_json(output_file, {{"release", number}, {"migration_verified", is_migrated}});
-    if (code != ExitCode::equal) code_ = code;
+    if (code != ExitCode::success) code_ = code;
     return {};
   }
 
@@ -246,7 +246,7 @@ class ReleaseRunner {
 
   void print_json() {
     json_["schema"] = replay_.json_schema;
-    if (!first_gap_.is_null() && (code_ == ExitCode::equal || code_ == ExitCode::incomplete))
+    if (!first_gap_.is_null() && (code_ == ExitCode::success || code_ == ExitCode::incomplete))
       verdict().update(first_gap_);
     print_json_line(json_);
   }
@@ -257,7 +257,7 @@ class ReleaseRunner {
   const DataDirectory& directory_;
   ReleaseReplay::Batches batches_;
   std::string states_;
-  ExitCode code_ = ExitCode::equal;
+  ExitCode code_ = ExitCode::success;
   nlohmann::json json_{{"releases", nlohmann::json::array()}, {"not_run", nlohmann::json::array()}};
   // The verdict for the first part of the journal that could not be verified. It becomes the overall verdict, even if
   // later releases replay with equal hashes.
@@ -346,7 +346,7 @@ void add_replay_boundary(cli::Command replay, const Application& application) {
         const auto save_boundary = own->which == "first" ? save_first_state : save_last_state;
         const auto saved = own->to.empty() ? save_boundary(application, *own, own->data)
                                            : save_state_at(application, *own, own->data, own->to);
-        return saved ? ExitCode::equal : report(saved.error());
+        return saved ? ExitCode::success : report(saved.error());
       });
   command.choice("STATE", &own->which, "The state to save", {"first", "last"}).required();
   command.text("--data", &own->data, "Data directory").required();

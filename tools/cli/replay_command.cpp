@@ -152,7 +152,7 @@ Result<ExitCode> replay_and_print(const Application& application, ReplayCommandO
   const double seconds = static_cast<double>(SystemClock{}.steady_ns() - started_ns) / 1e9;
   if (options.to.empty()) LOCKSTEP_TRY(directory.require_durable_batches());
   options.json ? print_json(options, run, seconds) : print_text(options, directory, run, seconds);
-  return run.not_compared.empty() ? ExitCode::equal : ExitCode::incomplete;
+  return run.not_compared.empty() ? ExitCode::success : ExitCode::incomplete;
 }
 
 ExitCode verify_with_matrix(const Application& application, const ReplayCommandOptions& options) {

@@ -127,7 +127,7 @@ struct ReplayDiffCommand {
     if (!json) print_build_diff(*diff, data);
     if (diff->failure) return report(*diff->failure);
     report_verification(diff->baseline.end.verification, data);
-    return diff->is_equal() ? ExitCode::equal : ExitCode::different;
+    return diff->is_equal() ? ExitCode::success : ExitCode::different;
   }
 };
 
@@ -137,7 +137,7 @@ ExitCode matrix_command(const Application& application, const std::string& data,
   const auto matrix = run_comparison(verify_matrix, application, data, std::move(options), json);
   if (!matrix) return report(matrix.error());
   if (!json) print_matrix(*matrix, data);
-  constexpr std::array codes{ExitCode::equal, ExitCode::different, ExitCode::incomplete};
+  constexpr std::array codes{ExitCode::success, ExitCode::different, ExitCode::incomplete};
   return codes[static_cast<std::size_t>(matrix->verdict())];
 }
 
@@ -159,7 +159,7 @@ void add_replay_diff(cli::Command group, const Application& application) {
   const auto stream = [settings, &application] {
     install_crash_handler();
     const auto done = stream_replay(application, *settings);
-    return done ? ExitCode::equal : report(done.error());
+    return done ? ExitCode::success : report(done.error());
   };
   group.hidden()
       .add("stream", "The child process of diff and verify --matrix", stream)

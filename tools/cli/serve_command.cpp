@@ -286,7 +286,7 @@ ExitCode serve_command(const Application& application, ServeOptions& options) {
   if (const auto declared = require_schemas(application); !declared) return report(declared.error());
   if (is_migration_process()) {
     const auto migrated = migrate_for_node(application, options);
-    return migrated ? ExitCode::equal : report(migrated.error());
+    return migrated ? ExitCode::success : report(migrated.error());
   }
   auto inherited = ProcessHandover::receive(options.config);
   if (!inherited) return report(inherited.error());
@@ -309,12 +309,12 @@ ExitCode serve_command(const Application& application, ServeOptions& options) {
   if (done) done = supervisor.serve(hangup);
   if (!done && supervisor.stopped_at_start()) {
     log(LogLevel::info, "node", "stopped while recovering: {}", done.error().message);
-    return ExitCode::equal;
+    return ExitCode::success;
   }
   if (done) done = supervisor.stop();
   if (!done) return report_fatal(options.config, done.error());
   log(LogLevel::info, "node", "stopped");
-  return ExitCode::equal;
+  return ExitCode::success;
 }
 
 /// The command-line flags of `serve`. They override environment variables, which override the configuration file.
@@ -340,7 +340,7 @@ ExitCode print_config(const NodeConfig& config) {
   if (!parse_config(text, "as TOML", checked) || checked.data != config.data)
     return report({ErrorCode::usage, "cannot print the configuration as TOML: the data directory path is not UTF-8"});
   fmt::print("{}", text);
-  return ExitCode::equal;
+  return ExitCode::success;
 }
 
 ExitCode configure_and_serve(const Application& application, ServeFlags& flags) {

@@ -72,7 +72,7 @@ ExitCode skip_in_cluster(const InvocationId& id, const SkipOptions& options) {
   std::vector<Error> errors;
   for (const std::string& admin : options.admins) {
     const auto done = skip_through_member(admin, id, options);
-    if (done) return ExitCode::equal;
+    if (done) return ExitCode::success;
     errors.push_back(done.error());
   }
   ExitCode code = ExitCode::usage;
@@ -92,7 +92,7 @@ ExitCode skip_command(const SkipOptions& options) {
         {ErrorCode::usage, "specify either --data for a stopped standalone node, or --admin for running nodes"});
   if (options.data.empty()) return skip_in_cluster(*id, options);
   const auto done = skip_on_stopped_node(*id, options);
-  return done ? ExitCode::equal : report(done.error());
+  return done ? ExitCode::success : report(done.error());
 }
 
 }  // namespace

@@ -80,7 +80,7 @@ ExitCode snapshot_take_command(const SnapshotTakeOptions& options) {
   } else {
     fmt::print("{}\n", path);
   }
-  return ExitCode::equal;
+  return ExitCode::success;
 }
 
 ExitCode snapshot_restore_command(const SnapshotRestoreOptions& options) {
@@ -104,7 +104,7 @@ ExitCode snapshot_restore_command(const SnapshotRestoreOptions& options) {
                with_separators(header->seq), header->root.short_hex(), header->chain.short_hex(),
                restore.journal ? ", plus the later journal batches" : "");
   }
-  return ExitCode::equal;
+  return ExitCode::success;
 }
 
 }  // namespace

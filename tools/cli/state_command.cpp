@@ -150,7 +150,7 @@ Result<ExitCode> state_diff(const StateAccess& access, const StateOptions& optio
     print_state_diff(options, diff);
   }
   if (diff.verdict == StateDiff::Verdict::incomplete) return ExitCode::incomplete;
-  return diff.verdict == StateDiff::Verdict::equal ? ExitCode::equal : ExitCode::different;
+  return diff.verdict == StateDiff::Verdict::equal ? ExitCode::success : ExitCode::different;
 }
 
 using StateAction = Result<ExitCode> (*)(const StateAccess&, const StateOptions&, Progress&);

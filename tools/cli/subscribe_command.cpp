@@ -87,7 +87,7 @@ void add_subscribe(cli::Command parent, const Application& application) {
   cli::Command command =
       parent.add("subscribe", "Print the events of an actor's stream, one per line", [options, &application] {
         const auto done = follow_stream(application, *options);
-        return done ? ExitCode::equal : report(done.error());
+        return done ? ExitCode::success : report(done.error());
       });
   command.text("ACTOR", &options->actor, "Actor type and key, such as bank.Branch/3").required();
   command.text("STREAM", &options->stream, "Stream name, such as postings").required();

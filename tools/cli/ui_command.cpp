@@ -79,7 +79,7 @@ void add_ui(cli::Command parent, const Application* application) {
   auto own = std::make_shared<UiCommand>(application != nullptr);
   cli::Command command = parent.add("ui", "Serve the web console for a data directory, or print a node's URL", [own] {
     const auto done = own->run();
-    return done ? ExitCode::equal : report(done.error());
+    return done ? ExitCode::success : report(done.error());
   });
   command.list("DIR,--data", &own->directories,
                "Data directory or divergence bundle; add a second one to compare them");

@@ -79,7 +79,7 @@ ExitCode check_upgrade(const Application* application, const std::string& path, 
   } else {
     print_checked_upgrade(*checked);
   }
-  return plan.is_compatible() ? ExitCode::equal : ExitCode::incompatible;
+  return plan.is_compatible() ? ExitCode::success : ExitCode::incompatible;
 }
 
 }  // namespace lockstep

@@ -42,7 +42,7 @@ struct UpgradeCommand {
     const auto config = read_config();
     if (!config) return report(config.error());
     const auto done = run_trial_process(*application, *config);
-    return done ? ExitCode::equal : report(done.error());
+    return done ? ExitCode::success : report(done.error());
   }
 
   Result<OfflineUpgrade> upgrade_directory() {
@@ -112,7 +112,7 @@ struct UpgradeCommand {
       print_json_line(out);
     }
     if (upgrade && !json) print_text(*upgrade);
-    return upgrade ? ExitCode::equal : report(upgrade.error());
+    return upgrade ? ExitCode::success : report(upgrade.error());
   }
 };
 

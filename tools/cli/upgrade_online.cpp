@@ -88,7 +88,7 @@ ExitCode OnlineUpgrade::run() {
   result_["to"] = options_.release;
   if (!done) result_["error"] = done.error().message;
   if (as_json_) print_json_line(result_);
-  return done ? ExitCode::equal : report(done.error());
+  return done ? ExitCode::success : report(done.error());
 }
 
 Result<void> OnlineUpgrade::upgrade() {

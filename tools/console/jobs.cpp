@@ -169,7 +169,7 @@ void Jobs::enforce_memory_limit() {
 
 void Jobs::abort(Job& job, const std::string& reason) {
   if (job.process) ended_.push_back(std::move(job.process));
-  job.status = {.exit_status = static_cast<int>(ExitCode::failed), .errors = reason};
+  job.status = {.exit_status = static_cast<int>(ExitCode::system_error), .errors = reason};
 }
 
 }  // namespace lockstep::console

@@ -1,60 +1,34 @@
 # SPDX-License-Identifier: Apache-2.0
 subdir('new')
 tools_sources = files(
-  # The sources that use JSON are adjacent, so that one unit of a unity build instantiates its templates.
-  'cli/blame_command.cpp',
-  'cli/client_flags.cpp',
-  'cli/clock_command.cpp',
-  'cli/cluster_change_command.cpp',
+  'cli/client_commands.cpp',
   'cli/cluster_command.cpp',
   'cli/cluster_status.cpp',
-  'cli/cluster_unfence_command.cpp',
+  'cli/command_line.cpp',
   'cli/credentials_command.cpp',
+  'cli/dev/child_process.cpp',
+  'cli/dev/dev_directory.cpp',
+  'cli/dev/example_request.cpp',
+  'cli/dev_command.cpp',
+  'cli/doctor/host_report.cpp',
+  'cli/doctor/host_tuning.cpp',
   'cli/doctor_command.cpp',
-  'cli/force_reconfigure_command.cpp',
   'cli/hash_command.cpp',
   'cli/journal_command.cpp',
-  'cli/journal_cut_command.cpp',
-  'cli/journal_repair_command.cpp',
   'cli/lint_command.cpp',
   'cli/manifest_command.cpp',
-  'cli/message_command.cpp',
-  'cli/openapi_command.cpp',
+  'cli/new_command.cpp',
   'cli/output.cpp',
-  'cli/paused_replay_command.cpp',
+  'cli/progress.cpp',
   'cli/release_replay.cpp',
   'cli/replay_command.cpp',
-  'cli/replay_compare_command.cpp',
   'cli/serve_command.cpp',
   'cli/skip_command.cpp',
   'cli/snapshot_command.cpp',
-  'cli/subscribe_command.cpp',
-  'cli/trace_command.cpp',
+  'cli/state_command.cpp',
   'cli/ui_command.cpp',
   'cli/upgrade_command.cpp',
-  'cli/upgrade_check.cpp',
-  'cli/upgrade_online.cpp',
   'load/load_report.cpp',
-
-  'cli/bench_command.cpp',
-  'cli/bisect_command.cpp',
-  'cli/command_line.cpp',
-  'cli/history_output.cpp',
-  'cli/doctor/host_report.cpp',
-  'cli/doctor/host_tuning.cpp',
-  'cli/gdb_command.cpp',
-  'cli/journal_dump_command.cpp',
-  'cli/program.cpp',
-  'cli/progress.cpp',
-  'cli/security_flags.cpp',
-  'cli/state_command.cpp',
-  'cli/version_report.cpp',
-  'cli/dev/child_process.cpp',
-  'cli/dev/example_request.cpp',
-  'cli/dev/reserved_port.cpp',
-  'cli/dev/dev_directory.cpp',
-  'cli/dev_command.cpp',
-  'cli/new_command.cpp',
 )
 
 subdir('console')
@@ -65,7 +39,7 @@ parser_lib = static_library('lockstep_parser', 'cli/parser.cpp', dependencies: [
   override_options: 'optimization=0')
 parser_dep = declare_dependency(link_with: parser_lib)
 
-load_lib = static_library('lockstep_load', 'load/load.cpp', 'load/load_connection.cpp', 'load/load_worker.cpp',
+load_lib = static_library('lockstep_load', 'load/load.cpp',
   dependencies: [runtime_dep, clients_dep, pch_dep])
 load_dep = declare_dependency(link_with: load_lib, dependencies: clients_dep)
 

@@ -1,20 +1,249 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/cluster_command.hpp"
-
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <array>
+#include <cctype>
+#include <chrono>
 #include <memory>
 #include <nlohmann/json.hpp>
+#include <string>
+#include <string_view>
+#include <thread>
 
 #include "base/decimal.hpp"
-#include "tools/cli/admin_options.hpp"
+#include "base/join.hpp"
+#include "base/json_text.hpp"
+#include "base/log.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "runtime/cluster/membership/force_reconfigure.hpp"
+#include "server/admin/admin_client.hpp"
+#include "server/unfence.hpp"
 #include "tools/cli/cluster_status.hpp"
+#include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
 namespace {
+
+using SteadyClock = std::chrono::steady_clock;
+constexpr auto retry_interval = std::chrono::milliseconds(100);
+constexpr int reply_timeout_ms = 2'000;
+
+struct ClusterChangeOptions {
+  std::uint32_t node = 0;
+  std::string address;
+  bool below_three = false;
+  std::vector<std::string> admins;
+  int timeout_ms = 20'000;
+  bool json = false;
+};
+
+struct ChangeReply {
+  std::string admin;
+  nlohmann::json page;
+
+  [[nodiscard]] std::string outcome() const { return page.value("outcome", std::string()); }
+  [[nodiscard]] std::string message() const { return page.value("message", std::string()); }
+};
+
+Result<ChangeReply> read_reply(const std::string& admin, const Result<std::string>& body) {
+  if (!body) return std::unexpected(body.error());
+  nlohmann::json page = parse_json(*body);
+  const auto is_text = [&](const char* key) { return page.contains(key) && page[key].is_string(); };
+  if (!page.is_object() || !is_text("schema") || page["schema"] != "lockstep.cluster.change/1" || !is_text("outcome") ||
+      !is_text("message") || !page.contains("change"))
+    return fail(ErrorCode::incomplete, fmt::format("{}: the reply is not valid lockstep.cluster.change/1 JSON", admin));
+  return ChangeReply{admin, std::move(page)};
+}
+
+/// Sends the request to one member and polls until it completes or the deadline passes.
+Result<ChangeReply> send_change(const std::string& admin, const std::string& path, SteadyClock::time_point until) {
+  const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
+  auto reply = read_reply(admin, admin_post(at, path, reply_timeout_ms));
+  while (reply && reply->outcome() == "waiting" && SteadyClock::now() < until) {
+    const nlohmann::json change = reply->page["change"];
+    std::this_thread::sleep_for(retry_interval);
+    reply = read_reply(admin, admin_get(at, "/cluster", reply_timeout_ms));
+    if (reply && reply->page["change"] != change)
+      return fail(
+          ErrorCode::incomplete,
+          fmt::format("{}: outcome unknown, because another change has started; run `lockstep cluster status`", admin));
+  }
+  return reply;
+}
+
+/// Tries each address until the leader replies or the timeout expires.
+Result<ChangeReply> send_to_leader(const std::string& path, const ClusterChangeOptions& options) {
+  const auto until = SteadyClock::now() + std::chrono::milliseconds(options.timeout_ms);
+  Result<ChangeReply> last = fail(ErrorCode::incomplete, "no admin address was given");
+  do {
+    for (const std::string& admin : options.admins) {
+      auto reply = send_change(admin, path, until);
+      if (!reply && reply.error().code == ErrorCode::usage) return reply;
+      const bool has_leader_hint = last && last->outcome() == "not_leader";
+      if (reply && reply->outcome() != "not_leader") return reply;
+      if (reply || !has_leader_hint) last = std::move(reply);  // Prefer not_leader to a connection error.
+    }
+    std::this_thread::sleep_for(retry_interval);
+  } while (SteadyClock::now() < until);
+  return last;
+}
+
+/// Sends a membership change to the leader and waits for the outcome.
+ExitCode cluster_change_command(const std::string& path, const ClusterChangeOptions& options) {
+  const auto reply = send_to_leader(path, options);
+  if (!reply) return report(reply.error());
+  const bool is_done = reply->outcome() == "done";
+  if (options.json) {
+    nlohmann::json out = reply->page;
+    out["admin"] = reply->admin;
+    print_json_line(out);
+  } else if (is_done) {
+    fmt::print("done: {}\n", reply->message());
+  }
+  if (is_done) return ExitCode::success;
+  const std::string what = reply->outcome() == "waiting"
+                               ? "the change is still in progress; run `lockstep cluster status`"
+                               : reply->message();
+  return report({ErrorCode::incomplete, fmt::format("{}: {}: {}", reply->admin, reply->outcome(), what)});
+}
+
+/// Percent-encodes an address for use in a URL.
+std::string escaped(const std::string& address) {
+  std::string text;
+  for (const char each : address) {
+    const bool is_plain = std::isalnum(static_cast<unsigned char>(each)) != 0 || each == '.' || each == '-';
+    text += is_plain ? std::string(1, each) : fmt::format("%{:02X}", static_cast<unsigned char>(each));
+  }
+  return text;
+}
+
+/// Returns the admin URL path and query string of a change.
+std::string change_path(std::string_view change, const ClusterChangeOptions& options) {
+  if (change == "transfer")
+    return options.node == 0 ? "/cluster/transfer" : fmt::format("/cluster/transfer?to={}", options.node);
+  std::string path = fmt::format("/cluster/{}?node={}", change, options.node);
+  if (change == "add") path += "&address=" + escaped(options.address);
+  if (options.below_three) path += "&below_three=yes";
+  return path;
+}
+
+void add_cluster_changes(cli::Command parent) {
+  auto options = std::make_shared<ClusterChangeOptions>();
+  const auto change = [&](const char* name, const char* help) {
+    return parent.add(name, help,
+                      [options, name] { return cluster_change_command(change_path(name, *options), *options); });
+  };
+  cli::Command add = change("add", "Add a node as a non-voting learner");
+  cli::Command promote = change("promote", "Promote a caught-up learner to voter");
+  cli::Command remove = change("remove", "Remove a member; a leader transfers leadership first");
+  cli::Command transfer = change("transfer", "Transfer leadership to another voter");
+  for (cli::Command command : {add, promote, remove})
+    command.integer("NODE", &options->node, "Member ID", 1, 63).required();
+  add.text("ADDRESS", &options->address, "Peer address (HOST:PORT) of the new member").required();
+  remove.flag("--force-below-three", &options->below_three,
+              "Allow fewer than three voters. Losing any voter then makes the cluster unavailable");
+  transfer.integer("NODE", &options->node, "Member ID (default: the most up-to-date voter)", 1, 63);
+  for (cli::Command command : {add, promote, remove, transfer}) {
+    command.list("--admin", &options->admins, "Admin addresses (HOST:PORT) of the members, including the leader")
+        .comma_separated()
+        .required();
+    command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for the change", 1, 600'000);
+    add_admin_options(command);
+    command.json_flag(&options->json);
+  }
+}
+
+struct ClusterUnfenceOptions {
+  std::string data;
+  bool json = false;
+};
+
+/// Lets a stopped member apply the log again after a state mismatch or repeated crashes. See server/unfence.hpp.
+ExitCode cluster_unfence_command(const ClusterUnfenceOptions& options) {
+  PosixDisk disk;
+  const auto unfenced = cluster::unfence(disk, options.data);
+  if (!unfenced) return report(unfenced.error());
+  if (options.json) {
+    print_json_line({{"schema", "lockstep.cluster.unfence/1"},
+                     {"data", options.data},
+                     {"diverged_at_batch", unfenced->diverged_at},
+                     {"crashed_invocation", unfenced->crashed_at},
+                     {"from_snapshot", unfenced->from_snapshot},
+                     {"compared", unfenced->is_compared},
+                     {"evidence", unfenced->evidence}});
+    return ExitCode::success;
+  }
+  if (!unfenced->evidence.empty())
+    fmt::print("{}: moved the state that diverged at batch {} to {}{}\n", options.data, unfenced->diverged_at,
+               unfenced->evidence,
+               unfenced->is_compared ? "; the next start must match the majority's hash at that batch" : "");
+  if (!unfenced->crashed_at.empty())
+    fmt::print("{}: invocation {}, which crashed the program, will be executed again\n", options.data,
+               unfenced->crashed_at);
+  fmt::print("{}: the next start replays the journal from {}; fix the program or hardware first\n", options.data,
+             unfenced->from_snapshot == 0 ? std::string("the first batch")
+                                          : fmt::format("the snapshot of batch {}", unfenced->from_snapshot));
+  return ExitCode::success;
+}
+
+void add_cluster_unfence(cli::Command parent) {
+  auto options = std::make_shared<ClusterUnfenceOptions>();
+  cli::Command command = parent.add("unfence", "Let a member execute again after divergence or repeated crashes",
+                                    [options] { return cluster_unfence_command(*options); });
+  command.text("--data", &options->data, "Data directory of the stopped member").required();
+  command.json_flag(&options->json);
+}
+
+struct ForceReconfigureOptions {
+  std::string data;          ///< Directory of a stopped member.
+  std::string address;       ///< New peer address; empty keeps the old one.
+  bool accept_tail = false;  ///< Allow truncating a corrupt end of the journal.
+  bool json = false;
+};
+
+/// Makes a member the sole member after permanent quorum loss.
+ExitCode force_reconfigure_command(const ForceReconfigureOptions& options) {
+  PosixDisk disk;
+  std::vector<Finding> findings;
+  const auto reconfigured = cluster::force_reconfigure(
+      disk, {.directory = options.data, .address = options.address, .accept_tail = options.accept_tail}, &findings);
+  for (const Finding& finding : findings) log(LogLevel::warning, "journal", "{}", describe(finding));
+  if (!reconfigured) return report(reconfigured.error());
+  if (options.json) {
+    print_json_line({{"schema", "lockstep.cluster.force_reconfigure/1"},
+                     {"data", options.data},
+                     {"node", reconfigured->member.id},
+                     {"address", reconfigured->member.address},
+                     {"batch", reconfigured->batch},
+                     {"removed", reconfigured->left_out}});
+    return ExitCode::success;
+  }
+  const std::string left_out = join(reconfigured->left_out, ", ");
+  fmt::print("{}: node {} at {} is the only member from batch {} on\n", options.data, reconfigured->member.id,
+             reconfigured->member.address, reconfigured->batch);
+  if (!left_out.empty())
+    fmt::print(
+        "never restart the removed members ({}) with their old data; clear their directories and add them as new "
+        "members\n",
+        left_out);
+  return ExitCode::success;
+}
+
+void add_force_reconfigure(cli::Command parent) {
+  auto options = std::make_shared<ForceReconfigureOptions>();
+  cli::Command command = parent.add(
+      "force-reconfigure",
+      "Make a stopped member the sole member after permanent quorum loss. Writes missing from its log are lost",
+      [options] { return force_reconfigure_command(*options); });
+  command.text("--data", &options->data, "Data directory of the stopped member").required();
+  command.text("--address", &options->address,
+               "New peer address (HOST:PORT), if it has changed. You must also put it in [cluster] members");
+  command.flag("--accept-tail", &options->accept_tail,
+               "Truncate a corrupt journal tail. This can discard acknowledged writes");
+  command.json_flag(&options->json);
+}
 
 struct ClusterStatusOptions {
   std::vector<std::string> admins;
@@ -131,6 +360,26 @@ ExitCode cluster_status_command(const ClusterStatusOptions& options) {
   return summary.verdict;
 }
 
+struct ClockAcceptOptions {
+  std::string admin;
+  bool json = false;
+};
+
+Result<void> accept_clock(const ClockAcceptOptions& options) {
+  constexpr int timeout_ms = 10'000;
+  const auto at = LOCKSTEP_TRY(parse_admin_address(options.admin));
+  nlohmann::json page = parse_json(LOCKSTEP_TRY(admin_post(at, "/clock/accept", timeout_ms)));
+  if (!page.is_object() || page["schema"] != "lockstep.clock.accept/1" || !page["message"].is_string())
+    return fail(ErrorCode::incomplete,
+                fmt::format("{}: the reply is not valid lockstep.clock.accept/1 JSON", options.admin));
+  const auto message = page["message"].get<std::string>();
+  if (page["outcome"] != "done")
+    return fail(page["outcome"] == "rejected" ? ErrorCode::usage : ErrorCode::incomplete,
+                fmt::format("{}: {}", options.admin, message));
+  fmt::print("{}\n", options.json ? json_text(page) : message);
+  return {};
+}
+
 }  // namespace
 
 void add_cluster(cli::Command parent) {
@@ -149,6 +398,17 @@ void add_cluster(cli::Command parent) {
   add_cluster_changes(group);
   add_cluster_unfence(group);
   add_force_reconfigure(group);
+}
+
+void add_clock(cli::Command parent) {
+  auto options = std::make_shared<ClockAcceptOptions>();
+  cli::Command group = parent.add("clock", "Manage the cluster time, which timestamps messages");
+  cli::Command command = group.add(
+      "accept", "Move cluster time forward to a node's clock. Timers that become due fire; this cannot be undone",
+      [options] { return conclude(accept_clock(*options)); });
+  command.text("--admin", &options->admin, "Admin address (HOST:PORT) of the leader or standalone node").required();
+  add_admin_options(command);
+  command.json_flag(&options->json);
 }
 
 }  // namespace lockstep

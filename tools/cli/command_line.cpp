@@ -1,46 +1,63 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/command_line.hpp"
-
 #include <fmt/format.h>
 
+#include <algorithm>
+#include <cstdint>
 #include <cstdio>
 #include <exception>
+#include <lockstep/run.hpp>
 #include <new>
+#include <nlohmann/json.hpp>
+#include <string>
 #include <string_view>
 #include <system_error>
 #include <utility>
 
+#include "base/state_digest.hpp"
+#include "journal/format/format.hpp"
+#include "journal/format/snapshot_format.hpp"
+#include "lockstep/application.hpp"
+#include "lockstep/manifest.hpp"
+#include "lockstep/run.hpp"
+#include "lockstep/version.hpp"
+#include "lockstep/wire.hpp"
+#include "runtime/cluster/transport/build_id.hpp"
+#include "runtime/cluster/transport/peer_frames.hpp"
 #include "runtime/executor/handler_environment.hpp"
+#include "server/admin/admin_client.hpp"
 #include "server/host/resources.hpp"
-#include "tools/cli/bench_command.hpp"
-#include "tools/cli/clock_command.hpp"
-#include "tools/cli/cluster_command.hpp"
-#include "tools/cli/credentials_command.hpp"
-#include "tools/cli/dev_command.hpp"
-#include "tools/cli/doctor_command.hpp"
-#include "tools/cli/hash_command.hpp"
-#include "tools/cli/journal_command.hpp"
-#include "tools/cli/lint_command.hpp"
-#include "tools/cli/manifest_command.hpp"
-#include "tools/cli/message_command.hpp"
-#include "tools/cli/new_command.hpp"
-#include "tools/cli/openapi_command.hpp"
+#include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
-#include "tools/cli/paused_replay_command.hpp"
-#include "tools/cli/replay_command.hpp"
-#include "tools/cli/serve_command.hpp"
-#include "tools/cli/skip_command.hpp"
-#include "tools/cli/snapshot_command.hpp"
-#include "tools/cli/state_command.hpp"
-#include "tools/cli/subscribe_command.hpp"
-#include "tools/cli/ui_command.hpp"
-#include "tools/cli/upgrade_command.hpp"
-#include "tools/cli/version_report.hpp"
 #include "tools/console/command_process.hpp"
 
 namespace lockstep {
 namespace {
+
+// The output of `--version`: the versions that decide which data directories, clients and peers a program accepts.
+
+static_assert(version_string == LOCKSTEP_VERSION, "lockstep/version.hpp and meson.build must have the same version");
+
+/// Prints version and build details to stdout. `application` is null for the standalone tool.
+void print_version_report(const Application* application, const Program& program, bool as_json) {
+  nlohmann::json page{{"schema", "lockstep.version/1"}, {"version", version_string}};
+  std::string text = fmt::format("lockstep {}\n", version_string);
+  const auto add = [&](std::string name, const auto& value) {
+    text += fmt::format("{:<21}{}\n", name + ":", value);
+    std::ranges::replace(name, ' ', '_');
+    page[std::move(name)] = value;
+  };
+  if (application != nullptr) add("application release", program.release);
+  add("build", cluster::own_build().text());
+  add("execution version", execution_version);
+  add("state hash version", state_hash_version);
+  add("journal format", journal_version);
+  add("snapshot format", snapshot_version);
+  add("native protocol", wire::protocol_version);
+  add("peer protocol", cluster::peer_version);
+  if (as_json) return print_json_line(page);
+  fmt::print("{}", text);
+}
 
 constexpr const char* exit_codes =
     "Exit status: 0 success; 1 states differ; 2 usage error; 3 corrupt data; 4 incompatible build or cluster;\n5 "
@@ -132,6 +149,12 @@ int parse_and_run(const Application* application, const Program& program, int ar
 
 }  // namespace
 
+void add_admin_options(cli::Command command) {
+  command.text("--token-file", &admin_credentials().token_file,
+               "File with the admin token; not needed on the node's host");
+  command.text("--ca-file", &admin_credentials().ca_file, "CA certificates for https:// admin addresses");
+}
+
 int run_command_line(const Application* application, const Program& program, int argc, char** argv) {
   hold_standard_descriptors();
   console::prepare_command_process();
@@ -154,6 +177,11 @@ int run_command_line(const Application* application, const Program& program, int
   if (const auto flushed = flush_stdout(); !flushed && !already_reported)
     return static_cast<int>(report(flushed.error()));
   return code;
+}
+
+int run_program(const Application& application, const Program& program, int argc, char** argv) {
+  const Application released = application.as_release(program.release, program.retired_actors);
+  return run_command_line(&released, program, argc, argv);
 }
 
 }  // namespace lockstep

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/credentials_command.hpp"
+#include "tools/cli/commands.hpp"
 
 #include <fcntl.h>
 #include <fmt/format.h>
@@ -170,10 +170,7 @@ void add_credentials(cli::Command parent) {
   auto options = std::make_shared<CredentialsOptions>();
   cli::Command group = parent.add("credentials", "Manage the tokens and certificates with which clients authenticate");
   const auto verb = [&](const char* name, const char* help, Result<void> (*action)(const CredentialsOptions&)) {
-    cli::Command command = group.add(name, help, [options, action] {
-      const auto done = action(*options);
-      return done ? ExitCode::success : report(done.error());
-    });
+    cli::Command command = group.add(name, help, [options, action] { return conclude(action(*options)); });
     command.text("FILE", &options->file, "The credentials file; running nodes reload it when it changes").required();
     command.json_flag(&options->json);
     return command;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/dev_command.hpp"
+#include "tools/cli/commands.hpp"
 
 #include <fmt/format.h>
 #include <sys/wait.h>
@@ -21,7 +21,6 @@
 #include "tools/cli/dev/child_process.hpp"
 #include "tools/cli/dev/dev_directory.hpp"
 #include "tools/cli/dev/example_request.hpp"
-#include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/stop_signals.hpp"
 
@@ -333,8 +332,7 @@ std::string DevCluster::log_tail(const DevNode& node) const {
 void add_dev(cli::Command parent, const Application& application, const Program& program) {
   auto options = std::make_shared<DevOptions>();
   cli::Command command = parent.add("dev", "Run a local node or cluster for development", [&, options] {
-    const auto code = DevCluster(application, program, *options).run();
-    return code ? *code : report(code.error());
+    return conclude(DevCluster(application, program, *options).run());
   });
   command.integer("--nodes", &options->nodes, "Number of nodes (default: 1, or as many as --data already holds)", 1,
                   max_dev_nodes);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/doctor_command.hpp"
+#include "tools/cli/commands.hpp"
 
 #include <fmt/format.h>
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/hash_command.hpp"
+#include "tools/cli/commands.hpp"
 
 #include <fmt/format.h>
 
@@ -23,8 +23,6 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "server/admin/admin_client.hpp"
-#include "tools/cli/admin_options.hpp"
-#include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {

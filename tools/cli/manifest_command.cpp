@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/manifest_command.hpp"
+// The commands that describe a program: `manifest` and `openapi`.
 
 #include <fmt/format.h>
 
@@ -11,6 +11,8 @@
 #include "base/system_error.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/stored_manifest.hpp"
+#include "runtime/perimeter/http/openapi.hpp"
+#include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -87,6 +89,13 @@ void add_manifest(cli::Command parent, const Application* application) {
                "List the changes since this data directory, snapshot or saved manifest; exit with 4 if there are any");
   command.text("-o,--out", &options->out_file, "Save the manifest in this file, for `upgrade --check`");
   command.json_flag(&options->json);
+}
+
+void add_openapi(cli::Command parent, const Application& application) {
+  parent.add("openapi", "Print the OpenAPI document of the HTTP interface, as JSON", [&application] {
+    fmt::print("{}\n", http::openapi_document(application));
+    return ExitCode::success;
+  });
 }
 
 }  // namespace lockstep

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/new_command.hpp"
+#include "tools/cli/commands.hpp"
 
 #include <dlfcn.h>
 #include <fmt/format.h>
@@ -12,7 +12,6 @@
 
 #include "base/join.hpp"
 #include "base/system_error.hpp"
-#include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/text_file.hpp"
 #include "tools/new/template_files.hpp"
@@ -136,10 +135,8 @@ Result<void> create_project(const NewOptions& options) {
 
 void add_new(cli::Command parent) {
   auto options = std::make_shared<NewOptions>();
-  cli::Command command = parent.add("new", "Create a project with an actor and its tests", [options] {
-    const auto done = create_project(*options);
-    return done ? ExitCode::success : report(done.error());
-  });
+  cli::Command command = parent.add("new", "Create a project with an actor and its tests",
+                                    [options] { return conclude(create_project(*options)); });
   command.text("NAME", &options->path, "Directory to create; its base name also names the program and its namespace")
       .required();
   command.choice("--build", &options->build, "Build system (default: meson)", {"meson", "cmake"});

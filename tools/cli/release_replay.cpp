@@ -14,7 +14,6 @@
 #include "replay/release/executable.hpp"
 #include "replay/state/save_snapshot.hpp"
 #include "replay/stored_manifest.hpp"
-#include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {

@@ -1,30 +1,564 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/replay_command.hpp"
-
 #include <fmt/format.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
 #include <algorithm>
+#include <cerrno>
+#include <cstdio>
+#include <cstdlib>
+#include <cstring>
+#include <deque>
+#include <fstream>
+#include <iostream>
 #include <memory>
 #include <nlohmann/json.hpp>
+#include <utility>
 
 #include "base/clock.hpp"
 #include "base/decimal.hpp"
+#include "base/error.hpp"
 #include "base/host_limits.hpp"
+#include "base/join.hpp"
+#include "base/json_text.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "replay/divergence/bisect.hpp"
+#include "replay/entry_points.hpp"
+#include "replay/gdb/debuggee.hpp"
+#include "replay/gdb/inspector.hpp"
+#include "replay/gdb/launch.hpp"
 #include "replay/history/parallel_replay.hpp"
+#include "replay/history/replayer.hpp"
+#include "replay/process_support.hpp"
+#include "replay/release/executable.hpp"
+#include "replay/state/state_page.hpp"
+#include "replay/trace/blame.hpp"
+#include "replay/trace/perfetto_events.hpp"
+#include "replay/trace/trace.hpp"
+#include "replay/variation/build_diff.hpp"
+#include "replay/variation/matrix.hpp"
+#include "replay/variation/stream_replay.hpp"
 #include "runtime/executor/crash_handler.hpp"
-#include "tools/cli/bisect_command.hpp"
-#include "tools/cli/blame_command.hpp"
-#include "tools/cli/gdb_command.hpp"
-#include "tools/cli/history_output.hpp"
+#include "server/admin/admin_client.hpp"
+#include "server/admin/bundle_transfer.hpp"
+#include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/cli/release_replay.hpp"
-#include "tools/cli/replay_compare_command.hpp"
-#include "tools/cli/trace_command.hpp"
 
 namespace lockstep {
 namespace {
+
+/// Writes a JSON object whose first member is a long array, without holding that array in memory. Each element takes
+/// one line. A failed write throws std::system_error.
+class JsonStream {
+ public:
+  JsonStream(std::FILE* file, const char* array_name) : file_(file) { fmt::print(file_, R"({{"{}":[)", array_name); }
+
+  void add(const nlohmann::json& element) {
+    fmt::print(file_, "{}\n{}", std::exchange(separator_, ","), text_of(element));
+  }
+  /// Ends the array, then appends the fields of the non-empty JSON object `rest` and closes the outer object.
+  void finish(const nlohmann::json& rest) { fmt::print(file_, "\n],{}\n", text_of(rest).substr(1)); }
+
+ private:
+  static std::string text_of(const nlohmann::json& value) {
+    return value.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace);
+  }
+
+  std::FILE* file_;
+  const char* separator_ = "";
+};
+
+/// Builds the argument for JsonStream::finish(): the schema name, and a command's summary or error.
+template <class Summary>
+nlohmann::json json_summary(const char* schema, const Result<Summary>& summary) {
+  nlohmann::json members = summary ? nlohmann::json(*summary) : nlohmann::json{{"error", summary.error().message}};
+  members["schema"] = schema;
+  return members;
+}
+
+constexpr std::size_t max_printed_results = 12;
+
+/// Runs `compare` on the data directory `data` and shows a progress bar. If `json` is set, also prints the result or
+/// the error as JSON.
+template <class Report, class Options>
+Result<Report> run_comparison(Result<Report> (*compare)(const DataDirectory&, const Options&),
+                              const Application& application, const std::string& data, Options options, bool json) {
+  constexpr std::uint64_t steps = 1000;
+  Progress progress("comparing", "steps", steps);
+  options.progress = [&](double fraction) { progress.update(static_cast<std::uint64_t>(fraction * steps)); };
+  PosixDisk disk;
+  const auto directory = DataDirectory::open(disk, data, application);
+  Result<Report> result = directory ? compare(*directory, options) : std::unexpected(directory.error());
+  progress.finish();
+  if (json)
+    print_json_line(result ? nlohmann::json(*result)
+                           : nlohmann::json{{"verdict", "failed"}, {"error", result.error().message}});
+  return result;
+}
+
+void print_invocation_heading(const InvocationDifference& found) {
+  fmt::print("{} {} {}{}{}{}\n", found.id.text(), found.actor, found.handler, found.message.empty() ? "" : " ",
+             found.message, found.seq != 0 ? fmt::format(", seq {}", found.seq) : "");
+}
+
+void print_invocation_difference(const InvocationDifference& found, std::string_view ours, std::string_view theirs) {
+  using enum InvocationDifference::Ran;
+  print_invocation_heading(found);
+  if (found.ran != both) fmt::print("  runs only in: {}\n", found.ran == only_baseline ? ours : theirs);
+  const std::size_t printed = std::min(found.results.size(), max_printed_results);
+  const std::size_t width = std::max(ours.size(), theirs.size());
+  for (const auto& [kind, name, baseline, other] : std::span(found.results).first(printed)) {
+    const char* const absent = kind == "field" ? "(not changed)" : "(none)";
+    fmt::print("  {}{}{}\n", kind, name.empty() ? "" : " ", name);
+    fmt::print("    {:{}}  {}\n    {:{}}  {}\n", ours, width, baseline.value_or(absent), theirs, width,
+               other.value_or(absent));
+  }
+  if (printed < found.results.size()) fmt::print("  and {} more; --json lists all\n", found.results.size() - printed);
+}
+
+std::string compared_range(const BaselineReplay& baseline) {
+  return fmt::format("{} from seq {} to seq {}", pluralize(baseline.invocations, "invocation"), baseline.from.seq + 1,
+                     baseline.to.seq);
+}
+
+void print_variation_details(const VariationResult& result) {
+  const Variation& variation = result.variation;
+  if (!result.reason.empty()) fmt::print("\n{}: {}\n", variation.name, result.reason);
+  for (const InvocationDifference& finding : result.findings) {
+    fmt::print("\n{}: ", variation.name);
+    if (variation.name == "calls") {
+      print_invocation_heading(finding);
+      for (const DifferingResult& call : finding.results) fmt::print("  {}\n", call.other.value_or(""));
+    } else {
+      print_invocation_difference(finding, "baseline", variation.name);
+      fmt::print("  look for {}\n", variation.likely_cause);
+    }
+  }
+}
+
+void print_matrix(const MatrixReport& matrix, const std::string& data) {
+  constexpr std::array verdicts{"equal", "DIFFERS", "NOT COMPARED"};
+  fmt::print("replayed {}\n", compared_range(matrix.baseline));
+  const InvocationDifference* first = nullptr;
+  for (const VariationResult& result : matrix.results) {
+    std::string verdict = verdicts[static_cast<std::size_t>(result.verdict)];
+    if (!result.findings.empty()) {
+      const InvocationDifference& finding = result.findings.front();
+      verdict = fmt::format("{} at {}", result.variation.name == "calls" ? "FOUND" : verdict, finding.id.text());
+      if (first == nullptr || finding.id.batch < first->id.batch) first = &finding;
+    } else if (!result.same_as.empty()) {
+      verdict = fmt::format("differs as in {}", result.same_as);
+    }
+    fmt::print("  {:13} {:41} {}\n", result.variation.name, result.variation.change, verdict);
+  }
+  std::ranges::for_each(matrix.results, print_variation_details);
+  if (first != nullptr) {
+    fmt::print("\nnext: {}\n", next_command("replay gdb --at " + first->id.text(), data));
+  } else if (matrix.verdict() == Verification::Verdict::incomplete) {
+    fmt::print("\nINCOMPLETE: no difference was found, but a comparison did not run; use --skip NAME to omit it\n");
+  } else {
+    fmt::print("next: {} lint\n", shell_word(program_invocation_name));
+  }
+}
+
+void print_build_diff(const BuildDiff& diff, const std::string& data) {
+  for (const InvocationDifference& found : diff.listed) print_invocation_difference(found, "this build", "other build");
+  if (diff.not_listed != 0) fmt::print("and {} more; raise --limit to list them\n", with_separators(diff.not_listed));
+  if (diff.failure) return;
+  fmt::print("compared {}: ", compared_range(diff.baseline));
+  if (diff.is_equal()) return fmt::print("both builds give the same results\n");
+  if (diff.invocations == 0)
+    return fmt::print("all values are equal, but the hashes differ, so the builds cannot run in one cluster\n");
+  fmt::print("{} with different results\n", with_separators(diff.invocations));
+  for (const auto& [kind, count] : diff.counts) fmt::print("  {:7} {}\n", kind, pluralize(count, "difference"));
+  if (!diff.listed.empty() && diff.listed.front().seq != 0)
+    fmt::print("next: {}\n", next_command(fmt::format("replay trace {}", diff.listed.front().seq), data));
+}
+
+struct ReplayDiffCommand {
+  std::string data;
+  BuildDiffOptions options;
+  bool json = false;
+
+  [[nodiscard]] ExitCode run(const Application& application) const {
+    const auto diff = run_comparison(diff_builds, application, data, options, json);
+    if (!diff) return report(diff.error());
+    if (!json) print_build_diff(*diff, data);
+    if (diff->failure) return report(*diff->failure);
+    report_verification(diff->baseline.end.verification, data);
+    return diff->is_equal() ? ExitCode::success : ExitCode::different;
+  }
+};
+
+ExitCode matrix_command(const Application& application, const std::string& data, MatrixOptions options, bool json) {
+  const auto matrix = run_comparison(verify_matrix, application, data, std::move(options), json);
+  if (!matrix) return report(matrix.error());
+  if (!json) print_matrix(*matrix, data);
+  constexpr std::array codes{ExitCode::success, ExitCode::different, ExitCode::incomplete};
+  return codes[static_cast<std::size_t>(matrix->verdict())];
+}
+
+/// Adds `replay diff` and the internal command `replay stream`, which runs one replay in a child process.
+void add_replay_diff(cli::Command group, const Application& application) {
+  auto diff = std::make_shared<ReplayDiffCommand>();
+  cli::Command command =
+      group.add("diff", "List the replies and fields that differ when another build runs the journal",
+                [diff, &application] { return diff->run(application); });
+  command.text("--data", &diff->data, "Data directory").required();
+  command.text("--with", &diff->options.other_build, "Executable of the other build").required();
+  command.text("--from", &diff->options.from,
+               "Start both builds at the last snapshot before this sequence number or time");
+  command.text("--to", &diff->options.to, "Stop after the batch that contains this sequence number or time");
+  command.flag("--replies", &diff->options.only_replies, "List only replies and traps");
+  command.integer("--limit", &diff->options.limit, "Maximum number of invocations to list").show_default();
+  command.json_flag(&diff->json);
+
+  auto settings = std::make_shared<std::string>();
+  const auto stream = [settings, &application] {
+    install_crash_handler();
+    return conclude(stream_replay(application, *settings));
+  };
+  group.hidden()
+      .add("stream", "The child process of diff and verify --matrix", stream)
+      .text("SETTINGS", settings.get(), "Provided by the parent process")
+      .required();
+}
+
+struct TraceCommand {
+  const Application& application;
+  TraceOptions options = {};
+  std::string data = {};
+  std::string perfetto = {};
+  std::uint64_t max_changes = 20;
+  ReleaseOptions releases = {};
+  bool json = false;
+
+  Result<TraceSummary> run_trace(const std::function<void(const CausalTree&)>& receive) {
+    PosixDisk disk;
+    const auto directory = LOCKSTEP_TRY(releases.open(disk, data));
+    Progress progress("replaying", "messages", directory.last().seq);
+    options.on_progress = [&](std::uint64_t seq) { progress.update(seq); };
+    install_crash_handler();
+    return trace(directory, application, options, [&](const CausalTree& tree) {
+      if (perfetto.empty()) progress.finish();
+      receive(tree);
+    });
+  }
+
+  /// Returns a follow-up command to suggest after printing a trace: either debug a handler in gdb, or repeat the trace
+  /// and include the timers that the handlers set.
+  [[nodiscard]] std::string suggestion(const CausalTree& tree) const {
+    bool sets_timer = false;
+    for (const TracedInvocation& invocation : tree.invocations) {
+      if (invocation.record.trap != TrapKind::none) return "replay gdb --at " + invocation.record.id.text();
+      sets_timer = sets_timer || !invocation.record.timers_set.empty();
+    }
+    if (sets_timer && options.timer_firings == 0)
+      return fmt::format("replay trace {} --follow-timers 10", tree.root().id.text());
+    return "replay gdb --at " + tree.root().id.text();
+  }
+
+  Result<TraceSummary> print_trees() {
+    std::string next;
+    const TraceSummary summary = LOCKSTEP_TRY(run_trace([&](const CausalTree& tree) {
+      fmt::print("{}\n", tree.text(max_changes));
+      next = suggestion(tree);
+    }));
+    if (!summary.note.empty()) fmt::print("{}\n", summary.note);
+    if (!next.empty()) fmt::print("next: {}\n", next_command(next, data));
+    return summary;
+  }
+
+  Result<TraceSummary> export_trees() {
+    const auto write_error = [&] {
+      return fail(ErrorCode::io, fmt::format("cannot write {}: {}", perfetto, strerrordesc_np(errno)));
+    };
+    const std::unique_ptr<std::FILE, int (*)(std::FILE*)> file(std::fopen(perfetto.c_str(), "we"), std::fclose);
+    if (file == nullptr) return write_error();
+    JsonStream stream(file.get(), "traceEvents");
+    PerfettoEvents events([&](const nlohmann::json& event) { stream.add(event); });
+    auto summary = run_trace([&](const CausalTree& tree) { events.add(tree); });
+    stream.finish({{"metadata", json_summary("lockstep.trace/1", summary)}});
+    if (std::fflush(file.get()) != 0) return write_error();
+    if (json) print_json_line(json_summary("lockstep.trace/1", summary));
+    if (!json && summary && !summary->note.empty()) fmt::print("{}\n", summary->note);
+    if (!json && summary)
+      fmt::print("wrote {} to {}; open the file at https://ui.perfetto.dev\n",
+                 pluralize(summary->invocations, "invocation"), perfetto);
+    return summary;
+  }
+
+  Result<TraceSummary> print_json_trees() {
+    JsonStream stream(stdout, "trees");
+    auto summary = run_trace([&](const CausalTree& tree) { stream.add(tree); });
+    stream.finish(json_summary("lockstep.trace/1", summary));
+    return summary;
+  }
+
+  ExitCode run() {
+    const auto batches = [this](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
+      const auto [first, last] = LOCKSTEP_TRY(traced_batches(directory, options));
+      if (perfetto.empty() || directory.release_at(first).last_batch() >= last)
+        return ReleaseReplay::Batches{first, last};
+      return fail(ErrorCode::usage, fmt::format("--perfetto cannot span releases; split the range at seq {}",
+                                                directory.release_at(first).end->position.seq));
+    };
+    if (const auto done = replay_releases(application, releases, {data, batches, json ? "lockstep.trace/1" : nullptr}))
+      return *done;
+    const auto summary = !perfetto.empty() ? export_trees() : json ? print_json_trees() : print_trees();
+    return summary ? report_withheld(summary->verification, data, options.ignore_mismatch) : report(summary.error());
+  }
+};
+
+void add_trace(cli::Command replay, const Application& application) {
+  auto own = std::make_shared<TraceCommand>(application);
+  cli::Command command =
+      replay.add("trace", "Show everything that a request or timer caused", [own] { return own->run(); });
+  command
+      .text("TARGET", &own->options.target, "Sequence number, timestamp, invocation ID, or a range A..B (B excluded)")
+      .required();
+  command.text("--data", &own->data, "Data directory").required();
+  command.integer("--follow-timers", &own->options.timer_firings,
+                  "Include this many firings of the timers that the request sets");
+  command.text("--perfetto", &own->perfetto, "Write the trace to this file, for https://ui.perfetto.dev");
+  command.integer("--max-invocations", &own->options.max_invocations, "Maximum invocations in each trace", 1)
+      .show_default();
+  command.integer("--max-changes", &own->max_changes, "Field changes to print for each invocation").show_default();
+  command.flag("--ignore-mismatch", &own->options.ignore_mismatch,
+               "Show results even if the replay fails the hash check");
+  own->releases.add_to(command);
+  command.json_flag(&own->json);
+}
+
+struct BlameCommand {
+  const Application& application;
+  std::string path = {};
+  std::string data = {};
+  std::string from = "start";
+  std::string to = "end";
+  std::uint64_t max_changes = 20;
+  std::uint64_t last = 0;  ///< Number of newest invocations to list; 0 lists all.
+  bool ignore_mismatch = false;
+  ReleaseOptions releases = {};
+  bool json = false;
+
+  Result<BlameSummary> run_blame(const std::function<void(const BlameEntry&)>& receive) const {
+    PosixDisk disk;
+    const auto directory = LOCKSTEP_TRY(releases.open(disk, data));
+    BlameOptions options;
+    options.path = LOCKSTEP_TRY(parse_actor_path(directory.manifest(), path));
+    options.from = LOCKSTEP_TRY(directory.resolve_before(from));
+    options.to = LOCKSTEP_TRY(directory.resolve(to));
+    options.ignore_mismatch = ignore_mismatch;
+    Progress progress("replaying", "messages", options.to->seq);
+    options.on_progress = [&](std::uint64_t seq) { progress.update(seq); };
+    install_crash_handler();
+    std::deque<BlameEntry> newest;
+    auto summary = blame(directory, application, options, [&](const BlameEntry& entry) {
+      if (last == 0) {
+        progress.finish();
+        return receive(entry);
+      }
+      if (newest.size() == last) newest.pop_front();
+      newest.push_back(entry);
+    });
+    progress.finish();
+    for (const BlameEntry& entry : newest) receive(entry);
+    return summary;
+  }
+
+  Result<BlameSummary> print_entries() const {
+    std::string next;
+    const BlameSummary summary = LOCKSTEP_TRY(run_blame([&](const BlameEntry& entry) {
+      fmt::print("{}\n", entry.text(max_changes));
+      const auto& request = entry.invocation.request;
+      next = "replay trace " +
+             (request ? std::to_string(request->seq) : entry.cause.firing.value_or(entry.invocation.id).text());
+    }));
+    if (summary.verification.verdict == Verification::Verdict::diverged && !ignore_mismatch) return summary;
+    if (summary.follows_migration)
+      fmt::print("after the migration at seq {}, the value {}\n", summary.from.seq,
+                 summary.first_value ? "was " + *summary.first_value : "did not exist");
+    const char* const absent =
+        summary.actor_existed ? "the value does not exist at the end" : "the actor does not exist in this range";
+    fmt::print("{} from seq {} to seq {}; {}\n", pluralize(summary.entries, "change"),
+               std::min(summary.from.seq + 1, summary.to.seq), summary.to.seq,
+               summary.value ? "the last value is " + *summary.value : absent);
+    if (next.empty()) next = fmt::format("state show --at {}", summary.to.seq);
+    fmt::print("next: {}\n", next_command(next + releases.argument(), data));
+    return summary;
+  }
+
+  Result<BlameSummary> print_json_entries() const {
+    JsonStream stream(stdout, "invocations");
+    auto summary = run_blame([&](const BlameEntry& entry) { stream.add(entry); });
+    stream.finish(json_summary("lockstep.blame/1", summary));
+    return summary;
+  }
+
+  [[nodiscard]] ReleaseReplay across_releases() const {
+    const auto batches = [this](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
+      const Position after = LOCKSTEP_TRY(directory.resolve_before(from));
+      const Position through = LOCKSTEP_TRY(directory.resolve(to));
+      return ReleaseReplay::Batches{after.completed_batch() + 1, through.batch};
+    };
+    const auto has_value = [this](const Manifest& manifest) -> Result<void> {
+      LOCKSTEP_TRY(parse_actor_path(manifest, path));
+      return {};
+    };
+    return {data, batches, json ? "lockstep.blame/1" : nullptr, false, has_value};
+  }
+
+  [[nodiscard]] ExitCode run() const {
+    if (const auto done = replay_releases(application, releases, across_releases())) return *done;
+    const auto summary = json ? print_json_entries() : print_entries();
+    return summary ? report_withheld(summary->verification, data, ignore_mismatch) : report(summary.error());
+  }
+};
+
+void add_blame(cli::Command replay, const Application& application) {
+  auto own = std::make_shared<BlameCommand>(application);
+  cli::Command command = replay.add("blame", "List the invocations that changed a value", [own] { return own->run(); });
+  command.text("PATH", &own->path, "An actor or a value in it, such as 'bank.Branch/3.accounts[19]'").required();
+  command.text("--data", &own->data, "Data directory").required();
+  command.text("--from", &own->from, "First sequence number or timestamp to include").show_default();
+  command.text("--to", &own->to, "Last sequence number or timestamp to include").show_default();
+  command.integer("--last", &own->last, "List only the newest N invocations", 1, 100'000);
+  command.integer("--max-changes", &own->max_changes, "Field changes to print for each invocation").show_default();
+  command.flag("--ignore-mismatch", &own->ignore_mismatch, "Show results even if the replay fails the hash check");
+  own->releases.add_to(command);
+  command.json_flag(&own->json);
+}
+
+struct BisectOptions {
+  std::array<std::string, 2> paths;
+  bool json = false;
+};
+
+/// Prints the source location that wrote a value, and the text of that line if the source file is readable.
+void print_store(const SourceFrame& frame) {
+  if (frame.file.empty()) return fmt::print("    written by {}\n", frame.function);
+  fmt::print("    written at {}:{} in {}\n", frame.file, frame.line, qualified_name(frame.function));
+  std::ifstream source(frame.file);
+  std::string line;
+  for (std::uint32_t number = 0; source && number < frame.line; ++number) std::getline(source, line);
+  if (source && !line.empty()) fmt::print("      {} | {}\n", frame.line, line.erase(0, line.find_first_not_of(" \t")));
+}
+
+void print_first_difference(const Application& application, const Bisection& found) {
+  if (found.invocation) {
+    fmt::print("\nThe results first differ in {}\n",
+               fmt::to_string(describe_invocation(application, *found.invocation)));
+    if (!found.message.empty()) fmt::print("  {:.500}\n", found.message);
+  }
+  if (found.cause == Bisection::Cause::memory)
+    fmt::print("\nThe state of {} changed{}, but no tracked write by a handler explains the change.\n", found.actor,
+               found.invocation ? " before that invocation" : "");
+  if (found.values_at_batch != 0 && !found.differences.empty())
+    fmt::print("\nValues at the end of batch {}:\n", found.values_at_batch);
+  for (const ValueDifference& value : found.differences) {
+    fmt::print("\n  {}\n    A: {}\n    B: {}\n", value.name, value.values[0], value.values[1]);
+    for (const SourceFrame& frame : value.stores) print_store(frame);
+  }
+}
+
+void print_bisect_advice(const Bisection& found) {
+  const auto& [a, b] = found.sides;
+  fmt::print("\nA replay on this machine reproduces {}.\n", a.is_reproduced   ? "A"
+                                                            : b.is_reproduced ? "B"
+                                                                              : "neither A nor B");
+  if (!found.hosts_differ_in.empty()) fmt::print("The two hosts differ in: {}\n", join(found.hosts_differ_in, ", "));
+  for (const std::string& fact : found.undetermined) fmt::print("Note: {}.\n", fact);
+  std::string next = found.cause == Bisection::Cause::memory ? "replay verify --checked" : "replay verify --matrix";
+  if (found.cause == Bisection::Cause::handler) next = "replay gdb --at " + found.invocation.value().id.text();
+  fmt::print("next: {}\n", next_command(next, b.is_reproduced && !parse_admin_address(b.path) ? b.path : a.path));
+}
+
+void print_bisection(const Application& application, const Bisection& found) {
+  for (char label = 'A'; const Bisection::Side& side : found.sides)
+    fmt::print("{}: {}{}\n", label++, side.path, side.node == 0 ? "" : fmt::format(" (node {})", side.node));
+  if (found.cause == Bisection::Cause::none) return fmt::print("equal up to batch {}\n", found.batches.after);
+  fmt::print("DIVERGED: equal up to batch {}, different at batch {}\n", found.batches.after, found.batches.last);
+  if (found.cause == Bisection::Cause::journal)
+    return fmt::print(
+        "The two journals hold different records. Compare the output of `journal dump` for those batches.\n");
+  if (!found.actors.empty()) fmt::print("actors that differ: {}\n", summarize_actors(found.actors));
+  print_first_difference(application, found);
+  print_bisect_advice(found);
+}
+
+ExitCode bisect_command(const Application& application, const BisectOptions& options) {
+  install_crash_handler();
+  std::optional<RemoteBundle> remote;
+  if (const auto admin = parse_admin_address(options.paths[1])) {
+    auto fetched = fetch_bundle(*admin);
+    if (!fetched) return report(fetched.error());
+    remote = std::move(*fetched);
+  }
+  Progress progress("replaying", "messages", 0);
+  const auto found =
+      bisect(application, options.paths, std::move(remote), [&](std::uint64_t seq) { progress.update(seq); });
+  progress.finish();
+  if (!found) return report(found.error());
+  options.json ? print_json_line(*found) : print_bisection(application, *found);
+  return found->cause == Bisection::Cause::none ? ExitCode::success : ExitCode::different;
+}
+
+void add_bisect(cli::Command group, const Application& application) {
+  auto options = std::make_shared<BisectOptions>();
+  cli::Command command = group.add("bisect", "Find the handler call, field and source line where two nodes diverged",
+                                   [options, &application] { return bisect_command(application, *options); });
+  command.text("A", &options->paths.front(), "Divergence bundle or data directory of one node").required();
+  command.text("B", &options->paths.back(), "Divergence bundle, data directory or admin address of another node")
+      .required();
+  add_admin_options(command);
+  command.json_flag(&options->json);
+}
+
+struct GdbOptions : gdb::LaunchOptions {
+  std::string role;
+};
+
+/// Validates the options before gdb starts. An error found later, inside gdb, would not set this command's exit status.
+Result<void> check_gdb_options(const GdbOptions& options, const DataDirectory& directory,
+                               const Application& application) {
+  const Position position = LOCKSTEP_TRY(directory.resolve(options.position));
+  LOCKSTEP_TRY(Replayer::open(directory, application, position.completed_batch()));
+  if (!options.watch.empty()) LOCKSTEP_TRY(parse_actor_path(directory.manifest(), options.watch));
+  Symbolizer symbolizer;
+  return require_debug_info(application, symbolizer);
+}
+
+Result<void> gdb_command(const GdbOptions& options, const Application& application) {
+  PosixDisk disk;
+  const DataDirectory directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.data, application));
+  if (options.role.empty()) {
+    LOCKSTEP_TRY(check_gdb_options(options, directory, application));
+    return gdb::launch(options);
+  }
+  Progress progress("replaying", "messages", 0);
+  const auto on_progress = [&](std::optional<std::uint64_t> seq) { seq ? progress.update(*seq) : progress.finish(); };
+  if (options.role == "debuggee") return gdb::run_debuggee(directory, application, on_progress);
+  std::FILE* const replies = fdopen(dup(STDOUT_FILENO), "w");
+  dup2(STDERR_FILENO, STDOUT_FILENO);  // Keep handlers' output out of the replies that gdb reads.
+  gdb::Inspector(directory, application, on_progress).serve(replies);
+  return {};
+}
+
+void add_replay_gdb(cli::Command group, const Application& application) {
+  auto options = std::make_shared<GdbOptions>();
+  cli::Command command = group.add("gdb", "Replay under gdb and stop in a handler",
+                                   [options, &application] { return conclude(gdb_command(*options, application)); });
+  command.text("--data", &options->data, "Data directory").required();
+  command.text("--at", &options->position, "Sequence number, timestamp, invocation ID, start or end").show_default();
+  command.text("--watch", &options->watch,
+               "Continue to the next change of a value, such as bank.Branch/3.accounts[19]");
+  command.text("--gdb", &options->debugger, "The gdb program").show_default();
+  command.choice("--role", &options->role, "Set for the processes that gdb starts", {"debuggee", "inspector"}).hidden();
+  command.list("GDB_ARGUMENTS", &options->arguments, "Arguments for gdb after --, such as: -- -batch -ex backtrace");
+}
 
 struct ReplayCommandOptions {
   std::string data;
@@ -210,6 +744,58 @@ void add_replay_verify(cli::Command group, const Application& application) {
   command.json_flag(&options->json);
 }
 
+Result<void> print_paused_state(PausedReplay& replay, const nlohmann::json& request) {
+  const auto offset = parse_decimal<std::uint64_t>(request.value("offset", ""));
+  StateSource* const source = LOCKSTEP_TRY(replay.take()).release();  // The process exits without freeing the state.
+  fmt::print("{}\n",
+             LOCKSTEP_TRY(show_state(*source, request.value("path", ""), {.offset = offset.value_or(0)})).json());
+  return flush_stdout();
+}
+
+Result<void> print_paused_trace(Replayer& replayer, const nlohmann::json& request) {
+  const TraceOptions options{.target = request.value("at", ""),
+                             .timer_firings = parse_decimal<std::uint64_t>(request.value("timers", "")).value_or(0),
+                             .max_invocations = request.at("max_invocations").get<std::uint64_t>(),
+                             .paused = &replayer};
+  JsonStream stream(stdout, "trees");
+  const auto add = [&](const CausalTree& tree) { stream.add(tree); };
+  stream.finish(json_summary("lockstep.trace/1", trace(replayer.directory(), replayer.application(), options, add)));
+  return flush_stdout();
+}
+
+/// Answers one request, in the forked process. If the paused replay cannot reach the requested position, executes the
+/// equivalent `state show` or `replay trace` command instead. That command reports the error, or runs the executable of
+/// the release that the position belongs to.
+Result<void> answer_paused_request(PausedReplay* replay, const nlohmann::json& request) {
+  if (replay != nullptr && request.at("query") == "state") return print_paused_state(*replay, request);
+  Replayer* const replayer = replay != nullptr ? replay->replayer_before_target() : nullptr;
+  if (replayer != nullptr) return print_paused_trace(*replayer, request);
+  const auto own = LOCKSTEP_TRY(ReleaseExecutable::own());
+  return std::unexpected(own.exec(request.at("command").get<std::vector<std::string>>()));
+}
+
+Result<void> serve_paused_replay(const Application& application, const std::string& data) {
+  install_crash_handler();
+  PosixDisk disk;
+  Progress progress("replaying", "messages", 0);
+  PausedReplay replay({disk, &application, [&](std::uint64_t seq) { progress.update(seq); }}, data);
+  for (std::string line; std::getline(std::cin, line);) {
+    const nlohmann::json request = parse_json(line);
+    const bool is_near = replay.approach(request.value("at", "")).has_value();
+    const pid_t child = ::fork();
+    if (child == 0) {
+      become_expendable_child();
+      const auto done = answer_paused_request(is_near ? &replay : nullptr, request);
+      std::_Exit(done ? 0 : static_cast<int>(report(done.error())));
+    }
+    int status = 0;
+    if (child < 0 || ::waitpid(child, &status, 0) < 0) return system_failure("run", "a forked replay", errno);
+    const auto code = static_cast<unsigned char>(WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status));
+    if (::write(STDIN_FILENO, &code, 1) != 1) return system_failure("write", "the socket on stdin", errno);
+  }
+  return {};
+}
+
 }  // namespace
 
 void add_replay(cli::Command parent, const Application& application) {
@@ -221,6 +807,13 @@ void add_replay(cli::Command parent, const Application& application) {
   add_bisect(group, application);
   add_replay_gdb(group, application);
   add_replay_boundary(group, application);
+}
+
+void add_paused_replay(cli::Command parent, const Application& application) {
+  auto data = std::make_shared<std::string>();
+  cli::Command command = parent.add("paused-replay", "Answer the web console's requests",
+                                    [data, &application] { return conclude(serve_paused_replay(application, *data)); });
+  command.data_directory(data.get(), "Data directory");
 }
 
 }  // namespace lockstep

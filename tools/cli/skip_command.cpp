@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/skip_command.hpp"
+#include "tools/cli/commands.hpp"
 
 #include <fmt/format.h>
 
@@ -13,7 +13,6 @@
 #include "journal/repair/skips.hpp"
 #include "runtime/executor/crash_markers.hpp"
 #include "server/admin/admin_client.hpp"
-#include "tools/cli/admin_options.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -91,8 +90,7 @@ ExitCode skip_command(const SkipOptions& options) {
     return report(
         {ErrorCode::usage, "specify either --data for a stopped standalone node, or --admin for running nodes"});
   if (options.data.empty()) return skip_in_cluster(*id, options);
-  const auto done = skip_on_stopped_node(*id, options);
-  return done ? ExitCode::success : report(done.error());
+  return conclude(skip_on_stopped_node(*id, options));
 }
 
 }  // namespace

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/snapshot_command.hpp"
+#include "tools/cli/commands.hpp"
 
 #include <fmt/format.h>
 
@@ -17,7 +17,6 @@
 #include "journal/snapshot/snapshot_restore.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "server/admin/admin_client.hpp"
-#include "tools/cli/admin_options.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/state_command.hpp"
+#include "tools/cli/commands.hpp"
 
 #include <fmt/format.h>
 
@@ -14,7 +14,6 @@
 #include "replay/state/state_diff.hpp"
 #include "replay/state/state_page.hpp"
 #include "runtime/executor/crash_handler.hpp"
-#include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/cli/release_replay.hpp"

@@ -1,5 +1,4 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/ui_command.hpp"
 
 #include <fmt/format.h>
 
@@ -10,9 +9,9 @@
 #include "replay/history/data_directory.hpp"
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_access.hpp"
+#include "server/admin/admin_client.hpp"
 #include "server/admin/admin_token.hpp"
-#include "tools/cli/admin_options.hpp"
-#include "tools/cli/hash_command.hpp"
+#include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/stop_signals.hpp"
 #include "tools/console/console.hpp"
@@ -77,10 +76,8 @@ struct UiCommand {
 
 void add_ui(cli::Command parent, const Application* application) {
   auto own = std::make_shared<UiCommand>(application != nullptr);
-  cli::Command command = parent.add("ui", "Serve the web console for a data directory, or print a node's URL", [own] {
-    const auto done = own->run();
-    return done ? ExitCode::success : report(done.error());
-  });
+  cli::Command command = parent.add("ui", "Serve the web console for a data directory, or print a node's URL",
+                                    [own] { return conclude(own->run()); });
   command.list("DIR,--data", &own->directories,
                "Data directory or divergence bundle; add a second one to compare them");
   command.text("--listen", &own->listen, "Loopback HOST:PORT to serve DIR on; port 0 picks a free port").show_default();

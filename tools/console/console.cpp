@@ -87,7 +87,7 @@ class QueryCommand {
     return at.empty() ? "end" : at;
   }
   /// Replaces the command with a request to the long-running `paused-replay` process (see
-  /// tools/cli/paused_replay_command.hpp). The request includes the original command as a fallback.
+  /// tools/cli/commands.hpp). The request includes the original command as a fallback.
   void use_paused_replay(nlohmann::json request) {
     request["command"] = command_.arguments;
     command_ = {{"paused-replay", "--data=" + subject_.data}, true, json_text(request)};

@@ -1,21 +1,417 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "tools/load/load.hpp"
 
+#include <fmt/format.h>
+#include <sys/epoll.h>
+#include <unistd.h>
+
 #include <algorithm>
+#include <array>
+#include <atomic>
+#include <bit>
+#include <cerrno>
 #include <chrono>
 #include <cmath>
 #include <condition_variable>
+#include <ctime>
 #include <mutex>
+#include <system_error>
 #include <thread>
+#include <tuple>
 #include <utility>
-#include <vector>
 
 #include "base/clock.hpp"
-#include "tools/load/load_connection.hpp"
-#include "tools/load/load_worker.hpp"
+#include "clients/cpp/node_list.hpp"
+#include "clients/cpp/session.hpp"
+#include "clients/cpp/session_io.hpp"
+#include "clients/cpp/socket.hpp"
 
 namespace lockstep {
 namespace {
+
+/// One load generator thread. Connection c of C sends requests c, c + C, c + 2C, …, so no shared queue is needed. The
+/// thread sleeps in epoll until a request is due or a reply arrives, unless it spins.
+class LoadWorker {
+ public:
+  /// Creates the worker for connections `thread`, `thread + options.threads`, and so on.
+  [[nodiscard]] static Result<std::unique_ptr<LoadWorker>> open(const LoadOptions& options, std::uint32_t thread,
+                                                                const LoadAdapters& connections);
+  ~LoadWorker();
+  LoadWorker(const LoadWorker&) = delete;
+  LoadWorker& operator=(const LoadWorker&) = delete;
+
+  /// Runs until all requests complete or are lost. Request 0 is scheduled at steady time `start_ns`.
+  void run(std::int64_t start_ns);
+
+  /// Returns this worker's results after run(). elapsed_ns is not set; the caller computes it across all workers.
+  [[nodiscard]] const LoadResult& result() const { return result_; }
+  [[nodiscard]] std::int64_t last_reply_ns() const { return last_reply_ns_; }
+  /// Returns the scheduled send time of the first request after warm-up, or INT64_MAX if there was none.
+  [[nodiscard]] std::int64_t measured_from_ns() const { return measured_from_ns_; }
+  /// Returns the number of replies so far. Thread-safe. Relaxed ordering suffices, as the count guards no other data.
+  [[nodiscard]] std::uint64_t replies() const { return replies_.load(std::memory_order_relaxed); }
+
+ private:
+  struct Member {
+    LoadAdapter& connection;
+    std::uint64_t next_index = 0;  ///< Index of this connection's next request. All connections share one numbering.
+    bool is_writable = true;
+    bool is_retired = false;  ///< The connection closed or timed out, and its lost requests have been counted.
+  };
+
+  explicit LoadWorker(const LoadOptions& options);
+  [[nodiscard]] std::int64_t plan_ns(std::uint64_t index) const;
+  /// Sends the requests scheduled up to `now_ns`. Returns when the next one is due, or INT64_MAX if none can be sent.
+  std::int64_t send_due(std::int64_t now_ns);
+  void receive(Member& member);
+  void count(const LoadReply& reply, std::int64_t now_ns);
+  void retire(Member& member);
+  void watch(std::size_t index, bool for_write);
+  void wait(std::int64_t until_ns);
+  [[nodiscard]] bool is_done() const;
+  [[nodiscard]] std::uint64_t in_flight() const;
+
+  LoadOptions options_;
+  std::vector<Member> members_;
+  int epoll_ = -1;
+  std::int64_t start_ns_ = 0;
+  double interval_ns_ = 0;  ///< Time between requests, or 0 if there is no target rate.
+  std::int64_t measured_from_ns_ = INT64_MAX;
+  std::int64_t last_reply_ns_ = 0;
+  std::int64_t silent_since_ns_ = 0;  ///< When the current wait for a reply began. Used for the reply timeout.
+  LoadResult result_;
+  std::atomic<std::uint64_t> replies_{0};
+};
+
+/// Maximum requests buffered before writing to the socket. Limits how long a request waits in the client.
+constexpr int sends_per_flush = 32;
+constexpr std::int64_t longest_wait_ns = 100'000'000;
+
+std::int64_t steady_ns() {
+  return SystemClock().steady_ns();
+}
+
+LoadWorker::LoadWorker(const LoadOptions& options)
+    : options_(options), interval_ns_(options.rate > 0 ? 1e9 / options.rate : 0) {}
+
+LoadWorker::~LoadWorker() {
+  if (epoll_ >= 0) ::close(epoll_);
+}
+
+Result<std::unique_ptr<LoadWorker>> LoadWorker::open(const LoadOptions& options, std::uint32_t thread,
+                                                     const LoadAdapters& connections) {
+  std::unique_ptr<LoadWorker> worker(new LoadWorker(options));
+  worker->epoll_ = ::epoll_create1(EPOLL_CLOEXEC);
+  if (worker->epoll_ < 0) return fail(ErrorCode::io, "epoll_create1: " + std::generic_category().message(errno));
+  for (std::uint32_t index = thread; index < options.connections; index += options.threads) {
+    worker->members_.push_back({*connections[index], index});
+    epoll_event event{EPOLLIN, {.u64 = worker->members_.size() - 1}};
+    if (::epoll_ctl(worker->epoll_, EPOLL_CTL_ADD, worker->members_.back().connection.descriptor(), &event) != 0)
+      return fail(ErrorCode::io, "epoll_ctl: " + std::generic_category().message(errno));
+  }
+  return worker;
+}
+
+void LoadWorker::run(std::int64_t start_ns) {
+  start_ns_ = last_reply_ns_ = start_ns;
+  while (!is_done()) {
+    const std::int64_t now_ns = steady_ns();
+    const std::int64_t next_plan_ns = send_due(now_ns);
+    if (in_flight() != 0 && now_ns - silent_since_ns_ > options_.reply_timeout_ns) {
+      for (Member& member : members_) retire(member);
+      break;
+    }
+    if (!is_done()) wait(next_plan_ns);
+  }
+}
+
+std::int64_t LoadWorker::plan_ns(std::uint64_t index) const {
+  return start_ns_ + static_cast<std::int64_t>(static_cast<double>(index) * interval_ns_);
+}
+
+std::int64_t LoadWorker::send_due(std::int64_t now_ns) {
+  std::int64_t next_plan_ns = INT64_MAX;
+  for (std::size_t i = 0; i != members_.size(); ++i) {
+    Member& member = members_[i];
+    int gathered = 0;
+    while (member.next_index < options_.requests && member.connection.can_send() && member.is_writable) {
+      const std::int64_t planned_ns = plan_ns(member.next_index);
+      const std::int64_t timed_from_ns = interval_ns_ == 0 ? now_ns : planned_ns;
+      if (timed_from_ns - start_ns_ >= options_.duration_ns) {
+        member.next_index = options_.requests;
+        break;
+      }
+      if (planned_ns > now_ns) {
+        next_plan_ns = std::min(next_plan_ns, planned_ns);
+        break;
+      }
+      // A negated timestamp marks a warm-up request, whose latency is not recorded.
+      const bool measured = member.next_index >= options_.warmup;
+      if (in_flight() == 0) silent_since_ns_ = now_ns;
+      if (measured) measured_from_ns_ = std::min(measured_from_ns_, timed_from_ns);
+      member.connection.send(member.next_index, measured ? timed_from_ns : -timed_from_ns);
+      member.next_index += options_.connections;
+      ++result_.sent;
+      if (++gathered % sends_per_flush == 0) watch(i, !member.connection.flush());
+    }
+    if (member.is_writable && gathered % sends_per_flush != 0) watch(i, !member.connection.flush());
+    if (member.connection.close_reason()) retire(member);
+  }
+  return next_plan_ns;
+}
+
+/// Starts or stops waiting for a connection's socket to become writable. No new requests are sent during that wait.
+void LoadWorker::watch(std::size_t index, bool for_write) {
+  Member& member = members_[index];
+  if (member.is_writable != for_write) return;
+  member.is_writable = !for_write;
+  epoll_event event{EPOLLIN | (for_write ? std::uint32_t{EPOLLOUT} : 0U), {.u64 = index}};
+  ::epoll_ctl(epoll_, EPOLL_CTL_MOD, member.connection.descriptor(), &event);
+}
+
+void LoadWorker::wait(std::int64_t until_ns) {
+  if (options_.spin) {
+    for (Member& member : members_) {
+      if (member.is_retired) continue;
+      receive(member);
+      member.is_writable = member.connection.flush();
+    }
+    return;
+  }
+  const std::int64_t left_ns = std::clamp<std::int64_t>(until_ns - steady_ns(), 0, longest_wait_ns);
+  const timespec timeout{0, left_ns};
+  std::array<epoll_event, 256> events;
+  const int ready = ::epoll_pwait2(epoll_, events.data(), static_cast<int>(events.size()), &timeout, nullptr);
+  for (int i = 0; i < ready; ++i) {
+    const epoll_event& event = events[static_cast<std::size_t>(i)];
+    Member& member = members_[event.data.u64];
+    receive(member);
+    // Receiving can also produce output, such as the response to a ping.
+    if (member.is_writable || (event.events & EPOLLOUT) != 0) watch(event.data.u64, !member.connection.flush());
+  }
+}
+
+void LoadWorker::receive(Member& member) {
+  member.connection.receive();
+  const std::int64_t now_ns = steady_ns();
+  while (const auto reply = member.connection.next_reply()) count(*reply, now_ns);
+  if (member.connection.close_reason()) retire(member);
+}
+
+void LoadWorker::count(const LoadReply& reply, std::int64_t now_ns) {
+  last_reply_ns_ = silent_since_ns_ = now_ns;
+  replies_.fetch_add(1, std::memory_order_relaxed);
+  if (reply.planned_ns >= 0) result_.latency_ns.add(static_cast<std::uint64_t>(now_ns - reply.planned_ns));
+  if (reply.status == LoadReply::Status::ok) {
+    ++result_.replied;
+    return;
+  }
+  ++(reply.status == LoadReply::Status::trapped ? result_.trapped : result_.rejected);
+  if (result_.first_error.empty()) result_.first_error = reply.error;
+}
+
+/// Stops using a closed or timed-out connection and counts its in-flight requests as lost.
+void LoadWorker::retire(Member& member) {
+  if (std::exchange(member.is_retired, true)) return;
+  result_.lost += member.connection.in_flight();
+  const bool had_all = member.connection.in_flight() == 0 && member.next_index >= options_.requests;
+  if (!had_all) {
+    const auto reason = member.connection.close_reason();
+    result_.disconnected |= reason.has_value();
+    if (result_.ended_by.empty())
+      result_.ended_by =
+          reason ? std::string(*reason)
+                 : fmt::format("no reply within {:g} s", static_cast<double>(options_.reply_timeout_ns) / 1e9);
+  }
+  member.next_index = options_.requests;
+  ::epoll_ctl(epoll_, EPOLL_CTL_DEL, member.connection.descriptor(), nullptr);
+}
+
+std::uint64_t LoadWorker::in_flight() const {
+  return result_.sent - result_.replied - result_.rejected - result_.trapped - result_.lost;
+}
+
+bool LoadWorker::is_done() const {
+  return std::ranges::all_of(members_, [&](const Member& member) {
+    return member.is_retired || (member.next_index >= options_.requests && member.connection.in_flight() == 0);
+  });
+}
+
+/// One load generator connection. Drives a client::Session and tracks the scheduled time of each in-flight request. It
+/// never reconnects: after a disconnect, unanswered requests are reported as lost. Not thread-safe.
+class LoadConnection {
+ public:
+  /// Finds the leader and opens `options.connections` sessions with it. Waits up to 10 s for an election.
+  [[nodiscard]] static Result<std::vector<LoadConnection>> open_all(const LoadOptions& options);
+
+  [[nodiscard]] bool can_send() const {
+    return !is_closed() && in_flight_ < depth_ && session_.can_request() &&
+           planned_ns_[slot(session_.pending().next_number())] == unused;
+  }
+  void send(const LoadRequest& request, std::int64_t planned_ns);
+  /// Writes buffered output without blocking. Returns false if some remains.
+  bool flush();
+  /// Closes the session if no requests are in flight.
+  void send_goodbye();
+
+  struct Reply {
+    std::int64_t planned_ns = 0;
+    bool is_reply = false;
+    wire::ErrorBody error;  ///< The node's error response. Valid only if is_reply is false.
+    std::string_view text;  ///< Error message.
+  };
+  /// Reads available bytes. Call next_reply() to parse them.
+  void receive();
+  [[nodiscard]] std::optional<Reply> next_reply();
+
+  [[nodiscard]] std::uint32_t in_flight() const { return in_flight_; }
+  [[nodiscard]] int descriptor() const { return socket_.descriptor(); }
+  /// Returns true if the connection has closed. reason() gives the cause.
+  [[nodiscard]] bool is_closed() const { return !session_.is_connected(); }
+  [[nodiscard]] const std::string& reason() const { return session_.error().message; }
+
+ private:
+  struct Search;
+  [[nodiscard]] static Result<LoadConnection> open_on_leader(const LoadOptions& options, Search& search);
+  [[nodiscard]] static Result<LoadConnection> open(const LoadOptions& options, Search& search);
+  explicit LoadConnection(client::ClientSocket socket) : socket_(std::move(socket)) {}
+  [[nodiscard]] Result<void> handshake(client::Deadline deadline, std::uint32_t depth);
+  [[nodiscard]] std::size_t slot(std::uint64_t request) const { return request & (planned_ns_.size() - 1); }
+
+  static constexpr std::int64_t unused = INT64_MIN;
+
+  client::ClientSocket socket_;
+  client::Session session_;
+  std::uint32_t depth_ = 0;
+  std::uint32_t in_flight_ = 0;
+  std::vector<std::int64_t> planned_ns_;  ///< Scheduled send time of each in-flight request, indexed by slot().
+};
+
+constexpr std::chrono::seconds connect_timeout{20};
+
+/// Passed to client::Session as the current time, so its timeouts never fire. LoadWorker has its own reply timeout.
+constexpr client::Instant no_time;
+
+/// Classifies a failed handshake: `incompatible` for a protocol mismatch, `busy` for a retryable rejection.
+Error handshake_error(const client::Session& session) {
+  const ClientError& error = session.error();
+  if (error.code == wire::WireError{}) {
+    if (session.state() == client::Session::State::failed)
+      return {ErrorCode::incompatible, "server is not a lockstep node"};
+    return {ErrorCode::io, error.message};
+  }
+  if (error.code == wire::WireError::unauthenticated) return {ErrorCode::usage, error.message};
+  const bool mismatch = error.code == wire::WireError::version || error.code == wire::WireError::malformed;
+  return {mismatch ? ErrorCode::incompatible : ErrorCode::busy, "connection rejected: " + error.message};
+}
+
+struct LoadConnection::Search {
+  client::TlsContext tls;
+  client::NodeList nodes;
+  std::size_t node = 0;
+  std::optional<Error> redirect = {};  ///< The latest not_leader error.
+};
+
+Result<std::vector<LoadConnection>> LoadConnection::open_all(const LoadOptions& options) {
+  const auto tls = client::TlsContext::create(options.security);
+  if (!tls) return fail(ErrorCode::usage, tls.error());
+  Search search{*tls, client::NodeList({options.host, options.port}, options.others)};
+  std::vector<LoadConnection> connections;
+  while (connections.size() != options.connections)
+    connections.push_back(LOCKSTEP_TRY(open_on_leader(options, search)));
+  return connections;
+}
+
+/// Connects to the leader by trying each node in turn. If a node replies not_leader, an election may be in progress, so
+/// the search repeats for up to 10 s.
+Result<LoadConnection> LoadConnection::open_on_leader(const LoadOptions& options, Search& search) {
+  const client::Deadline deadline = std::chrono::steady_clock::now() + std::chrono::seconds(10);
+  search.redirect.reset();
+  for (std::size_t tried = 1;; ++tried) {
+    auto connection = open(options, search);
+    if (connection || connection.error().code == ErrorCode::usage) return connection;
+    search.node = (search.node + 1) % search.nodes.size();
+    if (tried % search.nodes.size() != 0) continue;
+    if (!search.redirect) return connection;
+    if (std::chrono::steady_clock::now() >= deadline) return std::unexpected(*search.redirect);
+    std::this_thread::sleep_for(std::chrono::milliseconds(50));
+  }
+}
+
+Result<LoadConnection> LoadConnection::open(const LoadOptions& options, Search& search) {
+  const auto& [host, port] = search.nodes[search.node].address;
+  const client::Deadline deadline = std::chrono::steady_clock::now() + connect_timeout;
+  auto socket = client::ClientSocket::connect(host, port, deadline);
+  if (!socket) return fail(ErrorCode::io, std::move(socket.error()));
+  socket->start_tls(search.tls, host);
+  LoadConnection connection(std::move(*socket));
+  connection.session_.set_token(options.security.token);
+  if (options.discover) connection.session_.discover_members();
+  const auto done = connection.handshake(deadline, options.depth);
+  if (options.spin) connection.socket_.start_spinning();
+  if (done) return connection;
+  const Error error{done.error().code, fmt::format("handshake with {} failed: {}", client::address_text(host, port),
+                                                   done.error().message)};
+  if (connection.session_.error().code == wire::WireError::not_leader) search.redirect = error;
+  search.nodes.learn(connection.session_.take_members());
+  return std::unexpected(error);
+}
+
+Result<void> LoadConnection::handshake(client::Deadline deadline, std::uint32_t depth) {
+  session_.prepare_request(no_time);
+  session_.on_connected();
+  while (session_.state() == client::Session::State::handshaking) {
+    const bool has_output = !flush();
+    if (!is_closed() && !socket_.wait(has_output, deadline))
+      return fail(ErrorCode::io, fmt::format("no reply within {} s; check that the server is a lockstep node and that "
+                                             "its disk is not full (see its log or /status)",
+                                             connect_timeout.count()));
+    receive();
+    std::ignore = next_reply();
+  }
+  if (is_closed()) return std::unexpected(handshake_error(session_));
+  const wire::HelloOk& node = session_.node();
+  depth_ = std::max(1U, std::min({depth, node.max_in_flight, node.reply_window, std::uint32_t{UINT16_MAX} / 2}));
+  planned_ns_.assign(std::bit_ceil(std::size_t{depth_} * 2), unused);
+  return {};
+}
+
+void LoadConnection::send(const LoadRequest& request, std::int64_t planned_ns) {
+  const wire::FrameHeader header{
+      .kind = request.kind, .message_type = request.message_type, .actor_type = request.to.type, .key = request.to.key};
+  planned_ns_[slot(session_.send(header, request.payload))] = planned_ns;
+  ++in_flight_;
+}
+
+void LoadConnection::send_goodbye() {
+  if (in_flight_ != 0) return;
+  session_.close();
+  flush();
+}
+
+bool LoadConnection::flush() {
+  while (client::write_some(session_, socket_, no_time)) {
+  }
+  return session_.output().empty();
+}
+
+void LoadConnection::receive() {
+  while (client::read_some(session_, socket_, no_time) && socket_.has_buffered_input()) {
+  }
+}
+
+std::optional<LoadConnection::Reply> LoadConnection::next_reply() {
+  while (const auto response = session_.next_response()) {
+    // If the session expired, keep counting its requests as in flight, so that the run reports them as lost.
+    if (!response->was_pending || response->kind == client::Response::Kind::expired) continue;
+    --in_flight_;
+    return Reply{.planned_ns = std::exchange(planned_ns_[slot(response->request)], unused),
+                 .is_reply = response->kind == client::Response::Kind::reply,
+                 .error = response->error,
+                 .text = response->text};
+  }
+  return std::nullopt;
+}
 
 using Workers = std::vector<std::unique_ptr<LoadWorker>>;
 

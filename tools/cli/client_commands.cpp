@@ -1,0 +1,441 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands that connect to a client port: `send`, `query`, `subscribe` and `bench`.
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <chrono>
+#include <cstdio>
+#include <cstdlib>
+#include <memory>
+#include <optional>
+#include <sstream>
+#include <string>
+#include <vector>
+
+#include "base/decimal.hpp"
+#include "base/error.hpp"
+#include "base/join.hpp"
+#include "clients/cpp/socket.hpp"
+#include "clients/cpp/tls.hpp"
+#include "lockstep/application.hpp"
+#include "lockstep/client.hpp"
+#include "lockstep/client_security.hpp"
+#include "lockstep/client_types.hpp"
+#include "replay/message_decoder.hpp"
+#include "runtime/core/genesis.hpp"
+#include "runtime/io/endpoint.hpp"
+#include "runtime/io/private_file.hpp"
+#include "tools/cli/commands.hpp"
+#include "tools/cli/output.hpp"
+#include "tools/cli/parser.hpp"
+#include "tools/cli/progress.hpp"
+#include "tools/load/load.hpp"
+#include "tools/load/load_report.hpp"
+
+namespace lockstep {
+namespace {
+
+/// The TLS and authentication options of all commands that connect to a client port. No option takes the token itself,
+/// because other users can read a command line.
+class SecurityFlags {
+ public:
+  /// Adds the token and TLS options to `command`. The parser stores their values here, so this object must outlive it.
+  void add_to(cli::Command command);
+  /// Combines the options with the LOCKSTEP_* environment variables, and checks that the token and TLS files load.
+  [[nodiscard]] Result<ClientSecurity> resolve() const;
+
+ private:
+  ClientSecurity given_;
+  std::string token_file_;
+};
+
+std::string flag_or_variable(const std::string& flag, const char* variable) {
+  const char* const value = std::getenv(variable);
+  return flag.empty() && value != nullptr ? value : flag;
+}
+
+void SecurityFlags::add_to(cli::Command command) {
+  command.text("--token-file", &token_file_,
+               "File with the client's token (default: $LOCKSTEP_TOKEN_FILE, or the token in $LOCKSTEP_TOKEN)");
+  command.flag("--tls", &given_.tls, "Connect with TLS; implied by the other --tls options");
+  command.text("--tls-ca", &given_.authority,
+               "PEM file with the trusted CAs (default: $LOCKSTEP_TLS_CA, or the system's CAs)");
+  command.text("--tls-cert", &given_.certificate, "PEM file with the client certificate");
+  command.text("--tls-key", &given_.key, "PEM file with the client certificate's private key");
+  command.text("--tls-server-name", &given_.server_name,
+               "Name that the node's certificate must have (default: the host in the node's address)");
+  command.flag("--allow-plaintext-token", &given_.allow_plaintext_token, "Send the token to remote hosts without TLS");
+}
+
+Result<ClientSecurity> SecurityFlags::resolve() const {
+  ClientSecurity security = given_;
+  security.authority = flag_or_variable(given_.authority, "LOCKSTEP_TLS_CA");
+  security.token = flag_or_variable("", "LOCKSTEP_TOKEN");
+  const std::string file = flag_or_variable(token_file_, "LOCKSTEP_TOKEN_FILE");
+  if (!file.empty()) security.token = LOCKSTEP_TRY(io::read_private_file("the token file", file));
+  security.token.erase(security.token.find_last_not_of(" \r\n") + 1);
+  if (!file.empty() && security.token.empty()) return fail(ErrorCode::usage, "the token file " + file + " is empty");
+  if (const auto loaded = client::TlsContext::create(security); !loaded) return fail(ErrorCode::usage, loaded.error());
+  return security;
+}
+
+/// The options and helpers that the query, send, subscribe and bench commands share.
+class ClientFlags {
+ public:
+  /// Adds the connection options to `command`. Their values are stored in this object, which must outlive the parser.
+  void add_to(cli::Command command);
+  [[nodiscard]] Result<ClientOptions> resolve(int timeout_ms = 10'000) const;
+  /// Converts a client library error into a command-line error. The message names `actor` and the `operation` that
+  /// failed, such as "query".
+  [[nodiscard]] Error error_of(const ClientError& error, const std::string& actor, const char* operation) const;
+
+ private:
+  std::string connect_;  ///< Comma-separated HOST:PORT list.
+  bool no_discover_ = false;
+  SecurityFlags security_;
+};
+
+struct NamedActor {
+  const ActorType* type = nullptr;
+  Address address;
+};
+
+void ClientFlags::add_to(cli::Command command) {
+  command.text("--connect", &connect_, "Client HOST:PORT or ipc:PATH of any member, or a comma-separated list")
+      .required();
+  command.flag("--no-discover", &no_discover_, "Use only the given addresses, not those that the members report");
+  security_.add_to(command);
+}
+
+Result<ClientOptions> ClientFlags::resolve(int timeout_ms) const {
+  ClientOptions made;
+  made.security = LOCKSTEP_TRY(security_.resolve());
+  made.discover = !no_discover_;
+  made.request_timeout = std::chrono::milliseconds(timeout_ms);
+  made.connect_timeout = std::min(made.connect_timeout, made.request_timeout);
+  std::stringstream list(connect_);
+  for (std::string address; std::getline(list, address, ',');) {
+    const auto at = client::is_local(address) ? io::Endpoint{address} : parse_endpoint(address);
+    if (!at) return fail(ErrorCode::usage, at.error().message + ", or ipc:PATH");
+    if (address == "ipc:") return fail(ErrorCode::usage, "'ipc:' lacks the path of the node's socket");
+    made.others.push_back({at->host, at->port});
+  }
+  if (made.others.empty()) return fail(ErrorCode::usage, "--connect requires HOST:PORT[,HOST:PORT...]");
+  made.host = made.others.front().host;
+  made.port = made.others.front().port;
+  made.others.erase(made.others.begin());
+  return made;
+}
+
+Error ClientFlags::error_of(const ClientError& error, const std::string& actor, const char* operation) const {
+  using Kind = ClientError::Kind;
+  using wire::WireError;
+  if (error.kind == Kind::incomplete || error.kind == Kind::reply_lost)
+    return {ErrorCode::incomplete, fmt::format("{}: {}", actor, error.message)};
+  if (error.trap == TrapKind::no_actor)
+    return {ErrorCode::incomplete,
+            fmt::format("{} does not exist: no message has created it, or it has stopped", actor)};
+  if (error.trap != TrapKind::none)
+    return {ErrorCode::incomplete, fmt::format("{}: the {} failed (trap {}: {}); see the node's log", actor, operation,
+                                               trap_name(error.trap), trap_text(error.trap))};
+  const bool is_denied = error.code == WireError::unauthenticated || error.code == WireError::forbidden;
+  if (error.kind == Kind::misuse ||
+      (error.kind == Kind::rejected && (is_denied || error.code == WireError::invalid_key)))
+    return {ErrorCode::usage, fmt::format("{}: {}", actor, error.message)};
+  return {ErrorCode::io, fmt::format("{}: {}", connect_, error.message)};
+}
+
+/// Resolves an argument such as bank.Branch/3. The error lists the valid names.
+Result<NamedActor> find_named_actor(const Application& application, const std::string& text) {
+  const std::size_t slash = text.rfind('/');
+  const std::string name = text.substr(0, slash);
+  const auto key = slash == std::string::npos ? std::nullopt
+                                              : parse_decimal<std::uint64_t>(std::string_view(text).substr(slash + 1));
+  const auto type = std::ranges::find(application.actors(), name, &ActorType::name);
+  if (type == application.actors().end())
+    return fail(ErrorCode::usage,
+                fmt::format("unknown actor type '{}'; available types: {}", name,
+                            join(application.actors(), ", ", [](const ActorType& each) { return each.name; })));
+  if (!key)
+    return fail(ErrorCode::usage, fmt::format("invalid actor '{}'; use {}/KEY, such as {}/0", text, name, name));
+  return NamedActor{&*type, {type->id, 0, *key}};
+}
+
+/// Formats the valid choices for an error message.
+std::string choices_text(const std::vector<std::string>& names) {
+  return names.empty() ? "none" : join(names, ", ", [](const std::string& name) { return name; });
+}
+
+/// Formats the type and fields of `message`, which must not be empty, as `bank.Balance {...}`. With `as_json`, returns
+/// the JSON object members `"type":"bank.Balance","body":{...}`.
+Result<std::string> received_text(const MessageDecoder& decoder, const Reply& message, bool as_json) {
+  const std::string name = decoder.name(message.message_type());
+  const std::string fields = LOCKSTEP_TRY(decoder.json(message.message_type(), message.payload()));
+  return as_json ? fmt::format(R"("type":"{}","body":{})", name, fields) : fmt::format("{} {}", name, fields);
+}
+
+struct MessageOptions {
+  bool is_query = false;
+  ClientFlags client;
+  std::string actor;          ///< Actor type and key, such as bank.Branch/3.
+  std::string message;        ///< Message type, such as bank.GetBalance.
+  std::string fields = "{}";  ///< The message's fields, as a JSON object.
+  int timeout_ms = 10'000;
+  bool stale = false;  ///< Allow a stale read from any member.
+  bool json = false;
+
+  [[nodiscard]] const char* command() const { return is_query ? "query" : "send"; }
+  [[nodiscard]] const char* noun() const { return is_query ? "query" : "request"; }
+};
+
+/// Resolves the message name. The error lists the valid names.
+Result<std::uint32_t> find_message_type(const ActorType& actor, const MessageOptions& options) {
+  std::vector<std::string> available;
+  const char* hint = "";
+  for (const Handler& handler : actor.handlers) {
+    if (!handler.from_clients) continue;
+    const bool is_named = handler.message_name == options.message;
+    if (handler.is_query() == options.is_query) {
+      if (is_named) return handler.message_type;
+      available.emplace_back(handler.message_name);
+    } else if (is_named) {
+      hint =
+          options.is_query ? " (it is a request that can modify state; use `send`)" : " (it is a query; use `query`)";
+    }
+  }
+  return fail(ErrorCode::usage,
+              fmt::format("{} is not a {} of {}{}; available {}: {}", options.message, options.noun(), actor.name, hint,
+                          options.is_query ? "queries" : "requests", choices_text(available)));
+}
+
+std::string read_standard_input() {
+  std::string text;
+  for (char part[4096]; const std::size_t bytes = std::fread(part, 1, sizeof part, stdin);) text.append(part, bytes);
+  return text;
+}
+
+ClientResult<Reply> exchange_message(ClientOptions nodes, const MessageOptions& options, const Address& to,
+                                     std::uint32_t message_type, std::span<const std::byte> payload) {
+  nodes.discover &= !options.stale;
+  Client connected = LOCKSTEP_TRY(Client::connect(nodes));
+  const wire::FrameKind kind = options.is_query ? wire::FrameKind::query : wire::FrameKind::request;
+  const std::uint8_t flags = options.stale ? wire::flag_stale : std::uint8_t{0};
+  const std::uint64_t number = LOCKSTEP_TRY(connected.send_encoded(kind, to, message_type, payload, flags));
+  return connected.collect(number);
+}
+
+Result<void> send_and_print(const Application& application, const MessageOptions& options) {
+  const auto nodes = LOCKSTEP_TRY(options.client.resolve(options.timeout_ms));
+  const auto actor = LOCKSTEP_TRY(find_named_actor(application, options.actor));
+  const auto type = LOCKSTEP_TRY(find_message_type(*actor.type, options));
+  const auto decoder = LOCKSTEP_TRY(MessageDecoder::from_schema(application.schema()));
+  if (decoder.name(type).empty())
+    return fail(ErrorCode::usage, fmt::format("cannot encode {} from JSON without its schema; add `using Schema` to "
+                                              "the actor (see docs/guides/actors.md)",
+                                              options.message));
+  const auto payload =
+      LOCKSTEP_TRY(decoder.encode(type, options.fields == "-" ? read_standard_input() : options.fields));
+
+  const auto reply = exchange_message(nodes, options, actor.address, type, payload);
+  if (!reply) return std::unexpected(options.client.error_of(reply.error(), options.actor, options.noun()));
+  Result<std::string> text = options.json ? R"("type":"","body":null)" : "no reply";
+  if (!reply->is_empty()) text = received_text(decoder, *reply, options.json);
+  if (!text)
+    return fail(text.error().code, fmt::format("the {} succeeded, but its reply cannot be printed: {}", options.noun(),
+                                               text.error().message));
+  fmt::print("{}\n",
+             options.json ? fmt::format(R"({{"schema":"lockstep.{}/1",{}}})", options.command(), *text) : *text);
+  return {};
+}
+
+void add_message_command(cli::Command parent, const Application& application, bool is_query, const char* help) {
+  auto options = std::make_shared<MessageOptions>();
+  options->is_query = is_query;
+  cli::Command command = parent.add(
+      options->command(), help, [options, &application] { return conclude(send_and_print(application, *options)); });
+  command.text("ACTOR", &options->actor, "Actor type and key, such as bank.Branch/3").required();
+  const char* example = is_query ? "Query type, such as bank.GetBalance" : "Request type, such as bank.Deposit";
+  command.text("MESSAGE", &options->message, example).required();
+  command.text("FIELDS", &options->fields,
+               "Message fields as a JSON object, or - to read standard input (default: empty)");
+  options->client.add_to(command);
+  if (is_query) command.flag("--stale", &options->stale, "Allow a stale read from the first reachable member");
+  command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for the reply", 1, 600'000);
+  command.json_flag(&options->json);
+}
+
+struct SubscribeOptions {
+  ClientFlags client;
+  std::string actor;
+  std::string stream;
+  std::string from = "end";
+  std::optional<std::uint64_t> count;
+  int timeout_ms = 10'000;
+  bool json = false;
+};
+
+Result<SubscriptionStart> parse_subscription_start(const std::string& text) {
+  if (text == "end") return StreamStart::end;
+  if (text == "oldest") return StreamStart::oldest;
+  if (const auto position = StreamPosition::parse(text)) return *position;
+  return fail(ErrorCode::usage, fmt::format("invalid --from '{}'; use end, oldest or the position of an event", text));
+}
+
+Result<void> check_stream_name(const ActorType& actor, const std::string& name) {
+  std::vector<std::string> available;
+  for (const auto& stream : actor.streams)
+    if (stream.is_public) available.emplace_back(stream.name);
+  if (std::ranges::count(available, name) != 0) return {};
+  return fail(ErrorCode::usage, fmt::format("{} has no public stream '{}'; available streams: {}", actor.name, name,
+                                            choices_text(available)));
+}
+
+Result<void> print_stream_item(const MessageDecoder& decoder, const SubscriptionItem& item, bool as_json) {
+  std::string text;
+  if (item.kind == SubscriptionItem::Kind::gap) {
+    text = as_json ? R"("kind":"gap")" : "gap: the stream dropped unread events";
+  } else if (item.kind == SubscriptionItem::Kind::reset) {
+    text = as_json ? R"("kind":"reset")" : "reset: the actor stopped, or the position is from another history";
+  } else {
+    text = as_json ? R"("kind":"event",)" : "";
+    text += LOCKSTEP_TRY(received_text(decoder, item.message, as_json));
+  }
+  if (as_json)
+    fmt::print("{{\"schema\":\"lockstep.subscribe/1\",\"position\":\"{}\",{}}}\n", item.position.text(), text);
+  else
+    fmt::print("{} {}\n", item.position.text(), text);
+  return flush_stdout();
+}
+
+Result<void> follow_stream(const Application& application, const SubscribeOptions& options) {
+  const auto nodes = LOCKSTEP_TRY(options.client.resolve(options.timeout_ms));
+  const auto actor = LOCKSTEP_TRY(find_named_actor(application, options.actor));
+  LOCKSTEP_TRY(check_stream_name(*actor.type, options.stream));
+  const auto start = LOCKSTEP_TRY(parse_subscription_start(options.from));
+  const auto decoder = LOCKSTEP_TRY(MessageDecoder::from_schema(application.schema()));
+  const auto failure = [&](const ClientError& error) {
+    return std::unexpected(options.client.error_of(error, options.actor, "subscription"));
+  };
+
+  auto connected = Client::connect(nodes);
+  if (!connected) return failure(connected.error());
+  if (const auto id = connected->subscribe(actor.address, options.stream, start); !id) return failure(id.error());
+  for (std::uint64_t events = 0; events != options.count;) {
+    const auto item = connected->next_item();
+    if (!item) return failure(item.error());
+    if (item->kind == SubscriptionItem::Kind::failed) return failure(item->error);
+    LOCKSTEP_TRY(print_stream_item(decoder, *item, options.json));
+    if (item->kind == SubscriptionItem::Kind::event) ++events;
+  }
+  return {};
+}
+
+struct BenchOptions {
+  Program program;
+  ClientFlags client;
+  LoadOptions load;       ///< The addresses and credentials are taken from `client`.
+  std::string hgrm_file;  ///< Optional HdrHistogram output file.
+  std::string workload;
+  bool json = false;
+};
+
+/// Adapts Program::load to the load generator.
+class ProgramWorkload final : public Workload {
+ public:
+  explicit ProgramWorkload(const BenchOptions& options)
+      : load_(options.program.load), name_(options.workload), builder_(message_bytes_limit) {}
+
+  Result<void> check_name() {
+    std::vector<std::string> offered;
+    LoadCommand command(builder_, name_, &offered);
+    load_(0, command);
+    if (name_.empty() || std::ranges::count(offered, name_) != 0) return {};
+    return fail(ErrorCode::usage,
+                fmt::format("unknown workload '{}'; available workloads: {}", name_, choices_text(offered)));
+  }
+
+  LoadRequest make(std::uint64_t index) override {
+    LoadCommand command(builder_, name_);
+    load_(index, command);
+    return {command.is_query() ? wire::FrameKind::query : wire::FrameKind::request, command.to(),
+            command.message_type(), command.payload()};
+  }
+
+ private:
+  void (*load_)(std::uint64_t, LoadCommand&);
+  std::string name_;
+  MessageBuilder builder_;
+};
+
+Result<void> write_hgrm(const std::string& path, const LoadResult& result) {
+  std::FILE* file = std::fopen(path.c_str(), "we");
+  if (file == nullptr) return fail(ErrorCode::io, fmt::format("cannot write {}", path));
+  const std::string text = result.latency_ns.hgrm();
+  const bool written = std::fwrite(text.data(), 1, text.size(), file) == text.size();
+  if (std::fclose(file) != 0 || !written) return fail(ErrorCode::io, fmt::format("cannot write {}", path));
+  return {};
+}
+
+ExitCode bench_command(const BenchOptions& options) {
+  const auto at = options.client.resolve();
+  if (!at) return report(at.error());
+  if (const auto named = ProgramWorkload(options).check_name(); !named) return report(named.error());
+  LoadOptions load = options.load;
+  load.security = at->security;
+  load.others = at->others;
+  load.discover = at->discover;
+  load.host = at->host;
+  load.port = at->port;
+  const auto factory = [&](std::uint32_t) { return std::make_unique<ProgramWorkload>(options); };
+  Progress progress("loading", "requests", load.requests);
+  const auto result = run_load(load, factory, [&](std::uint64_t replied) { progress.update(replied); });
+  progress.finish();
+  if (!result) return report(result.error());
+  fmt::print("{}", options.json ? load_json(load, *result) + "\n" : load_text(load, *result));
+  if (!options.hgrm_file.empty())
+    if (const auto written = write_hgrm(options.hgrm_file, *result); !written) return report(written.error());
+  if (result->disconnected) return ExitCode::system_error;
+  return result->complete() && result->rejected == 0 ? ExitCode::success : ExitCode::incomplete;
+}
+
+}  // namespace
+
+void add_message_commands(cli::Command parent, const Application& application) {
+  add_message_command(parent, application, false, "Send a request to an actor and print the reply");
+  add_message_command(parent, application, true, "Send a read-only query to an actor and print the reply");
+}
+
+void add_subscribe(cli::Command parent, const Application& application) {
+  auto options = std::make_shared<SubscribeOptions>();
+  cli::Command command = parent.add("subscribe", "Print the events of an actor's stream, one per line",
+                                    [options, &application] { return conclude(follow_stream(application, *options)); });
+  command.text("ACTOR", &options->actor, "Actor type and key, such as bank.Branch/3").required();
+  command.text("STREAM", &options->stream, "Stream name, such as postings").required();
+  options->client.add_to(command);
+  command.text("--from", &options->from, "Where to start: end, oldest, or after a printed position").show_default();
+  command.integer("--count", &options->count, "Exit after this many events", 1);
+  command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for the subscription to start", 1, 600'000);
+  command.json_flag(&options->json);
+}
+
+void add_bench(cli::Command parent, const Program& program) {
+  auto options = std::make_shared<BenchOptions>();
+  cli::Command command = parent.add("bench", "Send this program's workload to a node and print latency percentiles",
+                                    [options] { return bench_command(*options); });
+  options->program = program;
+  options->load.requests = 1'000'000;
+  options->client.add_to(command);
+  command.integer("--requests", &options->load.requests, "Number of requests", 1);
+  command.rate("--rate", &options->load.rate, "Requests per second (open loop); 0 sends as fast as replies arrive");
+  command.integer("--connections", &options->load.connections, "Number of connections", 1, 10'000);
+  command.integer("--depth", &options->load.depth, "Requests in flight per connection", 1, 4096);
+  command.integer("--threads", &options->load.threads, "Number of sending threads", 1, 64);
+  command.integer("--warmup", &options->load.warmup, "Number of initial requests to exclude from the results");
+  command.text("--workload", &options->workload, "Send this named workload instead of the program's default one");
+  command.flag("--spin", &options->load.spin, "Poll for replies instead of sleeping");
+  command.text("--hgrm", &options->hgrm_file, "Write the latency distribution to this file");
+  command.json_flag(&options->json);
+}
+
+}  // namespace lockstep

@@ -23,7 +23,7 @@ LAYERS = {
 
 
 def is_test_code(path):
-    return path.endswith("_test.cpp") or "/testing/" in path or path.startswith(("tests/", "bench/", "tools/sim/"))
+    return path.endswith("_test.cpp") or "/testing/" in path or path.startswith(("tests/", "bench/"))
 
 
 def layer(parent, folder):

@@ -50,6 +50,7 @@ endforeach
 subdir('determinism')
 subdir('end_to_end/ledger')
 subdir('fuzz')
+subdir('simulator')
 subdir('simulation')
 if not get_option('unit_only')
   test('layers', python, args: files('layers_test.py'))

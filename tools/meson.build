@@ -53,7 +53,6 @@ lockstep = executable('lockstep', 'cli/lockstep_main.cpp', dependencies: [tools_
   install: not meson.is_subproject())
 
 subdir('install')
-subdir('sim')
 
 tools_tests = files(
   'cli/cluster_status_test.cpp',

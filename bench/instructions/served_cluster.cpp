@@ -13,7 +13,7 @@
 #include "bench/instructions/workload.hpp"
 #include "bench/support/fatal.hpp"
 #include "clients/cpp/session.hpp"
-#include "tools/sim/simulated_node.hpp"
+#include "tests/simulator/simulated_node.hpp"
 
 namespace lockstep::bench {
 namespace {

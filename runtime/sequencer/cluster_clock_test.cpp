@@ -3,7 +3,7 @@
 
 #include <doctest/doctest.h>
 
-#include "tools/sim/member_clock.hpp"
+#include "tests/simulator/member_clock.hpp"
 
 namespace lockstep::cluster_clock_test {
 

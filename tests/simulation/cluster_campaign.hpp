@@ -7,8 +7,8 @@
 #include <string>
 
 #include "tests/simulation/cluster_checks.hpp"
-#include "tools/sim/fault_injector.hpp"
-#include "tools/sim/simulated_operator.hpp"
+#include "tests/simulator/fault_injector.hpp"
+#include "tests/simulator/simulated_operator.hpp"
 
 namespace lockstep::testing {
 

@@ -13,7 +13,7 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "kv.hpp"
 #include "kv_resp.hpp"
-#include "tools/sim/simulated_members.hpp"
+#include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::kv_simulation_test {
 

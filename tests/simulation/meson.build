@@ -35,7 +35,7 @@ endforeach
 simulation_test = executable('simulation_test', simulation_sources,
   dependencies: [sim_dep, clients_dep, bank_dep, kv_dep, wraps, doctest_dep, pch_dep])
 
-test('sim', simulation_test, args: '-sf=*tools/sim/*', suite: 'simulation')
+test('sim', simulation_test, args: '-sf=*tests/simulator/*', suite: 'simulation')
 foreach name : simulations
   env = name == 'cluster_mutants' ? [] : fill_heap
   # Run fewer seeds under sanitizers, which make the simulation about fifty times slower.

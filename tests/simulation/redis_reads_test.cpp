@@ -6,7 +6,7 @@
 
 #include "kv.hpp"
 #include "kv_resp.hpp"
-#include "tools/sim/simulated_members.hpp"
+#include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::redis_reads_test {
 

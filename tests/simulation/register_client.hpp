@@ -5,7 +5,7 @@
 /// Its reads go through the Raft log. RegisterReader tests reads that bypass the log.
 
 #include "tests/simulation/simulated_client.hpp"
-#include "tools/sim/register_history.hpp"
+#include "tests/simulator/register_history.hpp"
 
 namespace lockstep::testing {
 

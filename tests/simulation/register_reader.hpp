@@ -13,7 +13,7 @@
 #include "clients/cpp/session.hpp"
 #include "tests/simulation/register_client.hpp"
 #include "tests/simulation/simulated_connection.hpp"
-#include "tools/sim/simulated_members.hpp"
+#include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::testing {
 

@@ -13,7 +13,7 @@
 
 #include "bank.hpp"
 #include "tests/simulation/test_clients.hpp"
-#include "tools/sim/simulated_members.hpp"
+#include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::session_simulation_test {
 

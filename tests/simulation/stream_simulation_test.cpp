@@ -5,7 +5,7 @@
 #include "runtime/testing/perimeter_fixture.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
 #include "test_messages_bfbs_generated.h"
-#include "tools/sim/simulated_members.hpp"
+#include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::stream_simulation_test {
 

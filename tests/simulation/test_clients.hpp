@@ -13,7 +13,7 @@
 
 #include "tests/simulation/register_client.hpp"
 #include "tests/simulation/register_reader.hpp"
-#include "tools/sim/simulated_members.hpp"
+#include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::testing {
 

@@ -5,8 +5,8 @@
 #include <random>
 #include <vector>
 
-#include "tools/sim/member_clock.hpp"
-#include "tools/sim/register_history.hpp"
+#include "tests/simulator/member_clock.hpp"
+#include "tests/simulator/register_history.hpp"
 
 namespace lockstep::register_history_test {
 

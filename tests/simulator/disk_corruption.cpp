@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/sim/disk_corruption.hpp"
+#include "tests/simulator/disk_corruption.hpp"
 
 #include <fmt/format.h>
 

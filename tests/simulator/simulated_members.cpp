@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/sim/simulated_members.hpp"
+#include "tests/simulator/simulated_members.hpp"
 
 #include <algorithm>
 #include <cerrno>
@@ -12,7 +12,7 @@
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/runner.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
-#include "tools/sim/simulated_release.hpp"
+#include "tests/simulator/simulated_release.hpp"
 
 namespace lockstep::testing {
 

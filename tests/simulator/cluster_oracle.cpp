@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/sim/cluster_oracle.hpp"
+#include "tests/simulator/cluster_oracle.hpp"
 
 #include <fmt/format.h>
 

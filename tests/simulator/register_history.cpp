@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/sim/register_history.hpp"
+#include "tests/simulator/register_history.hpp"
 
 #include <fmt/format.h>
 

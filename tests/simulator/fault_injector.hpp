@@ -9,7 +9,7 @@
 #include <random>
 #include <utility>
 
-#include "tools/sim/simulated_members.hpp"
+#include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::testing {
 

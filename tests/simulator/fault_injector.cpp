@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/sim/fault_injector.hpp"
+#include "tests/simulator/fault_injector.hpp"
 
 #include <string>
 #include <vector>
 
 #include "journal/format/hard_state.hpp"
-#include "tools/sim/disk_corruption.hpp"
+#include "tests/simulator/disk_corruption.hpp"
 
 namespace lockstep::testing {
 

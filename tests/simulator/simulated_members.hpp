@@ -21,9 +21,9 @@
 #include "runtime/testing/fake_network.hpp"
 #include "server/release_switch.hpp"
 #include "server/upgrade/next_release.hpp"
-#include "tools/sim/cluster_oracle.hpp"
-#include "tools/sim/member_clock.hpp"
-#include "tools/sim/simulated_node.hpp"
+#include "tests/simulator/cluster_oracle.hpp"
+#include "tests/simulator/member_clock.hpp"
+#include "tests/simulator/simulated_node.hpp"
 
 namespace lockstep::testing {
 

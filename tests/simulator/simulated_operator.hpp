@@ -15,7 +15,7 @@
 #include <vector>
 
 #include "runtime/cluster/membership/membership_changer.hpp"
-#include "tools/sim/simulated_members.hpp"
+#include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::testing {
 

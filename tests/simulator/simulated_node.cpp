@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/sim/simulated_node.hpp"
+#include "tests/simulator/simulated_node.hpp"
 
 #include <sys/mman.h>
 #include <sys/stat.h>

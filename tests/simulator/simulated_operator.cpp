@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/sim/simulated_operator.hpp"
+#include "tests/simulator/simulated_operator.hpp"
 
 #include <algorithm>
 

@@ -8,7 +8,7 @@
 
 #include "base/log.hpp"
 #include "journal/repair/skips.hpp"
-#include "replay/recorded_roots.hpp"
+#include "replay/core/recorded_roots.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "server/release_switch.hpp"
 

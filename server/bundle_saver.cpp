@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/log.hpp"
-#include "replay/divergence/bundle.hpp"
+#include "replay/core/bundle.hpp"
 
 namespace lockstep {
 namespace {

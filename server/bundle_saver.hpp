@@ -2,7 +2,7 @@
 #pragma once
 
 /// When the members' states diverge, saves a bundle: a directory with the data that `replay bisect` needs to find the
-/// cause (replay/divergence/bundle.hpp). All I/O runs on a separate thread, so a member of the majority continues to
+/// cause (replay/core/bundle.hpp). All I/O runs on a separate thread, so a member of the majority continues to
 /// serve.
 
 #include <atomic>
@@ -12,7 +12,7 @@
 #include <mutex>
 #include <thread>
 
-#include "replay/divergence/evidence.hpp"
+#include "replay/core/evidence.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
 #include "server/state_machine.hpp"
 

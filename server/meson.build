@@ -42,8 +42,8 @@ server_sources = files(
   'upgrade/upgrade_coordinator.cpp',
 )
 server_lib = static_library('lockstep_server', server_sources, override_options: cold_code,
-  dependencies: [replay_dep, prometheus_dep, httplib_dep, microhttpd_dep, openssl_dep, toml_dep, cold_pch_dep])
-server_dep = declare_dependency(link_with: server_lib, dependencies: replay_dep)
+  dependencies: [replay_core_dep, prometheus_dep, httplib_dep, microhttpd_dep, openssl_dep, toml_dep, cold_pch_dep])
+server_dep = declare_dependency(link_with: server_lib, dependencies: replay_core_dep)
 
 server_tests = files(
   'admin/admin_server_test.cpp',

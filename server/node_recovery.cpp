@@ -11,7 +11,7 @@
 #include "journal/snapshot/snapshot_install.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/write/append_record.hpp"
-#include "replay/release/executable.hpp"
+#include "replay/core/release_executable.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/snapshot/snapshot_manifest.hpp"
 #include "server/build_check.hpp"

@@ -22,8 +22,8 @@
 #include "kv.hpp"
 #include "kv_resp.hpp"
 #include "lockstep/client.hpp"
-#include "replay/recorded_roots.hpp"
-#include "replay/replay.hpp"
+#include "replay/core/recorded_roots.hpp"
+#include "replay/core/replay.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/node.hpp"
 

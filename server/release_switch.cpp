@@ -10,9 +10,9 @@
 #include "base/log.hpp"
 #include "journal/disk/directory_lock.hpp"
 #include "lockstep/upgrade_plan.hpp"
-#include "replay/release/activation_snapshot.hpp"
-#include "replay/release/executable.hpp"
-#include "replay/stored_manifest.hpp"
+#include "replay/core/release_executable.hpp"
+#include "replay/core/releases.hpp"
+#include "replay/core/stored_manifest.hpp"
 
 namespace lockstep {
 namespace {

@@ -9,8 +9,8 @@
 /// only.
 
 #include "journal/format/hard_state.hpp"
-#include "replay/release/releases.hpp"
-#include "replay/replay_start.hpp"
+#include "replay/core/releases.hpp"
+#include "replay/core/replay_start.hpp"
 #include "runtime/perimeter/client_sockets.hpp"
 #include "server/config.hpp"
 

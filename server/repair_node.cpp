@@ -8,7 +8,7 @@
 #include <utility>
 
 #include "base/json_text.hpp"
-#include "replay/hash_response.hpp"
+#include "replay/core/hash_compare.hpp"
 #include "server/admin/admin_server.hpp"
 #include "server/admin/prometheus_text.hpp"
 #include "server/shutdown_deadline.hpp"

@@ -8,9 +8,9 @@
 
 #include "base/log.hpp"
 #include "journal/repair/skips.hpp"
-#include "replay/recorded_roots.hpp"
-#include "replay/release/activation_snapshot.hpp"
-#include "replay/state/save_snapshot.hpp"
+#include "replay/core/recorded_roots.hpp"
+#include "replay/core/releases.hpp"
+#include "replay/core/replayer.hpp"
 
 namespace lockstep {
 

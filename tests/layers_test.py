@@ -17,6 +17,7 @@ LAYERS = {
     "": ["base schemas", "actors journal consensus", "clients runtime", "replay", "server", "tools", "examples",
          "tests bench"],
     "journal": ["disk", "format", "read", "snapshot", "write", "repair"],
+    "replay": ["core", "debugger", "checks", "test_kit"],
     "runtime": ["json ring", "memory", "io", "log", "core", "sequencer", "perimeter", "executor", "storage", "upgrade",
                 "cluster"],
 }

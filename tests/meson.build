@@ -26,15 +26,15 @@ unit_tests = {
   'actors': [[actors_tests, test_messages], actors_dep],
   'clients': [clients_tests, clients_dep],
   'journal': [journal_tests, [journal_dep, fakes_dep]],
-  'runtime': [[runtime_tests, io_test_support], [server_dep, fakes_dep]],
+  'runtime': [[runtime_tests, io_test_support], [server_dep, replay_dep, fakes_dep]],
   'replay': [replay_tests, [replay_dep, drawing_dep, fakes_dep]],
   'http': [http_tests, [replay_dep, drawing_dep, fakes_dep]],
-  'server': [server_tests, [server_dep, fakes_dep]],
+  'server': [server_tests, [server_dep, replay_dep, fakes_dep]],
   'tools': [tools_tests, [tools_dep, fakes_dep, drawing_dep, kv_dep]],
   'bank': [bank_tests, [bank_dep, replay_dep]],
   'matching_engine': [matching_engine_tests, [matching_dep, replay_dep, fakes_dep]],
   # Concurrent code from all folders. ThreadSanitizer builds only this program.
-  'threads': [[threads_tests, io_test_support], [server_dep, load_dep, fakes_dep, bank_dep, kv_dep]],
+  'threads': [[threads_tests, io_test_support], [server_dep, replay_dep, load_dep, fakes_dep, bank_dep, kv_dep]],
   # These tests replace operator new.
   'allocation': [allocation_tests, [replay_dep, fakes_dep]],
   # These tests fork, so their process must have no other threads.

@@ -18,8 +18,8 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/block.hpp"
 #include "journal/write/writer.hpp"
-#include "replay/memory_journal.hpp"
-#include "replay/replay.hpp"
+#include "replay/core/replay.hpp"
+#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
 

@@ -22,7 +22,7 @@
 #include "bench/support/results.hpp"
 #include "bench/support/rounds.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "replay/replay_start.hpp"
+#include "replay/core/replay_start.hpp"
 #include "runtime/core/runner.hpp"
 
 namespace lockstep::bench {

@@ -20,7 +20,7 @@
 #include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "replay/replay_start.hpp"
+#include "replay/core/replay_start.hpp"
 
 namespace lockstep::bench {
 namespace {

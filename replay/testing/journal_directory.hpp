@@ -8,9 +8,9 @@
 
 #include "journal/format/block.hpp"
 #include "journal/write/writer.hpp"
-#include "replay/inline_replayer.hpp"
-#include "replay/memory_journal.hpp"
-#include "replay/state/save_snapshot.hpp"
+#include "replay/core/replayer.hpp"
+#include "replay/test_kit/inline_replayer.hpp"
+#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 

@@ -6,7 +6,7 @@
 #include <doctest/doctest.h>
 
 #include "journal/testing/memory_disk.hpp"
-#include "replay/history/data_directory.hpp"
+#include "replay/core/data_directory.hpp"
 #include "replay/testing/journal_directory.hpp"
 #include "runtime/testing/purse.hpp"
 

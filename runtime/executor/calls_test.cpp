@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "lockstep/test_kit.hpp"
-#include "replay/inline_replayer.hpp"
+#include "replay/test_kit/inline_replayer.hpp"
 #include "runtime/executor/trap_reporter.hpp"
 #include "runtime/testing/purse.hpp"
 #include "runtime/testing/snapshot_fixture.hpp"

@@ -5,8 +5,8 @@
 
 #include "journal/testing/heap_count.hpp"
 #include "lockstep/actor.hpp"
-#include "replay/inline_replayer.hpp"
-#include "replay/memory_journal.hpp"
+#include "replay/test_kit/inline_replayer.hpp"
+#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/testing/replier.hpp"
 #include "test_messages_generated.h"

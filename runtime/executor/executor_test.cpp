@@ -8,7 +8,7 @@
 #include <tuple>
 #include <vector>
 
-#include "replay/inline_replayer.hpp"
+#include "replay/test_kit/inline_replayer.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/testing/workload.hpp"
 

@@ -8,7 +8,7 @@
 #include <thread>
 #include <vector>
 
-#include "replay/inline_replayer.hpp"
+#include "replay/test_kit/inline_replayer.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/testing/replier.hpp"

@@ -8,8 +8,8 @@
 
 #include "lockstep/actor.hpp"
 #include "lockstep/detail/encode.hpp"
-#include "replay/inline_replayer.hpp"
-#include "replay/memory_journal.hpp"
+#include "replay/test_kit/inline_replayer.hpp"
+#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/core/frames.hpp"
 #include "test_messages_generated.h"
 

@@ -4,7 +4,7 @@
 #include <map>
 #include <string>
 
-#include "replay/inline_replayer.hpp"
+#include "replay/test_kit/inline_replayer.hpp"
 #include "runtime/testing/session_table_fixture.hpp"
 #include "runtime/testing/workload.hpp"
 

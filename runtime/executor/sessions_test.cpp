@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "lockstep/wire.hpp"
-#include "replay/inline_replayer.hpp"
+#include "replay/test_kit/inline_replayer.hpp"
 #include "runtime/testing/session_workload.hpp"
 
 namespace lockstep::sessions_test {

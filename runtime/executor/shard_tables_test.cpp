@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "journal/testing/golden.hpp"
-#include "replay/inline_replayer.hpp"
+#include "replay/test_kit/inline_replayer.hpp"
 #include "runtime/testing/replier.hpp"
 
 namespace lockstep::shard_tables_test {

@@ -16,7 +16,7 @@
 #include <string_view>
 #include <vector>
 
-#include "replay/memory_journal.hpp"
+#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/core/placement.hpp"
 #include "runtime/executor/executor.hpp"
 

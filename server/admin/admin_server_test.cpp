@@ -17,7 +17,7 @@
 #include "base/descriptor.hpp"
 #include "base/metrics.hpp"
 #include "base/testing/results.hpp"
-#include "replay/process_support.hpp"
+#include "replay/core/process_support.hpp"
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/admin_token.hpp"

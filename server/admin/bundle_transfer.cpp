@@ -14,7 +14,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
-#include "replay/divergence/bundle.hpp"
+#include "replay/core/bundle.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 
 namespace lockstep {

@@ -12,7 +12,7 @@
 
 #include <string>
 
-#include "replay/divergence/replica_pair.hpp"
+#include "replay/core/replica_pair.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/http_server.hpp"
 

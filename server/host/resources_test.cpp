@@ -8,7 +8,7 @@
 #include <map>
 
 #include "base/testing/results.hpp"
-#include "replay/process_support.hpp"
+#include "replay/core/process_support.hpp"
 #include "server/thread_layout.hpp"
 
 namespace lockstep::resources_test {

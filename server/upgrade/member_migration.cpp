@@ -8,7 +8,7 @@
 
 #include "base/log.hpp"
 #include "journal/snapshot/snapshots.hpp"
-#include "replay/release/releases.hpp"
+#include "replay/core/releases.hpp"
 
 namespace lockstep {
 

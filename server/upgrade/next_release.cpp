@@ -5,8 +5,8 @@
 
 #include "base/host_limits.hpp"
 #include "base/join.hpp"
-#include "replay/release/releases.hpp"
-#include "replay/replay_start.hpp"
+#include "replay/core/releases.hpp"
+#include "replay/core/replay_start.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/thread_layout.hpp"
 

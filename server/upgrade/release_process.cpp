@@ -13,7 +13,7 @@
 #include <thread>
 
 #include "journal/disk/posix_disk.hpp"
-#include "replay/process_support.hpp"
+#include "replay/core/process_support.hpp"
 #include "runtime/upgrade/migration_guard.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/cluster_services.hpp"

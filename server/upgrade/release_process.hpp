@@ -15,7 +15,7 @@
 #include <string>
 #include <utility>
 
-#include "replay/release/executable.hpp"
+#include "replay/core/release_executable.hpp"
 #include "server/upgrade/next_release.hpp"
 
 namespace lockstep {

@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/log.hpp"
-#include "replay/release/executable.hpp"
+#include "replay/core/release_executable.hpp"
 
 namespace lockstep {
 namespace {

@@ -27,7 +27,7 @@ unit journal base/*.cpp journal/{disk,format,read}/*.cpp journal/snapshot/snapsh
 # executor.cpp inlines all that it can see, which takes very long if that includes the code of fmt's callers.
 unit executor runtime/executor/executor.cpp
 unit runtime runtime/{core,memory}/*.cpp runtime/executor/!(executor).cpp \
-  replay/replay.cpp tests/determinism/{no_symbolizer,replay_probe}.cpp
+  replay/core/replay.cpp tests/determinism/{no_symbolizer,replay_probe}.cpp
 # Unused functions refer to sources that were not compiled, so the linker must discard them.
 aarch64-linux-gnu-g++ -pthread -Wl,--gc-sections "$cross"/{actors,journal,executor,runtime}.o -o "$probe.aarch64"
 

@@ -13,7 +13,7 @@
 
 #include "bank.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "replay/replay.hpp"
+#include "replay/core/replay.hpp"
 
 namespace {
 

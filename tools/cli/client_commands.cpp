@@ -22,7 +22,7 @@
 #include "lockstep/client.hpp"
 #include "lockstep/client_security.hpp"
 #include "lockstep/client_types.hpp"
-#include "replay/message_decoder.hpp"
+#include "replay/core/message_decoder.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/io/endpoint.hpp"
 #include "runtime/io/private_file.hpp"

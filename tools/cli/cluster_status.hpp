@@ -10,7 +10,7 @@
 #include <string>
 #include <vector>
 
-#include "replay/hash_compare.hpp"
+#include "replay/core/hash_compare.hpp"
 #include "tools/cli/exit_code.hpp"
 
 namespace lockstep {

@@ -16,7 +16,7 @@
 #include "base/join.hpp"
 #include "base/json_text.hpp"
 #include "base/system_error.hpp"
-#include "replay/stored_manifest.hpp"
+#include "replay/core/stored_manifest.hpp"
 #include "server/admin/admin_client.hpp"
 #include "tools/cli/dev/child_process.hpp"
 #include "tools/cli/dev/dev_directory.hpp"

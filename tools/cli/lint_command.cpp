@@ -7,7 +7,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/decimal.hpp"
-#include "replay/lint/lint.hpp"
+#include "replay/checks/lint/lint.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {

@@ -10,7 +10,7 @@
 #include <string_view>
 
 #include "base/error.hpp"
-#include "replay/history/verification.hpp"
+#include "replay/core/replayer.hpp"
 #include "tools/cli/exit_code.hpp"
 
 namespace lockstep {

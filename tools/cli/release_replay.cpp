@@ -9,11 +9,11 @@
 #include <nlohmann/json.hpp>
 
 #include "journal/disk/posix_disk.hpp"
-#include "replay/process_support.hpp"
-#include "replay/release/activation_snapshot.hpp"
-#include "replay/release/executable.hpp"
-#include "replay/state/save_snapshot.hpp"
-#include "replay/stored_manifest.hpp"
+#include "replay/core/process_support.hpp"
+#include "replay/core/release_executable.hpp"
+#include "replay/core/releases.hpp"
+#include "replay/core/replayer.hpp"
+#include "replay/core/stored_manifest.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {

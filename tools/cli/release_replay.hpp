@@ -8,8 +8,8 @@
 #include <functional>
 #include <optional>
 
-#include "replay/history/data_directory.hpp"
-#include "replay/state/state_source.hpp"
+#include "replay/core/data_directory.hpp"
+#include "replay/debugger/state_source.hpp"
 #include "tools/cli/parser.hpp"
 
 namespace lockstep {

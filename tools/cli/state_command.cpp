@@ -10,9 +10,8 @@
 
 #include "base/decimal.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "replay/record_printer.hpp"
-#include "replay/state/state_diff.hpp"
-#include "replay/state/state_page.hpp"
+#include "replay/core/record_printer.hpp"
+#include "replay/debugger/state_report.hpp"
 #include "runtime/executor/crash_handler.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"

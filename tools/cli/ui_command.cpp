@@ -6,7 +6,7 @@
 #include <nlohmann/json.hpp>
 
 #include "journal/disk/posix_disk.hpp"
-#include "replay/history/data_directory.hpp"
+#include "replay/core/data_directory.hpp"
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_access.hpp"
 #include "server/admin/admin_client.hpp"

@@ -15,7 +15,7 @@
 #include "base/json_text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "lockstep/application.hpp"
-#include "replay/stored_manifest.hpp"
+#include "replay/core/stored_manifest.hpp"
 #include "runtime/executor/crash_handler.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/admin/admin_client.hpp"

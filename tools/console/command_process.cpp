@@ -12,7 +12,7 @@
 #include <filesystem>
 #include <fstream>
 
-#include "replay/process_support.hpp"
+#include "replay/core/process_support.hpp"
 #include "server/upgrade/memory_files.hpp"
 
 namespace lockstep::console {

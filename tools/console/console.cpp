@@ -9,7 +9,7 @@
 #include <sstream>
 
 #include "base/json_text.hpp"
-#include "replay/divergence/bundle.hpp"
+#include "replay/core/bundle.hpp"
 #include "tools/console/assets.hpp"
 
 namespace lockstep::console {

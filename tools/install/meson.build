@@ -7,14 +7,15 @@ public_args = ['-ffp-contract=off', '-fsigned-char', '-g']
 flatc_options = ' '.join(flatc_args)
 
 if meson.is_subproject()
-  meson.override_dependency('lockstep', declare_dependency(link_with: tools_lib, compile_args: public_args,
+  meson.override_dependency('lockstep', declare_dependency(link_with: [tools_lib, test_kit_lib],
+    compile_args: public_args,
     include_directories: public_include_directories, dependencies: [flatbuffers_dep, fmt_dep, thread_dep],
     variables: {'flatc_options': flatc_options}))
   subdir_done()
 endif
 
-archives = [base_lib, bulk_hash_libs, actors_lib, journal_lib, consensus_lib, clients_lib, runtime_lib, replay_lib,
-  server_lib, parser_lib, load_lib, tools_lib]
+archives = [base_lib, bulk_hash_libs, actors_lib, journal_lib, consensus_lib, clients_lib, runtime_lib, replay_core_lib,
+  replay_tools_lib, test_kit_lib, server_lib, parser_lib, load_lib, tools_lib]
 if is_variable('raft')
   archives += raft.get_variable('raft_lib')
 endif

@@ -203,7 +203,7 @@ class alignas(8) BasicMap {
   /// Allocates an entry. The key and value are constructed separately, so that any padding between them stays zero.
   template <class... Value>
   [[gnu::always_inline]] static Link make_entry(Key key, Value&&... value) {
-    // The debugger recognises a new entry as a write of exactly its size (replay/trace/value_locator.cpp).
+    // The debugger recognises a new entry as a write of exactly its size (replay/debugger/change_tracker.cpp).
     constexpr bool fills_block = Index::block_bytes() == sizeof(value_type);
     const Link link = Arena::current().allocate_inline(Index::block_bytes(), fills_block ? sizeof(value_type) : 0);
     value_type& entry = fills_block ? Index::entry(link) : writable(Index::entry(link));

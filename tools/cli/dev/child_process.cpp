@@ -8,7 +8,7 @@
 #include <csignal>
 
 #include "base/descriptor.hpp"
-#include "replay/process_support.hpp"
+#include "replay/core/process_support.hpp"
 
 namespace lockstep {
 

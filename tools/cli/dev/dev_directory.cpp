@@ -13,7 +13,7 @@
 #include "base/decimal.hpp"
 #include "base/join.hpp"
 #include "base/json_text.hpp"
-#include "replay/process_support.hpp"
+#include "replay/core/process_support.hpp"
 #include "server/admin/admin_token.hpp"
 #include "tools/cli/text_file.hpp"
 

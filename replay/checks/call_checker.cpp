@@ -1,0 +1,135 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/checks/call_checker.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <nlohmann/json.hpp>
+
+namespace lockstep {
+namespace {
+
+/// Returns true for a function whose calls cannot affect a handler's result.
+bool is_exempt_function(const std::string& name) {
+  static constexpr std::array allocators{"aligned_alloc", "calloc",   "cfree",          "free",
+                                         "malloc",        "memalign", "posix_memalign", "realloc"};
+  static constexpr std::array prefixes{
+      // Allocators.
+      "je_", "mi_", "_mi_", "tcmalloc::",
+      // Sanitizers.
+      "__asan", "__lsan", "__sanitizer", "__tsan", "__ubsan",
+      // Test frameworks.
+      "boost::test_tools::", "boost::unit_test::", "Catch::", "doctest::", "testing::internal::",
+      // The logger behind Context::log(). It reads the clock only to time its own waits, which cannot affect state.
+      "lockstep::ActorLog", "lockstep::RecordLog"};
+  const std::string_view plain = std::string_view(name).substr(name.starts_with("__libc_") ? 7 : 0);
+  return std::ranges::count(allocators, plain) != 0 || name.contains("operator new") ||
+         name.contains("operator delete") ||
+         std::ranges::any_of(prefixes, [&](const char* prefix) { return name.starts_with(prefix); });
+}
+
+/// Recognises an allocator library such as libjemalloc by its file name. Looking for malloc() on the stack is not
+/// enough: after a tail call, its frame is gone and only the library's unnamed internal functions remain.
+bool is_allocator_library(std::string_view path) {
+  const std::string_view file = path.substr(path.rfind('/') + 1);
+  return file.contains("malloc") && file.contains(".so");
+}
+
+/// Returns the text that follows "forbidden call in ACTOR: the handler of MESSAGE at seq N ".
+std::string explain_call(const LoggedCall& call) {
+  switch (call.kind) {
+    case CallKind::clock:
+      return fmt::format("read the clock ({}); use cx.now()", call.name);
+    case CallKind::entropy:
+      return fmt::format("read a random source ({}); use cx.random()", call.name);
+    case CallKind::environment:
+      return fmt::format("read the environment ({}); send the value in a message", call.name);
+    case CallKind::file:
+      return fmt::format("used a file or socket ({}); move the I/O to a client", call.name);
+    case CallKind::thread:
+      return fmt::format("started a thread or process ({}); divide the work among actors", call.name);
+    case CallKind::system:
+      break;
+  }
+  return fmt::format("made system call {}; use only the actor's state, the message and Context", call.number);
+}
+
+}  // namespace
+
+std::string ForbiddenCall::text() const {
+  const std::string caller = seq ? fmt::format("the handler of {} at seq {}", message, *seq) : "the query " + message;
+  return fmt::format("forbidden call in {}: {} {}{}", actor, caller, what, backtrace_text());
+}
+
+std::string ForbiddenCall::backtrace_text() const {
+  std::string lines;
+  for (std::size_t i = 0; i < backtrace.size(); ++i) lines += fmt::format("\n    #{} {}", i, backtrace[i]);
+  return lines;
+}
+
+void to_json(nlohmann::json& out, const ForbiddenCall& call) {
+  out = {{"actor", call.actor}, {"message", call.message}, {"what", call.what}, {"backtrace", call.backtrace}};
+  if (call.seq) out["seq"] = *call.seq;
+}
+
+CallChecker::CallChecker(ActorHost& host) : ChainedObserver(host) {
+  log_library_calls();
+}
+
+void CallChecker::enter(const Actor& actor, const Handler& handler, const Delivery& delivery) {
+  actor_ = &actor;
+  handler_ = &handler;
+  seq_ = delivery.cause_seq;
+  log_.start();
+  CallTraps::arm();
+}
+
+void CallChecker::leave() {
+  CallTraps::disarm();
+  const std::span<const LoggedCall> calls = log_.stop();
+  // Report a call with a known name in preference to a bare system call number. For example, pthread_create() should be
+  // reported as starting a thread, although it first makes a system call to set a signal handler.
+  for (const bool is_named : {true, false})
+    for (const LoggedCall& call : calls)
+      if (!finding_ && (call.name != nullptr) == is_named) finding_ = check(call);
+}
+
+std::optional<ForbiddenCall> CallChecker::check(const LoggedCall& call) {
+  std::vector<std::string> backtrace;
+  for (const std::uintptr_t address : call.stack) {
+    if (address == 0) break;
+    const Site& site = site_at(address);
+    if (site.is_exempt) return std::nullopt;
+    backtrace.insert(backtrace.end(), site.lines.begin(), site.lines.end());
+    if (site.is_host) break;
+  }
+  return ForbiddenCall{fmt::format("{}/{}", actor_->type->name, actor_->address.key), handler_->message_name,
+                       handler_->is_query() ? std::nullopt : std::optional(seq_), explain_call(call),
+                       std::move(backtrace)};
+}
+
+const CallChecker::Site& CallChecker::site_at(std::uintptr_t address) {
+  const auto [entry, is_new] = sites_.try_emplace(address);
+  Site& site = entry->second;
+  if (!is_new) return site;
+  if (!symbolizer_) symbolizer_.emplace();
+  const std::string object = symbolizer_->object_position(address);
+  site.is_exempt = is_allocator_library(object);
+  for (const SourceFrame& frame : symbolizer_->frames(address)) {
+    // Without debug information, ActorHost may have been inlined into Executor and have no frame.
+    site.is_host = frame.function.contains("lockstep::ActorHost::") || frame.function.contains("lockstep::Executor::");
+    if (site.is_host) break;
+    const std::string name = qualified_name(frame.function);
+    site.is_exempt = site.is_exempt || is_exempt_function(name);
+    // Hide lockstep's internal frames, unless there is no debug information. In that case, the handler may have been
+    // inlined into such a frame and have no frame of its own.
+    if (frame.file.empty()) {
+      site.lines.push_back(fmt::format("{} in {}", frame.function, object));
+    } else if (!name.starts_with("lockstep::detail::")) {
+      site.lines.push_back(frame.text());
+    }
+  }
+  return site;
+}
+
+}  // namespace lockstep

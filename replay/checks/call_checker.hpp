@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// CallChecker is the part of checked mode that reports a handler which reads the clock, entropy, the environment or a
+/// file, starts a thread or makes another system call. It ignores the calls of allocators, sanitizers and test
+/// frameworks. It does not change what the handler computes.
+///
+/// Run the handlers while a CallTraps object exists. Otherwise, only calls to a fixed list of library functions are
+/// detected. Not thread-safe.
+
+#include <nlohmann/json_fwd.hpp>
+#include <optional>
+#include <string>
+#include <unordered_map>
+#include <utility>
+#include <vector>
+
+#include "replay/checks/call_log.hpp"
+#include "replay/checks/call_traps.hpp"
+#include "replay/checks/chained_observer.hpp"
+#include "runtime/executor/symbolizer.hpp"
+
+namespace lockstep {
+
+struct ForbiddenCall {
+  std::string actor;  ///< Such as `bank.Branch/3`.
+  std::string message;
+  std::optional<std::uint64_t> seq;    ///< Journal record that caused the invocation. Empty for a query.
+  std::string what;                    ///< Such as "read the clock (time); use cx.now()".
+  std::vector<std::string> backtrace;  ///< Innermost frame first.
+
+  /// Returns a summary line, followed by one line for each stack frame.
+  [[nodiscard]] std::string text() const;
+  /// Returns the frames, each after a newline.
+  [[nodiscard]] std::string backtrace_text() const;
+};
+
+void to_json(nlohmann::json& out, const ForbiddenCall& call);
+
+class CallChecker final : ChainedObserver {
+ public:
+  explicit CallChecker(ActorHost& host);
+
+  [[nodiscard]] bool has_finding() const { return finding_.has_value(); }
+  /// Returns the first forbidden call since the previous take_finding().
+  [[nodiscard]] std::optional<ForbiddenCall> take_finding() { return std::exchange(finding_, std::nullopt); }
+
+ private:
+  /// Describes one address in a call stack. With inlining, an address can belong to several functions.
+  struct Site {
+    std::vector<std::string> lines;
+    bool is_exempt = false;  ///< Calls made from this frame, directly or indirectly, are allowed.
+    bool is_host = false;    ///< The frame is the framework's call of the handler, so the backtrace ends here.
+  };
+
+  void enter(const Actor& actor, const Handler& handler, const Delivery& delivery) override;
+  void leave() override;
+  [[nodiscard]] const Site& site_at(std::uintptr_t address);
+  [[nodiscard]] std::optional<ForbiddenCall> check(const LoggedCall& call);
+
+  CallLog log_;
+  std::optional<Symbolizer> symbolizer_;  // Created for the first logged call.
+  std::unordered_map<std::uintptr_t, Site> sites_;
+  std::optional<ForbiddenCall> finding_;
+
+  // The current invocation.
+  const Actor* actor_ = nullptr;
+  const Handler* handler_ = nullptr;
+  std::uint64_t seq_ = 0;
+};
+
+}  // namespace lockstep

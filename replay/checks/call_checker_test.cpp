@@ -1,0 +1,118 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/checks/call_checker.hpp"
+
+#include <dlfcn.h>
+#include <doctest/doctest.h>
+#include <sys/resource.h>
+#include <sys/single_threaded.h>
+#include <unistd.h>
+
+#include <cstring>
+#include <ctime>
+#include <random>
+#include <sstream>
+#include <thread>
+
+#include "lockstep/test_kit.hpp"
+#include "test_messages_generated.h"
+
+namespace doctest {
+
+/// Imitates a test framework's failed CHECK, which reads /proc to detect a debugger.
+[[gnu::noinline]] bool reads_proc() {
+  return access("/proc/self/status", R_OK) == 0;
+}
+
+}  // namespace doctest
+
+namespace lockstep::call_checker_test {
+
+using namespace testing;
+
+thread_local void (*action)() = nullptr;
+
+struct Caller {
+  static constexpr auto name = "caller";
+  using Accepts = lockstep::Accepts<Deposit, GetBalance>;
+
+  std::uint64_t unused = 0;
+
+  void on(const Deposit&, Context&) { action(); }
+  void on(const GetBalance&, Query&) const { action(); }
+};
+
+/// Runs `code` in a handler and returns the test kit's failures.
+std::string failures_of(void (*code)(), const TestKitOptions& options = {}) {
+  std::string failures;
+  action = code;
+  TestKit<Caller> kit(options);
+  kit.on_failure([&](const std::string& text) { failures += text; });
+  kit.send<Deposit>(ref<Caller>(1), 1U, 1);
+  return failures;
+}
+
+void require_failure(const char* expected, void (*code)()) {
+  const std::string failures = failures_of(code);
+  CAPTURE(failures);
+  CHECK(failures.contains("forbidden call in caller/1: the handler of lockstep.testing.Deposit at seq 2"));
+  CHECK(failures.contains(expected));
+  CHECK(failures.contains("Caller::on"));
+}
+
+struct TimedAllocation {
+  [[gnu::noinline]] static void* operator new(std::size_t bytes) { return std::time(nullptr), ::operator new(bytes); }
+  static void operator delete(void* block) { ::operator delete(block); }
+};
+
+TEST_CASE("checked mode detects calls that are in no list of functions") {
+  if (!CallTraps::why_unavailable().empty()) return;
+  if (__libc_single_threaded != 0) require_failure("(environ)", [] { CHECK(std::strlen(*environ) != 0); });
+  require_failure("made system call", [] { getpriority(PRIO_PROCESS, 0); });
+  require_failure("used a file", [] { CHECK(access("/", F_OK) == 0); });
+  require_failure("started a thread", [] { std::thread([] {}).join(); });
+  require_failure("or process", [] { CHECK(WEXITSTATUS(std::system("exit 3")) == 3); });
+  static const auto vdso_time = reinterpret_cast<std::time_t (*)(std::time_t*)>(dlsym(RTLD_DEFAULT, "time"));
+  require_failure("read the clock (time)", [] { CHECK(vdso_time(nullptr) > 0); });
+#ifdef __x86_64__
+  require_failure("read the clock (rdtsc)", [] { CHECK(__builtin_ia32_rdtsc() != 0); });
+#endif
+}
+
+TEST_CASE("checked mode allows allocation, exceptions, printing and assertions") {
+  static constexpr auto harmless = [] {
+    const std::vector<char> large(40U << 20U);
+    delete new TimedAllocation;
+    CHECK_THROWS(throw std::system_error(ENOENT, std::generic_category()));
+    CHECK(write(STDERR_FILENO, "", 0) == 0);
+    CHECK((std::ostringstream() << 1.5).str() == "1.5");
+    CHECK(doctest::reads_proc());
+    const std::time_t epoch = 0;
+    std::tm parts{};
+    CHECK(gmtime_r(&epoch, &parts)->tm_year == 70);
+  };
+  CHECK(failures_of(harmless) == "");
+  require_failure("read the clock", [] {
+    harmless();
+    static_cast<void>(std::chrono::steady_clock::now());
+  });
+}
+
+TEST_CASE("a forbidden call fails a query, unless the check is off") {
+  const auto draw = [] { std::random_device()(); };
+  CHECK(failures_of(draw, {.check_calls = false}) == "");
+  TestKit<Caller> kit;
+  action = [] {};
+  kit.send<Deposit>(ref<Caller>(1), 1U, 1);
+  action = draw;
+  CHECK_THROWS_WITH(kit.query<GetBalance>(ref<Caller>(1), 1U),
+                    doctest::Contains("the query lockstep.testing.GetBalance"));
+}
+
+TEST_CASE("test kits on different threads report only their own calls") {
+  const std::jthread other([] {
+    for (int i = 0; i < 3; ++i) CHECK(failures_of([] { sched_yield(); }) == "");
+  });
+  require_failure("read the clock", [] { std::time(nullptr); });
+}
+
+}  // namespace lockstep::call_checker_test

@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/checks/comparison.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <nlohmann/json.hpp>
+
+#include "base/decimal.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Reports an invocation if it differs. One of the two sides may be null.
+Result<void> compare_invocation(const StreamedInvocation* baseline, const StreamedInvocation* other,
+                                const DifferenceSink& sink) {
+  using enum InvocationDifference::Ran;
+  const auto ran = baseline == nullptr ? only_other : other == nullptr ? only_baseline : both;
+  const bool same_digest = ran == both && baseline->digest == other->digest;
+  if (same_digest && baseline->results == other->results) return {};
+  auto results = LOCKSTEP_TRY(
+      compare_results(baseline != nullptr ? baseline->results : "", other != nullptr ? other->results : ""));
+  if (same_digest && results.empty()) return {};
+  const StreamedInvocation& line = baseline != nullptr ? *baseline : *other;
+  sink({InvocationId::parse(line.id).value_or(InvocationId{}), std::string(line.actor), std::string(line.handler),
+        parse_decimal<std::uint64_t>(line.seq).value_or(0), ran, std::string(line.message), std::move(results)});
+  return {};
+}
+
+/// Compares the batches of `process` with the baseline replay, up to and including the baseline's current batch. `body`
+/// holds the baseline's invocations for that batch.
+Result<void> compare_up_to(const ReplayProcess& baseline, std::string_view body, ReplayProcess& process,
+                           const ComparedReplay& other, std::chrono::seconds patience) {
+  while (process.batch() < baseline.batch()) {
+    LOCKSTEP_TRY(compare_batches("", process.take_body(), other.sink));
+    LOCKSTEP_TRY(process.advance(patience));
+    if (process.start_batch() != baseline.start_batch())
+      return fail(ErrorCode::incomplete, "the node removed a snapshot during the comparison; repeat the command");
+  }
+  return compare_batches(other.variation != "calls" ? body : "",
+                         process.batch() == baseline.batch() ? process.take_body() : "", other.sink);
+}
+
+}  // namespace
+
+void to_json(nlohmann::json& out, const InvocationDifference& difference) {
+  constexpr std::array sides{"both", "baseline", "other"};
+  out = {{"invocation", difference.id.text()},
+         {"actor", difference.actor},
+         {"handler", difference.handler},
+         {"ran_in", sides[static_cast<std::size_t>(difference.ran)]},
+         {"results", nlohmann::json::array()}};
+  if (difference.seq != 0) out["seq"] = difference.seq;
+  if (nlohmann::json::accept(difference.message)) out["message"] = nlohmann::json::parse(difference.message);
+  const auto or_null = [](const std::optional<std::string>& text) {
+    return text ? nlohmann::json(*text) : nlohmann::json();
+  };
+  for (const auto& [kind, name, baseline, other] : difference.results)
+    out["results"].push_back(
+        {{"kind", kind}, {"name", name}, {"baseline", or_null(baseline)}, {"other", or_null(other)}});
+}
+
+Result<void> compare_batches(std::string_view baseline, std::string_view other, const DifferenceSink& sink) {
+  if (baseline == other) return {};
+  const auto ours = LOCKSTEP_TRY(parse_invocations(baseline));
+  const auto theirs = LOCKSTEP_TRY(parse_invocations(other));
+  std::multimap<std::string_view, std::size_t> unmatched;
+  for (std::size_t i = 0; i < theirs.size(); ++i) unmatched.emplace(theirs[i].key(), i);
+  std::vector<bool> is_matched(theirs.size());
+  for (const StreamedInvocation& invocation : ours) {
+    const auto [match, end] = unmatched.equal_range(invocation.key());
+    LOCKSTEP_TRY(compare_invocation(&invocation, match != end ? &theirs[match->second] : nullptr, sink));
+    if (match != end) is_matched[unmatched.extract(match).mapped()] = true;
+  }
+  for (std::size_t i = 0; i < theirs.size(); ++i)
+    if (!is_matched[i]) LOCKSTEP_TRY(compare_invocation(nullptr, &theirs[i], sink));
+  return {};
+}
+
+Result<BaselineReplay> compare_replays(const DataDirectory& directory, const StreamSettings& settings,
+                                       std::span<ComparedReplay> others, const ComparisonProgress& progress) {
+  using namespace std::chrono;
+  const auto started = steady_clock::now();
+  ReplayProcess baseline;
+  LOCKSTEP_TRY(baseline.start(this_program, settings));
+  std::vector<std::optional<ReplayProcess>> processes(others.size());
+  const auto drop_if_failed = [&](std::size_t i, const Result<void>& step) {
+    if (step) return;
+    others[i].end = std::unexpected(step.error());
+    processes[i].reset();
+  };
+  for (std::size_t i = 0; i < others.size(); ++i) {
+    StreamSettings varied = settings;
+    varied.variation = others[i].variation;
+    drop_if_failed(i, processes[i].emplace().start(others[i].program, varied));
+  }
+  BaselineReplay result;
+  do {
+    LOCKSTEP_TRY(baseline.advance());
+    const std::string_view body = baseline.take_body();
+    // The timeout grows with the elapsed time, because a child can take long to save and load a large state.
+    const seconds patience = 60s + 4 * duration_cast<seconds>(steady_clock::now() - started);
+    for (std::size_t i = 0; i < others.size(); ++i)
+      if (processes[i]) drop_if_failed(i, compare_up_to(baseline, body, *processes[i], others[i], patience));
+    if (baseline.batch() == ReplayProcess::no_batch) break;
+    result.invocations += static_cast<std::uint64_t>(std::ranges::count(body, '\n'));
+    if (progress)
+      progress(static_cast<double>(baseline.batch() - baseline.start_batch()) /
+               static_cast<double>(settings.last_batch - baseline.start_batch()));
+  } while (std::ranges::any_of(processes, [](const auto& process) { return process.has_value(); }));
+  if (result.invocations == 0)
+    return fail(ErrorCode::incomplete, fmt::format("{}: no handler runs up to batch {}, so there is nothing to compare",
+                                                   settings.data, settings.last_batch));
+  for (std::size_t i = 0; i < others.size(); ++i) {
+    if (!processes[i]) continue;
+    others[i].end = processes[i]->end();
+    others[i].same_hashes = processes[i]->end().hashes == baseline.end().hashes;
+  }
+  result.from = LOCKSTEP_TRY(directory.after_batch(baseline.start_batch()));
+  result.to = LOCKSTEP_TRY(directory.after_batch(settings.last_batch));
+  result.end = baseline.end();
+  return result;
+}
+
+Result<StreamSettings> settings_for_range(const DataDirectory& directory, std::string_view from, std::string_view to) {
+  const Position first = LOCKSTEP_TRY(directory.resolve(from));
+  const Position last = LOCKSTEP_TRY(directory.resolve(to));
+  if (last.batch < first.batch)
+    return fail(ErrorCode::usage,
+                fmt::format("the range ends at {}, before its start at {}", last.text(), first.text()));
+  if (to == "end") {
+    if (directory.corruption()) return std::unexpected(*directory.corruption());
+    LOCKSTEP_TRY(directory.require_durable_batches());
+  }
+  StreamSettings settings{.data = directory.path(), .from_batch = directory.first().batch, .last_batch = last.batch};
+  for (const Position& snapshot : directory.snapshots())
+    if (snapshot.batch < first.batch) settings.from_batch = snapshot.batch;
+  return settings;
+}
+
+void to_json(nlohmann::json& out, const BuildDiff& diff) {
+  out = {{"schema", "lockstep.diff/1"},
+         {"verdict", diff.is_equal() ? "equal" : "diverged"},
+         {"from", diff.baseline.from},
+         {"to", diff.baseline.to},
+         {"invocations", diff.baseline.invocations},
+         {"differing_invocations", diff.invocations},
+         {"differing_results", diff.counts},
+         {"differences", diff.listed},
+         {"not_listed", diff.not_listed},
+         {"same_hashes", diff.same_hashes},
+         {"verification", diff.baseline.end.verification}};
+  if (diff.failure) out["error"] = diff.failure->message;
+}
+
+Result<BuildDiff> diff_builds(const DataDirectory& directory, const BuildDiffOptions& options) {
+  auto settings = LOCKSTEP_TRY(settings_for_range(directory, options.from, options.to));
+  settings.describe_all = true;
+  BuildDiff diff;
+  const auto collect = [&](InvocationDifference&& found) {
+    diff.invocations += 1;
+    for (const DifferingResult& result : found.results) diff.counts[result.kind] += 1;
+    if (options.only_replies) {
+      std::erase_if(found.results, [](const auto& result) { return result.kind != "reply" && result.kind != "trap"; });
+      if (found.results.empty()) return;
+    }
+    if (diff.listed.size() < options.limit) return diff.listed.push_back(std::move(found));
+    diff.not_listed += 1;
+  };
+  ComparedReplay other{options.other_build, "build", collect};
+  diff.baseline = LOCKSTEP_TRY(compare_replays(directory, settings, {&other, 1}, options.progress));
+  if (!other.end && diff.invocations == 0) return std::unexpected(other.end.error());
+  if (!other.end) diff.failure = other.end.error();
+  diff.same_hashes = other.same_hashes;
+  return diff;
+}
+
+}  // namespace lockstep

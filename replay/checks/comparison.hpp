@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Replays one journal in several child processes at once, and compares each of them with a baseline process.
+
+#include <functional>
+#include <map>
+#include <span>
+
+#include "replay/checks/replay_stream.hpp"
+#include "replay/core/data_directory.hpp"
+
+namespace lockstep {
+
+struct InvocationDifference {
+  enum class Ran { both, only_baseline, only_other };
+
+  InvocationId id;  ///< The invocation's ID in the baseline replay, or in the other replay if it ran only there.
+  std::string actor;
+  std::string handler;  ///< Such as `request bank.Deposit`.
+  std::uint64_t seq;    ///< The client request that caused the invocation; 0 for a timer.
+  Ran ran;
+  std::string message;  ///< `message` and `results` are empty unless StreamSettings asked for this batch's details.
+  std::vector<DifferingResult> results;
+};
+
+void to_json(nlohmann::json& out, const InvocationDifference& difference);
+
+using DifferenceSink = std::function<void(InvocationDifference&&)>;
+
+/// Compares the invocations of one batch in two replays, given as frame bodies (record_stream.hpp). Reports the
+/// differences in the baseline's order, followed by the invocations that only the other replay ran.
+[[nodiscard]] Result<void> compare_batches(std::string_view baseline, std::string_view other,
+                                           const DifferenceSink& sink);
+
+struct ComparedReplay {
+  std::string program;
+  std::string variation;
+  DifferenceSink sink;
+  Result<StreamEnd> end = {};  ///< compare_replays() sets this field and the next.
+  bool same_hashes = false;
+};
+
+struct BaselineReplay {
+  Position from = {};
+  Position to = {};
+  std::uint64_t invocations = 0;
+  StreamEnd end = {};
+};
+
+/// Receives the completed fraction of the work.
+using ComparisonProgress = std::function<void(double)>;
+
+/// Runs a baseline replay and compares each of `others` with it. Fails if the baseline fails or runs no handler. If all
+/// of `others` fail, stops early and returns an empty StreamEnd.
+[[nodiscard]] Result<BaselineReplay> compare_replays(const DataDirectory& directory, const StreamSettings& settings,
+                                                     std::span<ComparedReplay> others,
+                                                     const ComparisonProgress& progress);
+
+/// Returns settings for the batches from the last snapshot before `from` through the batch of `to`. `from` and `to` are
+/// positions in the syntax of DataDirectory::resolve(). Fails if a part of that range is corrupt or lost.
+[[nodiscard]] Result<StreamSettings> settings_for_range(const DataDirectory& directory, std::string_view from,
+                                                        std::string_view to);
+
+// `replay diff`: lists the results that differ when another build of the application runs the same journal.
+
+struct BuildDiffOptions {
+  std::string other_build = {};
+  std::string from = "start";  ///< `from` and `to` are the journal range to replay; see settings_for_range().
+  std::string to = "end";
+  bool only_replies = false;  ///< Lists only replies and traps. The counts still include all results.
+  std::uint64_t limit = 20;   ///< Maximum number of listed invocations.
+  ComparisonProgress progress = {};
+};
+
+struct BuildDiff {
+  BaselineReplay baseline = {};
+  std::vector<InvocationDifference> listed = {};
+  std::uint64_t not_listed = 0;                      ///< Differing invocations omitted because of the limit.
+  std::uint64_t invocations = 0;                     ///< All invocations that differ.
+  std::map<std::string, std::uint64_t> counts = {};  ///< Number of differing results of each kind, such as "reply".
+  bool same_hashes = false;           ///< Whether the final state and all effects are equal byte for byte.
+  std::optional<Error> failure = {};  ///< Set if the other build did not reach the end.
+
+  [[nodiscard]] bool is_equal() const { return invocations == 0 && same_hashes; }
+};
+
+void to_json(nlohmann::json& out, const BuildDiff& diff);
+
+/// Replays the journal in two child processes and compares their results. One child runs this executable, and the other
+/// runs `options.other_build`. Both executables must have the `replay stream` command.
+[[nodiscard]] Result<BuildDiff> diff_builds(const DataDirectory& directory, const BuildDiffOptions& options);
+
+}  // namespace lockstep

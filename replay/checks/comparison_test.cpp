@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/checks/comparison.hpp"
+
+#include <doctest/doctest.h>
+
+namespace lockstep::comparison_test {
+
+using enum InvocationDifference::Ran;
+
+std::vector<InvocationDifference> differences(const std::string& baseline, const std::string& other) {
+  std::vector<InvocationDifference> found;
+  REQUIRE(compare_batches(baseline, other, [&](InvocationDifference&& next) { found.push_back(next); }));
+  return found;
+}
+
+std::string line(const std::string& id, const std::string& actor, const InvocationRecord& record = {}) {
+  return id + '\t' + actor + "\trequest Do\t7\t0.0\t{}\t" + encode_results(record) + '\n';
+}
+
+TEST_CASE("an added or missing invocation does not make later invocations differ") {
+  const auto found = differences(line("2.0.1", "a/1") + line("2.0.2", "a/2") + line("2.0.3", "a/2"),
+                                 line("2.0.1", "a/3") + line("2.0.2", "a/1") + line("2.0.3", "a/2"));
+  REQUIRE(found.size() == 2);
+  CHECK((found[0].id.text() == "2.0.3" && found[0].ran == only_baseline));
+  CHECK((found[1].actor == "a/3" && found[1].ran == only_other));
+}
+
+TEST_CASE("values are compared in full, and the text of a trap is not compared") {
+  const auto with = [](const char* exact, const char* what) {
+    return line(
+        "2.0.1", "a/1",
+        {.trap = TrapKind::exception, .changes = {{"list", {}, FieldValue{"[1, ...]", exact}}}, .trap_what = what});
+  };
+  CHECK(differences(with("[1,2]", "old text"), with("[1,2]", "new text")).empty());
+  const auto found = differences(with("[1,2]", ""), with("[1,3]", ""));
+  CHECK(found.at(0).results.at(0).other == "[1,3]");
+}
+
+TEST_CASE("a malformed batch frame is an error") {
+  CHECK_FALSE(compare_batches("", "2.0.1\ta/1\n", {}));
+  CHECK_FALSE(compare_batches("", "2.0.1\ta/1\trequest Do\t7\t0.0\t{}\t[[1]]\n", {}));
+}
+
+}  // namespace lockstep::comparison_test

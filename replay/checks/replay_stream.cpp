@@ -1,0 +1,402 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/checks/replay_stream.hpp"
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <poll.h>
+#include <spawn.h>
+#include <sys/mman.h>
+#include <sys/personality.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <array>
+#include <cerrno>
+#include <csignal>
+#include <filesystem>
+#include <map>
+#include <nlohmann/json.hpp>
+
+#include "base/decimal.hpp"
+#include "base/system_error.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "replay/checks/variation.hpp"
+#include "replay/core/process_support.hpp"
+#include "replay/core/record_printer.hpp"
+#include "replay/debugger/invocation_recorder.hpp"
+
+namespace lockstep {
+namespace {
+
+using StreamedResult = std::array<std::string, 4>;
+
+std::unexpected<Error> malformed_stream(std::string_view what) {
+  return fail(
+      ErrorCode::incompatible,
+      fmt::format("malformed {} in a replay stream; build both programs with the same version of lockstep", what));
+}
+
+template <class... Values>
+std::string encode_values(const Values&... values) {
+  nlohmann::json list = nlohmann::json::array();
+  (list.emplace_back(values), ...);
+  return list.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace);
+}
+
+template <class... Values>
+Result<void> decode_values(std::string_view what, std::string_view text, Values&... values) {
+  try {
+    const auto list = nlohmann::json::parse(text);
+    std::size_t next = 0;
+    (list.at(next++).get_to(values), ...);
+    return {};
+  } catch (const nlohmann::json::exception&) {
+    return malformed_stream(what);
+  }
+}
+
+constexpr std::string_view crash_report_phrase = " crashed the program: ";  // See crash_handler.cpp.
+constexpr std::size_t max_frame_header_bytes = 64;
+constexpr std::size_t max_frame_body_bytes = std::size_t{4} << 30U;
+
+/// Writes one frame to the parent's pipe. Ignores errors, because SIGPIPE ends this process if the parent has exited.
+void send_frame(std::string_view kind, std::uint64_t number, std::string_view body) {
+  const std::string frame = fmt::format("{} {} {}\n{}", kind, number, body.size(), body);
+  for (std::string_view rest = frame; !rest.empty();) {
+    const ssize_t written = ::write(record_stream_descriptor, rest.data(), rest.size());
+    if (written < 0 && errno != EINTR) return;
+    if (written > 0) rest.remove_prefix(static_cast<std::size_t>(written));
+  }
+}
+
+/// Reports the handler calls of a replay to the parent process, in one frame per batch (see record_stream.hpp).
+class BatchStreamer {
+ public:
+  BatchStreamer(Replayer& replayer, const StreamSettings& settings)
+      : replayer_(replayer),
+        settings_(settings),
+        recorder_(
+            replayer,
+            [this](const InvocationRecord& record) {
+              return is_described(record) ? RecordDetail::full : RecordDetail::digest;
+            },
+            [this](InvocationRecord&& record) { add(record); }),
+        conditions_(settings.variation, replayer.execution()) {}
+
+  /// Sends the batches that all executors have finished.
+  void flush() {
+    while (!bodies_.empty() && bodies_.begin()->first <= replayer_.execution().pool().executed_by_all()) {
+      send_frame("batch", bodies_.begin()->first, bodies_.begin()->second);
+      bodies_.erase(bodies_.begin());
+    }
+  }
+
+  [[nodiscard]] const std::string& shortfall() const { return conditions_.shortfall(); }
+
+ private:
+  [[nodiscard]] bool is_described(const InvocationRecord& record) const {
+    return settings_.describe_all || settings_.described_batches.contains(record.id.batch);
+  }
+
+  void add(const InvocationRecord& record) {
+    if (record.id.batch > settings_.last_batch) return;
+    flush();
+    std::string& body = bodies_[record.id.batch];
+    if (CallChecker* const checker = conditions_.call_checker()) {
+      const auto call = checker->take_finding();
+      if (call && reported_.emplace(record.address.type, record.message_type, record.kind).second)
+        append(body, record, encode_forbidden_call(call->what + call->backtrace_text()));
+    } else {
+      append(body, record, is_described(record) ? encode_results(record) : "");
+    }
+  }
+
+  void append(std::string& body, const InvocationRecord& record, std::string_view results) const {
+    const InvocationDigest digest = settings_.describe_all ? InvocationDigest{} : record.digest;
+    fmt::format_to(std::back_inserter(body), "{}\t{}\t{} {}\t{}\t{:x}.{:x}\t{}\t{}\n", record.id.text(),
+                   replayer_.directory().name_of(record.address), invocation_kind_name(record.kind),
+                   replayer_.application().message_name(record.message_type), record.request ? record.request->seq : 0,
+                   digest.state, digest.effects, record.message.json, results);
+  }
+
+  Replayer& replayer_;
+  const StreamSettings& settings_;
+  InvocationRecorder recorder_;
+  VariedConditions conditions_;
+  // The handlers for which a forbidden call was already reported.
+  std::set<std::tuple<std::uint32_t, std::uint32_t, InvocationKind>> reported_;
+  // Output that has not been sent yet, by batch index. Several batches can be in progress, because executors that
+  // exchange no messages do not wait for each other.
+  std::map<std::uint64_t, std::string> bodies_;
+};
+
+/// Saves the state as a snapshot in a temporary directory, and restarts this program with exec() to continue the replay
+/// from that snapshot. Returns only after an error.
+Result<void> continue_in_new_process(Replayer& replayer, StreamSettings settings) {
+  const std::string directory = LOCKSTEP_TRY(make_temporary_directory("lockstep-restore"));
+  auto saved = save_snapshot(replayer, directory);
+  if (saved) {
+    settings.saved_snapshot = directory + '/' + snapshot_name(replayer.position().batch);
+    settings.restore_batches.erase(settings.restore_batches.begin());
+    execl("/proc/self/exe", program_invocation_name, "replay", "stream", settings.encode().c_str(), nullptr);
+    saved = system_failure("execute", program_invocation_name, errno);
+  }
+  std::filesystem::remove_all(directory);
+  return saved;
+}
+
+Result<void> stream_frames(const Application& application, const StreamSettings& settings) {
+  PosixDisk disk;
+  const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, settings.data, application));
+  auto opened = Replayer::open(
+      directory, application, settings.from_batch,
+      {.executors = settings.variation == "executors" ? 3U : 1U, .snapshot_file = settings.saved_snapshot});
+  if (!settings.saved_snapshot.empty() && ::unlink(settings.saved_snapshot.c_str()) == 0)
+    ::rmdir(std::filesystem::path(settings.saved_snapshot).parent_path().c_str());
+  const auto replayer = LOCKSTEP_TRY(std::move(opened));
+  if (settings.saved_snapshot.empty())
+    send_frame("start", record_stream_version, std::to_string(replayer->start().batch));
+
+  BatchStreamer streamer(*replayer, settings);
+  const bool restores = settings.variation == "restore" && !settings.restore_batches.empty();
+  const std::uint64_t last = std::min(settings.last_batch, restores ? *settings.restore_batches.begin() : UINT64_MAX);
+  LOCKSTEP_TRY(replayer->run_through(last));
+  streamer.flush();
+  if (last < settings.last_batch) return continue_in_new_process(*replayer, settings);
+
+  StreamEnd end{.hashes = replayer->hashes().root.hex() + replayer->hashes().effects.hex(),
+                .shortfall = streamer.shortfall()};
+  if (settings.variation == "restore" && settings.saved_snapshot.empty())
+    end.shortfall = "the journal has too few batches to restart from a snapshot";
+  if (settings.variation == "repeat") end.verification = LOCKSTEP_TRY(replayer->verify());
+  send_frame("end", 0, end.encode());
+  return {};
+}
+
+}  // namespace
+
+std::string StreamSettings::encode() const {
+  return encode_values(record_stream_version, data, variation, from_batch, last_batch, describe_all, described_batches,
+                       restore_batches, saved_snapshot);
+}
+
+Result<StreamSettings> StreamSettings::decode(std::string_view text) {
+  StreamSettings out;
+  std::uint64_t version = 0;
+  LOCKSTEP_TRY(decode_values("settings", text, version, out.data, out.variation, out.from_batch, out.last_batch,
+                             out.describe_all, out.described_batches, out.restore_batches, out.saved_snapshot));
+  if (version != record_stream_version) return malformed_stream("version");
+  return out;
+}
+
+std::string StreamEnd::encode() const {
+  return encode_values(hashes, shortfall, verification.verdict, verification.equal_up_to_batch, verification.compared,
+                       verification.not_recorded, verification.reason);
+}
+
+Result<StreamEnd> StreamEnd::decode(std::string_view text) {
+  StreamEnd out;
+  Verification& node = out.verification;
+  LOCKSTEP_TRY(decode_values("last frame", text, out.hashes, out.shortfall, node.verdict, node.equal_up_to_batch,
+                             node.compared, node.not_recorded, node.reason));
+  return out;
+}
+
+Result<std::vector<StreamedInvocation>> parse_invocations(std::string_view body) {
+  std::vector<StreamedInvocation> all;
+  while (!body.empty()) {
+    StreamedInvocation& line = all.emplace_back();
+    for (auto* column : {&line.id, &line.actor, &line.handler, &line.seq, &line.digest, &line.message, &line.results}) {
+      const std::size_t end = body.find(column == &line.results ? '\n' : '\t');
+      if (end == std::string_view::npos) return malformed_stream("invocation");
+      *column = body.substr(0, end);
+      body.remove_prefix(end + 1);
+    }
+  }
+  return all;
+}
+
+std::string encode_results(const InvocationRecord& record) {
+  std::vector<StreamedResult> results;
+  if (record.trap != TrapKind::none) {
+    const std::string kind(trap_name(record.trap));
+    results.push_back({"trap", "", fmt::format("{}: {}", kind, record.trap_what), kind});
+  }
+  for (const EffectRecord& effect : record.effects)
+    if (effect.kind != "failure")
+      results.push_back({effect.kind, effect.target, effect.message.text(), effect.message.text()});
+  for (const FieldChange& change : record.changes)
+    results.push_back({"field", change.path, change.after ? change.after->text : "(removed)",
+                       change.after ? change.after->json : ""});
+  const auto add_timer = [&](const char* action, const TimerRecord& timer) {
+    std::string text = fmt::format("{} at {}", timer.message.text(), time_text(timer.deadline_ns));
+    if (timer.period_ns != 0) text += fmt::format(", every {} ns", timer.period_ns);
+    results.push_back({"timer", action, text, text});
+  };
+  for (const TimerRecord& timer : record.timers_set) add_timer("set", timer);
+  for (const TimerRecord& timer : record.timers_cancelled) add_timer("cancelled", timer);
+  if (record.stopped) results.push_back({"stop", "", "the actor stopped", ""});
+  return encode_values(results);
+}
+
+std::string encode_forbidden_call(const std::string& report) {
+  return encode_values(std::vector{StreamedResult{"forbidden_call", "", report, ""}});
+}
+
+Result<std::vector<DifferingResult>> compare_results(std::string_view baseline, std::string_view other) {
+  std::vector<StreamedResult> ours;
+  std::vector<StreamedResult> theirs;
+  if (!baseline.empty()) LOCKSTEP_TRY(decode_values("results", baseline, ours));
+  if (!other.empty()) LOCKSTEP_TRY(decode_values("results", other, theirs));
+  std::multimap<std::string, const StreamedResult*> unmatched;
+  for (const StreamedResult& result : theirs) unmatched.emplace(result[0] + ' ' + result[1], &result);
+  std::vector<DifferingResult> differing;
+  for (const auto& [kind, name, text, exact] : ours) {
+    const auto [match, end] = unmatched.equal_range(kind + ' ' + name);
+    if (match == end) {
+      differing.push_back({kind, name, text});
+      continue;
+    }
+    const auto& [same_kind, same_name, other_text, other_exact] = *match->second;
+    const bool is_abbreviated = text == other_text;
+    if (exact != other_exact)
+      differing.push_back({kind, name, is_abbreviated ? exact : text, is_abbreviated ? other_exact : other_text});
+    unmatched.erase(match);
+  }
+  for (const auto& [key, result] : unmatched) differing.push_back({(*result)[0], (*result)[1], {}, (*result)[2]});
+  return differing;
+}
+
+ReplayProcess::~ReplayProcess() {
+  if (pid_ == 0) return;
+  kill(pid_, SIGKILL);
+  waitpid(pid_, nullptr, 0);
+}
+
+Result<void> ReplayProcess::start(const std::string& program, const StreamSettings& settings) {
+  program_ = program == this_program ? program_invocation_name : program;
+  error_output_.reset(::fdopen(::memfd_create("stderr", MFD_CLOEXEC), "w+"));
+  int ends[2];
+  if (error_output_ == nullptr || pipe2(ends, O_CLOEXEC) != 0)
+    return system_failure("capture the output of", program_, errno);
+  pipe_.reset(ends[0]);
+  const Descriptor write_end(ends[1]);
+  std::vector<std::string> arguments{program_, "replay", "stream", settings.encode()};
+  // Pad the argument so that all children get the same length, because the length affects their stack addresses.
+  arguments.back().resize((arguments.back().size() / 1024 + 1) * 1024, ' ');
+  std::vector<std::string> environment = environment_for(settings.variation);
+
+  posix_spawn_file_actions_t files;
+  posix_spawn_file_actions_init(&files);
+  posix_spawn_file_actions_addopen(&files, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
+  posix_spawn_file_actions_addopen(&files, STDOUT_FILENO, "/dev/null", O_WRONLY, 0);
+  posix_spawn_file_actions_adddup2(&files, fileno(error_output_.get()), STDERR_FILENO);
+  posix_spawn_file_actions_adddup2(&files, write_end.get(), record_stream_descriptor);
+  // Disable address space randomisation in the child, except in the "addresses" variation, which tests whether a
+  // handler depends on memory addresses. If a container forbids personality(), all children have random addresses. Such
+  // a handler is then reported by the "repeat" variation, which otherwise changes nothing.
+  const auto own = static_cast<unsigned long>(personality(0xFFFFFFFF));
+  constexpr unsigned long fixed_addresses = ADDR_NO_RANDOMIZE;
+  personality(settings.variation == "addresses" ? own & ~fixed_addresses : own | fixed_addresses);
+  const int error =
+      posix_spawnp(&pid_, program.c_str(), &files, nullptr, argv_of(arguments).data(), argv_of(environment).data());
+  personality(own);
+  posix_spawn_file_actions_destroy(&files);
+  if (error != 0) return system_failure("execute", program_, error);
+  return {};
+}
+
+Result<void> ReplayProcess::advance(std::chrono::seconds patience) {
+  const FrameHeader frame = LOCKSTEP_TRY(read_frame(patience));
+  if (frame.kind == "error" && frame.number <= static_cast<std::uint64_t>(ErrorCode::incomplete))
+    return fail(static_cast<ErrorCode>(frame.number), fmt::format("{}: {}", program_, body_));
+  if (!start_batch_) {
+    if (frame.kind == "start" && frame.number == record_stream_version)
+      start_batch_ = parse_decimal<std::uint64_t>(body_);
+    return start_batch_ ? advance(patience) : not_a_replayer();
+  }
+  if (frame.kind == "end") {
+    end_ = LOCKSTEP_TRY(StreamEnd::decode(body_));
+    batch_ = no_batch;
+    body_ = {};
+    return {};
+  }
+  if (frame.kind != "batch" || frame.number <= batch_ || frame.number == no_batch) return not_a_replayer();
+  batch_ = frame.number;
+  return {};
+}
+
+Result<ReplayProcess::FrameHeader> ReplayProcess::read_frame(std::chrono::seconds patience) {
+  while (!unread_.contains('\n')) {
+    if (unread_.size() > max_frame_header_bytes) return not_a_replayer();
+    LOCKSTEP_TRY(read_more(patience));
+  }
+  const std::string_view line = unread_.substr(0, unread_.find('\n'));
+  const std::size_t first_space = line.find(' ');
+  const std::size_t last_space = line.rfind(' ');
+  const auto number = parse_decimal<std::uint64_t>(line.substr(first_space + 1, last_space - first_space - 1));
+  const auto bytes = parse_decimal<std::size_t>(line.substr(last_space + 1));
+  if (!number || !bytes || *bytes > max_frame_body_bytes) return not_a_replayer();
+  FrameHeader header{std::string(line.substr(0, first_space)), *number};
+  unread_.remove_prefix(line.size() + 1);
+  while (unread_.size() < *bytes) LOCKSTEP_TRY(read_more(patience));
+  body_ = unread_.substr(0, *bytes);
+  unread_.remove_prefix(*bytes);
+  return header;
+}
+
+Result<void> ReplayProcess::read_more(std::chrono::seconds patience) {
+  pollfd readable{pipe_.get(), POLLIN, 0};
+  const timespec limit{patience.count(), 0};
+  if (patience.count() != 0 && ppoll(&readable, 1, &limit, nullptr) == 0)
+    return fail(ErrorCode::incomplete,
+                fmt::format("{} made no progress for {} s after batch {}; a handler may be in an endless loop",
+                            program_, patience.count(), batch_));
+  char piece[64U << 10U];
+  const ssize_t bytes = ::read(pipe_.get(), piece, sizeof piece);
+  if (bytes == 0) return explain_exit();
+  if (bytes < 0) return errno == EINTR ? Result<void>() : system_failure("read the output of", program_, errno);
+  buffer_.erase(0, buffer_.size() - unread_.size());
+  unread_ = buffer_.append(piece, static_cast<std::size_t>(bytes));
+  return {};
+}
+
+std::unexpected<Error> ReplayProcess::explain_exit() {
+  int status = 0;
+  waitpid(std::exchange(pid_, 0), &status, 0);
+  if (!start_batch_ && !WIFSIGNALED(status)) return not_a_replayer();
+  const std::string how =
+      WIFSIGNALED(status) ? fmt::format("signal {}", WTERMSIG(status)) : fmt::format("status {}", WEXITSTATUS(status));
+  const std::string output = last_output();
+  return fail(output.contains(crash_report_phrase) ? ErrorCode::diverged : ErrorCode::incomplete,
+              fmt::format("{} ended with {}{}", program_, how, output));
+}
+
+std::unexpected<Error> ReplayProcess::not_a_replayer() const {
+  return fail(
+      ErrorCode::incompatible,
+      fmt::format(
+          "{} did not replay the journal; it must be a build of this application with the same version of lockstep{}",
+          program_, last_output()));
+}
+
+/// Returns a newline and the child's crash report, or else its last line on stderr. Empty if the child printed nothing.
+std::string ReplayProcess::last_output() const {
+  constexpr off_t max_bytes = 64 << 10;
+  const int file = fileno(error_output_.get());
+  std::string text(max_bytes, '\0');
+  const ssize_t bytes = pread(file, text.data(), text.size(), std::max<off_t>(0, lseek(file, 0, SEEK_END) - max_bytes));
+  if (bytes <= 0) return "";
+  text.resize(static_cast<std::size_t>(bytes));
+  if (text.ends_with('\n')) text.pop_back();
+  return '\n' + text.substr(text.rfind('\n', text.rfind(crash_report_phrase)) + 1);
+}
+
+Result<void> stream_replay(const Application& application, std::string_view settings) {
+  const auto decoded = LOCKSTEP_TRY(StreamSettings::decode(settings));
+  auto done = stream_frames(application, decoded);
+  if (!done) send_frame("error", static_cast<std::uint64_t>(done.error().code), done.error().message);
+  return done;
+}
+
+}  // namespace lockstep

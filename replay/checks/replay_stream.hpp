@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The protocol between a command that compares replays and the child processes that run them, which can be other
+/// builds. A child is started as `PROGRAM replay stream SETTINGS` and writes frames to descriptor 3. A frame is the
+/// line `KIND NUMBER BYTES`, followed by a body of that size:
+///
+///     start VERSION   The body is the index of the batch after which the replay starts.
+///     batch INDEX     One StreamedInvocation per line, in execution order. Batches without invocations are omitted.
+///                     The replay named "calls" lists only the invocations that made a forbidden call.
+///     end 0           A StreamEnd as JSON.
+///     error CODE      An error message. It can replace any other frame.
+
+#include <sys/types.h>
+
+#include <chrono>
+#include <cstdint>
+#include <cstdio>
+#include <memory>
+#include <set>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/descriptor.hpp"
+#include "base/error.hpp"
+#include "lockstep/application.hpp"
+#include "replay/core/replayer.hpp"
+#include "replay/debugger/invocation_record.hpp"
+
+namespace lockstep {
+
+inline constexpr std::uint64_t record_stream_version = 1;
+inline constexpr int record_stream_descriptor = 3;
+
+struct StreamSettings {
+  std::string data = {};
+  std::string variation = "repeat";
+  std::uint64_t from_batch = 0;  ///< Passed to Replayer::open().
+  std::uint64_t last_batch = 0;
+  bool describe_all = false;  ///< Sends the message and results of every invocation, instead of digests.
+  /// For these batches, sends messages and results as well as digests.
+  std::set<std::uint64_t> described_batches = {};
+  /// If `variation` is "restore", the child saves a snapshot after each of these batches and continues in a new
+  /// process.
+  std::set<std::uint64_t> restore_batches = {};
+  std::string saved_snapshot = {};  ///< Path of the snapshot that the previous process saved.
+
+  [[nodiscard]] std::string encode() const;
+  [[nodiscard]] static Result<StreamSettings> decode(std::string_view text);
+};
+
+struct StreamEnd {
+  std::string hashes = {};         ///< The hashes of the final state and of all effects, in hex.
+  Verification verification = {};  ///< The comparison with the node's hash log.
+  /// Why the replay could not fully apply its variation (such as a shifted clock), or empty.
+  std::string shortfall = {};
+
+  [[nodiscard]] std::string encode() const;
+  [[nodiscard]] static Result<StreamEnd> decode(std::string_view text);
+};
+
+/// One handler call, as reported by a replay in a child process. The child sends one frame per batch, with one line of
+/// tab-separated columns per call. The views point into the frame.
+struct StreamedInvocation {
+  std::string_view id;
+  std::string_view actor;
+  std::string_view handler;  ///< The kind and the message type, such as `request bank.Deposit`.
+  std::string_view seq;      ///< Sequence number of the request that caused the invocation; 0 for a timer.
+  std::string_view digest;
+  std::string_view message;  ///< This column and the next are empty unless StreamSettings requests them.
+  std::string_view results;  ///< See encode_results().
+
+  /// Returns the actor, handler and seq columns, which are used to pair up the invocations of two replays. `id` is
+  /// unsuitable, because it shifts if one replay runs an extra invocation earlier in the batch.
+  [[nodiscard]] std::string_view key() const { return {actor.data(), seq.data() + seq.size()}; }
+};
+
+/// Parses the body of a frame that describes one batch, and returns the batch's handler invocations.
+[[nodiscard]] Result<std::vector<StreamedInvocation>> parse_invocations(std::string_view body);
+
+/// One result of an invocation that differs between two replays. `baseline` or `other` is nullopt if that replay lacks
+/// the result.
+struct DifferingResult {
+  std::string kind;  ///< "field", "timer", "trap", "stop", "forbidden_call" or an EffectRecord::kind.
+  std::string name;  ///< The path of a field, or the target of a message.
+  std::optional<std::string> baseline = {};
+  std::optional<std::string> other = {};
+};
+
+/// Encodes the results of an invocation, such as changed fields and sent messages, as JSON. Each has a kind, name, text
+/// and exact value. Log lines are omitted. `record` must have been recorded with RecordDetail::full.
+[[nodiscard]] std::string encode_results(const InvocationRecord& record);
+/// Encodes `report` in the format of encode_results(), as one result of the kind "forbidden_call".
+[[nodiscard]] std::string encode_forbidden_call(const std::string& report);
+/// Compares two strings from encode_results(). Either may be empty.
+[[nodiscard]] Result<std::vector<DifferingResult>> compare_results(std::string_view baseline, std::string_view other);
+
+inline constexpr const char* this_program = "/proc/self/exe";
+
+/// A ReplayProcess starts a child process that replays a journal, and reads the child's output (see record_stream.hpp).
+/// The child blocks when its pipe is full, so memory use does not depend on the length of the journal. Not thread-safe,
+/// and unusable after an error.
+class ReplayProcess {
+ public:
+  static constexpr std::uint64_t no_batch = UINT64_MAX;
+
+  ReplayProcess() = default;
+  /// Kills the child if it is still running.
+  ~ReplayProcess();
+  ReplayProcess(const ReplayProcess&) = delete;
+  ReplayProcess& operator=(const ReplayProcess&) = delete;
+
+  [[nodiscard]] Result<void> start(const std::string& program, const StreamSettings& settings);
+  /// Reads the next batch, or the end of the stream. Fails if the child sends nothing for `patience`, unless that is
+  /// zero. If a handler crashed, the error has ErrorCode::diverged and contains the child's report.
+  [[nodiscard]] Result<void> advance(std::chrono::seconds patience = {});
+
+  /// Returns the batch after which the replay started. Valid after the first advance().
+  [[nodiscard]] std::uint64_t start_batch() const { return start_batch_.value_or(0); }
+  /// Returns the index of the current batch, or no_batch at the end.
+  [[nodiscard]] std::uint64_t batch() const { return batch_; }
+  /// Returns the child's encoded records of the handler calls in the current batch (see record_stream.hpp). The view is
+  /// valid until advance(). A second call returns an empty view.
+  [[nodiscard]] std::string_view take_body() { return std::exchange(body_, {}); }
+  [[nodiscard]] const StreamEnd& end() const { return end_; }
+
+ private:
+  struct FrameHeader {
+    std::string kind;
+    std::uint64_t number;
+  };
+
+  [[nodiscard]] Result<FrameHeader> read_frame(std::chrono::seconds patience);
+  [[nodiscard]] Result<void> read_more(std::chrono::seconds patience);
+  [[nodiscard]] std::unexpected<Error> explain_exit();
+  [[nodiscard]] std::unexpected<Error> not_a_replayer() const;
+  [[nodiscard]] std::string last_output() const;
+
+  std::string program_;
+  pid_t pid_ = 0;
+  Descriptor pipe_;
+  std::unique_ptr<std::FILE, int (*)(std::FILE*)> error_output_{nullptr, std::fclose};
+  std::string buffer_;
+  std::string_view unread_;  // The part of buffer_ that has not been parsed yet.
+  std::string_view body_;
+  std::optional<std::uint64_t> start_batch_;
+  std::uint64_t batch_ = 0;
+  StreamEnd end_;
+};
+
+/// Replays a journal in a child process, and sends the results to the parent (see record_stream.hpp). `settings` is an
+/// encoded StreamSettings. This function permanently replaces library functions in the process. A replay that tests
+/// snapshot restores also restarts the process with exec() after each batch in StreamSettings::restore_batches.
+[[nodiscard]] Result<void> stream_replay(const Application& application, std::string_view settings);
+
+}  // namespace lockstep

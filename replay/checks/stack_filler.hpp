@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+#include <cstdint>
+#include <cstring>
+
+#include "replay/checks/chained_observer.hpp"
+
+namespace lockstep {
+
+/// A byte pattern that exposes reads of uninitialised memory. It reads as true, as a negative integer and as an invalid
+/// pointer.
+inline constexpr std::uint8_t garbage_byte = 0xA5;
+
+/// Exposes reads of uninitialised local variables, by filling the unused stack with the byte `fill` before each handler
+/// runs. Create it after the ActorHost's other observers.
+class StackFiller final : ChainedObserver {
+ public:
+  StackFiller(ActorHost& host, std::uint8_t fill) : ChainedObserver(host), fill_(fill) {}
+
+ private:
+  [[gnu::no_sanitize_address]] void prepare_stack() override {
+    char unused[32U << 10U];
+    std::memset(unused, fill_, sizeof unused);
+    asm volatile("" : : "r"(unused) : "memory");
+  }
+
+  std::uint8_t fill_;
+};
+
+}  // namespace lockstep

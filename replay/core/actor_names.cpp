@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/core/actor_names.hpp"
+
+#include <fmt/format.h>
+
+#include "base/decimal.hpp"
+#include "lockstep/detail/state_reader.hpp"
+#include "lockstep/detail/state_text.hpp"
+#include "lockstep/state_view.hpp"
+#include "replay/core/data_directory.hpp"
+
+namespace lockstep {
+namespace {
+
+PathStep take_field_step(const StateType& type, std::string_view& path) {
+  if (path.starts_with('.')) path.remove_prefix(1);
+  const std::string_view name = path.substr(0, path.find_first_of(".["));
+  path.remove_prefix(name.size());
+  std::string names;
+  for (std::uint64_t i = 0; i < type.parts.size(); ++i) {
+    if (type.parts[i].name == name) return {i};
+    names += (i == 0 ? "" : ", ") + type.parts[i].name;
+  }
+  throw StateError(fmt::format("no field is named '{}'; the fields are: {}", name, names));
+}
+
+/// Parses and removes the field name or subscript at the start of `path`. `type` is the type that it selects from.
+PathStep take_path_step(const StateDescriptor& descriptor, const StateType& type, std::string_view& path) {
+  using Kind = detail::StateReader::Kind;
+  const Kind kind = detail::StateReader::kind_of(detail::stored_type(descriptor, type));
+  if (kind == Kind::optional) return {};
+  if (kind == Kind::structure) return take_field_step(type, path);
+  if (kind == Kind::number || kind == Kind::string || kind == Kind::event || !path.starts_with('['))
+    throw StateError(fmt::format("'{}' cannot follow a value of type {}", path, descriptor.name_of(type)));
+  const bool is_map = kind == Kind::map || kind == Kind::hash_map;
+  const StateType index{"uint", 8, 8};
+  detail::take_token(path, "[");
+  const std::string key = detail::take_key(descriptor, is_map ? descriptor.type(type.parts[0]) : index, path);
+  detail::take_token(path, "]");
+  return is_map ? PathStep{.key = key} : PathStep{static_cast<std::uint64_t>(detail::load_integer(index, key))};
+}
+
+}  // namespace
+
+std::string actor_type_name(const Manifest& manifest, std::uint32_t actor_type) {
+  for (const auto& [name, descriptor] : manifest.states())
+    if (name_id(name) == actor_type) return name;
+  return fmt::format("{:08x}", actor_type);
+}
+
+std::string actor_name(const Manifest& manifest, const Address& actor) {
+  return fmt::format("{}/{}", actor_type_name(manifest, actor.type), actor.key);
+}
+
+const StateDescriptor& actor_descriptor(const Manifest& manifest, const Address& actor) {
+  const auto found = manifest.states().find(actor_type_name(manifest, actor.type));
+  if (found == manifest.states().end()) throw StateError("the manifest does not describe the actor's type");
+  return found->second;
+}
+
+std::string join_state_path(const std::string& parent, const std::string& field) {
+  return parent + (field.empty() || field.starts_with('[') ? "" : ".") + field;
+}
+
+Result<StateSelection> StateSelection::parse(const Manifest& manifest, const std::string& text) {
+  if (text.empty()) return StateSelection{};
+  if (manifest.states().contains(text)) return StateSelection{.type = name_id(text)};
+  const ActorPath path = LOCKSTEP_TRY(parse_actor_path(manifest, text));
+  return StateSelection{path.actor.type, path.actor.key, path.field};
+}
+
+Result<std::vector<PathStep>> parse_field_path(const StateDescriptor& descriptor, std::string_view field) {
+  std::vector<PathStep> steps;
+  try {
+    const StateType* type = &descriptor.root();
+    for (std::string_view rest = field; !rest.empty();) {
+      if (steps.size() == StateView::max_depth) throw StateError("the path is nested too deeply");
+      steps.push_back(take_path_step(descriptor, *type, rest));
+      type = &descriptor.type(type->kind == "struct" ? type->parts[steps.back().index] : type->parts.back());
+    }
+  } catch (const StateError& error) {
+    return fail(ErrorCode::usage, fmt::format("{}: {}", field, error.what()));
+  }
+  return steps;
+}
+
+Result<ActorPath> parse_actor_path(const Manifest& manifest, std::string_view text) {
+  std::string names;
+  for (const auto& [name, descriptor] : manifest.states()) {
+    names += (names.empty() ? "" : ", ") + name;
+    if (!text.starts_with(name + '/')) continue;
+    const std::string_view rest = text.substr(name.size() + 1);
+    const std::size_t dot = rest.find('.');
+    const auto key = parse_decimal<std::uint64_t>(rest.substr(0, dot));
+    if (!key) continue;
+    const std::string field(dot == std::string_view::npos ? "" : rest.substr(dot + 1));
+    LOCKSTEP_TRY(parse_field_path(descriptor, field));
+    return ActorPath{{name_id(name), 0, *key}, field};
+  }
+  return fail(
+      ErrorCode::usage,
+      fmt::format(
+          "'{}' does not name an actor; use TYPE/KEY or TYPE/KEY.FIELD, where KEY is a number and TYPE is one of: {}",
+          text, names));
+}
+
+}  // namespace lockstep

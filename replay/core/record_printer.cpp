@@ -1,0 +1,220 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/core/record_printer.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstring>
+#include <ctime>
+#include <nlohmann/json.hpp>
+#include <string_view>
+#include <utility>
+
+#include "base/join.hpp"
+#include "base/json_text.hpp"
+#include "control_generated.h"
+#include "lockstep/detail/message.hpp"
+#include "runtime/core/upgrade_record.hpp"
+
+namespace lockstep {
+
+std::string time_text(std::int64_t time_ns) {
+  const std::time_t seconds = time_ns / 1'000'000'000;
+  std::tm utc{};
+  char date[32];
+  std::strftime(date, sizeof date, "%Y-%m-%dT%H:%M:%S", gmtime_r(&seconds, &utc));
+  return fmt::format("{}.{:09}Z", date, time_ns % 1'000'000'000);
+}
+
+std::string period_text(std::int64_t period_ns) {
+  constexpr std::pair<std::int64_t, const char*> units[] = {
+      {3'600'000'000'000, "h"}, {60'000'000'000, "min"}, {1'000'000'000, "s"}, {1'000'000, "ms"}, {1'000, "us"}};
+  for (const auto& [unit_ns, name] : units) {
+    if (period_ns % unit_ns == 0) return fmt::format("{}{}", period_ns / unit_ns, name);
+  }
+  return fmt::format("{}ns", period_ns);
+}
+
+namespace {
+
+/// Returns the name of a control record kind, or "" for a message.
+std::string kind_name(RecordKind kind) {
+  switch (kind) {
+    case RecordKind::message:
+      return {};
+    case RecordKind::genesis:
+      return "genesis";
+    case RecordKind::session_open:
+      return "session_open";
+    case RecordKind::session_close:
+      return "session_close";
+    case RecordKind::skip:
+      return "skip";
+    case RecordKind::barrier:
+      return "barrier";
+    case RecordKind::membership:
+      return "membership";
+    case RecordKind::freeze:
+      return "freeze";
+    case RecordKind::activate:
+      return "activate";
+    case RecordKind::abandon:
+      return "abandon";
+    case RecordKind::checkpoint:
+      return "checkpoint";
+  }
+  return {};
+}
+
+nlohmann::json genesis_fields(const Genesis& genesis) {
+  nlohmann::json fields{{"application", fmt::format("{:016x}", genesis.application)},
+                        {"cluster_seed", genesis.cluster_seed}};
+  for (const LimitField& field : limit_fields()) fields[field.name] = field.get(genesis);
+  return fields;
+}
+
+nlohmann::json upgrade_fields(RecordKind kind, const UpgradeRecord& upgrade) {
+  nlohmann::json fields{{"from_release", upgrade.from.release}, {"to_release", upgrade.to.release}};
+  if (kind == RecordKind::abandon) fields["reason"] = upgrade.reason;
+  if (kind == RecordKind::activate)
+    fields.update({{"old_root", upgrade.old_root.hex()},
+                   {"new_root", upgrade.new_root.hex()},
+                   {"genesis", genesis_fields(upgrade.to)}});
+  return fields;
+}
+
+nlohmann::json membership_fields(const control::Membership& membership) {
+  nlohmann::json fields{{"members", nlohmann::json::array()}};
+  if (membership.members() == nullptr) return fields;
+  for (const control::Member* member : *membership.members())
+    fields["members"].push_back({{"id", member->id()},
+                                 {"address", flatbuffers::GetString(member->address())},
+                                 {"role", control::EnumNameMemberRole(member->role())}});
+  return fields;
+}
+
+/// Returns the fields of a control record, or null if its payload is invalid.
+nlohmann::json control_fields(const RecordView& record) {
+  const RecordKind kind = record.header->kind;
+  const auto payload = record.payload;
+  if (kind == RecordKind::genesis) {
+    const auto genesis = decode_genesis(payload);
+    if (genesis) return genesis_fields(*genesis);
+  }
+  if (kind == RecordKind::session_open && verify<control::SessionOpen>(payload)) {  // Never print the session secret.
+    const bool resumes = record.header->session != 0;
+    return {{"session", resumes ? record.header->session : record.header->seq}, {"resumes", resumes}};
+  }
+  if (kind == RecordKind::session_close && verify<control::SessionClose>(payload)) {
+    const auto& close = decode<control::SessionClose>(payload.data());
+    return {{"session", record.header->session},
+            {"reason", control::EnumNameCloseReason(close.reason())},
+            {"last_activity_ns", close.last_activity_ns()}};
+  }
+  if (kind == RecordKind::membership && verify<control::Membership>(payload))
+    return membership_fields(decode<control::Membership>(payload.data()));
+  if (kind == RecordKind::checkpoint) return nlohmann::json::object();
+  if (std::uint64_t term = 0; kind == RecordKind::barrier && payload.size() == sizeof term) {
+    std::memcpy(&term, payload.data(), sizeof term);
+    return {{"term", term}};
+  }
+  if (kind == RecordKind::freeze || kind == RecordKind::activate || kind == RecordKind::abandon) {
+    if (const auto upgrade = decode_upgrade(payload)) return upgrade_fields(kind, *upgrade);
+  }
+  if (const auto skipped = skipped_by(record)) return {{"invocation", skipped->text()}};
+  return nullptr;
+}
+
+/// Returns the case-insensitive edit distance. Ignores the namespace of `name` if `wanted` has none.
+std::size_t spelling_distance(std::string_view wanted, std::string_view name) {
+  const auto lower = [](char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c; };
+  if (const auto dot = name.rfind('.'); dot != std::string_view::npos && wanted.find('.') == std::string_view::npos)
+    name.remove_prefix(dot + 1);
+  std::vector<std::size_t> row(name.size() + 1);
+  for (std::size_t j = 0; j < row.size(); ++j) row[j] = j;
+  for (std::size_t i = 1; i <= wanted.size(); ++i) {
+    std::size_t diagonal = std::exchange(row[0], i);
+    for (std::size_t j = 1; j < row.size(); ++j) {
+      const std::size_t changed = diagonal + (lower(wanted[i - 1]) == lower(name[j - 1]) ? 0 : 1);
+      diagonal = row[j];
+      row[j] = std::min({row[j] + 1, row[j - 1] + 1, changed});
+    }
+  }
+  return row.back();
+}
+
+}  // namespace
+
+void RecordPrinter::use_schema(const JournalReader& reader, std::uint64_t schema_id) {
+  if (schema_id == schema_id_) return;
+  schema_id_ = schema_id;
+  decoder_.reset();
+  const auto schema = reader.schema(schema_id);
+  if (schema.empty()) return;
+  if (auto loaded = MessageDecoder::from_schema(schema)) {
+    decoder_ = std::move(*loaded);
+    manifest_ = Manifest::decode(schema).value();
+    for (std::string& name : decoder_->names()) names_.push_back(std::move(name));
+  } else {
+    fmt::print(stderr, "note: messages are shown without their fields: {}\n", loaded.error().message);
+  }
+}
+
+Result<void> RecordPrinter::check_type() const {
+  constexpr std::size_t shown = 5;
+  std::vector<std::string> all = names_;
+  for (const RecordKind kind :
+       {RecordKind::genesis, RecordKind::session_open, RecordKind::session_close, RecordKind::skip, RecordKind::barrier,
+        RecordKind::membership, RecordKind::freeze, RecordKind::activate, RecordKind::abandon, RecordKind::checkpoint})
+    all.push_back(kind_name(kind));
+  std::ranges::sort(all);
+  all.erase(std::ranges::unique(all).begin(), all.end());
+  const auto named = [&](const std::string& name) { return name.find(type_) != std::string::npos; };
+  if (std::ranges::any_of(all, named)) return {};
+  std::ranges::sort(all, {}, [&](const std::string& name) { return std::pair(spelling_distance(type_, name), name); });
+  all.resize(std::min(all.size(), shown));
+  const std::string similar = join(all, ", ");
+  return fail(ErrorCode::usage, fmt::format("no type in this journal matches '{}'; similar types: {}", type_, similar));
+}
+
+std::string RecordPrinter::type_of(const RecordHeader& header) const {
+  std::string name = kind_name(header.kind);
+  if (name.empty() && decoder_) name = decoder_->name(header.message_type);
+  return name.empty() ? fmt::format("{:08x}", header.message_type) : name;
+}
+
+Result<std::string> RecordPrinter::body_of(const RecordView& record) const {
+  if (record.header->kind == RecordKind::message)
+    return decoder_ ? decoder_->json(record.header->message_type, record.payload) : "null";
+  const nlohmann::json fields = control_fields(record);
+  if (fields.is_null()) return fail(ErrorCode::corrupt, "the payload is not a valid control record");
+  return json_text(fields);
+}
+
+bool RecordPrinter::matches(const RecordView& record) const {
+  return actors_.contains({record.header->actor_type, 0, record.header->key}) &&
+         (type_.empty() || type_of(*record.header).contains(type_));
+}
+
+bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {
+  const RecordHeader& header = *record.header;
+  const bool has_actor = header.kind == RecordKind::message;
+  const auto decoded = body_of(record);
+  const std::string body = decoded ? *decoded : json_text(decoded.error().message);
+  const Principal principal = record.prefix().principal;
+  if (json_) {
+    fmt::print(
+        "{{\"schema\":\"lockstep.msg/1\",\"seq\":{},\"batch\":{},\"time_ns\":{},\"actor_type\":{},\"key\":{},"
+        "\"session\":{},\"request\":{},\"principal\":{},\"type\":{},\"body\":{}}}\n",
+        header.seq, batch, header.timestamp_ns,
+        has_actor ? json_text(actor_type_name(manifest_, header.actor_type)) : "null", header.key, header.session,
+        header.request, principal, json_text(type_of(header)), body);
+  } else {
+    fmt::print("{:>10}  {}  {:<16}  {:<16}  {}{}\n", header.seq, time_text(header.timestamp_ns),
+               has_actor ? actor_name(manifest_, {header.actor_type, 0, header.key}) : "-", type_of(header), body,
+               principal == anonymous ? "" : fmt::format("  principal {}", principal));
+  }
+  return decoded.has_value();
+}
+
+}  // namespace lockstep

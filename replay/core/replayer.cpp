@@ -1,0 +1,331 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/core/replayer.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <bit>
+#include <nlohmann/json.hpp>
+#include <utility>
+
+#include "journal/format/hard_state.hpp"
+#include "journal/repair/skips.hpp"
+#include "journal/snapshot/snapshot_writer.hpp"
+#include "replay/core/releases.hpp"
+#include "replay/core/replay.hpp"
+#include "replay/core/replay_start.hpp"
+#include "replay/core/stored_manifest.hpp"
+#include "runtime/cluster/transport/build_id.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
+
+namespace lockstep {
+namespace {
+
+std::unexpected<Error> journal_shortened(const DataDirectory& directory, std::uint64_t batch) {
+  return fail(ErrorCode::incomplete,
+              fmt::format("{}: batch {} was removed from the journal during the replay; run the command again",
+                          directory.path(), batch));
+}
+
+/// Finds the newest starting point for a replay that is at or before `batch` and within the release of `directory`.
+Result<ReplayStart> start_in_release(const DataDirectory& directory, std::uint64_t batch) {
+  const Release& release = directory.release();
+  if (release.start) batch = std::max(batch, directory.first().batch);
+  auto start = LOCKSTEP_TRY(find_replay_start(directory.disk(), directory.path(), batch));
+  if (start.position.index >= release.first_batch() && start.position.index <= release.last_batch()) return start;
+  if (!directory.start_file().empty()) return start_from_snapshot(directory.disk(), directory.start_file());
+  return fail(
+      ErrorCode::incomplete,
+      fmt::format("{}: release {} has no usable snapshot up to batch {}, and this command cannot replay through an "
+                  "upgrade; use `replay verify`, `trace` or `blame` with --releases",
+                  directory.path(), release.genesis.release, batch));
+}
+
+/// Returns advice for a hash mismatch at `batch` if another build of the program recorded that batch's hashes.
+/// Otherwise returns an empty string.
+std::string explain_other_build(const DataDirectory& directory, std::uint64_t batch) {
+  if (const auto& end = directory.release().end) {
+    if (end->old_build == own_build_bytes()) return "";
+    return fmt::format("another build ({}) ran release {}; use that build",
+                       std::bit_cast<cluster::BuildId>(end->old_build).text(), end->from.release);
+  }
+  const auto state = load_hard_state(directory.disk(), directory.path());
+  if (!state || state->last_build.id == LastBuild::Id{}) return "";
+  const auto last = std::bit_cast<cluster::BuildId>(state->last_build.id);
+  if (last != cluster::own_build())
+    return fmt::format(
+        "another build ({}) last ran this journal, so a changed handler may explain the difference; verify "
+        "with that build, or from the newest snapshot with `replay verify --from end`",
+        last.text());
+  const std::uint64_t start = state->last_build.start_index;
+  if (batch > start) return "";
+  const auto snapshot = std::ranges::lower_bound(directory.snapshots(), start, {}, &Position::batch);
+  const bool has_records = snapshot != directory.snapshots().end() && snapshot->seq < directory.last().seq;
+  return fmt::format(
+      "another build wrote the batches up to {}, so a changed handler may explain the difference; verify "
+      "those batches with that build, and the later batches with `replay verify --from {}`",
+      start, has_records ? std::to_string(snapshot->seq + 1) : "end");
+}
+
+Result<void> save_shard(const Shard& shard, const SavedTables& tables, SnapshotWriter& writer) {
+  writer.begin_shard(shard.effects, tables.digest);
+  writer.begin_arena(0, 0, tables.image.size());
+  LOCKSTEP_TRY(writer.add_pages(tables.image));
+  for (std::uint32_t i = 0; i < shard.memory.arena_count(); ++i) {
+    writer.begin_arena(shard.memory.owner_of(i).type, shard.memory.owner_of(i).key, shard.memory.image(i).size());
+    LOCKSTEP_TRY(writer.add_pages(shard.memory.image(i)));
+  }
+  return {};
+}
+
+}  // namespace
+
+const char* verdict_name(Verification::Verdict verdict) {
+  constexpr const char* names[] = {"equal", "diverged", "incomplete"};
+  return names[std::to_underlying(verdict)];
+}
+
+void to_json(nlohmann::json& out, const Verification& verification) {
+  out = {{"verdict", verdict_name(verification.verdict)}, {"equal_up_to_batch", verification.equal_up_to_batch}};
+  if (!verification.reason.empty()) out["reason"] = verification.reason;
+}
+
+Result<std::unique_ptr<Replayer>> Replayer::open(const DataDirectory& directory, const Application& application,
+                                                 std::uint64_t batch, ReplayerOptions options) {
+  std::unique_ptr<Replayer> replayer(new Replayer(directory, application, std::move(options)));
+  LOCKSTEP_TRY(replayer->load(std::min(batch, directory.last().batch)));
+  return replayer;
+}
+
+Result<void> Replayer::load(std::uint64_t batch) {
+  Disk& disk = directory_.disk();
+  const std::string& path = directory_.path();
+  auto from = LOCKSTEP_TRY(options_.snapshot_file.empty() ? start_in_release(directory_, batch)
+                                                          : start_from_snapshot(disk, options_.snapshot_file));
+  if (!from.genesis) return fail(ErrorCode::incomplete, fmt::format("{}: the journal is empty", path));
+  genesis_ = *from.genesis;
+  LOCKSTEP_TRY(check_application(application_, genesis_, disk, path));
+  read_ = from.position;
+  start_ = position_ = Position::after(read_);
+  reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk, path, read_.index + 1)));
+  // Avoid scanning the whole journal for skip records (an operator's orders to skip a message) if possible. A
+  // standalone node has a `skip-*` file or a flag in its hard state for each, if that hard state is as new as the
+  // journal.
+  const HardState& state = reader_->hard_state();
+  const bool is_current =
+      !state.is_member() && state.durable_index >= directory_.last().batch && directory_.releases().size() == 1;
+  auto skips = LOCKSTEP_TRY(read_skips(disk, path, options_.scan_for_skips && !is_current));
+  std::erase(skips.all, options_.unskip);
+  execution_ = LOCKSTEP_TRY(from.execution(application_, genesis_,
+                                           {.executors = options_.executors,
+                                            .max_batch_bytes = batch_bytes_limit,
+                                            .skips = std::move(skips.all),
+                                            .sparse_slabs = true}));
+  recorded_ = LOCKSTEP_TRY(RecordedRoots::open(disk, path));
+  recorded_.explain_with([this](std::uint64_t differing) { return explain_other_build(directory_, differing); });
+  if (!from.snapshot) return {};
+  hashes_ = checkpoint_of(from.snapshot->header());
+  if (const Release& release = directory_.release(); read_.index == release.first_batch() && release.start)
+    LOCKSTEP_TRY(note_comparison(check_new_root(*release.start, hashes_.root)));
+  return note_comparison(recorded_.begin_at(hashes_));
+}
+
+Result<void> Replayer::note_comparison(Result<void> compared) {
+  if (compared || compared.error().code != ErrorCode::diverged || options_.stop_at_mismatch) return compared;
+  mismatch_ = compared.error().message;
+  return {};
+}
+
+Result<void> Replayer::run_to(const Position& target) {
+  if (target == position_ || (target.ends_batch && position_.ends_batch && target.batch == position_.batch)) return {};
+  if (target.batch <= position_.completed_batch())
+    return fail(ErrorCode::incomplete, fmt::format("{}: cannot replay to {}: the earliest available state is at {}",
+                                                   directory_.path(), target.text(), position_.text()));
+  LOCKSTEP_TRY(run_through(target.completed_batch()));
+  return target.ends_batch ? Result<void>{} : run_inside_batch(target);
+}
+
+Result<void> Replayer::run_through(std::uint64_t batch, const std::function<bool()>& is_done) {
+  batch = std::min(batch, directory_.last().batch);
+  // A node also records a hash at shutdown, between checkpoints. Stop at the batch of the last recorded hash and
+  // compare it explicitly, because no later checkpoint verifies that batch.
+  if (const std::uint64_t hashed = directory_.last_hashed_batch();
+      position_.completed_batch() < hashed && hashed < batch) {
+    LOCKSTEP_TRY(run_batches(hashed, is_done));
+    if (recorded_.last_equal_batch() < position_.batch) LOCKSTEP_TRY(verify_here());
+  }
+  return run_batches(batch, is_done);
+}
+
+Result<void> Replayer::run_batches(std::uint64_t batch, const std::function<bool()>& is_done) {
+  if (batch <= position_.completed_batch()) return {};
+  for (std::uint32_t i = 0; i < options_.executors; ++i) execution_->executor(i).pause_after(0, {});
+  ReplaySettings settings;
+  settings.own_threads = options_.own_threads;
+  settings.from = read_;
+  settings.last_index = batch;
+  settings.is_done = is_done;
+  settings.on_checkpoint = [this](const Checkpoint& checkpoint) -> Result<void> {
+    if (mismatch_.empty()) LOCKSTEP_TRY(note_comparison(recorded_.compare(checkpoint)));
+    return options_.on_checkpoint ? options_.on_checkpoint(checkpoint) : Result<void>{};
+  };
+  settings.on_progress = [this](std::uint64_t seq) {
+    if (options_.on_progress) options_.on_progress(seq);
+    return true;
+  };
+  SystemClock clock;
+  const ReplayResult run = LOCKSTEP_TRY(replay_journal(*reader_, *execution_, clock, settings));
+  read_ = run.end;
+  position_ = Position::after(read_);
+  hashes_ = run.final_state;
+  traps_ += run.traps;
+  if (run.activation)
+    return fail(
+        ErrorCode::incomplete,
+        fmt::format("{}: the node has not completed the upgrade at seq {}; start the node, or replay only up to seq {}",
+                    directory_.path(), run.activation->position.seq, read_.seq));
+  if (read_.index < batch && !(is_done && is_done())) return journal_shortened(directory_, read_.index + 1);
+  return {};
+}
+
+Result<void> Replayer::run_inside_batch(const Position& target) {
+  LOCKSTEP_ASSERT(!target.invocation || options_.executors == 1, "a pause at an invocation requires one executor");
+  BatchPool& pool = execution_->pool();
+  if (read_.index < target.batch) {
+    const auto batch = LOCKSTEP_TRY(reader_->next());
+    if (!batch || batch->header->index != target.batch) return journal_shortened(directory_, target.batch);
+    pool.add_committed(*batch);
+    read_ = position_after(*batch->header);
+  }
+  for (std::uint32_t i = 0; i < options_.executors; ++i)
+    execution_->executor(i).pause_after(target.invocation ? 0 : target.seq, target.invocation.value_or(InvocationId{}));
+  for (bool all_paused = false; !all_paused;) {
+    all_paused = true;
+    for (std::uint32_t i = 0; i < options_.executors; ++i) {
+      execution_->agent(i).do_work({});
+      all_paused = all_paused && execution_->executor(i).is_paused();
+    }
+    if (pool.executed_by_all() == target.batch)
+      return fail(ErrorCode::usage,
+                  fmt::format("{}: batch {} does not contain {}; `replay trace` lists the invocations",
+                              directory_.path(), target.batch, target.text()));
+  }
+  position_ = target;
+  return {};
+}
+
+Result<Verification> Replayer::verify_here() {
+  if (mismatch_.empty() && position_.batch != 0) LOCKSTEP_TRY(note_comparison(recorded_.compare_end(hashes_)));
+  if (const Release& release = directory_.release(); mismatch_.empty() && position_.batch == release.last_batch())
+    LOCKSTEP_TRY(note_comparison(check_old_root(*release.end, hashes_.root)));
+  return verification_of(position_.batch);
+}
+
+Result<Verification> Replayer::verify() {
+  const std::uint64_t batch = position_.batch;
+  // Do not run to the end of a batch that is after the node's last recorded hash. There is nothing to compare it with,
+  // and one of its handlers may have crashed the node.
+  if (batch > directory_.last_hashed_batch()) return verification_of(batch);
+  LOCKSTEP_TRY(run_through(batch));
+  const Verification here = LOCKSTEP_TRY(verify_here());
+  const std::uint64_t next = recorded_.next_batch();
+  if (here.verdict != Verification::Verdict::incomplete || next == 0 || next > directory_.last().batch) return here;
+  if (const auto ran = run_through(next); !ran) {
+    if (ran.error().code != ErrorCode::corrupt) return std::unexpected(ran.error());
+    return Verification{here.verdict, here.equal_up_to_batch, here.compared, here.not_recorded, ran.error().message};
+  }
+  LOCKSTEP_TRY(verify_here());
+  return verification_of(batch);
+}
+
+Verification Replayer::verification_of(std::uint64_t batch) const {
+  using enum Verification::Verdict;
+  Verification result{equal, std::max(recorded_.last_equal_batch(), start_.batch), recorded_.compared(),
+                      recorded_.not_recorded(), mismatch_};
+  if (!mismatch_.empty()) {
+    result.verdict = diverged;
+  } else if (result.equal_up_to_batch < batch) {
+    result.verdict = incomplete;
+    result.reason = recorded_.unreadable();
+    if (result.reason.empty()) result.reason = fmt::format("the node has recorded no hash that covers batch {}", batch);
+  }
+  return result;
+}
+
+std::string Replayer::pending_work() const {
+  if (position_.ends_batch) return {};
+  std::string text = fmt::format("batch {} continues to seq {}", read_.index, read_.seq);
+  if (position_.invocation) return fmt::format("the later invocations of batch {} have not run", read_.index);
+  if (application_.has_sends()) text += ", and its actor messages are delivered after that request";
+  for (std::uint32_t i = 0; i < options_.executors; ++i) {
+    if (execution_->executor(i).has_backlog())
+      return text + "; earlier requests may not have run yet, because backpressure has paused their shard";
+  }
+  return text;
+}
+
+std::vector<Address> Replayer::actors() {
+  std::vector<Address> found;
+  for (std::uint32_t number = 0; number < genesis_.shards; ++number) {
+    const ShardMemory& memory = execution_->host(executor_of(number, options_.executors)).shard(number).memory;
+    for (std::uint32_t arena = 0; arena < memory.arena_count(); ++arena) {
+      if (!image(memory.owner_of(arena)).empty()) found.push_back(memory.owner_of(arena));
+    }
+  }
+  std::ranges::sort(found);
+  return found;
+}
+
+std::span<const std::byte> Replayer::image(const Address& actor) {
+  const Actor* const found = execution_->host(execution_->owner(actor)).find(actor);
+  return found != nullptr ? found->arena->image() : std::span<const std::byte>{};
+}
+
+std::optional<StateView> Replayer::state(const Address& actor) {
+  const std::span<const std::byte> bytes = image(actor);
+  if (bytes.empty()) return std::nullopt;
+  return StateView(*directory_.descriptor_of(actor.type), bytes);
+}
+
+Result<void> save_shards(Disk& disk, const std::string& to, std::span<const std::unique_ptr<Executor>> executors,
+                         const SnapshotHeader& header, const Application& application) {
+  auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, to, header.index));
+  std::vector<std::vector<SavedTables>> saved;
+  for (const auto& executor : executors) saved.push_back(executor->save_tables());
+  for (std::uint32_t number = 0; number < saved[0].size(); ++number) {
+    const std::uint32_t owner = executor_of(number, static_cast<std::uint32_t>(executors.size()));
+    LOCKSTEP_TRY(save_shard(executors[owner]->host().shard(number), saved[owner][number], writer));
+  }
+  LOCKSTEP_TRY(writer.seal(header, application.schema()));
+  for (bool verified = false; !verified;) verified = LOCKSTEP_TRY(writer.verify());
+  return writer.publish();
+}
+
+Result<void> save_snapshot(Replayer& replayer, const std::string& to) {
+  Disk& disk = replayer.directory().disk();
+  const HardState state = LOCKSTEP_TRY(load_hard_state(disk, replayer.directory().path()));
+  const SnapshotHeader header = snapshot_header_of(replayer.hashes(), state.cluster_id, encode(replayer.genesis()));
+  return save_shards(disk, to, replayer.execution().all_executors(), header, replayer.application());
+}
+
+Result<std::uint64_t> save_snapshot_before(const DataDirectory& from, const Application& application, std::uint64_t seq,
+                                           const std::string& to, ReplayerOptions options) {
+  const Position position = LOCKSTEP_TRY(from.at_seq(seq));
+  const std::uint64_t batch = position.batch - 1;
+  if (batch == 0)
+    return fail(ErrorCode::usage, fmt::format("seq {} is in the first batch, which needs no snapshot", seq));
+  const Position before = LOCKSTEP_TRY(from.after_batch(batch));
+  const auto replayer = LOCKSTEP_TRY(Replayer::open(from, application, batch, std::move(options)));
+  LOCKSTEP_TRY(replayer->run_to(before));
+  LOCKSTEP_TRY(save_snapshot(*replayer, to));
+  const Verification verification = LOCKSTEP_TRY(replayer->verify());
+  if (verification.verdict == Verification::Verdict::equal) return batch;
+  return fail(
+      verification.verdict == Verification::Verdict::diverged ? ErrorCode::diverged : ErrorCode::incomplete,
+      fmt::format("{}: cannot confirm that the node held the replayed state: {}; use the build that the node ran, "
+                  "or start from an existing snapshot",
+                  from.path(), verification.reason));
+}
+
+}  // namespace lockstep

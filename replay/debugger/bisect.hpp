@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Finds where two nodes diverged, in three steps. First, their hash logs give the first differing checkpoint. Second,
+/// each node's record of what its handlers wrote and sent (its "evidence") gives the first differing invocation and
+/// bytes. Third, a replay from the last common snapshot maps those bytes to fields and source lines. The replay need
+/// not compute the same value as either node.
+///
+/// Read-only and blocking. Only one call may run in a process at a time (see store_watch.hpp).
+
+#include <array>
+#include <functional>
+#include <optional>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "lockstep/application.hpp"
+#include "replay/core/actor_hashes.hpp"
+#include "replay/core/data_directory.hpp"
+#include "replay/core/replica_pair.hpp"
+#include "runtime/executor/evidence_format.hpp"
+#include "runtime/executor/symbolizer.hpp"
+
+namespace lockstep {
+
+// Lists the first few fields and effects in which two nodes differ. Pure functions.
+
+struct ValueDifference {
+  enum class Kind {
+    field,
+    bytes,  ///< Bytes of the actor's memory that belong to no field's value.
+    effect,
+    outcome,  ///< Whether the handler committed or trapped.
+  };
+  Kind kind;
+  std::string name;  ///< For a field, a path such as `bank.Branch/3.accounts[19]`.
+  std::array<std::string, 2> values;
+  std::uint64_t offset = 0;  ///< Position in the actor's image, or in the handler's output for an effect.
+  std::uint64_t size = 0;
+  std::vector<SourceFrame> stores = {};  ///< The source lines that last wrote the value in a replay, earliest first.
+};
+using ValueDifferences = std::vector<ValueDifference>;
+
+/// Returns up to six fields that differ between two memory images of an actor. If no field differs or an image is
+/// corrupt, returns the first differing byte instead.
+[[nodiscard]] ValueDifferences compare_images(const DataDirectory& directory, const Address& actor,
+                                              std::array<std::span<const std::byte>, 2> images);
+
+/// Compares one invocation on two nodes. If it committed or trapped differently, returns that difference. Otherwise
+/// returns the first reply or actor message that differs, if any.
+[[nodiscard]] ValueDifferences compare_outputs(const DataDirectory& directory, const EvidenceRecord& one,
+                                               const EvidenceRecord& other);
+
+struct Bisection {
+  enum class Cause {
+    none,     ///< All common checkpoints are equal.
+    journal,  ///< The nodes executed different records.
+    handler,  ///< A handler computed different results from the same state and message.
+    memory,   ///< The state changed, but not through a handler's tracked write.
+    unknown,
+  };
+  struct Side {
+    std::string path = {};
+    std::uint64_t node = 0;  ///< 0 if unknown.
+    /// At the first checkpoint where the nodes differ, the local replay got the same hashes as this node.
+    bool is_reproduced = false;
+  };
+
+  Cause cause = Cause::none;
+  std::array<Side, 2> sides = {};
+  /// The batches between the last equal checkpoint and the first differing one. `last` is 0 if none differs.
+  BatchRange batches = {};
+  std::vector<DifferingActor> actors = {};
+  std::optional<InvocationInfo> invocation = {};  ///< The first invocation whose result differs.
+  std::string actor = {};  ///< The actor that ran `invocation`, or else the one that `differences` refer to.
+  std::string message_type = {};
+  std::string message = {};  ///< The fields of the invocation's message as JSON, if known.
+  ValueDifferences differences = {};
+  /// The batch at whose end the values in `differences` were read. If 0, the values are those just after `invocation`,
+  /// or just before it for Cause::memory.
+  std::uint64_t values_at_batch = 0;
+  std::vector<std::string> hosts_differ_in = {};
+  std::vector<std::string> undetermined = {};  ///< Each entry says what the search could not determine, and why.
+};
+
+void to_json(nlohmann::json& out, const Bisection& found);
+
+/// Finds where two nodes diverged. Each of `paths` is one node's data directory, or the diagnostic files that it saved
+/// when it diverged (bundle.hpp). If `remote` is given, it replaces the second path. `on_progress` receives the
+/// sequence number that a replay has reached.
+[[nodiscard]] Result<Bisection> bisect(const Application& application, const std::array<std::string, 2>& paths,
+                                       std::optional<RemoteBundle> remote,
+                                       const std::function<void(std::uint64_t seq)>& on_progress = {});
+
+}  // namespace lockstep

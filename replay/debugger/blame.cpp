@@ -1,0 +1,236 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/debugger/blame.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <nlohmann/json.hpp>
+
+#include "replay/debugger/change_tracker.hpp"
+#include "replay/debugger/invocation_record.hpp"
+#include "replay/debugger/record_finder.hpp"
+#include "replay/debugger/verified_queue.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Remembers the recent timer firings of all actors, and which invocation set each timer of the actor whose value is
+/// being watched.
+class TimerCauses {
+ public:
+  void note_set(const Actor& actor, std::uint64_t timer, const InvocationId& setter) {
+    setters_.resize(actor.header().timer_capacity);
+    setters_[timer % setters_.size()] = {timer, setter};
+  }
+
+  void note_firing(const ObservedDelivery& observed, bool of_blamed_actor) {
+    const Delivery& timer = observed.delivery;
+    const auto id = static_cast<std::uint64_t>(timer.timer);
+    const Setter setter = of_blamed_actor && !setters_.empty() ? setters_[id % setters_.size()] : Setter{};
+    if (firings_.size() == kept_firings) firings_.pop_back();
+    firings_.push_front({{timer.cause_seq, timer.request},
+                         observed.id,
+                         timer.target,
+                         timer.message_type,
+                         setter.timer == id ? std::optional(setter.id) : std::nullopt});
+  }
+
+  [[nodiscard]] BlameCause cause_of(const Delivery& delivery, const DataDirectory& directory) const {
+    const auto firing = std::ranges::find(firings_, CascadeId{delivery.cause_seq, delivery.request}, &Firing::cascade);
+    if (firing == firings_.end()) return {};
+    return {
+        directory.name_of(firing->actor), {directory.decoder().name(firing->message_type)}, firing->id, firing->setter};
+  }
+
+ private:
+  static constexpr std::size_t kept_firings = 65536;
+  struct Setter {
+    std::uint64_t timer = 0;
+    InvocationId id;
+  };
+  struct Firing {
+    CascadeId cascade;
+    InvocationId id;
+    Address actor;
+    std::uint32_t message_type;
+    std::optional<InvocationId> setter;
+  };
+
+  std::vector<Setter> setters_;  // The invocation that set each timer, at index (timer id % size).
+  std::deque<Firing> firings_;   // Newest first.
+};
+
+/// Adds a BlameEntry to a queue for each invocation that changes the value.
+class ValueWatcher final : DeliveryObserver, InvocationObserver {
+ public:
+  ValueWatcher(Replayer& replayer, const ActorPath& path, std::vector<PathStep> steps,
+               VerifiedQueue<BlameEntry>& entries)
+      : replayer_(replayer),
+        address_(path.actor),
+        entries_(entries),
+        locator_(*replayer.directory().descriptor_of(path.actor.type), std::move(steps)),
+        tracker_(path.field),
+        records_(replayer.directory()) {
+    const std::span<const std::byte> image = replayer.image(address_);
+    exists_ = existed_ = !image.empty();
+    tracker_.follow(locator_.find(image), {image});
+    replayer_.execution().executor(0).observe_deliveries(this);
+  }
+  ~ValueWatcher() { replayer_.execution().executor(0).observe_deliveries(nullptr); }
+  ValueWatcher(const ValueWatcher&) = delete;
+  ValueWatcher& operator=(const ValueWatcher&) = delete;
+
+  [[nodiscard]] bool actor_existed() const { return existed_; }
+  [[nodiscard]] std::optional<StateView> value() { return locator_.find(replayer_.image(address_)); }
+
+ private:
+  void begin_delivery(const ObservedDelivery& observed) override {
+    const bool is_blamed = observed.delivery.target == address_;
+    if (observed.delivery.is_timer()) timers_.note_firing(observed, is_blamed);
+    if (!is_blamed) return;
+    writes_.clear();
+    committed_ = nullptr;
+    observed.host.observe_invocations(this);
+  }
+  void before(const Actor& actor, const Handler&, const Delivery&) override { committed_ = &actor; }
+  void started() override {}
+  void on_write_event(const Arena&, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override {
+    if (event != WriteEvent::inspect) writes_.emplace_back(offset, bytes, event);
+  }
+  void after(TrapKind trap, std::span<const std::byte>) override {
+    if (trap != TrapKind::none) committed_ = nullptr;
+  }
+  void settled() override {
+    if (committed_ != nullptr)
+      image_ = committed_->header().stopped == 0 ? committed_->arena->image() : std::span<const std::byte>{};
+  }
+
+  void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override {
+    if (observed.delivery.target != address_) return;
+    observed.host.observe_invocations(nullptr);
+    if (committed_ == nullptr) return;
+    for (const StagedTimer& timer : observed.host.new_timers()) {
+      if (!image_.empty()) timers_.note_set(*observed.host.find(address_), timer.id, observed.id);
+    }
+    const WrittenImage image{image_, writes_};
+    if (locator_.may_have_moved(image) || tracker_.may_have_changed(image)) compare_value(observed, effects);
+    exists_ = !image_.empty();
+    existed_ = true;
+  }
+
+  [[gnu::noinline]] void compare_value(const ObservedDelivery& observed, std::span<const std::byte> effects) {
+    std::vector<FieldChange> changes = tracker_.update(locator_.find(image_), {image_, writes_});
+    if (changes.empty()) return;
+    BlameEntry entry{begin_record(observed), cause_of(observed)};
+    decode_delivery(replayer_, observed.delivery, effects, entry.invocation);
+    entry.invocation.changes = std::move(changes);
+    entry.invocation.created = !exists_;
+    entry.invocation.stopped = image_.empty();
+    entries_.add(observed.id.batch, std::move(entry));
+  }
+
+  BlameCause cause_of(const ObservedDelivery& observed) {
+    const DataDirectory& directory = replayer_.directory();
+    const Delivery& delivery = observed.delivery;
+    if (!request_of(delivery)) return timers_.cause_of(delivery, directory);
+    if (observed.kind == InvocationKind::request)
+      return {directory.name_of(address_), decode_message(directory, delivery.message_type, delivery.payload)};
+    const auto record = records_.find(delivery.cause_seq, replayer_.execution().pool().view(observed.id.batch));
+    if (!record) return {};
+    const RecordHeader& header = *record->header;
+    return {directory.name_of({header.actor_type, 0, header.key}),
+            decode_message(directory, header.message_type, record->payload)};
+  }
+
+  Replayer& replayer_;
+  Address address_;
+  VerifiedQueue<BlameEntry>& entries_;
+  ValueLocator locator_;
+  ChangeTracker tracker_;
+  RecordFinder records_;
+  TimerCauses timers_;
+  bool exists_ = false;
+  bool existed_ = false;
+
+  // The current invocation.
+  const Actor* committed_ = nullptr;  // Null if no handler ran or the handler trapped.
+  std::span<const std::byte> image_;  // Empty if the actor has stopped.
+  std::vector<WrittenRange> writes_;
+};
+
+std::string cause_line(const BlameEntry& entry) {
+  const BlameCause& cause = entry.cause;
+  const std::string setter = cause.setter ? ", set by " + cause.setter->text() : "";
+  if (cause.firing == entry.invocation.id)
+    return cause.setter ? fmt::format("  the timer was set by {}\n", cause.setter->text()) : "";
+  if (cause.firing)
+    return fmt::format("  caused by {} {} timer {}{}\n", cause.firing->text(), cause.actor, cause.message.type, setter);
+  if (cause.actor.empty() || entry.invocation.kind == InvocationKind::request) return "";
+  return fmt::format("  caused by {} request {}\n", cause.actor, cause.message.text());
+}
+
+}  // namespace
+
+Result<BlameSummary> blame(const DataDirectory& directory, const Application& application, const BlameOptions& options,
+                           const std::function<void(const BlameEntry&)>& receive) {
+  const Position to = LOCKSTEP_TRY(options.to ? Result<Position>(*options.to) : directory.resolve("end"));
+  BlameSummary summary{options.from.value_or(directory.first()), to};
+  if (to.batch < summary.from.batch || to.seq < summary.from.seq)
+    return fail(ErrorCode::usage,
+                fmt::format("the range is empty: it starts after {} and ends at {}", summary.from.text(), to.text()));
+  summary.follows_migration = directory.release().start && summary.from.batch == directory.release().first_batch();
+  auto steps = LOCKSTEP_TRY(parse_field_path(*directory.descriptor_of(options.path.actor.type), options.path.field));
+  const auto replayer = LOCKSTEP_TRY(
+      Replayer::open(directory, application, summary.from.completed_batch(), {.on_progress = options.on_progress}));
+  LOCKSTEP_TRY(replayer->run_to(summary.from));
+  VerifiedQueue<BlameEntry> entries(*replayer, options.ignore_mismatch, [&](const BlameEntry& entry) {
+    ++summary.entries;
+    receive(entry);
+  });
+  try {
+    ValueWatcher watcher(*replayer, options.path, std::move(steps), entries);
+    if (const auto value = watcher.value()) summary.first_value = value->text(8);
+    LOCKSTEP_TRY(replayer->run_through(to.completed_batch(), [&] { return entries.is_dropping(); }));
+    if (!entries.is_dropping()) LOCKSTEP_TRY(replayer->run_to(to));
+    summary.actor_existed = watcher.actor_existed();
+    if (const auto value = watcher.value()) summary.value = value->text(8);
+  } catch (const StateError& error) {
+    return fail(ErrorCode::corrupt, fmt::format("{}: {}; run `replay verify --checked`",
+                                                directory.name_of(options.path.actor), error.what()));
+  }
+  summary.verification = LOCKSTEP_TRY(entries.finish());
+  if (entries.is_dropping()) summary.value.reset();
+  return summary;
+}
+
+std::string BlameEntry::text(std::size_t max_changes) const {
+  std::string result = invocation.cause_text() + '\n';
+  const InvocationRecord changes_only{
+      .created = invocation.created, .stopped = invocation.stopped, .changes = invocation.changes};
+  for (const std::string& line : changes_only.lines(max_changes)) result += "  " + line + '\n';
+  return fmt::format("{}  in {}\n{}", result, invocation.heading(), cause_line(*this));
+}
+
+void to_json(nlohmann::json& out, const BlameEntry& entry) {
+  out = entry.invocation;
+  if (entry.cause.actor.empty()) return;
+  out["cause"] = {{"actor", entry.cause.actor}, {"message", entry.cause.message}};
+  if (entry.cause.firing) out["cause"]["firing"] = entry.cause.firing->text();
+  if (entry.cause.setter) out["cause"]["set_by"] = entry.cause.setter->text();
+}
+
+void to_json(nlohmann::json& out, const BlameSummary& summary) {
+  out = {{"from", summary.from},
+         {"to", summary.to},
+         {"actor_existed", summary.actor_existed},
+         {"verification", summary.verification}};
+  if (summary.value) out["value_text"] = *summary.value;
+  if (!summary.follows_migration) return;
+  // "migrations" is an array, because `--releases` concatenates the summaries of several releases, each of which may
+  // start with a migration.
+  nlohmann::json& migration = out["migrations"].emplace_back();
+  migration["seq"] = summary.from.seq;
+  if (summary.first_value) migration["value_text"] = *summary.first_value;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Finds the invocations that changed one value. Checking an invocation that does not change the value takes only a few
+/// comparisons.
+
+#include <functional>
+
+#include "lockstep/application.hpp"
+#include "replay/core/data_directory.hpp"
+#include "replay/core/replayer.hpp"
+#include "replay/debugger/invocation_record.hpp"
+
+namespace lockstep {
+
+struct BlameOptions {
+  ActorPath path;
+  std::optional<Position> from = {};  ///< Lists the changes after this position. The default is the first position.
+  std::optional<Position> to = {};    ///< The default is the end of the journal.
+  bool ignore_mismatch = false;       ///< Continues after the replay has diverged from the recorded hashes.
+  std::function<void(std::uint64_t seq)> on_progress = {};
+};
+
+/// The client request or timer firing that caused an invocation, directly or through actor messages.
+struct BlameCause {
+  /// The actor that received the request or timer. This field and `message` are empty if that happened before the
+  /// replayed part of the journal.
+  std::string actor = {};
+  DecodedMessage message = {};
+  std::optional<InvocationId> firing = {};  ///< The invocation in which the timer fired, if a timer is the cause.
+  /// The invocation that set the timer. Known only if the timer belongs to the actor at BlameOptions::path.
+  std::optional<InvocationId> setter = {};
+};
+
+struct BlameEntry {
+  /// The invocation that changed the value at BlameOptions::path. The record lists only the changes to that value, and
+  /// omits the parent, timers, log lines and digest.
+  InvocationRecord invocation;
+  BlameCause cause;
+
+  /// Returns the entry as lines of text, with at most `max_changes` field changes.
+  [[nodiscard]] std::string text(std::size_t max_changes) const;
+};
+
+struct BlameSummary {
+  Position from;
+  Position to;
+  std::uint64_t entries = 0;
+  bool actor_existed = false;
+  std::optional<std::string> value = {};  ///< The text of the value at `to`, if the value exists.
+  Verification verification = {};
+  bool follows_migration = false;               ///< True if `from` is the first state after an upgrade.
+  std::optional<std::string> first_value = {};  ///< The text of the value at `from`, if the value exists.
+};
+
+/// Passes each change to `receive`, oldest first. If the replay diverges from the recorded state hashes, omits the
+/// changes after the last hash that matched.
+[[nodiscard]] Result<BlameSummary> blame(const DataDirectory& directory, const Application& application,
+                                         const BlameOptions& options,
+                                         const std::function<void(const BlameEntry&)>& receive);
+
+void to_json(nlohmann::json& out, const BlameEntry& entry);
+void to_json(nlohmann::json& out, const BlameSummary& summary);
+
+}  // namespace lockstep

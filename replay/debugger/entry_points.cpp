@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/debugger/entry_points.hpp"
+
+#include <fmt/format.h>
+
+namespace lockstep {
+
+std::vector<EntryPoint> entry_points(const Application& application) {
+  std::vector<EntryPoint> found;
+  for (const ActorType& type : application.actors()) {
+    const auto add = [&](auto* function, const char* role, const char* message) {
+      if (function != nullptr)
+        found.push_back({fmt::format("{} {}{}", type.name, role, message), reinterpret_cast<std::uintptr_t>(function)});
+    };
+    for (const Handler& handler : type.handlers) add(handler.handle, "on ", handler.message_name);
+    for (const CallType& call : type.calls) add(call.outcome.handle, "on the outcome of ", call.request_name);
+    add(type.construct, "constructor", "");
+    add(type.start, "start()", "");
+    for (std::uint32_t i = 0; i < type.table().types().size(); ++i) {
+      for (const detail::MigrateHook& hook : type.table().code(i).hooks) add(hook.run, "migrate()", "");
+    }
+  }
+  return found;
+}
+
+Result<void> require_debug_info(const Application& application, Symbolizer& symbolizer) {
+  for (const EntryPoint& entry : entry_points(application)) {
+    if (symbolizer.frames(entry.address).back().definition.line != 0) return {};
+  }
+  return fail(ErrorCode::incomplete,
+              "the handlers of this program have no debug information; compile them with -g and without "
+              "-gsplit-dwarf, and do not strip the executable");
+}
+
+}  // namespace lockstep

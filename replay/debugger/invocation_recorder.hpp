@@ -1,0 +1,118 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// While an InvocationRecorder exists, it describes the invocations that a Replayer runs, in execution order. With
+/// several executors, only the order within a shard is fixed. The Replayer must not use `own_threads`. The recorder
+/// replaces the executors' observers, log sinks and trap sinks.
+
+#include <functional>
+#include <map>
+#include <optional>
+#include <utility>
+
+#include "replay/core/replayer.hpp"
+#include "replay/debugger/change_tracker.hpp"
+#include "replay/debugger/invocation_record.hpp"
+#include "runtime/executor/delivery_observer.hpp"
+
+namespace lockstep {
+
+/// CausalLinks remembers which invocation sent each undelivered message and set each pending timer. Not thread-safe.
+class CausalLinks {
+ public:
+  void add_message(const Delivery& cause, const EffectHeader& message, const InvocationId& sender);
+  /// Records which invocation set a timer. Also used when an answered() or failed() handler traps and is scheduled for
+  /// a retry. In that case, `timer` is the id of the stuck call.
+  void add_timer(const Address& actor, std::uint64_t timer, const InvocationId& setter) {
+    timers_[{actor, timer}] = setter;
+  }
+  void remove_timer(const Address& actor, std::uint64_t timer) { timers_.erase({actor, timer}); }
+  void remove_timers(const Address& actor);
+
+  /// Returns the invocation that sent the delivered message or set the timer, if known. Then forgets the entry, unless
+  /// it is for a periodic timer.
+  [[nodiscard]] std::optional<InvocationId> take_parent(const ObservedDelivery& observed);
+
+  [[nodiscard]] std::size_t messages() const { return messages_.size(); }
+  [[nodiscard]] std::size_t timers() const { return timers_.size(); }
+
+ private:
+  /// Matches a delivered message to the invocation that sent it. Messages with equal keys are delivered in the order in
+  /// which they were sent, so the oldest entry is the right one.
+  struct MessageKey {
+    std::uint64_t cause_seq, request;
+    Address sender, target;
+    MessageRole role;
+    std::uint64_t content_hash;
+    friend auto operator<=>(const MessageKey&, const MessageKey&) = default;
+  };
+
+  std::multimap<MessageKey, InvocationId> messages_;
+  std::map<std::pair<Address, std::uint64_t>, InvocationId> timers_;
+};
+
+enum class RecordDetail {
+  none,
+  digest,  ///< Records hashes of the results. Decodes no messages and copies no state.
+  /// Also records messages and field changes. Copies a large actor once; after that, the cost of an invocation is
+  /// proportional to what it writes.
+  full,
+};
+
+class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, TrapSink {
+ public:
+  /// Called before an invocation to choose how much to record. In the record that it receives, only `parent` and the
+  /// fields from `id` to `principal` are set.
+  using Select = std::function<RecordDetail(const InvocationRecord&)>;
+  /// Called after each selected invocation. Both callbacks may read the Replayer's state, but must not advance the
+  /// replay.
+  using Receive = std::function<void(InvocationRecord&&)>;
+
+  InvocationRecorder(Replayer& replayer, Select select, Receive receive);
+  ~InvocationRecorder();
+  InvocationRecorder(const InvocationRecorder&) = delete;
+  InvocationRecorder& operator=(const InvocationRecorder&) = delete;
+
+  /// Returns the messages and timers that recorded handlers have created but that have not run yet. Only handlers
+  /// recorded with RecordDetail::full are included.
+  [[nodiscard]] const CausalLinks& pending() const { return links_; }
+
+ private:
+  struct Tracked {
+    ChangeTracker tracker;
+    /// Number of the actor's handler calls since the last one whose field changes were recorded.
+    std::uint64_t unrecorded = 0;
+  };
+
+  void begin_delivery(const ObservedDelivery& observed) override;
+  void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override;
+  void before(const Actor& actor, const Handler& handler, const Delivery& delivery) override;
+  void started() override {}
+  void after(TrapKind trap, std::span<const std::byte> effects) override;
+  void settled() override;
+  void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override;
+  void write(std::string_view line) override;
+  void on_trap(const TrapReport& report) override;
+
+  [[nodiscard]] StateView current_state() const;
+  [[nodiscard]] TimerRecord describe_timer(const TimerSlot& slot) const;
+  void track_changes();
+  void track_timers();
+  void track_events();
+
+  Replayer& replayer_;
+  Select select_;
+  Receive receive_;
+  CausalLinks links_;
+  std::map<Address, Tracked> tracked_;
+
+  // The current invocation.
+  InvocationRecord record_;
+  RecordDetail detail_ = RecordDetail::none;
+  ActorHost* host_ = nullptr;
+  const Actor* actor_ = nullptr;
+  std::vector<std::uint64_t> last_events_;  // The last event number of each stream, before the invocation.
+  std::vector<WrittenRange> writes_;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,385 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/debugger/state_report.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <array>
+#include <cstring>
+#include <iterator>
+
+#include "base/decimal.hpp"
+#include "base/json_text.hpp"
+#include "lockstep/detail/calls.hpp"
+#include "replay/core/actor_names.hpp"
+#include "replay/core/record_printer.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Returns true if `view` has at most `budget` fields and elements, counting nested ones. Deducts them from `budget`.
+bool fits_in_parts(const StateView& view, std::uint64_t& budget) {
+  const std::uint64_t size = view.size();
+  if (size > budget) return false;
+  budget -= size;
+  return std::ranges::all_of(view.entries(),
+                             [&](const StateEntry& entry) { return fits_in_parts(entry.value, budget); });
+}
+
+std::span<const std::byte> timer_bytes(std::span<const std::byte> bytes, std::uint64_t offset, std::uint64_t count) {
+  if (offset > bytes.size() || count > bytes.size() - offset) throw StateError("a timer or call is out of bounds");
+  return bytes.subspan(offset, count);
+}
+
+template <class T>
+T timer_object(std::span<const std::byte> bytes, std::uint64_t offset) {
+  T object;
+  std::memcpy(&object, timer_bytes(bytes, offset, sizeof object).data(), sizeof object);
+  return object;
+}
+
+std::uint64_t link_offset(Link link) {
+  return std::uint64_t{link.units} * 16;
+}
+
+StateValue describe_stored_timer(const StoredTimer& timer, const MessageDecoder& decoder) {
+  const TimerSlot& slot = timer.slot;
+  const std::string message = decoder.name(slot.message_type);
+  const std::string body = decoder.json(slot.message_type, timer.payload).value_or("null");
+  return {"timer",
+          fmt::format("{} {} at {}{}", message, body, time_text(slot.deadline_ns),
+                      slot.period_ns == 0 ? "" : ", every " + period_text(slot.period_ns)),
+          fmt::format(R"({{"message":{},"body":{},"deadline_ns":{},"period_ns":{}}})", json_text(message), body,
+                      slot.deadline_ns, slot.period_ns)};
+}
+
+StateValue describe_stored_call(const StoredTimer& timer, const StateSource& source) {
+  const auto call = timer_object<CallRecord>(timer.payload, 0);
+  const auto request = timer_bytes(timer.payload, sizeof call, call.request_bytes);
+  const std::string message = source.decoder().name(call.request_type);
+  const std::string body = source.decoder().json(call.request_type, request).value_or("null");
+  const std::string callee = actor_name(source.manifest(), call.callee);
+  const bool will_retry = timer.slot.deadline_ns != ActorCalls::never;
+  const std::string status = fmt::format(
+      "{}() trapped {}, {}", call.failure == TrapKind::none ? "answered" : "failed", pluralize(call.attempts, "time"),
+      will_retry ? "next attempt at " + time_text(timer.slot.deadline_ns) : "no attempt is scheduled");
+  return {"call", fmt::format("{} {} to {}, {}", message, body, callee, status),
+          fmt::format(R"({{"message":{},"body":{},"callee":{},"failed_attempts":{},"retry_ns":{}}})",
+                      json_text(message), body, json_text(callee), call.attempts,
+                      will_retry ? std::to_string(timer.slot.deadline_ns) : "null")};
+}
+
+class StatePageReader {
+ public:
+  StatePageReader(StateSource& source, const Paging& paging) : source_(source), paging_(paging) {}
+
+  Result<StatePage> read(const std::string& path) && {
+    const auto selection = LOCKSTEP_TRY(StateSelection::parse(source_.manifest(), path));
+    page_ = {.path = path, .offset = paging_.offset};
+    try {
+      LOCKSTEP_TRY(selection.key ? read_value({*selection.type, 0, *selection.key}, selection.field)
+                                 : list_actors(selection));
+    } catch (const StateError& error) {
+      return fail(ErrorCode::corrupt, fmt::format("cannot read the state of {}: {}", name_, error.what()));
+    }
+    if (page_.offset != 0 && page_.offset >= page_.total)
+      return fail(ErrorCode::usage,
+                  fmt::format("offset {} is past the end of the list, whose length is {}", page_.offset, page_.total));
+    page_.origin = LOCKSTEP_TRY(source_.finish());
+    return std::move(page_);
+  }
+
+ private:
+  /// Counts one more entry, and returns whether it falls within the requested offset and limit.
+  bool count_entry() { return page_.total++ >= paging_.offset && page_.entries.size() < paging_.limit; }
+
+  Result<void> list_actors(const StateSelection& selection) {
+    std::map<std::uint32_t, std::uint64_t> counts;
+    for (const Address& actor : source_.actors()) {
+      if (!selection.contains(actor)) continue;
+      ++counts[actor.type];
+      if (!count_entry()) continue;
+      name_ = actor_name(source_.manifest(), actor);
+      const auto image = LOCKSTEP_TRY(source_.image(actor));
+      page_.entries.push_back({name_, name_, StateValue::of({actor_descriptor(source_.manifest(), actor), image})});
+    }
+    for (const auto& [name, descriptor] : source_.manifest().states())
+      if (selection.contains({.type = name_id(name)})) page_.actor_counts[name] = counts[name_id(name)];
+    return {};
+  }
+
+  Result<void> read_value(const Address& actor, const std::string& field) {
+    name_ = actor_name(source_.manifest(), actor);
+    const auto image = LOCKSTEP_TRY(source_.image(actor));
+    if (image.empty()) return missing(name_, other_actors(actor.type));
+    const StateView root(actor_descriptor(source_.manifest(), actor), image);
+    std::optional<StateView> view = root.find(field);
+    if (!view) return missing(page_.path, nearest_parent(root, field));
+    while (view->type().kind.starts_with("optional") && view->size() != 0) view = view->entries().front().value;
+    page_.value = StateValue::of(*view);
+    page_.total = view->size();
+    for (const StateEntry& entry : view->entries(paging_.offset, paging_.limit))
+      page_.entries.push_back({entry.path(), entry.path(page_.path), StateValue::of(entry.value)});
+    if (!field.empty()) return {};
+    for (const StoredTimer& timer : stored_timers(image))
+      if (count_entry()) page_.entries.push_back({timer.name(), "", timer.describe(source_)});
+    if (const auto calls = open_calls(image); calls && count_entry())
+      page_.entries.push_back({"open calls", "", *calls});
+    return {};
+  }
+
+  std::unexpected<Error> missing(const std::string& path, const std::string& available) const {
+    return fail(ErrorCode::usage,
+                fmt::format("{} does not exist at {}; {}", path, source_.position().text(), available));
+  }
+
+  std::string other_actors(std::uint32_t type) {
+    const std::vector<Address> all = source_.actors();
+    const auto [first, end] = std::equal_range(all.begin(), all.end(), Address{.type = type},
+                                               [](const Address& a, const Address& b) { return a.type < b.type; });
+    if (first == end) return "no actor of that type exists";
+    return fmt::format("that type has {}, with keys from {} to {}",
+                       pluralize(static_cast<std::uint64_t>(end - first), "actor"), first->key, std::prev(end)->key);
+  }
+
+  /// Describes the innermost value on the path `field` that exists.
+  std::string nearest_parent(const StateView& root, std::string field) const {
+    for (;;) {
+      const std::size_t step = field.find_last_of(".[");
+      field.resize(step == std::string::npos ? 0 : step);
+      const std::string path = join_state_path(name_, field);
+      // Keep shortening the path if it is invalid, which happens when it was cut inside a map key.
+      if (!field.empty() && !parse_actor_path(source_.manifest(), path)) continue;
+      if (const auto parent = root.find(field)) return fmt::format("{} is {}", path, StateValue::of(*parent).text);
+    }
+  }
+
+  StateSource& source_;
+  Paging paging_;
+  StatePage page_;
+  std::string name_;  // The actor that is being read.
+};
+
+class StateDiffer {
+ public:
+  StateDiffer(StateSource& left, StateSource& right, const Paging& paging)
+      : left_(left),
+        right_(right),
+        paging_(paging),
+        is_same_position_(left.position() == right.position() && left.hashes().chain == right.hashes().chain) {}
+
+  Result<StateDiff> run(const std::string& path) && {
+    const auto selection = LOCKSTEP_TRY(StateSelection::parse(left_.manifest(), path));
+    LOCKSTEP_TRY(require_equal_layouts(selection));
+    std::vector<Address> actors;
+    const std::vector<Address> left_actors = left_.actors();
+    const std::vector<Address> right_actors = right_.actors();
+    std::ranges::set_union(left_actors, right_actors, std::back_inserter(actors));
+    for (const Address& actor : actors)
+      if (selection.contains(actor) && !diff_.has_more) LOCKSTEP_TRY(compare_actor(actor, selection.field));
+    if (selection.key && !path_exists_)
+      return fail(ErrorCode::usage, fmt::format("{} exists in neither state; `state show` lists what exists", path));
+    if (is_same_position_ && !selection.type && found_ == 0) {
+      compare_hashes("state hash (sessions, undelivered messages or the order of actors)", left_.hashes().root,
+                     right_.hashes().root);
+      compare_hashes("effects hash (past replies and messages)", left_.hashes().effects, right_.hashes().effects);
+    }
+    return finish();
+  }
+
+ private:
+  using Image = std::span<const std::byte>;
+
+  /// Fails unless the selected actor types have the same layout in both states, which may be from different releases.
+  Result<void> require_equal_layouts(const StateSelection& selection) const {
+    bool has_common_type = false;
+    for (const auto& [name, layout] : left_.manifest().states()) {
+      const auto other = right_.manifest().states().find(name);
+      if (other == right_.manifest().states().end()) continue;
+      has_common_type = true;
+      if (selection.type && *selection.type != name_id(name)) continue;
+      if (const auto changes = compare(layout, other->second); !changes.empty())
+        return fail(ErrorCode::incompatible,
+                    fmt::format("cannot compare the actors of type {}, because in the second state, {}; name another "
+                                "actor type, or use `state show` on each side",
+                                name, changes[0].text()));
+    }
+    if (has_common_type) return {};
+    return fail(ErrorCode::incompatible, "cannot compare states of different applications: in the second state, " +
+                                             summarize_changes(left_.manifest(), right_.manifest()));
+  }
+
+  Result<StateDiff> finish() {
+    diff_.offset = paging_.offset;
+    diff_.left = LOCKSTEP_TRY(left_.finish());
+    diff_.right = LOCKSTEP_TRY(right_.finish());
+    if (found_ == 0 && diff_.left.is_confirmed() && diff_.right.is_confirmed())
+      diff_.verdict = StateDiff::Verdict::equal;
+    if (found_ != 0 && !diff_.left.has_diverged() && !diff_.right.has_diverged())
+      diff_.verdict = StateDiff::Verdict::different;
+    return std::move(diff_);
+  }
+
+  /// Counts one more difference, and returns whether it falls within the requested offset and limit.
+  bool count_difference() {
+    if (found_++ < paging_.offset) return false;
+    diff_.has_more = diff_.entries.size() == paging_.limit;
+    return !diff_.has_more;
+  }
+
+  void add(const std::string& path, const std::optional<StateView>& left, const std::optional<StateView>& right) {
+    if (count_difference())
+      diff_.entries.push_back({path, left.transform(StateValue::of), right.transform(StateValue::of)});
+  }
+
+  Result<void> compare_actor(const Address& actor, const std::string& field) {
+    const Image left = LOCKSTEP_TRY(left_.image(actor));
+    const Image right = LOCKSTEP_TRY(right_.image(actor));
+    path_exists_ = field.empty();
+    if (field.empty() && left.size() == right.size() && std::memcmp(left.data(), right.data(), left.size()) == 0)
+      return {};
+    const Manifest& manifest = (left.empty() ? right_ : left_).manifest();
+    const std::string name = actor_name(manifest, actor);
+    const std::uint64_t found_before = found_;
+    try {
+      const StateDescriptor& descriptor = actor_descriptor(manifest, actor);
+      const auto find = [&](Image image) {
+        return image.empty() ? std::nullopt : StateView(descriptor, image).find(field);
+      };
+      compare_values(join_state_path(name, field), find(left), find(right));
+      if (!field.empty() || left.empty() || right.empty()) return {};
+      compare_timers(name, left, right);
+    } catch (const StateError& error) {
+      return fail(ErrorCode::corrupt, fmt::format("cannot compare the state of {}: {}", name, error.what()));
+    }
+    if (is_same_position_ && found_ == found_before)
+      compare_hashes(name + " image hash (message counters or memory layout)", xxh3_128(left), xxh3_128(right));
+    return {};
+  }
+
+  void compare_values(const std::string& path, const std::optional<StateView>& left,
+                      const std::optional<StateView>& right) {
+    if (!left && !right) return;
+    path_exists_ = true;
+    if (!left || !right) return add(path, left, right);
+    constexpr std::uint64_t most = UINT64_MAX / 2;
+    const std::uint64_t needed = std::min(paging_.offset, most) + std::min(paging_.limit, most) + 1 - found_;
+    for (const StateDifference& each : diff(*left, *right, needed))
+      add(join_state_path(path, each.path), each.left, each.right);
+  }
+
+  void compare_timers(const std::string& actor, Image left_image, Image right_image) {
+    std::map<TimerId, std::array<std::optional<StoredTimer>, 2>> by_id;
+    for (const StoredTimer& timer : stored_timers(left_image)) by_id[timer.slot.id][0] = timer;
+    for (const StoredTimer& timer : stored_timers(right_image)) by_id[timer.slot.id][1] = timer;
+    const auto on_left = [this](const StoredTimer& timer) { return timer.describe(left_); };
+    const auto on_right = [this](const StoredTimer& timer) { return timer.describe(right_); };
+    for (const auto& [id, sides] : by_id) {
+      const auto& [left, right] = sides;
+      if (left != right && count_difference())
+        diff_.entries.push_back(
+            {actor + " " + (left ? left : right)->name(), left.transform(on_left), right.transform(on_right)});
+    }
+    const auto left_calls = open_calls(left_image);
+    const auto right_calls = open_calls(right_image);
+    if (left_calls.transform(&StateValue::json_members) != right_calls.transform(&StateValue::json_members) &&
+        count_difference())
+      diff_.entries.push_back({actor + " open calls", left_calls, right_calls});
+  }
+
+  void compare_hashes(const std::string& name, const Digest& left, const Digest& right) {
+    const auto describe = [](const Digest& hash) {
+      return StateValue{"hash", hash.short_hex(), json_text(hash.hex())};
+    };
+    if (left != right && count_difference()) diff_.entries.push_back({name, describe(left), describe(right)});
+  }
+
+  StateSource& left_;
+  StateSource& right_;
+  Paging paging_;
+  bool is_same_position_;
+  bool path_exists_ = false;
+  std::uint64_t found_ = 0;
+  StateDiff diff_;
+};
+
+}  // namespace
+
+StateValue StateValue::of(const StateView& view) {
+  constexpr std::uint64_t shown_elements = 4;
+  std::uint64_t budget = 100;
+  return {view.descriptor().name_of(view.type()), view.text(shown_elements),
+          fits_in_parts(view, budget) ? view.json() : "", view.size()};
+}
+
+std::string StateValue::json_members() const {
+  return fmt::format(R"("type":{},"size":{},"text":{}{})", json_text(type), size, json_text(text),
+                     value.empty() ? "" : R"(,"value":)" + value);
+}
+
+std::string StoredTimer::name() const {
+  return fmt::format("{} {}", is_call() ? "call" : "timer", static_cast<std::uint64_t>(slot.id));
+}
+
+StateValue StoredTimer::describe(const StateSource& source) const {
+  return is_call() ? describe_stored_call(*this, source) : describe_stored_timer(*this, source.decoder());
+}
+
+bool StoredTimer::operator==(const StoredTimer& other) const {
+  return slot.id == other.slot.id && slot.deadline_ns == other.slot.deadline_ns &&
+         slot.period_ns == other.slot.period_ns && slot.message_type == other.slot.message_type &&
+         std::ranges::equal(payload, other.payload);
+}
+
+std::vector<StoredTimer> stored_timers(std::span<const std::byte> image) {
+  const auto header = timer_object<ActorHeader>(image, sizeof(ArenaHeader));
+  std::vector<StoredTimer> timers;
+  for (std::uint64_t i = 0; i < header.timer_capacity; ++i) {
+    const auto slot = timer_object<TimerSlot>(image, link_offset(header.timer_slots) + i * sizeof(TimerSlot));
+    if (slot.id != TimerId::none) timers.push_back({slot, timer_bytes(image, link_offset(slot.payload), slot.length)});
+  }
+  std::ranges::sort(timers, {}, [](const StoredTimer& timer) { return timer.slot.id; });
+  return timers;
+}
+
+std::optional<StateValue> open_calls(std::span<const std::byte> image) {
+  const std::uint32_t count = timer_object<ActorHeader>(image, sizeof(ArenaHeader)).open_calls;
+  if (count == 0) return std::nullopt;
+  return StateValue{"calls", fmt::format("{} awaiting {}", count, count == 1 ? "its outcome" : "their outcomes"),
+                    std::to_string(count)};
+}
+
+std::string StatePage::json() const {
+  std::string list;
+  for (const Entry& entry : entries)
+    list += fmt::format(R"({}{{"name":{},"path":{},{}}})", list.empty() ? "" : ",", json_text(entry.name),
+                        entry.path.empty() ? "null" : json_text(entry.path), entry.value.json_members());
+  return fmt::format(
+      R"({{"schema":"lockstep.state.show/1","source":{},"path":{},{},"offset":{},"total":{},"entries":[{}]}})",
+      origin.json(), json_text(path), value ? value->json_members() : R"("actor_counts":)" + json_text(actor_counts),
+      offset, total, list);
+}
+
+Result<StatePage> show_state(StateSource& source, const std::string& path, const Paging& paging) {
+  return StatePageReader(source, paging).read(path);
+}
+
+std::string StateDiff::json() const {
+  const auto side = [](const std::optional<StateValue>& value) {
+    return value ? fmt::format("{{{}}}", value->json_members()) : "null";
+  };
+  std::string list;
+  for (const Entry& entry : entries)
+    list += fmt::format(R"({}{{"path":{},"a":{},"b":{}}})", list.empty() ? "" : ",", json_text(entry.path),
+                        side(entry.left), side(entry.right));
+  constexpr std::array verdicts{"equal", "different", "incomplete"};
+  return fmt::format(
+      R"({{"schema":"lockstep.state.diff/1","verdict":"{}","a":{},"b":{},"offset":{},"more":{},"differences":[{}]}})",
+      verdicts[static_cast<std::size_t>(verdict)], left.json(), right.json(), offset, has_more, list);
+}
+
+Result<StateDiff> diff_states(StateSource& left, StateSource& right, const std::string& path, const Paging& paging) {
+  return StateDiffer(left, right, paging).run(path);
+}
+
+}  // namespace lockstep

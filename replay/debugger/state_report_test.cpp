@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/debugger/state_report.hpp"
+
+#include <doctest/doctest.h>
+
+#include "base/testing/results.hpp"
+#include "journal/testing/memory_disk.hpp"
+#include "replay/testing/journal_directory.hpp"
+#include "runtime/testing/purse.hpp"
+
+namespace lockstep::state_diff_test {
+
+using namespace testing;
+
+/// A test journal. Records 2 and 3 each create a Purse actor. Record 4 is a payment in which the payer's answered()
+/// handler fails. Record 5 changes no field.
+struct Purses {
+  void write(const std::string& path, std::int64_t opening_balance = 100) {
+    MemoryJournal journal(Genesis({.shards = 2, .checkpoint_interval = 1}, purses.digest()), purses.schema_id(), 0);
+    MessageBuilder builder(256);
+    const auto add = [&](std::uint64_t key, std::uint32_t type, std::span<const std::byte> payload) {
+      journal.add({ref<Purse>(key).address(), type}, payload, 0);
+      journal.seal(0);
+    };
+    for (const std::uint64_t key : {1U, 2U})
+      add(key, message_id<Deposit>, builder.encode<Deposit>(60U, opening_balance));
+    add(1, message_id<Do>, builder.encode<Do>(std::to_underlying(PayFault::answered_throws), 2U, 30U, ""));
+    add(2, message_id<Bump>, builder.encode<Bump>(0));
+    REQUIRE(write_data_directory(disk, path, purses, journal, {4}));
+  }
+  StateDiff between(const char* from, const char* to, const char* path = "") {
+    return must(diff_states(*must(open_state(access, "a", from)), *must(open_state(access, "a", to)), path));
+  }
+
+  const Application& purses = application<Purse>();
+  MemoryDisk disk;
+  StateAccess access{disk, &purses};
+};
+
+TEST_CASE_FIXTURE(Purses, "a state diff lists fields, open calls and new actors") {
+  write("a");
+  const StateDiff payment = between("2", "4");
+  REQUIRE(payment.entries.size() == 4);
+  CHECK(payment.entries[0].path == "purse/1.balance");
+  CHECK(payment.entries[0].left->text == "100");
+  CHECK(payment.entries[0].right->text == "70");
+  CHECK(payment.entries[2].right->text.contains("30} to purse/2, answered() trapped 1 time, next attempt"));
+  CHECK(payment.entries[3].path == "purse/2");
+  CHECK_FALSE(payment.entries[3].left);
+  CHECK(between("2", "4", "purse/1.outcomes").verdict == StateDiff::Verdict::equal);
+  CHECK(between("4", "5").verdict == StateDiff::Verdict::equal);
+}
+
+TEST_CASE_FIXTURE(Purses, "directories with different journals are not compared as replicas") {
+  write("a");
+  write("b", 200);
+  check_error(open_replicas(access, "a", "b", ""), ErrorCode::incompatible, "not replicas");
+}
+
+TEST_CASE_FIXTURE(Purses, "a corrupt image in a snapshot is neither shown nor compared") {
+  write("a");
+  const std::string path = "a/" + snapshot_name(4);
+  const auto snapshot = must(SnapshotReader::open(disk, path));
+  for (const SnapshotArena& arena : snapshot.arenas())
+    if (arena.actor_type != 0)
+      disk.overwrite(path, arena.offset + sizeof(ArenaHeader) + sizeof(ActorHeader), std::vector{std::byte{1}});
+  const StatePair pair = must(open_replicas(access, path, path, ""));
+  check_error(diff_states(*pair.left, *pair.right, ""), ErrorCode::corrupt, "purse/1");
+  check_error(show_state(*pair.left, "purse/2"), ErrorCode::corrupt, "purse/2");
+  CHECK(must(show_state(*must(open_state(access, "a", "4")), "purse/1.balance")).value->text == "70");
+}
+
+}  // namespace lockstep::state_diff_test

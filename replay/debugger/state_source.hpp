@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A StateSource holds the state of all actors at one position. It reads a snapshot, which needs no actor code, or
+/// replays a journal. Blocking and not thread-safe.
+
+#include <functional>
+#include <memory>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "lockstep/application.hpp"
+#include "replay/core/data_directory.hpp"
+#include "replay/core/replayer.hpp"
+#include "runtime/core/checkpoint.hpp"
+
+namespace lockstep {
+
+class ReplayedState;
+class Replayer;
+
+/// Describes where a state came from.
+struct StateOrigin {
+  std::string path;  ///< The snapshot file, or the data directory that was replayed.
+  Position position;
+  bool is_replayed = false;
+  std::string pending_work = {};   ///< See Replayer::pending_work().
+  Verification verification = {};  ///< Always `equal` for a snapshot, because the node wrote it.
+
+  [[nodiscard]] bool is_confirmed() const { return verification.verdict == Verification::Verdict::equal; }
+  [[nodiscard]] bool has_diverged() const { return verification.verdict == Verification::Verdict::diverged; }
+  [[nodiscard]] std::string text() const;
+  [[nodiscard]] std::string json() const;
+};
+
+class StateSource {
+ public:
+  virtual ~StateSource() = default;
+
+  [[nodiscard]] virtual const Manifest& manifest() const = 0;
+  [[nodiscard]] virtual const MessageDecoder& decoder() const = 0;
+  [[nodiscard]] virtual Position position() const = 0;
+  /// Returns the hashes after the last complete batch.
+  [[nodiscard]] virtual Checkpoint hashes() const = 0;
+  /// Returns the actors, sorted by address.
+  [[nodiscard]] virtual std::vector<Address> actors() = 0;
+  /// Returns an actor's image, which is valid until the next call. It is empty if the actor does not exist.
+  [[nodiscard]] virtual Result<std::span<const std::byte>> image(const Address& actor) = 0;
+  /// Checks the state against the node's recorded hashes. The state cannot be read afterwards.
+  [[nodiscard]] virtual Result<StateOrigin> finish() = 0;
+};
+
+struct StateAccess {
+  Disk& disk;
+  const Application* application = nullptr;  ///< If null, only snapshots can be read.
+  std::function<void(std::uint64_t seq)> on_progress = {};
+};
+
+/// Opens a snapshot file, or a data directory at the position `at` (see DataDirectory::resolve()). An empty `at` means
+/// the end of the journal or, without an application, the newest snapshot.
+[[nodiscard]] Result<std::unique_ptr<StateSource>> open_state(const StateAccess& access, const std::string& path,
+                                                              const std::string& at);
+
+/// Speeds up repeated lookups of nearby journal positions. Keeps a replay paused shortly before the last requested
+/// position, so that a forked process can continue from there instead of replaying from a snapshot.
+class PausedReplay {
+ public:
+  /// Prepares to replay the data directory `path`. Replaying runs actor code, so `access` must include the application.
+  PausedReplay(StateAccess access, std::string path);
+  ~PausedReplay();
+
+  /// Advances the replay and pauses it shortly before the journal position `at`. A replay cannot go backwards, so it
+  /// restarts from a snapshot if it is already past `at`.
+  [[nodiscard]] Result<void> approach(const std::string& at);
+  /// Replays the remaining batches up to the position given to approach(), and returns the state there. Call this in a
+  /// forked process, so that the parent's replay stays paused. The last approach() must have succeeded.
+  [[nodiscard]] Result<std::unique_ptr<StateSource>> take();
+  /// Returns the paused replay, or null if it has already run the batch that contains the target position. Requires a
+  /// successful approach().
+  [[nodiscard]] Replayer* replayer_before_target();
+
+ private:
+  [[nodiscard]] bool can_continue(const DataDirectory& current);
+
+  StateAccess access_;
+  std::string path_;
+  std::unique_ptr<ReplayedState> state_;
+  Position target_;
+};
+
+struct StatePair {
+  std::unique_ptr<StateSource> left;
+  std::unique_ptr<StateSource> right;
+};
+
+/// Opens two data directories or snapshot files. If one side is a snapshot, a directory is opened at that snapshot's
+/// position. Two directories are opened at `at`, or by default at the last position that both nodes have hashed. Fails
+/// if the journals differ at that position.
+[[nodiscard]] Result<StatePair> open_replicas(const StateAccess& access, const std::string& left,
+                                              const std::string& right, const std::string& at);
+
+}  // namespace lockstep

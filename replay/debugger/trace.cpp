@@ -1,0 +1,302 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/debugger/trace.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <list>
+#include <nlohmann/json.hpp>
+#include <ranges>
+
+#include "lockstep/detail/digest.hpp"
+#include "replay/core/record_printer.hpp"
+#include "replay/debugger/invocation_recorder.hpp"
+#include "replay/debugger/record_finder.hpp"
+#include "replay/debugger/verified_queue.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Selects the invocations to trace. Each is the root of a tree of the invocations that it caused.
+struct TraceRoots {
+  Position after;
+  Position through;
+  bool has_timers = false;
+
+  [[nodiscard]] bool contains(const InvocationRecord& record) const {
+    if (through.invocation) return record.id == through.invocation;
+    if (record.kind == InvocationKind::request)
+      return record.request->seq > after.seq && record.request->seq <= through.seq;
+    return has_timers && record.kind == InvocationKind::timer && record.id.batch > after.batch &&
+           record.id.batch <= through.batch;
+  }
+};
+
+Result<TraceRoots> resolve_roots(const DataDirectory& directory, const TraceOptions& options) {
+  const std::string_view target = options.target;
+  if (const std::size_t dots = target.find(".."); dots != std::string_view::npos) {
+    if (options.timer_firings != 0)
+      return fail(ErrorCode::usage, "omit --follow-timers: the trace of a range already includes its timer firings");
+    const Position after = LOCKSTEP_TRY(directory.resolve_before(target.substr(0, dots)));
+    const Position through = LOCKSTEP_TRY(directory.resolve_before(target.substr(dots + 2)));
+    if (through.batch < after.batch || through.seq < after.seq)
+      return fail(ErrorCode::usage, fmt::format("the range {} ends before it starts", target));
+    return TraceRoots{after, through, true};
+  }
+  const Position at = LOCKSTEP_TRY(directory.resolve(target));
+  if (const auto& start = directory.release().start; start && at.batch == start->position.index)
+    return fail(ErrorCode::usage,
+                fmt::format("seq {} ran no handler: the record activates release {}", at.seq, start->to.release));
+  if (at == directory.first())
+    return fail(ErrorCode::usage, fmt::format("{}: nothing can be traced at {}; use a sequence number from {} to {}",
+                                              directory.path(), at.text(), at.seq + 1, directory.last().seq));
+  Position after = LOCKSTEP_TRY(directory.after_batch(at.batch - 1));
+  const bool is_tick = after.seq == at.seq;  // A timestamp can select a batch that only fires timers.
+  if (!is_tick) after.seq = at.seq - 1;
+  return TraceRoots{after, at, is_tick};
+}
+
+/// Builds one tree per request or timer, from the invocations that it caused during a replay. Adds each finished tree
+/// to the queue `complete`.
+class TreeBuilder {
+ public:
+  TreeBuilder(Replayer& replayer, const TraceRoots& roots, const TraceOptions& options,
+              VerifiedQueue<CausalTree>& complete)
+      : roots_(roots),
+        max_invocations_(options.max_invocations),
+        firings_left_(options.timer_firings),
+        complete_(complete),
+        recorder_(
+            replayer, [this](const InvocationRecord& record) { return select(record); },
+            [this](InvocationRecord&& record) { add(std::move(record)); }) {}
+
+  /// Moves each finished tree (the handler calls that one request or timer caused) to the output queue. With `all`,
+  /// moves unfinished trees too. Returns true if no tree remains. Call between batches.
+  bool close_trees(bool all = false) {
+    const bool awaits_timer = firings_left_ != 0 && recorder_.pending().timers() != 0;
+    for (auto tree = open_.begin(); tree != open_.end();) {
+      if (!all && !tree->is_truncated && (tree->pending != 0 || awaits_timer)) {
+        ++tree;
+        continue;
+      }
+      for (const TracedInvocation& invocation : tree->invocations) places_.erase(invocation.record.id);
+      const std::uint64_t batch = tree->invocations.back().record.id.batch;
+      complete_.add(batch, std::move(*tree));
+      tree = open_.erase(tree);
+    }
+    return open_.empty();
+  }
+
+ private:
+  struct Place {
+    CausalTree* tree = nullptr;
+    std::size_t index = 0;
+  };
+
+  RecordDetail select(const InvocationRecord& record) {
+    if (roots_.contains(record)) {
+      parent_ = {&open_.emplace_back(), 0};
+      return RecordDetail::full;
+    }
+    const auto parent = record.parent ? places_.find(*record.parent) : places_.end();
+    const bool is_timer = record.kind == InvocationKind::timer;
+    if (parent == places_.end() || (is_timer && firings_left_ == 0)) return RecordDetail::none;
+    parent_ = parent->second;
+    CausalTree& tree = *parent_.tree;
+    tree.is_truncated = tree.invocations.size() >= max_invocations_;
+    if (tree.is_truncated) return RecordDetail::none;
+    std::uint64_t& remaining = is_timer ? firings_left_ : tree.pending;
+    if (remaining != 0) --remaining;
+    return RecordDetail::full;
+  }
+
+  void add(InvocationRecord&& record) {
+    CausalTree& tree = *parent_.tree;
+    for (const EffectRecord& effect : record.effects)
+      tree.pending += effect.target.empty() || effect.kind == "publish" ? 0U : 1U;
+    const bool is_outcome = record.kind == InvocationKind::answered || record.kind == InvocationKind::failed;
+    // A handler for the result of a call (answered() or failed()) is retried if it traps. Count that retry as pending.
+    if (is_outcome && record.trap != TrapKind::none) ++tree.pending;
+    places_[record.id] = {&tree, tree.invocations.size()};
+    start_ns_ = std::max(start_ns_ + TracedInvocation::nominal_ns, record.time_ns);
+    tree.invocations.push_back({std::move(record), parent_.index, start_ns_});
+  }
+
+  TraceRoots roots_;
+  std::uint64_t max_invocations_;
+  std::uint64_t firings_left_;
+  VerifiedQueue<CausalTree>& complete_;
+  std::list<CausalTree> open_;
+  std::map<InvocationId, Place> places_;  // Where each invocation is in the unfinished trees of open_.
+  Place parent_;                          // The parent of the current invocation.
+  std::int64_t start_ns_ = 0;
+  InvocationRecorder recorder_;
+};
+
+/// Returns the end of the sentence "seq N ran no handler: the record ...".
+const char* why_no_handler(RecordKind kind) {
+  switch (kind) {
+    case RecordKind::message:
+      return "is a duplicate request, or came from a session that had ended or had too many open requests";
+    case RecordKind::genesis:
+      return "holds the initial configuration";
+    case RecordKind::session_open:
+      return "opens or resumes a client session";
+    case RecordKind::session_close:
+      return "closes a client session";
+    case RecordKind::skip:
+      return "is an operator's instruction to skip a handler call";
+    case RecordKind::barrier:
+      return "is the no-op that starts a leader's term";
+    case RecordKind::checkpoint:
+      return "is a checkpoint, at which the state is hashed";
+    case RecordKind::freeze:
+    case RecordKind::activate:
+    case RecordKind::abandon:
+      return "belongs to an upgrade";
+    case RecordKind::membership:
+      break;
+  }
+  return "changes the cluster membership";
+}
+
+Result<std::string> explain_empty_trace(const DataDirectory& directory, const TraceRoots& roots) {
+  const Position& at = roots.through;
+  if (at.invocation)
+    return fail(
+        ErrorCode::usage,
+        fmt::format("{}: batch {} does not contain {}; trace a range that includes seq {} to list the invocations",
+                    directory.path(), at.batch, at.text(), at.seq));
+  if (roots.has_timers) return "no request or timer ran in this range; a range A..B excludes B";
+  RecordFinder records(directory);
+  const RecordView record = LOCKSTEP_TRY(records.find(at.seq));
+  return fmt::format("seq {} ran no handler: the record {}", at.seq, why_no_handler(record.header->kind));
+}
+
+/// `phase` is "s" for the start of a flow, "t" for a step or "f" for its end. The event binds to the enclosing slice.
+nlohmann::json flow_event(const char* phase, const char* name, const InvocationId& id) {
+  // Limit the flow id to 53 bits, so that JSON readers that parse numbers as doubles do not round it.
+  const std::uint64_t flow = xxh3_64(std::as_bytes(std::span(&id, 1)), name_id(name)) >> 11U;
+  return {{"ph", phase}, {"name", name}, {"cat", name}, {"id", flow}, {"bp", "e"}};
+}
+
+}  // namespace
+
+std::string CausalTree::text(std::size_t max_changes) const {
+  constexpr int max_indented_depth = 8;  // Deeper in the tree, an only child is drawn directly below its parent.
+  struct Node {
+    std::size_t index;
+    int depth;
+    std::string heading_prefix, prefix;
+  };
+  std::vector<std::vector<std::size_t>> children(invocations.size());
+  for (std::size_t i = 1; i < invocations.size(); ++i) children[invocations[i].parent].push_back(i);
+  std::string result = root().cause_text() + (root().parent ? ", set by " + root().parent->text() : "") + '\n';
+  for (std::vector<Node> stack{{0, 0, "", ""}}; !stack.empty();) {
+    const Node node = std::move(stack.back());
+    stack.pop_back();
+    const InvocationRecord& record = invocations[node.index].record;
+    const bool is_later = record.id.batch != invocations[invocations[node.index].parent].record.id.batch;
+    result += node.heading_prefix + record.heading() + (is_later ? " at " + time_text(record.time_ns) : "") + '\n';
+    const std::vector<std::size_t>& below = children[node.index];
+    for (const std::string& line : record.lines(max_changes))
+      result += node.prefix + (below.empty() ? "  " : "│ ") + line + '\n';
+    for (const std::size_t child : std::views::reverse(below)) {
+      const bool is_last = child == below.back();
+      if (below.size() == 1 && node.depth >= max_indented_depth) {
+        stack.push_back({child, node.depth, node.prefix, node.prefix});
+      } else {
+        stack.push_back(
+            {child, node.depth + 1, node.prefix + (is_last ? "└─ " : "├─ "), node.prefix + (is_last ? "   " : "│  ")});
+      }
+    }
+  }
+  if (is_truncated)
+    return result + fmt::format("only the first {} are shown; raise --max-invocations\n",
+                                pluralize(invocations.size(), "invocation"));
+  return pending == 0 ? result
+                      : result + fmt::format("the journal ends with {} pending\n", pluralize(pending, "message"));
+}
+
+void to_json(nlohmann::json& out, const CausalTree& tree) {
+  out = {{"pending", tree.pending}, {"truncated", tree.is_truncated}};
+  for (const TracedInvocation& invocation : tree.invocations) out["invocations"].push_back(invocation.record);
+}
+
+Result<std::pair<std::uint64_t, std::uint64_t>> traced_batches(const DataDirectory& directory,
+                                                               const TraceOptions& options) {
+  const TraceRoots roots = LOCKSTEP_TRY(resolve_roots(directory, options));
+  return std::pair(roots.after.completed_batch() + 1, roots.through.batch);
+}
+
+Result<TraceSummary> trace(const DataDirectory& directory, const Application& application, const TraceOptions& options,
+                           const std::function<void(const CausalTree&)>& receive) {
+  const TraceRoots roots = LOCKSTEP_TRY(resolve_roots(directory, options));
+  const Position start = LOCKSTEP_TRY(directory.after_batch(roots.after.completed_batch()));
+  std::unique_ptr<Replayer> own;
+  if (options.paused == nullptr)
+    own = LOCKSTEP_TRY(Replayer::open(directory, application, start.batch, {.on_progress = options.on_progress}));
+  Replayer* const replayer = own ? own.get() : options.paused;
+  LOCKSTEP_TRY(replayer->run_to(start));
+  TraceSummary summary;
+  VerifiedQueue<CausalTree> trees(*replayer, options.ignore_mismatch, [&](const CausalTree& tree) {
+    ++summary.trees;
+    summary.invocations += tree.invocations.size();
+    receive(tree);
+  });
+  {
+    TreeBuilder builder(*replayer, roots, options, trees);
+    const BatchPool& pool = replayer->execution().pool();
+    const auto is_done = [&] {
+      return (builder.close_trees() && pool.executed_by_all() >= roots.through.batch) || trees.is_dropping();
+    };
+    LOCKSTEP_TRY(replayer->run_through(UINT64_MAX, is_done));
+    if (const auto& end = directory.release().end; end && !trees.is_dropping() && !builder.close_trees())
+      summary.note = fmt::format(
+          "messages or timers of this trace were pending at the upgrade at seq {}, and are not followed into release "
+          "{}",
+          end->position.seq, end->to.release);
+    if (!trees.is_dropping()) builder.close_trees(true);
+  }
+  summary.verification = LOCKSTEP_TRY(trees.finish());
+  if (summary.trees == 0 && !trees.is_dropping()) summary.note = LOCKSTEP_TRY(explain_empty_trace(directory, roots));
+  return summary;
+}
+
+void to_json(nlohmann::json& out, const TraceSummary& summary) {
+  out = {{"invocations", summary.invocations}, {"verification", summary.verification}};
+  if (!summary.note.empty()) out["note"] = summary.note;
+}
+
+void PerfettoEvents::add(const CausalTree& tree) {
+  for (const TracedInvocation& invocation : tree.invocations) {
+    const InvocationRecord& record = invocation.record;
+    const std::string name = record.message.type + (record.trap != TrapKind::none ? " (trap)" : "");
+    emit(invocation, {{"ph", "X"}, {"name", name}, {"dur", TracedInvocation::nominal_ns / 1000}, {"args", record}});
+    if (!record.timers_set.empty()) emit(invocation, flow_event("s", "timer", record.id));
+    if (!record.parent) continue;
+    if (record.kind == InvocationKind::timer) {
+      emit(invocation, flow_event("t", "timer", *record.parent));
+    } else {
+      emit(tree.invocations[invocation.parent], flow_event("s", "message", record.id));
+      emit(invocation, flow_event("f", "message", record.id));
+    }
+  }
+}
+
+/// Adds the invocation's thread id and timestamp to `event`, and emits it. A flow event is placed 1 us after the start,
+/// so that it falls inside the invocation's slice.
+void PerfettoEvents::emit(const TracedInvocation& invocation, nlohmann::json event) {
+  const auto [thread, is_new] = threads_.try_emplace(invocation.record.address, threads_.size() + 1);
+  if (is_new)
+    receive_({{"ph", "M"},
+              {"name", "thread_name"},
+              {"pid", 1},
+              {"tid", thread->second},
+              {"args", {{"name", invocation.record.actor}}}});
+  const std::int64_t start_us = invocation.start_ns / 1000;
+  event.update({{"pid", 1}, {"tid", thread->second}, {"ts", start_us + (event.contains("dur") ? 0 : 1)}});
+  receive_(event);
+}
+
+}  // namespace lockstep

@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/test_kit/inline_replayer.hpp"
+
+#include <algorithm>
+
+#include "runtime/executor/snapshot_load.hpp"
+
+namespace lockstep {
+
+InlineReplayer::InlineReplayer(const Application& application, const Genesis& genesis, const Options& options)
+    : shards_(genesis.shards),
+      genesis_(genesis_digest(genesis)),
+      reply_store_(options.executors, 1),
+      collector_(genesis.shards, options.executors, genesis_),
+      due_(options.executors),
+      done_(options.executors) {
+  if (options.executors > 1 && application.has_sends())
+    message_rings_.emplace(options.executors, options.message_ring_bytes, genesis.message_bytes);
+  for (std::uint32_t index = 0; index < options.executors; ++index) {
+    Executor::Options executor{.application = &application,
+                               .genesis = genesis,
+                               .index = index,
+                               .executors = options.executors,
+                               .reply_store = &reply_store_,
+                               .message_rings = message_rings_ ? &*message_rings_ : nullptr,
+                               .collector = &collector_,
+                               .due = &due_[index],
+                               .monitor = {.skips = options.skips}};
+    if (options.replies != nullptr) executor.replies.push_back(options.replies);
+    if (options.queries != nullptr) executor.queries.push_back(options.queries);
+    executors_.push_back(std::make_unique<Executor>(executor));
+    executors_.back()->log_to(options.log);
+    executors_.back()->traps().report_to(options.traps);
+  }
+}
+
+Result<void> InlineReplayer::restore(SnapshotReader& snapshot) {
+  if (snapshot.header().shard_count != shards_)
+    return fail(ErrorCode::corrupt, snapshot.path() + ": the number of shards differs from the genesis record");
+  last_ = batch_at(position_of(snapshot.header()));
+  return load_snapshot(snapshot, executors_);
+}
+
+bool InlineReplayer::poll_once(const BatchView& batch) {
+  last_ = *batch.header;
+  bool all_done = true;
+  for (std::size_t i = 0; i < executors_.size(); ++i) {
+    if (!done_[i]) done_[i] = executors_[i]->step(batch);
+    all_done = all_done && done_[i];
+  }
+  while (const std::optional<Checkpoint> checkpoint = collector_.poll()) checkpoints_.push_back(*checkpoint);
+  if (all_done) done_.assign(done_.size(), false);
+  return all_done;
+}
+
+int InlineReplayer::serve_queries() {
+  int replied = 0;
+  for (const auto& executor : executors_) replied += executor->serve_queries();
+  return replied;
+}
+
+Checkpoint InlineReplayer::end() {
+  std::vector<ShardDigests> shards(shards_);
+  for (const auto& executor : executors_) executor->digest_shards(shards);
+  return combine(last_, genesis_, shards);
+}
+
+std::int64_t InlineReplayer::next_due_ns() const {
+  std::int64_t earliest = NextDue::nothing_due;
+  for (const NextDue& due : due_) earliest = std::min(earliest, due.time_ns.load(std::memory_order_relaxed));
+  return earliest;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,197 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <doctest/doctest.h>
+
+#include <filesystem>
+#include <fstream>
+
+#include "base/testing/results.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "lockstep/test_kit.hpp"
+#include "replay/core/replay_start.hpp"
+#include "replay/core/replayer.hpp"
+#include "replay/test_kit/memory_journal.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
+#include "runtime/upgrade/state_migration.hpp"
+#include "test_messages_generated.h"
+
+namespace lockstep::migration_test {
+
+using namespace std::chrono_literals;
+using namespace testing;
+
+enum Op : std::uint32_t { set_timers, cancel_timer, call_next, grow };
+
+template <class Number, std::uint64_t capacity = default_arena_bytes>
+struct Meter {
+  static constexpr auto name = "meter";
+  static constexpr std::uint64_t arena_bytes = capacity;
+  using Accepts = lockstep::Accepts<Pass>;
+  using Receives = lockstep::Receives<Alarm, Bump>;
+  using Calls = lockstep::Calls<Call<Bump, Count, 16 * sizeof(Number)>>;
+
+  Number alarms = 0, answers = 0;
+  TimerId periodic = TimerId::none;
+  Vector<Number> list;
+
+  void on(const Pass& m, Context& cx) {
+    if (m.hops() == set_timers) {
+      cx.after<Alarm>(90s, 100U);
+      periodic = cx.every<Alarm>(60s, 1U);
+    }
+    if (m.hops() == cancel_timer) cx.cancel(periodic);
+    if (m.hops() == call_next) cx.call<Bump>(ref<Meter>(2), 5);
+    if (m.hops() == grow) list.resize(m.a(), 7);
+  }
+  void on(const Alarm& m, Context&) { alarms += static_cast<Number>(m.tag()); }
+  void on(const Bump& m, Context& cx) { cx.answer<Count>(m.amount()); }
+  void answered(const Bump&, const Count& count, Context&) {
+    if (sizeof(Number) == 4) throw std::runtime_error("a bug that the next release fixes");
+    answers += static_cast<Number>(count.value());
+  }
+  void failed(const Bump&, TrapKind, Context&) {}
+};
+using Old = Meter<std::int32_t>;
+using New = Meter<std::int64_t>;
+using Small = Meter<std::int32_t, 4096>;
+
+/// A faulty new release of Meter. It lacks the handlers for timers and calls, and its migrate() is nondeterministic.
+struct Broken {
+  static constexpr auto name = "meter";
+  using Accepts = lockstep::Accepts<Pass>;
+  using Retires = lockstep::Retires<"answers", "periodic", "list">;
+  static inline std::int32_t runs = 0;
+  std::int32_t alarms = 0;
+  void on(const Pass&, Context&) {}
+  void migrate(From<1>, StateView) { alarms = ++runs; }
+};
+
+struct Other {
+  static constexpr auto name = "other";
+  using Accepts = lockstep::Accepts<Pass>;
+  void on(const Pass&, Context&) {}
+};
+
+struct Saved {
+  Saved() { REQUIRE(::mkdtemp(directory.data()) != nullptr); }
+  ~Saved() { std::filesystem::remove_all(directory); }
+
+  /// Returns options that start release 2 from the state after one request.
+  template <class A = Old>
+  TestKitOptions after(Op op, std::uint64_t count = 0, std::uint32_t max_rounds = 64) {
+    TestKit<A> kit({.limits = {.shards = 2, .max_rounds = max_rounds}, .run_deferred = false});
+    kit.template send<Pass>(ref<A>(1), std::uint32_t{op}, count, 0U);
+    return {.release = 2, .snapshot = kit.save_snapshot(directory)};
+  }
+
+  std::string directory = std::filesystem::temp_directory_path() / "lockstep-migration-XXXXXX";
+};
+
+template <class A>
+std::string rejection(const TestKitOptions& options) {
+  try {
+    const TestKit<A> kit(options);
+    return "";
+  } catch (const TestFailure& failure) {
+    return failure.what();
+  }
+}
+
+TEST_CASE_FIXTURE(Saved, "timers keep their deadlines and ids through a migration") {
+  TestKit<New> kit(after(set_timers));
+  kit.advance(89s);
+  CHECK(kit.state(ref<New>(1))["alarms"].as<int>() == 1);
+  kit.advance(31s);
+  kit.send<Pass>(ref<New>(1), std::uint32_t{cancel_timer}, 0U, 0U);
+  kit.advance(1h);
+  CHECK(kit.state(ref<New>(1))["alarms"].as<int>() == 102);
+}
+
+TEST_CASE_FIXTURE(Saved, "a deferred or stuck call completes once after a migration") {
+  for (const std::uint32_t max_rounds : {1U, 2U, 64U}) {
+    TestKit<New> kit(after(call_next, 0, max_rounds));
+    kit.advance(1h);
+    CHECK(kit.state(ref<New>(1))["answers"].as<int>() == 5);
+  }
+}
+
+TEST_CASE_FIXTURE(Saved, "a migration fails if a stored message has no handler or a hook is not deterministic") {
+  CHECK(rejection<Broken>(after(set_timers)).contains("meter/1: meter no longer handles the pending timer lockstep."));
+  CHECK(rejection<Broken>(after(call_next)).contains("open call of lockstep.testing.Bump"));
+  CHECK(rejection<Broken>(after(grow)).contains("two migrations gave different states"));
+}
+
+TEST_CASE_FIXTURE(Saved, "a retired actor type is deleted unless its messages are in transit") {
+  TestKitOptions options = after(set_timers);
+  options.retired_actors = {"meter"};
+  CHECK(rejection<Other>(options) == "");
+  options.snapshot = after(call_next, 0, 1).snapshot;
+  CHECK(rejection<Other>(options).contains("cannot migrate a shard: meter"));
+}
+
+TEST_CASE_FIXTURE(Saved, "limits change with a release if the state fits") {
+  TestKit<Old> kit(after<Small>(grow, 800));
+  kit.send<Pass>(ref<Old>(1), std::uint32_t{grow}, 8000U, 0U);
+  kit.expect_no_reply();
+
+  TestKitOptions options = after(grow, 140'000);
+  CHECK(rejection<Small>(options).contains("raise arena_bytes"));
+  options.limits = {.shards = 2, .shard_memory_bytes = 1 << 20};
+  CHECK(rejection<Old>(options) == "");
+  CHECK(rejection<New>(options).contains("raise shard_memory_bytes"));
+  options.limits = {.shards = 3, .reply_window = 1};
+  CHECK(rejection<Old>(options).contains("shards cannot change"));
+  CHECK(rejection<Old>(options).contains("reply_window cannot decrease"));
+}
+
+TEST_CASE_FIXTURE(Saved, "a corrupt snapshot is not migrated") {
+  const TestKitOptions options = after(grow, 8000);
+  std::fstream(options.snapshot).seekp(16'000).put('x');
+  CHECK(rejection<New>(options).contains("digest mismatch"));
+}
+
+TEST_CASE_FIXTURE(Saved, "state that is handed over in memory equals state that is migrated through files") {
+  const auto run = [](Execution& execution, const BatchView& batch) {
+    execution.pool().add_committed(batch);
+    while (execution.pool().executed_by_all() < batch.header->index) execution.agent(0).do_work({});
+    return execution.end(*batch.header);
+  };
+  PosixDisk disk;
+  MessageBuilder builder(256);
+  ReplayStart start = must(start_from_snapshot(disk, after(grow, 20'000).snapshot));
+  MemoryJournal journal(*start.genesis, 0, start.position);
+  auto live = must(start.execution(application<Old>(), *start.genesis, {.sparse_slabs = true}));
+  const std::uint64_t session = journal.add_session_open(7, 1, 0);
+  SnapshotHeader header = snapshot_header_of(run(*live, journal.seal(0)), {}, encode(*start.genesis));
+  const Application releases[] = {application<Old>().as_release(1), application<Old>().as_release(2),
+                                  application<New>().as_release(3)};
+  std::uint64_t count = 20'000;
+  for (const std::size_t i : {1U, 2U}) {
+    const Genesis genesis(*start.genesis, releases[i].digest());
+    MemorySnapshot state = must(MemorySnapshot::create(1 << 20));
+    CHECK(!state.reader());
+    REQUIRE(state.capture(*live, header, releases[i - 1].schema()));
+    REQUIRE(save_shards(disk, directory, live->all_executors(), header, releases[i - 1]));
+    const std::string path = directory + "/" + snapshot_name(header.index);
+    SnapshotReader file = must(SnapshotReader::open(disk, path));
+    SnapshotWriter writer = must(SnapshotWriter::create(disk, directory, header.index));
+    REQUIRE(writer.seal(must(migrate_snapshot(file, releases[i], genesis, &writer)), releases[i].schema()));
+    REQUIRE(writer.publish());
+    const auto copied =
+        must(must(start_from_snapshot(disk, path)).execution(releases[i], genesis, {.sparse_slabs = true}));
+
+    REQUIRE(migrate_snapshot(state, releases[i], genesis));
+    ReplayStart handover{genesis, must(state.reader()), journal.end()};
+    live = must(handover.execution(releases[i], genesis, {.sparse_slabs = true}));
+    CHECK(live->sessions().contains(session));
+    for (int growth = 0; growth < 2; ++growth) {
+      count = count * 2 + 10'000;
+      journal.add({ref<Old>(1).address(), message_id<Pass>}, builder.encode<Pass>(std::uint32_t{grow}, count, 0U), 0);
+      const BatchView batch = journal.seal(0);
+      header = snapshot_header_of(run(*live, batch), {}, encode(genesis));
+      CHECK(run(*copied, batch).root == header.root);
+    }
+    CHECK(live->traps(0).total() == 0);
+  }
+}
+
+}  // namespace lockstep::migration_test

@@ -99,7 +99,7 @@ AdminHandlers RepairNode::admin_handlers() const {
                                    {"failure", "cannot take a snapshot: the journal is being repaired"}};
   return {.metrics = [this] { return prometheus_text(samples()); },
           .status = [this] { return status(); },
-          .hash = [page = print_hash_response(no_hashes)] { return page; },
+          .hash = [page = encode_hash_response(no_hashes)] { return page; },
           .snapshot = [page = json_text(no_snapshot)](bool) { return page; },
           .health = [this] { return health(); }};
 }

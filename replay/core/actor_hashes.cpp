@@ -63,14 +63,14 @@ Result<ActorHashes> read_actor_hashes(const std::string& directory, const BatchR
   return actor_hashes(manifest, *evidence, range);
 }
 
-std::string print_actor_hashes(const Result<ActorHashes>& hashes) {
+std::string encode_actor_hashes(const Result<ActorHashes>& hashes) {
   if (!hashes) return json_text({{"error", hashes.error().message}});
   nlohmann::json actors = nlohmann::json::object();
   for (const auto& [name, hash] : *hashes) actors[name] = {{"state", hash.state}, {"effects", hash.effects}};
   return json_text({{"schema", "lockstep.hash.actors/1"}, {"actors", std::move(actors)}});
 }
 
-Result<ActorHashes> parse_actor_hashes(const std::string& body) try {
+Result<ActorHashes> decode_actor_hashes(const std::string& body) try {
   const nlohmann::json page = parse_json(body);
   if (page.contains("error")) return fail(ErrorCode::incomplete, page.at("error").get<std::string>());
   ActorHashes hashes;

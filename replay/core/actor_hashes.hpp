@@ -25,13 +25,13 @@ using ActorHashes = std::map<std::string, ActorHash>;
 /// Returns the hashes of each actor that ran in `range`, taken from a node's record of handler results (`evidence`).
 /// The range must end at a checkpoint, and the state hashes describe the state at that checkpoint.
 [[nodiscard]] ActorHashes actor_hashes(const Manifest& manifest, const Evidence& evidence, const BatchRange& range);
-/// Like actor_hashes(), but reads the evidence file (the node's record of handler results) from a divergence bundle or
-/// a data directory. Fails with `incomplete` if no such file covers the range.
+/// Like actor_hashes(), but reads the evidence file of a divergence bundle or a data directory.
+/// Fails with `incomplete` if no such file covers the range.
 [[nodiscard]] Result<ActorHashes> read_actor_hashes(const std::string& directory, const BatchRange& range);
 
 /// These functions encode and decode the response to GET /hash/actors. The response omits each actor's Address.
-[[nodiscard]] std::string print_actor_hashes(const Result<ActorHashes>& hashes);
-[[nodiscard]] Result<ActorHashes> parse_actor_hashes(const std::string& body);
+[[nodiscard]] std::string encode_actor_hashes(const Result<ActorHashes>& hashes);
+[[nodiscard]] Result<ActorHashes> decode_actor_hashes(const std::string& body);
 
 struct DifferingActor {
   std::string name;

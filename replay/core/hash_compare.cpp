@@ -138,7 +138,7 @@ void group_sources(HashVerdict& verdict) {
 
 }  // namespace
 
-std::string print_hash_response(const HashResponse& page) {
+std::string encode_hash_response(const HashResponse& page) {
   json out{{"schema", page_schema},
            {"cluster", page.origin.cluster.hex()},
            {"application", page.origin.application},
@@ -154,7 +154,7 @@ std::string print_hash_response(const HashResponse& page) {
   return json_text(out);
 }
 
-Result<HashResponse> parse_hash_response(const std::string& body) {
+Result<HashResponse> decode_hash_response(const std::string& body) {
   const json page = parse_json(body);
   const auto reject = [] { return fail(ErrorCode::incomplete, "the reply is not valid lockstep.hash/2 JSON"); };
   if (!page.is_object() || page.value("schema", json()) != page_schema) return reject();

@@ -32,10 +32,10 @@ struct HashResponse {
 };
 
 /// Returns JSON with schema lockstep.hash/2.
-[[nodiscard]] std::string print_hash_response(const HashResponse& page);
+[[nodiscard]] std::string encode_hash_response(const HashResponse& page);
 
-/// Parses the output of print_hash_response(). Fails on any missing, malformed or out-of-order entry.
-[[nodiscard]] Result<HashResponse> parse_hash_response(const std::string& body);
+/// Parses the output of encode_hash_response(). Fails on any missing, malformed or out-of-order entry.
+[[nodiscard]] Result<HashResponse> decode_hash_response(const std::string& body);
 
 /// One source's checkpoints in batch order, or the error from loading them.
 struct HashSource {

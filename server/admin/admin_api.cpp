@@ -202,7 +202,7 @@ AdminHandlers AdminApi::handlers() const {
   };
   all.upgrade = std::bind_front(handle_upgrade_request, std::ref(upgrades_), std::cref(log_.clock()));
   all.actor_hashes = [data = env_.config.data](std::uint64_t after, std::uint64_t last) {
-    return print_actor_hashes(read_actor_hashes(data, {after, last}));
+    return encode_actor_hashes(read_actor_hashes(data, {after, last}));
   };
   all.cluster = [member = &log_.member()](const std::string& verb,
                                           const std::map<std::string, std::string>& parameters) {
@@ -302,7 +302,7 @@ std::string AdminApi::status() const {
 std::string AdminApi::hashes() const {
   const HashOrigin origin{state_.identity().cluster_id, state_.genesis().application,
                           settings_digest(state_.genesis())};
-  return print_hash_response({origin, state_.checkpoints().recent()});
+  return encode_hash_response({origin, state_.checkpoints().recent()});
 }
 
 std::string AdminApi::snapshot(bool request) const {

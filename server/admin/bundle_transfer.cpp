@@ -37,7 +37,7 @@ Result<HttpResponse> read_bundle(const std::filesystem::path& bundle, const Http
       if (hashes.checkpoints.empty() || entry.index < hashes.checkpoints.back().batch)
         hashes.checkpoints.push_back(checkpoint_of(entry));
     std::ranges::reverse(hashes.checkpoints);
-    nlohmann::json page = parse_json(print_hash_response(hashes));
+    nlohmann::json page = parse_json(encode_hash_response(hashes));
     page.update({{"name", bundle.filename().string()}, {"evidence_bytes", size}});
     return HttpResponse{200, json_text(page), "application/json"};
   }
@@ -65,7 +65,7 @@ HttpResponse answer_bundle_request(const std::string& data, const HttpRequest& r
 Result<RemoteBundle> fetch_bundle(const AdminAddress& at) {
   constexpr int timeout_ms = 5000;
   const std::string body = LOCKSTEP_TRY(admin_get(at, "/bundle", timeout_ms));
-  HashResponse hashes = LOCKSTEP_TRY(parse_hash_response(body));
+  HashResponse hashes = LOCKSTEP_TRY(decode_hash_response(body));
   nlohmann::json page = parse_json(body);
   const nlohmann::json name = page["name"], size = page["evidence_bytes"];
   const auto invalid = [&] {

@@ -92,7 +92,7 @@ HashSource load_from_directory(const std::string& directory) {
 
 Result<HashResponse> fetch_hashes(const AdminAddress& admin, int timeout_ms) {
   const auto body = LOCKSTEP_TRY(admin_get(admin, "/hash", timeout_ms));
-  return parse_hash_response(body);
+  return decode_hash_response(body);
 }
 
 HashSource load_from_node(const std::string& name, const AdminAddress& admin, int timeout_ms) {
@@ -112,7 +112,7 @@ HashSource load_from_node(const std::string& name, const AdminAddress& admin, in
 Result<ActorHashes> load_actor_hashes(const std::string& source, const BatchRange& range, int timeout_ms) {
   const auto admin = parse_admin_address(source);
   if (!admin) return read_actor_hashes(source, range);
-  return parse_actor_hashes(LOCKSTEP_TRY(
+  return decode_actor_hashes(LOCKSTEP_TRY(
       admin_get(*admin, fmt::format("/hash/actors?after={}&last={}", range.after, range.last), timeout_ms)));
 }
 

@@ -17,6 +17,31 @@
 namespace lockstep {
 namespace {
 
+/// Wraps JSON text that exact_json_text() copies unchanged. Parsing it would round decimals and 128-bit integers.
+nlohmann::json verbatim_json(std::string_view text) {
+  return nlohmann::json::binary({text.begin(), text.end()});
+}
+
+/// Like json_text(), but also accepts the values of verbatim_json().
+std::string exact_json_text(const nlohmann::json& value) {
+  if (value.is_binary()) return {value.get_binary().begin(), value.get_binary().end()};
+  if (value.is_primitive()) return json_text(value);
+  std::string text;
+  for (const auto& part : value.items()) {
+    if (!text.empty()) text += ',';
+    if (value.is_object()) text += json_text(part.key()) + ':';
+    text += exact_json_text(part.value());
+  }
+  return value.is_object() ? '{' + text + '}' : '[' + text + ']';
+}
+
+nlohmann::json state_value_json(const std::optional<StateValue>& value) {
+  if (!value) return nullptr;
+  nlohmann::json out{{"type", value->type}, {"size", value->size}, {"text", value->text}};
+  if (!value->value.empty()) out["value"] = verbatim_json(value->value);
+  return out;
+}
+
 /// Returns true if `view` has at most `budget` fields and elements, counting nested ones. Deducts them from `budget`.
 bool fits_in_parts(const StateView& view, std::uint64_t& budget) {
   const std::uint64_t size = view.size();
@@ -49,8 +74,10 @@ StateValue describe_stored_timer(const StoredTimer& timer, const MessageDecoder&
   return {"timer",
           fmt::format("{} {} at {}{}", message, body, time_text(slot.deadline_ns),
                       slot.period_ns == 0 ? "" : ", every " + period_text(slot.period_ns)),
-          fmt::format(R"({{"message":{},"body":{},"deadline_ns":{},"period_ns":{}}})", json_text(message), body,
-                      slot.deadline_ns, slot.period_ns)};
+          exact_json_text({{"message", message},
+                           {"body", verbatim_json(body)},
+                           {"deadline_ns", slot.deadline_ns},
+                           {"period_ns", slot.period_ns}})};
 }
 
 StateValue describe_stored_call(const StoredTimer& timer, const StateSource& source) {
@@ -64,9 +91,11 @@ StateValue describe_stored_call(const StoredTimer& timer, const StateSource& sou
       "{}() trapped {}, {}", call.failure == TrapKind::none ? "answered" : "failed", pluralize(call.attempts, "time"),
       will_retry ? "next attempt at " + time_text(timer.slot.deadline_ns) : "no attempt is scheduled");
   return {"call", fmt::format("{} {} to {}, {}", message, body, callee, status),
-          fmt::format(R"({{"message":{},"body":{},"callee":{},"failed_attempts":{},"retry_ns":{}}})",
-                      json_text(message), body, json_text(callee), call.attempts,
-                      will_retry ? std::to_string(timer.slot.deadline_ns) : "null")};
+          exact_json_text({{"message", message},
+                           {"body", verbatim_json(body)},
+                           {"callee", callee},
+                           {"failed_attempts", call.attempts},
+                           {"retry_ns", will_retry ? nlohmann::json(timer.slot.deadline_ns) : nlohmann::json()}})};
 }
 
 class StatePageReader {
@@ -282,8 +311,7 @@ class StateDiffer {
     }
     const auto left_calls = open_calls(left_image);
     const auto right_calls = open_calls(right_image);
-    if (left_calls.transform(&StateValue::json_members) != right_calls.transform(&StateValue::json_members) &&
-        count_difference())
+    if (left_calls != right_calls && count_difference())
       diff_.entries.push_back({actor + " open calls", left_calls, right_calls});
   }
 
@@ -310,11 +338,6 @@ StateValue StateValue::of(const StateView& view) {
   std::uint64_t budget = 100;
   return {view.descriptor().name_of(view.type()), view.text(shown_elements),
           fits_in_parts(view, budget) ? view.json() : "", view.size()};
-}
-
-std::string StateValue::json_members() const {
-  return fmt::format(R"("type":{},"size":{},"text":{}{})", json_text(type), size, json_text(text),
-                     value.empty() ? "" : R"(,"value":)" + value);
 }
 
 std::string StoredTimer::name() const {
@@ -350,14 +373,16 @@ std::optional<StateValue> open_calls(std::span<const std::byte> image) {
 }
 
 std::string StatePage::json() const {
-  std::string list;
-  for (const Entry& entry : entries)
-    list += fmt::format(R"({}{{"name":{},"path":{},{}}})", list.empty() ? "" : ",", json_text(entry.name),
-                        entry.path.empty() ? "null" : json_text(entry.path), entry.value.json_members());
-  return fmt::format(
-      R"({{"schema":"lockstep.state.show/1","source":{},"path":{},{},"offset":{},"total":{},"entries":[{}]}})",
-      origin.json(), json_text(path), value ? value->json_members() : R"("actor_counts":)" + json_text(actor_counts),
-      offset, total, list);
+  nlohmann::json out{
+      {"schema", "lockstep.state.show/1"}, {"source", origin}, {"path", path}, {"offset", offset}, {"total", total},
+      {"entries", nlohmann::json::array()}};
+  out.update(value ? state_value_json(value) : nlohmann::json{{"actor_counts", actor_counts}});
+  for (const Entry& entry : entries) {
+    nlohmann::json& added = out["entries"].emplace_back(state_value_json(entry.value));
+    added["name"] = entry.name;
+    added["path"] = entry.path.empty() ? nlohmann::json() : nlohmann::json(entry.path);
+  }
+  return exact_json_text(out);
 }
 
 Result<StatePage> show_state(StateSource& source, const std::string& path, const Paging& paging) {
@@ -365,17 +390,18 @@ Result<StatePage> show_state(StateSource& source, const std::string& path, const
 }
 
 std::string StateDiff::json() const {
-  const auto side = [](const std::optional<StateValue>& value) {
-    return value ? fmt::format("{{{}}}", value->json_members()) : "null";
-  };
-  std::string list;
-  for (const Entry& entry : entries)
-    list += fmt::format(R"({}{{"path":{},"a":{},"b":{}}})", list.empty() ? "" : ",", json_text(entry.path),
-                        side(entry.left), side(entry.right));
   constexpr std::array verdicts{"equal", "different", "incomplete"};
-  return fmt::format(
-      R"({{"schema":"lockstep.state.diff/1","verdict":"{}","a":{},"b":{},"offset":{},"more":{},"differences":[{}]}})",
-      verdicts[static_cast<std::size_t>(verdict)], left.json(), right.json(), offset, has_more, list);
+  nlohmann::json out{{"schema", "lockstep.state.diff/1"},
+                     {"verdict", verdicts[static_cast<std::size_t>(verdict)]},
+                     {"a", left},
+                     {"b", right},
+                     {"offset", offset},
+                     {"more", has_more},
+                     {"differences", nlohmann::json::array()}};
+  for (const Entry& entry : entries)
+    out["differences"].push_back(
+        {{"path", entry.path}, {"a", state_value_json(entry.left)}, {"b", state_value_json(entry.right)}});
+  return exact_json_text(out);
 }
 
 Result<StateDiff> diff_states(StateSource& left, StateSource& right, const std::string& path, const Paging& paging) {

@@ -24,9 +24,7 @@ struct StateValue {
   std::uint64_t size = 0;  ///< Number of fields or elements.
 
   [[nodiscard]] static StateValue of(const StateView& view);
-  /// Returns the members of a JSON object, without braces. The text is built by hand, because a JSON library would
-  /// round large decimals.
-  [[nodiscard]] std::string json_members() const;
+  [[nodiscard]] bool operator==(const StateValue&) const = default;
 };
 
 /// A pending timer, or a stuck call (lockstep/detail/calls.hpp).

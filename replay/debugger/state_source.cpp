@@ -206,12 +206,12 @@ std::string StateOrigin::text() const {
   return fmt::format("{}, {} {}", position.text(), is_replayed ? "replayed from" : "read from", path);
 }
 
-std::string StateOrigin::json() const {
-  return json_text({{"path", path},
-                    {"position", position},
-                    {"replayed", is_replayed},
-                    {"pending_work", pending_work},
-                    {"verification", verification}});
+void to_json(nlohmann::json& out, const StateOrigin& origin) {
+  out = {{"path", origin.path},
+         {"position", origin.position},
+         {"replayed", origin.is_replayed},
+         {"pending_work", origin.pending_work},
+         {"verification", origin.verification}};
 }
 
 Result<std::unique_ptr<StateSource>> open_state(const StateAccess& access, const std::string& path,

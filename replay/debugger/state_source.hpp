@@ -6,6 +6,7 @@
 
 #include <functional>
 #include <memory>
+#include <nlohmann/json_fwd.hpp>
 #include <span>
 #include <string>
 #include <vector>
@@ -31,8 +32,8 @@ struct StateOrigin {
   [[nodiscard]] bool is_confirmed() const { return verification.verdict == Verification::Verdict::equal; }
   [[nodiscard]] bool has_diverged() const { return verification.verdict == Verification::Verdict::diverged; }
   [[nodiscard]] std::string text() const;
-  [[nodiscard]] std::string json() const;
 };
+void to_json(nlohmann::json& out, const StateOrigin& origin);
 
 class StateSource {
  public:

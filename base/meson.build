@@ -13,6 +13,7 @@ endif
 
 base_sources = files(
   'assert.cpp',
+  'child_process.cpp',
   'clock.cpp',
   'digest.cpp',
   'eviction.cpp',
@@ -33,6 +34,7 @@ base_lib = static_library('lockstep_base', base_sources, dependencies: [base_dep
 base_dep = declare_dependency(link_with: base_lib, dependencies: base_deps)
 
 base_tests = files(
+  'child_process_test.cpp',
   'decimal_test.cpp',
   'digest_test.cpp',
   'eviction_test.cpp',

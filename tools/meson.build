@@ -6,7 +6,6 @@ tools_sources = files(
   'cli/cluster_status.cpp',
   'cli/command_line.cpp',
   'cli/credentials_command.cpp',
-  'cli/dev/child_process.cpp',
   'cli/dev/dev_directory.cpp',
   'cli/dev/example_request.cpp',
   'cli/dev_command.cpp',

@@ -4,24 +4,21 @@
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <poll.h>
-#include <spawn.h>
 #include <sys/mman.h>
-#include <sys/personality.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include <array>
 #include <cerrno>
-#include <csignal>
 #include <filesystem>
 #include <map>
 #include <nlohmann/json.hpp>
 
+#include "base/child_process.hpp"
 #include "base/decimal.hpp"
 #include "base/system_error.hpp"
+#include "base/temporary_directory.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/checks/variation.hpp"
-#include "replay/core/process_support.hpp"
 #include "replay/core/record_printer.hpp"
 #include "replay/debugger/invocation_recorder.hpp"
 
@@ -267,12 +264,6 @@ Result<std::vector<DifferingResult>> compare_results(std::string_view baseline, 
   return differing;
 }
 
-ReplayProcess::~ReplayProcess() {
-  if (pid_ == 0) return;
-  kill(pid_, SIGKILL);
-  waitpid(pid_, nullptr, 0);
-}
-
 Result<void> ReplayProcess::start(const std::string& program, const StreamSettings& settings) {
   program_ = program == this_program ? program_invocation_name : program;
   error_output_.reset(::fdopen(::memfd_create("stderr", MFD_CLOEXEC), "w+"));
@@ -284,25 +275,17 @@ Result<void> ReplayProcess::start(const std::string& program, const StreamSettin
   std::vector<std::string> arguments{program_, "replay", "stream", settings.encode()};
   // Pad the argument so that all children get the same length, because the length affects their stack addresses.
   arguments.back().resize((arguments.back().size() / 1024 + 1) * 1024, ' ');
-  std::vector<std::string> environment = environment_for(settings.variation);
-
-  posix_spawn_file_actions_t files;
-  posix_spawn_file_actions_init(&files);
-  posix_spawn_file_actions_addopen(&files, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
-  posix_spawn_file_actions_addopen(&files, STDOUT_FILENO, "/dev/null", O_WRONLY, 0);
-  posix_spawn_file_actions_adddup2(&files, fileno(error_output_.get()), STDERR_FILENO);
-  posix_spawn_file_actions_adddup2(&files, write_end.get(), record_stream_descriptor);
   // Disable address space randomisation in the child, except in the "addresses" variation, which tests whether a
   // handler depends on memory addresses. If a container forbids personality(), all children have random addresses. Such
   // a handler is then reported by the "repeat" variation, which otherwise changes nothing.
-  const auto own = static_cast<unsigned long>(personality(0xFFFFFFFF));
-  constexpr unsigned long fixed_addresses = ADDR_NO_RANDOMIZE;
-  personality(settings.variation == "addresses" ? own & ~fixed_addresses : own | fixed_addresses);
-  const int error =
-      posix_spawnp(&pid_, program.c_str(), &files, nullptr, argv_of(arguments).data(), argv_of(environment).data());
-  personality(own);
-  posix_spawn_file_actions_destroy(&files);
-  if (error != 0) return system_failure("execute", program_, error);
+  child_ = LOCKSTEP_TRY(ChildProcess::start({.file = program,
+                                             .arguments = std::move(arguments),
+                                             .variables = environment_for(settings.variation),
+                                             .descriptors = {{STDIN_FILENO, ChildOptions::null_device},
+                                                             {STDOUT_FILENO, ChildOptions::null_device},
+                                                             {STDERR_FILENO, fileno(error_output_.get())},
+                                                             {record_stream_descriptor, write_end.get()}},
+                                             .random_addresses = settings.variation == "addresses"}));
   return {};
 }
 
@@ -362,14 +345,11 @@ Result<void> ReplayProcess::read_more(std::chrono::seconds patience) {
 }
 
 std::unexpected<Error> ReplayProcess::explain_exit() {
-  int status = 0;
-  waitpid(std::exchange(pid_, 0), &status, 0);
-  if (!start_batch_ && !WIFSIGNALED(status)) return not_a_replayer();
-  const std::string how =
-      WIFSIGNALED(status) ? fmt::format("signal {}", WTERMSIG(status)) : fmt::format("status {}", WEXITSTATUS(status));
+  const ExitStatus status = child_.wait();
+  if (!start_batch_ && status.signal == 0) return not_a_replayer();
   const std::string output = last_output();
   return fail(output.contains(crash_report_phrase) ? ErrorCode::diverged : ErrorCode::incomplete,
-              fmt::format("{} ended with {}{}", program_, how, output));
+              fmt::format("{} {}{}", program_, status.text(), output));
 }
 
 std::unexpected<Error> ReplayProcess::not_a_replayer() const {

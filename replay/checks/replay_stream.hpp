@@ -11,8 +11,6 @@
 ///     end 0           A StreamEnd as JSON.
 ///     error CODE      An error message. It can replace any other frame.
 
-#include <sys/types.h>
-
 #include <chrono>
 #include <cstdint>
 #include <cstdio>
@@ -22,6 +20,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/child_process.hpp"
 #include "base/descriptor.hpp"
 #include "base/error.hpp"
 #include "lockstep/application.hpp"
@@ -106,8 +105,6 @@ class ReplayProcess {
   static constexpr std::uint64_t no_batch = UINT64_MAX;
 
   ReplayProcess() = default;
-  /// Kills the child if it is still running.
-  ~ReplayProcess();
   ReplayProcess(const ReplayProcess&) = delete;
   ReplayProcess& operator=(const ReplayProcess&) = delete;
 
@@ -138,9 +135,9 @@ class ReplayProcess {
   [[nodiscard]] std::string last_output() const;
 
   std::string program_;
-  pid_t pid_ = 0;
   Descriptor pipe_;
   std::unique_ptr<std::FILE, int (*)(std::FILE*)> error_output_{nullptr, std::fclose};
+  ChildProcess child_;
   std::string buffer_;
   std::string_view unread_;  // The part of buffer_ that has not been parsed yet.
   std::string_view body_;

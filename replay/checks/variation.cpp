@@ -2,10 +2,9 @@
 #include "replay/checks/variation.hpp"
 
 #include <fmt/format.h>
-#include <unistd.h>
 
+#include <cstdlib>
 #include <fstream>
-#include <map>
 
 namespace lockstep {
 namespace {
@@ -36,19 +35,16 @@ std::string vary_process(std::string_view variation) {
 }  // namespace
 
 std::vector<std::string> environment_for(std::string_view variation) {
-  std::map<std::string, std::string> values;
-  for (char** entry = environ; *entry != nullptr; ++entry) {
-    const std::string text = *entry;
-    values.emplace(text.substr(0, text.find('=')), text.substr(text.find('=') + 1));
-  }
-  const auto append = [](std::string& list, const char* item) { list.append(list.empty() ? "" : ":").append(item); };
+  const auto extended = [](const char* name, const char* item) {
+    const char* const list = std::getenv(name);
+    return list == nullptr || *list == '\0' ? fmt::format("{}={}", name, item)
+                                            : fmt::format("{}={}:{}", name, list, item);
+  };
   // StackFiller fills the stack so that uninitialised local variables hold a known pattern. Disable lazy binding, which
   // would overwrite the pattern, and the AddressSanitizer mode that moves local variables off the stack.
-  values["LD_BIND_NOW"] = "1";
-  append(values["ASAN_OPTIONS"], "detect_stack_use_after_return=0");
-  if (variation == "cpu-features") append(values["GLIBC_TUNABLES"], "glibc.cpu.hwcaps=-FMA,-FMA4,-AVX,-AVX2,-AVX512F");
-  std::vector<std::string> entries;
-  for (const auto& [name, value] : values) entries.push_back(fmt::format("{}={}", name, value));
+  std::vector<std::string> entries{"LD_BIND_NOW=1", extended("ASAN_OPTIONS", "detect_stack_use_after_return=0")};
+  if (variation == "cpu-features")
+    entries.push_back(extended("GLIBC_TUNABLES", "glibc.cpu.hwcaps=-FMA,-FMA4,-AVX,-AVX2,-AVX512F"));
   return entries;
 }
 

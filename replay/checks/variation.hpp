@@ -39,7 +39,7 @@ inline constexpr Variation variations[] = {
     {"build", "another build", "changed code, or behaviour that depends on the compiler or its library"},
 };
 
-/// Returns the environment for a process that runs `variation`, as NAME=VALUE strings.
+/// Returns the variables to set in a process that runs `variation`, as NAME=VALUE strings.
 [[nodiscard]] std::vector<std::string> environment_for(std::string_view variation);
 
 /// Alters this process's heap or stack for a replay, to expose handlers that depend on them. Create at most one

@@ -3,15 +3,14 @@
 
 #include <fcntl.h>
 #include <fmt/format.h>
-#include <spawn.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include <cstdio>
 
+#include "base/child_process.hpp"
 #include "base/join.hpp"
+#include "base/system_error.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "replay/core/process_support.hpp"
 
 namespace lockstep {
 
@@ -46,18 +45,16 @@ Error ReleaseExecutable::exec(std::vector<std::string> arguments) const {
 Result<int> ReleaseExecutable::run(std::vector<std::string> arguments, const std::string& output_file) const {
   arguments.insert(arguments.begin(), path_);
   std::fflush(stdout);
-  posix_spawn_file_actions_t files;
-  posix_spawn_file_actions_init(&files);
-  if (!output_file.empty())
-    posix_spawn_file_actions_addopen(&files, STDOUT_FILENO, output_file.c_str(), O_WRONLY | O_CREAT | O_TRUNC, 0600);
-  pid_t child = 0;
-  const int error = posix_spawn(&child, descriptor_path().c_str(), &files, nullptr, argv_of(arguments).data(), environ);
-  posix_spawn_file_actions_destroy(&files);
-  if (error != 0) return system_failure("execute", path_, error);
-  int status = 0;
-  if (TEMP_FAILURE_RETRY(::waitpid(child, &status, 0)) < 0) return system_failure("wait for", path_, errno);
-  if (WIFEXITED(status)) return WEXITSTATUS(status);
-  return fail(ErrorCode::incomplete, fmt::format("{} ended with signal {}", path_, WTERMSIG(status)));
+  ChildOptions options{descriptor_path(), std::move(arguments)};
+  Descriptor output;
+  if (!output_file.empty()) {
+    output.reset(::open(output_file.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600));
+    if (!output.is_open()) return system_failure("create", output_file, errno);
+    options.descriptors = {{STDOUT_FILENO, output.get()}};
+  }
+  const ExitStatus status = LOCKSTEP_TRY(ChildProcess::start(std::move(options))).wait();
+  if (status.signal == 0) return status.code;
+  return fail(ErrorCode::incomplete, fmt::format("{} {}", path_, status.text()));
 }
 
 }  // namespace lockstep

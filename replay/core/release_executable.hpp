@@ -24,7 +24,7 @@ class ReleaseExecutable {
   [[nodiscard]] static Result<ReleaseExecutable> own();
 
   [[nodiscard]] const std::string& path() const { return path_; }
-  /// Returns a path to the open file, for posix_spawn().
+  /// Returns a path to the open file, for ChildOptions::file.
   [[nodiscard]] std::string descriptor_path() const { return "/proc/self/fd/" + std::to_string(file_.get()); }
   [[nodiscard]] cluster::BuildId build() const { return cluster::build_of(file_.get()); }
 

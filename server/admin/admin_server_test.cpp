@@ -16,8 +16,8 @@
 
 #include "base/descriptor.hpp"
 #include "base/metrics.hpp"
+#include "base/temporary_directory.hpp"
 #include "base/testing/results.hpp"
-#include "replay/core/process_support.hpp"
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/admin_token.hpp"

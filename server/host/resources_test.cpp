@@ -7,8 +7,8 @@
 #include <fstream>
 #include <map>
 
+#include "base/temporary_directory.hpp"
 #include "base/testing/results.hpp"
-#include "replay/core/process_support.hpp"
 #include "server/thread_layout.hpp"
 
 namespace lockstep::resources_test {

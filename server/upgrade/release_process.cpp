@@ -3,17 +3,15 @@
 
 #include <fmt/format.h>
 #include <sched.h>
-#include <spawn.h>
-#include <sys/wait.h>
 
-#include <csignal>
 #include <cstdlib>
 #include <cstring>
 #include <sstream>
 #include <thread>
 
+#include "base/child_process.hpp"
+#include "base/system_error.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "replay/core/process_support.hpp"
 #include "runtime/upgrade/migration_guard.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/cluster_services.hpp"
@@ -93,50 +91,32 @@ Result<Digest> ReleaseProcess::run_trial(const std::string& snapshot_path, const
 Result<UpgradeMessage> ReleaseProcess::run_child(const MigrationTask& task, int input) const {
   const Descriptor report = LOCKSTEP_TRY(create_memory_file("migration report"));
   const Descriptor errors = LOCKSTEP_TRY(create_memory_file("migration errors"));
-  const pid_t child = LOCKSTEP_TRY(spawn(task, input, report.get(), errors.get()));
-  const int status = LOCKSTEP_TRY(await_exit(child));
+  std::vector<std::string> arguments = own_arguments();
+  arguments.insert(arguments.begin(), executable_->path());
+  auto child = LOCKSTEP_TRY(
+      ChildProcess::start({.file = executable_->descriptor_path(),
+                           .arguments = std::move(arguments),
+                           .variables = {fmt::format("{}={}:{}", migration_variable, task.release, task.snapshot_path)},
+                           .descriptors = {{STDOUT_FILENO, ChildOptions::null_device},
+                                           {STDERR_FILENO, errors.get()},
+                                           {migration_report_descriptor, report.get()},
+                                           {migration_state_descriptor, input}}}));
+  const ExitStatus status = LOCKSTEP_TRY(await_exit(std::move(child)));
   const std::string bytes = read_memory_file(report.get(), 1 << 20);
   if (!bytes.empty()) return decode_upgrade_message(std::as_bytes(std::span(bytes)));
   std::string output = read_memory_file(errors.get(), 2048);
   if (output.ends_with('\n')) output.pop_back();
-  const std::string how = WIFSIGNALED(status) ? fmt::format("crashed ({})", ::strsignal(WTERMSIG(status)))
-                                              : fmt::format("exited with status {}", WEXITSTATUS(status));
+  const std::string how = status.signal != 0 ? fmt::format("crashed ({})", ::strsignal(status.signal)) : status.text();
   return fail(ErrorCode::incomplete, fmt::format("{} {} before it finished the migration{}{}", executable_->path(), how,
                                                  output.empty() ? "" : ": ", output));
 }
 
-Result<pid_t> ReleaseProcess::spawn(const MigrationTask& task, int input, int report, int errors) const {
-  std::vector<std::string> arguments = own_arguments();
-  arguments.insert(arguments.begin(), executable_->path());
-  std::vector<std::string> variables{fmt::format("{}={}:{}", migration_variable, task.release, task.snapshot_path)};
-  for (char** each = environ; *each != nullptr; ++each) variables.emplace_back(*each);
-
-  // Duplicate `input` to a higher number, because it may be descriptor 3, which the child overwrites.
-  const Descriptor input_copy(::fcntl(input, F_DUPFD_CLOEXEC, migration_state_descriptor + 1));
-  if (!input_copy.is_open()) return system_failure("execute", executable_->path(), errno);
-  posix_spawn_file_actions_t files;
-  posix_spawn_file_actions_init(&files);
-  posix_spawn_file_actions_addopen(&files, STDOUT_FILENO, "/dev/null", O_WRONLY, 0);
-  posix_spawn_file_actions_adddup2(&files, errors, STDERR_FILENO);
-  posix_spawn_file_actions_adddup2(&files, report, migration_report_descriptor);
-  posix_spawn_file_actions_adddup2(&files, input_copy.get(), migration_state_descriptor);
-  pid_t child = 0;
-  const int error = posix_spawn(&child, executable_->descriptor_path().c_str(), &files, nullptr,
-                                argv_of(arguments).data(), argv_of(variables).data());
-  posix_spawn_file_actions_destroy(&files);
-  if (error != 0) return system_failure("execute", executable_->path(), error);
-  return child;
-}
-
-/// Waits for the child and returns its wait status. Kills the child if cancel() is called.
-Result<int> ReleaseProcess::await_exit(pid_t child) const {
+/// Waits for the child. Kills it if cancel() is called.
+Result<ExitStatus> ReleaseProcess::await_exit(ChildProcess child) const {
   while (!is_cancelled_.load(std::memory_order_relaxed)) {
-    int status = 0;
-    if (::waitpid(child, &status, WNOHANG) != 0) return status;
+    if (const auto status = child.poll()) return *status;
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
-  ::kill(child, SIGKILL);
-  ::waitpid(child, nullptr, 0);
   return fail(ErrorCode::incomplete, "the upgrade was cancelled");
 }
 

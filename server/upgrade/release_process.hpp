@@ -8,13 +8,12 @@
 /// The offline `upgrade` command starts its own executable in the same way for a trial migration. Descriptor 4 then
 /// holds the encoded Genesis of the new release.
 
-#include <sys/types.h>
-
 #include <atomic>
 #include <optional>
 #include <string>
 #include <utility>
 
+#include "base/child_process.hpp"
 #include "replay/core/release_executable.hpp"
 #include "server/upgrade/next_release.hpp"
 
@@ -39,8 +38,7 @@ class ReleaseProcess final : public NextRelease {
  private:
   [[nodiscard]] Result<UpgradeMessage> rehearse(const MigrationTask& task) const;
   [[nodiscard]] Result<UpgradeMessage> run_child(const MigrationTask& task, int input) const;
-  [[nodiscard]] Result<pid_t> spawn(const MigrationTask& task, int input, int report, int errors) const;
-  [[nodiscard]] Result<int> await_exit(pid_t child) const;
+  [[nodiscard]] Result<ExitStatus> await_exit(ChildProcess child) const;
 
   std::string directory_;
   std::optional<ReleaseExecutable> executable_;

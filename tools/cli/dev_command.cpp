@@ -2,7 +2,6 @@
 #include "tools/cli/commands.hpp"
 
 #include <fmt/format.h>
-#include <sys/wait.h>
 
 #include <algorithm>
 #include <chrono>
@@ -12,13 +11,15 @@
 #include <fstream>
 #include <memory>
 
+#include <fcntl.h>
+#include "base/child_process.hpp"
 #include "base/decimal.hpp"
+#include "base/descriptor.hpp"
 #include "base/join.hpp"
 #include "base/json_text.hpp"
 #include "base/system_error.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "server/admin/admin_client.hpp"
-#include "tools/cli/dev/child_process.hpp"
 #include "tools/cli/dev/dev_directory.hpp"
 #include "tools/cli/dev/example_request.hpp"
 #include "tools/cli/output.hpp"
@@ -57,17 +58,12 @@ constexpr std::chrono::seconds first_restart_pause{3}, longest_restart_pause{48}
 struct DevNode {
   std::uint32_t id = 0;
   std::vector<ReservedPort> ports;  ///< Indexed by DevPortIndex.
-  DevChild process;
+  ChildProcess process;
   bool is_serving = false;
   std::chrono::seconds restart_pause = first_restart_pause;
   DevClock::time_point restart_at;
   std::streamoff log_start = 0;  ///< Size of the log before the latest start.
 };
-
-std::string exit_text(int status) {
-  return WIFEXITED(status) ? fmt::format("exited with status {}", WEXITSTATUS(status))
-                           : fmt::format("was killed by signal {}", WTERMSIG(status));
-}
 
 /// Returns the executable of this process. Prefers the real path, which gives the node processes a readable name,
 /// unless a rebuild has replaced that file.
@@ -104,7 +100,7 @@ class DevCluster {
   Result<void> stop();
   /// Prints `text`, or `fields` with --json.
   Result<void> say(const char* event, nlohmann::json fields, const std::string& text) const;
-  ExitCode report_startup_failure(const DevNode& node, int status) const;
+  ExitCode report_startup_failure(const DevNode& node, ExitStatus status) const;
   [[nodiscard]] std::string log_tail(const DevNode& node) const;
   [[nodiscard]] std::string addresses(DevPortIndex port) const {
     return join(nodes_, ",", [&](const DevNode& node) { return node.ports[port].address(); });
@@ -116,7 +112,7 @@ class DevCluster {
   const BlockedSignals signals_{SIGTERM, SIGINT, ignores_hangup() ? SIGTERM : SIGHUP};
   DevDirectory directory_;  // Destroyed after the processes that use it.
   std::deque<DevNode> nodes_;
-  DevChild command_;
+  ChildProcess command_;
   std::uint32_t leader_ = 0;
   bool is_announced_ = false;
   std::optional<ExitCode> startup_failure_;
@@ -158,8 +154,7 @@ Result<ExitCode> DevCluster::supervise() {
       LOCKSTEP_TRY(announce());
       if (!options_.exec.empty()) LOCKSTEP_TRY(start_command());
     }
-    if (const auto status = command_.reap())
-      return static_cast<ExitCode>(WIFEXITED(*status) ? WEXITSTATUS(*status) : 128 + WTERMSIG(*status));
+    if (const auto status = command_.poll()) return static_cast<ExitCode>(status->shell_status());
   }
   return options_.exec.empty() ? ExitCode::success : ExitCode::incomplete;
 }
@@ -184,12 +179,21 @@ Result<void> DevCluster::start(DevNode& node) {
     argv.push_back(fmt::format("{}={}", dev_ports[i].flag, node.ports[i].address()));
   if (!options_.releases.empty()) argv.push_back("--releases=" + options_.releases);
   node.log_start = std::max<std::streamoff>(std::ifstream(path(".log"), std::ios::ate).tellg(), 0);
-  return node.process.start(own_executable(), std::move(argv), path(".log"));
+  const Descriptor log_file(::open(path(".log").c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0666));
+  if (!log_file.is_open()) return system_failure("open", path(".log"), errno);
+  // In its own process group, the node does not receive Ctrl-C, so that stop() decides the order.
+  node.process = LOCKSTEP_TRY(
+      ChildProcess::start({.file = own_executable(),
+                           .arguments = std::move(argv),
+                           .descriptors = {{STDOUT_FILENO, log_file.get()}, {STDERR_FILENO, log_file.get()}},
+                           .own_process_group = true,
+                           .reset_signals = true}));
+  return {};
 }
 
 Result<void> DevCluster::watch(DevNode& node) {
   if (node.process.pid() == 0) return DevClock::now() < node.restart_at ? Result<void>{} : start(node);
-  if (const auto status = node.process.reap()) {
+  if (const auto status = node.process.poll()) {
     if (!is_announced_) {
       startup_failure_ = report_startup_failure(node, *status);
       return {};
@@ -198,10 +202,10 @@ Result<void> DevCluster::watch(DevNode& node) {
                              ? first_restart_pause
                              : std::min(2 * node.restart_pause, longest_restart_pause);
     node.restart_at = DevClock::now() + node.restart_pause;
-    const bool is_expected = *status == 0 || (WIFSIGNALED(*status) && WTERMSIG(*status) == SIGKILL);
-    return say("exited", {{"node", node.id}, {"reason", exit_text(*status)}, {"restart_s", node.restart_pause.count()}},
-               fmt::format("node {} {}; restarting it in {} s{}", node.id, exit_text(*status),
-                           node.restart_pause.count(), is_expected ? "" : log_tail(node)));
+    const bool is_expected = status->shell_status() == 0 || status->signal == SIGKILL;
+    return say("exited", {{"node", node.id}, {"reason", status->text()}, {"restart_s", node.restart_pause.count()}},
+               fmt::format("node {} {}; restarting it in {} s{}", node.id, status->text(), node.restart_pause.count(),
+                           is_expected ? "" : log_tail(node)));
   }
   if (node.is_serving || ::access(directory_.node_path(node.id, ".json").c_str(), F_OK) != 0) return {};
   node.is_serving = true;
@@ -214,10 +218,9 @@ Result<void> DevCluster::watch(DevNode& node) {
 
 /// Reports that a node exited during startup, and returns its exit code. The report includes the end of the node's log,
 /// because a temporary directory is deleted with its logs.
-ExitCode DevCluster::report_startup_failure(const DevNode& node, int status) const {
-  const auto code =
-      WIFEXITED(status) && status != 0 ? static_cast<ExitCode>(WEXITSTATUS(status)) : ExitCode::system_error;
-  std::string text = fmt::format("node {} {} during startup:{}", node.id, exit_text(status), log_tail(node));
+ExitCode DevCluster::report_startup_failure(const DevNode& node, ExitStatus status) const {
+  const auto code = status.code != 0 ? static_cast<ExitCode>(status.code) : ExitCode::system_error;
+  std::string text = fmt::format("node {} {} during startup:{}", node.id, status.text(), log_tail(node));
   if (code == ExitCode::incompatible || code == ExitCode::different)
     text += fmt::format("\nto discard the data instead, delete {}", directory_.path());
   report({ErrorCode::io, text});
@@ -283,7 +286,9 @@ Result<void> DevCluster::start_command() {
   ::setenv("DEV_ADMIN", addresses(admin_port).c_str(), 1);
   ::setenv("DEV_URL",
            ((uses_client_tls() ? "https://" : "http://") + nodes_.front().ports[http_port].address()).c_str(), 1);
-  return command_.start("/bin/sh", {"sh", "-c", options_.exec}, "");
+  command_ = LOCKSTEP_TRY(
+      ChildProcess::start({.file = "/bin/sh", .arguments = {"sh", "-c", options_.exec}, .reset_signals = true}));
+  return {};
 }
 
 /// Stops the nodes one at a time. The leader stops first, because it needs its followers to commit its pending
@@ -300,9 +305,9 @@ Result<void> DevCluster::stop() {
     while (node.process.pid() != 0) {
       is_forced = is_forced || signals_.wait(10) || DevClock::now() > deadline;
       if (is_forced) node.process.signal(SIGKILL);
-      if (const auto status = node.process.reap(); status.value_or(0) != 0 && node.is_serving)
-        result = fail(ErrorCode::io,
-                      fmt::format("node {} {} while stopping:{}", node.id, exit_text(*status), log_tail(node)));
+      if (const auto status = node.process.poll(); status && status->shell_status() != 0 && node.is_serving)
+        result =
+            fail(ErrorCode::io, fmt::format("node {} {} while stopping:{}", node.id, status->text(), log_tail(node)));
     }
   }
   return result;

@@ -8,8 +8,9 @@
 #include <fstream>
 #include <nlohmann/json.hpp>
 
+#include "base/child_process.hpp"
+#include "base/temporary_directory.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "replay/core/process_support.hpp"
 #include "replay/core/release_executable.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/core/replayer.hpp"

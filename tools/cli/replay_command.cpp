@@ -15,18 +15,19 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
+#include "base/child_process.hpp"
 #include "base/clock.hpp"
 #include "base/decimal.hpp"
 #include "base/error.hpp"
 #include "base/host_limits.hpp"
 #include "base/join.hpp"
 #include "base/json_text.hpp"
+#include "base/system_error.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/checks/comparison.hpp"
 #include "replay/checks/full_replay.hpp"
 #include "replay/checks/matrix.hpp"
 #include "replay/checks/replay_stream.hpp"
-#include "replay/core/process_support.hpp"
 #include "replay/core/release_executable.hpp"
 #include "replay/core/replayer.hpp"
 #include "replay/debugger/bisect.hpp"

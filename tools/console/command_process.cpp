@@ -2,17 +2,18 @@
 #include "tools/console/command_process.hpp"
 
 #include <fmt/format.h>
-#include <spawn.h>
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
-#include <sys/wait.h>
 
 #include <csignal>
 #include <filesystem>
 #include <fstream>
 
-#include "replay/core/process_support.hpp"
+#include <fcntl.h>
+#include "base/child_process.hpp"
+#include "base/system_error.hpp"
+#include "base/temporary_directory.hpp"
 #include "server/upgrade/memory_files.hpp"
 
 namespace lockstep::console {
@@ -57,36 +58,20 @@ Result<std::unique_ptr<CommandProcess>> CommandProcess::start(std::vector<std::s
   std::vector<std::string> variables{fmt::format("{}=1", command_variable)};
   if (needs_directory) process->directory_ = make_temporary_directory("lockstep-console").value_or("");
   if (!process->directory_.empty()) variables.push_back("TMPDIR=" + process->directory_);
-  // The variables above take precedence, because they come first.
-  for (char** each = environ; *each != nullptr; ++each) variables.emplace_back(*each);
-
-  posix_spawn_file_actions_t files;
-  posix_spawn_file_actions_init(&files);
-  posix_spawn_file_actions_adddup2(&files, child_end.get(), STDIN_FILENO);
-  posix_spawn_file_actions_adddup2(&files, process->output_.get(), STDOUT_FILENO);
-  posix_spawn_file_actions_adddup2(&files, process->errors_.get(), STDERR_FILENO);
-  posix_spawn_file_actions_addclosefrom_np(&files, STDERR_FILENO + 1);
-  posix_spawnattr_t attributes;
-  posix_spawnattr_init(&attributes);
-  sigset_t none;
-  sigemptyset(&none);
-  posix_spawnattr_setsigmask(&attributes, &none);
-  posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP | POSIX_SPAWN_SETSIGMASK);
-  pid_t child = 0;
-  const int error =
-      posix_spawn(&child, "/proc/self/exe", &files, &attributes, argv_of(arguments).data(), argv_of(variables).data());
-  posix_spawnattr_destroy(&attributes);
-  posix_spawn_file_actions_destroy(&files);
-  if (error != 0) return system_failure("execute", program_invocation_name, error);
-  process->pid_ = child;
+  process->child_ = LOCKSTEP_TRY(ChildProcess::start({.file = "/proc/self/exe",
+                                                      .arguments = std::move(arguments),
+                                                      .variables = std::move(variables),
+                                                      .descriptors = {{STDIN_FILENO, child_end.get()},
+                                                                      {STDOUT_FILENO, process->output_.get()},
+                                                                      {STDERR_FILENO, process->errors_.get()}},
+                                                      .close_other_descriptors = true,
+                                                      .own_process_group = true,
+                                                      .reset_signals = true}));
   return process;
 }
 
 CommandProcess::~CommandProcess() {
-  if (pid_ != 0) {
-    ::kill(-pid_, SIGKILL);
-    ::waitpid(pid_, nullptr, 0);
-  }
+  child_ = {};  // Ends the child before its directory is deleted.
   if (std::error_code ignored; !directory_.empty()) std::filesystem::remove_all(directory_, ignored);
 }
 
@@ -94,17 +79,12 @@ void CommandProcess::send(const std::string& line) {
   // If the request cannot be sent, the child is killed, so that poll() reports the failure.
   if (::ftruncate(output_.get(), 0) != 0 || ::ftruncate(errors_.get(), 0) != 0 ||
       ::send(socket_.get(), (line + '\n').data(), line.size() + 1, MSG_NOSIGNAL | MSG_DONTWAIT) != std::ssize(line) + 1)
-    ::kill(-pid_, SIGKILL);
+    child_.signal(SIGKILL);
 }
 
 std::optional<int> CommandProcess::poll() {
   if (unsigned char status = 0; ::recv(socket_.get(), &status, 1, MSG_DONTWAIT) == 1) return status;
-  // WNOWAIT keeps the process ID reserved until the destructor has killed the process group.
-  siginfo_t child{};
-  if (::waitid(P_PID, static_cast<id_t>(pid_), &child, WEXITED | WNOHANG | WNOWAIT) != 0 || child.si_pid == 0)
-    return std::nullopt;
-  has_exited_ = true;
-  return child.si_status + (child.si_code == CLD_EXITED ? 0 : 128);
+  return child_.poll().transform([](const ExitStatus& status) { return status.shell_status(); });
 }
 
 std::uint64_t CommandProcess::output_bytes() const {
@@ -126,8 +106,8 @@ std::string CommandProcess::errors() const {
 std::uint64_t CommandProcess::memory_bytes() const {
   // Include the command's child processes, because one of them may do the actual replay, for example of another
   // release.
-  std::uint64_t largest = resident_bytes(pid_);
-  std::ifstream children(fmt::format("/proc/{0}/task/{0}/children", pid_));
+  std::uint64_t largest = resident_bytes(child_.pid());
+  std::ifstream children(fmt::format("/proc/{0}/task/{0}/children", child_.pid()));
   for (pid_t child = 0; children >> child;) largest = std::max(largest, resident_bytes(child));
   return largest;
 }

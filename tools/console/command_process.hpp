@@ -12,6 +12,7 @@
 #include <string>
 #include <vector>
 
+#include "base/child_process.hpp"
 #include "base/descriptor.hpp"
 #include "base/error.hpp"
 
@@ -40,7 +41,7 @@ class CommandProcess {
   /// Returns the exit status once the command or the request has ended. If a signal killed the command, the status is
   /// 128 plus the signal number.
   [[nodiscard]] std::optional<int> poll();
-  [[nodiscard]] bool has_exited() const { return has_exited_; }
+  [[nodiscard]] bool has_exited() const { return child_.pid() == 0; }
 
   [[nodiscard]] std::uint64_t output_bytes() const;
   [[nodiscard]] std::string output() const;
@@ -51,8 +52,7 @@ class CommandProcess {
  private:
   CommandProcess() = default;
 
-  pid_t pid_ = 0;
-  bool has_exited_ = false;
+  ChildProcess child_;
   std::string directory_;
   Descriptor socket_;
   Descriptor output_;

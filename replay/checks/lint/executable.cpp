@@ -14,6 +14,7 @@
 #include <memory>
 
 #include "base/aligned_buffer.hpp"
+#include "base/child_process.hpp"
 #include "base/descriptor.hpp"
 #include "base/system_error.hpp"
 #include "replay/checks/lint/rules.hpp"
@@ -227,17 +228,25 @@ Result<Executable> read_executable() {
 }
 
 Result<Instructions> disassemble(const Executable& program) {
-  const std::string command = fmt::format("LC_ALL=C objdump --disassemble --no-show-raw-insn /proc/{}/exe", getpid());
-  std::FILE* const listing = popen(command.c_str(), "re");
-  if (listing == nullptr) return system_failure("run", "objdump", errno);
+  int ends[2];
+  if (::pipe2(ends, O_CLOEXEC) != 0) return system_failure("capture the output of", "objdump", errno);
+  Descriptor write_end(ends[1]);
+  const std::unique_ptr<std::FILE, int (*)(std::FILE*)> listing(::fdopen(ends[0], "r"), std::fclose);
+  if (listing == nullptr) return system_failure("capture the output of", "objdump", errno);
+  auto objdump = ChildProcess::start(
+      {.file = "objdump",
+       .arguments = {"objdump", "--disassemble", "--no-show-raw-insn", fmt::format("/proc/{}/exe", getpid())},
+       .variables = {"LC_ALL=C"},
+       .descriptors = {{STDOUT_FILENO, write_end.get()}}});
+  write_end.reset();
   Instructions kept;
   ListingParser parser(program, kept);
   char* line = nullptr;
   std::size_t capacity = 0;
-  for (ssize_t bytes = 0; (bytes = getline(&line, &capacity, listing)) > 0;)
+  for (ssize_t bytes = 0; (bytes = getline(&line, &capacity, listing.get())) > 0;)
     parser.parse({line, static_cast<std::size_t>(bytes - 1)});
   std::free(line);
-  if (pclose(listing) != 0 || kept.empty())
+  if (!objdump || objdump->wait().shell_status() != 0 || kept.empty())
     return fail(ErrorCode::incomplete,
                 "cannot disassemble this program with objdump; install GNU binutils (apt install binutils)");
   return kept;

@@ -2,8 +2,6 @@
 #include "replay/debugger/gdb/gdb.hpp"
 
 #include <fmt/format.h>
-#include <spawn.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include <array>
@@ -12,12 +10,13 @@
 #include <fstream>
 #include <iostream>
 
+#include "base/child_process.hpp"
 #include "base/json_text.hpp"
 #include "base/system_error.hpp"
+#include "base/temporary_directory.hpp"
 #include "lockstep/actor.hpp"
 #include "lockstep/detail/state_reader.hpp"
 #include "replay/core/actor_names.hpp"
-#include "replay/core/process_support.hpp"
 #include "replay/core/replayer.hpp"
 #include "replay/debugger/invocation_recorder.hpp"
 #include "replay/gdb_modules.hpp"
@@ -79,14 +78,11 @@ Result<bool> is_request(const DataDirectory& directory, const Position& position
 }
 
 Result<void> check_debugger(const std::string& debugger) {
-  std::vector<std::string> probe{debugger, "-nx", "-batch", "-ex", "python gdb.BreakpointLocation"};
-  pid_t child = 0;
-  if (const int error = posix_spawnp(&child, debugger.c_str(), nullptr, nullptr, argv_of(probe).data(), environ))
+  auto probe = ChildProcess::start({debugger, {debugger, "-nx", "-batch", "-ex", "python gdb.BreakpointLocation"}});
+  if (!probe)
     return fail(ErrorCode::unsupported,
-                fmt::format("cannot run {}: {}; install gdb (apt install gdb), or pass its path with --gdb", debugger,
-                            errno_text(error)));
-  int status = 0;
-  if (waitpid(child, &status, 0) == child && status == 0) return {};
+                probe.error().message + "; install gdb (apt install gdb), or pass its path with --gdb");
+  if (probe->wait().shell_status() == 0) return {};
   return fail(ErrorCode::unsupported, fmt::format("{} is not gdb 13 or newer with Python support; install the full gdb "
                                                   "package, or pass another path with --gdb",
                                                   debugger));

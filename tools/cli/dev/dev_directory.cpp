@@ -13,7 +13,8 @@
 #include "base/decimal.hpp"
 #include "base/join.hpp"
 #include "base/json_text.hpp"
-#include "replay/core/process_support.hpp"
+#include "base/system_error.hpp"
+#include "base/temporary_directory.hpp"
 #include "server/admin/admin_token.hpp"
 #include "tools/cli/text_file.hpp"
 

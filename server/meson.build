@@ -7,7 +7,7 @@ server_sources = files(
   'admin/admin_token.cpp',
   'admin/bundle_transfer.cpp',
   'admin/clock_endpoint.cpp',
-  'admin/http_server.cpp',
+  'admin/http.cpp',
   'admin/membership_endpoint.cpp',
   'admin/prometheus_text.cpp',
   'admin/skip_endpoint.cpp',
@@ -42,8 +42,8 @@ server_sources = files(
   'upgrade/upgrade_coordinator.cpp',
 )
 server_lib = static_library('lockstep_server', server_sources, override_options: cold_code,
-  dependencies: [replay_core_dep, prometheus_dep, httplib_dep, microhttpd_dep, openssl_dep, toml_dep, cold_pch_dep])
-server_dep = declare_dependency(link_with: server_lib, dependencies: replay_core_dep)
+  dependencies: [replay_core_dep, clients_dep, toml_dep, cold_pch_dep])
+server_dep = declare_dependency(link_with: server_lib, dependencies: [replay_core_dep, clients_dep])
 
 server_tests = files(
   'admin/admin_server_test.cpp',

@@ -41,6 +41,8 @@ class ClientSocket {
 
   /// Applies the security settings for a connection to `host`. Call before the first write(). Performs no I/O.
   void start_tls(const TlsContext& context, const std::string& host) { transport_->start_tls(context, host); }
+  /// Makes this the server's end of a TLS connection. Call before the first read(). Performs no I/O.
+  void accept_tls(ssl_ctx_st& context) { transport_->accept_tls(context); }
   /// Promises that the caller polls read() instead of waiting for the socket.
   void start_spinning() { transport_->start_spinning(); }
 
@@ -57,6 +59,8 @@ class ClientSocket {
   [[nodiscard]] bool wants_write(bool has_output) const { return transport_->wants_write(has_output); }
   /// Returns true if read() may return data although the socket is not readable.
   [[nodiscard]] bool has_buffered_input() const { return transport_->has_buffered_input(); }
+  /// Returns true if the TLS handshake failed because the peer's certificate could not be verified.
+  [[nodiscard]] bool has_untrusted_peer() const { return transport_->has_untrusted_peer(); }
 
   /// Waits until the socket is readable, or writable if `for_write` is set. Returns false on timeout.
   [[nodiscard]] bool wait(bool for_write, Deadline deadline);

@@ -28,15 +28,24 @@ Transport::~Transport() {
   SSL_free(ssl_);
 }
 
+void Transport::create_ssl(SSL_CTX& context) {
+  ssl_ = SSL_new(&context);
+  LOCKSTEP_ASSERT(ssl_ != nullptr, "OpenSSL is out of memory");
+  BIO* const bio = make_transport_bio(*this);
+  SSL_set_bio(ssl_, bio, bio);  // Takes ownership.
+}
+
+void Transport::accept_tls(SSL_CTX& context) {
+  create_ssl(context);
+  SSL_set_accept_state(ssl_);
+}
+
 void Transport::start_tls(const TlsContext& context, const std::string& host) {
   if (is_local_) return;
   if (context.exposes_token(host))
     error_ = fmt::format("cannot send the token to {} without TLS; enable TLS, or allow a plaintext token", host);
   if (context.openssl == nullptr) return;
-  ssl_ = SSL_new(context.openssl.get());
-  LOCKSTEP_ASSERT(ssl_ != nullptr, "OpenSSL is out of memory");
-  BIO* const bio = make_transport_bio(*this);
-  SSL_set_bio(ssl_, bio, bio);  // Takes ownership.
+  create_ssl(*context.openssl);
   SSL_set_connect_state(ssl_);
   std::string name = context.server_name.empty() ? host : context.server_name;
   if (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(ssl_), name.c_str()) == 1) return;
@@ -91,6 +100,10 @@ std::string Transport::tls_error() const {
                        X509_verify_cert_error_string(verdict));
   if (is_alert) return fmt::format("the node rejected the TLS connection: {}; check the client certificate", reason);
   return fmt::format("TLS failed: {}; check that the node uses TLS", reason);
+}
+
+bool Transport::has_untrusted_peer() const {
+  return ssl_ != nullptr && SSL_get_verify_result(ssl_) != X509_V_OK;
 }
 
 bool Transport::wants_write(bool has_output) const {

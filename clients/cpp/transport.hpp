@@ -31,17 +31,20 @@ class Transport {
 
   /// See ClientSocket for these functions.
   void start_tls(const TlsContext& context, const std::string& host);
+  void accept_tls(ssl_ctx_st& context);
   void start_spinning() { spins_ = true; }
   [[nodiscard]] Transferred write(std::span<const std::byte> bytes);
   [[nodiscard]] Transferred read(std::span<std::byte> into);
   [[nodiscard]] bool wants_write(bool has_output) const;
   [[nodiscard]] bool has_buffered_input() const;
+  [[nodiscard]] bool has_untrusted_peer() const;
 
   /// OpenSSL calls these functions to read and write the socket. They return 0 if the call would block or has failed.
   std::size_t read_raw(std::span<std::byte> into);
   std::size_t write_raw(std::span<const std::byte> bytes);
 
  private:
+  void create_ssl(ssl_ctx_st& context);
   [[nodiscard]] Transferred finish(std::size_t bytes);
   [[nodiscard]] std::string tls_error() const;
   std::size_t write_shared(std::span<const std::byte> bytes);

@@ -7,7 +7,7 @@
 #include <optional>
 #include <string>
 
-#include "server/admin/http_server.hpp"
+#include "server/admin/http.hpp"
 
 namespace lockstep {
 

@@ -28,8 +28,8 @@ struct AdminCredentials {
 /// Returns the credentials of this process. Set them before the first request.
 [[nodiscard]] AdminCredentials& admin_credentials();
 
-/// Sends a GET and returns the response body. `timeout_ms` applies separately to connecting and reading. Fails with
-/// ErrorCode::usage if access is denied. Any other failure is ErrorCode::incomplete.
+/// Sends a GET and returns the response body. `timeout_ms` applies separately to connecting and to each exchange. Fails
+/// with ErrorCode::usage if access is denied. Any other failure is ErrorCode::incomplete.
 [[nodiscard]] Result<std::string> admin_get(const AdminAddress& at, const std::string& path, int timeout_ms);
 
 /// Like admin_get(), but sends an empty POST.

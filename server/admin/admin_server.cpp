@@ -4,14 +4,11 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <fstream>
-#include <sstream>
 #include <string_view>
 #include <utility>
 
 #include "base/decimal.hpp"
 #include "base/log.hpp"
-#include "runtime/io/private_file.hpp"
 #include "runtime/io/sockets.hpp"
 #include "runtime/io/tls/tls_credentials.hpp"
 #include "server/admin/admin_token.hpp"
@@ -106,19 +103,16 @@ Result<void> AdminServer::load_token(const NodeConfig& config) {
 
 Result<void> AdminServer::load_certificate(const NodeConfig& config) {
   if (config.admin_certificate.empty()) return {};
-  // Check the files here, because libmicrohttpd accepts an expired certificate and does not say why it rejects an
-  // invalid one. Only a reload rejects an expired certificate. At startup it is tolerated, because clients and peers do
-  // not need the admin port.
+  // Only a reload rejects an expired certificate. At startup it is tolerated, because clients and peers do not need the
+  // admin port.
   const io::TlsFiles files{.certificate = config.admin_certificate,
                            .key = config.admin_certificate_key,
                            .authority = "",
-                           .allows_wrong_dates = certificate_expiry_s_ == 0};
-  const auto checked = LOCKSTEP_TRY(io::TlsCredentials::load(files));
-  const std::string key = LOCKSTEP_TRY(io::read_private_file("the private key", config.admin_certificate_key));
-  std::ostringstream chain;
-  chain << std::ifstream(config.admin_certificate).rdbuf();
-  LOCKSTEP_TRY(http_->set_certificate(chain.str(), key));
-  certificate_expiry_s_ = checked.expiry_s();
+                           .allows_wrong_dates = certificate_expiry_s_ == 0,
+                           .serves_clients = true};
+  const auto credentials = LOCKSTEP_TRY(io::TlsCredentials::load(files));
+  http_->set_certificate(credentials);
+  certificate_expiry_s_ = credentials.expiry_s();
   return {};
 }
 

@@ -16,7 +16,7 @@
 #include "base/error.hpp"
 #include "runtime/io/endpoint.hpp"
 #include "server/admin/admin_access.hpp"
-#include "server/admin/http_server.hpp"
+#include "server/admin/http.hpp"
 #include "server/config.hpp"
 #include "server/health.hpp"
 

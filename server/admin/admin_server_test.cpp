@@ -174,6 +174,45 @@ TEST_CASE("the admin server decodes parameters and reports errors by status code
   CHECK(reply_to("HEAD /status").starts_with("HTTP/1.1 200"));
 }
 
+TEST_CASE("the admin server rejects invalid and oversized requests") {
+  const auto server = echo_server();
+  const auto reply_to = [&](const std::string& request) {
+    const Descriptor client(idle_client(server->endpoint(), request));
+    char reply[1024] = {};
+    REQUIRE(::recv(client.get(), reply, sizeof reply - 1, MSG_WAITALL) > 0);
+    return std::string(reply);
+  };
+  const std::string get = "GET /st%61tus HTTP/1.1\r\nHost: localhost\r\n";
+  const std::string chunked = get + "Transfer-Encoding: chunked\r\n\r\n";
+  CHECK(reply_to("nonsense\r\n\r\n").starts_with("HTTP/1.1 400"));
+  CHECK(reply_to(get + "Cookie: " + std::string(30'000, 'a') + "\r\n\r\n").ends_with("\r\n\r\nx"));
+  CHECK(reply_to(get + "Cookie: " + std::string(70'000, 'a') + "\r\n\r\n").starts_with("HTTP/1.1 431"));
+  std::string many_fields = get;
+  for (int i = 0; i < 12'000; ++i) many_fields += "a: b\r\n";
+  CHECK(reply_to(many_fields + "\r\n").starts_with("HTTP/1.1 431"));
+  CHECK(reply_to(get + "Content-Length: 99999999999\r\n\r\n").starts_with("HTTP/1.1 413"));
+  CHECK(reply_to(chunked + "1\r\na\r\n0\r\n\r\n").starts_with("HTTP/1.1 200"));
+  CHECK(reply_to(chunked + "1001\r\n").starts_with("HTTP/1.1 413"));
+  CHECK(reply_to(chunked + "1;" + std::string(70'000, 'a')).starts_with("HTTP/1.1 413"));
+  CHECK(reply_to(get + "Expect: 100-continue\r\n\r\n").starts_with("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200"));
+  CHECK(reply_to("HEAD /status HTTP/1.0\r\n\r\n").ends_with("\r\n\r\n"));
+}
+
+TEST_CASE("the admin client escapes its request and receives a large response") {
+  CHECK(admin_post(echo_server()->endpoint(), "/cluster/add?a=[::1]:7 +\r\n", 2000).value_or("") ==
+        "add,a=[::1]:7 +\r\n");
+  const std::string large(8 << 20, 'a');
+  const auto server =
+      must(start_server({}, {.metrics = [&] { return large; }, .status = {}, .hash = {}, .snapshot = {}}));
+  CHECK((admin_get(server->endpoint(), "/metrics", 5000).value_or("") == large));
+}
+
+TEST_CASE("the admin client gives up on a server that does not answer") {
+  const auto silent = must(io::open_listener({"127.0.0.1", 0}));
+  for (const bool uses_tls : {false, true})
+    check_error(admin_get({silent.bound, uses_tls}, "/status", 50), ErrorCode::incomplete, "timed out");
+}
+
 TEST_CASE("the admin server listens on a host name and on IPv6") {
   CHECK(admin_post(echo_server({"localhost", 0})->endpoint(), "/snapshot", 2000).has_value());
   const bool has_ipv6 = io::open_listener({"::1", 0}).has_value();
@@ -233,6 +272,15 @@ TEST_CASE("samples are formatted as Prometheus text") {
                        {Sample::Kind::gauge, "lockstep_agent_busy", "x", 2, {{"agent", "b"}}}});
   CHECK(text.find("# TYPE lockstep_records_total counter\nlockstep_records_total 3") != std::string::npos);
   CHECK(text.find("lockstep_agent_busy{agent=\"b\"} 2") != std::string::npos);
+  CHECK(prometheus_text({{Sample::Kind::gauge, "g", "Help.", 0.5, {{"a", "\\\"\n"}, {"b", ""}}}}) ==
+        "# HELP g Help.\n# TYPE g gauge\n"
+        R"(g{a="\\\"\n",b=""} 0.5)"
+        "\n");
+  LatencyHistogram part;
+  part.add(20'000);
+  const std::string summed = prometheus_text({{Sample::Kind::histogram, "h", "x", 0, {}, {&part, &part}}});
+  CHECK(summed.contains("h_bucket{le=\"1.5625e-05\"} 0\nh_bucket{le=\"3.125e-05\"} 2\n"));
+  CHECK(summed.ends_with("h_bucket{le=\"+Inf\"} 2\nh_sum 4e-05\nh_count 2\n"));
 }
 
 }  // namespace lockstep::admin_server_test

@@ -14,7 +14,7 @@
 
 #include "replay/core/replica_pair.hpp"
 #include "server/admin/admin_client.hpp"
-#include "server/admin/http_server.hpp"
+#include "server/admin/http.hpp"
 
 namespace lockstep {
 

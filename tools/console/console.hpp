@@ -7,7 +7,7 @@
 #include <string>
 #include <vector>
 
-#include "server/admin/http_server.hpp"
+#include "server/admin/http.hpp"
 #include "server/config.hpp"
 #include "tools/console/jobs.hpp"
 

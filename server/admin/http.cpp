@@ -1,0 +1,454 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/admin/http.hpp"
+
+// Disable Boost's assertions, because one in Beast fails for a valid, empty chunked body that arrives in pieces.
+#define BOOST_DISABLE_ASSERTS
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <poll.h>
+#include <pthread.h>
+#include <sys/socket.h>
+
+#include <algorithm>
+#include <atomic>
+#include <boost/beast/http/parser.hpp>
+#include <boost/beast/http/string_body.hpp>
+#include <cerrno>
+#include <charconv>
+#include <chrono>
+#include <list>
+#include <optional>
+#include <system_error>
+#include <vector>
+
+#include "base/host_limits.hpp"
+#include "clients/cpp/socket.hpp"
+#include "runtime/io/endpoint.hpp"
+#include "runtime/io/sockets.hpp"
+
+namespace lockstep {
+namespace {
+
+namespace beast = boost::beast;
+using SteadyClock = std::chrono::steady_clock;
+
+constexpr auto connection_timeout = std::chrono::seconds(2);
+/// While all connections are in use, a client has only this long to send its request. Time spent in the listen queue
+/// counts.
+constexpr unsigned crowded_timeout_ms = 500;
+constexpr unsigned max_http_connections = 64;
+constexpr std::uint32_t max_header_bytes = 32 << 10;
+constexpr std::size_t max_request_body_bytes = 4096;
+constexpr std::size_t max_response_body_bytes = 256 << 20;
+constexpr std::size_t connection_stack_bytes = 2 << 20;
+
+/// Returns how many connections to serve at once. The result depends on the host's limits, because each connection
+/// takes a descriptor and a thread.
+unsigned http_connection_limit() {
+  const HostLimits& host = host_limits();
+  return static_cast<unsigned>(
+      std::clamp<std::uint64_t>(std::min(host.open_files, host.threads) / 16, 4, max_http_connections));
+}
+
+/// Returns the address of a socket's peer, or an empty string if the peer is on this host.
+std::string remote_host_of(int socket) {
+  const auto [local, remote] = io::endpoints_of(socket);
+  if (remote.port == 0) return "unknown";  // The connection was reset. Its request must not count as local.
+  return is_loopback(remote) || remote.host == local.host ? "" : remote.host;
+}
+
+/// Removes and returns the text up to the first `separator`, which is dropped.
+std::string_view take_until(std::string_view& text, char separator) {
+  const std::string_view taken = text.substr(0, text.find(separator));
+  text.remove_prefix(std::min(taken.size() + 1, text.size()));
+  return taken;
+}
+
+/// Decodes percent escapes, and replaces each '+' with `plus`. An invalid escape stays as it is.
+std::string url_decode(std::string_view text, char plus) {
+  std::string decoded;
+  for (std::size_t i = 0; i < text.size(); ++i) {
+    const std::string_view digits = text.substr(i + 1, text[i] == '%' ? 2 : 0);
+    unsigned char byte = 0;
+    const bool is_escape = std::from_chars(digits.begin(), digits.end(), byte, 16).ptr - digits.begin() == 2;
+    decoded += is_escape ? static_cast<char>(byte) : text[i] == '+' ? plus : text[i];
+    if (is_escape) i += 2;
+  }
+  return decoded;
+}
+
+/// Decodes a query or a form: NAME=VALUE&NAME=VALUE.
+HttpParameters decode_parameters(std::string_view text) {
+  HttpParameters parameters;
+  while (!text.empty()) {
+    std::string_view field = take_until(text, '&');
+    const std::string_view name = take_until(field, '=');
+    if (!name.empty()) parameters.emplace(url_decode(name, ' '), url_decode(field, ' '));
+  }
+  return parameters;
+}
+
+std::string_view view_of(beast::string_view text) {
+  return {text.data(), text.size()};
+}
+
+struct HttpFailure {
+  std::string reason;
+  unsigned status = 0;  ///< The status that rejects an invalid message, or 0 if the connection has failed.
+};
+using HttpOutcome = std::expected<void, HttpFailure>;
+
+/// Writes to a socket and reads one message from it, a request if `reads_request` and otherwise a response. All
+/// operations fail at the deadline.
+template <bool reads_request>
+class HttpStream {
+ public:
+  HttpStream(client::ClientSocket& socket, client::Deadline deadline) : socket_(socket), deadline_(deadline) {
+    parser_.header_limit(max_header_bytes);
+    parser_.body_limit(max_body_bytes);
+  }
+
+  HttpOutcome write(std::string_view text) {
+    while (!text.empty()) {
+      const auto written = socket_.write(std::as_bytes(std::span(text)));
+      LOCKSTEP_TRY(await_progress(written, true));
+      text.remove_prefix(*written);
+    }
+    return {};
+  }
+
+  HttpOutcome read_header() {
+    while (!parser_.is_header_done()) LOCKSTEP_TRY(parse_some());
+    return {};
+  }
+
+  /// Reads the rest of the message.
+  HttpOutcome read() {
+    while (!parser_.is_done()) LOCKSTEP_TRY(parse_some());
+    return {};
+  }
+
+  /// Discards the input until the connection ends.
+  void drain() {
+    while (receive()) input_.clear();
+  }
+
+  auto& message() { return parser_.get(); }
+
+ private:
+  static constexpr std::size_t max_body_bytes = reads_request ? max_request_body_bytes : max_response_body_bytes;
+
+  HttpOutcome parse_some() {
+    using beast::http::error;
+    const bool in_header = !parser_.is_header_done();
+    beast::error_code code = error::need_more;
+    const std::size_t parsed =
+        input_.empty() ? 0 : parser_.put(boost::asio::const_buffer(input_.data(), input_.size()), code);
+    input_.erase(0, parsed);
+    // Beast's header limit applies only to each put() call, and excludes chunk extensions and trailers.
+    header_bytes_ = in_header ? header_bytes_ + parsed : 0;
+    if (header_bytes_ + (code == error::need_more ? input_.size() : 0) > max_header_bytes) code = error::header_limit;
+    if (!code) return {};
+    if (code != error::need_more) {
+      const bool is_large = code == error::body_limit || code == error::header_limit;
+      const unsigned too_large = in_header && code == error::header_limit ? 431 : 413;
+      return std::unexpected(HttpFailure{"invalid HTTP: " + code.message(), is_large ? too_large : 400});
+    }
+    const HttpOutcome received = receive();
+    if (received || in_header || !parser_.need_eof() || SteadyClock::now() >= deadline_) return received;
+    parser_.put_eof(code);  // A response without a length ends with its connection.
+    return {};
+  }
+
+  HttpOutcome receive() {
+    char part[16 << 10];
+    const auto got = socket_.read(std::as_writable_bytes(std::span(part)));
+    input_.append(part, got.value_or(0));
+    return await_progress(got, false);
+  }
+
+  /// Checks the result of a read or write. If no bytes were transferred, waits until the socket is ready.
+  HttpOutcome await_progress(const client::Transport::Transferred& bytes, bool is_write) {
+    if (!bytes) return std::unexpected(HttpFailure{bytes.error()});
+    if (SteadyClock::now() >= deadline_) return std::unexpected(HttpFailure{"timed out"});
+    pollfd polled{socket_.descriptor(), static_cast<short>(socket_.wants_write(is_write) ? POLLOUT : POLLIN), 0};
+    if (*bytes == 0) ::poll(&polled, 1, client::poll_timeout_ms(deadline_));
+    return {};
+  }
+
+  client::ClientSocket& socket_;
+  client::Deadline deadline_;
+  std::string input_;  // Received, but not yet parsed.
+  std::size_t header_bytes_ = 0;
+  beast::http::parser<reads_request, beast::http::string_body> parser_;
+};
+
+HttpRequest decode_request(const beast::http::request<beast::http::string_body>& message) {
+  using beast::http::field;
+  std::string_view query = view_of(message.target());
+  const std::string_view path = take_until(query, '?');
+  const bool has_form = view_of(message[field::content_type]).starts_with("application/x-www-form-urlencoded");
+  return {.method = std::string(view_of(message.method_string())),
+          .path = url_decode(path, '+'),
+          .query = decode_parameters(query),
+          .form = has_form ? decode_parameters(message.body()) : HttpParameters{},
+          .host = std::string(view_of(message[field::host])),
+          .authorization = std::string(view_of(message[field::authorization])),
+          .has_origin = message.count(field::origin) != 0};
+}
+
+std::string response_header(const HttpResponse& response) {
+  std::string header = fmt::format(
+      "HTTP/1.1 {} {}\r\nContent-Type: {}\r\nContent-Length: {}\r\nConnection: close\r\n"
+      // Allow a page from this server to load scripts and data only from this server.
+      "Content-Security-Policy: default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'\r\n"
+      "X-Content-Type-Options: nosniff\r\nCache-Control: no-store\r\n",
+      response.status, view_of(beast::http::obsolete_reason(beast::http::int_to_status(response.status))),
+      response.content_type, response.body.size());
+  if (response.location != nullptr) header += fmt::format("Location: {}\r\n", response.location);
+  if (response.status == 401) header += "WWW-Authenticate: Bearer\r\n";
+  return header + "\r\n";
+}
+
+}  // namespace
+
+/// One client. Its thread shuts the socket down after the response, which the acceptor sees as a hangup.
+class HttpServer::Connection {
+ public:
+  Connection(HttpServer& server, int socket, std::string remote_host)
+      : server_(server), socket_(socket), remote_host_(std::move(remote_host)) {}
+  Connection(const Connection&) = delete;
+  Connection& operator=(const Connection&) = delete;
+  /// Waits for the handler, if it is running.
+  ~Connection() {
+    shut_down(SHUT_RDWR);
+    if (thread_) ::pthread_join(*thread_, nullptr);
+  }
+
+  /// Starts the thread. Call when the socket is readable. Returns false if the connection must be closed instead.
+  bool start() {
+    constexpr char tls_handshake = 22;  // RFC 8446, section 5.1.
+    char first_byte = 0;
+    if (::recv(descriptor(), &first_byte, 1, MSG_PEEK) != 1) return false;
+    is_encrypted_ = first_byte == tls_handshake;
+    if (is_encrypted_) {
+      const auto context = server_.tls_context();
+      if (context == nullptr) return false;
+      socket_.accept_tls(*context);
+    }
+    pthread_attr_t attributes;
+    ::pthread_attr_init(&attributes);
+    ::pthread_attr_setstacksize(&attributes, connection_stack_bytes);
+    if (pthread_t thread{}; ::pthread_create(&thread, &attributes, run, this) == 0) thread_ = thread;
+    ::pthread_attr_destroy(&attributes);
+    return has_started();
+  }
+
+  /// Stops reading if the connection has exceeded crowded_timeout_ms. If the request is already complete, the client
+  /// still gets the response. Returns true if this call stopped it.
+  bool stop_reading_if_slow() {
+    tcp_info info{};
+    socklen_t bytes = sizeof info;
+    if (is_reading_) ::getsockopt(descriptor(), IPPROTO_TCP, TCP_INFO, &info, &bytes);
+    // Use tcpi_last_data_sent as the connection's age: until the server sends data, it counts from the TCP handshake.
+    if (info.tcpi_last_data_sent < crowded_timeout_ms) return false;
+    is_reading_ = false;
+    shut_down(SHUT_RD);
+    return true;
+  }
+
+  void shut_down(int directions) const { ::shutdown(descriptor(), directions); }
+  int descriptor() const { return socket_.descriptor(); }
+  client::Deadline deadline() const { return deadline_; }
+  const std::string& remote_host() const { return remote_host_; }
+  bool has_started() const { return thread_.has_value(); }
+  bool is_finished() const { return !thread_ || is_done_.load(std::memory_order_relaxed); }
+
+ private:
+  static void* run(void* argument) {
+    Connection& self = *static_cast<Connection*>(argument);
+    try {
+      static_cast<void>(self.serve());
+    } catch (const std::exception&) {  // NOLINT(bugprone-empty-catch): without memory, only this connection fails.
+    }
+    self.is_done_.store(true, std::memory_order_relaxed);
+    self.shut_down(SHUT_RDWR);
+    return nullptr;
+  }
+
+  HttpOutcome serve() {
+    HttpStream<true> stream(socket_, deadline_);
+    HttpOutcome received = stream.read_header();
+    if (received && beast::iequals(stream.message()[beast::http::field::expect], "100-continue"))
+      LOCKSTEP_TRY(stream.write("HTTP/1.1 100 Continue\r\n\r\n"));
+    if (received) received = stream.read();
+    if (received) {
+      const HttpResponse response = answer(decode_request(stream.message()));
+      LOCKSTEP_TRY(stream.write(response_header(response)));
+      return stream.message().method() == beast::http::verb::head ? HttpOutcome{} : stream.write(response.body);
+    }
+    if (received.error().status == 0) return received;
+    LOCKSTEP_TRY(stream.write(response_header({received.error().status})));
+    // Closing with unread input would reset the connection, and the client could lose the response (RFC 9112, 9.6).
+    shut_down(SHUT_WR);
+    stream.drain();
+    return {};
+  }
+
+  HttpResponse answer(HttpRequest request) const try {
+    request.is_local = remote_host_.empty();
+    request.is_encrypted = is_encrypted_;
+    return server_.handler_(request);
+  } catch (...) {
+    return {500};
+  }
+
+  HttpServer& server_;
+  client::ClientSocket socket_;
+  const std::string remote_host_;
+  const client::Deadline deadline_ = SteadyClock::now() + connection_timeout;
+  bool is_encrypted_ = false;
+  bool is_reading_ = true;
+  std::optional<pthread_t> thread_;   // Empty until the first byte arrives.
+  std::atomic<bool> is_done_{false};  // Relaxed: it only says that joining the thread will not block.
+};
+
+/// Accepts connections and limits their number and lifetime. A connection ends at its deadline even if its handler is
+/// still running, so that blocked handlers do not lock out health checks.
+class HttpServer::Acceptor {
+ public:
+  explicit Acceptor(HttpServer& server) : server_(server) {}
+
+  /// Runs until the listener is shut down.
+  void run() {
+    for (;;) {
+      closed_.remove_if([](const Connection& connection) { return connection.is_finished(); });
+      if (is_full()) end_slowest_request();
+      // Sockets with an event mask of 0 are watched only for a hangup or an error, which poll(2) always reports.
+      std::vector<pollfd> polled;
+      for (const Connection& connection : open_)
+        polled.push_back({connection.descriptor(), static_cast<short>(connection.has_started() ? 0 : POLLIN), 0});
+      polled.push_back({server_.listener_.get(), static_cast<short>(is_full() ? 0 : POLLIN), 0});
+      if (::poll(polled.data(), polled.size(), timeout_ms()) < 0) continue;
+      if ((polled.back().revents & POLLHUP) != 0) break;
+      auto next = open_.begin();
+      for (const pollfd& entry : std::span(polled).first(open_.size())) update(next++, entry.revents);
+      if (polled.back().revents != 0) accept_one();
+    }
+    for (const Connection& connection : open_) connection.shut_down(SHUT_RDWR);
+  }
+
+ private:
+  bool is_full() const { return open_.size() >= http_connection_limit(); }
+
+  void update(std::list<Connection>::iterator connection, short events) {
+    if (events == 0 && SteadyClock::now() < connection->deadline()) return;
+    const auto is_blocked = [](const Connection& closed) { return !closed.is_finished(); };
+    const bool has_spare_thread = std::ranges::count_if(closed_, is_blocked) < 3 * http_connection_limit();
+    if (events == POLLIN && has_spare_thread && connection->start()) return;
+    connection->shut_down(SHUT_RDWR);
+    closed_.splice(closed_.end(), open_, connection);
+  }
+
+  /// Makes room for a waiting client, at the expense of the oldest slow one.
+  void end_slowest_request() {
+    for (Connection& connection : open_)
+      if (connection.stop_reading_if_slow()) return;
+  }
+
+  int timeout_ms() const {
+    if (is_full() || !closed_.empty()) return 10;
+    return open_.empty() ? -1 : client::poll_timeout_ms(open_.front().deadline());
+  }
+
+  bool exceeds_share(const std::string& remote_host) const {
+    const std::ptrdiff_t quarter = http_connection_limit() / 4;
+    const auto from = [&](const std::string& host) {
+      return std::ranges::count(open_, host, &Connection::remote_host);
+    };
+    return !remote_host.empty() && (from(remote_host) >= quarter || std::ssize(open_) - from("") >= 3 * quarter);
+  }
+
+  void accept_one() {
+    Descriptor accepted(::accept4(server_.listener_.get(), nullptr, nullptr, SOCK_CLOEXEC | SOCK_NONBLOCK));
+    if (!accepted.is_open()) {
+      if (!io::is_accept_retryable(errno)) std::this_thread::sleep_for(std::chrono::nanoseconds(io::accept_pause_ns));
+    } else if (std::string host = remote_host_of(accepted.get()); !exceeds_share(host)) {
+      open_.emplace_back(server_, accepted.release(), std::move(host));
+    }
+  }
+
+  HttpServer& server_;
+  std::list<Connection> open_;    // Oldest first.
+  std::list<Connection> closed_;  // Their threads may still be running.
+};
+
+Result<std::unique_ptr<HttpServer>> HttpServer::start(Descriptor listener, Handler handler) try {
+  ::fcntl(listener.get(), F_SETFL, O_NONBLOCK);
+  std::unique_ptr<HttpServer> server(new HttpServer(std::move(listener), std::move(handler)));
+  server->acceptor_ = std::thread([self = server.get()] { Acceptor(*self).run(); });
+  return server;
+} catch (const std::system_error&) {
+  return fail(ErrorCode::io, "cannot start the HTTP server; check the limits on threads and memory");
+}
+
+HttpServer::~HttpServer() {
+  ::shutdown(listener_.get(), SHUT_RDWR);
+  if (acceptor_.joinable()) acceptor_.join();
+}
+
+void HttpServer::set_certificate(const io::TlsCredentials& credentials) {
+  const std::lock_guard lock(mutex_);
+  tls_ = credentials.context();
+}
+
+std::shared_ptr<ssl_ctx_st> HttpServer::tls_context() {
+  const std::lock_guard lock(mutex_);
+  return tls_;
+}
+
+Result<HttpResponse> send_http_call(const HttpCall& call) {
+  const auto deadline = [&] { return SteadyClock::now() + std::chrono::milliseconds(call.timeout_ms); };
+  auto socket = client::ClientSocket::connect(call.to.host, call.to.port, deadline());
+  if (!socket && !socket.error().starts_with("cannot connect")) return fail(ErrorCode::incomplete, socket.error());
+  if (!socket)
+    return fail(ErrorCode::incomplete,
+                "cannot connect; check that the node is running and that this is its admin address");
+  if (call.uses_tls) {
+    const auto context = client::TlsContext::create({.tls = true, .authority = call.ca_file});
+    if (!context) return fail(ErrorCode::usage, context.error() + "; check --ca-file");
+    socket->start_tls(*context, call.to.host);
+  }
+  // Without TLS, the server accepts only localhost or an IP address as the Host.
+  std::string request =
+      fmt::format("{} {} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n", call.method,
+                  url_encode(call.target, "-_.~:@/?&=,%"), call.uses_tls ? call.to.text() : "localhost");
+  if (call.method == "POST") request += "Content-Length: 0\r\n";
+  if (!call.token.empty()) request += fmt::format("Authorization: Bearer {}\r\n", call.token);
+  HttpStream<false> stream(*socket, deadline());
+  HttpOutcome exchanged = stream.write(request + "\r\n");
+  if (exchanged) exchanged = stream.read();
+  if (exchanged) return HttpResponse{stream.message().result_int(), std::move(stream.message().body())};
+  if (socket->has_untrusted_peer())
+    return fail(ErrorCode::usage,
+                "cannot verify the certificate; check --ca-file, and that the certificate names this host and has not "
+                "expired");
+  return fail(ErrorCode::incomplete,
+              fmt::format("no reply to {} within {} ms ({}); check that this is an admin address", call.target,
+                          call.timeout_ms, exchanged.error().reason));
+}
+
+std::string url_encode(std::string_view text, std::string_view kept) {
+  std::string encoded;
+  for (const char c : text) {
+    const bool is_plain =
+        (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || kept.contains(c);
+    encoded += is_plain ? std::string(1, c) : fmt::format("%{:02X}", static_cast<unsigned char>(c));
+  }
+  return encoded;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The blocking HTTP/1.1 server and client of the admin port. Boost.Beast parses the messages, and the client library's
+/// socket provides TLS 1.3. Each connection carries one request. Neither side raises SIGPIPE.
+
+#include <functional>
+#include <memory>
+#include <mutex>
+#include <set>
+#include <string>
+#include <string_view>
+#include <thread>
+#include <utility>
+
+#include "base/descriptor.hpp"
+#include "base/error.hpp"
+#include "runtime/io/network.hpp"
+#include "runtime/io/tls/tls_credentials.hpp"
+
+namespace lockstep {
+
+/// Decoded names and values. A name may occur with several values.
+using HttpParameters = std::set<std::pair<std::string, std::string>>;
+
+struct HttpRequest {
+  std::string method;
+  std::string path;
+  HttpParameters query;
+  HttpParameters form;             ///< From an application/x-www-form-urlencoded body.
+  std::string host = {};           ///< The Host header, or empty.
+  std::string authorization = {};  ///< The Authorization header, or empty.
+  bool has_origin = false;         ///< The request has an Origin header, as sent on behalf of a web page.
+  bool is_local = false;           ///< The client is on this host.
+  bool is_encrypted = false;
+};
+
+struct HttpResponse {
+  unsigned status = 200;
+  std::string body = {};
+  const char* content_type = "text/plain";
+  const char* location = nullptr;  ///< The target of a redirect.
+};
+
+/// Tolerates slow and idle clients. Each connection gets its own thread and two seconds in total. Up to 64 connections
+/// are served at once; others wait in the listen queue. Remote hosts together may use at most three quarters of the
+/// connections, and a single remote host one quarter. A header larger than 32 KiB results in status 431, and a body
+/// larger than 4 KiB in status 413.
+class HttpServer {
+ public:
+  /// Called concurrently, on one thread per connection, and may block. An exception results in status 500.
+  using Handler = std::function<HttpResponse(const HttpRequest&)>;
+
+  [[nodiscard]] static Result<std::unique_ptr<HttpServer>> start(Descriptor listener, Handler handler);
+  /// Closes all connections. Waits for running handlers, but not for clients.
+  ~HttpServer();
+
+  /// Accepts TLS as well as plain HTTP on new connections. Thread-safe.
+  void set_certificate(const io::TlsCredentials& credentials);
+
+ private:
+  class Acceptor;
+  class Connection;
+
+  HttpServer(Descriptor listener, Handler handler) : listener_(std::move(listener)), handler_(std::move(handler)) {}
+  [[nodiscard]] std::shared_ptr<ssl_ctx_st> tls_context();
+
+  Descriptor listener_;
+  Handler handler_;
+  std::mutex mutex_;  // Guards tls_.
+  std::shared_ptr<ssl_ctx_st> tls_;
+  std::thread acceptor_;
+};
+
+/// A request without a body.
+struct HttpCall {
+  io::Endpoint to;
+  bool uses_tls = false;
+  std::string ca_file = {};  ///< The CAs that verify the server's certificate. If empty, the system's CAs are trusted.
+  std::string_view method = "GET";
+  std::string target = {};  ///< The path and the query.
+  std::string token = {};   ///< The bearer token, or empty.
+  int timeout_ms = 0;       ///< Applies once to connecting, and once to the whole exchange.
+};
+
+/// Returns the status and the body of the response, which may have up to 256 MiB. Fails with ErrorCode::usage unless
+/// the server's certificate is valid for `call.to`. Any other failure is ErrorCode::incomplete. Thread-safe.
+[[nodiscard]] Result<HttpResponse> send_http_call(const HttpCall& call);
+
+/// Percent-encodes all bytes except ASCII letters, digits and those in `kept` (RFC 3986, section 2.1).
+[[nodiscard]] std::string url_encode(std::string_view text, std::string_view kept);
+
+}  // namespace lockstep

@@ -20,6 +20,7 @@ LAYERS = {
     "replay": ["core", "debugger", "checks", "test_kit"],
     "runtime": ["json ring", "memory", "io", "log", "core", "sequencer", "perimeter", "executor", "storage", "upgrade",
                 "cluster"],
+    "server": ["config", "host", "startup", "upgrade", "admin", "node"],
 }
 
 

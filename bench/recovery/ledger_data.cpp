@@ -14,7 +14,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
-#include "server/node.hpp"
+#include "server/node/node.hpp"
 
 namespace lockstep::bench {
 

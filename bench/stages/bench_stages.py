@@ -17,7 +17,7 @@ from node import capture, run  # noqa: E402
 
 SAMPLE_NS = 250_000
 STAGES = ("perimeter", "sequencer", "journal and replicator", "executor", "background")
-# Each modelled host is (cores, perimeter threads, executor threads), with the defaults of server/thread_layout.cpp.
+# Each modelled host is (cores, perimeter threads, executor threads), with the defaults of server/config/thread_layout.cpp.
 HOSTS = ((16, 4, 10), (64, 8, 32))
 
 

@@ -10,9 +10,9 @@
 
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_server.hpp"
-#include "server/commit_log.hpp"
-#include "server/health_monitor.hpp"
-#include "server/state_machine.hpp"
+#include "server/admin/health_monitor.hpp"
+#include "server/startup/commit_log.hpp"
+#include "server/startup/state_machine.hpp"
 
 namespace lockstep {
 

@@ -7,6 +7,7 @@
 #include <string_view>
 #include <utility>
 
+#include "runtime/io/endpoint.hpp"
 #include "server/admin/admin_token.hpp"
 #include "server/admin/http.hpp"
 
@@ -119,16 +120,6 @@ Result<std::string> find_console_url(const AdminAddress& at, int timeout_ms) {
 
 std::string console_url(const AdminAddress& at, std::string_view token) {
   return fmt::format("{}{}/ui/#token={}", at.uses_tls ? "" : "http://", at.text(), url_encode(token, "-_.:@"));
-}
-
-Result<AdminAddress> parse_admin_address(const std::string& text) {
-  const bool uses_tls = text.starts_with("https://");
-  std::string address = text;
-  if (uses_tls || text.starts_with("http://")) {
-    address.erase(0, text.find("//") + 2);
-    if (address.ends_with('/')) address.pop_back();
-  }
-  return AdminAddress(LOCKSTEP_TRY(parse_endpoint(address)), uses_tls);
 }
 
 }  // namespace lockstep

@@ -4,20 +4,11 @@
 /// A blocking HTTP client for a node's admin server. It presents a token when the server asks for one. Thread-safe.
 
 #include <string>
-#include <utility>
 
 #include "base/error.hpp"
-#include "runtime/io/endpoint.hpp"
+#include "server/config/config.hpp"
 
 namespace lockstep {
-
-struct AdminAddress {
-  AdminAddress(io::Endpoint at, bool tls = false) : endpoint(std::move(at)), uses_tls(tls) {}
-  [[nodiscard]] std::string text() const { return (uses_tls ? "https://" : "") + endpoint.text(); }
-
-  io::Endpoint endpoint;
-  bool uses_tls;
-};
 
 /// The files needed to access a node on another host. The environment variables below are used only with TLS.
 struct AdminCredentials {
@@ -41,8 +32,5 @@ struct AdminCredentials {
 /// Returns the address that opens a web console with `token`. The token is in the URL's fragment, which a browser does
 /// not send to any server.
 [[nodiscard]] std::string console_url(const AdminAddress& at, std::string_view token);
-
-/// Parses "HOST:PORT", "http://HOST:PORT" or "https://HOST:PORT". A URL may end with a slash.
-[[nodiscard]] Result<AdminAddress> parse_admin_address(const std::string& text);
 
 }  // namespace lockstep

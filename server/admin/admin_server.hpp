@@ -16,9 +16,9 @@
 #include "base/error.hpp"
 #include "runtime/io/endpoint.hpp"
 #include "server/admin/admin_access.hpp"
+#include "server/admin/health.hpp"
 #include "server/admin/http.hpp"
-#include "server/config.hpp"
-#include "server/health.hpp"
+#include "server/config/config.hpp"
 
 namespace lockstep {
 

@@ -9,8 +9,8 @@
 
 #include "base/metrics.hpp"
 #include "runtime/perimeter/perimeter.hpp"
-#include "server/commit_log.hpp"
-#include "server/state_machine.hpp"
+#include "server/startup/commit_log.hpp"
+#include "server/startup/state_machine.hpp"
 
 namespace lockstep {
 

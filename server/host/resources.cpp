@@ -15,7 +15,7 @@
 #include "base/log.hpp"
 #include "runtime/log/uring_log_writer.hpp"
 #include "runtime/memory/region.hpp"
-#include "server/thread_layout.hpp"
+#include "server/config/thread_layout.hpp"
 
 namespace lockstep {
 namespace {

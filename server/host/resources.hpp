@@ -6,7 +6,7 @@
 #include <functional>
 
 #include "base/host_limits.hpp"
-#include "server/config.hpp"
+#include "server/config/config.hpp"
 
 namespace lockstep {
 

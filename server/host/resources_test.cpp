@@ -9,7 +9,7 @@
 
 #include "base/temporary_directory.hpp"
 #include "base/testing/results.hpp"
-#include "server/thread_layout.hpp"
+#include "server/config/thread_layout.hpp"
 
 namespace lockstep::resources_test {
 

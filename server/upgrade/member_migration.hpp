@@ -15,7 +15,7 @@
 #include <memory>
 #include <optional>
 
-#include "server/state_machine.hpp"
+#include "server/startup/state_machine.hpp"
 #include "server/upgrade/next_release.hpp"
 
 namespace lockstep {

@@ -8,7 +8,7 @@
 #include "replay/core/releases.hpp"
 #include "replay/core/replay_start.hpp"
 #include "runtime/upgrade/state_migration.hpp"
-#include "server/thread_layout.hpp"
+#include "server/config/thread_layout.hpp"
 
 namespace lockstep {
 namespace {

@@ -13,7 +13,7 @@
 #include "lockstep/application.hpp"
 #include "runtime/upgrade/memory_snapshot.hpp"
 #include "runtime/upgrade/upgrade_message.hpp"
-#include "server/config.hpp"
+#include "server/config/config.hpp"
 
 namespace lockstep {
 

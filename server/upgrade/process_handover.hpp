@@ -12,7 +12,7 @@
 
 #include "runtime/perimeter/client_sockets.hpp"
 #include "runtime/upgrade/memory_snapshot.hpp"
-#include "server/config.hpp"
+#include "server/config/config.hpp"
 
 namespace lockstep {
 

@@ -14,7 +14,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "runtime/upgrade/migration_guard.hpp"
 #include "runtime/upgrade/state_migration.hpp"
-#include "server/cluster_services.hpp"
+#include "server/startup/cluster_services.hpp"
 #include "server/upgrade/memory_files.hpp"
 
 namespace lockstep {

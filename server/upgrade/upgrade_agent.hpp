@@ -14,7 +14,7 @@
 #include <optional>
 
 #include "runtime/core/agent.hpp"
-#include "server/commit_log.hpp"
+#include "server/startup/commit_log.hpp"
 #include "server/upgrade/member_migration.hpp"
 #include "server/upgrade/upgrade_coordinator.hpp"
 

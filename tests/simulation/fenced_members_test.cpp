@@ -11,7 +11,7 @@
 #include "journal/read/reader.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/executor/crash_markers.hpp"
-#include "server/unfence.hpp"
+#include "server/startup/unfence.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulation/nondeterministic_branch.hpp"
 

@@ -19,7 +19,7 @@
 #include "consensus/raft_engine.hpp"
 #include "consensus/testing/engine_mutants.hpp"
 #include "runtime/testing/fake_network.hpp"
-#include "server/release_switch.hpp"
+#include "server/startup/release_switch.hpp"
 #include "server/upgrade/next_release.hpp"
 #include "tests/simulator/cluster_oracle.hpp"
 #include "tests/simulator/member_clock.hpp"

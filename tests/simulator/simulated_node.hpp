@@ -12,7 +12,7 @@
 #include "base/clock.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "runtime/testing/fake_network.hpp"
-#include "server/node.hpp"
+#include "server/node/node.hpp"
 
 namespace lockstep::testing {
 

@@ -18,7 +18,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "runtime/cluster/membership/force_reconfigure.hpp"
 #include "server/admin/admin_client.hpp"
-#include "server/unfence.hpp"
+#include "server/startup/unfence.hpp"
 #include "tools/cli/cluster_status.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"

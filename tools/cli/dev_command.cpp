@@ -20,10 +20,10 @@
 #include "base/system_error.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "server/admin/admin_client.hpp"
+#include "server/host/signals.hpp"
 #include "tools/cli/dev/dev_directory.hpp"
 #include "tools/cli/dev/example_request.hpp"
 #include "tools/cli/output.hpp"
-#include "tools/cli/stop_signals.hpp"
 
 namespace lockstep {
 namespace {

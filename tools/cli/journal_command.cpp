@@ -27,7 +27,7 @@
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
-#include "tools/cli/stop_signals.hpp"
+#include "server/host/signals.hpp"
 #include "tools/console/command_process.hpp"
 
 namespace lockstep {

@@ -12,8 +12,8 @@
 #include "server/admin/admin_client.hpp"
 #include "server/admin/admin_token.hpp"
 #include "tools/cli/commands.hpp"
+#include "server/host/signals.hpp"
 #include "tools/cli/output.hpp"
-#include "tools/cli/stop_signals.hpp"
 #include "tools/console/console.hpp"
 
 namespace lockstep {

@@ -19,8 +19,8 @@
 #include "runtime/executor/crash_handler.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/admin/admin_client.hpp"
-#include "server/host/environment.hpp"
-#include "server/offline_upgrade.hpp"
+#include "server/config/environment.hpp"
+#include "server/upgrade/offline_upgrade.hpp"
 #include "server/upgrade/release_process.hpp"
 #include "server/upgrade/upgrade_coordinator.hpp"
 #include "tools/cli/commands.hpp"
@@ -28,7 +28,7 @@
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
 #include "tools/cli/progress.hpp"
-#include "tools/cli/stop_signals.hpp"
+#include "server/host/signals.hpp"
 
 namespace lockstep {
 namespace {

@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "server/admin/http.hpp"
-#include "server/config.hpp"
+#include "server/config/config.hpp"
 #include "tools/console/jobs.hpp"
 
 namespace lockstep::console {

@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/admin/health_monitor.hpp"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/log.hpp"
+
+namespace lockstep {
+
+int HealthMonitor::do_work(const Now& now) {
+  constexpr std::int64_t sample_interval_ns = 250'000'000;
+  if (now.steady_ns < next_sample_ns_) return 0;
+  next_sample_ns_ = now.steady_ns + sample_interval_ns;
+  const std::lock_guard lock(mutex_);
+  sample();
+  watch_full_disk();
+  const std::string stall = find_stall();
+  if (std::exchange(was_stalled_, !stall.empty()) == !stall.empty()) return 0;
+  if (was_stalled_)
+    log(LogLevel::warning, "node", "this node is not making progress: {}", stall);
+  else
+    log(LogLevel::info, "node", "this node is making progress again");
+  return 0;
+}
+
+void HealthMonitor::watch_full_disk() {
+  constexpr std::uint64_t max_wait_ms = 5000;
+  BatchPool& pool = state_.execution().pool();
+  const std::uint64_t written = pool.written().read();
+  const bool is_blocked = log_.lacks_space() && written < pool.sealed();
+  full_disk_.update(static_cast<std::uint64_t>(now_ns_ / 1'000'000), is_blocked, written);
+  const bool rejects = full_disk_.current_ms() >= max_wait_ms;
+  if (rejects_requests_.exchange(rejects, std::memory_order_relaxed) == rejects) return;
+  for (const auto& runner : runners_) runner->notify();
+  if (!rejects) return log(LogLevel::info, "node", "the disk no longer blocks requests");
+  log(LogLevel::error, "node",
+      "{}: the disk is full, so this node rejects all requests; enlarge the disk or delete unrelated files, "
+      "but no journal segments or snapshots; the node then resumes without a restart",
+      env_.config.data);
+}
+
+void HealthMonitor::note_stopping() {
+  const std::lock_guard lock(mutex_);
+  is_stopping_ = true;
+}
+
+Health HealthMonitor::health() {
+  const std::lock_guard lock(mutex_);
+  sample();
+  const std::string not_live = why_not_live();
+  return {not_live, not_live.empty() ? why_not_ready() : not_live};
+}
+
+bool HealthMonitor::is_stalled() {
+  const std::lock_guard lock(mutex_);
+  sample();
+  return !find_stall().empty();
+}
+
+void HealthMonitor::sample() {
+  now_ns_ = env_.clock.steady_ns();
+  const auto now_ms = static_cast<std::uint64_t>(now_ns_ / 1'000'000);
+  BatchPool& pool = state_.execution().pool();
+  const std::uint64_t written = pool.written().read();
+  const std::uint64_t executed = pool.executed_by_all();
+  const ExecutorActivity activity = state_.activity();
+  disk_.update(now_ms, written < pool.sealed() && !log_.lacks_space(), written);
+  batches_.update(now_ms, executed < pool.committed().read(), executed + activity.messages);
+  handlers_.update(now_ms, true, executed + activity.handlers + activity.local_work);
+}
+
+std::string HealthMonitor::find_stuck_thread(std::uint64_t limit_ms) const {
+  for (std::uint32_t i = 0; i < env_.config.perimeters; ++i)
+    if (runners_[i]->due_ns() < now_ns_ - static_cast<std::int64_t>(limit_ms) * 1'000'000)
+      return fmt::format("thread '{}' is stuck", runners_[i]->name());
+  return {};
+}
+
+std::string HealthMonitor::find_stall() const {
+  if (disk_.current_ms() >= stall_limit_ms) return "the disk has stalled";
+  if (batches_.current_ms() >= stall_limit_ms) return "the executors have stalled";
+  return find_stuck_thread(stall_limit_ms);
+}
+
+std::string HealthMonitor::why_not_live() const {
+  if (log_.failed()) return log_.failure().message;
+  if (is_stopping_) return {};
+  // Wait longer than the handler timeout, so that the watchdog can record a hanging handler before the node is reported
+  // as not live.
+  const std::uint64_t handler_ms = env_.config.handler_timeout_ms;
+  const std::uint64_t limit_ms = std::max<std::uint64_t>(handler_ms, 10'000) * 3 / 2;
+  const bool may_run_handlers = handler_ms == 0 || handlers_.current_ms() < limit_ms;
+  if (!may_run_handlers && batches_.current_ms() >= limit_ms) return "the executors are stuck";
+  return find_stuck_thread(limit_ms);
+}
+
+std::string HealthMonitor::why_not_ready() const {
+  if (is_stopping_) return "the node is stopping";
+  if (state_.fence()) return "the node is fenced";
+  if (state_.halted_before()) return "the node is halted";
+  if (log_.lacks_space()) return "the disk is full";
+  if (std::string stall = find_stall(); !stall.empty()) return stall;
+  const cluster::Replicator& replicator = log_.replicator();
+  if (replicator.wants_reopening()) return "the node is restarting";
+  const cluster::MemberHealth member = replicator.health();
+  if (member.is_stale(now_ns_)) return "replication is not running, so the status is out of date";
+  return std::string(replicator.fetching() ? "the node is fetching a snapshot" : member.problem);
+}
+
+}  // namespace lockstep

@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Decides whether a serving node is live and ready. A stalled disk or a missing quorum makes a node unready. Only a
+/// fault that a restart can fix, such as a stuck thread, makes it not live.
+///
+/// The first client I/O thread polls the monitor. health() is thread-safe and does not depend on that thread.
+
+#include <atomic>
+#include <cstdint>
+#include <memory>
+#include <mutex>
+#include <string>
+#include <vector>
+
+#include "runtime/core/runner.hpp"
+#include "runtime/core/stall_timer.hpp"
+#include "server/admin/health.hpp"
+#include "server/startup/commit_log.hpp"
+
+namespace lockstep {
+
+class HealthMonitor final : public Agent {
+ public:
+  /// The first entries of `runners` must be the client I/O threads. All arguments must outlive the monitor.
+  HealthMonitor(const NodeEnvironment& env, StateMachine& state, const CommitLog& commit_log,
+                const std::vector<std::unique_ptr<Runner>>& runners)
+      : env_(env), state_(state), log_(commit_log), runners_(runners) {}
+
+  [[nodiscard]] std::string_view name() const override { return "health"; }
+  /// Checks the node's progress periodically. Logs the start and end of each stall (see is_stalled()).
+  int do_work(const Now& now) override;
+  [[nodiscard]] std::int64_t deadline_ns() const override { return next_sample_ns_; }
+
+  void note_stopping();
+  [[nodiscard]] Health health();
+  /// Returns true if the disk, the executors or a client I/O thread has stalled. A full disk does not count.
+  [[nodiscard]] bool is_stalled();
+  /// True while a full disk has blocked the journal for so long that clients get errors. Read it with relaxed order.
+  [[nodiscard]] const std::atomic<bool>& rejects_requests() const { return rejects_requests_; }
+
+ private:
+  // These functions require mutex_.
+  void sample();
+  void watch_full_disk();
+  [[nodiscard]] std::string find_stuck_thread(std::uint64_t limit_ms) const;
+  [[nodiscard]] std::string find_stall() const;
+  [[nodiscard]] std::string why_not_live() const;
+  [[nodiscard]] std::string why_not_ready() const;
+
+  const NodeEnvironment& env_;
+  StateMachine& state_;
+  const CommitLog& log_;
+  const std::vector<std::unique_ptr<Runner>>& runners_;
+  std::int64_t next_sample_ns_ = 0;
+  bool was_stalled_ = false;
+  std::atomic<bool> rejects_requests_{false};
+
+  std::mutex mutex_;  // Guards the fields below.
+  std::int64_t now_ns_ = 0;
+  bool is_stopping_ = false;
+  StallTimer disk_;
+  StallTimer full_disk_;
+  StallTimer batches_;
+  StallTimer handlers_;  // Time since an executor last did any work, including time spent idle.
+};
+
+}  // namespace lockstep

@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/config/client_ports.hpp"
+
+#include <fmt/format.h>
+
+#include "runtime/io/endpoint.hpp"
+#include "runtime/perimeter/client_access.hpp"
+
+namespace lockstep {
+
+Result<void> validate_client_ports(const NodeConfig& config) {
+  if (config.tls_certificate.empty() != config.tls_certificate_key.empty())
+    return fail(ErrorCode::usage,
+                "[clients] TLS needs certificate (--tls-cert) and certificate_key (--tls-key): set both, or neither");
+  LOCKSTEP_TRY(http::BrowserPolicy{config.http_origins, config.http_hosts}.validate());
+  if (!config.advertise_http.empty() && !http::is_origin(config.advertise_http))
+    return fail(ErrorCode::usage, "[http] advertise must be a URL without a path, such as https://db1.example:8080");
+  for (const std::string& address : {config.listen, config.resp, config.http}) {
+    if (address.empty()) continue;
+    const auto at = LOCKSTEP_TRY(parse_endpoint(address));
+    if (is_loopback(at)) continue;
+    if (config.client_credentials.empty() && !config.allow_anonymous)
+      return fail(ErrorCode::usage,
+                  fmt::format("client address {} is not on loopback, so it needs authentication; pass --credentials, "
+                              "--tls-cert and --tls-key, or pass --allow-anonymous to admit anyone who can connect",
+                              address));
+    if (!config.client_credentials.empty() && config.tls_certificate.empty() && !config.allow_plaintext_tokens)
+      return fail(ErrorCode::usage,
+                  fmt::format("client address {} is not on loopback, so tokens need TLS; pass --tls-cert and "
+                              "--tls-key, or pass --allow-plaintext-tokens if the network is already encrypted",
+                              address));
+  }
+  return {};
+}
+
+Result<std::shared_ptr<ClientAccess>> open_client_access(const NodeConfig& config) {
+  if (config.client_access != nullptr) return config.client_access;
+  return ClientAccess::open({.tls = {.certificate = config.tls_certificate,
+                                     .key = config.tls_certificate_key,
+                                     .authority = config.cluster_authority,
+                                     .serves_clients = true},
+                             .credentials = config.client_credentials,
+                             .allows_anonymous = config.allow_anonymous});
+}
+
+http::BrowserPolicy browser_policy(const NodeConfig& config, std::string_view peer_address) {
+  return {config.http_origins, fmt::format("{} {} {} {}", config.http_hosts, http::host_of(config.http),
+                                           http::host_of(config.advertise_http), http::host_of(peer_address))};
+}
+
+MemberAddresses client_addresses(const NodeConfig& config, std::string_view peer_address, const io::Endpoint& native,
+                                 const io::Endpoint& web) {
+  const auto reachable = [&](const std::string& configured, std::uint16_t port) {
+    const io::Endpoint at{parse_endpoint(configured).value().host, port};
+    return parse_member_address(at.text()) ? at.text() : fmt::format("{}:{}", http::host_of(peer_address), port);
+  };
+  MemberAddresses addresses{config.cluster_node, reachable(config.listen, native.port)};
+  if (config.http.empty()) return addresses;
+  const char* const scheme = config.tls_certificate.empty() ? "http://" : "https://";
+  addresses.http = config.advertise_http.empty() ? scheme + reachable(config.http, web.port) : config.advertise_http;
+  return addresses;
+}
+
+std::vector<Sample> client_access_samples(const ClientAccess& access) {
+  std::vector<Sample> all;
+  const auto add = [&](const char* name, const char* help, auto value) {
+    all.push_back({Sample::Kind::gauge, name, help, static_cast<double>(value), {}});
+  };
+  if (access.tls())
+    add("lockstep_client_port_certificate_expiry_timestamp_seconds",
+        "Expiry of the client ports' certificate, as Unix time.", access.tls()->expiry_s());
+  if (const auto table = access.table()) {
+    add("lockstep_credentials", "Tokens and client certificates that the node accepts.", table->principals.size());
+    add("lockstep_credentials_stale", "1 if the last reload of the credentials file failed.", access.is_stale());
+  }
+  return all;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Applies the [clients] and [http] settings to the ports of all client protocols. Thread-safe.
+
+#include <memory>
+#include <vector>
+
+#include "base/error.hpp"
+#include "base/metrics.hpp"
+#include "runtime/core/member_directory.hpp"
+#include "runtime/perimeter/http/browser_policy.hpp"
+#include "server/config/config.hpp"
+
+namespace lockstep {
+
+/// Fails if a client port on a non-loopback address lacks authentication or TLS, unless a setting allows that.
+[[nodiscard]] Result<void> validate_client_ports(const NodeConfig& config);
+
+/// Returns config.client_access if it is set. Otherwise loads the certificate and the credentials file.
+[[nodiscard]] Result<std::shared_ptr<ClientAccess>> open_client_access(const NodeConfig& config);
+
+/// Returns the origins and host names that the HTTP port accepts: the configured ones and the node's own names.
+/// `peer_address` is the node's entry in [cluster] members, or empty.
+[[nodiscard]] http::BrowserPolicy browser_policy(const NodeConfig& config, std::string_view peer_address);
+
+/// Returns the addresses at which clients reach this member's native and HTTP ports. If a port listens on a wildcard
+/// address, the host of `peer_address` is used instead.
+[[nodiscard]] MemberAddresses client_addresses(const NodeConfig& config, std::string_view peer_address,
+                                               const io::Endpoint& native, const io::Endpoint& web);
+
+[[nodiscard]] std::vector<Sample> client_access_samples(const ClientAccess& access);
+
+}  // namespace lockstep

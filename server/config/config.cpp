@@ -1,0 +1,523 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/config/config.hpp"
+
+#include <fmt/format.h>
+#include <toml++/toml.h>
+
+#include <algorithm>
+#include <bit>
+#include <cerrno>
+#include <cstdio>
+#include <limits>
+#include <memory>
+#include <optional>
+#include <sstream>
+#include <type_traits>
+
+#include "base/decimal.hpp"
+#include "base/host_limits.hpp"
+#include "base/system_error.hpp"
+#include "journal/format/format.hpp"
+#include "journal/format/record.hpp"
+#include "lockstep/detail/assert.hpp"
+#include "runtime/io/endpoint.hpp"
+#include "server/config/client_ports.hpp"
+#include "server/config/thread_layout.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Parser, printer and description of one configuration key.
+struct Key {
+  const char* section;
+  const char* name;
+  const char* help;
+  /// Copies a TOML value into the configuration. If the value is invalid, returns a description of the valid values.
+  std::function<std::optional<std::string>(NodeConfig&, const toml::node&)> read;
+  std::function<std::string(const NodeConfig&)> print;
+};
+
+/// Defines an integer key. `field` must work on const and non-const configs: [](auto& c) -> auto& { return c.x; }
+template <class Field>
+Key integer(const char* section, const char* name, Field field, std::int64_t lowest, std::int64_t highest,
+            const char* help) {
+  return {section, name, help,
+          [=](NodeConfig& config, const toml::node& node) -> std::optional<std::string> {
+            const auto value = node.value_exact<std::int64_t>();
+            if (!value || *value < lowest || *value > highest)
+              return fmt::format("an integer from {} to {}", lowest, highest);
+            auto& target = field(config);
+            target = static_cast<std::remove_reference_t<decltype(target)>>(*value);
+            return std::nullopt;
+          },
+          [=](const NodeConfig& config) { return fmt::format("{}", field(config)); }};
+}
+
+Key text(const char* section, const char* name, std::string NodeConfig::* field, const char* help) {
+  return {section, name, help,
+          [=](NodeConfig& config, const toml::node& node) -> std::optional<std::string> {
+            const auto value = node.value_exact<std::string>();
+            if (!value) return "a string";
+            config.*field = *value;
+            return std::nullopt;
+          },
+          [=](const NodeConfig& config) {
+            std::ostringstream quoted;
+            quoted << toml::value<std::string>(config.*field);
+            return std::move(quoted).str();
+          }};
+}
+
+template <class Enum>
+Key choice(const char* section, const char* name, Enum NodeConfig::* field,
+           const std::vector<std::pair<std::string, Enum>>& values, const char* help) {
+  std::string names;
+  for (const auto& [value, ignored] : values) names += (names.empty() ? "\"" : ", \"") + value + "\"";
+  return {section, name, help,
+          [=](NodeConfig& config, const toml::node& node) -> std::optional<std::string> {
+            const auto wanted = node.value_exact<std::string>();
+            for (const auto& [value, meant] : values)
+              if (wanted && *wanted == value) return config.*field = meant, std::nullopt;
+            return "one of " + names;
+          },
+          [=](const NodeConfig& config) {
+            for (const auto& [value, meant] : values)
+              if (config.*field == meant) return fmt::format("\"{}\"", value);
+            return std::string("\"\"");
+          }};
+}
+
+Key flag(const char* section, const char* name, bool NodeConfig::* field, const char* help) {
+  return {section, name, help,
+          [=](NodeConfig& config, const toml::node& node) -> std::optional<std::string> {
+            const auto value = node.value_exact<bool>();
+            if (!value) return "true or false";
+            config.*field = *value;
+            return std::nullopt;
+          },
+          [=](const NodeConfig& config) { return std::string(config.*field ? "true" : "false"); }};
+}
+
+Key limit_key(const LimitField& field) {
+  return {"genesis", field.name, field.help,
+          [&field](NodeConfig& config, const toml::node& node) -> std::optional<std::string> {
+            const auto value = static_cast<std::uint64_t>(node.value_exact<std::int64_t>().value_or(-1));
+            if (value != field.get({}) && (value < field.lowest || value > field.highest))
+              return fmt::format("an integer from {} to {}", field.lowest, field.highest);
+            field.set(config.genesis, value);
+            config.genesis_keys.insert(field.name);
+            return std::nullopt;
+          },
+          [&field](const NodeConfig& config) { return fmt::format("{}", field.get(config.genesis)); }};
+}
+
+std::vector<Key> make_config_keys() {
+  constexpr std::int64_t any = std::numeric_limits<std::int64_t>::max();
+  std::vector<Key> keys = {
+      text("node", "data", &NodeConfig::data, "Data directory for the journal, hard state and hash log."),
+      text("node", "trusted_build", &NodeConfig::trusted_build,
+           "ID of a new build that may serve although the previous build did not shut down cleanly."),
+      text("node", "releases", &NodeConfig::releases,
+           "Directory with an executable NAME-N for each release N. The node runs the release that matches its data."),
+      text("node", "listen", &NodeConfig::listen, "Listen address for the native protocol."),
+      text("node", "ipc", &NodeConfig::ipc, "Path of a Unix socket at which clients on this host get shared memory."),
+      text("node", "resp", &NodeConfig::resp, "Listen address for the Redis protocol. Empty disables it."),
+      text("node", "advertise_resp", &NodeConfig::advertise_resp,
+           "HOST:PORT that Redis Sentinel clients are sent to. Empty uses the local address of their connection."),
+      text("node", "admin", &NodeConfig::admin, "Address of the admin HTTP server. Port 0 picks a free port."),
+      text("node", "monitoring", &NodeConfig::monitoring,
+           "Address that serves only /metrics, /livez and /readyz. Empty disables it."),
+      choice("node", "durability", &NodeConfig::durability,
+             {{"fsync", Durability::fsync}, {"write", Durability::write}, {"none", Durability::none}},
+             "Reply after the journal is synced (fsync), after it is written (write), or without waiting (none)."),
+      choice("node", "io", &NodeConfig::io,
+             {{"auto", io::Backend::automatic}, {"uring", io::Backend::uring}, {"epoll", io::Backend::epoll}},
+             "I/O backend: auto, uring or epoll."),
+      integer(
+          "node", "shutdown_timeout_ms", [](auto& c) -> auto& { return c.shutdown_timeout_ms; }, 100, 600'000,
+          "Time limit for a graceful shutdown."),
+      integer(
+          "threads", "executors", [](auto& c) -> auto& { return c.executors; }, 0, 64,
+          "Number of executors, which run actors. 0 chooses automatically."),
+      integer(
+          "threads", "perimeters", [](auto& c) -> auto& { return c.perimeters; }, 0, 64,
+          "Number of client I/O threads. The first also runs the sequencer. 0 chooses automatically."),
+      text("threads", "layout", &NodeConfig::threads,
+           "Where executors run: auto, shared (on the first I/O thread) or dedicated (a thread each)."),
+      integer(
+          "threads", "spin_us", [](auto& c) -> auto& { return c.spin_us; }, -1, 1'000'000,
+          "Time an idle thread polls before it sleeps. -1 chooses automatically."),
+      integer(
+          "threads", "sqpoll_cpu", [](auto& c) -> auto& { return c.sqpoll_cpu; }, -1, 4095,
+          "Dedicate this CPU to a kernel thread that submits journal and network I/O (SQPOLL). -1 disables it."),
+      flag("threads", "pin", &NodeConfig::pin, "Pin each thread to its own CPU."),
+      integer(
+          "threads", "handler_timeout_ms", [](auto& c) -> auto& { return c.handler_timeout_ms; }, 0, 86'400'000,
+          "Abort the process if a handler runs longer than this. 0 disables this limit and query_timeout_ms."),
+      integer(
+          "threads", "query_timeout_ms", [](auto& c) -> auto& { return c.query_timeout_ms; }, 1, 86'400'000,
+          "Fail a query that runs longer than this or than handler_timeout_ms."),
+      integer(
+          "limits", "max_connections", [](auto& c) -> auto& { return c.max_connections; }, 1, 1'000'000,
+          "Maximum number of client connections."),
+      integer(
+          "limits", "max_frame_bytes", [](auto& c) -> auto& { return c.max_frame_bytes; }, 0, message_bytes_limit,
+          "Maximum size of a request or query. 0 uses [genesis] message_bytes."),
+      integer(
+          "limits", "output_limit_bytes", [](auto& c) -> auto& { return c.output_limit_bytes; }, 0, 1 << 30,
+          "Disconnect a client whose unread replies exceed this size. 0 chooses a size automatically."),
+      integer(
+          "limits", "client_memory_bytes", [](auto& c) -> auto& { return c.client_memory_bytes; }, 0, 1LL << 40,
+          "Disconnect the slowest clients if all client buffers together exceed this size. 0 is automatic."),
+      integer(
+          "limits", "frame_timeout_ms", [](auto& c) -> auto& { return c.frame_timeout_ms; }, 100, 86'400'000,
+          "Disconnect a client that takes longer to finish a frame or its handshake, or to read 1 MiB of replies."),
+      integer(
+          "batches", "slabs", [](auto& c) -> auto& { return c.batch_slabs; }, 4, 1024,
+          "Number of batch buffers. Must be a power of two."),
+      integer(
+          "batches", "max_bytes", [](auto& c) -> auto& { return c.max_batch_bytes; }, 16 << 10, batch_bytes_limit,
+          "Maximum size of a batch. The node raises it to fit the largest request."),
+      integer(
+          "batches", "seal_depth", [](auto& c) -> auto& { return c.seal_depth; }, 1, 64,
+          "Keep adding requests to the current batch while this many earlier batches await commit."),
+      integer(
+          "journal", "segment_bytes", [](auto& c) -> auto& { return c.segment_bytes; }, 16 << 20, 1 << 30,
+          "Size of a segment file. The node raises it to fit the largest batch."),
+      integer(
+          "journal", "inflight", [](auto& c) -> auto& { return c.journal_inflight; }, 1, 64,
+          "Maximum number of concurrent block writes."),
+      flag("journal", "pack", &NodeConfig::journal_pack,
+           "Shrink full segments that hold small batches by removing their padding, in the background."),
+      integer(
+          "clock", "jump_delay_s", [](auto& c) -> auto& { return c.clock_jump_delay_s; }, 0, 86'400,
+          "After its wall clock jumps, a standalone node waits this long before it adopts the new time."),
+      integer(
+          "clock", "max_jump_s", [](auto& c) -> auto& { return c.clock_max_jump_s; }, 0, 4'000'000'000,
+          "If its wall clock jumps by more than this, a standalone node waits for `lockstep clock accept`."),
+      integer(
+          "cluster", "node", [](auto& c) -> auto& { return c.cluster_node; }, 0, 63,
+          "ID of this member. 0 runs a standalone node."),
+      text("cluster", "name", &NodeConfig::cluster_name, "Cluster name. Must be the same on all members."),
+      text("cluster", "members", &NodeConfig::cluster_members,
+           "Peer addresses: \"1=db1:7100 2=10.0.0.2:7100\". This member advertises its own entry."),
+      text("cluster", "listen", &NodeConfig::cluster_listen,
+           "Listen address for peers, such as 0.0.0.0:7100. Empty uses this member's entry in members."),
+      text("cluster", "key_file", &NodeConfig::cluster_key, "File with the shared secret that authenticates members."),
+      text("cluster", "certificate", &NodeConfig::cluster_certificate,
+           "PEM certificate file for mutual TLS between members. Empty disables TLS."),
+      text("cluster", "certificate_key", &NodeConfig::cluster_certificate_key,
+           "PEM file with the certificate's private key."),
+      text("cluster", "authority", &NodeConfig::cluster_authority, "PEM file with the trusted CA certificates."),
+      flag("cluster", "bootstrap", &NodeConfig::cluster_bootstrap,
+           "Create a new cluster if the data directory is empty. Set on all initial members."),
+      flag("cluster", "join", &NodeConfig::cluster_join,
+           "If the data directory is empty, wait to be added by `lockstep cluster add`."),
+      flag("cluster", "upgrade", &NodeConfig::cluster_upgrade,
+           "Accept peers that run a different build. Set during a rolling upgrade."),
+      integer(
+          "cluster", "election_ms", [](auto& c) -> auto& { return c.election_ms; }, 10, 60'000,
+          "Election timeout. Use at least ten times the disk's worst-case sync latency."),
+      integer(
+          "cluster", "heartbeat_ms", [](auto& c) -> auto& { return c.heartbeat_ms; }, 1, 6'000,
+          "Interval between leader heartbeats."),
+      integer(
+          "cluster", "evidence_bytes", [](auto& c) -> auto& { return c.evidence_bytes; }, 0, 1LL << 32,
+          "Memory that records recent handler calls, so that `replay bisect` can explain a divergence. 0 disables it."),
+      text("http", "listen", &NodeConfig::http, "Listen address for requests, queries and streams. Empty disables it."),
+      text("http", "advertise", &NodeConfig::advertise_http,
+           "URL to which followers redirect while this member leads. Empty derives it from the member's addresses."),
+      text("http", "origins", &NodeConfig::http_origins,
+           "Origins of the web pages that may call the node, separated by spaces, or * for all."),
+      text("http", "hosts", &NodeConfig::http_hosts,
+           "Additional host names that anonymous clients may use without TLS, separated by spaces, or * for all."),
+      text("clients", "credentials", &NodeConfig::client_credentials,
+           "File that maps tokens and client certificates to principals. Empty makes all clients anonymous."),
+      text("clients", "certificate", &NodeConfig::tls_certificate,
+           "PEM certificate file of the client ports. Empty disables TLS."),
+      text("clients", "certificate_key", &NodeConfig::tls_certificate_key,
+           "PEM file with the certificate's private key."),
+      flag("clients", "allow_anonymous", &NodeConfig::allow_anonymous,
+           "Admit clients without a credential, even on a non-loopback address or if a credentials file is set."),
+      flag("clients", "allow_plaintext_tokens", &NodeConfig::allow_plaintext_tokens,
+           "Accept tokens without TLS on a non-loopback address, for example behind a proxy that provides TLS."),
+      text("admin", "token_file", &NodeConfig::admin_token_file,
+           "File with the token for remote access to the admin server."),
+      text("admin", "certificate", &NodeConfig::admin_certificate,
+           "PEM certificate file of the admin server. Empty disables TLS."),
+      text("admin", "certificate_key", &NodeConfig::admin_certificate_key,
+           "PEM file with the certificate's private key."),
+      text("admin", "members", &NodeConfig::admin_members,
+           "Admin addresses of all members, separated by spaces or commas. The web console reads their status."),
+      text("admin", "ca_file", &NodeConfig::admin_ca_file,
+           "CA certificates for the https:// addresses in members. Empty trusts the system's CAs."),
+      choice("log", "level", &NodeConfig::log_level,
+             {{"debug", LogLevel::debug},
+              {"info", LogLevel::info},
+              {"warning", LogLevel::warning},
+              {"error", LogLevel::error}},
+             "Lowest level to log: debug, info, warning or error."),
+      choice("log", "format", &NodeConfig::log_format, {{"text", LogFormat::text}, {"json", LogFormat::json}},
+             "Log format: text, or json for one object per line."),
+      text("log", "file", &NodeConfig::log_file, "Log file, which SIGHUP reopens. Empty logs to stderr."),
+      text("log", "actor_file", &NodeConfig::actor_log, "File for cx.log() output. Empty discards the output."),
+      integer(
+          "snapshots", "every_bytes", [](auto& c) -> auto& { return c.snapshot_every_bytes; }, 0, any,
+          "Take a snapshot after this many journal bytes. 0 disables automatic snapshots."),
+      flag("snapshots", "on_shutdown", &NodeConfig::snapshot_on_shutdown,
+           "Save the state of a standalone node when it stops. `upgrade --data` needs that state."),
+      integer(
+          "snapshots", "keep", [](auto& c) -> auto& { return c.snapshots_kept; }, 2, 64,
+          "Number of snapshots to keep. The journal after the second newest snapshot is always kept."),
+      integer(
+          "snapshots", "quota_bytes", [](auto& c) -> auto& { return c.snapshot_quota_bytes; }, 0, 1LL << 40,
+          "Memory for copies of pages that change during a snapshot. Requests are slowed to stay within this limit. "
+          "0 means a quarter of the state's size."),
+      integer(
+          "snapshots", "journal_bytes", [](auto& c) -> auto& { return c.journal_kept_bytes; }, 0, any,
+          "Journal bytes to retain for replay, beyond those the snapshots need, if the disk has space."),
+      integer(
+          "snapshots", "journal_hours", [](auto& c) -> auto& { return c.journal_kept_hours; }, 0, 1'000'000,
+          "Maximum age of journal records retained only for replay. 0 means no limit."),
+      integer(
+          "genesis", "seed", [](auto& c) -> auto& { return c.seed; }, 0, any, "Seed for random(). 0 generates a seed."),
+  };
+  for (const LimitField& field : limit_fields()) keys.push_back(limit_key(field));
+  return keys;
+}
+
+const std::vector<Key>& config_keys() {
+  static const std::vector<Key> keys = make_config_keys();
+  return keys;
+}
+
+const Key* find_key(std::string_view section, std::string_view name) {
+  for (const Key& key : config_keys())
+    if (section == key.section && name == key.name) return &key;
+  return nullptr;
+}
+
+bool is_section(std::string_view section) {
+  for (const Key& key : config_keys())
+    if (section == key.section) return true;
+  return false;
+}
+
+std::unexpected<Error> reject(const std::string& name, const toml::source_region& at, std::string_view what) {
+  return fail(ErrorCode::usage, fmt::format("{}:{}: {}", name, at.begin.line, what));
+}
+
+Result<void> validate_admin(const NodeConfig& config) {
+  if (!config.monitoring.empty()) LOCKSTEP_TRY(parse_endpoint(config.monitoring));
+  if (config.admin_certificate.empty() != config.admin_certificate_key.empty())
+    return fail(ErrorCode::usage, "[admin] TLS needs certificate and certificate_key: set both, or neither");
+  for (const std::string& member : admin_members_of(config))
+    if (const auto address = parse_admin_address(member); !address)
+      return fail(ErrorCode::usage, "[admin] members: " + address.error().message);
+  if (config.admin.empty()) return {};
+  const auto admin = LOCKSTEP_TRY(parse_endpoint(config.admin));
+  if (is_loopback(admin) || (!config.admin_token_file.empty() && !config.admin_certificate.empty())) return {};
+  return fail(ErrorCode::usage,
+              fmt::format("admin address {} is not on loopback, so it needs a token and TLS; set [admin] token_file, "
+                          "certificate and certificate_key, or use 127.0.0.1:PORT with ssh -L; --monitoring exposes "
+                          "only metrics and health checks",
+                          config.admin));
+}
+
+Result<void> validate_cluster(const NodeConfig& config) {
+  const auto reject = [](std::string_view text) { return fail(ErrorCode::usage, std::string(text)); };
+  if (config.cluster_node == 0 && !config.cluster_members.empty())
+    return reject("[cluster] members is set, but node is not; set node to this member's ID, or remove the section");
+  if (config.cluster_node == 0) return {};
+  if (config.cluster_name.empty() || config.cluster_members.empty() || config.cluster_key.empty())
+    return reject("[cluster] name, members and key_file are required when node is set");
+  if (!config.cluster_listen.empty()) LOCKSTEP_TRY(parse_endpoint(config.cluster_listen));
+  const bool encrypts = !config.cluster_certificate.empty();
+  if (encrypts != !config.cluster_certificate_key.empty() || encrypts != !config.cluster_authority.empty())
+    return reject("[cluster] TLS needs certificate, certificate_key and authority: set all three, or none");
+  if (config.cluster_bootstrap && config.cluster_join)
+    return reject("[cluster] bootstrap and join are mutually exclusive");
+  if (config.durability != Durability::fsync) return reject("[node] durability must be \"fsync\" on a cluster member");
+  if (config.heartbeat_ms * 3 > config.election_ms)
+    return reject("[cluster] election_ms must be at least three times heartbeat_ms");
+  return {};
+}
+
+}  // namespace
+
+Result<AdminAddress> parse_admin_address(const std::string& text) {
+  const bool uses_tls = text.starts_with("https://");
+  std::string address = text;
+  if (uses_tls || text.starts_with("http://")) {
+    address.erase(0, text.find("//") + 2);
+    if (address.ends_with('/')) address.pop_back();
+  }
+  return AdminAddress(LOCKSTEP_TRY(parse_endpoint(address)), uses_tls);
+}
+
+std::vector<std::string> admin_members_of(const NodeConfig& config) {
+  std::vector<std::string> members;
+  std::string text = config.admin_members;
+  std::ranges::replace(text, ',', ' ');
+  std::istringstream words(text);
+  for (std::string word; words >> word;) members.push_back(word);
+  return members;
+}
+
+std::string_view durability_name(Durability durability) {
+  switch (durability) {
+    case Durability::fsync:
+      return "fsync";
+    case Durability::write:
+      return "write";
+    case Durability::none:
+      return "none";
+  }
+  return "?";
+}
+
+Result<void> parse_config(std::string_view toml_text, const std::string& name, NodeConfig& config) {
+  toml::table parsed;
+  try {
+    parsed = toml::parse(toml_text);
+  } catch (const toml::parse_error& error) {
+    return reject(name, error.source(), error.description());
+  }
+  for (const auto& [section, content] : parsed) {
+    const toml::table* table = content.as_table();
+    if (table == nullptr || !is_section(section.str()))
+      return reject(name, content.source(),
+                    fmt::format("unknown section or key '{}'; --dump-config lists all keys", section.str()));
+    for (const auto& [entry, value] : *table) {
+      const Key* key = find_key(section.str(), entry.str());
+      if (key == nullptr)
+        return reject(
+            name, value.source(),
+            fmt::format("unknown key '{}' in [{}]; --dump-config lists all keys", entry.str(), section.str()));
+      if (const auto wanted = key->read(config, value))
+        return reject(name, value.source(), fmt::format("[{}] {} must be {}", section.str(), entry.str(), *wanted));
+    }
+  }
+  return {};
+}
+
+Result<void> set_config(std::string_view key, const std::string& text, std::string_view flag, NodeConfig& config) {
+  const auto dot = key.find('.');
+  const Key* const known = find_key(key.substr(0, dot), key.substr(dot + 1));
+  LOCKSTEP_ASSERT(known != nullptr, "flag must map to a known configuration key");
+  auto wanted = known->read(config, toml::value<std::string>(text));
+  if (const auto number = parse_decimal<std::int64_t>(text); wanted && number)
+    wanted = known->read(config, toml::value<std::int64_t>(*number));
+  if (wanted && (text == "true" || text == "false")) wanted = known->read(config, toml::value<bool>(text == "true"));
+  if (wanted) return fail(ErrorCode::usage, fmt::format("{}: must be {}, not '{}'", flag, *wanted, text));
+  return {};
+}
+
+std::vector<std::string> config_key_names() {
+  std::vector<std::string> names;
+  for (const Key& key : config_keys()) names.push_back(fmt::format("{}.{}", key.section, key.name));
+  return names;
+}
+
+Result<void> load_config(const std::string& path, NodeConfig& config) {
+  const auto reject = [&](int error) {
+    return fail(ErrorCode::usage, fmt::format("cannot read the configuration {}: {}", path, errno_text(error)));
+  };
+  const std::unique_ptr<std::FILE, int (*)(std::FILE*)> file(std::fopen(path.c_str(), "re"), std::fclose);
+  if (file == nullptr) return reject(errno);
+  std::string content;
+  for (char part[4096]; const std::size_t bytes = std::fread(part, 1, sizeof part, file.get());)
+    content.append(part, bytes);
+  if (std::ferror(file.get()) != 0) return reject(errno);  // For example, the path is a directory.
+  return parse_config(content, path, config);
+}
+
+Result<void> validate(const NodeConfig& config) {
+  const auto reject = [](std::string text) { return fail(ErrorCode::usage, std::move(text)); };
+  if (config.data.empty()) return reject("no data directory; specify one with --data DIR");
+  LOCKSTEP_TRY(parse_endpoint(config.listen));
+  if (!config.resp.empty()) LOCKSTEP_TRY(parse_endpoint(config.resp));
+  if (!config.advertise_resp.empty()) LOCKSTEP_TRY(parse_endpoint(config.advertise_resp));
+  LOCKSTEP_TRY(validate_admin(config));
+  LOCKSTEP_TRY(validate_client_ports(config));
+  if (!std::has_single_bit(config.batch_slabs))
+    return reject(fmt::format("[batches] slabs is {}; it must be a power of two", config.batch_slabs));
+  if (config.max_batch_bytes % 4096 != 0)
+    return reject(fmt::format("[batches] max_bytes is {}; it must be a multiple of 4096", config.max_batch_bytes));
+  if (config.max_frame_bytes != 0 && config.max_frame_bytes < 256)
+    return reject(fmt::format("[limits] max_frame_bytes is {}; it must be 0 or at least 256", config.max_frame_bytes));
+  if (config.segment_bytes % 4096 != 0)
+    return reject(fmt::format("[journal] segment_bytes is {}; it must be a multiple of 4096", config.segment_bytes));
+  if (config.ipc.starts_with("ipc:")) return reject("[node] ipc must be a path; only clients write ipc: before it");
+  if (config.sqpoll_cpu >= 0 && config.io == io::Backend::epoll)
+    return reject("[threads] sqpoll_cpu requires io_uring; remove it, or set [node] io = \"uring\"");
+  if (config.threads != "auto" && config.threads != "shared" && config.threads != "dedicated")
+    return reject(fmt::format("[threads] layout must be auto, shared or dedicated, not '{}'", config.threads));
+  LOCKSTEP_TRY(validate(Genesis(config.genesis, 0)));
+  return validate_cluster(config);
+}
+
+Result<void> check_genesis(const NodeConfig& config, const Genesis& existing) {
+  std::string differing;
+  const auto compare_key = [&](const char* key, std::uint64_t wanted, std::uint64_t actual) {
+    if (wanted != 0 && wanted != actual)
+      differing += fmt::format("{}{} = {} (configured: {})", differing.empty() ? "" : ", ", key, actual, wanted);
+  };
+  compare_key("seed", config.seed, existing.cluster_seed);
+  for (const LimitField& field : limit_fields())
+    if (config.genesis_keys.contains(field.name))
+      compare_key(field.name, field.get(config.genesis), field.get(existing));
+  if (differing.empty()) return {};
+  return fail(ErrorCode::usage,
+              fmt::format("{}: [genesis] settings cannot change at startup, but the configuration differs from the "
+                          "journal, which has {}; remove these keys from the configuration, or apply new limits "
+                          "with `upgrade --data DIR --config FILE`",
+                          config.data, differing));
+}
+
+Limits limits_for_upgrade(const NodeConfig& config, const Genesis& current) {
+  Limits limits = static_cast<const Limits&>(current);
+  for (const LimitField& field : limit_fields()) {
+    Limits unset = static_cast<const Limits&>(current);
+    field.set(unset, 0);
+    if (field.get(Genesis(unset, 0)) == field.get(current)) field.set(limits, 0);
+    if (config.genesis_keys.contains(field.name)) field.set(limits, field.get(config.genesis));
+  }
+  return limits;
+}
+
+void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema_bytes) {
+  static_assert(record_bytes(sizeof(RecordPrefix) + message_bytes_limit) <= batch_bytes_limit);
+  if (config.max_frame_bytes == 0) config.max_frame_bytes = genesis.message_bytes;
+  if (config.output_limit_bytes == 0) config.output_limit_bytes = std::max(8U << 20U, 32 * genesis.message_bytes);
+  config.output_limit_bytes = std::max({config.output_limit_bytes, 64U << 10U, 4 * genesis.message_bytes});
+  if (config.client_memory_bytes == 0)
+    config.client_memory_bytes =
+        std::min<std::uint64_t>(8ULL * std::max(config.output_limit_bytes, 32U << 20U), host_limits().memory_bytes / 8);
+  const std::uint64_t largest_message = std::max({genesis.message_bytes, config.max_frame_bytes, 1U << 20U});
+  config.client_memory_bytes = std::max(config.client_memory_bytes, 16 * largest_message * config.perimeters);
+  const std::uint64_t eight_messages_each = 8ULL * genesis.message_bytes * ThreadLayout(config).executors();
+  config.snapshot_quota_grows |= config.snapshot_quota_bytes == 0;
+  if (config.snapshot_quota_bytes == 0)
+    config.snapshot_quota_bytes = std::max<std::uint64_t>(64U << 20U, eight_messages_each);
+  config.snapshot_quota_bytes = std::max<std::uint64_t>(config.snapshot_quota_bytes, 1U << 20U);
+  const std::size_t largest =
+      round_up_to_block(std::max(record_bytes(sizeof(RecordPrefix) + config.max_frame_bytes), schema_bytes));
+  config.max_batch_bytes = std::max(config.max_batch_bytes, static_cast<std::uint32_t>(largest));
+  config.segment_bytes = std::max(config.segment_bytes, std::uint64_t{3} * block_total_bytes(config.max_batch_bytes));
+}
+
+std::string dump_config(const NodeConfig& config) {
+  std::string out;
+  std::string_view section;
+  for (const Key& key : config_keys()) {
+    if (section != key.section) {
+      section = key.section;
+      out += fmt::format("{}[{}]\n", out.empty() ? "" : "\n", section);
+    }
+    out += fmt::format("{:<44}  # {}\n", fmt::format("{} = {}", key.name, key.print(config)), key.help);
+  }
+  return out;
+}
+
+}  // namespace lockstep

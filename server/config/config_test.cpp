@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/config/config.hpp"
+
+#include <doctest/doctest.h>
+
+#include "base/testing/results.hpp"
+
+namespace lockstep::config_test {
+
+TEST_CASE("a dumped configuration round-trips") {
+  NodeConfig config;
+  config.data = "/var/lib/x \"quoted\"";
+  config.durability = Durability::write;
+  config.io = io::Backend::epoll;
+  config.executors = 3;
+  config.pin = true;
+  config.seed = 77;
+  NodeConfig read;
+  const auto parsed = parse_config(dump_config(config), "dump", read);
+  REQUIRE_MESSAGE(parsed.has_value(), parsed.error().message);
+  CHECK(dump_config(read) == dump_config(config));
+  CHECK(read.data == config.data);
+  CHECK(read.seed == 77);
+}
+
+TEST_CASE("a configuration error reports the line, key and valid values") {
+  const auto rejection = [](std::string_view text) {
+    NodeConfig config;
+    const auto parsed = parse_config(text, "node.toml", config);
+    return parsed ? std::string("accepted") : parsed.error().message;
+  };
+  CHECK(rejection("[node]\n\ndurability = \"maybe\"\n") ==
+        "node.toml:3: [node] durability must be one of \"fsync\", \"write\", \"none\"");
+  CHECK(rejection("[batches]\nslabs = 1\n") == "node.toml:2: [batches] slabs must be an integer from 4 to 1024");
+  CHECK(rejection("[batches]\nslabs = \"16\"\n").find("must be an integer") != std::string::npos);
+  CHECK(rejection("[node]\nlissten = \"x\"\n").find("unknown key 'lissten' in [node]") != std::string::npos);
+  CHECK(rejection("[nodes]\n").find("unknown section or key 'nodes'") != std::string::npos);
+  CHECK(rejection("data = \"x\"\n").find("unknown section or key 'data'") != std::string::npos);
+  CHECK(rejection("[node\n").starts_with("node.toml:1: "));
+  CHECK(rejection("[threads]\npin = 1\n").find("true or false") != std::string::npos);
+}
+
+TEST_CASE("command-line values are not parsed as TOML, and errors name the flag") {
+  NodeConfig config;
+  CHECK(set_config("threads.executors", "7", "--executors", config).has_value());
+  CHECK(config.executors == 7);
+  CHECK(set_config("node.data", "7\n[limits]", "--data", config).has_value());
+  CHECK(config.data == "7\n[limits]");
+  CHECK(set_config("threads.spin_us", "-1", "--spin-us", config).has_value());
+  for (const char* wrong : {"65", "-1", "7\n[limits]", "0x7", "", "7 ", "07", "99999999999999999999"}) {
+    const auto set = must_fail(set_config("threads.executors", wrong, "--executors", config));
+    CHECK(set.message.starts_with("--executors: must be an integer from 0 to 64, not '"));
+  }
+  CHECK_FALSE(set_config("node.durability", "maybe", "--durability", config).has_value());
+  CHECK(config.executors == 7);
+}
+
+TEST_CASE("the error for an unreadable configuration file includes its path") {
+  NodeConfig config;
+  CHECK(load_config("/", config).error().message == "cannot read the configuration /: EISDIR (Is a directory)");
+  CHECK(must_fail(load_config("/nonexistent/node.toml", config)).message.contains("/nonexistent/node.toml"));
+}
+
+TEST_CASE("the snapshot quota grows with the message size unless it is set") {
+  const auto quota_mib = [](std::uint64_t configured, std::uint32_t message_bytes) {
+    NodeConfig config;
+    config.executors = 4;
+    config.snapshot_quota_bytes = configured;
+    derive_sizes(config, Genesis({.message_bytes = message_bytes}, 0), 0);
+    return config.snapshot_quota_bytes >> 20U;
+  };
+  CHECK(quota_mib(0, 1 << 20) == 64);
+  CHECK(quota_mib(0, 16 << 20) == 512);
+  CHECK(quota_mib(2 << 20, 16 << 20) == 2);
+  CHECK(quota_mib(1, 256) == 1);
+}
+
+TEST_CASE("validation errors name the invalid setting") {
+  NodeConfig config;
+  CHECK(validate(config).error().message.find("--data") != std::string::npos);
+  config.data = "d";
+  CHECK(validate(config).has_value());
+  config.max_frame_bytes = 100;
+  CHECK(validate(config).error().message.find("max_frame_bytes") != std::string::npos);
+  config.max_frame_bytes = 4096;
+  config.batch_slabs = 12;
+  CHECK(validate(config).error().message.find("power of two") != std::string::npos);
+  config.batch_slabs = 16;
+  config.max_batch_bytes = 100'000;
+  CHECK(validate(config).error().message.find("4096") != std::string::npos);
+  config.max_batch_bytes = 1 << 20;
+  config.segment_bytes = (16 << 20) + 1;
+  CHECK(validate(config).error().message.find("segment_bytes is 16777217") != std::string::npos);
+  config.segment_bytes = 16 << 20;
+  config.listen = "nonsense";
+  CHECK(validate(config).error().message.find("'nonsense'") != std::string::npos);
+  config.listen = "127.0.0.1:0";
+  config.threads = "many";
+  CHECK(validate(config).error().message.find("'many'") != std::string::npos);
+}
+
+}  // namespace lockstep::config_test

@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A complete server: client I/O, request ordering, the journal and actor execution. The clock and I/O are injected, so
+/// the same code runs in simulation. open() returns a ServingNode, or a RepairNode if a member's journal has gaps.
+///
+/// One thread must open, start, poll, stop and destroy the node. failed(), wants_reopening() and the admin endpoints
+/// are thread-safe.
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "base/clock.hpp"
+#include "base/error.hpp"
+#include "consensus/engine.hpp"
+#include "lockstep/application.hpp"
+#include "lockstep/resp.hpp"
+#include "runtime/io/reactor.hpp"
+#include "server/admin/health.hpp"
+#include "server/config/config.hpp"
+#include "server/startup/node_environment.hpp"
+
+namespace lockstep {
+
+struct AdminHandlers;
+class LockedDirectory;
+struct PendingSwitch;
+struct ReleaseHandover;
+class UpgradeAgent;
+namespace cluster {
+class MembershipChanger;
+}
+
+/// Creates the event loop of one client I/O thread. The first one created also handles journal I/O.
+using ReactorFactory = std::function<Result<std::unique_ptr<io::Reactor>>(const io::ReactorOptions&)>;
+
+class Node {
+ public:
+  /// Recovers the data directory, replays the journal and binds the ports. Fails with ErrorCode::diverged if the
+  /// replayed state does not match the recorded hashes. A null `resp` disables the Redis protocol. Reference and
+  /// pointer arguments must outlive the node, except for `handover` (server/startup/release_switch.hpp).
+  [[nodiscard]] static Result<std::unique_ptr<Node>> open(const Application& application, const resp::Application* resp,
+                                                          const NodeConfig& config, Clock& clock,
+                                                          const ReactorFactory& make_reactor,
+                                                          const StartProgress& progress = {},
+                                                          ReleaseHandover* handover = nullptr);
+  virtual ~Node();
+  Node(const Node&) = delete;
+  Node& operator=(const Node&) = delete;
+
+  /// Returns the poll loops of the node's threads, client I/O threads first. The simulator polls them instead of
+  /// calling start().
+  [[nodiscard]] virtual std::span<const std::unique_ptr<Runner>> runners() = 0;
+  /// Starts or continues the shutdown of a node that the simulator polls. Returns true once stop() may be called.
+  [[nodiscard]] virtual bool poll_shutdown() { return true; }
+
+  /// Starts the threads. On a standalone node, overdue timers fire before start() returns or any query is answered.
+  virtual void start() = 0;
+  /// Stops accepting, completes in-flight requests, closes connections and syncs the journal. Work left after
+  /// shutdown_timeout_ms is logged and abandoned. Returns an error if a write failed. Ends the process with status 7
+  /// if a thread does not stop, as on a frozen file system.
+  [[nodiscard]] virtual Result<void> stop() = 0;
+
+  /// Returns the node's current health, without waiting for the disk or for a stuck thread. Thread-safe.
+  [[nodiscard]] virtual Health health() const = 0;
+  /// Returns true after a fatal error such as a failed write. The node acknowledges nothing more and should be stopped.
+  [[nodiscard]] virtual bool failed() const = 0;
+  [[nodiscard]] virtual const Error& failure() const = 0;
+
+  /// Returns true if the node must restart to continue, for example after a journal repair. Stop and destroy it, then
+  /// open a new Node on the same directory.
+  [[nodiscard]] virtual bool wants_reopening() const = 0;
+  /// Returns the NodeConfig::hash_secret with which to reopen the node. Call after stop().
+  [[nodiscard]] virtual HashSecret hash_secret() const { return unknown_hash_secret; }
+
+  /// Returns the object that runs online upgrades, or null during journal repair.
+  [[nodiscard]] virtual UpgradeAgent* upgrades() { return nullptr; }
+  /// Call instead of stop() once UpgradeAgent::wants_switch() is true. Also fills `next` with the state and the client
+  /// sockets that the next release takes over.
+  [[nodiscard]] virtual Result<void> stop_for_switch(PendingSwitch& /*next*/) { return stop(); }
+
+  [[nodiscard]] virtual const io::Endpoint& native_endpoint() const = 0;
+  /// Returns the Redis protocol address. The port is 0 if that protocol is disabled.
+  [[nodiscard]] virtual const io::Endpoint& resp_endpoint() const = 0;
+  [[nodiscard]] virtual const io::Endpoint& http_endpoint() const = 0;
+  /// Returns the admin server's address. The port is 0 if the server is disabled.
+  [[nodiscard]] virtual io::Endpoint admin_endpoint() const = 0;
+  /// Returns the functions behind the admin endpoints. They are valid until the node is destroyed.
+  [[nodiscard]] virtual AdminHandlers admin_handlers() const = 0;
+  /// Reloads the certificates and the admin token, and reopens the actor log. Returns the result of each reload.
+  [[nodiscard]] virtual std::vector<Result<void>> reload() = 0;
+
+  /// Returns true if this member stopped applying the log because its state differs from the majority's. It still
+  /// stores the log and votes.
+  [[nodiscard]] virtual bool is_fenced() const = 0;
+  /// Returns the Raft status, or nullopt during journal repair. On a member that has stopped
+  /// executing, `applied_index` also counts entries that were stored but not executed.
+  [[nodiscard]] virtual std::optional<consensus::Status> consensus_status() const = 0;
+  /// Returns the object that accepts membership changes, or null if consensus_status() is empty. Thread-safe.
+  [[nodiscard]] virtual cluster::MembershipChanger* membership_changer() const = 0;
+
+  /// Returns a log line with the recovered position and the thread layout.
+  [[nodiscard]] virtual std::string summary() const = 0;
+
+ protected:
+  Node();
+
+ private:
+  // The base class owns these, so they outlive every component of the derived class.
+  std::unique_ptr<NodeEnvironment> environment_;
+  std::unique_ptr<LockedDirectory> directory_;
+};
+
+}  // namespace lockstep

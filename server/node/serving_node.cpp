@@ -1,0 +1,415 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/node/serving_node.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <chrono>
+#include <thread>
+#include <utility>
+#include <vector>
+
+#include "base/decimal.hpp"
+#include "base/log.hpp"
+#include "runtime/executor/trap_log.hpp"
+#include "runtime/perimeter/perimeter.hpp"
+#include "server/admin/admin_api.hpp"
+#include "server/admin/health_monitor.hpp"
+#include "server/admin/prometheus_text.hpp"
+#include "server/config/client_ports.hpp"
+#include "server/node/bundle_saver.hpp"
+#include "server/node/file_saver.hpp"
+#include "server/node/shutdown_deadline.hpp"
+#include "server/startup/commit_log.hpp"
+#include "server/upgrade/upgrade_agent.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Size of the rings that carry records to the sequencer from client I/O threads other than the first.
+constexpr std::size_t record_ring_bytes = 4U << 20;
+
+std::uint32_t executor_of_actor(const void* execution, const Address& actor) {
+  return static_cast<const Execution*>(execution)->owner(actor);
+}
+
+/// Returns the previous release's socket for the perimeter's next listener, or -1.
+int next_listener(const Perimeter& perimeter, const ClientSockets& inherited) {
+  const std::size_t index = perimeter.listener_count();
+  return index < inherited.listeners.size() ? inherited.listeners[index].get() : -1;
+}
+
+class ServingNode final : public Node {
+ public:
+  ServingNode(const NodeEnvironment& env, std::unique_ptr<StateMachine> state, std::unique_ptr<CommitLog> commit_log)
+      : env_(env),
+        config_(env.config),
+        state_(std::move(state)),
+        log_(std::move(commit_log)),
+        member_(log_->member()) {}
+  ~ServingNode() override { (void)stop(); }
+  /// Binds the client and admin ports and sets up the threads without starting them.
+  Result<void> prepare(ReleaseHandover& handover, bool is_handover);
+
+  std::span<const std::unique_ptr<Runner>> runners() override { return runners_; }
+  bool poll_shutdown() override { return started_ = poll_drain(); }
+  void start() override {
+    started_ = true;
+    state_->enable_hash_log_pruning();
+    state_->remove_final_snapshot();
+    for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) {
+      state_->execution().traps(i).report_to(&trap_log_.sink(i));
+      state_->execution().executor(i).scrubber().start(env_.is_member());
+    }
+    trap_log_.start();
+    files_.emplace(env_, *state_);
+    if (state_->records_evidence()) start_bundle_saver();
+    const bool elects_itself = !env_.is_member() && !state_->is_log_only();
+    const bool is_overdue = elects_itself && has_overdue_work();
+    hold_queries(is_overdue);
+    for (auto& runner : runners_) runner->start();
+    if (elects_itself) await_first_batches(is_overdue);
+  }
+  Result<void> stop() override;
+  Result<void> stop_for_switch(PendingSwitch& next) override;
+  UpgradeAgent* upgrades() override { return upgrades_.get(); }
+
+  Health health() const override { return health_.health(); }
+  bool failed() const override { return log_->failed(); }
+  const Error& failure() const override { return log_->failure(); }
+  bool wants_reopening() const override { return log_->replicator().wants_reopening(); }
+  HashSecret hash_secret() const override { return member_.hash_secret(); }
+  const io::Endpoint& native_endpoint() const override { return native_; }
+  const io::Endpoint& resp_endpoint() const override { return resp_; }
+  const io::Endpoint& http_endpoint() const override { return http_; }
+  io::Endpoint admin_endpoint() const override { return admin_ ? admin_->endpoint() : io::Endpoint{}; }
+  AdminHandlers admin_handlers() const override;
+  std::vector<Result<void>> reload() override;
+  bool is_fenced() const override { return state_->fence().has_value(); }
+  std::optional<consensus::Status> consensus_status() const override { return log_->replicator().status(); }
+  cluster::MembershipChanger* membership_changer() const override { return &member_.changer(); }
+  std::string summary() const override;
+
+ private:
+  void make_perimeter(std::uint32_t index);
+  Result<void> listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec, io::Endpoint& bound,
+                      const ClientSockets& inherited);
+  void make_runners();
+  void start_bundle_saver();
+  bool has_overdue_work() const;
+  void hold_queries(bool hold);
+  void await_first_batches(bool is_overdue);
+  bool poll_drain();
+  void stop_threads();
+  void close_journal();
+  void log_unfinished_work(std::uint64_t unwritten) const;
+
+  const NodeEnvironment& env_;
+  const NodeConfig& config_;
+  io::Endpoint native_;
+  io::Endpoint resp_;
+  io::Endpoint http_;
+  std::optional<io::Endpoint> advertised_resp_;
+  std::shared_ptr<std::atomic<std::uint32_t>> connection_count_ = std::make_shared<std::atomic<std::uint32_t>>(0);
+  bool started_ = false;
+  // True if the node stops so that the next release can take over. Set before the threads are told to stop.
+  bool is_switching_ = false;
+  std::optional<std::int64_t> drain_deadline_ns_;  // Set once the shutdown has begun.
+  Result<void> journal_closed_;  // Result of closing the journal. Set on runners_[0]'s thread; read after joining it.
+
+  // Declaration order matters: each field uses those above it. All threads stop before any field is destroyed.
+  std::shared_ptr<ClientAccess> access_;
+  TrapLog trap_log_{env_.layout.executors()};
+  std::unique_ptr<StateMachine> state_;
+  std::unique_ptr<CommitLog> log_;
+  cluster::ClusterServices& member_;
+  std::vector<std::unique_ptr<ByteRing>> inbound_;  // Requests to the sequencer from each I/O thread but the first.
+  std::vector<std::unique_ptr<Perimeter>> perimeters_;
+  std::unique_ptr<UpgradeAgent> upgrades_;
+  std::vector<std::unique_ptr<Runner>> runners_;
+  mutable HealthMonitor health_{env_, *state_, *log_, runners_};
+  std::optional<FileSaver> files_;  // Set while the threads run.
+  std::optional<BundleSaver> bundles_;
+  // Expiry time of the admin server's TLS certificate, for the metrics. Relaxed: it publishes no other data.
+  std::atomic<std::int64_t> admin_expiry_s_ = 0;
+  std::unique_ptr<AdminServer> admin_;
+};
+
+Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
+  access_ = LOCKSTEP_TRY(open_client_access(config_));
+  upgrades_ = std::make_unique<UpgradeAgent>(env_, *state_, *log_, handover.frozen_at_ns);
+  // After an upgrade, members that were followers delay their elections, so that the previous leader wins again. Redis
+  // clients stay connected to that node and cannot follow a change of leader.
+  const std::int64_t elected_by_ns = env_.clock.steady_ns() + std::int64_t{config_.election_ms} * 10 * 1'000'000;
+  const bool has_led = handover.frozen_at_ns != 0;
+  if (is_handover && !has_led) log_->replicator().defer_election(elected_by_ns);
+  // Drop the previous release's sockets if the number of client I/O threads has changed. With one thread, the listener
+  // was opened without SO_REUSEPORT, so additional threads could not share its port.
+  if (handover.clients.size() != config_.perimeters) handover.clients = std::vector<ClientSockets>(config_.perimeters);
+  if (!config_.advertise_resp.empty()) advertised_resp_ = LOCKSTEP_TRY(parse_endpoint(config_.advertise_resp));
+  for (std::uint32_t i = 0; i < config_.perimeters; ++i) {
+    make_perimeter(i);
+    ClientSockets inherited = std::move(handover.clients[i]);
+    perimeters_.back()->inherit(std::move(inherited.connections), has_led ? elected_by_ns : 0);
+    LOCKSTEP_TRY(listen(*perimeters_.back(), config_.listen, CodecKind::native, native_, inherited));
+    if (!config_.resp.empty() && env_.resp == nullptr)
+      return fail(ErrorCode::usage, "this program does not support the Redis protocol; omit --resp");
+    LOCKSTEP_TRY(listen(*perimeters_.back(), config_.resp, CodecKind::resp, resp_, inherited));
+    LOCKSTEP_TRY(listen(*perimeters_.back(), config_.http, CodecKind::http, http_, inherited));
+    if (i != 0 || config_.ipc.empty()) continue;
+    const io::Endpoint local{
+        .host = config_.ipc, .inherited = next_listener(*perimeters_[0], inherited), .is_local = true};
+    LOCKSTEP_TRY(perimeters_[0]->listen(local, CodecKind::native));
+  }
+  if (env_.is_member()) {
+    state_->execution().reads()->confirm_with(member_.leadership().reads);
+    member_.leadership().members.set(client_addresses(config_, member_.peer_address(), native_, http_));
+  }
+  make_runners();
+  if (config_.admin.empty()) return {};
+  admin_ = LOCKSTEP_TRY(AdminServer::start(config_, admin_handlers()));
+  admin_expiry_s_.store(admin_->certificate_expiry_s(), std::memory_order_relaxed);
+  return {};
+}
+
+AdminHandlers ServingNode::admin_handlers() const {
+  AdminHandlers all =
+      AdminApi(env_, *state_, *log_, health_, *upgrades_, perimeters_, native_, resp_, http_).handlers();
+  all.metrics = [this, others = all.metrics] {
+    const std::int64_t expiry_s = admin_expiry_s_.load(std::memory_order_relaxed);
+    const Sample expiry{Sample::Kind::gauge,
+                        "lockstep_admin_certificate_expiry_timestamp_seconds",
+                        "Expiry of the admin port's certificate, as Unix time.",
+                        static_cast<double>(expiry_s),
+                        {}};
+    std::vector<Sample> samples = client_access_samples(*access_);
+    if (expiry_s != 0) samples.push_back(expiry);
+    return others() + prometheus_text(samples);
+  };
+  return all;
+}
+
+std::vector<Result<void>> ServingNode::reload() {
+  if (ActorLog* const actor_log = state_->actor_log()) actor_log->reopen();
+  std::vector<Result<void>> results;
+  if (admin_) results = {admin_->load_token(config_), admin_->load_certificate(config_)};
+  if (admin_) admin_expiry_s_.store(admin_->certificate_expiry_s(), std::memory_order_relaxed);
+  results.push_back(member_.reload_certificate());
+  results.push_back(access_->reload_certificate());
+  results.push_back(access_->reload_credentials());
+  return results;
+}
+
+void ServingNode::make_perimeter(std::uint32_t index) {
+  Intake::Routes routes;
+  if (index == 0) {
+    routes.sequencer = &log_->sequencer();
+  } else {
+    inbound_.push_back(std::make_unique<ByteRing>(record_ring_bytes, config_.max_batch_bytes + sizeof(ReadFrame)));
+    log_->sequencer().add_inbound(*inbound_.back());
+    routes.records = inbound_.back().get();
+  }
+  for (std::uint32_t i = 0; !state_->fence() && i < env_.layout.executors(); ++i)
+    routes.queries.push_back(&state_->execution().queries(i, index));
+  routes.reads = state_->execution().reads();
+  routes.pause_number = &log_->sequencer().pause_number();
+  routes.disk_full = &health_.rejects_requests();
+  routes.executor_of = executor_of_actor;
+  routes.context = &state_->execution();
+  routes.halted = !env_.is_member() && state_->is_log_only();
+  // A standalone node has no other leader to refer clients to, so their requests wait until it has elected itself.
+  if (env_.is_member()) routes.leadership = &member_.leadership();
+  Perimeter::Options options;
+  options.access = access_.get();
+  options.serves_ipc = index == 0 && !config_.ipc.empty();
+  options.max_connections = config_.max_connections;
+  options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
+  options.max_output_bytes = config_.output_limit_bytes;
+  options.shares.node_count = connection_count_;
+  options.shares.memory_bytes = config_.client_memory_bytes / config_.perimeters;
+  options.shares.max_reply_bytes = state_->genesis().message_bytes;
+  options.shares.hash_secret = state_->genesis().hash_secret;
+  options.max_payload_bytes = config_.max_frame_bytes;
+  options.codec.reply_window = state_->genesis().reply_window;
+  options.codec.session_expiry_ms = state_->genesis().session_expiry_ms;
+  // Make connection IDs unique across members. Every member computes every reply, and sends it if it has a connection
+  // with the request's connection ID. With equal IDs, another member could send the reply to the wrong client.
+  options.incarnation = state_->identity().incarnation * 64 + member_.self();
+  options.index = static_cast<std::uint8_t>(index);
+  options.advertised_resp = advertised_resp_;
+  options.schema_id = env_.application.schema_id();
+  if (env_.resp != nullptr) options.resp = *env_.resp;
+  if (!config_.http.empty())
+    options.http = {browser_policy(config_, member_.peer_address()), config_.cluster_node,
+                    state_->genesis().idempotency_window_ms};
+  io::Network& network = index == 0 ? log_->client_network() : env_.reactors[index]->network();
+  perimeters_.push_back(std::make_unique<Perimeter>(network, env_.application, std::move(routes), options));
+  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
+    perimeters_.back()->add_replies(state_->execution().replies(i, index));
+}
+
+/// The first client I/O thread binds the configured address. The other threads listen on the same port.
+Result<void> ServingNode::listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec, io::Endpoint& bound,
+                                 const ClientSockets& inherited) {
+  if (wanted.empty()) return {};
+  auto at = LOCKSTEP_TRY(parse_endpoint(wanted));
+  at.shared = config_.perimeters > 1;
+  at.is_first = bound.port == 0;
+  if (bound.port != 0) at.port = bound.port;
+  at.inherited = next_listener(perimeter, inherited);
+  bound = LOCKSTEP_TRY(perimeter.listen(at, codec));
+  return {};
+}
+
+void ServingNode::make_runners() {
+  NodeAgents agents;
+  for (const auto& perimeter : perimeters_) agents.perimeters.push_back(perimeter.get());
+  agents.storage = {&log_->sequencer(), &log_->replicator()};
+  agents.storage.push_back(&state_->start_monitoring());
+  if (!is_fenced()) agents.storage.push_back(&state_->checkpoints());
+  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) agents.executors.push_back(&state_->execution().agent(i));
+  agents.storage.push_back(&health_);
+  agents.storage.push_back(upgrades_.get());
+  agents.snapshots = state_->snapshots();
+  runners_ = env_.layout.make_runners(agents, log_->clock(), env_.reactors);
+  // The journal must be closed on the first runner's thread, which owns the disk's io_uring.
+  runners_[0]->set_on_stop([this] { close_journal(); });
+}
+
+void ServingNode::close_journal() {
+  JournalWriter& writer = log_->writer();
+  const auto poll_disk = [this] { env_.reactor().run_once(); };
+  journal_closed_ = writer.close(poll_disk);
+  if (journal_closed_ && !is_switching_ && !wants_reopening() && !failed()) journal_closed_ = writer.shrink(poll_disk);
+}
+
+void ServingNode::start_bundle_saver() {
+  bundles_.emplace(config_, *state_, [this] {
+    for (auto& runner : runners_) runner->notify();
+  });
+  log_->replicator().on_divergence([this](const cluster::DivergenceAlarm& alarm) { bundles_->request(alarm); });
+}
+
+/// Returns true if a timer or a deferred message is already due. Call before the threads start.
+bool ServingNode::has_overdue_work() const {
+  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
+    if (state_->execution().due(i).time_ns.load(std::memory_order_relaxed) <= log_->clock().real_ns()) return true;
+  return false;
+}
+
+void ServingNode::hold_queries(bool hold) {
+  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) state_->execution().executor(i).hold_queries(hold);
+}
+
+/// Waits until a standalone node has elected itself and, if `is_overdue`, has fired the timers that expired while it
+/// was down. This takes a while, because the journal must first create a segment. If the disk is full or stalled, gives
+/// up and lets queries read the recovered state.
+void ServingNode::await_first_batches(bool is_overdue) {
+  constexpr int max_wait_ms = 10'000;
+  const std::uint64_t barrier = std::max<std::uint64_t>(state_->replay_end().index, 1) + 1;
+  const auto is_ready = [&] {
+    return log_->replicator().health().problem.empty() &&
+           member_.leadership().sequencing.load(std::memory_order_relaxed) &&
+           (!is_overdue || state_->execution().pool().executed_by_all() > barrier);
+  };
+  for (int ms = 0; ms < max_wait_ms && !is_ready() && !failed() && !log_->lacks_space(); ++ms)
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  hold_queries(false);
+  for (auto& runner : runners_) runner->notify();
+}
+
+Result<void> ServingNode::stop() {
+  if (!std::exchange(started_, false)) return {};
+  files_ ? stop_threads() : close_journal();
+  bundles_.reset();
+  upgrades_->stop();
+  if (failed()) return std::unexpected(failure());
+  LOCKSTEP_TRY(journal_closed_);
+  const std::uint64_t durable_index = log_->writer().durable_index();
+  log_unfinished_work(log_->sealed_index() - durable_index);
+  const Result<void> recorded = state_->record_final_hashes(durable_index);
+  if (ActorLog* const actor_log = state_->actor_log())
+    actor_log->close_within(std::chrono::milliseconds(config_.shutdown_timeout_ms));
+  if (recorded && !env_.is_member() && !state_->is_log_only() && !is_switching_ && config_.snapshot_on_shutdown) {
+    if (const auto saved = state_->save_final_snapshot(durable_index); !saved)
+      log(LogLevel::warning, "node", "cannot save the state for `upgrade --data`: {}", saved.error().message);
+  }
+  return recorded;
+}
+
+Result<void> ServingNode::stop_for_switch(PendingSwitch& next) {
+  // A client that has not read its replies within this time is disconnected instead of being handed over.
+  constexpr std::int64_t handover_limit_ns = 1'000'000'000;
+  is_switching_ = true;
+  next = upgrades_->take_switch();
+  if (!next.state) return stop();
+  LOCKSTEP_TRY(next.state->set_position(next.activation.position));
+  drain_deadline_ns_ = env_.clock.steady_ns() + handover_limit_ns;
+  for (auto& perimeter : perimeters_) perimeter->request_handover(*drain_deadline_ns_);
+  for (auto& runner : runners_) runner->notify();
+  started_ = true;  // Make stop() close the journal even in a simulation, which never calls start().
+  LOCKSTEP_TRY(stop());
+  for (auto& perimeter : perimeters_) next.clients.push_back(perimeter->take_sockets());
+  return {};
+}
+
+/// Stops accepting requests. Returns true once those in flight are complete or shutdown_timeout_ms has passed.
+bool ServingNode::poll_drain() {
+  if (!drain_deadline_ns_) {
+    drain_deadline_ns_ = env_.clock.steady_ns() + std::int64_t{config_.shutdown_timeout_ms} * 1'000'000;
+    health_.note_stopping();
+    upgrades_->cancel();
+    log_->replicator().begin_drain();
+    for (auto& perimeter : perimeters_) perimeter->request_stop(*drain_deadline_ns_ - 500'000'000);
+    for (auto& runner : runners_) runner->notify();
+  }
+  return env_.clock.steady_ns() >= *drain_deadline_ns_ || failed() ||
+         (std::ranges::all_of(perimeters_, &Perimeter::stopped) &&
+          (log_->replicator().is_drained() || upgrades_->wants_switch()));
+}
+
+void ServingNode::stop_threads() {
+  while (!poll_drain()) std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  // Exit the process if the threads do not stop in time. A node that has already stalled gets only the remainder of
+  // shutdown_timeout_ms (at least 500 ms) instead of a new timeout.
+  const std::int64_t left_ms = std::max<std::int64_t>((*drain_deadline_ns_ - env_.clock.steady_ns()) / 1'000'000, 500);
+  const auto deadline = shutdown_deadline(config_, health_.is_stalled() ? left_ms : join_timeout_ms(config_));
+  for (auto& runner : runners_) runner->request_stop();
+  for (auto& runner : runners_) runner->join();
+  files_.reset();
+}
+
+/// Logs work left over after a shutdown timeout, usually due to a full disk. Call after all threads have stopped.
+void ServingNode::log_unfinished_work(std::uint64_t unwritten) const {
+  std::uint64_t outstanding = 0;
+  for (const auto& perimeter : perimeters_) outstanding += perimeter->metrics().outstanding_total.value();
+  // With fsync, no client was told that an unwritten batch is committed, unless peers have stored it.
+  if (outstanding == 0 && (unwritten == 0 || config_.durability == Durability::fsync)) return;
+  log(LogLevel::warning, "node",
+      "shutdown_timeout_ms expired with {} requests unanswered and {} batches unwritten{}; {}", outstanding, unwritten,
+      log_->lacks_space() ? " because the disk is full" : "",
+      env_.is_member() ? "batches already replicated may still commit"
+                       : "the unanswered requests will execute on the next start if they reached the disk");
+}
+
+std::string ServingNode::summary() const {
+  const JournalPosition& end = state_->replay_end();
+  return fmt::format("{}: {}, seq {}, chain {}; {} {}, durability {}, {}", config_.data, pluralize(end.index, "batch"),
+                     end.seq, end.chain.short_hex(), pluralize(env_.layout.executors(), "executor"),
+                     env_.layout.is_shared() ? "on the client I/O thread" : "on dedicated threads",
+                     durability_name(config_.durability), env_.reactor().backend());
+}
+
+}  // namespace
+
+Result<std::unique_ptr<Node>> open_serving_node(const NodeEnvironment& env, RecoveredNode recovered,
+                                                ReleaseHandover& handover) {
+  const bool is_handover = recovered.journal.is_handover;
+  auto commit_log =
+      LOCKSTEP_TRY(CommitLog::open(env, *recovered.state, std::move(recovered.journal), std::move(recovered.member)));
+  auto node = std::make_unique<ServingNode>(env, std::move(recovered.state), std::move(commit_log));
+  LOCKSTEP_TRY(node->prepare(handover, is_handover));
+  return node;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,282 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/node/supervisor.hpp"
+
+#include <fmt/format.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <csignal>
+#include <cstdio>
+#include <filesystem>
+#include <functional>
+#include <memory>
+#include <nlohmann/json.hpp>
+#include <optional>
+#include <string>
+#include <system_error>
+#include <utility>
+
+#include "base/clock.hpp"
+#include "base/json_text.hpp"
+#include "base/log.hpp"
+#include "base/system_error.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "base/child_process.hpp"
+#include "replay/core/release_executable.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "runtime/executor/crash_handler.hpp"
+#include "server/config/client_ports.hpp"
+#include "server/config/environment.hpp"
+#include "server/host/resources.hpp"
+#include "server/host/signals.hpp"
+#include "server/node/service.hpp"
+#include "server/startup/release_switch.hpp"
+#include "server/upgrade/process_handover.hpp"
+#include "server/upgrade/release_process.hpp"
+#include "server/upgrade/upgrade_agent.hpp"
+
+namespace lockstep {
+namespace {
+
+/// A file whose appearance signals that the node is serving. open() creates a temporary file before startup, so that a
+/// bad path fails early. write() fills and renames that file, so that readers never see partial content.
+class ReadyFile {
+ public:
+  [[nodiscard]] static Result<ReadyFile> open(const std::string& path) {
+    ReadyFile ready(path);
+    std::error_code none;
+    if (std::filesystem::is_directory(path, none)) return ready.reject(EISDIR);
+    ready.file_ = std::fopen(ready.temporary_.c_str(), "we");
+    if (ready.file_ == nullptr) return ready.reject(errno);
+    return ready;
+  }
+  ReadyFile(ReadyFile&& other) noexcept
+      : path_(std::move(other.path_)),
+        temporary_(std::move(other.temporary_)),
+        file_(std::exchange(other.file_, nullptr)) {}
+  ReadyFile& operator=(ReadyFile&&) = delete;
+  ~ReadyFile() {
+    if (file_ == nullptr) return;
+    std::fclose(file_);
+    std::remove(temporary_.c_str());
+  }
+
+  [[nodiscard]] Result<void> write(const std::string& text) {
+    bool written = std::fwrite(text.data(), 1, text.size(), file_) == text.size();
+    written = std::fclose(std::exchange(file_, nullptr)) == 0 && written;
+    if (written && std::rename(temporary_.c_str(), path_.c_str()) == 0) return {};
+    const int error = errno;
+    std::remove(temporary_.c_str());
+    return reject(error);
+  }
+
+ private:
+  explicit ReadyFile(const std::string& path) : path_(path), temporary_(path + ".tmp") {}
+  [[nodiscard]] std::unexpected<Error> reject(int error) const {
+    return fail(ErrorCode::io, fmt::format("cannot write the ready file {}: {}", path_, errno_text(error)));
+  }
+
+  std::string path_;
+  std::string temporary_;
+  std::FILE* file_ = nullptr;
+};
+
+std::string ready_file_text(const Node& node, const Service& service) {
+  const nlohmann::json page{{"schema", "lockstep.ready/1"},
+                            {"pid", getpid()},
+                            {"monitoring", service.monitoring_address()},
+                            {"listen", node.native_endpoint().text()},
+                            {"resp", node.resp_endpoint().port == 0 ? "" : node.resp_endpoint().text()},
+                            {"http", node.http_endpoint().port == 0 ? "" : node.http_endpoint().text()},
+                            {"admin", node.admin_endpoint().port == 0 ? "" : node.admin_endpoint().text()}};
+  return json_text(page) + "\n";
+}
+
+std::string addresses(const Node& node) {
+  std::string text = fmt::format("native on {}", node.native_endpoint().text());
+  if (node.resp_endpoint().port != 0) text += fmt::format(", resp on {}", node.resp_endpoint().text());
+  if (node.http_endpoint().port != 0) text += fmt::format(", http on {}", node.http_endpoint().text());
+  const io::Endpoint admin = node.admin_endpoint();
+  text += admin.port != 0 ? fmt::format(", admin on {}", admin.text()) : ", without an admin address";
+  return text;
+}
+
+/// Runs a node. Restarts the node within this process when the node asks for it, for example after a journal repair.
+class NodeSupervisor {
+ public:
+  /// `ready`, if given, is written once the node serves clients.
+  NodeSupervisor(const Application& application, const ServeOptions& options, const StopSignals& signals,
+                 std::optional<ReadyFile> ready)
+      : application_(application),
+        options_(options),
+        config_(options.config),
+        signals_(signals),
+        ready_(std::move(ready)) {}
+
+  /// Opens and starts the node, and writes the --ready-file the first time that the node serves clients. A node that
+  /// must first repair its journal serves no clients until it is restarted.
+  [[nodiscard]] Result<void> start(ProcessHandover inherited = {});
+  /// Returns true if a signal interrupted startup.
+  [[nodiscard]] bool stopped_at_start() const { return stopped_at_start_; }
+  /// Runs until a signal arrives or the node fails.
+  [[nodiscard]] Result<void> serve(const BlockedSignals& hangup);
+  [[nodiscard]] Result<void> stop();
+
+ private:
+  [[nodiscard]] bool serves_clients() const { return node_->native_endpoint().port != 0; }
+  [[nodiscard]] Result<void> exec_release(std::uint32_t release);
+  [[nodiscard]] Result<void> switch_release();
+  [[nodiscard]] Result<void> exec(const ReleaseExecutable& executable, const ProcessHandover& handover);
+  void keep_addresses();
+
+  const Application& application_;
+  const ServeOptions& options_;
+  NodeConfig config_;
+  const StopSignals& signals_;
+  std::optional<ReadyFile> ready_;  ///< Empty once the file has been written, or without --ready-file.
+  SystemClock clock_;
+  std::unique_ptr<Node> node_;
+  Service service_;  // Destroyed before node_, which its threads use.
+  bool stopped_at_start_ = false;
+};
+
+Result<void> NodeSupervisor::start(ProcessHandover inherited) {
+  LOCKSTEP_TRY(service_.begin_recovery(config_));
+  options_.suspend_console(false);
+  const auto make_reactor = std::bind_front(io::make_reactor, config_.io);
+  const StartProgress progress = options_.make_progress();
+  const auto show = [&](std::uint64_t seq, std::uint64_t last_seq) {
+    progress(seq, last_seq);
+    stopped_at_start_ = stopped_at_start_ || signals_.wait(0);
+    return !stopped_at_start_;
+  };
+  ReleaseHandover handover{.frozen_at_ns = inherited.frozen_at_ns, .clients = std::move(inherited.clients)};
+  if (inherited.state) handover.state.emplace(LOCKSTEP_TRY(inherited.state->reader()));
+  auto opened = Node::open(application_, options_.resp, config_, clock_, make_reactor, show, &handover);
+  if (handover.needed_release != 0) LOCKSTEP_TRY(exec_release(handover.needed_release));
+  if (handover.is_same_program) return start();
+  node_ = LOCKSTEP_TRY(std::move(opened));
+  log(LogLevel::info, "node", "{}", node_->summary());
+  node_->start();
+  LOCKSTEP_TRY(require_spare_memory());
+  service_.attach(*node_);
+  if (!serves_clients()) return {};
+  log(LogLevel::info, "node", "serving {}{}", addresses(*node_), config_.ipc.empty() ? "" : ", ipc on " + config_.ipc);
+  if (ready_) flush_log();
+  return ready_ ? std::exchange(ready_, std::nullopt)->write(ready_file_text(*node_, service_)) : Result<void>{};
+}
+
+Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
+  const auto poll_interval_ms = [&] {
+    return node_->upgrades() != nullptr && node_->upgrades()->is_upgrading() ? 1 : 100;
+  };
+  while (!signals_.wait(poll_interval_ms())) {
+    if (node_->failed()) break;
+    if (hangup.wait(0)) service_.reload(*node_);
+    if (node_->upgrades() != nullptr && node_->upgrades()->wants_switch()) LOCKSTEP_TRY(switch_release());
+    if (!node_->wants_reopening()) continue;
+    log(LogLevel::info, "node", "restarting the node within the same process to reopen the data directory");
+    keep_addresses();
+    LOCKSTEP_TRY(stop());
+    config_.hash_secret = node_->hash_secret();
+    node_.reset();
+    LOCKSTEP_TRY(start());
+  }
+  service_.notifier().stopping();
+  return {};
+}
+
+/// Replaces this process with the installed executable of `release`. Returns if there is none or if it is this build.
+Result<void> NodeSupervisor::exec_release(std::uint32_t release) {
+  const auto executable = LOCKSTEP_TRY(ReleaseExecutable::find(config_.releases, release));
+  if (!executable || executable->build() == cluster::own_build()) return {};
+  log(LogLevel::info, "upgrade", "{} needs release {}; executing {}", config_.data, release, executable->path());
+  return exec(*executable, {});
+}
+
+/// Stops the node and switches to the new release. If the state is already migrated, calls exec() on the new executable
+/// and passes the state to it. Otherwise restarts the node in this process. Its startup then replays the journal up to
+/// the upgrade, saves the old state and requests the new executable.
+Result<void> NodeSupervisor::switch_release() {
+  keep_addresses();
+  options_.suspend_console(true);  // A pending web console request would delay the upgrade.
+  service_.detach();
+  PendingSwitch next;
+  LOCKSTEP_TRY(node_->stop_for_switch(next));
+  node_.reset();
+  if (next.state)
+    return exec(static_cast<const ReleaseProcess&>(*next.migrated_by).executable(),
+                {std::move(next.state), next.frozen_at_ns, std::move(next.clients)});
+  PosixDisk disk;
+  LOCKSTEP_TRY(note_activation(disk, config_.data, next.activation.position.index));
+  return start();
+}
+
+Result<void> NodeSupervisor::exec(const ReleaseExecutable& executable, const ProcessHandover& handover) {
+  config_.monitoring = service_.monitoring_address();
+  LOCKSTEP_TRY(handover.publish(config_));
+  flush_log();
+  return std::unexpected(executable.exec(own_arguments()));
+}
+
+/// Copies the bound addresses into the configuration, so that a node configured with port 0 keeps its ports on restart.
+void NodeSupervisor::keep_addresses() {
+  if (serves_clients()) config_.listen = node_->native_endpoint().text();
+  if (node_->resp_endpoint().port != 0) config_.resp = node_->resp_endpoint().text();
+  if (node_->http_endpoint().port != 0) config_.http = node_->http_endpoint().text();
+  if (node_->admin_endpoint().port != 0) config_.admin = node_->admin_endpoint().text();
+}
+
+Result<void> NodeSupervisor::stop() {
+  service_.detach();
+  if (node_->failed())
+    log(LogLevel::error, "node", "stopping without acknowledging further requests: {}", node_->failure().message);
+  else
+    log(LogLevel::info, "node", "stopping");
+  return node_->stop();
+}
+
+/// Starts the log and adapts the settings to the host.
+Result<void> prepare_to_serve(NodeConfig& config) {
+  LOCKSTEP_TRY(start_log(config.log_level, config.log_format, config.log_file));
+  warn_of_unknown_variables();
+  LOCKSTEP_TRY(validate(config));
+  config.client_access = LOCKSTEP_TRY(open_client_access(config));
+  if (!config.releases.empty())
+    config.next_release = [directory = config.releases] { return std::make_shared<ReleaseProcess>(directory); };
+  return fit_to_host(config, host_limits());
+}
+
+}  // namespace
+
+Result<void> serve_node(const Application& application, ServeOptions options) {
+  ProcessHandover inherited = LOCKSTEP_TRY(ProcessHandover::receive(options.config));
+  const StopSignals signals;
+  const BlockedSignals hangup{SIGHUP};
+  std::signal(SIGPIPE, SIG_IGN);
+  LOCKSTEP_TRY(prepare_to_serve(options.config));
+  install_crash_handler();
+  std::optional<ReadyFile> ready_file;
+  if (!options.ready_file.empty()) ready_file.emplace(LOCKSTEP_TRY(ReadyFile::open(options.ready_file)));
+  NodeSupervisor supervisor(application, options, signals, std::move(ready_file));
+  auto done = supervisor.start(std::move(inherited));
+  if (done) done = supervisor.serve(hangup);
+  if (!done && supervisor.stopped_at_start()) {
+    log(LogLevel::info, "node", "stopped while recovering: {}", done.error().message);
+    return {};
+  }
+  if (done) done = supervisor.stop();
+  if (done) log(LogLevel::info, "node", "stopped");
+  return done;
+}
+
+Result<void> migrate_for_node(const Application& application, ServeOptions options) {
+  LOCKSTEP_TRY(validate(options.config));
+  LOCKSTEP_TRY(open_client_access(options.config));
+  LOCKSTEP_TRY(fit_to_host(options.config, host_limits()));
+  if (!options.config.resp.empty() && options.resp == nullptr)
+    return fail(ErrorCode::usage, "the node serves the Redis protocol, but the new release does not support it");
+  return run_migration_process(application, options.config);
+}
+
+}  // namespace lockstep

@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/startup/commit_log.hpp"
+
+#include <fmt/format.h>
+
+#include <optional>
+
+#include "base/log.hpp"
+#include "runtime/cluster/log_entry.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Returns the maximum number of sessions. Each session takes memory in every shard, so a node with a low connection
+/// limit allows fewer than genesis.max_sessions.
+std::uint32_t session_limit(const NodeConfig& config, const Genesis& genesis) {
+  return std::min(genesis.max_sessions, std::max(16'384U, 4 * config.max_connections));
+}
+
+std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachine& state, BatchPool& pool,
+                                          const JournalPosition& after, SnapshotControl* snapshots) {
+  const Sequencer::Options options{.seal_depth = env.config.seal_depth,
+                                   .spare_slabs = env.is_member() ? env.config.batch_slabs / 4 : 0,
+                                   .schema_id = env.application.schema_id(),
+                                   .session_expiry_ns = std::int64_t{state.genesis().session_expiry_ms} * 1'000'000,
+                                   .session_limit = session_limit(env.config, state.genesis()),
+                                   .snapshots = snapshots,
+                                   .checkpoint_interval = state.genesis().checkpoint_interval,
+                                   .hash_secret = state.genesis().hash_secret,
+                                   .idle_checkpoint_ns = 1'000'000'000,
+                                   .starts_at_checkpoint = state.checkpoints().find(after.index).has_value()};
+  auto sequencer = std::make_unique<Sequencer>(pool, after, options);
+  Execution& execution = state.execution();
+  for (const auto& [session, last_activity_ns] : execution.sessions())
+    sequencer->add_session(session, last_activity_ns);
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) sequencer->add_due(execution.due(i));
+  sequencer->send_reads_to(execution.reads());
+  return sequencer;
+}
+
+Result<std::unique_ptr<JournalWriter>> open_writer(const NodeEnvironment& env, Recovered journal) {
+  JournalOptions options;
+  options.segment_bytes = env.config.segment_bytes;
+  options.max_inflight = env.config.journal_inflight;
+  options.max_batch_bytes = env.config.max_batch_bytes;
+  options.max_record_bytes = env.config.max_frame_bytes;
+  options.synced_writes = env.config.durability != Durability::write;
+  options.pack = env.config.journal_pack;
+  return JournalWriter::open(env.disk(), std::move(journal), options, env.application.schema());
+}
+
+/// At startup, loads the uncommitted entries from the journal into the batch pool. If the pool is full, the no-op
+/// entries that new leaders append go to `barriers` instead.
+Result<void> load_uncommitted(const NodeEnvironment& env, std::uint64_t commit_index, BatchPool& pool,
+                              Sequencer& sequencer, cluster::BarrierQueue& barriers) {
+  auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), env.config.data, commit_index + 1));
+  for (;;) {
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    if (!batch) return {};
+    const std::uint64_t index = batch->header->index;
+    if (!pool.can_open(index) && barriers.push(*batch)) continue;
+    if (!pool.can_open(index) || batch->payload.size() > pool.max_batch_bytes())
+      return fail(
+          ErrorCode::usage,
+          fmt::format("{}: uncommitted batch {} does not fit in the batch pool; raise slabs or max_bytes in [batches]",
+                      env.config.data, index));
+    sequencer.follow(*batch);
+    pool.written().publish(index);
+  }
+}
+
+}  // namespace
+
+Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Recovered journal) {
+  const bool is_log_only = state.is_log_only();
+  const NodeConfig& config = env.config;
+  JournalPosition committed = state.replay_end();
+  pool_ = &state.execution().pool();
+  // A member that only stores the log needs its own batch pool. The executors' pool would fill up, because no executor
+  // would ever release a batch.
+  if (is_log_only) {
+    const auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), config.data, member_->stored().commit_index + 1));
+    committed = reader.position();
+    pool_ = &log_only_pool_.emplace(BatchPool::Options{.slabs = config.batch_slabs,
+                                                       .max_batch_bytes = config.max_batch_bytes,
+                                                       .executors = 1,
+                                                       .last_index = committed.index});
+  }
+  SnapshotControl* const snapshots = is_log_only ? nullptr : state.execution().snapshots();
+  sequencer_ = make_sequencer(env, state, *pool_, committed, snapshots);
+  const cluster::MembershipHistory history(member_->stored().state);
+  const consensus::Membership& members =
+      history.newest() != nullptr ? history.newest()->membership : member_->initial_members();
+  if (consensus::voter_count(members) == 1 && consensus::is_voter(members, member_->self()))
+    clock_.start_from_wall(journal.position.time_ns, journal.hard_state.value().boot_clock);
+  writer_ = LOCKSTEP_TRY(open_writer(env, std::move(journal)));
+  writer_->use_batch_memory(pool_->memory());
+  const int error = is_log_only ? ENOTSUP : env.disk().register_buffer(pool_->memory());
+  has_registered_buffers_ = error == 0;
+  if (error == ENOMEM)
+    log(LogLevel::info, "io", "the batch buffers are not registered with io_uring; that needs {} KiB more in ulimit -l",
+        pool_->memory().size() >> 10);
+
+  const bool is_bootstrapping = member_->is_bootstrapping();
+  if (is_bootstrapping) {
+    // The initial members of a cluster each create batch 1, so it cannot have the time of one of them.
+    sequencer_->append_genesis(encode(state.genesis()), env.is_member() ? 0 : clock_.real_ns());
+    const bool sealed = sequencer_->seal_control(RecordKind::membership, cluster::encode(member_->initial_members()));
+    if (!sealed)
+      return fail(ErrorCode::usage, "the first batch does not fit in the batch pool; raise max_bytes in [batches]");
+  }
+  sequencer_->set_sequencing(false);
+  if (!is_bootstrapping && env.is_member())
+    LOCKSTEP_TRY(load_uncommitted(env, committed.index, *pool_, *sequencer_, member_->barriers()));
+
+  const cluster::ProgressOptions progress{.election_ms = config.election_ms,
+                                          .messages = [&state] { return state.activity().messages; },
+                                          .local_work = [&state] { return state.activity().local_work; },
+                                          .local_work_ms = std::uint64_t{config.query_timeout_ms} * 5 / 4};
+  LOCKSTEP_TRY(member_->join(config, {.network = split_.second(),
+                                      .disk = env.reactor().blocking_disk(),
+                                      .writer = *writer_,
+                                      .pool = *pool_,
+                                      .sequencer = *sequencer_,
+                                      .clock = clock(),
+                                      .snapshots = snapshots,
+                                      .hello = peer_hello(env.application, state.genesis()),
+                                      .committed = committed,
+                                      .is_log_only = is_log_only,
+                                      .options = {state.skips(), state.crash_history(), progress}}));
+  if (!is_log_only)
+    state.checkpoints().set_listener(
+        [this](const Checkpoint& checkpoint) { replicator().take_checkpoint(checkpoint); });
+  return {};
+}
+
+CommitLog::CommitLog(const NodeEnvironment& env, std::unique_ptr<cluster::ClusterServices> member)
+    : clock_(env.clock, {.delay_ns = env.config.clock_jump_delay_s * 1'000'000'000,
+                         .max_ns = env.config.clock_max_jump_s * 1'000'000'000}),
+      split_(env.reactor().network()),
+      member_(std::move(member)) {}
+
+Result<std::unique_ptr<CommitLog>> CommitLog::open(const NodeEnvironment& env, StateMachine& state, Recovered journal,
+                                                   std::unique_ptr<cluster::ClusterServices> member) {
+  std::unique_ptr<CommitLog> log(new CommitLog(env, std::move(member)));
+  LOCKSTEP_TRY(log->join(env, state, std::move(journal)));
+  return log;
+}
+
+}  // namespace lockstep

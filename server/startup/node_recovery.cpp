@@ -1,0 +1,273 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/startup/node_recovery.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "base/host_limits.hpp"
+#include "base/log.hpp"
+#include "journal/repair/repair.hpp"
+#include "journal/snapshot/snapshot_install.hpp"
+#include "journal/snapshot/snapshots.hpp"
+#include "journal/write/append_record.hpp"
+#include "replay/core/release_executable.hpp"
+#include "runtime/cluster/log_entry.hpp"
+#include "runtime/cluster/snapshot/snapshot_manifest.hpp"
+#include "server/startup/build_check.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Builds the first record of a new journal. In a cluster it depends only on the configuration and on the hash secret
+/// that the members have agreed on, so all members build the same record.
+Genesis first_genesis(const NodeEnvironment& env, const ClusterId& cluster) {
+  Genesis first(env.config.genesis, env.application.digest(), env.config.seed);
+  first.release = env.application.release();
+  first.hash_secret = env.config.hash_secret;
+  if (first.hash_secret == unknown_hash_secret && !env.is_member()) first.hash_secret = generate_hash_secret();
+  if (env.config.seed == 0) first.cluster_seed = cluster.low;
+  return first;
+}
+
+/// The results of check_before_recovery().
+struct Preflight {
+  Genesis genesis;
+  std::optional<cluster::Fence> fence;
+  std::optional<ReplayStart>
+      replay_start;  ///< Where replay begins. Unset if the journal is missing batches or a snapshot.
+};
+
+/// Returns where replay begins, or nullopt if a member has no usable snapshot and must fetch one from a peer.
+Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env, ReleaseSwitch& releases) {
+  auto start = releases.choose_start();
+  const auto state = LOCKSTEP_TRY(load_hard_state(env.disk(), env.config.data));
+  if (!start && start.error().code == ErrorCode::corrupt && env.is_member() && state.oldest_segment_id != 1) {
+    log(LogLevel::warning, "snapshot",
+        "cannot start from the local data; fetching a snapshot from a peer instead; no action is needed if a peer can "
+        "send one; the error was: {}",
+        start.error().message);
+    return std::nullopt;
+  }
+  if (!start) return std::unexpected(start.error());
+  // The Raft log cannot continue from a snapshot that is older than its first entry.
+  const auto base = log_base_of(state);
+  if (env.is_member() && start->snapshot && base && *base && (*base)->index > start->position.index)
+    return std::nullopt;
+  return std::move(*start);
+}
+
+Gap missing_snapshot(const HardState& state) {
+  Gap gap;
+  gap.segment_id = state.oldest_segment_id;
+  gap.last_index = state.snapshot_index;
+  gap.cause = "no usable snapshot covers the batches before this segment";
+  gap.lacks_snapshot = true;
+  return gap;
+}
+
+/// Fails if the configured [genesis] settings differ from the journal's. If the next release is already installed, only
+/// warns, because an operator edits those settings before an upgrade.
+Result<void> check_limits(const NodeConfig& config, const Genesis& genesis) {
+  const Result<void> same = check_genesis(config, genesis);
+  if (same || !ReleaseExecutable::find(config.releases, genesis.release + 1).value_or(std::nullopt)) return same;
+  log(LogLevel::warning, "upgrade", "the changed [genesis] settings take effect with release {}", genesis.release + 1);
+  return {};
+}
+
+/// Fails unless a member's log shows that the member may continue without its [cluster] section.
+Result<void> require_only_member(const NodeEnvironment& env, const HardState& state, const ReplayStart& start) {
+  const std::string& data = env.config.data;
+  if (state.recovery_state == RecoveryState::normal) {
+    const auto log =
+        LOCKSTEP_TRY(cluster::read_stored_log(env.disk(), data, state, start.snapshot ? &*start.snapshot : nullptr));
+    const cluster::MembershipHistory history(log.state);
+    const auto* const newest = history.newest();
+    if (newest != nullptr && newest->membership.size() == 1 && newest->membership[0].id == state.node_id()) return {};
+  }
+  return fail(
+      ErrorCode::incompatible,
+      fmt::format("{}: belongs to member {} of a cluster and cannot run standalone; use that member's [cluster] "
+                  "section, or first remove all other members",
+                  data, state.node_id()));
+}
+
+/// Returns true if `config` gives a standalone node a [cluster] section. Fails if it cannot found a cluster with that.
+/// The checks keep a restored copy from becoming a second cluster when the operator meant to replace a member.
+Result<bool> check_founder(Disk& disk, const NodeConfig& config, const consensus::Membership& members) {
+  const auto state = load_hard_state(disk, config.data);
+  if (!state || state->is_member()) return false;  // Recovery reports any error.
+  if (members.size() == 1 && config.cluster_node == state->node_id() &&
+      cluster::cluster_id_of(config.cluster_name) == state->cluster_id)
+    return true;
+  return fail(ErrorCode::incompatible,
+              fmt::format("{0}: belongs to a standalone node; if no member of its former cluster is running, you can "
+                          "found a new one with its data: use a new key, and set [cluster] name = "
+                          "\"{1}\", node = {2} and members = \"{2}=HOST:PORT\"; to join a cluster, use "
+                          "an empty directory",
+                          config.data, state->cluster_id.hex(), state->node_id()));
+}
+
+/// Turns the journal of a standalone node into the Raft log of a cluster whose only member is that node. Recovery has
+/// synced the journal. The log begins after the newest listed snapshot, and ends with the new membership.
+Result<void> found_cluster(const NodeEnvironment& env, const consensus::Membership& members, const ReplayStart& start,
+                           Recovered journal) {
+  const std::string directory = journal.directory;
+  HardState state = journal.hard_state.value();
+  if (state.activation_index > state.snapshot_index || start.position.index != state.snapshot_index ||
+      journal.position.index == 0)
+    return fail(ErrorCode::incomplete,
+                directory +
+                    ": cannot found a cluster without a current snapshot; start the node without [cluster], run "
+                    "`lockstep snapshot take`, and try again");
+  state.config_bytes = 0;
+  if (start.snapshot) put_log_base(cluster::base_of({start.position.index, 1, 1, members}), state);
+  state.term = std::max<std::uint64_t>(state.term, 1) + 1;
+  state.voted_for = 0;
+  LOCKSTEP_TRY(journal.hard_state.store(state));
+  const DirectoryLock lock = std::move(journal.lock);
+  const JournalOptions options{.segment_bytes = env.config.segment_bytes,
+                               .max_batch_bytes = env.config.max_batch_bytes,
+                               .max_record_bytes = env.config.max_frame_bytes,
+                               .preallocated_segments = 1};
+  LOCKSTEP_TRY(append_record(env.reactor().blocking_disk(), std::move(journal), {.kind = RecordKind::membership},
+                             cluster::encode(members), 0, env.application.schema(), options, state.term));
+  auto file = LOCKSTEP_TRY(HardStateFile::open(env.disk(), directory));
+  state = file.value();
+  state.flags |= hard_state_is_member;
+  log(LogLevel::info, "cluster",
+      "{}: this node now is the only member of a cluster; add others with `lockstep cluster add`", directory);
+  return file.store(state);
+}
+
+/// Runs startup checks before recovery writes anything, so that a failure leaves the directory unchanged.
+Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, ReleaseSwitch& releases,
+                                   Preflight& preflight) {
+  auto& [genesis, fence, replay_start] = preflight;
+  const NodeConfig& config = env.config;
+  Disk& disk = env.disk();
+  fence = LOCKSTEP_TRY(cluster::read_fence(disk, config.data));
+  replay_start.reset();
+  if (!has_gaps)
+    if (auto start = LOCKSTEP_TRY(find_local_start(env, releases))) replay_start.emplace(std::move(*start));
+  const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
+  genesis = (replay_start ? replay_start->genesis : newest_genesis(disk, config.data))
+                .value_or(first_genesis(env, state.cluster_id));
+  if (!replay_start) {
+    LOCKSTEP_TRY(releases.require({.genesis = genesis}));
+    return validate(genesis);
+  }
+  if (!env.is_member() && state.is_member()) LOCKSTEP_TRY(require_only_member(env, state, *replay_start));
+  if (!env.is_member() && state.is_member() && fence)
+    return fail(
+        ErrorCode::diverged,
+        config.data + ": this member is fenced and cannot run standalone; first run `lockstep cluster unfence`");
+  LOCKSTEP_TRY(check_hash_log(disk, config.data, state.cluster_id, state.replica_id));
+  if (replay_start->genesis && !releases.is_superseded()) LOCKSTEP_TRY(check_limits(config, genesis));
+  return validate(genesis);
+}
+
+Result<Recovered> recover_and_log(Disk& disk, const RecoveryOptions& options) {
+  std::vector<Finding> findings;
+  auto recovered = recover(disk, options, &findings);
+  for (const Finding& finding : findings) log(LogLevel::warning, "journal", "{}", describe(finding));
+  return recovered;
+}
+
+/// Recovers the journal. Corrupt blocks that hold only metadata are rebuilt locally from the adjacent blocks.
+Result<Recovered> recover_journal(Disk& disk, const RecoveryOptions& options) {
+  if (auto found = recover_and_log(disk, options); !found || std::ranges::all_of(found->gaps, &Gap::lacks_batches))
+    return found;
+  // `found` held the directory lock. It is now out of scope, so repair_journal() can take the lock.
+  const auto report = LOCKSTEP_TRY(repair_journal(disk, options.directory, false));
+  for (const std::string& done : report.done) log(LogLevel::warning, "journal", "{}/{}", options.directory, done);
+  return recover_and_log(disk, options);
+}
+
+/// Loads the Raft log from the journal. Raft's snapshot must be a file, so that peers can fetch it. If this node
+/// started from a state that an upgrade passed in memory, the log is therefore read from the last snapshot on disk.
+Result<void> read_member_log(const NodeEnvironment& env, cluster::ClusterServices& member, const Recovered& journal,
+                             const StateMachine::ReplayPlan& plan) {
+  if (!plan.is_handed_over || !env.is_member())
+    return member.read_log(env.disk(), journal, plan.start.snapshot ? &*plan.start.snapshot : nullptr);
+  const std::uint64_t index = journal.hard_state.value().snapshot_index;
+  if (index == 0) return member.read_log(env.disk(), journal, nullptr);
+  const auto stored = LOCKSTEP_TRY(SnapshotReader::open(env.disk(), journal.directory + "/" + snapshot_name(index)));
+  return member.read_log(env.disk(), journal, &stored);
+}
+
+}  // namespace
+
+Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& directory, const StartProgress& progress,
+                                   ReleaseHandover& handover) {
+  const NodeConfig& config = env.config;
+  auto member = LOCKSTEP_TRY(cluster::ClusterServices::make(config, &env.application.manifest()));
+  RecoveryOptions options = member->recovery_options(config);
+  if (env.is_member()) {
+    // A founder has no peer from which to fetch what recovery drops, so it recovers as a standalone node.
+    options.cluster = !LOCKSTEP_TRY(check_founder(env.disk(), config, member->initial_members()));
+    const bool installed = LOCKSTEP_TRY(apply_pending_install(env.disk(), config.data));
+    if (installed)
+      log(LogLevel::info, "cluster", "{}: installed a snapshot from a peer; the journal starts after it", config.data);
+  }
+  ReleaseSwitch releases(env.disk(), config, env.application, handover);
+  options.is_handover = handover.state.has_value();
+  Preflight preflight;
+  options.before_changes = [&](bool has_gaps) { return check_before_recovery(env, has_gaps, releases, preflight); };
+  Recovered journal = LOCKSTEP_TRY(recover_journal(env.disk(), options));
+  derive_sizes(env.config, preflight.genesis, env.application.schema().size());
+  // A snapshot copies the stored replies. All members share the limit, so one node cannot lower it.
+  if (const std::uint64_t bytes = preflight.genesis.reply_bytes; 2 * bytes > host_limits().memory_bytes)
+    log(LogLevel::warning, "host",
+        "clients can exhaust this node's {} MiB of memory, because stored replies can need twice [genesis] reply_bytes "
+        "({} MiB); add memory, or lower reply_bytes in a new journal or with an upgrade",
+        host_limits().memory_bytes >> 20, bytes >> 20);
+  member->set_hash_secret(preflight.genesis.hash_secret);
+  const bool was_fenced = preflight.fence.has_value();
+  if (journal.gaps.empty() && !preflight.replay_start)
+    journal.gaps.push_back(missing_snapshot(journal.hard_state.value()));
+  if (!journal.gaps.empty())
+    return RecoveredNode{std::move(journal), preflight.genesis, was_fenced, std::move(member), nullptr};
+  if (env.is_member() && !journal.hard_state.value().is_member()) {
+    LOCKSTEP_TRY(found_cluster(env, member->initial_members(), *preflight.replay_start, std::move(journal)));
+    return recover_node(env, directory, progress, handover);
+  }
+  if (HardState state = journal.hard_state.value(); !env.is_member() && state.is_member()) {
+    state.flags &= ~hard_state_is_member;
+    LOCKSTEP_TRY(journal.hard_state.store(state));
+    log(LogLevel::info, "cluster", "{}: node {} is the only member, and now runs standalone", config.data,
+        state.node_id());
+  }
+  directory.take_lock(journal);
+
+  StateMachine::ReplayPlan plan{.start = std::move(*preflight.replay_start),
+                                .journal_end = journal.position,
+                                .fence = preflight.fence,
+                                .progress = progress};
+  LOCKSTEP_TRY(releases.record_start(plan.start, journal.hard_state));
+  plan.is_handed_over = releases.is_handed_over();
+  LOCKSTEP_TRY(read_member_log(env, *member, journal, plan));
+  if (env.is_member()) plan.commit_index = member->stored().commit_index;
+  if (!releases.is_superseded()) LOCKSTEP_TRY(admit_build(env, preflight.genesis, plan, journal.hard_state));
+  auto state = LOCKSTEP_TRY(StateMachine::open(env, journal.hard_state.value(), preflight.genesis, std::move(plan)));
+  if (state->activation()) return std::unexpected(releases.leave(*state->activation(), journal.hard_state));
+  LOCKSTEP_TRY(record_halt(*state, journal.hard_state));
+  if (releases.is_superseded() && env.is_member())
+    return fail(
+        ErrorCode::incompatible,
+        fmt::format("{0}: the cluster has upgraded from release {1}, but this member is fenced or halted and cannot "
+                    "migrate; run `lockstep cluster unfence --data {0}` and restart it, or replace it",
+                    config.data, preflight.genesis.release));
+  return RecoveredNode{std::move(journal), preflight.genesis, was_fenced, std::move(member), std::move(state)};
+}
+
+cluster::PeerHello peer_hello(const Application& application, const Genesis& genesis) {
+  cluster::PeerHello hello;
+  hello.application = application.digest();
+  hello.schema_id = application.schema_id();
+  hello.genesis = settings_digest(genesis);
+  hello.frozen_batch = genesis.frozen_batch;
+  return hello;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,299 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/startup/state_machine.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/log.hpp"
+#include "journal/repair/skips.hpp"
+#include "replay/core/recorded_roots.hpp"
+#include "replay/core/releases.hpp"
+#include "replay/core/replayer.hpp"
+
+namespace lockstep {
+
+Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& env, const HardState& identity,
+                                                         const Genesis& genesis, ReplayPlan plan) {
+  std::unique_ptr<StateMachine> state(new StateMachine(env, identity, genesis));
+  state->fence_ = plan.fence;
+  state->start_index_ = plan.start.position.index;
+  LOCKSTEP_TRY(state->restore(plan));
+  return state;
+}
+
+Result<void> StateMachine::restore(ReplayPlan& plan) {
+  LOCKSTEP_TRY(remove_temporary_snapshots(env_.disk(), config_.data));
+  auto options = LOCKSTEP_TRY(execution_options(plan));
+  if (fence_) return open_fenced(plan.journal_end, options);
+  execution_ = LOCKSTEP_TRY(plan.start.execution(env_.application, genesis_, std::move(options)));
+  const std::uint32_t recorders = env_.is_member() && config_.evidence_bytes != 0 ? execution_->executors() : 0;
+  for (std::uint32_t i = 0; i < recorders; ++i)
+    recorders_.emplace_back(execution_->host(i), config_.evidence_bytes / recorders, plan.start.position.index);
+  LOCKSTEP_TRY(open_hash_log(plan.journal_end.index));
+  auto run = replay(plan);
+  if (!run && fence_) return fence_after_mismatch(plan, run.error());
+  if (!run) return std::unexpected(run.error());
+  replayed_ = *run;
+  if (replayed_.activation) {
+    LOCKSTEP_TRY(check_old_root(*replayed_.activation, replayed_.final_state.root));
+    return save_state(replayed_.final_state);
+  }
+  if (halted_before_) return {};
+  // Replay succeeded, so forget earlier handler crashes. A cluster member keeps the crash counts of batches that it has
+  // not replayed yet.
+  crash_markers_->forget(env_.is_member() ? replayed_.end.index : UINT64_MAX);
+  make_snapshots(plan.is_handed_over ? identity_.snapshot_index : plan.start.position.index);
+  if (plan.is_handed_over) execution_->snapshots()->needed.store(plan.start.position.index, std::memory_order_relaxed);
+  return open_actor_log();
+}
+
+/// Sets halted_before_ if an invocation keeps crashing the program and has not been skipped.
+void StateMachine::review_crashes(const ReplayPlan& plan) {
+  const auto text_of = [&](const InvocationInfo& each) {
+    return fmt::to_string(describe_invocation(env_.application, each));
+  };
+  for (const InvocationInfo& each : crash_markers_->interrupted())
+    log(LogLevel::info, "node", "the previous process was killed during {}; this is not counted as a crash",
+        text_of(each));
+  crash_markers_->forget(plan.start.position.index);
+  crash_markers_->assume_executed(plan.commit_index);
+  crash_markers_->truncate(plan.journal_end.index);
+  const auto poison = crash_markers_->poison(skips_.all);
+  if (!poison || fence_) return;
+  const InvocationId& id = poison->invocation.id;
+  // A standalone node need not halt if the batch that crashed it is no longer in the journal. A cluster member must
+  // halt, because the leader may send that batch again.
+  if (!env_.is_member() && id.batch > plan.journal_end.index) return;
+  halted_before_ = poison;
+  log(LogLevel::error, "node",
+      "{}: the program crashed {} times in {}; halting before its batch. Queries read the earlier state and requests "
+      "are rejected. {}",
+      config_.data, poison->count, text_of(poison->invocation),
+      env_.is_member()
+          ? fmt::format("This member still stores the log and votes. Either restart it with a fixed program, or "
+                        "leave all members running and run: lockstep skip {} --admin {}",
+                        id.text(), config_.admin.empty() || config_.admin.ends_with(":0") ? "ADDRESS" : config_.admin)
+          : fmt::format("Stop the node, then either start a fixed program or run: lockstep skip {} --data {}",
+                        id.text(), config_.data));
+  if (poison->invocation.kind == InvocationKind::timer)
+    log(LogLevel::warning, "node", "skipping two consecutive firings of a periodic timer cancels that timer");
+}
+
+ExecutorActivity StateMachine::activity() {
+  ExecutorActivity sum;
+  for (const CrashMarker& marker : std::span(crash_markers_->slots(), execution_->executors())) {
+    const std::uint64_t steps = marker.steps.load(std::memory_order_relaxed);
+    sum.handlers += steps;
+    if (marker.limit.load(std::memory_order_relaxed) != TimeLimit::handler) sum.local_work += steps;
+  }
+  for (std::uint32_t i = 0; i < execution_->executors(); ++i) sum.messages += execution_->host(i).metrics().messages();
+  // Count snapshot writes as activity, because the executors wait for the snapshot writer if it falls behind.
+  if (const SnapshotControl* const control = execution_->snapshots())
+    sum.local_work += control->written_bytes.load(std::memory_order_relaxed);
+  return sum;
+}
+
+CrashHistory StateMachine::crash_history() const {
+  CrashHistory history{.executed_batch =
+                           std::max({crash_markers_->executed_batch(), hash_log_->last_index(), replayed_.end.index})};
+  if (halted_before_) history.poison = halted_before_->invocation.id;
+  return history;
+}
+
+Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& plan) {
+  Disk& disk = env_.disk();
+  crash_markers_.emplace(LOCKSTEP_TRY(CrashMarkers::open(disk, config_.data)));
+  skips_ = LOCKSTEP_TRY(read_skips(disk, config_.data));
+  review_crashes(plan);
+  if (config_.handler_timeout_ms != 0)
+    watchdog_ = std::make_unique<Watchdog>(std::span(crash_markers_->slots(), env_.layout.executors()),
+                                           config_.handler_timeout_ms, config_.query_timeout_ms);
+  return Execution::Options{.executors = env_.layout.executors(),
+                            .perimeters = config_.perimeters,
+                            .slabs = config_.batch_slabs,
+                            .max_batch_bytes = config_.max_batch_bytes,
+                            .skips = skips_.all,
+                            .crash_markers = crash_markers_->slots(),
+                            .capture = {.quota_bytes = config_.snapshot_quota_bytes / env_.layout.executors(),
+                                        .quota_grows = config_.snapshot_quota_grows},
+                            .own_routes = RouteFilter::of_member(identity_.node_id())};
+}
+
+/// Opens the file of state hashes and drops those after batch `last_index`, which is the end of the journal.
+Result<void> StateMachine::open_hash_log(std::uint64_t last_index) {
+  auto opened =
+      LOCKSTEP_TRY(HashLog::open(env_.disk(), config_.data, identity_.cluster_id, identity_.replica_id, last_index));
+  hash_log_ = std::make_unique<HashLog>(std::move(opened));
+  const std::string path = config_.data + "/" + hash_log_name;
+  if (hash_log_->recreated())
+    log(LogLevel::warning, "node",
+        "{}: recreated the file, which had no header (probably a crash during creation); hashes will be recomputed "
+        "from the journal",
+        path);
+  if (hash_log_->torn_bytes() != 0)
+    log(LogLevel::warning, "node", "{}: truncated {} torn or corrupt bytes; the hashes in them are lost", path,
+        hash_log_->torn_bytes());
+  if (hash_log_->truncated_index() != 0)
+    log(LogLevel::warning, "node",
+        "{}: truncated hashes of unsynced batches up to batch {}; the journal ends at batch {}", path,
+        hash_log_->truncated_index(), last_index);
+  const SharedCursor* const durable = config_.durability == Durability::fsync ? &execution_->pool().written() : nullptr;
+  checkpoints_ = std::make_unique<CheckpointAgent>(execution_->collector(), *hash_log_, durable);
+  return {};
+}
+
+Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
+  const ReplayStart& start = plan.start;
+  Disk& disk = env_.disk();
+  auto content = LOCKSTEP_TRY(read_hash_log(disk, config_.data));
+  RecordedRoots roots(std::move(content));
+  // A member whose replayed state differs from the hash log is fenced: it stops executing.
+  const auto fence_if_diverged = [&](const Checkpoint& at, Result<void> equal) {
+    if (!equal && equal.error().code == ErrorCode::diverged && env_.is_member()) fence_ = cluster::Fence{at.batch, {}};
+    return equal;
+  };
+  if (start.snapshot) {
+    const Checkpoint restored = checkpoint_of(start.snapshot->header());
+    LOCKSTEP_TRY(fence_if_diverged(restored, roots.begin_at(restored)));
+    checkpoints_->remember(restored);
+    LOCKSTEP_TRY(hash_log_->append(hash_entry(restored, HashKind::resumed, true)));
+  }
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, config_.data, start.position.index + 1));
+  ReplaySettings options;
+  options.own_threads = !config_.is_simulated;
+  options.from = start.position;
+  options.perimeters = config_.perimeters;
+  options.last_index = plan.commit_index;
+  if (halted_before_) options.last_index = std::min(options.last_index, halted_before_->invocation.id.batch - 1);
+  options.on_checkpoint = [&](const Checkpoint& checkpoint) -> Result<void> {
+    LOCKSTEP_TRY(fence_if_diverged(checkpoint, roots.compare(checkpoint)));
+    checkpoints_->remember(checkpoint);
+    // Mark the entry as durable, because recovery has synced every replayed batch.
+    return hash_log_->append(hash_entry(checkpoint, HashKind::checkpoint, true));
+  };
+  if (plan.progress) options.on_progress = [&](std::uint64_t seq) { return plan.progress(seq, plan.journal_end.seq); };
+  auto run = replay_journal(reader, *execution_, env_.clock, options);
+  if (run && run->end.index != 0 && !halted_before_)
+    LOCKSTEP_TRY(fence_if_diverged(run->final_state, roots.compare_end(run->final_state)));
+  return run;
+}
+
+/// Handles a state hash mismatch during replay: writes a report, then repeats startup with execution disabled.
+Result<void> StateMachine::fence_after_mismatch(ReplayPlan& plan, const Error& difference) {
+  log(LogLevel::error, "cluster", "{}: {}", config_.data, difference.message);
+  LOCKSTEP_TRY(
+      cluster::write_evidence(env_.disk(), config_.data, cluster::first_line(*fence_) + difference.message + "\n"));
+  watchdog_.reset();  // The watchdog reads crash_markers_, which restore() replaces.
+  checkpoints_.reset();
+  hash_log_.reset();
+  recorders_.clear();
+  execution_.reset();
+  return restore(plan);
+}
+
+/// Starts a member whose state has diverged from the majority's. It replays and executes nothing, but loads its
+/// recorded state hashes so that they can still be queried.
+Result<void> StateMachine::open_fenced(const JournalPosition& end, const Execution::Options& options) {
+  LOCKSTEP_TRY(Execution::require_capacity(env_.application, genesis_, options));
+  execution_ = std::make_unique<Execution>(env_.application, genesis_, options);
+  LOCKSTEP_TRY(open_hash_log(end.index));
+  const auto recorded = LOCKSTEP_TRY(read_hash_log(env_.disk(), config_.data));
+  for (const HashEntry& entry : recorded.entries) checkpoints_->remember(checkpoint_of(entry));
+  log(LogLevel::error, "cluster",
+      "{}: fenced: state diverged from the majority at batch {}. This member stores the log and votes but does not "
+      "execute. Fix the cause, stop it, run `lockstep cluster unfence --data {}` and restart it",
+      config_.data, fence_->batch, config_.data);
+  return {};
+}
+
+void StateMachine::make_snapshots(std::uint64_t newest_index) {
+  constexpr std::int64_t hour_ns = 3'600'000'000'000;
+  SnapshotAgent::Options options;
+  options.directory = config_.data;
+  options.cluster_id = identity_.cluster_id;
+  options.genesis = encode(genesis_);
+  options.manifest = env_.application.schema();
+  options.shards = genesis_.shards;
+  options.every_bytes = config_.snapshot_every_bytes;
+  options.journaled_bytes = replayed_.journal_bytes;
+  options.newest_index = newest_index;
+  options.segment_bytes = config_.segment_bytes;
+  options.keep = config_.snapshots_kept;
+  options.retention = {config_.journal_kept_bytes, static_cast<std::int64_t>(config_.journal_kept_hours) * hour_ns};
+  snapshots_ = std::make_unique<SnapshotAgent>(env_.reactor().blocking_disk(), *execution_, std::move(options));
+}
+
+void StateMachine::enable_hash_log_pruning() {
+  Disk& disk = env_.reactor().blocking_disk();
+  const auto enabled = hash_log_->enable_pruning(disk, [this, &disk] {
+    const auto reader = JournalReader::open(disk, config_.data, 0);
+    return reader ? reader->position().index : 0;
+  });
+  if (!enabled) log(LogLevel::warning, "node", "the hash log will not be pruned: {}", enabled.error().message);
+}
+
+Agent& StateMachine::start_monitoring() {
+  for (std::uint32_t i = 0; i < execution_->executors(); ++i) execution_->host(i).metrics().start_serving();
+  batch_timer_ = std::make_unique<BatchTimer>(execution_->pool());
+  return *batch_timer_;
+}
+
+/// Opens the file for the actors' log output. Call after replay, or replayed handlers would log their lines again.
+Result<void> StateMachine::open_actor_log() {
+  if (config_.actor_log.empty()) return {};
+  actor_log_ =
+      LOCKSTEP_TRY(ActorLog::open(config_.actor_log, env_.layout.executors(), RecordLogOptions::WhenFull::drop,
+                                  env_.reactor().backend() == "io_uring" ? RecordLogOptions::Writer::automatic
+                                                                         : RecordLogOptions::Writer::blocking));
+  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) execution_->log_to(i, &actor_log_->sink(i));
+  return {};
+}
+
+/// Runs every executor up to the commit index, because at shutdown their threads may have stopped at different points.
+void StateMachine::finish_committed_batches() {
+  BatchPool& pool = execution_->pool();
+  checkpoints_->set_listener({});
+  // Abandon any snapshot in progress, so that the executors do not wait for the snapshot thread, which has stopped.
+  execution_->snapshots()->abandoned.store(true, std::memory_order_relaxed);
+  for (int work = 1; work != 0;) {
+    work = checkpoints_->do_work({});
+    if (pool.executed_by_all() == pool.committed().read()) return;
+    for (std::uint32_t i = 0; i < config_.perimeters; ++i) execution_->discard_replies(i);
+    for (std::uint32_t i = 0; i < execution_->executors(); ++i) work += execution_->agent(i).do_work({});
+  }
+}
+
+Result<void> StateMachine::record_final_hashes(std::uint64_t durable_index) {
+  if (fence_) return {};  // After a state mismatch, leave the hash log unchanged for diagnosis.
+  finish_committed_batches();
+  if (checkpoints_->log_failed()) return {};
+  BatchPool& pool = execution_->pool();
+  const std::uint64_t last = pool.committed().read();
+  if (pool.executed_by_all() == last && pool.header(last).index == last && last != hash_log_->last_index()) {
+    const Checkpoint end = execution_->end(pool.header(last));
+    LOCKSTEP_TRY(hash_log_->append(hash_entry(end, HashKind::closing, durable_index >= last)));
+  }
+  return hash_log_->sync();
+}
+
+Result<void> StateMachine::save_state(const Checkpoint& hashes) {
+  const SnapshotHeader header = snapshot_header_of(hashes, identity_.cluster_id, encode(genesis_));
+  return save_shards(env_.disk(), config_.data, execution_->all_executors(), header, env_.application);
+}
+
+Result<void> StateMachine::save_final_snapshot(std::uint64_t last) {
+  BatchPool& pool = execution_->pool();
+  const auto saved = LOCKSTEP_TRY(list_snapshots(env_.disk(), config_.data));
+  if (last == 0 || pool.executed_by_all() != last || std::ranges::find(saved, last) != saved.end()) return {};
+  return save_state(last == replayed_.end.index ? replayed_.final_state : execution_->end(pool.header(last)));
+}
+
+void StateMachine::remove_final_snapshot() {
+  const std::uint64_t last = replayed_.end.index;
+  if (last > std::max(identity_.snapshot_index, start_index_) && !is_log_only())
+    static_cast<void>(env_.disk().remove(config_.data + "/" + snapshot_name(last)));  // The file may not exist.
+}
+
+}  // namespace lockstep

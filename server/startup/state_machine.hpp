@@ -1,0 +1,137 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Owns a node's executors, which run the actors, and their output files: state hashes, snapshots, records of handler
+/// crashes and actor log lines.
+///
+/// No field changes after open(), so any thread may call the accessors. Each component has its own threading rules.
+
+#include <cstdint>
+#include <deque>
+#include <memory>
+#include <optional>
+
+#include "journal/format/hard_state.hpp"
+#include "journal/format/hash_log.hpp"
+#include "journal/repair/skips.hpp"
+#include "replay/core/replay.hpp"
+#include "replay/core/replay_start.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
+#include "runtime/core/batch_timer.hpp"
+#include "runtime/executor/crash_markers.hpp"
+#include "runtime/executor/evidence_recorder.hpp"
+#include "runtime/executor/execution.hpp"
+#include "runtime/executor/watchdog.hpp"
+#include "runtime/log/actor_log.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
+#include "server/startup/node_environment.hpp"
+
+namespace lockstep {
+
+/// Counters that advance while the executors work. They are used to detect stalls.
+struct ExecutorActivity {
+  std::uint64_t handlers = 0;    ///< Changes with each handler call.
+  std::uint64_t messages = 0;    ///< Changes with each message of a batch, but not with queries.
+  std::uint64_t local_work = 0;  ///< Changes during work that other members do not share: queries and snapshots.
+};
+
+class StateMachine {
+ public:
+  struct ReplayPlan {
+    ReplayStart start;
+    JournalPosition journal_end;
+    std::uint64_t commit_index = UINT64_MAX;  ///< Last batch to replay.
+    std::optional<cluster::Fence> fence;      ///< A previously recorded state mismatch. If set, nothing is replayed.
+    StartProgress progress;                   ///< Optional progress callback.
+    /// True if replay starts from a state that the previous release handed over in memory during an upgrade. That state
+    /// is not on disk yet, so a snapshot is taken at once.
+    bool is_handed_over = false;
+  };
+
+  /// Replays the journal, stopping before any message that keeps crashing the program, and checks the state against the
+  /// hash log. On a mismatch, a standalone node fails to open and a cluster member opens with execution disabled.
+  [[nodiscard]] static Result<std::unique_ptr<StateMachine>> open(const NodeEnvironment& env, const HardState& identity,
+                                                                  const Genesis& genesis, ReplayPlan plan);
+
+  /// Executes the remaining committed batches and records the hashes after the last one, so that a replay or another
+  /// build can verify all of them. Batches up to `durable_index` are on disk. No executor thread may be running.
+  [[nodiscard]] Result<void> record_final_hashes(std::uint64_t durable_index);
+  /// Writes a snapshot of batch `last`, which ends the journal, so that an offline upgrade (`upgrade --data`) can
+  /// migrate it. Does nothing unless that batch has run. Call after record_final_hashes(). The hard state does not list
+  /// this snapshot, so the next start still replays and verifies the journal, and no older snapshot is deleted.
+  [[nodiscard]] Result<void> save_final_snapshot(std::uint64_t last);
+  /// Removes the snapshot that save_final_snapshot() wrote in the previous run, unless the node depends on it.
+  void remove_final_snapshot();
+
+  /// Returns the upgrade record at which the startup replay stopped, if any. The state has then been saved for the next
+  /// release, and this release must not serve clients.
+  [[nodiscard]] const std::optional<Activation>& activation() const { return replayed_.activation; }
+  [[nodiscard]] const HardState& identity() const { return identity_; }
+  [[nodiscard]] const Genesis& genesis() const { return genesis_; }
+  [[nodiscard]] const JournalPosition& replay_end() const { return replayed_.end; }
+  [[nodiscard]] const std::optional<cluster::Fence>& fence() const { return fence_; }
+  [[nodiscard]] const std::optional<CrashMarkers::Crashes>& halted_before() const { return halted_before_; }
+  /// Returns true if the node executes no more batches, because it is fenced or halted.
+  [[nodiscard]] bool is_log_only() const { return fence_ || halted_before_; }
+  [[nodiscard]] const Skips& skips() const { return skips_; }
+  [[nodiscard]] bool records_evidence() const { return !recorders_.empty(); }
+  /// Returns the last batch known to have run, and any handler call that keeps crashing the node. Call before the
+  /// executors start.
+  [[nodiscard]] CrashHistory crash_history() const;
+
+  [[nodiscard]] ExecutorActivity activity();
+  [[nodiscard]] CrashMarkers& crash_markers() { return *crash_markers_; }
+  [[nodiscard]] Execution& execution() { return *execution_; }
+  [[nodiscard]] CheckpointAgent& checkpoints() { return *checkpoints_; }
+  /// Returns null if execution has stopped after a state mismatch or repeated handler crashes.
+  [[nodiscard]] SnapshotAgent* snapshots() { return snapshots_.get(); }
+  /// Makes the hash log drop the entries of pruned batches. Needs a real disk. Call before the threads start.
+  void enable_hash_log_pruning();
+  /// Enables the actor metrics and the warnings about arenas that are filling up. Call after replay. Returns the
+  /// component that measures batch latencies, which the sequencer's thread must poll.
+  [[nodiscard]] Agent& start_monitoring();
+  /// Valid after start_monitoring().
+  [[nodiscard]] const BatchTimer& batch_timer() const { return *batch_timer_; }
+  /// Returns null if Context::log() output is discarded.
+  [[nodiscard]] ActorLog* actor_log() { return actor_log_.get(); }
+
+ private:
+  StateMachine(const NodeEnvironment& env, const HardState& identity, const Genesis& genesis)
+      : env_(env), config_(env.config), identity_(identity), genesis_(genesis) {}
+
+  Result<void> restore(ReplayPlan& plan);
+  Result<Execution::Options> execution_options(const ReplayPlan& plan);
+  void review_crashes(const ReplayPlan& plan);
+  Result<void> open_hash_log(std::uint64_t last_index);
+  Result<ReplayResult> replay(const ReplayPlan& plan);
+  Result<void> fence_after_mismatch(ReplayPlan& plan, const Error& difference);
+  Result<void> open_fenced(const JournalPosition& end, const Execution::Options& options);
+  void make_snapshots(std::uint64_t newest_index);
+  Result<void> save_state(const Checkpoint& hashes);
+  Result<void> open_actor_log();
+  void finish_committed_batches();
+
+  const NodeEnvironment& env_;
+  const NodeConfig& config_;
+  HardState identity_;  // The hard state as of startup; never updated.
+  Genesis genesis_;
+  std::uint64_t start_index_ = 0;  // The batch of the snapshot from which the node started.
+  ReplayResult replayed_;
+  std::optional<cluster::Fence> fence_;
+  std::optional<CrashMarkers::Crashes> halted_before_;
+  Skips skips_;
+
+  // Declaration order matters: each field may refer to those above it.
+  std::optional<CrashMarkers> crash_markers_;
+  std::unique_ptr<Watchdog> watchdog_;
+  std::unique_ptr<HashLog> hash_log_;
+  std::unique_ptr<ActorLog> actor_log_;
+  std::unique_ptr<Execution> execution_;
+  std::deque<EvidenceRecorder> recorders_;  // One per executor. Only cluster members record their handlers' writes.
+  std::unique_ptr<CheckpointAgent> checkpoints_;
+  std::unique_ptr<BatchTimer> batch_timer_;
+  std::unique_ptr<SnapshotAgent> snapshots_;
+};
+
+}  // namespace lockstep

@@ -2,16 +2,57 @@
 #include "server/admin/admin_access.hpp"
 
 #include <arpa/inet.h>
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <openssl/crypto.h>
 #include <strings.h>
+#include <sys/random.h>
+#include <sys/stat.h>
 
+#include <algorithm>
+#include <cerrno>
 #include <filesystem>
 #include <utility>
 
+#include "base/descriptor.hpp"
+#include "base/host_resolver.hpp"
 #include "base/log.hpp"
-#include "server/admin/admin_token.hpp"
+#include "base/system_error.hpp"
+#include "runtime/io/endpoint.hpp"
+#include "runtime/io/private_file.hpp"
+#include "runtime/io/sockets.hpp"
 
 namespace lockstep {
 namespace {
+
+constexpr std::string_view local_token_prefix = "lockstep-";
+
+bool listens_on_all_interfaces(const io::Endpoint& bound) {
+  return bound.host == "0.0.0.0" || bound.host == "::";
+}
+
+/// Returns true if connecting to `server` would reach the socket that listens at `bound` on this host.
+bool names_listener(const io::Endpoint& server, const io::Endpoint& bound) {
+  const auto matches = [&](const std::string& address) {
+    if (!listens_on_all_interfaces(bound)) return address == bound.host;
+    const bool accepts_family = bound.host == "::" || !address.contains(':');
+    return accepts_family && io::open_listener({address, 0}).has_value();  // Only a local address can be bound.
+  };
+  const HostAddresses addresses = resolve_host(server.host);
+  return server.port == bound.port && addresses && std::ranges::any_of(*addresses, matches);
+}
+
+/// Reads the first line of a file whose path is untrusted. Returns an empty string if the file is not a regular file.
+Result<std::string> read_untrusted_line(const std::string& path) {
+  const Descriptor file(::open(path.c_str(), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC));
+  struct stat about{};
+  if (!file.is_open() || ::fstat(file.get(), &about) != 0)
+    return fail(ErrorCode::usage, fmt::format("cannot read {:?}: {}", path, errno_text(errno)));
+  char text[256] = {};
+  if (!S_ISREG(about.st_mode) || ::read(file.get(), text, sizeof text - 1) < 0) return "";
+  const std::string_view content = text;
+  return std::string(content.substr(0, content.find_first_of("\r\n")));
+}
 
 bool is_address_or_localhost(const std::string& host_header) {
   if (host_header.empty() || host_header.starts_with('[')) return true;
@@ -30,7 +71,54 @@ bool needs_token(const HttpRequest& request) {
          !(is_status && request.is_local && !request.is_encrypted);
 }
 
+/// Generates a token for the server on the socket `listener`, and writes it to a new file that only its owner can read.
+Result<std::string> create_local_token(const std::string& path, int listener) {
+  const std::string secret = LOCKSTEP_TRY(random_secret());
+  std::string token = fmt::format("{}{}@{}", local_token_prefix, secret, io::endpoints_of(listener).local.text());
+  ::unlink(path.c_str());  // Delete the old token first, so that a full disk has space for the new one.
+  const Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
+  if (!file.is_open() || ::write(file.get(), token.data(), token.size()) != std::ssize(token))
+    return system_failure("write", path, errno);
+  return token;
+}
+
 }  // namespace
+
+Result<std::string> random_secret() {
+  std::uint64_t secret[2];
+  if (::getrandom(secret, sizeof secret, 0) < 0) return system_failure("generate", "a secret", errno);
+  return fmt::format("{:016x}{:016x}", secret[0], secret[1]);
+}
+
+Result<LocalToken> read_local_token(const std::string& path, const io::Endpoint& server) {
+  if (!path.ends_with(fmt::format("/{}", local_token_name)))
+    return fail(ErrorCode::usage, "the server's response does not give the path of its admin token file");
+  const std::string text = LOCKSTEP_TRY(read_untrusted_line(path));
+  const auto address = parse_endpoint(text.substr(text.find('@') + 1));
+  if (!text.starts_with(local_token_prefix) || !address)
+    return fail(ErrorCode::usage, fmt::format("{:?} contains no token", path));
+  if (!names_listener(server, *address))
+    return fail(ErrorCode::usage,
+                fmt::format("the token in {:?} is valid only for the admin server at {}", path, address->text()));
+  return LocalToken{text, {listens_on_all_interfaces(*address) ? "127.0.0.1" : address->host, address->port}};
+}
+
+Result<std::string> read_admin_token(const std::string& path) {
+  std::string token = LOCKSTEP_TRY(io::read_private_file("the admin token", path));
+  token.erase(token.find_last_not_of("\r\n") + 1);
+  const bool is_printable = std::ranges::all_of(token, [](char c) { return c >= ' ' && c <= '~'; });
+  if (is_printable && token.size() >= 16 && token.size() <= 1024) return token;
+  return fail(ErrorCode::usage, fmt::format("the admin token {} must be one line of 16 to 1024 ASCII characters; "
+                                            "generate one with 'openssl rand -hex 32'",
+                                            path));
+}
+
+bool presents_token(std::string_view authorization, std::string_view token) {
+  constexpr std::string_view scheme = "Bearer ";
+  return !token.empty() && authorization.size() == scheme.size() + token.size() &&
+         ::strncasecmp(authorization.data(), scheme.data(), scheme.size()) == 0 &&
+         CRYPTO_memcmp(authorization.data() + scheme.size(), token.data(), token.size()) == 0;
+}
 
 bool is_monitoring_path(const std::string& path) {
   return path == "/metrics" || path == "/livez" || path == "/readyz";

@@ -1,140 +1,162 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "server/admin/admin_api.hpp"
 
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <chrono>
 #include <functional>
 #include <nlohmann/json.hpp>
+#include <sstream>
+#include <string_view>
+#include <thread>
+#include <utility>
 #include <vector>
 
+#include "base/decimal.hpp"
 #include "base/json_text.hpp"
-#include "base/log.hpp"
-#include "base/metrics.hpp"
 #include "replay/core/actor_hashes.hpp"
 #include "replay/core/hash_compare.hpp"
-#include "runtime/cluster/member_metrics.hpp"
-#include "runtime/core/frames.hpp"
-#include "server/admin/clock_endpoint.hpp"
-#include "server/admin/membership_endpoint.hpp"
-#include "server/admin/prometheus_text.hpp"
-#include "server/admin/skip_endpoint.hpp"
-#include "server/admin/upgrade_endpoint.hpp"
-#include "server/admin/workload_samples.hpp"
+#include "server/admin/metrics.hpp"
 
 namespace lockstep {
 namespace {
 
-void add_perimeter_samples(AdminApi::Perimeters perimeters, std::vector<Sample>& all) {
-  using Kind = Sample::Kind;
-  const auto add = [&](Kind kind, const char* name, const char* help, const Counter PerimeterMetrics::* counter) {
-    double sum = 0;
-    for (const auto& perimeter : perimeters) sum += static_cast<double>((perimeter->metrics().*counter).value());
-    all.push_back({kind, name, help, sum, {}});
+using ChangeKind = cluster::MembershipRequest::Kind;
+using ChangeOutcome = cluster::MembershipReply::Outcome;
+using Parameters = std::map<std::string, std::string>;
+
+/// Serves POST /clock/accept: moves cluster time forward to this node's wall clock, and waits for the outcome. `leads`
+/// is true on a leader or a standalone node.
+std::string handle_clock_accept(ClusterClock& clock, bool leads) {
+  constexpr int max_wait_ms = 1500;  // The HTTP server closes the connection after 2 s.
+  const auto reply = [](const char* outcome, const std::string& message) {
+    return json_text(nlohmann::json{{"schema", "lockstep.clock.accept/1"}, {"outcome", outcome}, {"message", message}});
   };
-  using M = PerimeterMetrics;
-  add(Kind::gauge, "lockstep_connections", "Open client connections.", &M::connections);
-  add(Kind::counter, "lockstep_connections_total", "Client connections accepted.", &M::connections_total);
-  add(Kind::counter, "lockstep_connections_rejected_total", "Client connections closed at the connection limit.",
-      &M::connections_rejected_total);
-  add(Kind::counter, "lockstep_client_timeouts_total", "Clients that timed out during a handshake or a frame.",
-      &M::overdue_total);
-  add(Kind::counter, "lockstep_slow_clients_closed_total",
-      "Clients disconnected for not reading replies or holding too much memory.", &M::cut_off_total);
-  add(Kind::gauge, "lockstep_client_memory_bytes", "Size of the buffers of all clients.", &M::memory_bytes);
-  add(Kind::counter, "lockstep_received_bytes_total", "Bytes received from clients.", &M::received_bytes_total);
-  add(Kind::counter, "lockstep_sent_bytes_total", "Bytes sent to clients.", &M::sent_bytes_total);
-  add(Kind::gauge, "lockstep_subscriptions", "Open stream subscriptions.", &M::subscriptions);
-  add(Kind::counter, "lockstep_stream_events_sent_total", "Events sent to subscribers.", &M::stream_events_total);
-  add(Kind::counter, "lockstep_stream_gaps_total", "Times that a subscriber missed events.", &M::stream_gaps_total);
-  add(Kind::counter, "lockstep_requests_total", "Requests accepted for the journal.", &M::requests_total);
-  add(Kind::counter, "lockstep_queries_total", "Queries accepted.", &M::queries_total);
-  add(Kind::counter, "lockstep_session_records_total",
-      "Session open, resume and close records accepted for the journal.", &M::session_records_total);
-  add(Kind::counter, "lockstep_replies_total", "Replies sent.", &M::replies_total);
-  add(Kind::counter, "lockstep_replies_orphaned_total", "Replies dropped because the client had disconnected.",
-      &M::orphans_total);
-  add(Kind::counter, "lockstep_connection_pauses_total", "Times a connection was paused for backpressure.",
-      &M::holds_total);
+  if (!leads)
+    return reply("rejected",
+                 "this node does not assign timestamps; use the leader's admin address, or correct this node's clock "
+                 "if it differs from the majority of the members' clocks");
+  const std::int64_t ahead_ns = clock.wall_ns() - clock.real_ns();
+  const std::int64_t ahead_s = (ahead_ns + 500'000'000) / 1'000'000'000;
+  if (ahead_ns < -ClusterClock::tolerance_ns)
+    return reply("rejected", fmt::format("this node's clock is {} s behind cluster time, which cannot move backward",
+                                         -ahead_ns / 1'000'000'000));
+  if (ahead_ns <= ClusterClock::tolerance_ns)
+    return reply("done", "cluster time already agrees with this node's clock");
+  clock.request_accept();
+  for (int ms = 0; ms < max_wait_ms && clock.status().is_accepting; ms += 10)
+    std::this_thread::sleep_for(std::chrono::milliseconds(10));
+  clock.request_accept(false);
+  if (clock.wall_ns() - clock.real_ns() > ClusterClock::tolerance_ns)
+    return reply("failed",
+                 "cluster time has not moved; check that this node still leads and that its clock does not differ "
+                 "from the majority of the members' clocks");
+  return reply("done", fmt::format("cluster time moved forward by {} s", ahead_s));
 }
 
-void add_rejection_samples(AdminApi::Perimeters perimeters, std::vector<Sample>& all) {
-  for (std::size_t i = 1; i < wire::wire_error_count; ++i) {  // Error codes start at 1.
-    double sum = 0;
-    for (const auto& perimeter : perimeters) sum += static_cast<double>(perimeter->metrics().errors_total[i].value());
-    all.push_back({Sample::Kind::counter,
-                   "lockstep_rejections_total",
-                   "Requests rejected before they reached the journal, by reason.",
-                   sum,
-                   {{"reason", std::string(rejection_text(static_cast<wire::WireError>(i)))}}});
+Result<void> decide_skip(cluster::Replicator& replicator, Parameters& parameters) {
+  constexpr std::chrono::milliseconds patience(1800);  // The HTTP server closes a connection after two seconds.
+  const auto id = InvocationId::parse(parameters["invocation"]);
+  const std::string& ignore = parameters["ignore_unreachable"];
+  if (!id || parameters.size() != 2 || (!ignore.empty() && ignore != "yes"))
+    return fail(ErrorCode::usage, "skip takes invocation=BATCH.SHARD.ORDINAL and optionally ignore_unreachable=yes");
+  auto outcome = replicator.request_skip(*id, !ignore.empty());
+  if (outcome.wait_for(patience) == std::future_status::ready) return outcome.get();
+  return fail(ErrorCode::incomplete, "the cluster has not yet agreed to skip this invocation; run the command again");
+}
+
+/// Asks the cluster to skip a handler call that crashes the program, and waits for the decision. Returns JSON whose
+/// `outcome` is "done", "rejected" or "incomplete".
+std::string handle_skip_request(cluster::Replicator& replicator, Parameters parameters) {
+  nlohmann::json page{{"schema", "lockstep.cluster.skip/1"}, {"outcome", "done"}, {"message", ""}};
+  if (const auto decided = decide_skip(replicator, parameters); !decided) {
+    page["outcome"] = decided.error().code == ErrorCode::usage ? "rejected" : "incomplete";
+    page["message"] = decided.error().message;
   }
+  return json_text(page);
 }
 
-void add_trap_samples(Execution& execution, std::vector<Sample>& all) {
-  for (const TrapKindInfo& trap : trap_kinds) {
-    if (trap.kind == TrapKind::none) continue;
-    double sum = 0;
-    for (std::uint32_t i = 0; i < execution.executors(); ++i)
-      sum += static_cast<double>(execution.traps(i).count(trap.kind));
-    all.push_back({Sample::Kind::counter,
-                   "lockstep_traps_total",
-                   "Handlers and queries that failed, by kind.",
-                   sum,
-                   {{"kind", std::string(trap.name)}}});
-  }
-  all.push_back({Sample::Kind::gauge,
-                 "lockstep_calls_stuck",
-                 "Calls between actors whose answered() or failed() handler has trapped and not yet succeeded.",
-                 static_cast<double>(execution.stuck_calls()),
-                 {}});
-  all.push_back({Sample::Kind::gauge,
-                 "lockstep_state_corrupt_pages",
-                 "Pages of actor state changed by an untracked write or a memory fault.",
-                 static_cast<double>(execution.corrupt_pages()),
-                 {}});
-}
-
-void add_reactor_samples(std::span<const std::unique_ptr<io::Reactor>> reactors, std::vector<Sample>& all) {
-  using C = io::ReactorCounters;
-  const auto add = [&](const char* name, const char* help, std::uint64_t C::* counter) {
-    double sum = 0;
-    for (const auto& reactor : reactors) sum += static_cast<double>(reactor->counters().*counter);
-    all.push_back({Sample::Kind::counter, name, help, sum, {}});
+Result<void> start_upgrade(UpgradeAgent& agent, Parameters& parameters) {
+  bool is_valid = true;
+  const auto number = [&](const std::string& text) {
+    const auto parsed = parse_decimal<std::uint32_t>(text);
+    is_valid = is_valid && parsed.has_value();
+    return parsed.value_or(0);
   };
-  add("lockstep_completion_queue_overflows_total",
-      "Poll iterations that detected an io_uring completion queue overflow.", &C::queue_overflows);
-  add("lockstep_receive_buffer_shortages_total", "Times a client waited for a receive buffer.", &C::buffer_shortages);
-  add("lockstep_receives_rearmed_total", "Times an io_uring multishot receive was restarted after the kernel ended it.",
-      &C::receives_rearmed);
-  add("lockstep_accept_pauses_total", "Times accepting was paused for lack of file descriptors or memory.",
-      &C::accept_pauses);
+  UpgradeRequest request{.attempt = number(parameters["attempt"]),
+                         .release = number(parameters["release"]),
+                         .is_dry_run = number(parameters["dry_run"]) != 0,
+                         .max_pause_ms = number(parameters["max_pause_ms"]),
+                         .timeout_ms = number(parameters["timeout_ms"])};
+  std::istringstream without(parameters["without"]);
+  for (std::string id; std::getline(without, id, ',');) request.without.insert(number(id));
+  if (!is_valid || request.attempt == 0 || parameters.size() != 6)
+    return fail(
+        ErrorCode::usage,
+        "/upgrade needs the numeric parameters 'attempt', 'release', 'dry_run', 'max_pause_ms' and 'timeout_ms', "
+        "and a comma-separated list of member IDs in 'without'");
+  return agent.request(std::move(request));
 }
 
-void add_snapshot_samples(const SnapshotMetrics& metrics, std::vector<Sample>& all) {
-  const auto add = [&](Sample::Kind kind, const char* name, const char* help, double value) {
-    all.push_back({kind, name, help, value, {}});
-  };
-  using enum Sample::Kind;
-  const auto value = [](const Counter& from) { return static_cast<double>(from.value()); };
-  add(counter, "lockstep_snapshots_total", "Snapshots taken.", value(metrics.taken_total));
-  add(counter, "lockstep_snapshots_abandoned_total", "Snapshots abandoned after an error or for lack of disk space.",
-      value(metrics.abandoned_total));
-  add(counter, "lockstep_snapshot_bytes_total", "Bytes written to snapshots.", value(metrics.bytes_total));
-  add(gauge, "lockstep_disk_available_bytes", "Free space in the data directory.", value(metrics.available_bytes));
-  add(gauge, "lockstep_snapshot_batch", "Batch index of the newest snapshot.", value(metrics.last_index));
-  add(gauge, "lockstep_snapshot_duration_seconds", "Time from requesting the newest snapshot until it was durable.",
-      value(metrics.last_duration_ns) / 1e9);
+/// Handles POST /upgrade?attempt=ID&release=N&max_pause_ms=MS&timeout_ms=MS&dry_run=0|1&without=ID,ID and
+/// POST /upgrade?cancel=1. Returns JSON whose `error` is empty if the request was accepted.
+std::string handle_upgrade_request(UpgradeAgent& agent, const ClusterClock& clock, Parameters parameters) {
+  nlohmann::json page{{"schema", "lockstep.upgrade.request/1"}, {"error", ""}};
+  if (parameters.size() == 1 && parameters.contains("cancel"))
+    agent.cancel();
+  else if (clock.status().ahead_ns > ClusterClock::tolerance_ns)
+    page["error"] =
+        "this node's clock is ahead of cluster time, so cluster time could jump when the next release starts; correct "
+        "the clock, or run `lockstep clock accept` if it is right";
+  else if (const auto started = start_upgrade(agent, parameters); !started)
+    page["error"] = started.error().message;
+  return json_text(page);
 }
 
-void add_actor_log_samples(const ActorLog& actor_log, std::vector<Sample>& all) {
-  const RecordLogCounters counters = actor_log.counters();
-  using enum Sample::Kind;
-  const auto add = [&](Sample::Kind kind, const char* name, const char* help, std::uint64_t value) {
-    all.push_back({kind, name, help, static_cast<double>(value), {}});
-  };
-  add(counter, "lockstep_actor_log_lines_total", "Lines logged by actors.", counters.appended_records);
-  add(counter, "lockstep_actor_log_dropped_total", "Actor log lines dropped because the buffer was full.",
-      counters.dropped_records);
-  add(counter, "lockstep_actor_log_written_bytes_total", "Bytes written to the actor log.", counters.written_bytes);
-  add(gauge, "lockstep_actor_log_failed", "1 if the actor log stopped after an I/O error. The node keeps running.",
-      actor_log.failed() ? 1 : 0);
+/// Returns the `upgrade` object of /status.
+nlohmann::json upgrade_json(const UpgradeAgent& agent, StateMachine& state) {
+  constexpr const char* phase_names[] = {"idle", "rehearsing", "rehearsed", "migrating", "activating", "abandoned"};
+  const auto [progress, pause_ms] = agent.status();
+  nlohmann::json page{{"phase", phase_names[static_cast<int>(progress.phase)]}};
+  if (state.snapshots() != nullptr)
+    page["has_snapshot"] = state.snapshots()->reply().last_index > state.genesis().frozen_batch;
+  if (pause_ms) page["pause_ms"] = *pause_ms;
+  if (progress.phase == UpgradePhase::idle) return page;
+  page["attempt"] = progress.attempt;
+  page["term"] = progress.term;
+  page["plan"] = progress.plan;
+  page["expected_pause_ms"] = progress.expected_pause_ms;
+  page["reason"] = progress.reason;
+  return page;
+}
+
+std::string_view outcome_name(ChangeOutcome outcome) {
+  constexpr std::string_view names[] = {"waiting", "done", "rejected", "not_leader", "unknown"};
+  return names[static_cast<std::size_t>(outcome)];
+}
+
+constexpr std::pair<std::string_view, ChangeKind> change_verbs[] = {{"add", ChangeKind::add},
+                                                                    {"promote", ChangeKind::promote},
+                                                                    {"remove", ChangeKind::remove},
+                                                                    {"transfer", ChangeKind::transfer}};
+
+std::string change_page(std::uint64_t request_id, const cluster::MembershipReply& reply) {
+  return json_text(nlohmann::json{{"schema", "lockstep.cluster.change/1"},
+                                  {"change", request_id},
+                                  {"outcome", outcome_name(reply.outcome)},
+                                  {"message", reply.message},
+                                  {"leader", reply.leader},
+                                  {"batch", reply.index}});
+}
+
+Result<consensus::NodeId> parse_node_id(const Parameters& parameters, const std::string& name, bool may_be_missing) {
+  const auto found = parameters.find(name);
+  if (found == parameters.end() && may_be_missing) return 0;
+  const auto node = found == parameters.end() ? std::nullopt : parse_decimal<std::uint32_t>(found->second);
+  if (!node || *node == 0 || *node > 63)
+    return fail(ErrorCode::usage, fmt::format("{} must be a member ID from 1 to 63", name));
+  return *node;
 }
 
 constexpr std::string_view role_names[] = {"follower", "candidate", "leader"};
@@ -189,128 +211,58 @@ nlohmann::json cluster_json(const NodeConfig& config, const ClusterId& id, clust
   return page;
 }
 
-}  // namespace
-
-AdminHandlers AdminApi::handlers() const {
-  AdminHandlers all{.metrics = [*this] { return metrics(); },
-                    .status = [*this] { return status(); },
-                    .hash = [*this] { return hashes(); },
-                    .snapshot = [*this](bool request) { return snapshot(request); }};
-  all.health = [*this] { return health_.health(); };
-  all.accept_clock = [*this] {
-    return handle_clock_accept(log_.clock(), log_.member().leadership().sequencing.load(std::memory_order_relaxed));
-  };
-  all.upgrade = std::bind_front(handle_upgrade_request, std::ref(upgrades_), std::cref(log_.clock()));
-  all.actor_hashes = [data = env_.config.data](std::uint64_t after, std::uint64_t last) {
-    return encode_actor_hashes(read_actor_hashes(data, {after, last}));
-  };
-  all.cluster = [member = &log_.member()](const std::string& verb,
-                                          const std::map<std::string, std::string>& parameters) {
-    return verb == "skip" ? cluster::handle_skip_request(*member->replicator(), parameters)
-                          : cluster::handle_membership_request(member->changer(), verb, parameters);
-  };
-  return all;
-}
-
-std::string AdminApi::metrics() const {
-  std::vector<Sample> all;
-  const auto gauge = [&](const char* name, const char* help, auto value) {
-    all.push_back({Sample::Kind::gauge, name, help, static_cast<double>(value), {}});
-  };
-  add_perimeter_samples(perimeters_, all);
-  gauge("lockstep_batch_sealed", "Index of the last batch that was closed to further records.", log_.sealed_index());
-  gauge("lockstep_batch_executed", "Index of the last batch completed by all executors.", executed_batch());
-  gauge("lockstep_ready", "1 if the node is making progress and can serve clients.", health_.health().is_ready());
-  gauge("lockstep_halted", "1 if the node is halted before a message that crashes the program.",
-        state_.halted_before() ? 1.0 : 0.0);
-  gauge("lockstep_disk_full", "1 if there is no disk space for the next journal segment.",
-        log_.lacks_space() ? 1.0 : 0.0);
-  if (auto* const member = &log_.member(); env_.is_member()) {
-    if (const auto expiry_s = member->certificate_expiry_s())
-      gauge("lockstep_certificate_expiry_timestamp_seconds",
-            "Earliest expiry in this member's certificate chain, as Unix time.", *expiry_s);
-    all.push_back({Sample::Kind::counter,
-                   "lockstep_cluster_data_losses_total",
-                   "Times this member found that it had lost acknowledged batches.",
-                   static_cast<double>(member->replicator()->counters().losses_total.value()),
-                   {}});
-    cluster::add_member_samples(
-        {.self = env_.config.cluster_node,
-         .status = member_status(),
-         .accepts_requests = !is_status_stale() && member->leadership().sequencing.load(std::memory_order_relaxed),
-         .is_fenced = state_.fence().has_value(),
-         .members = member->replicator()->members(),
-         .leaders_total = member->replicator()->counters().leaders_total.value()},
-        all);
-  }
-  all.push_back({Sample::Kind::counter,
-                 "lockstep_log_dropped_lines_total",
-                 "Log lines dropped because the log could not be written.",
-                 static_cast<double>(dropped_log_lines()),
-                 {}});
-  add_clock_samples(log_.clock().status(), all);
-  add_reactor_samples(env_.reactors, all);
-  if (const SnapshotAgent* snapshots = state_.snapshots()) add_snapshot_samples(snapshots->metrics(), all);
-  if (const ActorLog* actor_log = state_.actor_log()) add_actor_log_samples(*actor_log, all);
-  add_latency_samples(perimeters_, log_, state_.batch_timer(), all);
-  add_actor_samples(env_.application, state_.execution(), all);
-  add_state_samples(state_, all);
-  add_trap_samples(state_.execution(), all);
-  add_rejection_samples(perimeters_, all);
-  return prometheus_text(all);
-}
-
-std::string AdminApi::status() const {
+std::string status_page(const NodeView& node) {
   nlohmann::json page{{"schema", "lockstep.status/1"},
-                      {"data", env_.config.data},
-                      {"replica", state_.identity().node_id()},
-                      {"incarnation", state_.identity().incarnation},
-                      {"durability", durability_name(env_.config.durability)},
-                      {"io", env_.reactor().backend()},
-                      {"ipc", env_.config.ipc},
-                      {"sqpoll_cpu", env_.config.sqpoll_cpu},
-                      {"registered_buffers", log_.has_registered_buffers()},
-                      {"perimeters", env_.config.perimeters},
-                      {"executors", env_.layout.executors()},
-                      {"threads", env_.layout.is_shared() ? "shared" : "dedicated"},
-                      {"listen", native_.text()},
-                      {"resp", resp_.port == 0 ? "" : resp_.text()},
-                      {"http", http_.port == 0 ? "" : http_.text()},
-                      {"batch_sealed", log_.sealed_index()},
-                      {"batch_executed", executed_batch()},
-                      {"failed", log_.failed()}};
-  const ClockStatus clock = log_.clock().status();
+                      {"data", node.env.config.data},
+                      {"replica", node.state.identity().node_id()},
+                      {"incarnation", node.state.identity().incarnation},
+                      {"durability", durability_name(node.env.config.durability)},
+                      {"io", node.env.reactor().backend()},
+                      {"ipc", node.env.config.ipc},
+                      {"sqpoll_cpu", node.env.config.sqpoll_cpu},
+                      {"registered_buffers", node.log.has_registered_buffers()},
+                      {"perimeters", node.env.config.perimeters},
+                      {"executors", node.env.layout.executors()},
+                      {"threads", node.env.layout.is_shared() ? "shared" : "dedicated"},
+                      {"listen", node.native.text()},
+                      {"resp", node.resp.port == 0 ? "" : node.resp.text()},
+                      {"http", node.http.port == 0 ? "" : node.http.text()},
+                      {"batch_sealed", node.log.sealed_index()},
+                      {"batch_executed", node.executed_batch()},
+                      {"failed", node.log.failed()}};
+  const ClockStatus clock = node.log.clock().status();
   page["clock"] = {{"alarm", clock.alarm}, {"offset_ms", clock.ahead_ns / 1'000'000}};
-  const Health health = health_.health();
+  const Health health = node.health.health();
   page["live"] = health.is_live();
   page["ready"] = health.is_ready();
   if (!health.is_ready()) page["not_ready"] = health.not_ready;
-  page["release"] = state_.genesis().release;
-  page["upgrade"] = upgrade_json(upgrades_, state_);
-  if (log_.failed()) page["failure"] = log_.failure().message;
-  page["cluster"] =
-      cluster_json(env_.config, state_.identity().cluster_id, log_.member(), member_status(), is_status_stale());
-  page["disk_full"] = log_.lacks_space();
-  if (const auto& fence = state_.fence()) page["fenced"] = {{"at_batch", fence->batch}};
-  if (const auto& poison = state_.halted_before())
+  page["release"] = node.state.genesis().release;
+  page["upgrade"] = upgrade_json(node.upgrades, node.state);
+  if (node.log.failed()) page["failure"] = node.log.failure().message;
+  page["cluster"] = cluster_json(node.env.config, node.state.identity().cluster_id, node.log.member(),
+                                 node.member_status(), node.is_status_stale());
+  page["disk_full"] = node.log.lacks_space();
+  if (const auto& fence = node.state.fence()) page["fenced"] = {{"at_batch", fence->batch}};
+  if (const auto& poison = node.state.halted_before())
     page["halted"] = {{"invocation", poison->invocation.id.text()},
-                      {"description", fmt::to_string(describe_invocation(env_.application, poison->invocation))},
+                      {"description", fmt::to_string(describe_invocation(node.env.application, poison->invocation))},
                       {"crashes", poison->count}};
   return json_text(page);
 }
 
-std::string AdminApi::hashes() const {
-  const HashOrigin origin{state_.identity().cluster_id, state_.genesis().application,
-                          settings_digest(state_.genesis())};
-  return encode_hash_response({origin, state_.checkpoints().recent()});
+std::string hash_page(const NodeView& node) {
+  const HashOrigin origin{node.state.identity().cluster_id, node.state.genesis().application,
+                          settings_digest(node.state.genesis())};
+  return encode_hash_response({origin, node.state.checkpoints().recent()});
 }
 
-std::string AdminApi::snapshot(bool request) const {
-  SnapshotAgent* const snapshots = state_.snapshots();
-  nlohmann::json page{{"schema", "lockstep.snapshot/1"}, {"data", env_.config.data}};
+std::string snapshot_page(const NodeView& node, bool request) {
+  SnapshotAgent* const snapshots = node.state.snapshots();
+  nlohmann::json page{{"schema", "lockstep.snapshot/1"}, {"data", node.env.config.data}};
   if (snapshots == nullptr) {
-    page["failure"] = state_.fence() ? "cannot take a snapshot: the member is fenced, because its state has diverged"
-                                     : "cannot take a snapshot: the node is halted, because a handler keeps crashing";
+    page["failure"] = node.state.fence()
+                          ? "cannot take a snapshot: the member is fenced, because its state has diverged"
+                          : "cannot take a snapshot: the node is halted, because a handler keeps crashing";
     return json_text(page);
   }
   if (request) page["requested"] = snapshots->request_snapshot();
@@ -321,21 +273,89 @@ std::string AdminApi::snapshot(bool request) const {
   return json_text(page);
 }
 
-/// Returns the last executed batch. A fenced member (one whose state diverged from the majority) loads no state, so it
-/// reports the batch at which it diverged.
-std::uint64_t AdminApi::executed_batch() const {
-  return state_.fence() ? state_.fence()->batch : state_.execution().pool().executed_by_all();
+}  // namespace
+
+std::uint64_t NodeView::executed_batch() const {
+  return state.fence() ? state.fence()->batch : state.execution().pool().executed_by_all();
 }
 
-bool AdminApi::is_status_stale() const {
-  return log_.replicator().health().is_stale(env_.clock.steady_ns());
+bool NodeView::is_status_stale() const {
+  return log.replicator().health().is_stale(env.clock.steady_ns());
 }
 
-/// Returns the Raft status. If this member has stopped executing, reports its last executed batch as the applied index.
-consensus::Status AdminApi::member_status() const {
-  consensus::Status raft = log_.replicator().status();
-  if (state_.is_log_only()) raft.applied_index = executed_batch();
+consensus::Status NodeView::member_status() const {
+  consensus::Status raft = log.replicator().status();
+  if (state.is_log_only()) raft.applied_index = executed_batch();
   return raft;
+}
+
+AdminHandlers make_admin_handlers(const NodeView& node) {
+  cluster::ClusterServices& member = node.log.member();
+  return {.metrics = [node] { return prometheus_text(node_samples(node)); },
+          .status = std::bind_front(status_page, node),
+          .hash = std::bind_front(hash_page, node),
+          .snapshot = std::bind_front(snapshot_page, node),
+          .cluster =
+              [&member](const std::string& verb, const Parameters& parameters) {
+                return verb == "skip" ? handle_skip_request(*member.replicator(), parameters)
+                                      : handle_membership_request(member.changer(), verb, parameters);
+              },
+          .actor_hashes =
+              [data = node.env.config.data](std::uint64_t after, std::uint64_t last) {
+                return encode_actor_hashes(read_actor_hashes(data, {after, last}));
+              },
+          .health = [node] { return node.health.health(); },
+          .accept_clock =
+              [node, &member] {
+                return handle_clock_accept(node.log.clock(),
+                                           member.leadership().sequencing.load(std::memory_order_relaxed));
+              },
+          .upgrade = std::bind_front(handle_upgrade_request, std::ref(node.upgrades), std::cref(node.log.clock()))};
+}
+
+Result<cluster::MembershipRequest> read_membership_request(const std::string& verb, const Parameters& parameters) {
+  const auto* const known = std::ranges::find(change_verbs, verb, &std::pair<std::string_view, ChangeKind>::first);
+  if (known == std::end(change_verbs))
+    return fail(ErrorCode::usage, fmt::format("unknown operation '{}'; use add, promote, remove or transfer", verb));
+  cluster::MembershipRequest request;
+  request.kind = known->second;
+  const bool is_transfer = request.kind == ChangeKind::transfer;
+  for (const auto& [name, value] : parameters) {
+    const bool fits = name == (is_transfer ? "to" : "node") || (name == "address" && request.kind == ChangeKind::add) ||
+                      (name == "below_three" && request.kind == ChangeKind::remove);
+    if (!fits) return fail(ErrorCode::usage, fmt::format("{} takes no parameter '{}'", verb, name));
+  }
+  request.node = LOCKSTEP_TRY(parse_node_id(parameters, is_transfer ? "to" : "node", is_transfer));
+  if (const auto address = parameters.find("address"); address != parameters.end()) request.address = address->second;
+  if (const auto forced = parameters.find("below_three"); forced != parameters.end()) {
+    if (forced->second != "yes") return fail(ErrorCode::usage, "below_three must be 'yes'");
+    request.below_three = true;
+  }
+  return request;
+}
+
+std::string handle_membership_request(cluster::MembershipChanger& changer, const std::string& verb,
+                                      const Parameters& parameters) {
+  constexpr int max_wait_ms = 1000;  // The HTTP server closes the connection after 2 s.
+  const auto reject = [](std::string why) { return change_page(0, {ChangeOutcome::rejected, std::move(why), 0, 0}); };
+  if (verb.empty()) {
+    const std::uint64_t last = changer.last();
+    return change_page(last, changer.reply(last).value_or(cluster::MembershipReply{}));
+  }
+  auto request = read_membership_request(verb, parameters);
+  if (!request) return reject(request.error().message);
+  const auto request_id = changer.post(std::move(*request));
+  if (!request_id) return reject(request_id.error().message);
+  constexpr int step_ms = 5;
+  for (int waited_ms = 0; waited_ms < max_wait_ms; waited_ms += step_ms) {
+    const auto reply = changer.reply(*request_id);
+    if (!reply || reply->outcome != ChangeOutcome::waiting) break;
+    std::this_thread::sleep_for(std::chrono::milliseconds(step_ms));
+  }
+  return change_page(*request_id, changer.reply(*request_id)
+                                      .value_or(cluster::MembershipReply{
+                                          ChangeOutcome::unknown,
+                                          "a newer change overwrote this result; check 'cluster status'", 0, 0}));
 }
 
 }  // namespace lockstep

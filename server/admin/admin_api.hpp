@@ -3,57 +3,60 @@
 
 /// Renders the admin endpoints of a node that serves clients. The handlers run on the admin server's threads, so they
 /// use only values fixed at startup and the components' thread-safe functions.
+///
+///     POST /cluster/add?node=4&address=HOST:PORT
+///     POST /cluster/promote?node=4
+///     POST /cluster/remove?node=2[&below_three=yes]
+///     POST /cluster/transfer[?to=3]
+///     POST /cluster/skip?invocation=ID[&ignore_unreachable=yes]
+///
+/// If a membership change returns the outcome `waiting`, poll GET /cluster for the result.
 
+#include <map>
 #include <memory>
 #include <span>
 #include <string>
 
+#include "runtime/cluster/membership/membership_changer.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_server.hpp"
 #include "server/admin/health_monitor.hpp"
 #include "server/startup/commit_log.hpp"
 #include "server/startup/state_machine.hpp"
+#include "server/upgrade/upgrade_agent.hpp"
 
 namespace lockstep {
 
-class AdminApi {
- public:
-  using Perimeters = std::span<const std::unique_ptr<Perimeter>>;
+/// The components of a serving node that the admin endpoints use.
+struct NodeView {
+  const NodeEnvironment& env;
+  StateMachine& state;
+  CommitLog& log;
+  HealthMonitor& health;
+  UpgradeAgent& upgrades;
+  std::span<const std::unique_ptr<Perimeter>> perimeters;
+  const io::Endpoint& native;
+  const io::Endpoint& resp;
+  const io::Endpoint& http;
 
-  AdminApi(const NodeEnvironment& env, StateMachine& state, CommitLog& commit_log, HealthMonitor& health,
-           UpgradeAgent& upgrades, Perimeters perimeters, const io::Endpoint& native, const io::Endpoint& resp,
-           const io::Endpoint& http)
-      : env_(env),
-        state_(state),
-        log_(commit_log),
-        health_(health),
-        upgrades_(upgrades),
-        perimeters_(perimeters),
-        native_(native),
-        resp_(resp),
-        http_(http) {}
-
-  /// Returns handlers that each hold a copy of this object. The constructor's arguments must outlive the handlers.
-  [[nodiscard]] AdminHandlers handlers() const;
-
- private:
-  [[nodiscard]] std::string metrics() const;
-  [[nodiscard]] std::string status() const;
-  [[nodiscard]] std::string hashes() const;
-  [[nodiscard]] std::string snapshot(bool request) const;
-  [[nodiscard]] consensus::Status member_status() const;
+  /// Returns the last executed batch. A fenced member (one whose state diverged from the majority) loads no state, so
+  /// it reports the batch at which it diverged.
   [[nodiscard]] std::uint64_t executed_batch() const;
+  /// Returns the Raft status. If this member has stopped executing, its last executed batch is the applied index.
+  [[nodiscard]] consensus::Status member_status() const;
   [[nodiscard]] bool is_status_stale() const;
-
-  const NodeEnvironment& env_;
-  StateMachine& state_;
-  CommitLog& log_;
-  HealthMonitor& health_;
-  UpgradeAgent& upgrades_;
-  Perimeters perimeters_;
-  const io::Endpoint& native_;
-  const io::Endpoint& resp_;
-  const io::Endpoint& http_;
 };
+
+/// The components of `node` must outlive the handlers.
+[[nodiscard]] AdminHandlers make_admin_handlers(const NodeView& node);
+
+/// Parses a membership change. Rejects unknown verbs, unknown parameters and invalid values.
+[[nodiscard]] Result<cluster::MembershipRequest> read_membership_request(
+    const std::string& verb, const std::map<std::string, std::string>& parameters);
+
+/// Submits a membership change and returns its outcome. An empty verb returns the outcome of the last change.
+/// Blocks for up to a second.
+[[nodiscard]] std::string handle_membership_request(cluster::MembershipChanger& changer, const std::string& verb,
+                                                    const std::map<std::string, std::string>& parameters);
 
 }  // namespace lockstep

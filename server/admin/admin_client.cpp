@@ -8,7 +8,7 @@
 #include <utility>
 
 #include "runtime/io/endpoint.hpp"
-#include "server/admin/admin_token.hpp"
+#include "server/admin/admin_access.hpp"
 #include "server/admin/http.hpp"
 
 namespace lockstep {

@@ -11,7 +11,7 @@
 #include "base/log.hpp"
 #include "runtime/io/sockets.hpp"
 #include "runtime/io/tls/tls_credentials.hpp"
-#include "server/admin/admin_token.hpp"
+#include "server/admin/admin_access.hpp"
 #include "server/admin/bundle_transfer.hpp"
 
 namespace lockstep {

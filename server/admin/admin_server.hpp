@@ -16,11 +16,19 @@
 #include "base/error.hpp"
 #include "runtime/io/endpoint.hpp"
 #include "server/admin/admin_access.hpp"
-#include "server/admin/health.hpp"
 #include "server/admin/http.hpp"
 #include "server/config/config.hpp"
 
 namespace lockstep {
+
+/// The result of a node's health check, for /livez, /readyz and service managers.
+struct Health {
+  std::string not_live = {};   ///< Why the process needs a restart. Empty if it does not.
+  std::string not_ready = {};  ///< Why clients should use another node. Never empty if `not_live` is set.
+
+  [[nodiscard]] bool is_live() const { return not_live.empty(); }
+  [[nodiscard]] bool is_ready() const { return not_ready.empty(); }
+};
 
 /// Handles a membership change such as "add". An empty `verb` returns the outcome of the previous change.
 using ClusterHandler =
@@ -46,7 +54,7 @@ struct AdminHandlers {
 class AdminServer {
  public:
   /// Binds `config.admin` and starts serving. Port 0 picks a free port. Also writes an access token for clients on this
-  /// host to the data directory (see admin_token.hpp).
+  /// host to the data directory (see admin_access.hpp).
   [[nodiscard]] static Result<std::unique_ptr<AdminServer>> start(const NodeConfig& config, AdminHandlers handlers);
   [[nodiscard]] const io::Endpoint& endpoint() const { return endpoint_; }
 

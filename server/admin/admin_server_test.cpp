@@ -19,9 +19,9 @@
 #include "base/temporary_directory.hpp"
 #include "base/testing/results.hpp"
 #include "runtime/io/sockets.hpp"
+#include "server/admin/admin_access.hpp"
 #include "server/admin/admin_client.hpp"
-#include "server/admin/admin_token.hpp"
-#include "server/admin/prometheus_text.hpp"
+#include "server/admin/metrics.hpp"
 
 namespace lockstep::admin_server_test {
 

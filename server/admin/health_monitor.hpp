@@ -15,7 +15,7 @@
 
 #include "runtime/core/runner.hpp"
 #include "runtime/core/stall_timer.hpp"
-#include "server/admin/health.hpp"
+#include "server/admin/admin_server.hpp"
 #include "server/startup/commit_log.hpp"
 
 namespace lockstep {

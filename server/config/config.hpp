@@ -40,7 +40,7 @@ struct NodeConfig {
   std::string advertise_resp;             ///< Address given to Redis Sentinel clients; empty is automatic.
   std::string admin = "127.0.0.1:0";      ///< Listen address of the admin HTTP server; empty disables it.
   /// ID of a build that may start even if the node cannot verify that it computes the same results as the previous
-  /// build, as after an unclean shutdown. See build_check.hpp.
+  /// build, as after an unclean shutdown. See server/startup/node_recovery.hpp.
   std::string trusted_build;
   std::string releases;  ///< Directory with the executable of each release, for upgrades; empty if there is none.
   Durability durability = Durability::fsync;
@@ -169,8 +169,12 @@ struct AdminAddress {
 [[nodiscard]] Result<void> set_config(std::string_view key, const std::string& text, std::string_view flag,
                                       NodeConfig& config);
 
-/// Returns all keys that set_config() accepts.
-[[nodiscard]] std::vector<std::string> config_key_names();
+/// Applies the environment to `config`. LOCKSTEP_CLUSTER_ELECTION_MS, for example, sets election_ms in [cluster]. An
+/// error names the variable with the invalid value.
+[[nodiscard]] Result<void> apply_environment(NodeConfig& config);
+
+/// Logs a warning for each variable that looks like a misspelt setting.
+void warn_of_unknown_variables();
 
 /// Checks addresses, alignment and constraints between keys.
 [[nodiscard]] Result<void> validate(const NodeConfig& config);

@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "server/node/node.hpp"
 
+#include <unistd.h>
+
+#include <algorithm>
+#include <cstdint>
 #include <utility>
 #include <vector>
 
-#include "server/node/repair_node.hpp"
-#include "server/node/serving_node.hpp"
+#include "base/log.hpp"
 #include "server/startup/node_recovery.hpp"
 
 namespace lockstep {
@@ -43,5 +46,22 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const r
 
 Node::Node() = default;
 Node::~Node() = default;
+
+std::int64_t Node::join_timeout_ms() const {
+  return std::max<std::int64_t>(environment_->config.shutdown_timeout_ms, 5000);
+}
+
+PeriodicThread Node::shutdown_deadline(std::int64_t timeout_ms) const {
+  const auto end_process = [this] {
+    constexpr int system_error_status = 7;
+    log(LogLevel::error, "node",
+        "{}: cannot shut down cleanly, because the disk or a thread is stalled; exiting now; check the disk, or raise "
+        "shutdown_timeout_ms",
+        environment_->config.data);
+    flush_log();
+    ::_exit(system_error_status);
+  };
+  return {"shutdown", std::chrono::milliseconds(timeout_ms), end_process};
+}
 
 }  // namespace lockstep

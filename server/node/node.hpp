@@ -20,16 +20,17 @@
 #include "consensus/engine.hpp"
 #include "lockstep/application.hpp"
 #include "lockstep/resp.hpp"
+#include "runtime/core/periodic_thread.hpp"
 #include "runtime/io/reactor.hpp"
-#include "server/admin/health.hpp"
+#include "server/admin/admin_server.hpp"
 #include "server/config/config.hpp"
 #include "server/startup/node_environment.hpp"
 
 namespace lockstep {
 
-struct AdminHandlers;
 class LockedDirectory;
 struct PendingSwitch;
+struct RecoveredNode;
 struct ReleaseHandover;
 class UpgradeAgent;
 namespace cluster {
@@ -110,10 +111,21 @@ class Node {
  protected:
   Node();
 
+  /// Returns the time that threads have to stop and close the journal.
+  [[nodiscard]] std::int64_t join_timeout_ms() const;
+  /// Ends the process unless the result is destroyed within `timeout_ms`, because joining a thread that waits for a
+  /// frozen file system blocks forever. The next start recovers as after a crash.
+  [[nodiscard]] PeriodicThread shutdown_deadline(std::int64_t timeout_ms) const;
+
  private:
   // The base class owns these, so they outlive every component of the derived class.
   std::unique_ptr<NodeEnvironment> environment_;
   std::unique_ptr<LockedDirectory> directory_;
 };
+
+/// Node::open() calls one of these functions. `env` must outlive the node.
+[[nodiscard]] Result<std::unique_ptr<Node>> open_serving_node(const NodeEnvironment& env, RecoveredNode recovered,
+                                                              ReleaseHandover& handover);
+[[nodiscard]] Result<std::unique_ptr<Node>> open_repair_node(const NodeEnvironment& env, RecoveredNode recovered);
 
 }  // namespace lockstep

@@ -1,21 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/node/repair_node.hpp"
 
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <utility>
 
 #include "base/json_text.hpp"
 #include "replay/core/hash_compare.hpp"
 #include "server/admin/admin_server.hpp"
-#include "server/admin/prometheus_text.hpp"
-#include "server/node/shutdown_deadline.hpp"
+#include "server/admin/metrics.hpp"
+#include "server/node/node.hpp"
+#include "server/startup/node_recovery.hpp"
 
 namespace lockstep {
 namespace {
 
+/// A member whose journal has gaps. It fetches the missing batches from peers and must then be reopened.
+/// It has one thread and an admin server, but runs no actors and serves no clients.
 class RepairNode final : public Node {
  public:
   /// Creates a node that only repairs its journal from peers. The caller must already have called `member->repair()`.
@@ -39,7 +42,7 @@ class RepairNode final : public Node {
   }
   Result<void> stop() override {
     if (!std::exchange(started_, false)) return {};
-    const auto deadline = shutdown_deadline(config_, join_timeout_ms(config_));
+    const auto deadline = shutdown_deadline(join_timeout_ms());
     runner_->request_stop();
     runner_->join();
     return failed() ? std::unexpected(failure()) : Result<void>{};

@@ -1,26 +1,29 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/node/serving_node.hpp"
 
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <chrono>
+#include <memory>
+#include <optional>
 #include <thread>
 #include <utility>
 #include <vector>
 
 #include "base/decimal.hpp"
 #include "base/log.hpp"
+#include "runtime/core/periodic_thread.hpp"
 #include "runtime/executor/trap_log.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_api.hpp"
 #include "server/admin/health_monitor.hpp"
-#include "server/admin/prometheus_text.hpp"
+#include "server/admin/metrics.hpp"
 #include "server/config/client_ports.hpp"
 #include "server/node/bundle_saver.hpp"
-#include "server/node/file_saver.hpp"
-#include "server/node/shutdown_deadline.hpp"
+#include "server/node/node.hpp"
 #include "server/startup/commit_log.hpp"
+#include "server/startup/node_recovery.hpp"
+#include "server/startup/state_machine.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
 
 namespace lockstep {
@@ -39,6 +42,49 @@ int next_listener(const Perimeter& perimeter, const ClientSockets& inherited) {
   return index < inherited.listeners.size() ? inherited.listeners[index].get() : -1;
 }
 
+/// Writes two files on a separate thread: the hash log and the record of handler crashes.
+/// A stalled file system therefore does not block the node's other threads. Construct this object before those threads
+/// start, and destroy it after they have stopped.
+class FileSaver {
+ public:
+  FileSaver(const NodeEnvironment& env, StateMachine& state);
+  /// Writes everything that is still pending.
+  ~FileSaver();
+  FileSaver(const FileSaver&) = delete;
+  FileSaver& operator=(const FileSaver&) = delete;
+
+ private:
+  void save();
+
+  CheckpointAgent& checkpoints_;
+  CrashMarkers& markers_;
+  std::optional<PeriodicThread> thread_;
+};
+
+FileSaver::FileSaver(const NodeEnvironment& env, StateMachine& state)
+    : checkpoints_(state.checkpoints()), markers_(state.crash_markers()) {
+  const bool executes = !state.halted_before() && !state.fence();
+  if (const auto detached = markers_.detach(env.disk(), env.config.data, executes); !detached)
+    log(LogLevel::warning, "node",
+        "{}; the executors must write their crash markers directly to the file, so a stalled disk will block them",
+        detached.error().message);
+  thread_.emplace("file-saver", std::chrono::milliseconds(10), [this] { save(); });
+  checkpoints_.defer_writes([this] { thread_->wake(); });
+}
+
+FileSaver::~FileSaver() {
+  checkpoints_.defer_writes({});
+  thread_.reset();
+  save();
+}
+
+void FileSaver::save() {
+  markers_.save();
+  checkpoints_.save();
+}
+
+/// The Node that is used unless the journal needs repair. It connects client I/O to the commit log and the state
+/// machine, and starts and stops their threads.
 class ServingNode final : public Node {
  public:
   ServingNode(const NodeEnvironment& env, std::unique_ptr<StateMachine> state, std::unique_ptr<CommitLog> commit_log)
@@ -174,7 +220,7 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
 
 AdminHandlers ServingNode::admin_handlers() const {
   AdminHandlers all =
-      AdminApi(env_, *state_, *log_, health_, *upgrades_, perimeters_, native_, resp_, http_).handlers();
+      make_admin_handlers({env_, *state_, *log_, health_, *upgrades_, perimeters_, native_, resp_, http_});
   all.metrics = [this, others = all.metrics] {
     const std::int64_t expiry_s = admin_expiry_s_.load(std::memory_order_relaxed);
     const Sample expiry{Sample::Kind::gauge,
@@ -373,7 +419,7 @@ void ServingNode::stop_threads() {
   // Exit the process if the threads do not stop in time. A node that has already stalled gets only the remainder of
   // shutdown_timeout_ms (at least 500 ms) instead of a new timeout.
   const std::int64_t left_ms = std::max<std::int64_t>((*drain_deadline_ns_ - env_.clock.steady_ns()) / 1'000'000, 500);
-  const auto deadline = shutdown_deadline(config_, health_.is_stalled() ? left_ms : join_timeout_ms(config_));
+  const auto deadline = shutdown_deadline(health_.is_stalled() ? left_ms : join_timeout_ms());
   for (auto& runner : runners_) runner->request_stop();
   for (auto& runner : runners_) runner->join();
   files_.reset();

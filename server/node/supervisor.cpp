@@ -10,6 +10,7 @@
 #include <filesystem>
 #include <functional>
 #include <memory>
+#include <mutex>
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <string>
@@ -25,11 +26,13 @@
 #include "replay/core/release_executable.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/executor/crash_handler.hpp"
+#include "runtime/io/sockets.hpp"
+#include "server/admin/admin_server.hpp"
 #include "server/config/client_ports.hpp"
-#include "server/config/environment.hpp"
+#include "server/config/config.hpp"
 #include "server/host/resources.hpp"
+#include "server/host/service_notifier.hpp"
 #include "server/host/signals.hpp"
-#include "server/node/service.hpp"
 #include "server/startup/release_switch.hpp"
 #include "server/upgrade/process_handover.hpp"
 #include "server/upgrade/release_process.hpp"
@@ -37,6 +40,95 @@
 
 namespace lockstep {
 namespace {
+
+/// The process's interface to service managers: the monitoring port, systemd notifications and reloads. A Service
+/// outlives each Node that the process opens, so health checks are also answered during recovery. Use it on the thread
+/// that opens the node.
+class Service {
+ public:
+  Service();
+
+  /// Announces that a node is being opened. The first call binds the monitoring port, if one is configured.
+  [[nodiscard]] Result<void> begin_recovery(const NodeConfig& config);
+  /// Reports the metrics and health of `node`, which must exist until detach() or the destructor is called.
+  void attach(const Node& node);
+  void detach();
+  /// Handles SIGHUP and logs the outcome.
+  void reload(Node& node);
+
+  [[nodiscard]] ServiceNotifier& notifier() { return notifier_; }
+  /// Returns the bound monitoring address, or an empty string.
+  [[nodiscard]] const std::string& monitoring_address() const { return monitoring_address_; }
+
+ private:
+  void set_handlers(AdminHandlers handlers);
+  [[nodiscard]] bool is_live();
+
+  std::mutex mutex_;  // Guards handlers_. It is held while a handler runs.
+  AdminHandlers handlers_;
+  std::string monitoring_address_;
+  std::unique_ptr<HttpServer> monitoring_;
+  ServiceNotifier notifier_;
+};
+
+AdminHandlers handlers_without_node(const char* reason) {
+  AdminHandlers handlers;
+  handlers.metrics = [] { return std::string(); };
+  handlers.health = [reason] { return Health{.not_ready = reason}; };
+  return handlers;
+}
+
+Service::Service()
+    : handlers_(handlers_without_node("the node is starting")), notifier_([this] { return is_live(); }) {}
+
+Result<void> Service::begin_recovery(const NodeConfig& config) {
+  set_handlers(handlers_without_node("the node is recovering"));
+  notifier_.recovering();
+  if (monitoring_ || config.monitoring.empty()) return {};
+  const auto at = LOCKSTEP_TRY(parse_endpoint(config.monitoring));
+  auto listener = LOCKSTEP_TRY(io::open_listener(at));
+  const auto answer = [this, checks_host = is_loopback(at)](const HttpRequest& request) {
+    if (const auto rejection = reject_web_page(request, checks_host)) return *rejection;
+    const std::lock_guard lock(mutex_);
+    return route_monitoring(handlers_, request);
+  };
+  monitoring_ = LOCKSTEP_TRY(HttpServer::start(std::move(listener.socket), answer));
+  monitoring_address_ = listener.bound.text();
+  log(LogLevel::info, "node", "monitoring on {}", monitoring_address_);
+  return {};
+}
+
+void Service::attach(const Node& node) {
+  set_handlers(node.admin_handlers());
+  if (node.native_endpoint().port != 0) notifier_.ready("running");
+}
+
+void Service::detach() {
+  set_handlers(handlers_without_node("the node is stopping"));
+}
+
+void Service::reload(Node& node) {
+  notifier_.reloading();
+  reopen_log();
+  bool is_complete = true;
+  for (const Result<void>& result : node.reload()) {
+    if (result) continue;
+    is_complete = false;
+    log(LogLevel::error, "node", "reload failed, so the previous credentials stay in use: {}", result.error().message);
+  }
+  if (is_complete) log(LogLevel::info, "node", "reloaded the credentials and reopened the logs");
+  notifier_.ready(is_complete ? "running" : "running; the last reload failed");
+}
+
+void Service::set_handlers(AdminHandlers handlers) {
+  const std::lock_guard lock(mutex_);
+  handlers_ = std::move(handlers);
+}
+
+bool Service::is_live() {
+  const std::lock_guard lock(mutex_);
+  return handlers_.health().is_live();
+}
 
 /// A file whose appearance signals that the node is serving. open() creates a temporary file before startup, so that a
 /// bad path fails early. write() fills and renames that file, so that readers never see partial content.

@@ -15,10 +15,12 @@
 
 #include "runtime/core/agent.hpp"
 #include "server/startup/commit_log.hpp"
-#include "server/upgrade/member_migration.hpp"
+#include "server/upgrade/next_release.hpp"
 #include "server/upgrade/upgrade_coordinator.hpp"
 
 namespace lockstep {
+
+class MemberMigration;
 
 /// What a node passes to the next release.
 struct PendingSwitch {
@@ -43,6 +45,7 @@ class UpgradeAgent final : public Agent {
   /// `frozen_at_ns` is the monotonic time at which this node paused writes, if it led the upgrade that started this
   /// process, and otherwise 0. All references must outlive the agent.
   UpgradeAgent(const NodeEnvironment& env, StateMachine& state, CommitLog& commit_log, std::int64_t frozen_at_ns);
+  ~UpgradeAgent() override;
 
   /// Starts an upgrade attempt. Fails with `busy` if another attempt is in progress. Does not start one if the request
   /// is a repeat or names the running release.
@@ -60,7 +63,7 @@ class UpgradeAgent final : public Agent {
   [[nodiscard]] PendingSwitch take_switch() { return std::move(switch_); }
   /// Ends any state migration, and waits until its background work has stopped reading the node's state. Call after the
   /// agent's thread has stopped.
-  void stop() { migration_.reset(); }
+  void stop();
 
   [[nodiscard]] std::string_view name() const override { return "upgrade"; }
   int do_work(const Now& now) override;

@@ -15,7 +15,6 @@
 #include "replay/core/release_executable.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "server/config/config.hpp"
-#include "server/config/environment.hpp"
 #include "server/node/supervisor.hpp"
 #include "server/upgrade/release_process.hpp"
 #include "tools/cli/output.hpp"

@@ -10,7 +10,6 @@
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_access.hpp"
 #include "server/admin/admin_client.hpp"
-#include "server/admin/admin_token.hpp"
 #include "tools/cli/commands.hpp"
 #include "server/host/signals.hpp"
 #include "tools/cli/output.hpp"

@@ -19,7 +19,7 @@
 #include "runtime/executor/crash_handler.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/admin/admin_client.hpp"
-#include "server/config/environment.hpp"
+#include "server/config/config.hpp"
 #include "server/upgrade/offline_upgrade.hpp"
 #include "server/upgrade/release_process.hpp"
 #include "server/upgrade/upgrade_coordinator.hpp"

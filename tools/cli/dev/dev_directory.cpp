@@ -15,7 +15,7 @@
 #include "base/json_text.hpp"
 #include "base/system_error.hpp"
 #include "base/temporary_directory.hpp"
-#include "server/admin/admin_token.hpp"
+#include "server/admin/admin_access.hpp"
 #include "tools/cli/text_file.hpp"
 
 namespace lockstep {

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/admin/membership_endpoint.hpp"
+#include "server/admin/admin_api.hpp"
 
 #include <doctest/doctest.h>
 
 #include "base/testing/results.hpp"
 
-namespace lockstep::membership_endpoint_test {
+namespace lockstep::admin_api_test {
 
 using namespace lockstep::cluster;
 using Kind = MembershipRequest::Kind;
@@ -44,4 +44,4 @@ TEST_CASE("a pending request is reported as waiting and blocks further changes")
         std::string::npos);
 }
 
-}  // namespace lockstep::membership_endpoint_test
+}  // namespace lockstep::admin_api_test

@@ -1,12 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
+/// The content of /metrics. docs/guides/monitoring.md describes the metrics. Thread-safe.
+
 #include <string>
 #include <vector>
 
 #include "base/metrics.hpp"
 
 namespace lockstep {
+
+struct NodeView;
+
+/// Collects the metrics of a node that serves clients.
+[[nodiscard]] std::vector<Sample> node_samples(const NodeView& node);
 
 /// Formats samples as Prometheus text (version 0.0.4). Samples with the same name must be adjacent.
 [[nodiscard]] std::string prometheus_text(const std::vector<Sample>& samples);

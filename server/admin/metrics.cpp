@@ -1,0 +1,314 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/admin/metrics.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <string_view>
+#include <utility>
+
+#include "base/log.hpp"
+#include "runtime/cluster/member_metrics.hpp"
+#include "runtime/core/frames.hpp"
+#include "server/admin/admin_api.hpp"
+
+namespace lockstep {
+namespace {
+
+using Perimeters = std::span<const std::unique_ptr<Perimeter>>;
+
+void add_perimeter_samples(Perimeters perimeters, std::vector<Sample>& all) {
+  using Kind = Sample::Kind;
+  const auto add = [&](Kind kind, const char* name, const char* help, const Counter PerimeterMetrics::* counter) {
+    double sum = 0;
+    for (const auto& perimeter : perimeters) sum += static_cast<double>((perimeter->metrics().*counter).value());
+    all.push_back({kind, name, help, sum, {}});
+  };
+  using M = PerimeterMetrics;
+  add(Kind::gauge, "lockstep_connections", "Open client connections.", &M::connections);
+  add(Kind::counter, "lockstep_connections_total", "Client connections accepted.", &M::connections_total);
+  add(Kind::counter, "lockstep_connections_rejected_total", "Client connections closed at the connection limit.",
+      &M::connections_rejected_total);
+  add(Kind::counter, "lockstep_client_timeouts_total", "Clients that timed out during a handshake or a frame.",
+      &M::overdue_total);
+  add(Kind::counter, "lockstep_slow_clients_closed_total",
+      "Clients disconnected for not reading replies or holding too much memory.", &M::cut_off_total);
+  add(Kind::gauge, "lockstep_client_memory_bytes", "Size of the buffers of all clients.", &M::memory_bytes);
+  add(Kind::counter, "lockstep_received_bytes_total", "Bytes received from clients.", &M::received_bytes_total);
+  add(Kind::counter, "lockstep_sent_bytes_total", "Bytes sent to clients.", &M::sent_bytes_total);
+  add(Kind::gauge, "lockstep_subscriptions", "Open stream subscriptions.", &M::subscriptions);
+  add(Kind::counter, "lockstep_stream_events_sent_total", "Events sent to subscribers.", &M::stream_events_total);
+  add(Kind::counter, "lockstep_stream_gaps_total", "Times that a subscriber missed events.", &M::stream_gaps_total);
+  add(Kind::counter, "lockstep_requests_total", "Requests accepted for the journal.", &M::requests_total);
+  add(Kind::counter, "lockstep_queries_total", "Queries accepted.", &M::queries_total);
+  add(Kind::counter, "lockstep_session_records_total",
+      "Session open, resume and close records accepted for the journal.", &M::session_records_total);
+  add(Kind::counter, "lockstep_replies_total", "Replies sent.", &M::replies_total);
+  add(Kind::counter, "lockstep_replies_orphaned_total", "Replies dropped because the client had disconnected.",
+      &M::orphans_total);
+  add(Kind::counter, "lockstep_connection_pauses_total", "Times a connection was paused for backpressure.",
+      &M::holds_total);
+}
+
+void add_rejection_samples(Perimeters perimeters, std::vector<Sample>& all) {
+  for (std::size_t i = 1; i < wire::wire_error_count; ++i) {  // Error codes start at 1.
+    double sum = 0;
+    for (const auto& perimeter : perimeters) sum += static_cast<double>(perimeter->metrics().errors_total[i].value());
+    all.push_back({Sample::Kind::counter,
+                   "lockstep_rejections_total",
+                   "Requests rejected before they reached the journal, by reason.",
+                   sum,
+                   {{"reason", std::string(rejection_text(static_cast<wire::WireError>(i)))}}});
+  }
+}
+
+void add_trap_samples(Execution& execution, std::vector<Sample>& all) {
+  for (const TrapKindInfo& trap : trap_kinds) {
+    if (trap.kind == TrapKind::none) continue;
+    double sum = 0;
+    for (std::uint32_t i = 0; i < execution.executors(); ++i)
+      sum += static_cast<double>(execution.traps(i).count(trap.kind));
+    all.push_back({Sample::Kind::counter,
+                   "lockstep_traps_total",
+                   "Handlers and queries that failed, by kind.",
+                   sum,
+                   {{"kind", std::string(trap.name)}}});
+  }
+  all.push_back({Sample::Kind::gauge,
+                 "lockstep_calls_stuck",
+                 "Calls between actors whose answered() or failed() handler has trapped and not yet succeeded.",
+                 static_cast<double>(execution.stuck_calls()),
+                 {}});
+  all.push_back({Sample::Kind::gauge,
+                 "lockstep_state_corrupt_pages",
+                 "Pages of actor state changed by an untracked write or a memory fault.",
+                 static_cast<double>(execution.corrupt_pages()),
+                 {}});
+}
+
+void add_reactor_samples(std::span<const std::unique_ptr<io::Reactor>> reactors, std::vector<Sample>& all) {
+  using C = io::ReactorCounters;
+  const auto add = [&](const char* name, const char* help, std::uint64_t C::* counter) {
+    double sum = 0;
+    for (const auto& reactor : reactors) sum += static_cast<double>(reactor->counters().*counter);
+    all.push_back({Sample::Kind::counter, name, help, sum, {}});
+  };
+  add("lockstep_completion_queue_overflows_total",
+      "Poll iterations that detected an io_uring completion queue overflow.", &C::queue_overflows);
+  add("lockstep_receive_buffer_shortages_total", "Times a client waited for a receive buffer.", &C::buffer_shortages);
+  add("lockstep_receives_rearmed_total", "Times an io_uring multishot receive was restarted after the kernel ended it.",
+      &C::receives_rearmed);
+  add("lockstep_accept_pauses_total", "Times accepting was paused for lack of file descriptors or memory.",
+      &C::accept_pauses);
+}
+
+void add_snapshot_samples(const SnapshotMetrics& metrics, std::vector<Sample>& all) {
+  const auto add = [&](Sample::Kind kind, const char* name, const char* help, double value) {
+    all.push_back({kind, name, help, value, {}});
+  };
+  using enum Sample::Kind;
+  const auto value = [](const Counter& from) { return static_cast<double>(from.value()); };
+  add(counter, "lockstep_snapshots_total", "Snapshots taken.", value(metrics.taken_total));
+  add(counter, "lockstep_snapshots_abandoned_total", "Snapshots abandoned after an error or for lack of disk space.",
+      value(metrics.abandoned_total));
+  add(counter, "lockstep_snapshot_bytes_total", "Bytes written to snapshots.", value(metrics.bytes_total));
+  add(gauge, "lockstep_disk_available_bytes", "Free space in the data directory.", value(metrics.available_bytes));
+  add(gauge, "lockstep_snapshot_batch", "Batch index of the newest snapshot.", value(metrics.last_index));
+  add(gauge, "lockstep_snapshot_duration_seconds", "Time from requesting the newest snapshot until it was durable.",
+      value(metrics.last_duration_ns) / 1e9);
+}
+
+void add_actor_log_samples(const ActorLog& actor_log, std::vector<Sample>& all) {
+  const RecordLogCounters counters = actor_log.counters();
+  using enum Sample::Kind;
+  const auto add = [&](Sample::Kind kind, const char* name, const char* help, std::uint64_t value) {
+    all.push_back({kind, name, help, static_cast<double>(value), {}});
+  };
+  add(counter, "lockstep_actor_log_lines_total", "Lines logged by actors.", counters.appended_records);
+  add(counter, "lockstep_actor_log_dropped_total", "Actor log lines dropped because the buffer was full.",
+      counters.dropped_records);
+  add(counter, "lockstep_actor_log_written_bytes_total", "Bytes written to the actor log.", counters.written_bytes);
+  add(gauge, "lockstep_actor_log_failed", "1 if the actor log stopped after an I/O error. The node keeps running.",
+      actor_log.failed() ? 1 : 0);
+}
+
+void add_clock_samples(const ClockStatus& status, std::vector<Sample>& all) {
+  const auto add = [&](Sample::Kind kind, const char* name, const char* help, double value) {
+    all.push_back({kind, name, help, value, {}});
+  };
+  add(Sample::Kind::gauge, "lockstep_clock_offset_seconds", "This node's wall clock minus cluster time.",
+      static_cast<double>(status.ahead_ns) / 1e9);
+  add(Sample::Kind::gauge, "lockstep_clock_alarm",
+      "1 if this node's wall clock differs from cluster time by more than 5 s.", status.alarm ? 1 : 0);
+  add(Sample::Kind::counter, "lockstep_clock_alarms_total", "Times the clock alarm was raised.",
+      static_cast<double>(status.alarms_total));
+}
+
+void add_latency_samples(Perimeters perimeters, const CommitLog& commit_log, const BatchTimer& batches,
+                         std::vector<Sample>& all) {
+  const auto add = [&](const char* name, const char* help, std::vector<const LatencyHistogram*> parts) {
+    all.push_back({Sample::Kind::histogram, name, help, 0, {}, std::move(parts)});
+  };
+  std::vector<const LatencyHistogram*> requests;
+  for (const auto& perimeter : perimeters) requests.push_back(&perimeter->metrics().request_latency);
+  add("lockstep_request_duration_seconds", "Time from reading a request or query to queueing its reply.", requests);
+  add("lockstep_sync_duration_seconds", "Duration of a journal sync.", {&commit_log.sync_latency()});
+  add("lockstep_commit_duration_seconds",
+      "Time from closing a batch, or receiving it from the leader, until it is committed.",
+      {&batches.commit_latency()});
+  add("lockstep_execution_duration_seconds", "Time from committing a batch until all executors have finished it.",
+      {&batches.execution_latency()});
+}
+
+void add_actor_samples(const Application& application, Execution& execution, std::vector<Sample>& all) {
+  using enum Sample::Kind;
+  using M = ActorTypeMetrics;
+  const auto add = [&](Sample::Kind kind, const char* name, const char* help, const auto& value_of) {
+    for (const ActorType& type : application.actors())
+      all.push_back({kind, name, help, static_cast<double>(value_of(type)), {{"type", type.name}}});
+  };
+  const auto sum = [&execution](const Counter M::* field) {
+    return [&execution, field](const ActorType& type) {
+      std::uint64_t total = 0;
+      for (std::uint32_t i = 0; i < execution.executors(); ++i)
+        total += (execution.host(i).metrics().of(type).*field).value();
+      return total;
+    };
+  };
+  const auto fullest = [&execution](const ActorType& type) {
+    std::uint64_t percent = 0;
+    for (std::uint32_t i = 0; i < execution.executors(); ++i)
+      percent = std::max(percent, execution.host(i).metrics().of(type).fullest_percent());
+    return static_cast<double>(percent) / 100;
+  };
+  add(counter, "lockstep_actor_messages_total", "Requests, actor messages and timers delivered.",
+      sum(&M::messages_total));
+  add(counter, "lockstep_actor_queries_total", "Queries run.", sum(&M::queries_total));
+  add(counter, "lockstep_actor_traps_total", "Handlers and queries that failed.", sum(&M::traps_total));
+  add(gauge, "lockstep_actors", "Actors that exist.", sum(&M::actors));
+  add(gauge, "lockstep_arena_used_bytes", "Total size of the arenas, including freed blocks.", sum(&M::used_bytes));
+  add(gauge, "lockstep_arena_live_bytes", "Total size of the arena blocks in use.", sum(&M::live_bytes));
+  add(gauge, "lockstep_arena_capacity_bytes", "Maximum size of one arena.",
+      [](const ActorType& type) { return type.arena_bytes; });
+  add(gauge, "lockstep_arena_fullest_ratio",
+      "Used fraction of the fullest arena, assuming that its largest container doubles in size.", fullest);
+}
+
+void add_state_samples(StateMachine& state, std::vector<Sample>& all) {
+  Execution& execution = state.execution();
+  double state_bytes = 0;
+  double shard_bytes = 0;
+  double delayed = 0;
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) {
+    const ActorMetrics& metrics = execution.host(i).metrics();
+    state_bytes += static_cast<double>(metrics.state_bytes.value());
+    shard_bytes = std::max(shard_bytes, static_cast<double>(metrics.fullest_shard_bytes.value()));
+    delayed += static_cast<double>(execution.agent(i).delayed_batches());
+  }
+  using enum Sample::Kind;
+  const auto add = [&](Sample::Kind kind, const char* name, const char* help, double value) {
+    all.push_back({kind, name, help, value, {}});
+  };
+  add(gauge, "lockstep_state_bytes", "Size of the state, which is about the size of a snapshot.", state_bytes);
+  add(gauge, "lockstep_shard_fullest_ratio", "Share of shard_memory_bytes that the fullest shard has used.",
+      shard_bytes / static_cast<double>(state.genesis().shard_memory_bytes));
+  add(counter, "lockstep_snapshot_delayed_batches_total", "Times an executor delayed a batch for a snapshot.", delayed);
+}
+
+/// Appends one line: NAME{LABEL="TEXT",...} VALUE. `bound` is the upper bound of a histogram bucket, or empty.
+void append_series(std::string& out, const Sample& sample, std::string_view suffix, double value,
+                   const std::string& bound = {}) {
+  auto labels = sample.labels;
+  if (!bound.empty()) labels.emplace_back("le", bound);
+  out.append(sample.name).append(suffix);
+  for (const auto& label : labels) {
+    out += fmt::format("{}{}=\"", &label == &labels.front() ? '{' : ',', label.first);
+    for (const char c : label.second) {
+      if (c == '\\' || c == '"' || c == '\n') out += '\\';
+      out += c == '\n' ? 'n' : c;
+    }
+    out += &label == &labels.back() ? "\"}" : "\"";
+  }
+  out += fmt::format(" {}\n", value);
+}
+
+void append_histogram(std::string& out, const Sample& sample) {
+  double count = 0;
+  for (std::size_t i = 0; i <= LatencyHistogram::bounds; ++i) {
+    for (const LatencyHistogram* part : sample.histograms) count += static_cast<double>(part->counts[i].value());
+    const double bound_s = static_cast<double>(LatencyHistogram::first_bound_ns << i) / 1e9;
+    append_series(out, sample, "_bucket", count, i == LatencyHistogram::bounds ? "+Inf" : fmt::to_string(bound_s));
+  }
+  double sum_ns = 0;
+  for (const LatencyHistogram* part : sample.histograms) sum_ns += static_cast<double>(part->sum_ns.value());
+  append_series(out, sample, "_sum", sum_ns / 1e9);
+  append_series(out, sample, "_count", count);
+}
+
+}  // namespace
+
+std::vector<Sample> node_samples(const NodeView& node) {
+  std::vector<Sample> all;
+  const auto gauge = [&](const char* name, const char* help, auto value) {
+    all.push_back({Sample::Kind::gauge, name, help, static_cast<double>(value), {}});
+  };
+  add_perimeter_samples(node.perimeters, all);
+  gauge("lockstep_batch_sealed", "Index of the last batch that was closed to further records.",
+        node.log.sealed_index());
+  gauge("lockstep_batch_executed", "Index of the last batch completed by all executors.", node.executed_batch());
+  gauge("lockstep_ready", "1 if the node is making progress and can serve clients.", node.health.health().is_ready());
+  gauge("lockstep_halted", "1 if the node is halted before a message that crashes the program.",
+        node.state.halted_before() ? 1.0 : 0.0);
+  gauge("lockstep_disk_full", "1 if there is no disk space for the next journal segment.",
+        node.log.lacks_space() ? 1.0 : 0.0);
+  if (auto* const member = &node.log.member(); node.env.is_member()) {
+    if (const auto expiry_s = member->certificate_expiry_s())
+      gauge("lockstep_certificate_expiry_timestamp_seconds",
+            "Earliest expiry in this member's certificate chain, as Unix time.", *expiry_s);
+    all.push_back({Sample::Kind::counter,
+                   "lockstep_cluster_data_losses_total",
+                   "Times this member found that it had lost acknowledged batches.",
+                   static_cast<double>(member->replicator()->counters().losses_total.value()),
+                   {}});
+    cluster::add_member_samples(
+        {.self = node.env.config.cluster_node,
+         .status = node.member_status(),
+         .accepts_requests = !node.is_status_stale() && member->leadership().sequencing.load(std::memory_order_relaxed),
+         .is_fenced = node.state.fence().has_value(),
+         .members = member->replicator()->members(),
+         .leaders_total = member->replicator()->counters().leaders_total.value()},
+        all);
+  }
+  all.push_back({Sample::Kind::counter,
+                 "lockstep_log_dropped_lines_total",
+                 "Log lines dropped because the log could not be written.",
+                 static_cast<double>(dropped_log_lines()),
+                 {}});
+  add_clock_samples(node.log.clock().status(), all);
+  add_reactor_samples(node.env.reactors, all);
+  if (const SnapshotAgent* snapshots = node.state.snapshots()) add_snapshot_samples(snapshots->metrics(), all);
+  if (const ActorLog* actor_log = node.state.actor_log()) add_actor_log_samples(*actor_log, all);
+  add_latency_samples(node.perimeters, node.log, node.state.batch_timer(), all);
+  add_actor_samples(node.env.application, node.state.execution(), all);
+  add_state_samples(node.state, all);
+  add_trap_samples(node.state.execution(), all);
+  add_rejection_samples(node.perimeters, all);
+  return all;
+}
+
+std::string prometheus_text(const std::vector<Sample>& samples) {
+  constexpr std::string_view kind_names[] = {"counter", "gauge", "histogram"};
+  std::string out;
+  std::string_view family;
+  for (const Sample& sample : samples) {
+    if (sample.name != family)
+      out += fmt::format("# HELP {0} {1}\n# TYPE {0} {2}\n", sample.name, sample.help,
+                         kind_names[static_cast<std::size_t>(sample.kind)]);
+    family = sample.name;
+    sample.kind == Sample::Kind::histogram ? append_histogram(out, sample)
+                                           : append_series(out, sample, "", sample.value);
+  }
+  return out;
+}
+
+}  // namespace lockstep

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# builds: examples/kv/kv examples/bank/bank tools/lockstep tests/end_to_end/bank_clients/failover_probe bench/load/put_load bench/cluster/floor_probe bench/cluster/follower_lag
+# builds: examples/kv/kv examples/bank/bank tools/lockstep tests/end_to_end/bank_clients/bank_client bench/load/put_load bench/cluster/floor_probe bench/cluster/follower_lag
 """Compares three-node clusters of lockstep, etcd and NATS JetStream on loopback. Measures throughput and latency for
 128-byte messages, failover time, and the lag of an idle lockstep follower.
 

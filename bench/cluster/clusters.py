@@ -108,7 +108,7 @@ class LockstepProbe:
 
     def __init__(self, program, ports, work):
         with open(f"{work}/probe", "w") as output:
-            self.process = subprocess.Popen([program, ",".join(str(port) for port in ports)], stdin=subprocess.PIPE,
+            self.process = subprocess.Popen([program, "failover", ",".join(map(str, ports))], stdin=subprocess.PIPE,
                                             stdout=output, stderr=subprocess.PIPE, text=True)
         self.file, self.rest, self.read = open(f"{work}/probe"), "", []
 
@@ -162,7 +162,7 @@ class Lockstep:
         return before == after and not any(name.endswith(".tmp") for names in after for name in names)
 
     def probe(self):
-        return LockstepProbe(f"{self.build}/tests/end_to_end/bank_clients/failover_probe", self.cluster.ports, self.work)
+        return LockstepProbe(f"{self.build}/tests/end_to_end/bank_clients/bank_client", self.cluster.ports, self.work)
 
     def check(self):
         """Verifies that the state hashes match and that the journal covers all acknowledged writes."""

@@ -38,7 +38,7 @@ def start_cluster():
 
 def start_clients():
     urls = [f"https://{cluster.network.address(i, 8080)}" for i in range(3)]
-    commands = [(cpp_client, str(cluster.port(0)), "16"),
+    commands = [(cpp_client, "scenario", str(cluster.port(0)), "16"),
                 (sys.executable, f"{root}/tests/end_to_end/bank_clients/scenario_client.py", urls[1], "32"),
                 ("node", script, urls[2], "48")]
     env = python_env | {"NODE_EXTRA_CA_CERTS": authority}

@@ -26,7 +26,7 @@ end_to_end = {
   'hostile_clients': [kv],
   'http_clients': [bank],
   'http_gateway': [bank, canvas, ledgers[0], ledgers[1]],
-  'ipc': [bank, exactly_once_client],
+  'ipc': [bank, bank_client],
   'journal_tools': [bank, lockstep],
   'kv_commands': [kv],
   'kv_crash': [kv],
@@ -44,28 +44,28 @@ end_to_end = {
   'releases': [ledgers, lockstep],
   'redis': [kv],
   'serve_and_bench': [bank],
-  'session_crash': [bank, exactly_once_client],
+  'session_crash': [bank, bank_client],
   'snapshot': [kv, lockstep],
   'state': [bank, poison, lockstep],
 }
 end_to_end += {
   'addresses': [bank, lockstep],
   'bisect': [cards, bank],
-  'certificates': [bank, lockstep, exactly_once_client],
+  'certificates': [bank, lockstep, bank_client],
   'client_commands': [bank],
-  'client_scenario': [bank, scenario_client],
-  'cluster': [bank, lockstep, exactly_once_client],
+  'client_scenario': [bank, bank_client],
+  'cluster': [bank, lockstep, bank_client],
   'deploy': [bank, lockstep],
   'console': [cards, bank, kv, lockstep],
   'health': [poison, lockstep],
-  'membership': [bank, lockstep, exactly_once_client],
-  'perimeters': [bank, lockstep, exactly_once_client],
+  'membership': [bank, lockstep, bank_client],
+  'perimeters': [bank, lockstep, bank_client],
   'poison_cluster': [poison, lockstep],
   'procedures': [poison, lockstep],
   'far_follower': [kv, lockstep],
-  'force_reconfigure': [bank, lockstep, exactly_once_client],
+  'force_reconfigure': [bank, lockstep, bank_client],
   'log_only_member': [poison, lockstep],
-  'two_builds': [bank, lockstep, exactly_once_client],
+  'two_builds': [bank, lockstep, bank_client],
 }
 # libfaketime and the sanitizers both intercept clock_gettime.
 if get_option('b_sanitize') == 'none'
@@ -91,7 +91,7 @@ endforeach
 test('linearizable', python, args: files('linearizable_test.py'), suite: 'end_to_end')
 # One round for each of seven faults; ./dev torture runs all faults. The long election timeout tolerates a loaded machine.
 faults = {'bank': 'kill,stop,partition,two,inbound,outbound,isolate', 'kv': 'kill,stop,partition,two,full,corrupt,replace'}
-foreach example, program : {'bank': [bank, history_client], 'kv': [kv]}
+foreach example, program : {'bank': [bank, bank_client], 'kv': [kv]}
   test('cluster_rounds_' + example, python, suite: 'end_to_end', timeout: 300, priority: 20, depends: [lockstep, program],
     args: [files('cluster_rounds.py'), '--build', meson.project_build_root(), '--example', example, '--rounds', '7',
            '--seed', '6444', '--faults', faults[example], '--election-ms', '500'])

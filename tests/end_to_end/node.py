@@ -180,10 +180,10 @@ class Node(Process):
 
 
 class ExactlyOnceClient(Process):
-    """Runs bank_clients/exactly_once_client. finish() fails unless every request executed exactly once."""
+    """Runs `bank_client exactly-once`. finish() fails unless every request executed exactly once."""
 
     def __init__(self, program, ports, requests):
-        super().__init__(program, ",".join(map(str, ports)), str(requests))
+        super().__init__(program, "exactly-once", ",".join(map(str, ports)), str(requests))
 
     def wait_sent(self, requests):
         self.wait(f"{requests} requests are sent", lambda: max(map(int, self.output().split()), default=0) >= requests)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The bank workload. Runs bank_clients/history_client and adds its output to the history."""
+"""The bank workload. Runs `bank_client history` and adds its output to the history."""
 
 import dataclasses
 import json
@@ -20,13 +20,13 @@ class BankLoad:
 
     def __init__(self, network, history, options):
         self.network, self.history, self.options, self.process = network, history, options, None
-        self.command = [f"{options.build}/tests/end_to_end/bank_clients/history_client",
-                        ",".join(network.address(i, client_port) for i in members)]
+        self.program = f"{options.build}/tests/end_to_end/bank_clients/bank_client"
+        self.nodes = ",".join(network.address(i, client_port) for i in members)
 
     def start(self):
         arguments = map(str, (self.options.clients, self.options.seed, pause_us))
         with self.network.inside(clients):
-            self.process = subprocess.Popen([*self.command, *arguments], stdout=subprocess.PIPE, text=True)
+            self.process = subprocess.Popen([self.program, "history", self.nodes, *arguments], stdout=subprocess.PIPE, text=True)
         self.reader = threading.Thread(target=self.record, daemon=True)
         self.reader.start()
 
@@ -41,7 +41,7 @@ class BankLoad:
                          entry["to"])
 
     def check(self):
-        assert self.process.poll() is None, f"history_client exited early with status {self.process.returncode}"
+        assert self.process.poll() is None, f"bank_client exited early with status {self.process.returncode}"
 
     def next_round(self, number):
         pass
@@ -50,7 +50,7 @@ class BankLoad:
         self.process.terminate()
         status = self.process.wait(timeout=timeout_s)
         self.reader.join()
-        assert status == 0, f"history_client exited with status {status}"
+        assert status == 0, f"bank_client exited with status {status}"
 
     def end(self):
         if self.process is not None and self.process.poll() is None:
@@ -61,7 +61,7 @@ class BankLoad:
     def read_all(self, _cluster):
         """Reads the final balances and checks their sum."""
         with self.network.inside(clients):
-            output = run(*self.command, "balances")
+            output = run(self.program, "balances", self.nodes)
         self.balances = [self.operation(json.loads(line)) for line in output.splitlines()]
         self.check_money_is_conserved()
 

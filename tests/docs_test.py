@@ -1,12 +1,8 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Checks that the links, paths, metrics, alerts and log messages in the documentation exist, and that the SDK
 reference is complete."""
 import re
-import sys
-import unittest
 
-sys.dont_write_bytecode = True
 from layers_test import LAYERS, ROOT, is_test_code
 
 FOLDERS = " ".join(LAYERS[""]).split() + ["deploy", "docs"]
@@ -44,53 +40,54 @@ def path_exists(_, path):
     return link_exists(ROOT / "README.md", path)
 
 
-class DocsTest(unittest.TestCase):
-    def check(self, paths, pattern, exists):
-        """Requires exists(path, match) for each match of the pattern, and at least one match."""
-        found = [(path, match) for path in paths for match in re.findall(pattern, read(path))]
-        self.assertTrue(found, f"nothing matches {pattern}")
-        missing = [f"{path.relative_to(ROOT)}: cannot find {match}" for path, match in found if not exists(path, match)]
-        if missing:
-            self.fail("\n" + "\n".join(missing))
-
-    def test_links(self):
-        # "[](" and "[&](" start C++ lambdas.
-        self.check(PAGES, r"(?m)(?:(?<![\[&])\]\(|^\[.+\]: )(?!https?:)([^\s)]+)", link_exists)
-
-    def test_repository_paths(self):
-        self.check(PAGES, rf"`((?:{'|'.join(FOLDERS)})/[\w./-]*)`", path_exists)
-
-    def test_references_from_sources(self):
-        sources = [ROOT / "dev", *files("*.[ch]pp", "*.py", "*.sh", "*.yml", "*.yaml", "*.toml", "*.service", "Containerfile",
-                                        "meson.build")]
-        self.check(sources, r"(?<![\w/])docs/[\w/-]+\.\w+(?:#[\w-]+)?", path_exists)
-
-    def test_metrics(self):
-        # lockstep_add_schema is a CMake function.
-        self.check([*PAGES, ALERTS], r"(?<![\w/])lockstep_(?!add_schema)\w+",
-                   lambda _, name: f'"{name.removesuffix("_bucket")}"' in CODE)
-
-    def test_alerts(self):
-        explained = re.findall(r"`(Lockstep\w+)`", read(ROOT / "docs/guides/operations.md"))
-        self.assertCountEqual(explained, re.findall(r"alert: (\w+)", read(ALERTS)))
-
-    def test_log_messages(self):
-        # The log messages are quoted in the first column of the two-column tables.
-        self.check([ROOT / "docs/guides/troubleshooting.md"], r"(?m)^\| (`[^|]+`) \|[^|\n]+\|$",
-                   lambda _, cell: all(quote in CODE for quote in re.findall(r"`(.+?)`", cell)))
-
-    def test_sdk_reference(self):
-        reference = read(ROOT / "docs/reference/sdk.md")
-        headers = [*(ROOT / "actors/lockstep").glob("*.hpp"), *(ROOT / "clients/cpp/include/lockstep").glob("*.hpp")]
-        wanted = [rf"[`/]{header.name}" for header in headers]
-        for header, name, variable in (("context", "Context", "cx"), ("query", "Query", "q"),
-                                       ("test_kit", "TestKitCore", "kit")):
-            public = re.search(rf"(?s)\nclass {name} {{(.*?)\n private:", read(ROOT / f"actors/lockstep/{header}.hpp"))[1]
-            functions = re.findall(r"(?m)^  (?![ /])[^(\n]* ([a-z_]+)\(", public)
-            self.assertIn("now", functions)
-            wanted += [rf"`{variable}\.{function}[(<]" for function in functions]
-        self.assertEqual([pattern for pattern in wanted if not re.search(pattern, reference)], [])
+def check(paths, pattern, exists):
+    """Requires exists(path, match) for each match of the pattern, and at least one match."""
+    found = [(path, match) for path in paths for match in re.findall(pattern, read(path))]
+    assert found, f"nothing matches {pattern}"
+    missing = [f"{path.relative_to(ROOT)}: cannot find {match}" for path, match in found if not exists(path, match)]
+    assert not missing, "\n".join(missing)
 
 
-if __name__ == "__main__":
-    unittest.main()
+def test_links():
+    # "[](" and "[&](" start C++ lambdas.
+    check(PAGES, r"(?m)(?:(?<![\[&])\]\(|^\[.+\]: )(?!https?:)([^\s)]+)", link_exists)
+
+
+def test_repository_paths():
+    check(PAGES, rf"`((?:{'|'.join(FOLDERS)})/[\w./-]*)`", path_exists)
+
+
+def test_references_from_sources():
+    sources = [ROOT / "dev", *files("*.[ch]pp", "*.py", "*.sh", "*.yml", "*.yaml", "*.toml", "*.service", "Containerfile",
+                                    "meson.build")]
+    check(sources, r"(?<![\w/])docs/[\w/-]+\.\w+(?:#[\w-]+)?", path_exists)
+
+
+def test_metrics():
+    # lockstep_add_schema is a CMake function.
+    check([*PAGES, ALERTS], r"(?<![\w/])lockstep_(?!add_schema)\w+",
+               lambda _, name: f'"{name.removesuffix("_bucket")}"' in CODE)
+
+
+def test_alerts():
+    explained = re.findall(r"`(Lockstep\w+)`", read(ROOT / "docs/guides/operations.md"))
+    assert sorted(explained) == sorted(re.findall(r"alert: (\w+)", read(ALERTS)))
+
+
+def test_log_messages():
+    # The log messages are quoted in the first column of the two-column tables.
+    check([ROOT / "docs/guides/troubleshooting.md"], r"(?m)^\| (`[^|]+`) \|[^|\n]+\|$",
+               lambda _, cell: all(quote in CODE for quote in re.findall(r"`(.+?)`", cell)))
+
+
+def test_sdk_reference():
+    reference = read(ROOT / "docs/reference/sdk.md")
+    headers = [*(ROOT / "actors/lockstep").glob("*.hpp"), *(ROOT / "clients/cpp/include/lockstep").glob("*.hpp")]
+    wanted = [rf"[`/]{header.name}" for header in headers]
+    for header, name, variable in (("context", "Context", "cx"), ("query", "Query", "q"),
+                                   ("test_kit", "TestKitCore", "kit")):
+        public = re.search(rf"(?s)\nclass {name} {{(.*?)\n private:", read(ROOT / f"actors/lockstep/{header}.hpp"))[1]
+        functions = re.findall(r"(?m)^  (?![ /])[^(\n]* ([a-z_]+)\(", public)
+        assert "now" in functions
+        wanted += [rf"`{variable}\.{function}[(<]" for function in functions]
+    assert [pattern for pattern in wanted if not re.search(pattern, reference)] == []

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Checks the direction of #include dependencies between folders, and that no two types have the same name.
 
@@ -7,7 +6,6 @@ Test code (*_test.cpp and testing/) may include anything, and only test code may
 """
 import pathlib
 import re
-import unittest
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 INCLUDE_PATH = [ROOT, ROOT / "actors", ROOT / "base/include", ROOT / "clients/cpp/include"]
@@ -70,32 +68,28 @@ def types_in(text):
             yield "::".join([*namespaces, defined[1]])
 
 
-class LayersTest(unittest.TestCase):
-    def test_rules(self):
-        self.assertTrue(may_include("server/a.cpp", "journal/read/b.hpp"))
-        self.assertFalse(may_include("runtime/core/a.cpp", "replay/b.hpp"))
-        self.assertFalse(may_include("consensus/a.cpp", "journal/read/b.hpp"))
-        self.assertFalse(may_include("journal/read/a.cpp", "journal/write/b.hpp"))
-        self.assertFalse(may_include("server/a.cpp", "journal/testing/b.hpp"))
-
-    def test_type_names_are_unique(self):
-        """The linker silently merges the inline functions of two classes that have the same name."""
-        defined_in = {}
-        for folder in " ".join(LAYERS[""]).split():
-            for source in sorted((ROOT / folder).rglob("*.[ch]pp")):
-                path = str(source.relative_to(ROOT))
-                if not is_test_code(path):
-                    for name in types_in(source.read_text()):
-                        self.assertEqual(defined_in.setdefault(name, path), path, f"{name} is defined twice")
-        self.assertIn("lockstep::DataDirectory", defined_in)
-
-    def test_tree(self):
-        found = list(includes())
-        self.assertIn(("base/log.cpp", "base/log.hpp"), found)
-        wrong = [f"{source} must not include {header}" for source, header in found if not may_include(source, header)]
-        if wrong:
-            self.fail("\n" + "\n".join(wrong))
+def test_rules():
+    assert may_include("server/a.cpp", "journal/read/b.hpp")
+    assert not may_include("runtime/core/a.cpp", "replay/b.hpp")
+    assert not may_include("consensus/a.cpp", "journal/read/b.hpp")
+    assert not may_include("journal/read/a.cpp", "journal/write/b.hpp")
+    assert not may_include("server/a.cpp", "journal/testing/b.hpp")
 
 
-if __name__ == "__main__":
-    unittest.main()
+def test_type_names_are_unique():
+    """The linker silently merges the inline functions of two classes that have the same name."""
+    defined_in = {}
+    for folder in " ".join(LAYERS[""]).split():
+        for source in sorted((ROOT / folder).rglob("*.[ch]pp")):
+            path = str(source.relative_to(ROOT))
+            if not is_test_code(path):
+                for name in types_in(source.read_text()):
+                    assert defined_in.setdefault(name, path) == path, f"{name} is defined twice"
+    assert "lockstep::DataDirectory" in defined_in
+
+
+def test_tree():
+    found = list(includes())
+    assert ("base/log.cpp", "base/log.hpp") in found
+    wrong = [f"{source} must not include {header}" for source, header in found if not may_include(source, header)]
+    assert not wrong, "\n".join(wrong)

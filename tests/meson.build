@@ -7,6 +7,10 @@ foreach word : cpp.cmd_array()
   compiler_command += word.endswith('/ccache.sh') ? [] : word
 endforeach
 
+# Usage: test(NAME, python, args: [pytest, files('NAME_test.py')], env: pytest_env, depends: PROGRAMS)
+pytest = ['-m', 'pytest']
+pytest_env = {'TEST_BUILD': meson.project_build_root(), 'CXX': ' '.join(compiler_command)}
+
 # By default, Meson makes malloc fill every block, which exposes reads of uninitialised memory (mallopt(3)). Filling the
 # buffers of a node makes it start four times slower, so only the tests that list `fill_heap` do that.
 add_test_setup('default', is_default: true, env: ['MALLOC_PERTURB_=0'])
@@ -53,8 +57,8 @@ subdir('fuzz')
 subdir('simulator')
 subdir('simulation')
 if not get_option('unit_only')
-  test('layers', python, args: files('layers_test.py'))
-  test('docs', python, args: files('docs_test.py'))
+  test('layers', python, args: [pytest, files('layers_test.py')])
+  test('docs', python, args: [pytest, files('docs_test.py')])
   subdir('compile_fail')
   subdir('divergence')
   subdir('end_to_end')

@@ -40,11 +40,11 @@ for example in bank kv; do
   attempt "$rounds rounds of kills, stops and partitions of three members, $example" \
     python3 "$here"/end_to_end/cluster_rounds.py --build "$build" --example $example --rounds $rounds
 done
-kv=$build/examples/kv/kv
-adder=$build/tests/end_to_end/poison/poison
-attempt "kill -9 under load, $kills times" python3 "$here"/end_to_end/kv_crash_test.py "$kv" $kills
-attempt "file system power cut under load, $cuts times" python3 "$here"/end_to_end/power_cut_test.py "$kv" $cuts
-attempt "a full disk" python3 "$here"/end_to_end/full_disk_test.py "$adder" "$kv" "$build"/tools/lockstep
+pytest=(env "TEST_BUILD=$build" python3 -m pytest)
+attempt "kill -9 under load, $kills times" "${pytest[@]}" "$here"/end_to_end/kv_crash_test.py --rounds $kills
+attempt "file system power cut under load, $cuts times" "${pytest[@]}" "$here"/end_to_end/power_cut_test.py --rounds $cuts
+attempt "three client libraries through $rounds leader kills" "${pytest[@]}" "$here"/end_to_end/client_scenario_test.py --rounds $rounds
+attempt "a full disk" "${pytest[@]}" "$here"/end_to_end/full_disk_test.py
 if [[ -x $cluster && $length == --long ]]; then
   attempt "30-minute soak of three members" \
     env "TMPDIR=${TMPDIR:-/var/tmp}" python3 "$here"/end_to_end/cluster_soak.py --build "$build"

@@ -10,7 +10,6 @@ matching_dep = declare_dependency(link_with: matching_lib, dependencies: [matchi
 matching_engine = executable('matching_engine', 'matching_engine.cpp', 'commands.cpp', 'depth_command.cpp',
   'generate_command.cpp', 'import_command.cpp',
   dependencies: [matching_dep, tools_dep, debug_info_dep])
-matching_sample = files('sample_message.csv')
 
 matching_engine_tests = files(
   'book_test.cpp',

@@ -1,17 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Each cause of nondeterminism in causes.cpp is prevented, or is caught with its handler named.
-usage: corpus_test.py CORPUS CORPUS_SECOND BANK KV MATCHING_ENGINE"""
+"""Each cause of nondeterminism in causes.cpp is prevented, or is caught with its handler named."""
 
 import platform
-import sys
-import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parent.parent / "end_to_end"))
-from node import run
-from support import contents, fails, load, record_corpus, run_cases, run_json, serve, skip, with_resp
+import pytest
 
-corpus, second, *examples = sys.argv[1:]
+from node import run
+from programs import bank, corpus, corpus_second as second, kv, matching_engine
+from support import contents, fails, load, record_corpus, run_json, serve, with_resp
+
+examples = [bank, kv, matching_engine]
+pytestmark = pytest.mark.skipif(
+    platform.machine() != "x86_64" or not {"avx2", "fma"} <= set(Path("/proc/cpuinfo").read_text().split()),
+    reason="some variations require x86-64 with AVX2 and FMA")
 
 # The compiler options of the SDK prevent Fma.
 DETERMINISTIC = ["Control", "Harmless", "Fma"]
@@ -44,7 +46,7 @@ LINT_RULES = {"ArgumentOrder": "argument-order", "ErrorText": "compiler-text", "
               "SortTies": "unstable-sort"}
 
 
-def record(name, causes, rounds=4):
+def record(work, name, causes, rounds=4):
     return record_corpus(corpus, f"{work}/{name}", causes, rounds)
 
 
@@ -61,8 +63,8 @@ def by_cause(variation):
     return {finding["handler"].removeprefix("request corpus."): finding for finding in variation["findings"]}
 
 
-def each_variation_names_its_causes():
-    data = record("all", sorted(set(DETERMINISTIC).union(*VARIATIONS.values())))
+def test_each_variation_names_its_causes(work):
+    data = record(work, "all", sorted(set(DETERMINISTIC).union(*VARIATIONS.values())))
     before = contents(data)
     results = matrix(corpus, data, "--with", second, status=1)
     assert contents(data) == before and results["node"]["verdict"] == "diverged"
@@ -76,8 +78,8 @@ def each_variation_names_its_causes():
     assert by_cause(results["heap-fill"])["UninitialisedHeap"]["results"][0]["other"] == str(0xA5A5A5A5A5A5A5A5)
 
 
-def deterministic_programs_give_no_finding():
-    data = record("clean", DETERMINISTIC)
+def test_deterministic_programs_give_no_finding(work):
+    data = record(work, "clean", DETERMINISTIC)
     assert matrix(corpus, data, "--with", second, status=0).keys() == {"node", *VARIATIONS}
     run(corpus, "replay", "verify", "--checked", "--data", data, "--log", f"{work}/log")
     run(corpus, "replay", "diff", "--data", data, "--with", second)
@@ -94,25 +96,25 @@ def deterministic_programs_give_no_finding():
         matrix(program, data, status=0)
 
 
-def checked_mode_prints_a_backtrace():
+def test_checked_mode_prints_a_backtrace(work):
     for cause, what in FORBIDDEN_CALLS.items():
         fails(1, [f"the handler of corpus.{cause} at seq 2", what, "causes.cpp:"], corpus, "kit", cause)
     for cause in DETERMINISTIC:
         run(corpus, "kit", cause)
     fails(1, ["corpus.UninitialisedStack"], corpus, "kit", "UninitialisedStack")
-    data = record("checked", ["Control", "CycleCounter"])
+    data = record(work, "checked", ["Control", "CycleCounter"])
     call = run_json(second, "replay", "verify", "--checked", "--executors", "2", "--data", data, status=1)["forbidden_call"]
     assert call["actor"] == "corpus.Actor/1" and "causes.cpp:" in call["backtrace"][0], call
 
 
-def checked_mode_does_not_stop_a_debugger():
+def test_checked_mode_does_not_stop_a_debugger():
     debug = ("gdb", "-nx", "-batch", "-readnever", "-return-child-result", "-ex", "run", "--args", corpus, "kit")
     assert "exited normally" in run(*debug, "Harmless")
     fails(1, ["read the clock"], *debug, "Clock")
 
 
-def a_variation_that_fails_is_not_equal():
-    data = record("short", ["CrashOnGarbage"], rounds=1)
+def test_a_variation_that_fails_is_not_equal(work):
+    data = record(work, "short", ["CrashOnGarbage"], rounds=1)
     crashed = matrix(corpus, data, *only("heap-fill"), status=1)["heap-fill"]
     assert "corpus.CrashOnGarbage" in crashed["reason"] and "segmentation fault" in crashed["reason"], crashed
     assert matrix(corpus, data, *only("restore"), status=5)["restore"]["verdict"] == "incomplete"
@@ -123,8 +125,8 @@ def a_variation_that_fails_is_not_equal():
     fails(2, ["--matrix"], corpus, "replay", "verify", "--with", second, "--data", data)
 
 
-def diff_lists_replies_and_fields():
-    diff = (corpus, "replay", "diff", "--data", record("fee", ["Control", "Fee"]), "--with", second)
+def test_diff_lists_replies_and_fields(work):
+    diff = (corpus, "replay", "diff", "--data", record(work, "fee", ["Control", "Fee"]), "--with", second)
     report = run_json(*diff, "--limit", "1", status=1)
     assert report["differing_results"] == {"field": 2, "reply": 2} and report["not_listed"] == 1, report
     first, = report["differences"]
@@ -134,15 +136,7 @@ def diff_lists_replies_and_fields():
     run(*diff, "--to", str(first["seq"] - 1))
 
 
-def lint_names_the_remaining_causes():
+def test_lint_names_the_remaining_causes():
     findings = run_json(corpus, "lint", status=1)["findings"]
     found = {(handler.rpartition(".")[2], finding["rule"]) for finding in findings for handler in finding["handlers"]}
     assert LINT_RULES.items() <= found, found
-
-
-if platform.machine() != "x86_64" or not {"avx2", "fma"} <= set(Path("/proc/cpuinfo").read_text().split()):
-    skip("some variations require x86-64 with AVX2 and FMA")
-with tempfile.TemporaryDirectory() as work:
-    run_cases(each_variation_names_its_causes, deterministic_programs_give_no_finding, checked_mode_prints_a_backtrace,
-              checked_mode_does_not_stop_a_debugger, a_variation_that_fails_is_not_equal, diff_lists_replies_and_fields,
-              lint_names_the_remaining_causes)

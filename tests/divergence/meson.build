@@ -9,5 +9,5 @@ corpus_second = executable('corpus_second', 'causes.cpp', corpus_messages, link_
   dependencies: [tools_dep, replay_dep, debug_info_dep], override_options: 'optimization=2',
   cpp_args: ['-DCORPUS_SECOND_BUILD=1', cpp.get_supported_arguments('-march=native')])
 
-test('corpus', python, args: [files('corpus_test.py'), corpus, corpus_second, bank, kv, matching_engine],
-  suite: 'end_to_end', timeout: 300)
+test('corpus', python, args: [pytest, files('corpus_test.py')], env: pytest_env,
+  depends: [corpus, corpus_second, bank, kv, matching_engine], suite: 'end_to_end', timeout: 300)

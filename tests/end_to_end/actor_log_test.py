@@ -1,20 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The actor log contains each line once, even across restarts. A replay writes the same lines with any number of executors.
-usage: actor_log_test.py POISON"""
+"""The actor log contains each line once, even across restarts. A replay writes the same lines with any number of executors."""
 
 import json
 import os
-import sys
-import tempfile
 
 from node import Redis, run
+from programs import poison
 from support import serve, with_resp
 
-poison, = sys.argv[1:]
 trap = "adder/1 trap exception in poison.Add: uncaught exception: trap value"
 
 
-def lines(path):
+def lines(data, path):
     """Returns the lines without their sequence numbers, which it compares with the journal's."""
     with open(path) as file:
         logged = [line.split(" ", 1) for line in file.read().splitlines()]
@@ -34,7 +31,7 @@ def add(node, values):
     return [redis.ask("ADD", value) for value in values]
 
 
-with tempfile.TemporaryDirectory() as work:
+def test_each_line_is_logged_once(work):
     live, replayed, replayed_parallel = (f"{work}/{name}.log" for name in ("live", "replayed", "replayed_parallel"))
     data = work + "/data"
 
@@ -47,7 +44,7 @@ with tempfile.TemporaryDirectory() as work:
         assert node.log_text().count(trap) == 1, node.log_text()
     expected = ["adder/1 adds 1 to 0", "adder/1 adds 2 to 1", "adder/1 adds 3 to 3", "adder/1 adds 665 to 6",
                 trap, "adder/1 adds 4 to 6"]
-    assert lines(live) == expected, lines(live)
+    assert lines(data, live) == expected, lines(data, live)
 
     with start(data, live) as node:  # Recovery re-executes the journal without logging.
         assert add(node, (5,)) == [15]
@@ -56,19 +53,19 @@ with tempfile.TemporaryDirectory() as work:
         assert metrics["lockstep_actor_log_dropped_total"] == metrics["lockstep_actor_log_failed"] == 0, metrics
         node.stop()
     expected.append("adder/1 adds 5 to 10")
-    assert lines(live) == expected, lines(live)
+    assert lines(data, live) == expected, lines(data, live)
 
     with start(data, "") as node:
         assert add(node, (6,)) == [21]
         assert "lockstep_actor_log_lines_total" not in node.metrics()
         node.stop()
-    assert lines(live) == expected, lines(live)
+    assert lines(data, live) == expected, lines(data, live)
     expected.append("adder/1 adds 6 to 15")
 
     run(poison, "replay", "verify", "--data", data, "--log", replayed)
-    assert lines(replayed) == expected, lines(replayed)
+    assert lines(data, replayed) == expected, lines(data, replayed)
     run(poison, "replay", "verify", "--data", data, "--executors", "3", "--log", replayed_parallel)
-    assert lines(replayed_parallel) == expected, lines(replayed_parallel)
+    assert lines(data, replayed_parallel) == expected, lines(data, replayed_parallel)
     run(poison, "replay", "verify", "--data", data, "--log", work + "/none/file", status=7)
 
     # A write error stops the actor log, but the node keeps running.

@@ -1,23 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Members with host names, with addresses that change, and with a listen address other than the advertised one.
-usage: addresses_test.py BANK LOCKSTEP"""
+"""Members with host names, with addresses that change, and with a listen address other than the advertised one."""
 
-import contextlib
-import sys
-import tempfile
+import functools
 from pathlib import Path
 
-from cluster import Cluster
+import pytest
+
 from node import capture, free_ports, run
-from support import cluster_settings, fails, load, private_mounts, run_cases
-
-bank, lockstep = sys.argv[1:]
-
-
-@contextlib.contextmanager
-def new_cluster():
-    with tempfile.TemporaryDirectory() as work, Cluster(bank, work, cluster_settings, tool=lockstep, start=False) as cluster:
-        yield cluster
+from programs import bank, lockstep
+from support import fails, load, private_mounts
 
 
 def on(*hosts):
@@ -36,8 +27,8 @@ def check_serves(cluster):
     cluster.wait_converged()
 
 
-def members_move():
-    with new_cluster() as cluster:
+def test_members_move(new_cluster):
+    with new_cluster(bank, start=False) as cluster:
         moved = on("127.0.0.2", "127.0.0.3", "localhost")
         for addresses in (on("localhost", "localhost", "localhost"), moved, moved[1:] + moved[:1]):
             cluster.stop()
@@ -56,8 +47,8 @@ def members_move():
         cluster.stop_and_verify(replay=False)
 
 
-def advertised_address_is_not_local():
-    with new_cluster() as cluster:
+def test_advertised_address_is_not_local(new_cluster):
+    with new_cluster(bank, start=False) as cluster:
         configure(cluster, on("192.0.2.1", "127.0.0.1", "127.0.0.1"))
         listen, = on("127.0.0.1")
         cluster.overrides[0] = {"cluster.listen": listen}
@@ -69,15 +60,16 @@ def advertised_address_is_not_local():
         assert cluster.peers[0] in capture(lockstep, "cluster", "status", "--admin", *cluster.admins()).stdout
 
 
-def names_appear_and_change():
+def test_names_appear_and_change(new_cluster, request):
     if not private_mounts():
-        return print("skipped: cannot create a mount namespace")
-    with new_cluster() as cluster:
+        pytest.skip("cannot create a mount namespace")
+    with new_cluster(bank, start=False) as cluster:
         hosts, services = Path(cluster.work, "hosts"), Path(cluster.work, "nsswitch.conf")
         hosts.write_text("")
         services.write_text("hosts: files\n")
         for file in (hosts, services):
             run("mount", "--bind", str(file), f"/etc/{file.name}")
+            request.addfinalizer(functools.partial(run, "umount", f"/etc/{file.name}"))
         configure(cluster, on("db1", "db2"))
 
         def start_on(i, host):
@@ -96,6 +88,3 @@ def names_appear_and_change():
         start_on(1, "127.0.0.3")
         cluster.wait("node 2 knows a leader", lambda: cluster.status(1)["leader"])
         check_serves(cluster)
-
-
-run_cases(members_move, advertised_address_is_not_local, names_appear_and_change)

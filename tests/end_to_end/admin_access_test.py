@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks the access rules of the admin and monitoring ports, as stated in SECURITY.md.
-usage: admin_access_test.py POISON"""
+"""Checks the access rules of the admin and monitoring ports, as stated in SECURITY.md."""
 
 import contextlib
 import ctypes
@@ -10,17 +9,15 @@ import os
 import socket
 import ssl
 import struct
-import sys
-import tempfile
 import threading
 from pathlib import Path
 
-from node import run
-from support import fails, reload, run_cases, serve
+import pytest
 
-program, = sys.argv[1:]
-# In a private network namespace, a second address of the loopback device acts as another host.
-is_isolated = ctypes.CDLL(None).unshare(0x40000000) == 0
+from node import run
+from programs import poison as program
+from support import fails, reload, serve
+
 other_host = ("192.0.2.1", 0)
 monitoring_paths = ("/metrics", "/livez", "/readyz")
 
@@ -33,14 +30,14 @@ def status(port, request, tls=None, source=None, **headers):
         return connection.getresponse().status
 
 
-def write_secret(name, text):
+def write_secret(work, name, text):
     path = Path(work, name)
     path.touch(0o600)
     path.write_text(text + "\n")
     return str(path)
 
 
-def local_requests():
+def test_local_requests(work):
     with serve(program, work + "/data", "--monitoring", "127.0.0.1:0") as node:
         port, monitoring, token = node.port("admin"), node.port("monitoring"), Path(work, "data/admin.token")
         bearer = "Bearer " + token.read_text()
@@ -62,7 +59,7 @@ def local_requests():
         assert bearer.split("@")[0] != "Bearer " + token.read_text().split("@")[0]
 
 
-def impostor_gets_no_token():
+def test_impostor_gets_no_token(work):
     received = []
 
     class Impostor(http.server.BaseHTTPRequestHandler):
@@ -70,7 +67,7 @@ def impostor_gets_no_token():
             received.append(self.headers["Authorization"])
             self.wfile.write(f"HTTP/1.0 401 Unauthorized\r\n\r\nthe token is in:\n{named}\n".encode())
 
-    secret = write_secret("admin.token", "the token of the operator")
+    secret = write_secret(work, "admin.token", "the token of the operator")
     with serve(program, work + "/data") as node:
         for address in (("127.0.0.1", 0), ("127.0.0.2", node.port("admin"))):
             server = http.server.HTTPServer(address, Impostor)
@@ -81,16 +78,16 @@ def impostor_gets_no_token():
     assert received == [None] * 6, received
 
 
-def issue_certificate(name):
+def issue_certificate(work, name):
     """Replaces the node's certificate by a new self-signed one, and returns the path of a copy."""
     run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=" + name,
         "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", work + "/node.key", "-out", work + "/node.pem")
-    return write_secret(name, Path(work, "node.pem").read_text())
+    return write_secret(work, name, Path(work, "node.pem").read_text())
 
 
-def command_survives_a_reset_tls_connection():
+def test_command_survives_a_reset_tls_connection(work):
     """A command must not die of SIGPIPE when the server resets the connection, as a node does during an upgrade."""
-    ca, context = issue_certificate("resetting"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    ca, context = issue_certificate(work, "resetting"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(work + "/node.pem", work + "/node.key")
     with context.wrap_socket(socket.create_server(("127.0.0.1", 0)), server_side=True) as server:
         def reset():
@@ -102,7 +99,7 @@ def command_survives_a_reset_tls_connection():
         fails(5, ["no reply"], program, "snapshot", "take", "https://%s:%d" % server.getsockname(), "--ca-file", ca)
 
 
-def check_other_host(node, ca, token):
+def check_other_host(work, node, ca, token):
     port = node.port("admin")
     assert status(port, "GET /status", source=other_host, Authorization="Bearer " + token) == 426
     for presented, expected in ((token, 200), ("", 401), (Path(work, "data/admin.token").read_text(), 401)):
@@ -112,8 +109,23 @@ def check_other_host(node, ca, token):
     assert node.status() and idle[-1].recv(1) == b""
 
 
-def remote_requests(wildcard="0.0.0.0:0"):
-    first, token = issue_certificate("first"), write_secret("token", "a" * 32)
+@pytest.fixture
+def is_isolated():
+    """Enters a private network namespace if possible. There, a second address of the loopback device acts as another host."""
+    libc, clone_newnet = ctypes.CDLL(None), 0x40000000
+    with open("/proc/thread-self/ns/net") as original:
+        if entered := libc.unshare(clone_newnet) == 0:
+            run("ip", "link", "set", "lo", "up")
+            run("ip", "address", "add", other_host[0], "dev", "lo")
+        yield entered
+        assert not entered or libc.setns(original.fileno(), clone_newnet) == 0
+
+
+@pytest.mark.parametrize("wildcard", ["0.0.0.0:0", "[::]:0"], ids=["ipv4", "both_families"])
+def test_remote_requests(work, is_isolated, wildcard):
+    if wildcard == "[::]:0" and not (is_isolated and socket.has_dualstack_ipv6()):
+        pytest.skip("needs a network namespace and IPv6")
+    first, token = issue_certificate(work, "first"), write_secret(work, "token", "a" * 32)
     settings = {"admin.token_file": token, "admin.certificate": work + "/node.pem", "admin.certificate_key": work + "/node.key"}
     with serve(program, work + "/data", settings=settings, admin=wildcard if is_isolated else "127.0.0.1:0") as node:
         port = node.port("admin")
@@ -128,16 +140,16 @@ def remote_requests(wildcard="0.0.0.0:0"):
         assert work not in client.getresponse().read().decode()
         client.close()
         if is_isolated:
-            check_other_host(node, first, "a" * 32)
+            check_other_host(work, node, first, "a" * 32)
 
-        old_token = write_secret("old", "a" * 32)
-        write_secret("node.pem", "not a certificate")
-        write_secret("token", "short")
+        old_token = write_secret(work, "old", "a" * 32)
+        write_secret(work, "node.pem", "not a certificate")
+        write_secret(work, "token", "short")
         reload(node, f"stay in use: the certificate {work}/node.pem")
         run(*take, "--ca-file", first, "--token-file", old_token)
 
-        second = issue_certificate("second")
-        write_secret("token", "b" * 32)
+        second = issue_certificate(work, "second")
+        write_secret(work, "token", "b" * 32)
         reload(node)
         fails(2, ["rejected the admin token"], *take, "--ca-file", second, "--token-file", old_token)
         os.unlink(work + "/data/admin.token")
@@ -150,19 +162,6 @@ def remote_requests(wildcard="0.0.0.0:0"):
         metric = "lockstep_admin_certificate_expiry_timestamp_seconds"
         expiry = node.metrics()[metric]
         reload(node, "stay in use: the certificate")
-        issue_certificate("third")
+        issue_certificate(work, "third")
         reload(node)
         assert node.metrics()[metric] > expiry
-
-
-def remote_requests_on_both_families():
-    if is_isolated and socket.has_dualstack_ipv6():
-        remote_requests("[::]:0")
-
-
-if is_isolated:
-    run("ip", "link", "set", "lo", "up")
-    run("ip", "address", "add", other_host[0], "dev", "lo")
-with tempfile.TemporaryDirectory() as work:
-    run_cases(local_requests, impostor_gets_no_token, command_survives_a_reset_tls_connection, remote_requests,
-              remote_requests_on_both_families)

@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every client protocol accepts valid tokens and certificates, and rejects missing, wrong and revoked ones.
-usage: authentication_test.py BANK KV"""
+"""Every client protocol accepts valid tokens and certificates, and rejects missing, wrong and revoked ones."""
 
 import contextlib
 import http.client
@@ -9,19 +8,16 @@ import os
 import socket
 import ssl
 import struct
-import sys
-import tempfile
 from pathlib import Path
 
-from cluster import Cluster
-from hostile import hello, name_id
-from node import Redis, capture, run, timeout_s
-from support import cluster_settings, contents, fails, load, reload, run_cases, run_json, serve, with_resp
-
-sys.path.append("/usr/lib/python3/dist-packages")  # Finds python3-redis if the interpreter is not Debian's.
+import pytest
 import redis
 
-bank, kv = map(os.path.abspath, sys.argv[1:3])
+from hostile import hello, name_id
+from node import Redis, capture, run, timeout_s
+from programs import bank, kv
+from support import contents, fails, load, reload, run_json, serve, with_resp
+
 secured = ("--credentials", "credentials", "--tls-cert", "node.pem", "--tls-key", "node.key", "--log-level", "debug")
 no_session, unauthenticated = 13, 19
 
@@ -112,7 +108,17 @@ def check_protocol(node, port, admits):
     assert old["token"][:-1] not in node.log_text() + Path("credentials").read_text()
 
 
-def native_protocol():
+@pytest.fixture(autouse=True)
+def token(work):
+    """Writes the node's certificate, the credentials and the file `token`. Returns the token of principal 1."""
+    os.umask(0o077)
+    issue("node")
+    token = add(1)["token"]
+    Path("token").write_text(token + "\n")
+    return token
+
+
+def test_native_protocol(token):
     with serve(bank, "native", *secured) as node:
         check_protocol(node, "listen", native_admits)
         other, same = add(2)["token"], add(1)["token"]
@@ -131,7 +137,7 @@ def native_protocol():
     run(bank, "replay", "verify", "--data", "native")
 
 
-def redis_protocol():
+def test_redis_protocol(token):
     with serve(kv, "redis", *secured, *with_resp, "--perimeters", "2", "--threads", "dedicated") as node:
         check_protocol(node, "resp", resp_admits)
         cli = ("redis-cli", "--tls", "--cacert", "node.pem", "-p", str(node.port("resp")))
@@ -150,7 +156,7 @@ def redis_protocol():
     assert "principal 8" in run(kv, "journal", "dump", "redis")
 
 
-def http_protocol():
+def test_http_protocol(token):
     with serve(bank, "http", *secured, "--http", "127.0.0.1:0") as node:
         check_protocol(node, "http", http_subscribes)
         shared = connect(node.port("http"))  # A proxy sends the requests of many clients over one connection.
@@ -165,7 +171,7 @@ def http_protocol():
     assert all(token.encode() not in data for data in contents("http").values())
 
 
-def commands_verify_the_node_and_files_reload():
+def test_commands_verify_the_node_and_files_reload(token):
     add(3, issue("tool"))
     with serve(bank, "reloaded", *secured, "--io", "epoll") as node:
         query = (bank, "query", "bank.Branch/0", "bank.GetTotal", "--connect", node.addresses["listen"])
@@ -195,7 +201,7 @@ def commands_verify_the_node_and_files_reload():
         node.wait("the reason is logged", lambda: "certificate has expired" in node.log_text())
 
 
-def handshakes_count_against_the_limits():
+def test_handshakes_count_against_the_limits():
     limits = {"limits.client_memory_bytes": 16 << 20, "limits.frame_timeout_ms": 1500}
     with serve(kv, "limited", *secured, *with_resp, "--perimeters", "1", settings=limits) as node:
         silent = [socket.create_connection(("127.0.0.1", node.port("resp")), timeout_s) for _ in range(200)]
@@ -204,7 +210,7 @@ def handshakes_count_against_the_limits():
         assert node.metrics()["lockstep_slow_clients_closed_total"] > 0 < node.metrics()["lockstep_client_timeouts_total"]
 
 
-def exposed_ports_need_a_flag():
+def test_exposed_ports_need_a_flag(token):
     for flag in ("--listen", "--resp", "--http"):
         check = (kv, "serve", "--dump-config", flag, "192.0.2.1:1")
         fails(2, ["--allow-anonymous"], *check)
@@ -216,28 +222,17 @@ def exposed_ports_need_a_flag():
         assert handshake(connect(node.port("listen")), "wrong") == unauthenticated
 
 
-def no_certificate_is_both_client_and_peer():
+def test_no_certificate_is_both_client_and_peer(new_cluster):
     signed = ("-CA", issue("authority") + ".pem", "-CAkey", "authority.key")
     add(4, issue("member", *signed))
     add(5, issue("user", *signed, "-addext", "extendedKeyUsage=clientAuth"))
     settings = {"cluster.certificate": "member.pem", "cluster.certificate_key": "member.key",
                 "cluster.authority": "authority.pem", "clients.credentials": "credentials",
                 "clients.certificate": "node.pem", "clients.certificate_key": "node.key"}
-    with Cluster(bank, os.getcwd(), cluster_settings | settings) as cluster:
+    with new_cluster(bank, settings) as cluster:
         port = cluster.port(cluster.leader())
         assert handshake(connect(port, "user"))[2] == 5
         with contextlib.suppress(ssl.SSLError, ConnectionError):
             assert not native_admits(connect(port, "member"), "")
         capture("openssl", "s_client", "-quiet", "-cert", "user.pem", "-key", "user.key", "-connect", cluster.peers[0])
         cluster.wait_log("certificate purpose", 0)
-
-
-with tempfile.TemporaryDirectory() as work:
-    os.chdir(work)
-    os.umask(0o077)
-    issue("node")
-    token = add(1)["token"]
-    Path("token").write_text(token + "\n")
-    run_cases(native_protocol, redis_protocol, http_protocol, commands_verify_the_node_and_files_reload,
-              handshakes_count_against_the_limits, exposed_ports_need_a_flag,
-              no_certificate_is_both_client_and_peer)

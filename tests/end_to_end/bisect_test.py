@@ -1,23 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
 """Makes real members diverge in several ways (cards/faults.hpp). `replay bisect` must name the field, both values and the
-source line, or state what it could not determine. Its only input is the diagnostic bundle that each member saves.
-usage: bisect_test.py CARDS OTHER_PROGRAM [CASE...]"""
+source line, or state what it could not determine. Its only input is the diagnostic bundle that each member saves."""
 
-import concurrent.futures
 import glob
 import json
 import os
 import shutil
-import sys
-import tempfile
 from pathlib import Path
 
-from cluster import Cluster
+import pytest
+
 from divergence_demo import send_event, start, wait_bundle
 from node import run
-from support import cluster_settings, fails, flip_bit, load, run_json, serve
+from programs import bank as other_program, cards
+from support import fails, flip_bit, load, run_json, serve
 
-cards, other_program = map(os.path.abspath, sys.argv[1:3])
 source = (Path(__file__).parent / "cards/faults.hpp").read_text().splitlines()
 
 
@@ -64,7 +61,12 @@ def flip(cluster, index):
         "--connect", cluster.address(2))
 
 
-def all_three_read_the_clock(cluster):
+@pytest.fixture
+def cluster(new_cluster):
+    return new_cluster(cards, start=False)
+
+
+def test_all_three_read_the_clock(cluster):
     report = bisect(bundles_of(cluster, "clock", status=None))
     a, b = (report["differences"][0][side] for side in "ab")
     assert 0 < abs(int(a) - int(b)) < min(int(a), int(b)), report
@@ -72,7 +74,7 @@ def all_three_read_the_clock(cluster):
     assert not report["a"]["reproduced"] and not report["b"]["reproduced"] and not report["undetermined"], report
 
 
-def only_a_reply_differs_under_load(cluster):
+def test_only_a_reply_differs_under_load(cluster):
     leader = prepare(cluster)
     run(cards, "snapshot", "take", leader.addresses["admin"])
     send_event(leader, "reply", 20_000)
@@ -86,21 +88,21 @@ def only_a_reply_differs_under_load(cluster):
         expect(bisect(paths, salt=9), "handler", "reply", values, "reply")
 
 
-def the_sender_precedes_the_receiver(cluster):
+def test_the_sender_precedes_the_receiver(cluster):
     values = [f'cards.Number {{"value": {n}}} to cards.Faults/2' for n in (0, 3)]
     expect(bisect(bundles_of(cluster, "send")), "handler", "actor message", values, "send")
 
 
-def a_new_block_differs(cluster):
+def test_a_new_block_differs(cluster):
     values = [f'"a note that needs a block of its own: {n}"' for n in (0, 3)]
     expect(bisect(bundles_of(cluster, "insert"), salt=9), "handler", "cards.Faults/1.notes[5]", values, "insert")
 
 
-def one_node_traps(cluster):
+def test_one_node_traps(cluster):
     expect(bisect(bundles_of(cluster, "trap")), "handler", "outcome", ("committed", "trapped (exception)"))
 
 
-def the_writes_exceed_a_record(cluster):
+def test_the_writes_exceed_a_record(cluster):
     report = bisect(bundles_of(cluster, "sweep"))
     expect(report, "handler", "cards.Faults/1.values[40009]", "03", "sweep")
     assert report["values_at_batch"] == report["first_different_batch"], report
@@ -111,7 +113,9 @@ def await_scrubber(node):
     node.wait("the finding is logged", lambda: "the memory of cards.Faults/1 changed" in node.log_text())
 
 
-def a_bit_flips_beside_a_write(cluster, access="write", index=1010):
+@pytest.mark.parametrize("access, index", [("write", 1010), ("read", 1001), (None, 150_000)],
+                         ids=["beside_a_write", "only_read", "idle"])
+def test_a_bit_flips(cluster, access, index):
     leader = prepare(cluster)
     load(leader, 100)  # Get past the next checkpoint now, so that none falls between the bit flip and the access.
     cluster.wait_converged()
@@ -125,16 +129,8 @@ def a_bit_flips_beside_a_write(cluster, access="write", index=1010):
     assert ("invocation" in report) == (access == "read") and "what changed the memory" in report["undetermined"][0], report
 
 
-def a_flipped_bit_is_only_read(cluster):
-    a_bit_flips_beside_a_write(cluster, "read", 1001)
-
-
-def a_bit_flips_in_an_idle_actor(cluster):
-    a_bit_flips_beside_a_write(cluster, None, 150_000)
-
-
-def a_standalone_node_keeps_its_hashes_after_a_flipped_bit(cluster):
-    data = f"{cluster.work}/standalone"
+def test_a_standalone_node_keeps_its_hashes_after_a_flipped_bit(work):
+    data = f"{work}/standalone"
     with serve(cards, data) as node:
         send_event(node, "fill")
         run(cards, "query", "cards.Faults/1", "cards.FlipBit", '{"index": 5000}', "--connect", node.addresses["listen"])
@@ -144,7 +140,7 @@ def a_standalone_node_keeps_its_hashes_after_a_flipped_bit(cluster):
     assert run_json(cards, "replay", "verify", "--data", data)["verdict"] == "equal"
 
 
-def the_majority_has_overwritten_its_evidence(cluster):
+def test_the_majority_has_overwritten_its_evidence(cluster):
     cluster.overrides[0] = {"cluster.evidence_bytes": 1, "threads.executors": 1}
     leader = prepare(cluster)
     cluster.stop(2)
@@ -156,7 +152,7 @@ def the_majority_has_overwritten_its_evidence(cluster):
     assert "evidence_bytes" in bisect(bundles, salt=3)["undetermined"][0]
 
 
-def the_diverged_node_has_overwritten_its_evidence(cluster):
+def test_the_diverged_node_has_overwritten_its_evidence(cluster):
     """Node 3 executes the faulty request late, while catching up. By then its peers have hashes only for much later
     checkpoints, so the divergence is detected long after the fault."""
     cluster.overrides[2] = {"cluster.evidence_bytes": 1, "threads.executors": 1}
@@ -173,7 +169,7 @@ def the_diverged_node_has_overwritten_its_evidence(cluster):
     assert "evidence_bytes" in report["undetermined"][0], report
 
 
-def missing_inputs_are_reported(cluster):
+def test_missing_inputs_are_reported(cluster):
     bundles = bundles_of(cluster, "branch")
     report = bisect(bundles)
     assert report["hosts_differ_in"] == ["$SALT"] and "did not write the value" in report["undetermined"][0], report
@@ -187,20 +183,3 @@ def missing_inputs_are_reported(cluster):
     os.remove(f"{bundles[1]}/evidence")
     report = bisect(bundles)
     assert report["cause"] == "unknown" and "has no log of its handlers" in report["undetermined"][0], report
-
-
-def run_case(case):
-    with tempfile.TemporaryDirectory() as work, Cluster(cards, work, cluster_settings, start=False) as cluster:
-        case(cluster)
-    print(f"{case.__name__}: ok", flush=True)
-
-
-cases = [all_three_read_the_clock, only_a_reply_differs_under_load, the_sender_precedes_the_receiver, a_new_block_differs,
-         one_node_traps, the_writes_exceed_a_record, a_bit_flips_beside_a_write, a_flipped_bit_is_only_read,
-         a_bit_flips_in_an_idle_actor, a_standalone_node_keeps_its_hashes_after_a_flipped_bit,
-         the_majority_has_overwritten_its_evidence, the_diverged_node_has_overwritten_its_evidence,
-         missing_inputs_are_reported]
-# Run the cases in parallel, because each spends most of its time waiting for an election.
-with concurrent.futures.ThreadPoolExecutor(3) as pool:
-    for result in [pool.submit(run_case, case) for case in cases if case.__name__ in sys.argv[3:] or not sys.argv[3:]]:
-        result.result()

@@ -1,17 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs a cluster over TLS and renews one certificate under load. Peers without a certificate, without TLS or with the wrong
-cluster key must be rejected, and the logs must give the reason.
-usage: certificates_test.py BANK LOCKSTEP EXACTLY_ONCE_CLIENT"""
+cluster key must be rejected, and the logs must give the reason."""
 
-import sys
-import tempfile
 from pathlib import Path
 
-from cluster import Cluster
 from node import ExactlyOnceClient, capture, run
-from support import cluster_settings, reload
+from programs import bank, bank_client
+from support import reload
 
-bank, lockstep, client_program = sys.argv[1:]
 new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
 
 
@@ -30,7 +26,8 @@ class Authority:
                 "cluster.authority": self.path + ".pem"}
 
 
-with tempfile.TemporaryDirectory() as work, Cluster(bank, work, cluster_settings, tool=lockstep, start=False) as cluster:
+def test_renewal_and_rejected_peers(work, new_cluster):
+    cluster = new_cluster(bank, start=False)
     authority = Authority(work)
     for i in range(3):
         cluster.overrides[i] = authority.issue(f"{work}/member{i + 1}", days=10)
@@ -52,7 +49,7 @@ with tempfile.TemporaryDirectory() as work, Cluster(bank, work, cluster_settings
     assert certificate.read_text() in presented()
 
     renewed = authority.issue(f"{work}/renewed", days=100)
-    with ExactlyOnceClient(client_program, cluster.ports, 6000) as client:
+    with ExactlyOnceClient(bank_client, cluster.ports, 6000) as client:
         client.wait_sent(1000)
         cluster.restart(2, renewed)
         assert "expires in" not in cluster.nodes[2].log_text(), cluster.logs()

@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A changed program either serves the values that the old program acknowledged, or fails to start.
-usage: changed_program_test.py POISON"""
+"""A changed program either serves the values that the old program acknowledged, or fails to start."""
 
 import glob
 import os
@@ -8,16 +7,16 @@ import re
 import signal
 import struct
 import shutil
-import sys
 import tempfile
 import time
 
-from cluster import Cluster
-from node import Redis, run
-from support import (any_ports, cluster_settings, contents, fails, flip_bit, patched_build, poison_add, poison_probe,
-                     poison_total, run_cases, run_json, serve, with_resp)
+import pytest
 
-poison = sys.argv[1]
+from node import Redis, run
+from programs import poison
+from support import (any_ports, contents, fails, flip_bit, patched_build, poison_add, poison_probe, poison_total, run_json,
+                     serve, with_resp)
+
 host_value, crash_value = 664, 666
 total = 3 * host_value
 
@@ -38,7 +37,7 @@ def last_hashed_batch(data):
     return struct.unpack_from("<Q", entries, len(entries) // 128 * 128 - 128 + 24)[0] if len(entries) >= 128 else 0
 
 
-def written(ending):
+def written(work, ending):
     """Returns a new data directory in which the old program has acknowledged additions that sum to `total`. `ending`
     selects how that run ends."""
     data = tempfile.mkdtemp(dir=work)
@@ -69,21 +68,51 @@ def fails_to_start(program, data, status, phrase, *arguments):
         fails(status, [phrase], program, "serve", "--data", data, *any_ports, *arguments)
 
 
-def after_a_clean_shutdown():
-    data = written("stopped")
+@pytest.fixture(scope="module")
+def old_build():
+    return re.search(r"Build ID: (\w{12})", run("readelf", "-n", poison))[1]
+
+
+@pytest.fixture
+def new_build(old_build):
+    return bytes(byte ^ 0xFF for byte in bytes.fromhex(old_build)).hex()
+
+
+@pytest.fixture
+def rebuilt(work, old_build):
+    return patched_build(poison, old_build, work + "/rebuilt")
+
+
+@pytest.fixture
+def changed(work, old_build):
+    return patched_build(poison, old_build, work + "/changed", always_set(b"POISON_HOST_DIFFERS"))
+
+
+@pytest.fixture
+def fixed(work, old_build):
+    return patched_build(poison, old_build, work + "/fixed", always_set(b"POISON_FIXED"))
+
+
+@pytest.fixture
+def renamed(work, old_build):
+    return patched_build(poison, old_build, work + "/renamed", (b"\5\0\0\0value\0", b"\5\0\0\0worth\0"))
+
+
+def test_after_a_clean_shutdown(work, new_build, rebuilt, changed):
+    data = written(work, "stopped")
     fails_to_start(changed, data, 1, "computes different results", "--trust-build", new_build)
     assert served_total(rebuilt, data) == total
-    assert served_total(changed, written("snapshot")) == total
+    assert served_total(changed, written(work, "snapshot")) == total
 
 
-def after_a_kill_while_idle():
-    data = written("killed")
+def test_after_a_kill_while_idle(work, rebuilt, changed):
+    data = written(work, "killed")
     fails_to_start(changed, data, 1, "computes different results")
     assert served_total(rebuilt, data) == total
 
 
-def after_a_kill_without_hashes():
-    data = written("killed")
+def test_after_a_kill_without_hashes(work, old_build, new_build, rebuilt, changed):
+    data = written(work, "killed")
     drop_hashes(data)
     fails_to_start(changed, data, 4, f"--trust-build {new_build}")
     fails_to_start(changed, data, 4, "cannot verify this build", "--trust-build", old_build)
@@ -94,8 +123,8 @@ def after_a_kill_without_hashes():
     assert served_total(rebuilt, data) == total
 
 
-def hot_fix_after_a_halt():
-    data = written("crashed")
+def test_hot_fix_after_a_halt(work, changed, fixed):
+    data = written(work, "crashed")
     run(poison, "serve", "--data", data, *any_ports, status=-signal.SIGSEGV)
     with serve(poison, data) as node:
         assert "halted" in node.status()
@@ -104,8 +133,8 @@ def hot_fix_after_a_halt():
         assert poison_total(node) == total + crash_value
 
 
-def backup_and_verify_after_a_change():
-    data = written("snapshot")
+def test_backup_and_verify_after_a_change(work, old_build, changed):
+    data = written(work, "snapshot")
     run(poison, "journal", "cut", data, "--range=-1..end", "-o", data + "-backup")
     run(changed, "replay", "verify", "--data", data + "-backup")
     assert served_total(changed, data + "-backup") == total
@@ -121,7 +150,7 @@ def backup_and_verify_after_a_change():
         assert run_json(*verify, "--from", re.search(r"--from (\d+)", error)[1], "--jobs", jobs)["handlers"] == 1
 
 
-def backup_with_a_periodic_timer():
+def test_backup_with_a_periodic_timer(work, rebuilt):
     data = tempfile.mkdtemp(dir=work)
     with serve(poison, data, *with_resp, settings={"snapshots.on_shutdown": False}) as node:
         Redis(node.port("resp")).ask("FAULT", "beat", "none")
@@ -138,8 +167,8 @@ def backup_with_a_periodic_timer():
         assert poison_probe(node)["beats"] > beats + 1
 
 
-def changed_message():
-    data = written("snapshot")
+def test_changed_message(work, changed, renamed):
+    data = written(work, "snapshot")
     before = contents(data)
     difference = "type poison.Add: field value was removed"
     fails_to_start(renamed, data, 4, difference)
@@ -157,8 +186,8 @@ def changed_message():
     fails(3, ["the manifest is corrupt"], poison, "manifest", snapshot)
 
 
-def cluster_member():
-    with Cluster(poison, work, cluster_settings | {"cluster.upgrade": True}, tool=poison, resp=True) as cluster:
+def test_cluster_member(new_cluster, rebuilt, changed):
+    with new_cluster(poison, {"cluster.upgrade": True}, tool=poison, resp=True) as cluster:
         assert poison_add(cluster, host_value, 3) == total
         cluster.wait_converged()
         member = (cluster.leader() + 1) % 3
@@ -175,8 +204,8 @@ def cluster_member():
         assert poison_total(cluster.nodes[member]) == total
 
 
-def peer_with_a_changed_message():
-    with Cluster(poison, tempfile.mkdtemp(dir=work), cluster_settings) as cluster:
+def test_peer_with_a_changed_message(new_cluster, renamed):
+    with new_cluster(poison) as cluster:
         cluster.leader()
         cluster.wait_converged()
         cluster.stop(1)
@@ -185,15 +214,3 @@ def peer_with_a_changed_message():
         cluster.start(1)
         cluster.wait_log("runs another program, in which type poison.Add: field worth was removed", 1)
         assert cluster.leader() != 1
-
-
-with tempfile.TemporaryDirectory() as work:
-    old_build = re.search(r"Build ID: (\w{12})", run("readelf", "-n", poison))[1]
-    new_build = bytes(byte ^ 0xFF for byte in bytes.fromhex(old_build)).hex()
-    rebuilt = patched_build(poison, old_build, work + "/rebuilt")
-    changed = patched_build(poison, old_build, work + "/changed", always_set(b"POISON_HOST_DIFFERS"))
-    fixed = patched_build(poison, old_build, work + "/fixed", always_set(b"POISON_FIXED"))
-    renamed = patched_build(poison, old_build, work + "/renamed", (b"\5\0\0\0value\0", b"\5\0\0\0worth\0"))
-    run_cases(after_a_clean_shutdown, after_a_kill_while_idle, after_a_kill_without_hashes, hot_fix_after_a_halt,
-              backup_and_verify_after_a_change, backup_with_a_periodic_timer, changed_message)
-    run_cases(cluster_member, peer_with_a_changed_message)

@@ -1,14 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`replay --checked` finds an untracked write in a real node's journal, and does not change the hashes of correct code.
-usage: checked_replay_test.py POISON"""
-
-import sys
-import tempfile
+"""`replay --checked` finds an untracked write in a real node's journal, and does not change the hashes of correct code."""
 
 from node import Redis
+from programs import poison
 from support import fails, run_json, serve, with_resp
 
-poison = sys.argv[1]
 dangling_value = -663
 
 
@@ -20,7 +16,7 @@ def add(data, values):
         node.stop()
 
 
-with tempfile.TemporaryDirectory() as work:
+def test_untracked_write_is_found(work):
     data = f"{work}/data"
     checked = ("--checked", "--data", data)
     add(data, [1, 2, 3])

@@ -6,10 +6,11 @@ import shutil
 import sys
 from pathlib import Path
 
-from node import run
-from support import skip
+import pytest
 
-root = Path(__file__).resolve().parents[2]
+from node import run
+from programs import root
+
 python_env = {"PYTHONPATH": f"{root}/clients/python"}
 sys.path.insert(0, python_env["PYTHONPATH"])
 import lockstep
@@ -21,7 +22,7 @@ class TypeScriptPackage:
     def __init__(self, work):
         modules = root / "build/npm/node_modules"
         if not modules.is_dir():
-            skip("the npm packages are missing; ./dev test installs them")
+            pytest.skip("the npm packages are missing; ./dev test installs them")
         self.path = shutil.copytree(root / "clients/typescript", f"{work}/typescript",
                                     ignore=shutil.ignore_patterns("node_modules", "dist"))
         os.symlink(modules, f"{self.path}/node_modules")

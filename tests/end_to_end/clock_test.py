@@ -1,15 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Moves the wall clock of running nodes with libfaketime, and checks that a key with a 30-day lifetime survives.
-usage: clock_test.py KV LOCKSTEP"""
+"""Moves the wall clock of running nodes with libfaketime, and checks that a key with a 30-day lifetime survives."""
 
-import sys
-import tempfile
-
-from cluster import Cluster
 from node import Redis, capture
-from support import cluster_settings, fails, forget_boot, run_cases, run_json, serve, set_clock, with_resp
-
-kv, lockstep = sys.argv[1:]
+from programs import kv, lockstep
+from support import fails, forget_boot, run_json, serve, set_clock, with_resp
 
 
 def write_key(node):
@@ -25,8 +19,8 @@ def key_survives(node):
     return redis.ask("GET", "key") == b"value"
 
 
-def standalone_clock_jumps():
-    with tempfile.TemporaryDirectory() as work, serve(kv, f"{work}/data", *with_resp, env=set_clock(work, "+0")) as node:
+def test_standalone_clock_jumps(work):
+    with serve(kv, f"{work}/data", *with_resp, env=set_clock(work, "+0")) as node:
         accept = (lockstep, "clock", "accept", "--admin", node.addresses["admin"])
         write_key(node)
         set_clock(work, "-365d")
@@ -40,25 +34,23 @@ def standalone_clock_jumps():
         assert not node.status()["clock"]["alarm"] and not key_survives(node)
 
 
-def standalone_starts_with_wrong_clock():
-    with tempfile.TemporaryDirectory() as work:
-        def start(offset):
-            return serve(kv, f"{work}/data", *with_resp, env=set_clock(work, offset))
-        with start("+0") as node:
-            write_key(node)
-        for _ in range(2):
-            with start("+365d") as node:
-                node.wait("the jump is reported", lambda: "since the previous run" in node.log_text())
-                assert key_survives(node)
-        forget_boot(f"{work}/data")  # After a reboot, the node cannot tell how long it was down.
+def test_standalone_starts_with_wrong_clock(work):
+    def start(offset):
+        return serve(kv, f"{work}/data", *with_resp, env=set_clock(work, offset))
+    with start("+0") as node:
+        write_key(node)
+    for _ in range(2):
         with start("+365d") as node:
-            node.wait("the gap is reported", lambda: "days old" in node.log_text())
-            assert not key_survives(node)
+            node.wait("the jump is reported", lambda: "since the previous run" in node.log_text())
+            assert key_survives(node)
+    forget_boot(f"{work}/data")  # After a reboot, the node cannot tell how long it was down.
+    with start("+365d") as node:
+        node.wait("the gap is reported", lambda: "days old" in node.log_text())
+        assert not key_survives(node)
 
 
-def leader_clock_jumps():
-    with (tempfile.TemporaryDirectory() as work,
-          Cluster(kv, work, cluster_settings, tool=lockstep, resp=True, start=False) as cluster):
+def test_leader_clock_jumps(work, new_cluster):
+    with new_cluster(kv, resp=True, start=False) as cluster:
         cluster.env[0] = set_clock(work, "+0")
         cluster.start(0, 1, 2)
         cluster.change("transfer", 1)
@@ -76,6 +68,3 @@ def leader_clock_jumps():
         set_clock(work, "+0")
         cluster.wait_log("agrees with cluster time again", 0)
         cluster.wait("all members are healthy", lambda: capture(*status, *cluster.admins(), "--strict").returncode == 0)
-
-
-run_cases(standalone_clock_jumps, standalone_starts_with_wrong_clock, leader_clock_jumps)

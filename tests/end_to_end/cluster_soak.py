@@ -23,7 +23,7 @@ from hostile import Hostile
 from soak import faults
 from soak.hosts import NamedHosts, volume
 from soak.writer import Client, Writer, election_s, value_bytes, value_of
-from support import private_mounts, skip
+from support import private_mounts
 
 mib = 1 << 20
 
@@ -146,7 +146,8 @@ def parse_options():
 def main():
     options = parse_options()
     if os.geteuid() != 0 or not private_mounts() or not os.path.exists("/dev/loop-control"):
-        skip("the soak needs root and loop devices")
+        print("skipped: the soak needs root and loop devices")
+        sys.exit(77)
     # Turn these signals into exceptions, so that cleanup can unfreeze a volume frozen with fsfreeze.
     for number in signal.SIGTERM, signal.SIGHUP:
         signal.signal(number, signal.default_int_handler)

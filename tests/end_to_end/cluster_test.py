@@ -1,16 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Kills and restarts the leader repeatedly under load. Every request must execute exactly once, and all members must end
-with the same journal and state.
-usage: cluster_test.py BANK LOCKSTEP EXACTLY_ONCE_CLIENT"""
+with the same journal and state."""
 
-import sys
-import tempfile
-
-from cluster import Cluster
 from node import ExactlyOnceClient, capture, run
-from support import cluster_settings
+from programs import bank, bank_client, lockstep
 
-bank, lockstep, client_program = sys.argv[1:]
 kills = 3
 requests = 20000
 
@@ -68,11 +62,11 @@ def metrics_agree(cluster):
         assert metrics["lockstep_cluster_accepts_requests"] == (i == leader), metrics
 
 
-settings = cluster_settings | {"cluster.election_ms": 500}
-with tempfile.TemporaryDirectory() as work, Cluster(bank, work, settings, tool=lockstep) as cluster:
+def test_leader_kills_under_load(new_cluster):
+    cluster = new_cluster(bank, {"cluster.election_ms": 500})
     cluster.leader()
     assert "an unauthenticated peer" not in cluster.logs(), cluster.logs()
-    with ExactlyOnceClient(client_program, cluster.ports, requests) as client:
+    with ExactlyOnceClient(bank_client, cluster.ports, requests) as client:
         for kill in range(1, kills + 1):
             client.wait_sent(kill * requests // (kills + 1))
             killed = cluster.leader()

@@ -1,26 +1,38 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests the command line: exit statuses, JSON output, and error messages that name the object and the remedy.
-The cases run in order. Many use the directories `first` and `copy`, which compare_live_nodes creates.
-usage: command_line_test.py BANK KV LOCKSTEP"""
+"""Tests the command line: exit statuses, JSON output, and error messages that name the object and the remedy."""
 
 import json
 import os
 import re
 import shutil
 import struct
-import sys
-import tempfile
 import time
 from pathlib import Path
 
+import pytest
+
 from journal_reader import batch_block, blocks
 from node import Process, Redis, capture, free_ports, run, wait_until
-from support import any_ports, contents, fails, flip_bit, load, run_cases, run_json, serve, with_resp
+from programs import bank, kv, lockstep
+from support import any_ports, contents, fails, flip_bit, load, run_json, serve, with_resp
 
-bank, kv, lockstep = sys.argv[1:]
+
+@pytest.fixture(scope="module")
+def recorded(module_work):
+    for requests in 20000, 3000:
+        with serve(bank, module_work + "/data") as node:
+            load(node, requests)
+            node.stop()
+    return module_work + "/data"
 
 
-def usage_and_help():
+@pytest.fixture
+def first_directory(work, recorded):
+    """Creates the data directory `first` of a bank that has run twice."""
+    shutil.copytree(recorded, work + "/first")
+
+
+def test_usage_and_help(work):
     for program in (bank, kv, lockstep):
         assert "Exit status" in run(program, "--help")
     for words in (["serve"], ["replay", "verify"], ["journal", "dump"], ["hash", "compare"], ["doctor"], ["bench"]):
@@ -53,7 +65,7 @@ def usage_and_help():
     assert "durability" in run(bank, "serve", "--data", "x", "--dump-config")
 
 
-def versions():
+def test_versions():
     root = Path(__file__).resolve().parents[2]
     report = run_json(bank, "--version")
     numbers = (re.search(rf"VERSION_{part} (\d+)", (root / "actors/lockstep/version.hpp").read_text())[1]
@@ -69,7 +81,7 @@ def versions():
         assert line.startswith("build:") or f"    {line}\n" in page, f"compatibility.md lacks '{line}'"
 
 
-def numbers():
+def test_numbers(work):
     """Numbers must be plain decimals in range. They are never wrapped, clamped or read as octal."""
     too_large = str(2**64)
     bench = ["bench", "--connect", "127.0.0.1:1"]
@@ -92,7 +104,7 @@ def numbers():
             fails(2, [flag + ": must be an integer from"], bank, "serve", "--data", "x", flag, number, "--dump-config")
 
 
-def config_file():
+def test_config_file(work):
     path = work + "/node.toml"
     with open(path, "w") as file:
         file.write(run(bank, "serve", "--data", work + "/configured", "--durability", "write", "--executors", "2",
@@ -123,7 +135,7 @@ def config_file():
         assert dumped.endswith(other[other.index("\nlisten = "):]), dumped
 
 
-def genesis_is_immutable():
+def test_genesis_is_immutable(work):
     data = work + "/genesis"
 
     def log_with(**genesis):
@@ -142,7 +154,7 @@ def genesis_is_immutable():
     fails(2, [data, differing], bank, "serve", "--data", data, "--config", config)
 
 
-def compare_live_nodes():
+def test_compare_live_nodes(work):
     first, copy = work + "/first", work + "/copy"
     with serve(bank, first) as node:
         load(node, 20000)
@@ -168,10 +180,11 @@ def compare_live_nodes():
         for data in (first, copy):
             node.wait("new hashes are recorded",
                       lambda: run_json(lockstep, "hash", "compare", "--last=1", data)["checkpoints"][0]["batch"] > verdict["batch"])
-        compare_needs_two_sources(node.addresses["admin"])
+        compare_needs_two_sources(work, node.addresses["admin"])
         fails(1, ["DIVERGED"], lockstep, "hash", "compare", node.addresses["admin"], other.addresses["admin"])
         node.stop()
         other.stop()
+    wrong_hash_log_is_divergence(work)
 
 
 def path_aliases(path):
@@ -182,7 +195,7 @@ def path_aliases(path):
             link + "/"]
 
 
-def compare_needs_two_sources(*nodes):
+def compare_needs_two_sources(work, *nodes):
     for source in (work + "/first", *nodes):
         fails(2, ["at least two", "--last"], lockstep, "hash", "compare", source)
         fails(2, ["at least two"], lockstep, "hash", "compare", source, "--json")
@@ -197,7 +210,8 @@ def compare_needs_two_sources(*nodes):
         fails(2, ["is not a checkpoint"], lockstep, "hash", "compare", "--last=1", source, "--at", str(shown["batch"] + 100000))
 
 
-def unrelated_journals_are_incompatible():
+@pytest.mark.usefixtures("first_directory")
+def test_unrelated_journals_are_incompatible(work):
     """Journals of different clusters or programs are reported as incompatible, not as diverged."""
     first, other_cluster, other_program = work + "/first", work + "/other-cluster", work + "/other-program"
     with serve(bank, other_cluster) as node, serve(kv, other_program, *with_resp) as store:
@@ -212,7 +226,8 @@ def unrelated_journals_are_incompatible():
     fails(4, ["INCOMPATIBLE"], lockstep, "hash", "compare", "127.0.0.1:1", first, other_program)
 
 
-def replay_and_dump():
+@pytest.mark.usefixtures("first_directory")
+def test_replay_and_dump(work):
     first = work + "/first"
     verified = run_json(bank, "replay", "verify", "--data", first)
     assert verified["verdict"] == "equal" and verified["compared"] > 0, verified
@@ -241,7 +256,8 @@ def replay_and_dump():
     run(lockstep, "journal", "verify", first)
 
 
-def missing_hash_log_is_incomplete():
+@pytest.mark.usefixtures("first_directory")
+def test_missing_hash_log_is_incomplete(work):
     unrecorded = work + "/unrecorded"
     shutil.copytree(work + "/first", unrecorded)
     os.truncate(unrecorded + "/hashlog", 128)
@@ -252,7 +268,8 @@ def missing_hash_log_is_incomplete():
     fails(5, ["has no hashlog"], lockstep, "hash", "compare", "--last=1", unrecorded)
 
 
-def corrupt_hash_log_is_incomplete():
+@pytest.mark.usefixtures("first_directory")
+def test_corrupt_hash_log_is_incomplete(work):
     """Hashes after a corrupt entry or header cannot be compared, so the verdict must not be "equal"."""
     first = work + "/first"
     whole = run_json(bank, "replay", "verify", "--data", first)
@@ -293,7 +310,7 @@ def zero_from_batch(segment, batch):
         file.write(bytes(len(content) - at))
 
 
-def lost_durable_tail_is_corruption():
+def test_lost_durable_tail_is_corruption(work):
     """The hash log records whether a batch was durable. A journal that lacks such a batch has lost acknowledged writes."""
     for durability, status, word in (("fsync", 3, "durable"), ("none", 5, "hashes are recorded up to batch")):
         killed = f"{work}/killed-{durability}"
@@ -328,7 +345,8 @@ def lost_durable_tail_is_corruption():
         run(*replay)
 
 
-def empty_hash_log_is_recreated():
+@pytest.mark.usefixtures("first_directory")
+def test_empty_hash_log_is_recreated(work):
     emptied = work + "/emptied"
     shutil.copytree(work + "/first", emptied)
     path = emptied + "/hashlog"
@@ -348,6 +366,9 @@ def empty_hash_log_is_recreated():
     fails(3, [path], lockstep, "journal", "verify", emptied)
     fails(3, [path, "header is corrupt"], *start)
     assert contents(emptied) == before
+    with serve(bank, work + "/other-cluster") as node:
+        load(node, 3000)
+        node.stop()
     shutil.copyfile(work + "/other-cluster/hashlog", path)
     fails(4, ["belongs to another cluster"], bank, "replay", "verify", "--data", emptied)
     fails(4, ["INCOMPATIBLE", "belongs to another cluster"], lockstep, "hash", "compare", work + "/first", emptied)
@@ -356,7 +377,7 @@ def empty_hash_log_is_recreated():
     assert contents(emptied) == before
 
 
-def wrong_hash_log_is_divergence():
+def wrong_hash_log_is_divergence(work):
     """With the hash log of a diverged copy, replay reports the divergence and the node does not start."""
     mixed = work + "/mixed"
     shutil.copytree(work + "/copy", mixed)
@@ -365,7 +386,8 @@ def wrong_hash_log_is_divergence():
     fails(3, ["the hash log"], bank, "serve", "--data", mixed, *any_ports)
 
 
-def corrupt_journal_is_rejected():
+@pytest.mark.usefixtures("first_directory")
+def test_corrupt_journal_is_rejected(work):
     corrupt = work + "/corrupt"
     shutil.copytree(work + "/first", corrupt)
     segment = sorted(name for name in os.listdir(corrupt) if name.endswith(".jnl"))[0]
@@ -375,10 +397,10 @@ def corrupt_journal_is_rejected():
     fails(3, [segment, "CORRUPT"], lockstep, "journal", "verify", corrupt)
     fails(3, [segment], bank, "serve", "--data", corrupt, *any_ports)
     fails(3, [segment], bank, "replay", "verify", "--data", corrupt)
-    valid_records_remain_readable(corrupt, segment)
+    valid_records_remain_readable(work, corrupt, segment)
 
 
-def valid_records_remain_readable(corrupt, segment):
+def valid_records_remain_readable(work, corrupt, segment):
     whole = [json.loads(line)["seq"] for line in run(lockstep, "journal", "dump", work + "/first", "--json").splitlines()]
     for selection in ([], ["1..end"], [f"--range=-{len(whole)}..end"]):
         done = capture(lockstep, "journal", "dump", corrupt, *selection, "--json")
@@ -403,7 +425,8 @@ def valid_records_remain_readable(corrupt, segment):
         run(lockstep, "journal", "dump", corrupt, f"1..{lost[0]}")
 
 
-def invalid_data_directories():
+@pytest.mark.usefixtures("first_directory")
+def test_invalid_data_directories(work):
     """Every command explains why a path is not a data directory, and what to specify instead."""
     missing, a_file, empty, foreign = (f"{work}/{name}" for name in ("missing", "a-file", "empty", "foreign"))
     with open(a_file, "w") as file:
@@ -442,7 +465,8 @@ def invalid_data_directories():
     fails(5, ["127.0.0.1:1  not compared: cannot connect"], lockstep, "hash", "compare", "--last=1", "127.0.0.1:1")
 
 
-def failed_commands_leave_no_files():
+@pytest.mark.usefixtures("first_directory")
+def test_failed_commands_leave_no_files(work):
     """A failed command removes the directories that it created. Otherwise the next start would create a new cluster."""
     first, created = work + "/first", work + "/created/nested/data"
     with serve(bank, first) as node:
@@ -479,7 +503,7 @@ def failed_commands_leave_no_files():
     assert restored["verdict"] == "equal" and f"{restored['batch']:016x}" in snapshot, restored
 
 
-def rejected_start_changes_nothing():
+def test_rejected_start_changes_nothing(work):
     """The wrong program must not modify a directory, even one that needs crash recovery."""
     data = work + "/before-alone"
     with serve(bank, data) as node:
@@ -494,7 +518,7 @@ def rejected_start_changes_nothing():
         node.stop()
 
 
-def several_perimeters():
+def test_several_perimeters(work):
     data = work + "/perimeters"
     with serve(kv, data, *with_resp, "--perimeters", "3", "--executors", "2") as node:
         clients = [Redis(node.port("resp")) for _ in range(24)]
@@ -509,7 +533,7 @@ def several_perimeters():
     run(kv, "replay", "verify", "--data", data)
 
 
-def queries():
+def test_queries(work):
     def query(*words):
         return [bank, "query", *words, "--connect", node.addresses["listen"]]
 
@@ -533,7 +557,7 @@ def queries():
     fails(7, [node.addresses["listen"]], *query("bank.Branch/3", "bank.GetTotal", "--timeout-ms", "500"))
 
 
-def idle_node_uses_little_cpu():
+def test_idle_node_uses_little_cpu(work):
     def quiet_second():
         before = cpu_ticks(node)
         time.sleep(1.0)
@@ -551,19 +575,10 @@ def cpu_ticks(node):
     return int(fields[11]) + int(fields[12])
 
 
-def doctor():
+def test_doctor(work):
     report = run_json(lockstep, "doctor")
     assert any("io_uring" in row["feature"] or "ring" in row["feature"] for row in report["features"]), report
     existing = run(lockstep, "doctor", "--data", work)
     assert "O_DIRECT" in existing and "does not exist" not in existing, existing
     missing = run(lockstep, "doctor", "--data", work + "/not/yet")
     assert f"{work}/not/yet does not exist" in missing and f"the disk of {work}, " in missing, missing
-
-
-with tempfile.TemporaryDirectory() as work:
-    run_cases(usage_and_help, versions, numbers, config_file, genesis_is_immutable, compare_live_nodes,
-              unrelated_journals_are_incompatible, replay_and_dump, missing_hash_log_is_incomplete,
-              corrupt_hash_log_is_incomplete, wrong_hash_log_is_divergence, lost_durable_tail_is_corruption,
-              empty_hash_log_is_recreated, corrupt_journal_is_rejected, invalid_data_directories,
-              failed_commands_leave_no_files, rejected_start_changes_nothing, several_perimeters, queries,
-              idle_node_uses_little_cpu, doctor)

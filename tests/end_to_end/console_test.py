@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Uses the web console in Chromium, on a cluster, on a standalone node and offline.
-usage: console_test.py CARDS BANK KV LOCKSTEP"""
+"""Uses the web console in Chromium, on a cluster, on a standalone node and offline."""
 
 import contextlib
 import glob
@@ -8,18 +7,18 @@ import http.client
 import json
 import os
 import signal
-import sys
-import tempfile
 from pathlib import Path
 from urllib.parse import quote
+
+import pytest
 
 from browser import Browser
 from cluster import Cluster
 from divergence_demo import send_event, start, wait_bundle
 from node import Process, Redis, capture, run, wait_until
-from support import cluster_settings, fails, flip_bit, load, run_cases, run_json, serve, skip, with_resp
+from programs import bank, cards, kv, lockstep
+from support import cluster_settings, fails, flip_bit, load, run_json, serve, with_resp
 
-cards, bank, kv, lockstep = map(os.path.abspath, sys.argv[1:])
 attack = "<script>window.attacked=1</script><img src=x onerror=window.attacked=1>"
 
 
@@ -34,13 +33,13 @@ class ConsoleCluster(Cluster):
         super().launch(i)
 
 
-def open_console(node):
+def open_console(browser, node):
     browser.open(run(lockstep, "ui", "--admin", node.addresses["admin"]).strip())
     browser.see(".top", "read-only")
     assert "token" not in browser.driver.current_url
 
 
-def check_page():
+def check_page(browser):
     assert browser.driver.execute_script("return [window.attacked, document.querySelectorAll('main script, main img').length]") == [None, 0]
     origin = browser.driver.execute_script("return location.origin + '/'")
     loaded = browser.driver.execute_script("return performance.getEntriesByType('resource').map(each => each.name)")
@@ -48,7 +47,7 @@ def check_page():
     assert not (errors := browser.script_errors()), errors
 
 
-def see_divergence():
+def see_divergence(browser):
     browser.see(".first-message", "card: 59383")
     browser.see(".sides .marked th", "cards.Issuer/7.cards[59383].last_used")
     assert browser.texts(".sides .marked tr:first-child td") == ["20260107", "20260108"]
@@ -58,12 +57,24 @@ def see_divergence():
     browser.see(".records .marked", "card: 59383")
 
 
-def cluster_shows_a_failover_and_a_divergence():
+@pytest.fixture(scope="module", autouse=True)
+def require_console(module_work):
+    if "has no web console" in capture(bank, "ui", module_work).stderr:
+        pytest.skip("this build has no web console")
+
+
+@pytest.fixture(scope="module")
+def browser(module_work):
+    with Browser(module_work) as opened:
+        yield opened
+
+
+def test_cluster_shows_a_failover_and_a_divergence(work, browser):
     os.mkdir(directory := f"{work}/cluster")
     with ConsoleCluster(cards, directory, cluster_settings, tool=lockstep, start=False) as cluster:
         start(cluster, [{}, {}, {"UTC_OFFSET": "9"}])
         cluster.change("transfer", 2)
-        open_console(cluster.nodes[0])
+        open_console(browser, cluster.nodes[0])
         browser.see(".members tr:nth-child(2) .leader")
         browser.see(".empty", "No checkpoint hashes")
         load(cluster.nodes[cluster.leader()], 20_000)
@@ -100,11 +111,11 @@ def cluster_shows_a_failover_and_a_divergence():
         assert not browser.texts(".hashes tr:nth-child(-n+2) .differs")
         browser.shot("parted")
         browser.click(".notice a", "Find the cause")
-        see_divergence()
+        see_divergence(browser)
         browser.shot("divergence")
         browser.click(".sides .marked th a")
         browser.see(".history tbody tr:first-child .after", "20260107")
-        check_page()
+        check_page(browser)
         fails(5, ["no checkpoint differs"], cards, "replay", "bisect", bundles[0], cluster.admin(1))
         fails(1, ["DIFFERS"], lockstep, "hash", "compare", "--last=20", *cluster.admins())
 
@@ -116,13 +127,13 @@ def cluster_shows_a_failover_and_a_divergence():
         browser.see(".hashes .parted .differs")
         browser.shot("offline")
         browser.click(".top a", "Divergence")
-        see_divergence()
-        check_page()
+        see_divergence(browser)
+        check_page(browser)
         ui.stop()
     assert sorted(Path(directory).rglob("*")) == files, "the offline console must not write to the directories"
 
 
-def a_message_leads_to_its_tree_state_and_history():
+def test_a_message_leads_to_its_tree_state_and_history(work, browser):
     with serve(bank, f"{work}/bank") as node:
         def send(actor, message, **fields):
             run(bank, "send", actor, message, json.dumps(fields), "--connect", node.addresses["listen"], "--timeout-ms", "100000")
@@ -130,7 +141,7 @@ def a_message_leads_to_its_tree_state_and_history():
         account = 2**53 + 3  # A double cannot represent this number.
         send("bank.Branch/3", "bank.Deposit", account=account, amount=50000)
         send("bank.Branch/3", "bank.Transfer", **{"from": account, "to": 20, "amount": 2500})
-        open_console(node)
+        open_console(browser, node)
         browser.see(".notice.good", "Ready")
         browser.click(".top a", "Journal")
         browser.see(".records", f"account: {account}")
@@ -164,7 +175,7 @@ def a_message_leads_to_its_tree_state_and_history():
         browser.see(".notice.bad", "no field is named 'balances'")
         browser.go("/journal?type=Withdraw")
         browser.see(".empty", "No messages")
-        check_page()
+        check_page(browser)
 
 
 def children(node):
@@ -176,7 +187,7 @@ def children(node):
     return found
 
 
-def lists_are_paged_and_a_replay_can_be_cancelled():
+def test_lists_are_paged_and_a_replay_can_be_cancelled(work, browser):
     with serve(kv, f"{work}/kv", *with_resp) as node:
         redis = Redis(node.port("resp"))
         redis.ask("SET", attack, attack)
@@ -223,7 +234,7 @@ def lists_are_paged_and_a_replay_can_be_cancelled():
         os.kill(replay, signal.SIGSTOP)
         browser.click(".pager a", "Next")
         browser.see(".loading progress")
-        check_page()
+        check_page(browser)
         node.stop()
         assert not Path(f"/proc/{replay}").exists()
         browser.see(".notice.bad", "")
@@ -240,7 +251,7 @@ def query(node, text):
     return wait_until("the job ends", lambda: not (job := json.loads(node.get(f"/ui/api/{text}&job=test")))["running"] and job)
 
 
-def queries_need_the_token_and_only_read():
+def test_queries_need_the_token_and_only_read(work):
     with serve(bank, f"{work}/access") as node:
         admin, token = node.addresses["admin"], {"Authorization": "Bearer " + Path(f"{work}/access/admin.token").read_text()}
         assert "default-src 'self'" in request(admin, "/ui/").getheader("Content-Security-Policy")
@@ -259,7 +270,7 @@ def queries_need_the_token_and_only_read():
     fails(2, ["without TLS"], bank, "ui", f"{work}/access", "--listen", "0.0.0.0:0")
 
 
-def a_paused_replay_gives_the_results_of_the_command():
+def test_a_paused_replay_gives_the_results_of_the_command(work):
     data = f"{work}/paused"
     with serve(bank, data) as node:
         load(node, 60_000)
@@ -283,12 +294,3 @@ def a_paused_replay_gives_the_results_of_the_command():
     batch_magic = b"LKSTBLK1\x02\x00\x01"  # With the version and the type. A corrupt MARK block would lose no record.
     flip_bit(file, file.read_bytes().index(batch_magic, segment["used_bytes"] // 2) + 256)
     fails(3, ["cannot be read"], lockstep, "journal", "dump", data, "--last", "5")
-
-
-with tempfile.TemporaryDirectory() as work:
-    if "has no web console" in capture(bank, "ui", work).stderr:
-        skip("this build has no web console")
-    run_cases(queries_need_the_token_and_only_read, a_paused_replay_gives_the_results_of_the_command)
-    with Browser(work) as browser:
-        run_cases(a_message_leads_to_its_tree_state_and_history, lists_are_paged_and_a_replay_can_be_cancelled,
-                  cluster_shows_a_failover_and_a_divergence)

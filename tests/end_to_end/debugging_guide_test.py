@@ -1,21 +1,19 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the console blocks of docs/guides/debugging.md, with the given programs on PATH. See transcript.py."""
+"""Runs the console blocks of docs/guides/debugging.md, with the built programs on PATH. See transcript.py.
+With --update, writes the actual output to the guide where it differs."""
 
-import argparse
 import os
 import re
-import shutil
 import subprocess
-import sys
-import tempfile
-from pathlib import Path
 
+import pytest
+
+from programs import bank, cards, corpus, inspected, lockstep, root, sample_journal
 from support import record_corpus
 from divergence_demo import make_bundles
 from transcript import COMMAND, check_output, shell_output
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/debugging.md"
+GUIDE = root / "docs/guides/debugging.md"
 SECTION = re.compile(r"^(?=## )", re.MULTILINE)
 BLOCK = re.compile(r"(?<=^```console\n).*?(?=^```$)", re.MULTILINE | re.DOTALL)
 
@@ -44,29 +42,22 @@ def check_section(section, results):
         results.append(check_output(command, expected, output))
         return found[0] if results[-1] else f"$ {command}\n{output}"
 
-    if "$ cards " in section and not shutil.which("cards"):  # A build without cluster support omits the program.
-        return section
     return BLOCK.sub(lambda block: COMMAND.sub(check_command, block[0]), section)
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("programs", nargs="+", type=Path)
-    parser.add_argument("--section", default="", help="check only the sections whose title contains this text")
-    parser.add_argument("--update", action="store_true", help="write the actual output to the guide where it differs")
-    options = parser.parse_args()
+def title(section):
+    return re.sub(r"\W+", "_", section.partition("\n")[0].lower()).strip("_")
+
+
+@pytest.mark.parametrize("section", filter(BLOCK.search, SECTION.split(GUIDE.read_text(encoding="utf-8"))), ids=title)
+def test_section(module_work, pytestconfig, section):
+    os.chdir(module_work)  # The sections share the files of FIXTURES.
     os.environ.setdefault("HOME", "/nonexistent")  # gdb prints a warning if HOME is not set.
-    os.environ["PATH"] = ":".join([str(program.resolve().parent) for program in options.programs] + [os.environ["PATH"]])
+    programs = bank, cards, corpus, *inspected, lockstep, sample_journal
+    os.environ["PATH"] = ":".join([*map(os.path.dirname, programs), os.environ["PATH"]])
     results = []
-    with tempfile.TemporaryDirectory() as work:
-        os.chdir(work)
-        sections = [check_section(section, results) if options.section in section.partition("\n")[0] else section
-                    for section in SECTION.split(GUIDE.read_text(encoding="utf-8"))]
-    print(f"{sum(results)} of {len(results)} commands match the guide")
-    if options.update:
-        GUIDE.write_text("".join(sections), encoding="utf-8")
-    return 0 if results and (options.update or all(results)) else 1
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    actual = check_section(section, results)
+    if pytestconfig.getoption("update"):
+        GUIDE.write_text(GUIDE.read_text(encoding="utf-8").replace(section, actual), encoding="utf-8")
+    else:
+        assert results and all(results), f"{sum(results)} of {len(results)} commands match the guide"

@@ -1,9 +1,6 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Runs real nodes from the files in deploy/, and follows the commands in deploy/README.md. The test plays the part of
-Kubernetes and systemd. It moves the files' paths into a temporary directory, and their addresses to loopback.
-
-usage: deploy_test.py BANK LOCKSTEP"""
+Kubernetes and systemd. It moves the files' paths into a temporary directory, and their addresses to loopback."""
 
 import contextlib
 import json
@@ -12,7 +9,6 @@ import re
 import shlex
 import shutil
 import socket
-import sys
 import tempfile
 import urllib.request
 from pathlib import Path
@@ -21,9 +17,8 @@ import yaml
 
 from cluster import Loopback
 from node import Process, capture, run, timeout_s, wait_until
-from support import run_cases
+from programs import bank, lockstep
 
-bank, lockstep = map(os.path.abspath, sys.argv[1:])
 deploy = Path(__file__).resolve().parents[2] / "deploy"
 objects = {each["kind"]: each for each in yaml.safe_load_all((deploy / "kubernetes/bank.yaml").read_text())}
 stateful_set = objects["StatefulSet"]["spec"]
@@ -149,8 +144,8 @@ def check_metrics(pages):
     assert named and named <= exported, named - exported
 
 
-def stateful_set_runs_a_cluster():
-    with tempfile.TemporaryDirectory() as work, Kubernetes(work) as cluster:
+def test_stateful_set_runs_a_cluster(work):
+    with Kubernetes(work) as cluster:
         cluster.follow("Create the cluster")
         for ordinal in cluster.ordinals:
             cluster.wait_for_probe(ordinal, "livenessProbe")
@@ -171,9 +166,9 @@ def stateful_set_runs_a_cluster():
         assert int(cluster.deposit(3)) == 100
 
 
-def unit_starts_reloads_and_stops_a_node():
+def test_unit_starts_reloads_and_stops_a_node(work):
     unit = dict(re.findall(r"(?m)^(\w+)=(.*)", (deploy / "systemd/bank.service").read_text().replace("%N", "bank")))
-    with tempfile.TemporaryDirectory() as work, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         network = Loopback()
 
         def localize(text):
@@ -206,13 +201,10 @@ def unit_starts_reloads_and_stops_a_node():
             node.stop()
 
 
-def settings_are_valid_beyond_loopback():
+def test_settings_are_valid_beyond_loopback():
     """Validates the configuration files with their real addresses. The other cases substitute loopback addresses, which
     need neither TLS nor credentials."""
     with tempfile.NamedTemporaryFile("w") as file:
         print(objects["ConfigMap"]["data"]["node.toml"], file=file, flush=True)
         for config in file.name, str(deploy / "systemd/bank.toml"):
             run(bank, "serve", "--config", config, "--dump-config")
-
-
-run_cases(settings_are_valid_beyond_loopback, unit_starts_reloads_and_stops_a_node, stateful_set_runs_a_cluster)

@@ -1,19 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests the `dev` command. tutorial_test.py covers its text output and an upgrade.
-usage: dev_test.py BANK KV"""
+"""Tests the `dev` command. tutorial_test.py covers its text output and an upgrade."""
 
 import json
 import os
 import signal
-import sys
-import tempfile
 import uuid
 from pathlib import Path
 
-from node import Process, Redis, run, wait_until
-from support import fails, run_cases
+import pytest
 
-bank, kv = sys.argv[1:3]
+from node import Process, Redis, run, wait_until
+from programs import bank, kv
+from support import fails
 
 
 class Dev(Process):
@@ -41,7 +39,12 @@ def is_running(pid):
         return False
 
 
-def temporary_node_serves_and_leaves_nothing():
+@pytest.fixture(autouse=True)
+def environment(work):
+    os.environ.update(TMPDIR=work, LOCKSTEP_CLUSTER_ELECTION_MS="1000", LOCKSTEP_JOURNAL_SEGMENT_BYTES=str(16 << 20))
+
+
+def test_temporary_node_serves_and_leaves_nothing():
     with Dev(kv, "--free-ports") as dev:
         (node,) = dev.nodes
         assert dev.curl()["type"] == "kv.Ok"
@@ -54,13 +57,13 @@ def temporary_node_serves_and_leaves_nothing():
         assert not is_running(node["pid"]) and not os.path.exists(dev.ready["data"])
 
 
-def busy_ports_are_replaced():
+def test_busy_ports_are_replaced():
     with Dev(bank) as first, Dev(bank) as second:
         addresses = [dev.nodes[0][port] for dev in (first, second) for port in ("native", "http", "admin")]
         assert len(set(addresses)) == 6 and first.curl() == second.curl(), addresses
 
 
-def exec_and_errors():
+def test_exec_and_errors(work):
     dev = (bank, "dev", "--free-ports", "--data", f"{work}/exec")
     fails(42, ["bank.Balance", "stopped"], *dev, "--exec",
           f"""{bank} send bank.Branch/1 bank.Deposit '{{"account": 1, "amount": 1}}' --connect $DEV_CONNECT && exit 42""")
@@ -71,7 +74,7 @@ def exec_and_errors():
     fails(3, ["dev.json is invalid"], *dev)
 
 
-def cluster_survives_kills():
+def test_cluster_survives_kills(work):
     data = f"{work}/a cluster"
     with Dev(bank, "--free-ports", "--nodes", "3", "--data", data) as dev:
         assert dev.curl()["body"]["amount"] == "1"
@@ -92,9 +95,3 @@ def cluster_survives_kills():
     with Dev(bank, "--free-ports", "--data", data) as dev:
         assert len(dev.nodes) == 3 and dev.curl()["body"]["amount"] == "2"
         dev.stop()
-
-
-with tempfile.TemporaryDirectory() as work:
-    os.environ.update(TMPDIR=work, LOCKSTEP_CLUSTER_ELECTION_MS="1000", LOCKSTEP_JOURNAL_SEGMENT_BYTES=str(16 << 20))
-    run_cases(temporary_node_serves_and_leaves_nothing, busy_ports_are_replaced, exec_and_errors,
-              cluster_survives_kills)

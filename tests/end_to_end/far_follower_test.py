@@ -1,21 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """Member 3 is 80 ms from the others, behind a link of limited bandwidth. It must receive the log once, report when it
-falls behind, and complete the quorum after the near follower is killed.
-usage: far_follower_test.py KV LOCKSTEP"""
+falls behind, and complete the quorum after the near follower is killed."""
 
 import asyncio
 import collections
 import contextlib
-import sys
-import tempfile
 import threading
 import time
 
-from cluster import Cluster, resp_port
+from cluster import resp_port
 from node import Redis, capture, free_ports
-from support import cluster_settings
+from programs import kv, lockstep
 
-kv, lockstep = sys.argv[1:]
 far, one_way_s, bytes_per_s = 2, 0.04, 2_000_000
 hello_bytes, node_offset = 160, 48  # The first frame from a dialer, and the place of its node ID (peer_frames.hpp).
 
@@ -73,9 +69,9 @@ def strict_status(cluster):
     return capture(lockstep, "cluster", "status", "--strict", "--admin", *cluster.admins())
 
 
-relay = Relay()
-with (tempfile.TemporaryDirectory() as work,
-      Cluster(kv, work, cluster_settings | {"cluster.election_ms": 2000}, tool=lockstep, resp=True, start=False) as cluster):
+def test_far_follower(new_cluster):
+    relay = Relay()
+    cluster = new_cluster(kv, {"cluster.election_ms": 2000}, resp=True, start=False)
     for host, port in enumerate(free_ports(3)):
         relay.listen(host, cluster.peers[host], port)
         cluster.overrides[host] = {"cluster.listen": f"127.0.0.1:{port}"}

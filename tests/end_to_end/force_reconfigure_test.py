@@ -1,20 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Destroys two of three members. After `cluster force-reconfigure`, the survivor leads alone and two new members join.
-usage: force_reconfigure_test.py BANK LOCKSTEP EXACTLY_ONCE_CLIENT"""
+"""Destroys two of three members. After `cluster force-reconfigure`, the survivor leads alone and two new members join."""
 
 import shutil
-import sys
-import tempfile
 
-from cluster import Cluster
 from node import ExactlyOnceClient, capture
-from support import cluster_settings, run_json
+from programs import bank, bank_client, lockstep
+from support import run_json
 
-bank, lockstep, client_program = sys.argv[1:]
 
-with tempfile.TemporaryDirectory() as work, Cluster(bank, work, cluster_settings, tool=lockstep) as cluster:
+def test_survivor_leads_and_new_members_join(new_cluster):
+    cluster = new_cluster(bank)
     cluster.leader()
-    with ExactlyOnceClient(client_program, cluster.ports, 3000) as client:
+    with ExactlyOnceClient(bank_client, cluster.ports, 3000) as client:
         client.finish()
     cluster.wait_converged()
     for i in range(3):

@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """On a full disk, a node pauses its clients, keeps serving queries and resumes when space is freed. It also starts on a full
-disk, and it prunes a journal that fills the disk. Requires root to mount a small tmpfs.
-usage: full_disk_test.py POISON KV LOCKSTEP"""
+disk, and it prunes a journal that fills the disk. Requires root to mount a small tmpfs."""
 
 import contextlib
 import glob
@@ -9,14 +8,15 @@ import os
 import re
 import select
 import socket
-import sys
 import tempfile
+
+import pytest
 
 from hostile import hello
 from node import Redis, capture, run, timeout_s
-from support import poison_total, private_mounts, serve, skip, with_resp
+from programs import kv, lockstep, poison
+from support import poison_total, private_mounts, serve, with_resp
 
-poison, kv, lockstep = sys.argv[1:]
 pipeline = 64
 settings = {"threads.spin_us": 0, "snapshots.every_bytes": 0}
 
@@ -26,7 +26,7 @@ def small_disk(megabytes):
     private_mounts()
     with tempfile.TemporaryDirectory() as mount:
         if capture("mount", "-t", "tmpfs", "-o", f"size={megabytes}m", "lockstep-test", mount).returncode != 0:
-            skip("cannot mount a tmpfs")
+            pytest.skip("cannot mount a tmpfs")
         try:
             yield mount
         finally:
@@ -79,45 +79,46 @@ class Adder:
                 queries += 1
 
 
-with small_disk(104) as mount:
-    data, filler = mount + "/data", mount + "/filler"
-    with serve(poison, data, *with_resp, settings=settings | {"node.shutdown_timeout_ms": 500}) as node:
-        adder = Adder(node)
-        adder.send(1)
-        assert adder.drain() == 1
-        node.wait("two segments are preallocated", lambda: len(glob.glob(data + "/seg-*.jnl")) >= 3)
-        fill(filler)
-        adder.add_until_paused()
-        assert adder.total > 1000, f"the preallocated segments held only {adder.total} commands"
-        node.wait("the pause is logged", lambda: "the journal stops" in node.log_text())
-        assert not node.status()["failed"] and node.log_text().count("the journal stops") == 1, node.log_text()
+def test_node_pauses_and_resumes():
+    with small_disk(104) as mount:
+        data, filler = mount + "/data", mount + "/filler"
+        with serve(poison, data, *with_resp, settings=settings | {"node.shutdown_timeout_ms": 500}) as node:
+            adder = Adder(node)
+            adder.send(1)
+            assert adder.drain() == 1
+            node.wait("two segments are preallocated", lambda: len(glob.glob(data + "/seg-*.jnl")) >= 3)
+            fill(filler)
+            adder.add_until_paused()
+            assert adder.total > 1000, f"the preallocated segments held only {adder.total} commands"
+            node.wait("the pause is logged", lambda: "the journal stops" in node.log_text())
+            assert not node.status()["failed"] and node.log_text().count("the journal stops") == 1, node.log_text()
 
-        os.unlink(filler)
-        expected = adder.total + adder.pending
-        assert adder.drain() == expected
-        adder.send(1)
-        assert adder.drain() == expected + 1
-        node.wait("the node reports free space",
-                  lambda: not node.status()["disk_full"] and "disk space is available again" in node.log_text())
+            os.unlink(filler)
+            expected = adder.total + adder.pending
+            assert adder.drain() == expected
+            adder.send(1)
+            assert adder.drain() == expected + 1
+            node.wait("the node reports free space",
+                      lambda: not node.status()["disk_full"] and "disk space is available again" in node.log_text())
 
-        fill(filler)
-        adder.add_until_paused()
-        node.stop()
-        counts = re.search(r"(\d+) requests unanswered and (\d+) batches unwritten because the disk is full",
-                           node.log_text())
-        assert counts and 0 < int(counts[1]) <= adder.pending and int(counts[2]) > 0, (adder.pending, node.log_text())
+            fill(filler)
+            adder.add_until_paused()
+            node.stop()
+            counts = re.search(r"(\d+) requests unanswered and (\d+) batches unwritten because the disk is full",
+                               node.log_text())
+            assert counts and 0 < int(counts[1]) <= adder.pending and int(counts[2]) > 0, (adder.pending, node.log_text())
 
-    with serve(poison, data, *with_resp, settings=settings) as node:  # The disk is still full.
-        recovered = poison_total(node)
-        assert recovered >= adder.total, f"{adder.total} commands were acknowledged, but {recovered} were recovered"
-        adder = Adder(node)
-        adder.send(1)
-        adder.receive()  # A reply arrives only if an existing segment still has room.
-        assert poison_total(node) in (recovered, recovered + 1)
-        os.unlink(filler)
-        node.wait("the command executes", lambda: poison_total(node) == recovered + 1)
-        node.stop()
-    run(poison, "replay", "verify", "--data", data, "--executors", "2")
+        with serve(poison, data, *with_resp, settings=settings) as node:  # The disk is still full.
+            recovered = poison_total(node)
+            assert recovered >= adder.total, f"{adder.total} commands were acknowledged, but {recovered} were recovered"
+            adder = Adder(node)
+            adder.send(1)
+            adder.receive()  # A reply arrives only if an existing segment still has room.
+            assert poison_total(node) in (recovered, recovered + 1)
+            os.unlink(filler)
+            node.wait("the command executes", lambda: poison_total(node) == recovered + 1)
+            node.stop()
+        run(poison, "replay", "verify", "--data", data, "--executors", "2")
 
 
 def write_100_mib(node, before, when_stalled):
@@ -127,33 +128,36 @@ def write_100_mib(node, before, when_stalled):
     for i in range(1, 801):
         for command, expected in (("SET", i % 32, bytes(128 << 10)), "OK"), (("INCR", "writes"), before + i):
             redis.send(Redis.encode(*command))
-            node.wait("the write is answered", lambda: select.select([redis.socket], [], [], 0.2)[0] or when_stalled())
+            node.wait("the write is answered", lambda: select.select([redis.socket], [], [], 0.2)[0] or when_stalled(node))
             assert redis.read() == expected
 
 
-def take_snapshot_if_full():
+def take_snapshot_if_full(node):
     if node.status()["disk_full"]:
         run(lockstep, "snapshot", "take", node.addresses["admin"])
 
 
-# The state outgrows the disk, so no snapshot can free space.
-with small_disk(58) as mount, serve(kv, mount, *with_resp) as node:
-    redis, keys = Redis(node.port("resp")), 0
-    while (reply := redis.ask("SET", keys, bytes(500_000))) == "OK":
-        keys += 1
-    assert re.search("disk is full.*may still be executed", str(reply)), reply
-    for command in ("GET", 0), ("FLUSHDB",):
-        assert re.search("disk is full.*was not executed", str(redis.ask(*command)))
-    with socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s) as native:
-        native.sendall(hello())
-        assert b"disk is full" in native.makefile("rb").read()
-    node.wait("the remedy is logged", lambda: "rejects all requests; enlarge the disk" in node.log_text())
-    run("mount", "-o", "remount,size=200m", mount)
-    node.wait("the node resumes", lambda: redis.ask("DBSIZE") == keys + 1)
-    node.stop()
+def test_state_outgrows_the_disk():
+    """No snapshot can free space."""
+    with small_disk(58) as mount, serve(kv, mount, *with_resp) as node:
+        redis, keys = Redis(node.port("resp")), 0
+        while (reply := redis.ask("SET", keys, bytes(500_000))) == "OK":
+            keys += 1
+        assert re.search("disk is full.*may still be executed", str(reply)), reply
+        for command in ("GET", 0), ("FLUSHDB",):
+            assert re.search("disk is full.*was not executed", str(redis.ask(*command)))
+        with socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s) as native:
+            native.sendall(hello())
+            assert b"disk is full" in native.makefile("rb").read()
+        node.wait("the remedy is logged", lambda: "rejects all requests; enlarge the disk" in node.log_text())
+        run("mount", "-o", "remount,size=200m", mount)
+        node.wait("the node resumes", lambda: redis.ask("DBSIZE") == keys + 1)
+        node.stop()
 
-# The journal outgrows the disk. Without automatic snapshots, the operator requests one.
-for own_settings, when_stalled in ({}, lambda: None), (settings, take_snapshot_if_full):
+
+@pytest.mark.parametrize("own_settings, when_stalled", [({}, lambda _: None), (settings, take_snapshot_if_full)],
+                         ids=["automatic_snapshots", "requested_snapshots"])
+def test_journal_outgrows_the_disk(own_settings, when_stalled):
     with small_disk(80) as mount:
         for writes in 0, 800:
             with serve(kv, mount, *with_resp, settings=own_settings) as node:

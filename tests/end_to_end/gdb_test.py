@@ -1,18 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Scripted runs of `replay gdb`, with unoptimised and optimised handlers.
-usage: gdb_test.py POISON INSPECTED..."""
+"""Scripted runs of `replay gdb`, with unoptimised and optimised handlers."""
 
 import re
 import subprocess
-import sys
-import tempfile
 from pathlib import Path
 from signal import SIGSEGV
 
+import pytest
+
 from node import Redis, run
+from programs import inspected as builds, poison
 from support import fails, serve, with_resp
 
-poison, *builds = sys.argv[1:]
 source = (Path(__file__).parent / "inspected/inspected.cpp").read_text()
 long_key = "longer than twelve bytes"
 
@@ -34,7 +33,9 @@ def check(program, options, first_output, *steps):
             f"{output}\n{program}: `{command}` must print {expected}")
 
 
-def record(data):
+@pytest.fixture(scope="module")
+def data(module_work):
+    data = module_work + "/a path with spaces"
     with serve(builds[0], data, *with_resp) as node:
         redis = Redis(node.port("resp"))
         redis.ask("PUT", "a", 2)
@@ -44,9 +45,11 @@ def record(data):
         redis.ask("PUT", "b", 200_000)
         redis.ask("ERASE", "a")
         node.stop()
+    return data
 
 
-def navigate_and_print(program, data):
+@pytest.mark.parametrize("program", builds, ids=["O0", "O3"])
+def test_navigate_and_print(program, data):
     check(program, ["--data", data], 'store/1 request inspected.Put {"key": "a"...Store::on...inspected.cpp',
           ("print last", "= none"),
           ("lockstep previous", 'no earlier handler..."key": "a"'),
@@ -66,7 +69,8 @@ def navigate_and_print(program, data):
           ("lockstep state sum", "total, price"))
 
 
-def watch(program, data):
+@pytest.mark.parametrize("program", builds, ids=["O0", "O3"])
+def test_watch(program, data):
     check(program, ["--data", data, "--watch", "store/1.total"], store("total"),
           ("lockstep watch", f"store/1.total: 2 -> 3\n{store('total')}"),
           ('lockstep watch values["b"]', "none -> 100000"),
@@ -77,7 +81,8 @@ def watch(program, data):
           ("lockstep watch values", f'values["a"]: 2 -> none\n{store("erase")}'))
 
 
-def debug_skipped_crash(data):
+def test_debug_skipped_crash(work):
+    data = work + "/a crash"
     with serve(poison, data, *with_resp) as node:
         redis = Redis(node.port("resp"))
         redis.send(Redis.encode("FAULT", "answered", "null"))
@@ -92,7 +97,8 @@ def debug_skipped_crash(data):
           (f"lockstep goto {invocation}0", "no handler runs"))
 
 
-def report_errors(data, stripped):
+def test_report_errors(work, data):
+    stripped = work + "/stripped"
     command = ("replay", "gdb", "--data", data)
     fails(7, ["apt install gdb"], builds[0], *command, "--gdb", "/nonexistent")
     fails(7, ["Python support"], builds[0], *command, "--gdb", "false")
@@ -100,12 +106,3 @@ def report_errors(data, stripped):
     fails(4, ["adder"], poison, *command)
     run("strip", "--strip-debug", "-o", stripped, builds[0])
     fails(5, ["no debug information"], stripped, *command)
-
-
-with tempfile.TemporaryDirectory(prefix="lockstep gdb ") as work:
-    record(f"{work}/data")
-    for build in builds:
-        navigate_and_print(build, f"{work}/data")
-        watch(build, f"{work}/data")
-    debug_skipped_crash(f"{work}/crash")
-    report_errors(f"{work}/data", f"{work}/stripped")

@@ -1,20 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Each journal has its own hash secret, which all members share and which no command shows. Keys that collide under the
-unkeyed hash do not slow a node.
-usage: hash_secret_test.py KV LOCKSTEP"""
+unkeyed hash do not slow a node."""
 
 import glob
 import shutil
 import struct
-import sys
-import tempfile
 
 import journal_reader
-from cluster import Cluster
 from node import Redis, run
-from support import cluster_settings, run_cases, serve, with_resp
-
-kv, lockstep = sys.argv[1:]
+from programs import kv, lockstep
+from support import serve, with_resp
 
 
 def secret_in(genesis):
@@ -51,7 +46,7 @@ def key_with_xxh3(value):
     return struct.pack("<II", value >> 32, value & 0xFFFFFFFF)
 
 
-def colliding_keys_do_not_halt_a_node():
+def test_colliding_keys_do_not_halt_a_node(work):
     assert journal_reader.hash64(key_with_xxh3(7 << 32)) == 7 << 32
     with serve(kv, f"{work}/flood", *with_resp) as node:
         redis = Redis(node.port("resp"))
@@ -62,7 +57,7 @@ def colliding_keys_do_not_halt_a_node():
         node.stop()
 
 
-def each_journal_has_its_own_secret_and_a_restore_keeps_it():
+def test_each_journal_has_its_own_secret_and_a_restore_keeps_it(work):
     for name in "ab":
         with serve(kv, f"{work}/{name}", *with_resp, settings={"genesis.seed": 7}) as node:
             assert Redis(node.port("resp")).ask("SET", "key", name) == "OK"
@@ -83,8 +78,8 @@ def each_journal_has_its_own_secret_and_a_restore_keeps_it():
         assert secret_in(snapshot.read(4096)[168:]) == secret
 
 
-def members_share_one_secret():
-    with Cluster(kv, work, cluster_settings, tool=lockstep, resp=True, start=False) as cluster:
+def test_members_share_one_secret(work, new_cluster):
+    with new_cluster(kv, resp=True, start=False) as cluster:
         def write_and_read_secret():
             assert Redis(cluster.nodes[cluster.leader()].port("resp")).ask("SET", "key", "value") == "OK"
             cluster.wait_converged()
@@ -128,8 +123,3 @@ def members_share_one_secret():
         cluster.wait_log("has another hash secret", 2)
         cluster.kill(2)
         cluster.stop_and_verify()
-
-
-with tempfile.TemporaryDirectory() as work:
-    run_cases(colliding_keys_do_not_halt_a_node, each_journal_has_its_own_secret_and_a_restore_keeps_it,
-              members_share_one_secret)

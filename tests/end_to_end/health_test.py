@@ -1,62 +1,65 @@
 # SPDX-License-Identifier: Apache-2.0
 """A leader with a frozen disk or a stuck thread is replaced, and a lost data directory raises an alarm. The status
-reports each of these problems.
-usage: health_test.py POISON LOCKSTEP"""
+reports each of these problems."""
 
-import contextlib
 import ctypes
 import os
 import shutil
 import struct
-import sys
-import tempfile
 from pathlib import Path
 
-from cluster import Cluster
-from node import Redis, capture, run
-from support import cluster_settings, poison_add, poison_total, private_mounts, run_cases, thread_named
+import pytest
 
-poison, lockstep = sys.argv[1:]
+from node import Redis, capture, run
+from programs import lockstep, poison
+from support import poison_add, poison_total, private_mounts, thread_named
+
 ptrace = ctypes.CDLL(None).ptrace
 ptrace_seize, ptrace_interrupt, ptrace_detach, wait_for_threads = 0x4206, 0x4207, 17, 0x40000000
 
 
-def wait_status(phrase, status):
+def wait_status(cluster, phrase, status):
     def is_shown():
         done = capture(lockstep, "cluster", "status", "--admin", *cluster.admins())
         return done.returncode == status and phrase in done.stdout + done.stderr
     cluster.wait(f"cluster status shows '{phrase}'", is_shown)
 
 
-def wait_replaced(leader, reason):
+def wait_replaced(cluster, leader, reason):
     redis = Redis(cluster.nodes[leader].port("resp"))
     redis.send(Redis.encode("ADD", 1))
     cluster.leader(among=[i for i in range(3) if i != leader])
     poison_add(cluster, 1)
-    wait_status("NOT READY: " + reason, 0)
+    wait_status(cluster, "NOT READY: " + reason, 0)
     assert not cluster.status(leader)["accepts_requests"]
     cluster.nodes[leader].get("/readyz", 503)
 
 
-def stuck_threads():
+@pytest.fixture
+def cluster(new_cluster):
+    settings = {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1, "threads.layout": "dedicated"}
+    return new_cluster(poison, settings, resp=True)
+
+
+def test_stuck_threads(cluster):
     for name, reason in (("executor-0", "the executors have stalled"), ("perimeter", "thread 'perimeter' is stuck")):
         cluster.wait_healthy()
         leader = cluster.leader()
         thread = thread_named(cluster.nodes[leader], name)
         assert thread, f"the node has no thread named {name}"
         if ptrace(ptrace_seize, thread, None, None) != 0:
-            return print("skipped: ptrace is not permitted")
+            pytest.skip("ptrace is not permitted")
         try:
             ptrace(ptrace_interrupt, thread, None, None)
             os.waitpid(thread, wait_for_threads)
-            wait_replaced(leader, reason)
+            wait_replaced(cluster, leader, reason)
         finally:
             ptrace(ptrace_detach, thread, None, None)
         cluster.wait_log("following node", leader)
         cluster.wait_log(", because ", leader)
 
 
-def erased_voter():
+def test_erased_voter(cluster):
     poison_add(cluster, 1)
     cluster.wait_healthy()
     cluster.stop(2)
@@ -65,22 +68,34 @@ def erased_voter():
     cluster.start(1, 2)
     cluster.wait_log("bootstrap is still set", 1)
     cluster.wait_log("node 3 has lost acknowledged batches", 1)
-    wait_status("node 3 has lost acknowledged batches", 5)
+    wait_status(cluster, "node 3 has lost acknowledged batches", 5)
     cluster.start(0)
     cluster.wait_healthy()
     assert cluster.nodes[2].metrics()["lockstep_cluster_data_losses_total"] == 1
 
 
-def frozen_disk():
-    if not os.path.ismount(cluster.data(0)):
-        return print("skipped: loop mounts require root")
+@pytest.fixture
+def own_file_system(work):
+    """Mounts a new file system at the data directory of node 1."""
+    os.mkdir(directory := work + "/data1")
+    if os.geteuid() == 0 and private_mounts():
+        run("mkfs.ext4", "-q", directory + ".image", "256M")
+        capture("mount", "-o", "loop", directory + ".image", directory)
+    if not os.path.ismount(directory):
+        pytest.skip("loop mounts require root")
+    yield
+    capture("umount", "--lazy", directory)
+
+
+@pytest.mark.usefixtures("own_file_system")
+def test_frozen_disk(cluster):
     cluster.restart(0, {"node.io": "epoll", "node.shutdown_timeout_ms": 1000})
     cluster.wait_healthy()
     cluster.change("transfer", 1)
     node, total = cluster.nodes[0], poison_add(cluster, 1)
     run("fsfreeze", "--freeze", cluster.data(0))
     try:
-        wait_replaced(0, "the disk has stalled")
+        wait_replaced(cluster, 0, "the disk has stalled")
         # The frozen disk must not block queries or the liveness check.
         assert poison_total(node) >= total and node.get("/livez") == "ok\n"
         node.process.terminate()
@@ -92,20 +107,20 @@ def frozen_disk():
     cluster.wait_healthy()
 
 
-def saved_batch(member):
+def saved_batch(cluster, member):
     """Returns the last batch that all executors have completed, as recorded in the member's file `crashmarkers`."""
     markers = Path(cluster.data(member), "crashmarkers").read_bytes()[3712:]
     return min(batch for batch, in struct.iter_unpack("<64xQ56x", markers) if batch) - 1
 
 
-def loss_known_to_one_member():
+def test_loss_known_to_one_member(work, cluster):
     cluster.change("transfer", 1)
     cluster.wait_healthy()
     cluster.stop(1)
     shutil.copytree(cluster.data(2), work + "/copy", ignore=shutil.ignore_patterns("*.tmp"))  # The node renames them.
     poison_add(cluster, 1)
     lost = cluster.status(cluster.leader())
-    cluster.wait("node 1 executes the write", lambda: saved_batch(0) >= lost["last_batch"])
+    cluster.wait("node 1 executes the write", lambda: saved_batch(cluster, 0) >= lost["last_batch"])
     cluster.kill(0)
     cluster.kill(2)
     shutil.rmtree(cluster.data(2))
@@ -116,22 +131,3 @@ def loss_known_to_one_member():
         cluster.launch(0)
         node = cluster.wait_exit(0)
         assert node.process.returncode == 1 and "the cluster has lost committed batches" in node.log_text(), node.log_text()
-
-
-@contextlib.contextmanager
-def own_file_system(directory):
-    """Mounts a new file system at `directory`, if the user has the privileges to do so."""
-    os.mkdir(directory)
-    if os.geteuid() == 0 and private_mounts():
-        run("mkfs.ext4", "-q", directory + ".image", "256M")
-        capture("mount", "-o", "loop", directory + ".image", directory)
-    try:
-        yield
-    finally:
-        capture("umount", "--lazy", directory)
-
-
-settings = cluster_settings | {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1, "threads.layout": "dedicated"}
-with (tempfile.TemporaryDirectory() as work, own_file_system(work + "/data1"),
-      Cluster(poison, work, settings, tool=lockstep, resp=True) as cluster):
-    run_cases(stuck_threads, erased_voter, frozen_disk, loss_known_to_one_member)

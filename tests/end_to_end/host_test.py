@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs nodes under the limits and conventions of a host: CPU sets, rlimits, log rotation, stalled logs and systemd.
-usage: host_test.py POISON"""
+"""Runs nodes under the limits and conventions of a host: CPU sets, rlimits, log rotation, stalled logs and systemd."""
 
 import contextlib
 import json
@@ -8,18 +7,18 @@ import os
 import resource
 import signal
 import socket
-import sys
 import tempfile
 from pathlib import Path
 
+import pytest
+
 from cluster import write_config
 from node import Node, Redis, capture, free_ports, run, timeout_s, wait_until
-from support import any_ports, fails, reload, run_cases, serve, threads, with_resp
+from programs import poison as program
+from support import any_ports, fails, reload, serve, threads, with_resp
 
-program, = sys.argv[1:]
 
-
-def start(*arguments, **options):
+def start(work, *arguments, **options):
     return serve(program, tempfile.mkdtemp(dir=work), *with_resp, *arguments, **options)
 
 
@@ -27,10 +26,10 @@ def add(node, value):
     return Redis(node.port("resp")).ask("ADD", value)
 
 
-def cpu_set():
+def test_cpu_set(work):
     cpu = max(os.sched_getaffinity(0))
     for layout, expected in (("auto", "shared"), ("dedicated", "dedicated")):
-        with start("--threads", layout, settings={"threads.pin": True}, launcher=("taskset", "-c", str(cpu))) as node:
+        with start(work, "--threads", layout, settings={"threads.pin": True}, launcher=("taskset", "-c", str(cpu))) as node:
             assert add(node, 1) == 1
             for thread, name in threads(node).items():
                 with contextlib.suppress(ProcessLookupError):
@@ -38,26 +37,26 @@ def cpu_set():
             assert node.status()["threads"] == expected
 
 
-def io_uring_features():
+def test_io_uring_features(work):
     cpus = os.sched_getaffinity(0)
-    with start() as node:
+    with start(work) as node:
         status = node.status()
     if status["io"] != "io_uring":
-        return
+        pytest.skip("io_uring is unavailable")
     limit = resource.getrlimit(resource.RLIMIT_MEMLOCK)[0]
     assert status["registered_buffers"] or 0 <= limit < 1 << 30 and "ulimit -l" in node.log_text(), node.log_text()
     polled = {"threads.sqpoll_cpu": max(cpus), "threads.executors": 1, "threads.perimeters": 1, "threads.layout": "shared"}
     fails(2, ["needs a dedicated CPU"], "taskset", "-c", str(max(cpus)), program, "serve", "--data", work + "/never",
           *any_ports, "--config", write_config(work + "/polled.toml", polled))
     if len(cpus) > 1:
-        with start(settings=polled) as node:
+        with start(work, settings=polled) as node:
             assert add(node, 1) == 1
             poller, = (thread for thread, name in threads(node).items() if name.startswith("iou-sqp"))
             assert os.sched_getaffinity(poller) == {max(cpus)}
             node.stop()
 
 
-def rlimits():
+def test_rlimits(work):
     limits = ["--nofile=64:256", f"--fsize={20 << 20}", f"--stack={256 << 10}", "--memlock=0"]
     memory = [f"--as={512 << 20}", f"--data={384 << 20}"]
     if capture("prlimit", *memory, program, "--version").returncode == 0:  # Sanitizers need more address space.
@@ -75,7 +74,7 @@ def rlimits():
         fails(2, [advice], "prlimit", limit, program, "serve", "--data", work + "/never", *any_ports)
 
 
-def fresh_volumes():
+def test_fresh_volumes(work):
     data, restored, cut = volumes = [f"{work}/volume{i}" for i in range(3)]
     for volume in volumes:
         os.makedirs(volume + "/lost+found", mode=0)
@@ -91,7 +90,7 @@ def fresh_volumes():
         assert add(node, 1) == 8
 
 
-def environment():
+def test_environment(work):
     config = Path(work, "node.toml")
     config.write_text("[threads]\nexecutors = 2\nperimeters = 2\nspin_us = 2\n")
     text = run("env", f"LOCKSTEP_CONFIG={config}", "LOCKSTEP_THREADS_EXECUTORS=3", "LOCKSTEP_THREADS_PERIMETERS=3",
@@ -100,14 +99,14 @@ def environment():
     fails(2, ["LOCKSTEP_LOG_LEVEL: must be one of"], "env", "LOCKSTEP_LOG_LEVEL=loud", program, "serve")
     links = ("PORT", "SERVICE_HOST", "ADMIN_PORT", "NODE_PORT_7070_TCP_ADDR", "CLUSTER_SERVICE_PORT")
     variables = {"LOCKSTEP_" + name: "tcp://10.0.0.1:7070" for name in (*links, "NODE_LISTN")}
-    with start(env=variables | {"LOCKSTEP_LOG_LEVEL": "warning"}) as node:
+    with start(work, env=variables | {"LOCKSTEP_LOG_LEVEL": "warning"}) as node:
         log = node.log_text()
         assert log.count("ignoring") == 1 and "LOCKSTEP_NODE_LISTN" in log and " info " not in log, log
 
 
-def log_rotation():
+def test_log_rotation(work):
     log, actors = Path(work, "node.log"), Path(work, "actors.log")
-    with start("--log-file", str(log), "--log-format", "json", settings={"log.actor_file": str(actors)}) as node:
+    with start(work, "--log-file", str(log), "--log-format", "json", settings={"log.actor_file": str(actors)}) as node:
         add(node, 1)
         node.wait("both logs are written", lambda: actors.read_text() and "serving" in log.read_text())
         log.rename(work + "/old.log")
@@ -123,11 +122,11 @@ def log_rotation():
 
 
 @contextlib.contextmanager
-def node_with_full_pipe():
+def node_with_full_pipe(work):
     path = tempfile.mktemp(dir=work)
     os.mkfifo(path)
     with open(os.open(path, os.O_RDWR | os.O_NONBLOCK), "r+b", buffering=0) as pipe, \
-            start("--log-level", "debug", launcher=("sh", "-c", f'exec "$0" "$@" >{path} 2>&1')) as node:
+            start(work, "--log-level", "debug", launcher=("sh", "-c", f'exec "$0" "$@" >{path} 2>&1')) as node:
         while pipe.write(b"\n" * 8):
             pass
         node.wait("lines are dropped", lambda: node.get("/" + "x" * 8000, 404) or node.metrics()["lockstep_log_dropped_lines_total"])
@@ -135,22 +134,22 @@ def node_with_full_pipe():
         yield node, pipe
 
 
-def stalled_log():
-    with node_with_full_pipe() as (node, pipe):
+def test_stalled_log(work):
+    with node_with_full_pipe(work) as (node, pipe):
         node.stop()
-    with node_with_full_pipe() as (node, pipe), contextlib.closing(Redis(node.port("resp"))) as redis:
+    with node_with_full_pipe(work) as (node, pipe), contextlib.closing(Redis(node.port("resp"))) as redis:
         redis.send(Redis.encode("ADD", 666))
         node.finish(-signal.SIGSEGV)
-    with node_with_full_pipe() as (node, pipe):
+    with node_with_full_pipe(work) as (node, pipe):
         text = bytearray()
         node.wait("the loss is logged", lambda: text.extend(pipe.read() or b"") or b"warning log: dropped" in text)
         pipe.close()
         node.stop()
 
 
-def blocked_actor_log():
+def test_blocked_actor_log(work):
     path = work + "/blocked.log"
-    with start(settings={"log.actor_file": path, "node.shutdown_timeout_ms": 1000}) as node:
+    with start(work, settings={"log.actor_file": path, "node.shutdown_timeout_ms": 1000}) as node:
         os.unlink(path)
         os.mkfifo(path)  # The FIFO has no reader, so reopening the log blocks forever.
         reload(node)
@@ -159,7 +158,7 @@ def blocked_actor_log():
         assert "the actor log's file is blocked" in node.log_text(), node.log_text()
 
 
-def systemd():
+def test_systemd(work):
     def expect(*prefixes):
         for prefix in prefixes:
             wait_until(f"{prefix} is sent", lambda: manager.recv(4096).decode().startswith(prefix))
@@ -182,7 +181,3 @@ def systemd():
                 expect("RELOADING=1\nMONOTONIC_USEC=", "READY=1")
                 node.stop()
                 expect("STOPPING=1\nSTATUS=stopping\nEXTEND_TIMEOUT_USEC=")
-
-
-with tempfile.TemporaryDirectory() as work:
-    run_cases(cpu_set, io_uring_features, rlimits, fresh_volumes, environment, log_rotation, stalled_log, blocked_actor_log, systemd)

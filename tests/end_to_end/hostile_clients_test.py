@@ -1,19 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Well-behaved clients keep working while clients at the same IP address try to exhaust the node.
-usage: hostile_clients_test.py KV"""
+"""Well-behaved clients keep working while clients at the same IP address try to exhaust the node."""
 
 import random
 import socket
 import struct
-import sys
-import tempfile
 
-from cluster import Cluster
+import pytest
+
 from hostile import Attacker, get_request, hello
 from node import Redis, timeout_s
-from support import cluster_settings, run_cases, serve, with_resp
+from programs import kv
+from support import serve, with_resp
 
-kv = sys.argv[1]
 memory_bytes = 16 << 20
 limits = {"limits.max_connections": 128, "limits.client_memory_bytes": memory_bytes, "genesis.max_sessions": 256,
           "genesis.session_expiry_ms": 600_000, "genesis.shards": 4}
@@ -47,26 +45,26 @@ class GoodClient:
         assert b"kept" in self.exchange(get_request(self.requests, b"good"), reply_kind=5)
 
 
-def clients_survive_each_attack():
-    for backend in ("auto", "epoll"):
-        with serve(kv, f"{work}/{backend}", *with_resp, "--io", backend, settings=limits) as node:
-            established = GoodClient(node)
-            established.redis.ask("SET", "good", "kept")
-            for kind in Attacker.kinds:
-                print(backend, kind, flush=True)
-                before = node.metrics()
-                with Attacker(node.addresses, random.Random(1), scale=0.06) as attacker:
-                    getattr(attacker, kind)()
-                    if counter := evidence.get(kind):
-                        node.wait(f"{counter} grows", lambda: node.metrics()[counter] > before[counter])
-                    established.check()
-                    GoodClient(node).check()
-                    assert node.metrics()["lockstep_client_memory_bytes"] <= memory_bytes
-            node.stop()
-            assert len(node.log_text().splitlines()) < 50, node.log_text()
+@pytest.mark.parametrize("backend", ["auto", "epoll"])
+def test_clients_survive_each_attack(work, backend):
+    with serve(kv, f"{work}/{backend}", *with_resp, "--io", backend, settings=limits) as node:
+        established = GoodClient(node)
+        established.redis.ask("SET", "good", "kept")
+        for kind in Attacker.kinds:
+            print(kind)
+            before = node.metrics()
+            with Attacker(node.addresses, random.Random(1), scale=0.06) as attacker:
+                getattr(attacker, kind)()
+                if counter := evidence.get(kind):
+                    node.wait(f"{counter} grows", lambda: node.metrics()[counter] > before[counter])
+                established.check()
+                GoodClient(node).check()
+                assert node.metrics()["lockstep_client_memory_bytes"] <= memory_bytes
+        node.stop()
+        assert len(node.log_text().splitlines()) < 50, node.log_text()
 
 
-def a_client_that_does_not_read_causes_little_work():
+def test_a_client_that_does_not_read_causes_little_work(work):
     with serve(kv, f"{work}/unread", *with_resp) as node:
         redis = Redis(node.port("resp"))
         assert redis.ask("SET", "big", bytes(900_000)) == "OK"
@@ -82,8 +80,8 @@ def a_client_that_does_not_read_causes_little_work():
         assert [len(late.read()) for _ in range(41)] == [900_000] * 40 + [2]
 
 
-def a_member_rejoins_while_all_ports_are_full():
-    with Cluster(kv, work, cluster_settings | limits, resp=True) as cluster:
+def test_a_member_rejoins_while_all_ports_are_full(new_cluster):
+    with new_cluster(kv, limits, resp=True) as cluster:
         cluster.leader()
         cluster.kill(0)
         cluster.kill(1)
@@ -91,8 +89,3 @@ def a_member_rejoins_while_all_ports_are_full():
             attacker.idle_connections()
             cluster.start(0)
             cluster.leader()
-
-
-with tempfile.TemporaryDirectory() as work:
-    run_cases(clients_survive_each_attack, a_client_that_does_not_read_causes_little_work,
-              a_member_rejoins_while_all_ports_are_full)

@@ -1,22 +1,20 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the same cases with the Python and the TypeScript client, against scripted members and a real node.
-
-usage: http_clients_test.py BANK"""
+"""Runs the same cases with the Python and the TypeScript client, against scripted members and a real node."""
 
 import json
-import sys
-import tempfile
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+import pytest
+
 from client_packages import TypeScriptPackage, lockstep
 from node import free_ports, run
-from support import run_cases, serve
+from programs import bank
+from support import serve
 
-bank = sys.argv[1]
 ok, disconnect, hang = 'HTTP/1.0 200 OK\r\n\r\n{"type": "T", "body": "done"}', "", "<hang>"
 stream = "HTTP/1.0 200 OK\r\n\r\n"
+closed_port = f"http://127.0.0.1:{free_ports(1)[0]}"
 
 
 def error(status, code, executed="no", **details):
@@ -77,17 +75,23 @@ def python_driver(urls, method, name, fields, start, count, **options):
     return outcome
 
 
-def typescript_driver(**arguments):
-    return json.loads(run("node", script, json.dumps(arguments)))
+@pytest.fixture(scope="module")
+def script(module_work):
+    return TypeScriptPackage(module_work).compile("driver")
 
 
-def call(urls, method="request", name="bank.Deposit", **arguments):
-    """Returns a list of the reply's body or the received items, followed by the error if there is one."""
-    defaults = {"fields": {}, "start": "end", "count": 0, "timeout": 100, "silence_timeout": 1000}
-    return driver(urls=urls, method=method, name=name, **defaults | arguments)
+@pytest.fixture(params=["python", "typescript"])
+def call(request, script):
+    """A function that returns a list of the reply's body or the received items, followed by the error if there is one."""
+    def make_call(urls, method="request", name="bank.Deposit", **options):
+        arguments = {"urls": urls, "method": method, "name": name, "fields": {}, "start": "end", "count": 0, "timeout": 100,
+                     "silence_timeout": 1000} | options
+        return python_driver(**arguments) if request.param == "python" else json.loads(run("node", script, json.dumps(arguments)))
+
+    return make_call
 
 
-def retries_keep_the_key():
+def test_retries_keep_the_key(call):
     member = Member(disconnect, ok[:-3], error(503, "interrupted", "unknown"), error(429, "idempotency_full"),
                     "HTTP/1.0 502 Bad Gateway\r\n\r\n<html>", hang, ok)
     assert call(member.url, silence_timeout=0.3) == ["done"]
@@ -95,7 +99,7 @@ def retries_keep_the_key():
     assert call(member.url) == ["done"] and len(set(member.keys)) == 2
 
 
-def client_finds_other_members():
+def test_client_finds_other_members(call):
     leader = Member(ok)
     redirect = error(503, "not_leader", leader=leader.url)
     assert call(Member(redirect, ok, members=[leader.url]).url, discover=False) == ["done"] and not leader.keys
@@ -103,14 +107,14 @@ def client_finds_other_members():
     assert call(Member(disconnect, members=[closed_port, leader.url]).url) == ["done"]
 
 
-def retries_end_within_the_window():
+def test_retries_end_within_the_window(call):
     member = Member(hang, ok, window_ms=400)
     assert call(member.url, silence_timeout=0.3) == ["OutcomeUnknown"] and len(member.keys) <= 1
     assert call(Member(error(503, "unavailable"), ok, window_ms=0).url) == ["done"]
     assert call(Member(disconnect, ok, window_ms=0).url, "query") == ["done"]
 
 
-def errors_tell_whether_the_request_executed():
+def test_errors_tell_whether_the_request_executed(call):
     assert call(closed_port, timeout=0.05) == call(closed_port, "subscribe", timeout=0.05) == ["Unavailable"]
     member = Member(disconnect, error(503, "unavailable"))
     assert call(member.url, timeout=0.5) == ["OutcomeUnknown"] or not member.keys
@@ -119,7 +123,7 @@ def errors_tell_whether_the_request_executed():
     assert call(Member(disconnect, error(410, "reply_lost", "yes")).url) == ["reply_lost"]
 
 
-def subscription_resumes_after_the_last_complete_item():
+def test_subscription_resumes_after_the_last_complete_item(call):
     member = Member(stream + notice("start", "a"), stream + event("b") + event("c")[:-1],
                     stream + notice("gap", "d") + ":\nid: e\n\n" + error(None, "not_leader"),
                     stream + notice("reset", "f") + event("g") + error(None, "forbidden"))
@@ -127,29 +131,20 @@ def subscription_resumes_after_the_last_complete_item():
     assert member.starts == ["", "a", "b", "e"]
 
 
-def subscription_leaves_a_silent_member():
+def test_subscription_leaves_a_silent_member(call):
     silent, other = Member(stream + notice("start", "a") + hang), Member(error(403, "forbidden"))
     assert call([silent.url, other.url], "subscribe", silence_timeout=0.3) == ["forbidden"]
 
 
-def real_node():
-    with tempfile.TemporaryDirectory() as data:
-        token = run(bank, "credentials", "add", f"{data}/tokens", "--principal", "7")
-        with serve(bank, f"{data}/data", "--http", "127.0.0.1:0", "--credentials", f"{data}/tokens") as node:
-            url, account = f"http://127.0.0.1:{node.port('http')}", {"account": str(2**64 - 1)}
-            deposit = account | {"amount": "5"}
-            assert call(url) == call(url, "subscribe", "postings", token="wrong") == ["unauthenticated"]
-            assert call(url, token=token, fields={"amuont": 1}) == ["invalid_field"]
-            assert call(url, token=token, fields=deposit) == [deposit]
-            assert call(url, "query", token=token, fields=deposit) == ["invalid_header"]
-            assert call(url, "query", "bank.GetBalance", token=token, fields=account) == [deposit]
-            items = call(url, "subscribe", "postings", token=token, start="1-1-1", count=2)
-            assert items == ["reset", deposit | {"balance": "5"}], items
-
-
-with tempfile.TemporaryDirectory() as work:
-    script, closed_port = TypeScriptPackage(work).compile("driver"), f"http://127.0.0.1:{free_ports(1)[0]}"
-    for driver in (python_driver, typescript_driver):
-        run_cases(retries_keep_the_key, client_finds_other_members, retries_end_within_the_window,
-                  errors_tell_whether_the_request_executed, subscription_resumes_after_the_last_complete_item,
-                  subscription_leaves_a_silent_member, real_node)
+def test_real_node(work, call):
+    token = run(bank, "credentials", "add", f"{work}/tokens", "--principal", "7")
+    with serve(bank, f"{work}/data", "--http", "127.0.0.1:0", "--credentials", f"{work}/tokens") as node:
+        url, account = f"http://127.0.0.1:{node.port('http')}", {"account": str(2**64 - 1)}
+        deposit = account | {"amount": "5"}
+        assert call(url) == call(url, "subscribe", "postings", token="wrong") == ["unauthenticated"]
+        assert call(url, token=token, fields={"amuont": 1}) == ["invalid_field"]
+        assert call(url, token=token, fields=deposit) == [deposit]
+        assert call(url, "query", token=token, fields=deposit) == ["invalid_header"]
+        assert call(url, "query", "bank.GetBalance", token=token, fields=account) == [deposit]
+        items = call(url, "subscribe", "postings", token=token, start="1-1-1", count=2)
+        assert items == ["reset", deposit | {"balance": "5"}], items

@@ -1,22 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Requests, retries and streams over HTTP, including the commands in the README and in the HTTP guide.
-usage: http_gateway_test.py BANK CANVAS LEDGER_1 LEDGER_2"""
+"""Requests, retries and streams over HTTP, including the commands in the README and in the HTTP guide."""
 
 import http.client
 import json
 import os
 import re
 import shlex
-import sys
-import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import Cluster
-from node import Node, Process, run, timeout_s
-from support import cluster_settings, fails, run_cases, run_json, serve
+import pytest
 
-bank, canvas, ledger = map(os.path.abspath, sys.argv[1:4])
+from node import Node, Process, run, timeout_s
+from programs import bank, canvas, ledgers
+from support import fails, run_json, serve
+
+ledger = ledgers[0]
 source = Path(__file__).resolve().parents[2]
 with_http = ("--http", "127.0.0.1:0")
 
@@ -52,7 +51,12 @@ def events(response):
             yield fields.pop("event", None), fields["id"], json.loads(fields.pop("data"))
 
 
-def documented_commands_work():
+@pytest.fixture(autouse=True)
+def no_proxy(monkeypatch):
+    monkeypatch.setenv("no_proxy", "*")
+
+
+def test_documented_commands_work():
     for page in ("README.md", "docs/guides/http.md"):
         blocks = re.findall(r"```console\n(.*?)```", (source / page).read_text(), re.DOTALL)
         start, *steps = re.split(r"(?m)^\$ ", "".join(block for block in blocks if "curl" in block))[1:]
@@ -65,7 +69,7 @@ def documented_commands_work():
                     curl.wait(f"{command} prints {expected}", lambda: pattern.match(curl.output()))
 
 
-def outcomes_and_streams():
+def test_outcomes_and_streams():
     with serve(canvas, "canvas", *with_http, "--io", "epoll") as node:
         client, actor = Client(node), "/v1/Canvas/1/"
         document = json.load(client.open("/openapi.json"))
@@ -90,7 +94,7 @@ def outcomes_and_streams():
         node.stop()
 
 
-def principals_have_their_own_keys_and_streams():
+def test_principals_have_their_own_keys_and_streams():
     first, second = (run_json(bank, "credentials", "add", "credentials", "--principal", n)["token"] for n in ("7", "13"))
     with serve(canvas, "private", *with_http, "--credentials", "credentials") as node:
         path, feed = "/v1/Canvas/1/Drawing", "/v1/Canvas/1/streams/drawings"
@@ -109,7 +113,7 @@ def principals_have_their_own_keys_and_streams():
     fails(2, ["is not an origin"], bank, "serve", "--data", "unused", "--http-origins", "https://shop.example/")
 
 
-def keys_survive_a_snapshot_and_a_crash():
+def test_keys_survive_a_snapshot_and_a_crash():
     settings = {"genesis.reply_bytes": 65536, "genesis.checkpoint_interval": 16}
     for is_retry in (False, True):
         with serve(bank, "restarted", *with_http, settings=settings) as node:
@@ -124,7 +128,7 @@ def keys_survive_a_snapshot_and_a_crash():
     run(bank, "replay", "verify", "--data", "restarted", "--executors", "3")
 
 
-def keys_and_connections_survive_an_upgrade():
+def test_keys_and_connections_survive_an_upgrade():
     def deposit(account):
         client, balance = Client(node), 0
         while upgrade.running():
@@ -141,13 +145,13 @@ def keys_and_connections_survive_an_upgrade():
         assert json.load(idle.open("/v1"))["release"] == 2 and idle.deposit(3, "key") == 1
 
 
-def followers_redirect_and_keys_survive_a_failover():
+def test_followers_redirect_and_keys_survive_a_failover(new_cluster):
     def deposit(member, key):
         url = cluster.nodes[member].addresses["http"] + "/v1/Branch/3/Deposit"
         return json.loads(run("curl", "-fL", "--retry", "60", "--retry-delay", "1", "--retry-all-errors", url,
                               "-H", "Idempotency-Key: " + key, "-d", '{"account": 3, "amount": 1}'))["body"]["amount"]
 
-    with Cluster(bank, os.getcwd(), cluster_settings | {"http.listen": "127.0.0.1:0"}, tool=bank) as cluster:
+    with new_cluster(bank, {"http.listen": "127.0.0.1:0"}, tool=bank) as cluster:
         leader, feed = cluster.leader(), "/v1/Branch/3/streams/postings?from=oldest"
         assert [deposit(i, "first") for i in range(3)] == ["1"] * 3
         urls = ["http://" + node.addresses["http"] for node in cluster.nodes]
@@ -160,11 +164,3 @@ def followers_redirect_and_keys_survive_a_failover():
             assert next(resumed)[:2] == ("start", position) and next(resumed)[2]["body"]["balance"] == "2"
         cluster.wait_converged()
         cluster.stop_and_verify()
-
-
-with tempfile.TemporaryDirectory() as work:
-    os.chdir(work)
-    os.environ["no_proxy"] = "*"
-    run_cases(documented_commands_work, outcomes_and_streams, principals_have_their_own_keys_and_streams,
-              keys_survive_a_snapshot_and_a_crash, keys_and_connections_survive_an_upgrade)
-    run_cases(followers_redirect_and_keys_survive_a_failover)

@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Clients on the node's host use shared memory, and a dead or hostile one harms no other.
-usage: ipc_test.py BANK EXACTLY_ONCE_CLIENT"""
+"""Clients on the node's host use shared memory, and a dead or hostile one harms no other."""
 
 import contextlib
 import json
@@ -9,16 +8,13 @@ import os
 import random
 import socket
 import struct
-import sys
-import tempfile
 from pathlib import Path
 
-from cluster import Cluster
 from hostile import hello
 from node import ExactlyOnceClient, Process, run, timeout_s
-from support import any_ports, cluster_settings, fails, run_cases, run_json, serve
+from programs import bank, bank_client
+from support import any_ports, fails, run_json, serve
 
-bank, exactly_once = map(os.path.abspath, sys.argv[1:])
 ipc = ("--ipc", "bank.sock")
 connect = ("--connect", "ipc:bank.sock")
 deposit = ("send", "bank.Branch/3", "bank.Deposit", '{"account": 3, "amount": 5}', *connect)
@@ -28,8 +24,9 @@ node_written, node_wake_on, client_written, client_read, to_node = 64, 192, 256,
 
 
 class RawClient(contextlib.ExitStack):
-    def __init__(self):
+    def __init__(self, node):
         super().__init__()
+        self.node = node
         self.socket = self.enter_context(socket.socket(socket.AF_UNIX))
         self.socket.settimeout(timeout_s)
         self.socket.connect("bank.sock")
@@ -42,7 +39,7 @@ class RawClient(contextlib.ExitStack):
 
     def send(self, data, written=None):
         """Writes the first bytes of the connection, once the node sleeps."""
-        node.wait("the node asks for a wakeup", lambda: self.load(node_wake_on))
+        self.node.wait("the node asks for a wakeup", lambda: self.load(node_wake_on))
         self.memory[to_node:to_node + len(data)] = data
         struct.pack_into("<Q", self.memory, client_written, written or len(data))
         struct.pack_into("<I", self.memory, node_wake_on, 0)
@@ -60,7 +57,7 @@ def bench(requests, *arguments):
     assert report["replied"] == requests, report
 
 
-def requests_queries_and_streams():
+def test_requests_queries_and_streams():
     for io, spin_us in ("auto", "0"), ("epoll", "200"):
         with serve(bank, io, *ipc, "--io", io, "--spin-us", spin_us, "--perimeters", "2") as other:
             with Process(bank, "subscribe", "bank.Branch/3", "postings", *connect, "--from", "oldest", "--count", "2",
@@ -81,11 +78,10 @@ def requests_queries_and_streams():
     assert Path("plain").read_text() == "keep"
 
 
-def hostile_clients():
-    global node
+def test_hostile_clients():
     rng = random.Random(1)
-    with serve(bank, "hostile", *ipc) as node, ExactlyOnceClient(exactly_once, ["ipc:bank.sock"], 100_000) as good:
-        with RawClient() as client:
+    with serve(bank, "hostile", *ipc) as node, ExactlyOnceClient(bank_client, ["ipc:bank.sock"], 100_000) as good:
+        with RawClient(node) as client:
             for size in 0, 1 << 30:
                 with contextlib.suppress(PermissionError):
                     os.ftruncate(client.file, size)
@@ -94,14 +90,14 @@ def hostile_clients():
             node.wait("the handshake is answered", lambda: client.load(node_written))
             assert client.memory[to_node + ring_bytes + 4] == 2
         for data, written in (b"", ring_bytes + 1), (b"", 2**64 - 1), (rng.randbytes(ring_bytes), None):
-            with RawClient() as client:
+            with RawClient(node) as client:
                 client.send(data, written)
                 client.wait_closed()
-        with RawClient() as client:
+        with RawClient(node) as client:
             client.socket.send(hello())  # These are more wakeups than the node has asked for.
             client.wait_closed()
         for _ in range(50):
-            with RawClient() as client:
+            with RawClient(node) as client:
                 client.send(hello())
                 for _ in range(200):
                     offset = rng.choice((client_written, client_read, node_written, node_wake_on, to_node))
@@ -114,11 +110,11 @@ def hostile_clients():
         node.stop()
 
 
-def sessions_survive_a_failover_and_restarts():
-    with Cluster(bank, work, cluster_settings, start=False) as cluster:
+def test_sessions_survive_a_failover_and_restarts(work, new_cluster):
+    with new_cluster(bank, start=False) as cluster:
         cluster.overrides.update({i: {"node.ipc": f"{work}/{i}.sock"} for i in range(3)})
         cluster.start(0, 1, 2)
-        with ExactlyOnceClient(exactly_once, [f"ipc:{work}/{i}.sock" for i in range(3)], 30_000) as client:
+        with ExactlyOnceClient(bank_client, [f"ipc:{work}/{i}.sock" for i in range(3)], 30_000) as client:
             for sent in 10_000, 20_000:
                 client.wait_sent(sent)
                 cluster.kill(leader := cluster.leader())
@@ -126,7 +122,7 @@ def sessions_survive_a_failover_and_restarts():
             client.finish()
 
 
-def credentials_apply_without_tls():
+def test_credentials_apply_without_tls():
     run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=node",
         "-keyout", "node.key", "-out", "node.pem")
     Path("token").write_text(run_json(bank, "credentials", "add", "credentials", "--principal", "7")["token"])
@@ -134,9 +130,3 @@ def credentials_apply_without_tls():
     with serve(bank, "secured", *ipc, "--credentials", "credentials", "--tls-cert", "node.pem", "--tls-key", "node.key"):
         fails(2, ["credential"], bank, *deposit)
         assert run_json(bank, *deposit, "--token-file", "token")["body"]["amount"] == 5
-
-
-with tempfile.TemporaryDirectory() as work:
-    os.chdir(work)
-    run_cases(requests_queries_and_streams, hostile_clients, sessions_survive_a_failover_and_restarts,
-              credentials_apply_without_tls)

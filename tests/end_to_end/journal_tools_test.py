@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs `journal cut`, `dump`, `verify` and `repair` on the directories of real nodes.
-usage: journal_tools_test.py BANK LOCKSTEP"""
+"""Runs `journal cut`, `dump`, `verify` and `repair` on the directories of real nodes."""
 
 import glob
 import json
@@ -8,16 +7,16 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
-import tempfile
 from pathlib import Path
+
+import pytest
 
 import journal_reader
 from journal_reader import batch_block, mark_block, seal_block
 from node import Process, capture, run, timeout_s
+from programs import bank, lockstep
 from support import any_ports, contents, fails, flip_bit, load, run_json, serve
 
-bank, lockstep = sys.argv[1:]
 header_bytes = 256
 session_open, session_close = 3, 4  # Record kinds.
 
@@ -50,7 +49,18 @@ def load_until_marked(node, data, requests):
     node.wait("the sessions are closed and the journal ends with a MARK block", is_marked)
 
 
-def follow_live(data):
+@pytest.fixture(scope="module")
+def data(module_work):
+    """A data directory with two segments. A restart closes the first segment and begins a second."""
+    for requests in 2600, 500:
+        with serve(bank, module_work + "/data") as node:
+            load(node, requests)
+            node.stop()
+    return module_work + "/data"
+
+
+def test_follow_live(work):
+    data = work + "/data"
     with serve(bank, data) as node:
         load_until_marked(node, data, 2000)
         before = info(data)["last_seq"]
@@ -80,7 +90,11 @@ def compare_with_python_reader(data):
     assert records == [(line["batch"], line["seq"], line["time_ns"]) for line in lines]
 
 
-def single_requests_are_packed(work):
+def test_python_reader_agrees(data):
+    compare_with_python_reader(data)
+
+
+def test_single_requests_are_packed(work):
     data, requests = work + "/packed", 1000
     # Start twice to get two segments. A corrupt SEAL block, which ends a segment, is repairable only if another segment
     # follows.
@@ -94,7 +108,7 @@ def single_requests_are_packed(work):
     dump_and_repair_corruption(data, work + "/packed-copies")
 
 
-def cut_and_replay(data, work):
+def test_cut_and_replay(work, data):
     last = info(data)["last_seq"]
     whole = run_json(bank, "replay", "verify", "--data", data)
     before = contents(data)
@@ -123,7 +137,7 @@ def cut_and_replay(data, work):
     assert contents(data) == before, "journal cut modified its source"
 
 
-def cut_after_snapshot(work):
+def test_cut_after_snapshot(work):
     data, out = work + "/long", work + "/late"
     with serve(bank, data) as node:
         load(node, 3000)
@@ -175,7 +189,11 @@ def dump_and_repair_corruption(data, work):
     run(bank, "replay", "verify", "--data", repairable)
 
 
-def repair_segment_headers(work):
+def test_dump_and_repair_corruption(work, data):
+    dump_and_repair_corruption(data, work)
+
+
+def test_repair_segment_headers(work):
     data = work + "/headers"
     for files in (2, 4):  # Each run uses one segment. The second run also leaves two preallocated segments.
         with serve(bank, data) as node:
@@ -211,7 +229,7 @@ def repair_segment_headers(work):
     run(bank, "replay", "verify", "--data", data)
 
 
-def accept_tail(work):
+def test_accept_tail(work):
     data = work + "/tail"
     with serve(bank, data) as node:
         load_until_marked(node, data, 200)
@@ -230,18 +248,3 @@ def accept_tail(work):
         load(node, 100)
         node.stop()
     run(bank, "replay", "verify", "--data", data)
-
-
-with tempfile.TemporaryDirectory(prefix="lockstep-tools-") as work:
-    data = work + "/data"
-    follow_live(data)
-    with serve(bank, data) as node:  # A restart closes the first segment and begins a second.
-        load(node, 500)
-        node.stop()
-    compare_with_python_reader(data)
-    cut_and_replay(data, work)
-    cut_after_snapshot(work)
-    single_requests_are_packed(work)
-    dump_and_repair_corruption(data, work)
-    repair_segment_headers(work)
-    accept_tail(work)

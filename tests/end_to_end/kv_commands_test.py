@@ -1,16 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The key-value store replies to Redis commands as Redis does.
-usage: kv_commands_test.py KV"""
+"""The key-value store replies to Redis commands as Redis does."""
 
 import signal
-import sys
-import tempfile
 import time
 
-from node import Redis, run, wait_until
-from support import serve, with_resp
+import pytest
 
-kv = sys.argv[1]
+from node import Redis, run, wait_until
+from programs import kv
+from support import serve, with_resp
 
 
 def expect(redis, expected, *words):
@@ -115,7 +113,10 @@ def clients_do_not_share_a_reply_limit(node):
     assert all(client.read() == value for client in clients for _ in range(16))
 
 
-def serve_and_check(work, *arguments):
+@pytest.mark.parametrize("arguments", [(), ("--perimeters", "2", "--executors", "2"),
+                                       ("--io", "epoll", "--threads", "shared", "--executors", "2")],
+                         ids=["default", "two_perimeters", "epoll"])
+def test_commands(work, arguments):
     data = work + "/data"
     with serve(kv, data, *with_resp, *arguments) as node:
         redis = Redis(node.port("resp"))
@@ -134,8 +135,3 @@ def serve_and_check(work, *arguments):
         node.stop()
     for executors in ("1", "2", "4"):
         run(kv, "replay", "verify", "--data", data, "--executors", executors)
-
-
-for layout in ((), ("--perimeters", "2", "--executors", "2"), ("--io", "epoll", "--threads", "shared", "--executors", "2")):
-    with tempfile.TemporaryDirectory() as directory:
-        serve_and_check(directory, *layout)

@@ -1,21 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """Kills the key-value store under load while it takes snapshots. Every acknowledged write must survive, and the journal
-must replay to the recorded hashes.
-usage: kv_crash_test.py KV [ROUNDS]"""
+must replay to the recorded hashes."""
 
 import glob
 import random
-import sys
-import tempfile
 
 from acknowledged import check, start_writers
 from node import Process, run
+from programs import kv
 from support import serve, with_resp
 
-kv = sys.argv[1]
-rounds = int(sys.argv[2]) if len(sys.argv) > 2 else 3
 
-with tempfile.TemporaryDirectory() as work:
+def test_acknowledged_writes_survive(work, rounds):
     data, settings = work + "/data", {"snapshots.every_bytes": 1 << 20}
     acknowledged, latest = {}, {}
     random.seed(7)

@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that configured limits can be reached, and that docs/reference/limits.md matches the code.
-
-usage: limits_test.py ECHO. LOCKSTEP_SEEDS sets the number of random configurations."""
+LOCKSTEP_SEEDS sets the number of random configurations."""
 
 import json
 import os
@@ -11,23 +10,25 @@ import select
 import shutil
 import socket
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
-from cluster import Cluster, write_config
-from node import Process, Redis, capture, run, timeout_s
-from support import cluster_settings, run_cases, serve, with_resp
+import pytest
 
-echo = sys.argv[1]
+from cluster import write_config
+from node import Process, Redis, capture, run, timeout_s
+from programs import echo
+from support import serve, with_resp
+
 root = Path(__file__).parents[2]
 large_value = random.Random(1).randbytes(4 << 20).hex().encode()
 large_bytes = len(large_value) + 32
 large = {"genesis.message_bytes": large_bytes}
 
 
-def integer_keys():
-    """Returns {key: (default, lowest, highest)} for every integer key, as the program reports them."""
+@pytest.fixture(scope="module")
+def keys():
+    """{key: (default, lowest, highest)} for every integer key, as the program reports them."""
     found = {}
     for section, body in re.findall(r"(?ms)^\[(\w+)\]\n(.*?)(?:\n\n|\Z)", run(echo, "serve", "--dump-config")):
         for name, default in re.findall(r"(?m)^(\w+) = (-?\d+)", body):
@@ -38,7 +39,8 @@ def integer_keys():
 
 
 def validate(settings):
-    return capture(echo, "serve", "--dump-config", "--config", write_config(work + "/checked.toml", settings))
+    with tempfile.NamedTemporaryFile(suffix=".toml") as config:
+        return capture(echo, "serve", "--dump-config", "--config", write_config(config.name, settings))
 
 
 def send(port, size):
@@ -62,7 +64,7 @@ def proxy(listener, port, reply_bytes):
             reply_bytes -= len(data) if source is server else 0
 
 
-def one_setting_allows_large_messages():
+def test_one_setting_allows_large_messages(work):
     data = work + "/large"
     with serve(echo, data, *with_resp, "--executors", "3", settings=large) as node:
         # The first connection ends during the reply, so the client retries and must get the cached reply.
@@ -85,8 +87,8 @@ def one_setting_allows_large_messages():
     run(echo, "replay", "verify", "--data", data, "--executors", "2")
 
 
-def cluster_replicates_large_messages():
-    with Cluster(echo, work, cluster_settings | large) as cluster:
+def test_cluster_replicates_large_messages(new_cluster):
+    with new_cluster(echo, large) as cluster:
         first = cluster.leader()
         assert send(cluster.port(first), large_bytes) == 1
         cluster.kill(first)
@@ -97,14 +99,14 @@ def cluster_replicates_large_messages():
         run(echo, "replay", "verify", "--data", cluster.data(first))
 
 
-def one_setting_allows_large_fan_out():
+def test_one_setting_allows_large_fan_out(work):
     with serve(echo, work + "/fan", *with_resp, "--executors", "2", settings={"genesis.handler_effects": 100_000}) as node:
         redis = Redis(node.port("resp"))
         assert redis.ask("FANOUT", 100_000) == b"done"
         assert "too_many_effects" in str(redis.ask("FANOUT", 100_001))
 
 
-def default_limits_need_little_address_space():
+def test_default_limits_need_little_address_space(work):
     with serve(echo, work + "/small", "--executors", "2") as node:
         assert send(node.port("listen"), 1 << 20) == 1
         proc = Path(f"/proc/{node.process.pid}")
@@ -113,7 +115,7 @@ def default_limits_need_little_address_space():
         assert is_sanitized or peak_kib < 3 << 20, peak_kib
 
 
-def random_settings(seed):
+def random_settings(keys, seed):
     """Sets every integer key. Seed 0 takes the lowest values, and seed 1 the highest that a small host can afford."""
     affordable = {"threads.executors": 4, "threads.perimeters": 3, "threads.spin_us": 100, "batches.slabs": 16,
                   "journal.segment_bytes": 32 << 20, "limits.max_connections": 10_000, "cluster.node": 0,
@@ -134,10 +136,10 @@ def random_settings(seed):
     return settings
 
 
-def every_valid_configuration_runs():
+def test_every_valid_configuration_runs(work, keys):
     seeds = range(int(os.environ.get("LOCKSTEP_SEEDS", 4)))
     fixed = [{}, {"limits.max_frame_bytes": 524288}]
-    for settings in fixed + [random_settings(seed) for seed in seeds]:
+    for settings in fixed + [random_settings(keys, seed) for seed in seeds]:
         print(settings, flush=True)
         size = settings.get("genesis.message_bytes", keys["genesis.message_bytes"][0])
         size = min(size, settings.get("limits.max_frame_bytes") or size) // 4 * 4
@@ -154,7 +156,7 @@ def number(text):
     return int(digits) << 10 * ["", "KiB", "MiB", "GiB", "TiB"].index(unit)
 
 
-def reference_page_matches_the_code():
+def test_reference_page_matches_the_code(keys):
     page = (root / "docs/reference/limits.md").read_text()
     rows = re.findall(r"(?m)^\| `\[(\w+)\] (\w+)` \| (.+?) \| (.+?) to (.+?) \|", page)
     documented = {f"{section}.{name}": tuple(map(number, values)) for section, name, *values in rows}
@@ -167,10 +169,3 @@ def reference_page_matches_the_code():
         initialiser = re.search(rf"\b{name} = (.+?);", (root / path).read_text())[1]
         base, shift, *_ = map(int, re.findall(r"\b\d+", initialiser.replace("'", "")) + ["0"])
         assert number(value) == base << shift, f"{name}: the page has {value}, {path} has {initialiser}"
-
-
-with tempfile.TemporaryDirectory() as work:
-    keys = integer_keys()
-    run_cases(reference_page_matches_the_code, one_setting_allows_large_messages, one_setting_allows_large_fan_out,
-              default_limits_need_little_address_space, every_valid_configuration_runs,
-              cluster_replicates_large_messages)

@@ -1,25 +1,26 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`lint` reports exactly the marked lines of inspected/linted.hpp, and nothing in the examples.
-usage: lint_test.py PROGRAM..."""
+"""`lint` reports exactly the marked lines of inspected/linted.hpp, and nothing in the examples."""
 
 import platform
 import re
-import sys
-import tempfile
 from pathlib import Path
 
-from node import run
-from support import fails, run_json, skip
+import pytest
 
-if platform.machine() != "x86_64":
-    skip("lint reads only x86-64 code")
+from node import run
+from programs import bank, inspected, kv, matching_engine
+from support import fails, run_json
+
+pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="lint reads only x86-64 code")
 
 lists = ("findings", "accepted", "not_followed")
 source = Path(__file__).parent / "inspected/linted.hpp"
 marked = {(match[1], match[2], source.name, number) for number, line in enumerate(source.read_text().splitlines(), 1)
           if (match := re.search(rf"// ({'|'.join(lists)}): (\S+)", line))}
 
-for program in sys.argv[1:]:
+
+@pytest.mark.parametrize("program", [*inspected, bank, kv, matching_engine], ids=lambda path: Path(path).name)
+def test_findings(program):
     expected = marked if Path(program).name.startswith("inspected") else set()
     report = run_json(program, "lint", status=1 if expected else 0)
     found = {(name, each["rule"], Path(each["file"]).name, each["line"]) for name in lists for each in report[name]}
@@ -32,8 +33,9 @@ for program in sys.argv[1:]:
             "inspected::Linted::on", "inspected::Linted::indirect", "inspected::parent_process"]
         assert by_subject["inspected::calls"]["reason"] == "only a debugger reads it"
 
-with tempfile.TemporaryDirectory() as work:
-    program = Path(sys.argv[1]).absolute()
+
+def test_missing_tools_and_debug_information(work):
+    program = inspected[0]
     fails(5, ["install GNU binutils"], "env", f"PATH={work}", program, "lint")
     run("strip", "--strip-debug", "-o", f"{work}/stripped", program)
     fails(5, ["no debug information", "-g"], f"{work}/stripped", "lint")

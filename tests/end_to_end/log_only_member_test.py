@@ -1,20 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """A member stops executing when its state diverges (it is "fenced") or when a message keeps crashing it (it "halts").
-In both cases it must still count towards the quorum, and must converge after `cluster unfence`.
-usage: log_only_member_test.py POISON LOCKSTEP"""
+In both cases it must still count towards the quorum, and must converge after `cluster unfence`."""
 
 import os
-import sys
-import tempfile
 
-from cluster import Cluster
 from node import run, wait_until
-from support import cluster_settings, fails, poison_add, poison_total, run_json
+from programs import lockstep, poison
+from support import fails, poison_add, poison_total, run_json
 
-poison, lockstep = sys.argv[1:]
 host_value, crash_value = 664, 666  # See poison/poison.cpp.
 faulty = 2  # The host whose environment differs.
-settings = cluster_settings | {"genesis.checkpoint_interval": 16}
+settings = {"genesis.checkpoint_interval": 16}
 
 
 def kill_leader(cluster):
@@ -45,7 +41,18 @@ def check_convergence(cluster, total):
     cluster.stop_and_verify(replay=False)
 
 
-def fenced_member_votes(cluster):
+def start_cluster(new_cluster, healthy_env, faulty_env):
+    cluster = new_cluster(poison, settings, resp=True, start=False)
+    cluster.env = {0: healthy_env, 1: healthy_env, faulty: faulty_env}
+    cluster.start(0, 1, 2)
+    if cluster.leader() == faulty:
+        cluster.change("transfer", 1)
+        cluster.wait("a healthy member leads", lambda: cluster.leader() != faulty)
+    return cluster
+
+
+def test_fenced_member_votes(new_cluster):
+    cluster = start_cluster(new_cluster, {}, {"POISON_HOST_DIFFERS": "1"})
     assert poison_add(cluster, host_value, 40) == 40 * host_value
     cluster.wait("node 3 is fenced", lambda: "fenced" in cluster.nodes[faulty].try_status())
     assert cluster.nodes[faulty].metrics()["lockstep_cluster_fenced"] == 1
@@ -63,7 +70,8 @@ def fenced_member_votes(cluster):
     check_convergence(cluster, 40 * host_value + 40)
 
 
-def halted_member_votes(cluster):
+def test_halted_member_votes(new_cluster):
+    cluster = start_cluster(new_cluster, {"POISON_FIXED": "1"}, {})
     assert poison_add(cluster, 1, 40) == 40
     assert poison_add(cluster, crash_value) == 40 + crash_value
     for _ in range(3):
@@ -81,15 +89,3 @@ def halted_member_votes(cluster):
     assert unfence(cluster)["crashed_invocation"] == invocation
     cluster.start(killed)
     check_convergence(cluster, 80 + crash_value)
-
-
-for case, healthy_env, faulty_env in ((fenced_member_votes, {}, {"POISON_HOST_DIFFERS": "1"}),
-                                      (halted_member_votes, {"POISON_FIXED": "1"}, {})):
-    with (tempfile.TemporaryDirectory() as work,
-          Cluster(poison, work, settings, tool=lockstep, resp=True, start=False) as cluster):
-        cluster.env = {0: healthy_env, 1: healthy_env, faulty: faulty_env}
-        cluster.start(0, 1, 2)
-        if cluster.leader() == faulty:
-            cluster.change("transfer", 1)
-            cluster.wait("a healthy member leads", lambda: cluster.leader() != faulty)
-        case(cluster)

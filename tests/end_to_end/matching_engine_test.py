@@ -1,14 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Imports LOBSTER files into a running matching engine, checks the order book and replays the journal.
-usage: matching_engine_test.py MATCHING_ENGINE SAMPLE"""
+"""Imports LOBSTER files into a running matching engine, checks the order book and replays the journal."""
 
-import sys
-import tempfile
+import pytest
 
 from node import run
+from programs import matching_engine as engine, root
 from support import fails, run_json, serve
 
-engine, sample = sys.argv[1:]
+sample = f"{root}/examples/matching_engine/sample_message.csv"
 
 
 def levels_of(path):
@@ -42,7 +41,7 @@ def import_and_compare(node, path, symbol):
     return summary, depth
 
 
-def bad_arguments_and_files(work):
+def test_bad_arguments_and_files(work):
     assert "import" in run(engine, "--help") and "bench" in run(engine, "--help")
     assert "the named order" in run(engine, "import", "--help")
     fails(2, ["--connect"], engine, "import", sample)
@@ -75,7 +74,8 @@ def incomplete_files(work, listen):
         assert [[(level["price"], level["quantity"]) for level in depth[side]] for side in ("bids", "asks")] == expected, depth
 
 
-def serve_import_replay(work, *arguments):
+@pytest.mark.parametrize("arguments", [(), ("--io", "epoll", "--threads", "shared", "--executors", "2")], ids=["default", "epoll"])
+def test_serve_import_replay(work, arguments):
     data = work + "/data"
     generated = work + "/generated.csv"
     run(engine, "generate", "--lines", "50000", "--seed", "5", "--out", generated)
@@ -106,9 +106,3 @@ def serve_import_replay(work, *arguments):
         run(engine, "replay", "verify", "--data", data, "--executors", executors)
     dump = run(engine, "journal", "dump", data, "--type", "NewOrder", "--limit", "3")
     assert "matching.NewOrder" in dump and "ImmediateOrCancel" not in dump, dump
-
-
-for layout in ((), ("--io", "epoll", "--threads", "shared", "--executors", "2")):
-    with tempfile.TemporaryDirectory() as directory:
-        bad_arguments_and_files(directory)
-        serve_import_replay(directory, *layout)

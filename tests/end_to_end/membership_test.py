@@ -1,16 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Transfers leadership and replaces node 3 with node 4 under load. Every request must execute exactly once, and the removed
-node must exit and stay out of the cluster.
-usage: membership_test.py BANK LOCKSTEP EXACTLY_ONCE_CLIENT"""
+node must exit and stay out of the cluster."""
 
-import sys
-import tempfile
-
-from cluster import Cluster
 from node import ExactlyOnceClient
-from support import any_ports, cluster_settings, fails, run_json
-
-bank, lockstep, client_program = sys.argv[1:]
+from programs import bank, bank_client, lockstep
+from support import any_ports, fails, run_json
 
 
 def change(cluster, *arguments, status=0):
@@ -43,10 +37,11 @@ def replace_member(cluster):
     fails(4, ["was removed"], bank, "serve", "--data", cluster.data(2), "--config", cluster.config(2), *any_ports)
 
 
-with tempfile.TemporaryDirectory() as work, Cluster(bank, work, cluster_settings, tool=lockstep) as cluster:
+def test_member_is_replaced_under_load(new_cluster):
+    cluster = new_cluster(bank)
     cluster.leader()
     # The client also needs the port of node 4, which may become the leader.
-    with ExactlyOnceClient(client_program, [cluster.port(i) for i in range(4)], 40000) as client:
+    with ExactlyOnceClient(bank_client, [cluster.port(i) for i in range(4)], 40000) as client:
         client.wait_sent(1000)
         transfer_leadership(cluster)
         invalid_changes_are_rejected(cluster)

@@ -9,6 +9,7 @@ subdir('poison')
 alias_target('demo', lockstep, bank)
 alias_target('divergence_demo', cards)
 alias_target('upgrade_demo', ledgers, ledger_client)
+# Each NAME_test.py, with the programs that it runs.
 end_to_end = {
   'actor_log': [poison],
   'admin_access': [poison],
@@ -31,18 +32,20 @@ end_to_end = {
   'kv_commands': [kv],
   'kv_crash': [kv],
   'limits': [echo],
+  'linearizable': [],
   'lint': [inspected, bank, kv, matching_engine],
   'monitoring': [poison],
   'native_protocol': [bank],
   'outbox': [outbox],
   'output': [bank, kv, lockstep],
   'poison': [poison, lockstep],
-  'matching_engine': [matching_engine, matching_sample],
+  'matching_engine': [matching_engine],
   'power_cut': [kv],
   'promtool': [],
   'quiet_executor': [bank],
   'releases': [ledgers, lockstep],
   'redis': [kv],
+  'sdk': [installed_lib, lockstep],
   'serve_and_bench': [bank],
   'session_crash': [bank, bank_client],
   'snapshot': [kv, lockstep],
@@ -65,6 +68,7 @@ end_to_end += {
   'far_follower': [kv, lockstep],
   'force_reconfigure': [bank, lockstep, bank_client],
   'log_only_member': [poison, lockstep],
+  'tutorial': [installed_lib, lockstep],
   'two_builds': [bank, lockstep, bank_client],
 }
 # libfaketime and the sanitizers both intercept clock_gettime.
@@ -73,22 +77,21 @@ if get_option('b_sanitize') == 'none'
 endif
 # Starting the longest tests first shortens a parallel run.
 long_tests = ['client_scenario', 'cluster', 'command_line', 'console', 'kv_commands', 'log_only_member', 'poison_cluster',
-  'procedures', 'quiet_executor']
+  'procedures', 'quiet_executor', 'sdk', 'tutorial']
 foreach name, programs : end_to_end
-  test(name, python, args: [files(name + '_test.py'), programs], suite: 'end_to_end', timeout: 300,
-    priority: name in long_tests ? 10 : 0)
+  test(name, python, args: [pytest, files(name + '_test.py')], env: pytest_env, depends: programs,
+    suite: 'end_to_end', timeout: 400, priority: name in long_tests ? 10 : 0)
 endforeach
 
 test('divergence_demo', python, args: [files('divergence_demo.py'), meson.project_build_root()], depends: cards,
   suite: 'end_to_end', timeout: 300)
-online_upgrade = {'depends': ledgers + ledger_client, 'env': ['LEDGER_PATIENT=1'], 'suite': 'end_to_end', 'timeout': 300}
-upgrade_cases = ['standalone_node_keeps_its_connections']
-test('upgrade_demo', python, args: [files('upgrade_demo.py'), meson.project_build_root()], kwargs: online_upgrade)
-upgrade_cases += ['failures_leave_the_old_release', 'kill_the_leader', 'kill_all_members', 'hot_fix_then_upgrade']
-foreach name : upgrade_cases
-  test('online_' + name, python, args: [files('online_upgrade_test.py'), ledger_client, name], kwargs: online_upgrade)
+test('upgrade_demo', python, args: [files('upgrade_demo.py'), meson.project_build_root()], env: ['LEDGER_PATIENT=1'],
+  depends: [ledgers, ledger_client], suite: 'end_to_end', timeout: 300)
+foreach name : ['standalone_node_keeps_its_connections', 'failures_leave_the_old_release', 'kill_the_leader', 'kill_all_members',
+    'hot_fix_then_upgrade']
+  test('online_' + name, python, args: [pytest, files('online_upgrade_test.py'), '-k', name], env: pytest_env,
+    depends: [ledgers, ledger_client], suite: 'end_to_end', timeout: 300)
 endforeach
-test('linearizable', python, args: files('linearizable_test.py'), suite: 'end_to_end')
 # One round for each of seven faults; ./dev torture runs all faults. The long election timeout tolerates a loaded machine.
 faults = {'bank': 'kill,stop,partition,two,inbound,outbound,isolate', 'kv': 'kill,stop,partition,two,full,corrupt,replace'}
 foreach example, program : {'bank': [bank, bank_client], 'kv': [kv]}
@@ -96,8 +99,3 @@ foreach example, program : {'bank': [bank, bank_client], 'kv': [kv]}
     args: [files('cluster_rounds.py'), '--build', meson.project_build_root(), '--example', example, '--rounds', '7',
            '--seed', '6444', '--faults', faults[example], '--election-ms', '500'])
 endforeach
-
-test('sdk', python, suite: 'end_to_end', timeout: 400, priority: 10, depends: [installed_lib, lockstep],
-  args: [files('sdk_test.py'), meson.project_build_root(), meson.project_source_root(), ' '.join(compiler_command)])
-test('tutorial', python, suite: 'end_to_end', timeout: 400, priority: 10, depends: [installed_lib, lockstep],
-  args: [files('tutorial_test.py'), meson.project_build_root(), ' '.join(compiler_command)])

@@ -1,14 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks the latency histograms, the metrics of each actor type and the warning before an arena fills.
-usage: monitoring_test.py POISON"""
-
-import sys
-import tempfile
+"""Checks the latency histograms, the metrics of each actor type and the warning before an arena fills."""
 
 from node import Redis
+from programs import poison
 from support import poison_total, serve, with_resp
 
-poison, = sys.argv[1:]
 trap_value, growth_value = 665, -662
 
 
@@ -17,7 +13,8 @@ def of_adder(node, *names):
     return [metrics[f'lockstep_{name}{{type="adder"}}'] for name in names]
 
 
-with tempfile.TemporaryDirectory() as data:
+def test_metrics_and_arena_warning(work):
+    data = work + "/data"
     with serve(poison, data, *with_resp, "--executors", "2") as node:
         redis = Redis(node.port("resp"))
         assert isinstance(redis.ask("ADD", trap_value), RuntimeError)  # The trap also undoes the actor's creation.

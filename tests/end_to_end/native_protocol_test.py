@@ -1,24 +1,20 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Checks the tables and test vectors of docs/reference/native-protocol.md against wire.hpp and a real node.
-
-usage: native_protocol_test.py BANK"""
+"""Checks the tables and test vectors of docs/reference/native-protocol.md against wire.hpp and a real node."""
 
 import hashlib
 import re
 import socket
-import sys
-import tempfile
 from pathlib import Path
 
 from node import timeout_s
-from support import run_cases, serve
+from programs import bank
+from support import serve
 
 root = Path(__file__).resolve().parents[2]
 page = (root / "docs/reference/native-protocol.md").read_text()
 
 
-def tables_match_the_header():
+def test_tables_match_the_header():
     header = (root / "actors/lockstep/wire.hpp").read_text()
     enums = "".join(re.findall(r"(?s)enum class (?:FrameKind|WireError) .*?};", header))
     declared = {(number, name) for name, number in re.findall(r"(\w+) = (\d+),", enums)}
@@ -40,14 +36,10 @@ def play(conversation, port, variables):
                     assert received == known, f"received {received.hex()} for {word} in: {line}"
 
 
-def node_follows_the_vectors():
+def test_node_follows_the_vectors(work):
     conversations, variables = re.findall(r"(?s)```text\n(.*?)```", page), {}
     assert conversations
-    with tempfile.TemporaryDirectory() as work:
-        Path(work, "tokens").write_text(f"7 token:{hashlib.sha256(b'example-token-123').hexdigest()}\n")
-        with serve(sys.argv[1], f"{work}/data", "--credentials", f"{work}/tokens") as node:
-            for conversation in conversations:
-                play(conversation, node.port("listen"), variables)
-
-
-run_cases(tables_match_the_header, node_follows_the_vectors)
+    Path(work, "tokens").write_text(f"7 token:{hashlib.sha256(b'example-token-123').hexdigest()}\n")
+    with serve(bank, f"{work}/data", "--credentials", f"{work}/tokens") as node:
+        for conversation in conversations:
+            play(conversation, node.port("listen"), variables)

@@ -61,11 +61,14 @@ class Process:
     """A background process. Its output goes to temporary files, so it never blocks on a pipe.
     Leaving the `with` block kills it."""
 
+    on_start = staticmethod(lambda process: None)  # tests/conftest.py replaces this, to kill each process and show its log.
+
     def __init__(self, *command, env=None):
         self.name = os.path.basename(command[0])
         self._stdout, self._stderr = tempfile.TemporaryFile("a+"), tempfile.TemporaryFile("a+")
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=self._stdout, stderr=self._stderr,
                                         env=os.environ | (env or {}))
+        self.on_start(self)
 
     def __enter__(self):
         return self

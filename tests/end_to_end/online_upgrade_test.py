@@ -1,21 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Upgrades running nodes under load, with failing migrations and kill -9 at each step.
-usage: LEDGER_PATIENT=1 online_upgrade_test.py LEDGER_CLIENT [CASE...]"""
+"""Upgrades running nodes under load, with failing migrations and kill -9 at each step."""
 
 import contextlib
 import json
 import os
 import signal
-import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
+
 from node import Node, Process, Redis, capture, run, wait_until
-from support import fails, patched_build, run_cases, run_json, with_resp
+from programs import ledgers
+from support import fails, patched_build, run_json, with_resp
 from upgrade_demo import Ledger, OldClient
 
-programs = os.path.dirname(os.path.abspath(sys.argv[1]))
+programs = os.path.dirname(ledgers[0])
 
 
 @contextlib.contextmanager
@@ -51,7 +52,12 @@ def wait_release(cluster, release):
                  lambda: all(cluster.nodes[i].try_status().get("release") == release for i in cluster.running()))
 
 
-def failures_leave_the_old_release():
+@pytest.fixture(autouse=True)
+def patient_ledger(monkeypatch):
+    monkeypatch.setenv("LEDGER_PATIENT", "1")
+
+
+def test_failures_leave_the_old_release():
     with loaded_cluster() as (cluster, client):
         fails(5, ["release 3 is not installed", "release 1 is still running"], *cluster.upgrade_command(3))
         plan = run_json(*cluster.upgrade_command(2, "--dry-run"))
@@ -129,11 +135,11 @@ def kill_at_each_step(kills_all):
                 client.wait_rounds()
 
 
-def kill_the_leader():
+def test_kill_the_leader():
     kill_at_each_step(kills_all=False)
 
 
-def kill_all_members():
+def test_kill_all_members():
     kill_at_each_step(kills_all=True)
 
 
@@ -156,7 +162,7 @@ def upgrade_under_redis_load(port, command):
     assert transaction.ask("EXEC") == ["PONG"]
 
 
-def standalone_node_keeps_its_connections():
+def test_standalone_node_keeps_its_connections():
     for options in (("--io", "auto"), ("--io", "epoll", "--perimeters", "2")):
         with (tempfile.TemporaryDirectory() as data,
               Node(f"{programs}/ledger-1", data, "--releases", programs, *options, *with_resp,
@@ -171,7 +177,7 @@ def standalone_node_keeps_its_connections():
             node.stop()
 
 
-def hot_fix_then_upgrade():
+def test_hot_fix_then_upgrade():
     with loaded_cluster() as (cluster, client):
         build = cluster.status(0)["build"]
         redis = cluster.redis()
@@ -192,6 +198,3 @@ def hot_fix_then_upgrade():
         cluster.start(0, 1, 2)
         client.wait_rounds()
         upgrade_under_redis_load(cluster.nodes[cluster.leader()].port("resp"), cluster.upgrade_command(2))
-
-
-run_cases(*(globals()[name] for name in sys.argv[2:]))

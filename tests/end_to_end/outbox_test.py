@@ -1,18 +1,17 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Kills the worker of the outbox example at each step, and requires one charge for each order.
-
-usage: outbox_test.py OUTBOX"""
+"""Kills the worker of the outbox example at each step, and requires one charge for each order."""
 
 import itertools
 import signal
 import sys
-import tempfile
 import threading
+
+import pytest
 
 from client_packages import lockstep, python_env, root
 from node import Process
-from support import run_cases, serve
+from programs import outbox
+from support import serve
 
 sys.path.append(f"{root}/examples/outbox")
 from payment_service import PaymentService
@@ -50,73 +49,74 @@ class FaultyService(PaymentService):
         return [result["order"] for result in list(self.results.values())].count(str(order))
 
 
-def start_worker(kill_at_line=-1):
-    return Process(sys.executable, "-c", launcher, url, f"http://127.0.0.1:{service.server_port}",
-                   f"{root}/examples/outbox/worker.py", str(kill_at_line), env=python_env)
+class Shop:
+    """The payment service and a client of the node."""
+
+    def __init__(self, node):
+        self.url = f"http://127.0.0.1:{node.port('http')}"
+        self.client, self.service, self.order_numbers = lockstep.Client(self.url), FaultyService(0), itertools.count(1)
+        threading.Thread(target=self.service.serve_forever, daemon=True).start()
+
+    def start_worker(self, kill_at_line=-1):
+        return Process(sys.executable, "-c", launcher, self.url, f"http://127.0.0.1:{self.service.server_port}",
+                       f"{root}/examples/outbox/worker.py", str(kill_at_line), env=python_env)
+
+    def request(self, message, **fields):
+        return self.client.request("shop.Payments", 0, message, fields).body
+
+    def pay(self, amount=10):
+        return int(self.request("shop.Pay", order=next(self.order_numbers), amount=amount)["order"])
+
+    def status(self, order):
+        return self.client.query("shop.Payments", 0, "shop.GetPayment", {"order": order}).body["status"]
+
+    def finish(self, order, expected="Paid"):
+        with self.start_worker() as worker:
+            worker.wait("the order is settled", lambda: self.status(order) != "Pending")
+        assert (self.service.count(order), self.status(order)) == (1, expected), self.service.results
 
 
-def request(message, **fields):
-    return client.request("shop.Payments", 0, message, fields).body
+@pytest.fixture
+def shop(work):
+    return Shop(serve(outbox, f"{work}/data", "--http", "127.0.0.1:0"))
 
 
-def pay(amount=10):
-    return int(request("shop.Pay", order=next(order_numbers), amount=amount)["order"])
-
-
-def status(order):
-    return client.query("shop.Payments", 0, "shop.GetPayment", {"order": order}).body["status"]
-
-
-def finish(order, expected="Paid"):
-    with start_worker() as worker:
-        worker.wait("the order is settled", lambda: status(order) != "Pending")
-    assert (service.count(order), status(order)) == (1, expected), service.results
-
-
-def worker_killed_before_each_line():
+def test_worker_killed_before_each_line(shop):
     states = []
     while (1, "Paid") not in states:
-        order = pay()
-        start_worker(kill_at_line=len(states) + 1).finish(-signal.SIGKILL)
-        states.append((service.count(order), status(order)))
-        finish(order)
+        order = shop.pay()
+        shop.start_worker(kill_at_line=len(states) + 1).finish(-signal.SIGKILL)
+        states.append((shop.service.count(order), shop.status(order)))
+        shop.finish(order)
     assert (0, "Pending") in states and (1, "Pending") in states, states
 
 
-def worker_killed_while_the_service_charges():
-    with start_worker() as worker:
-        service.after_next_charge = worker.process.kill
-        order = pay()
+def test_worker_killed_while_the_service_charges(shop):
+    with shop.start_worker() as worker:
+        shop.service.after_next_charge = worker.process.kill
+        order = shop.pay()
         worker.finish(-signal.SIGKILL)
-    finish(order)
+    shop.finish(order)
 
 
-def service_fails_after_charging():
+def test_service_fails_after_charging(shop):
     def fail():
         raise ConnectionError
 
-    service.after_next_charge = fail
-    finish(pay())
+    shop.service.after_next_charge = fail
+    shop.finish(shop.pay())
 
 
-def two_workers():
-    with start_worker():
-        orders = [pay() for _ in range(20)]
-        finish(pay(5000), "Declined")
-    assert {(service.count(order), status(order)) for order in orders} == {(1, "Paid")}
+def test_two_workers(shop):
+    with shop.start_worker():
+        orders = [shop.pay() for _ in range(20)]
+        shop.finish(shop.pay(5000), "Declined")
+    assert {(shop.service.count(order), shop.status(order)) for order in orders} == {(1, "Paid")}
 
 
-def results_repeat_and_arrive_out_of_order():
-    first, second = pay(), pay()
+def test_results_repeat_and_arrive_out_of_order(shop):
+    first, second = shop.pay(), shop.pay()
     for approved in (True, False):
-        assert request("shop.Settle", order=second, approved=approved)["status"] == "Paid"
-    with client.subscribe("shop.Payments", 0, "charges", start="oldest") as charges:
+        assert shop.request("shop.Settle", order=second, approved=approved)["status"] == "Paid"
+    with shop.client.subscribe("shop.Payments", 0, "charges", start="oldest") as charges:
         assert next(charges).body["order"] == str(first)
-
-
-with tempfile.TemporaryDirectory() as work, serve(sys.argv[1], f"{work}/data", "--http", "127.0.0.1:0") as node:
-    url = f"http://127.0.0.1:{node.port('http')}"
-    client, service, order_numbers = lockstep.Client(url), FaultyService(0), itertools.count(1)
-    threading.Thread(target=service.serve_forever, daemon=True).start()
-    run_cases(worker_killed_before_each_line, worker_killed_while_the_service_charges, service_fails_after_charging,
-              two_workers, results_repeat_and_arrive_out_of_order)

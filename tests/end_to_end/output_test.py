@@ -1,19 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Command output: binary messages are dumped losslessly, JSON is always valid, and a failed write to stdout is an error.
-usage: output_test.py BANK KV LOCKSTEP"""
+"""Command output: binary messages are dumped losslessly, JSON is always valid, and a failed write to stdout is an error."""
 
 import base64
 import json
 import os
 import shutil
 import subprocess
-import sys
-import tempfile
+
+import pytest
 
 from node import Redis, run
-from support import load, run_cases, serve, with_resp
+from programs import bank, kv, lockstep
+from support import load, serve, with_resp
 
-bank, kv, lockstep = sys.argv[1:]
 every_byte = bytes(range(256))
 
 
@@ -22,7 +21,14 @@ def decode_field(value):
     return base64.b64decode(value["base64"], validate=True) if isinstance(value, dict) else value.encode()
 
 
-def dump_is_lossless():
+@pytest.fixture
+def small_journal(work):
+    with serve(kv, work + "/bytes", *with_resp) as node:
+        assert Redis(node.port("resp")).ask("SET", "key", every_byte) == "OK"
+        node.stop()
+
+
+def test_dump_is_lossless(work):
     data = work + "/bytes"
     values = [b"plain", every_byte, b"\xff", b"quote\" \\x41 \\ \x00\x01\x7f", "Grüße, 🙂".encode(), "🙂".encode() + b"\x80",
               b"\xed\xa0\x80", b""]
@@ -43,7 +49,8 @@ def dump_is_lossless():
     assert base64.b64encode(every_byte).decode() in run(lockstep, "journal", "dump", data)
 
 
-def json_is_valid_for_any_path():
+@pytest.mark.usefixtures("small_journal")
+def test_json_is_valid_for_any_path(work):
     """A path need not be UTF-8; JSON must be."""
     binary = os.fsencode(work) + b"/bad\xff"
     shutil.copytree(os.fsencode(work + "/bytes"), binary, ignore=shutil.ignore_patterns(b"snap-*"))
@@ -65,7 +72,8 @@ def json_is_valid_for_any_path():
         node.stop()
 
 
-def write_errors_are_reported():
+@pytest.mark.usefixtures("small_journal")
+def test_write_errors_are_reported(work):
     data = work + "/bytes"
     commands = ([lockstep, "journal", "dump", data], [lockstep, "journal", "dump", data, "1", "--json"],
                 [lockstep, "journal", "info", data], [lockstep, "journal", "verify", data, "--json"],
@@ -87,7 +95,7 @@ def write_errors_are_reported():
         assert subprocess.run([lockstep, "journal", "info"], stderr=full).returncode == 2
 
 
-def broken_pipe_is_silent():
+def test_broken_pipe_is_silent(work):
     data = work + "/many"
     with serve(bank, data) as node:
         load(node, 3000)
@@ -98,7 +106,3 @@ def broken_pipe_is_silent():
     dump.stdout.close()
     errors = dump.stderr.read()
     assert dump.wait(timeout=60) == -13 and errors == b"", (dump.returncode, errors)
-
-
-with tempfile.TemporaryDirectory() as work:
-    run_cases(dump_is_lossless, json_is_valid_for_any_path, write_errors_are_reported, broken_pipe_is_silent)

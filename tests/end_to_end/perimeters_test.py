@@ -1,22 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs a cluster whose members have different numbers of client I/O threads.
-usage: perimeters_test.py BANK LOCKSTEP EXACTLY_ONCE_CLIENT"""
+"""Runs a cluster whose members have different numbers of client I/O threads."""
 
 import select
 import socket
-import sys
-import tempfile
 
-from cluster import Cluster
 from node import ExactlyOnceClient, run
-from support import cluster_settings, fails, load, run_cases
+from programs import bank, bank_client
+from support import fails, load
 
-bank, lockstep, client_program = sys.argv[1:]
 max_connections = 32
+settings = {"limits.max_connections": max_connections, "limits.frame_timeout_ms": 600_000}
 
 
-def sessions_survive_leader_changes():
-    with ExactlyOnceClient(client_program, cluster.ports, 6000) as client:
+def sessions_survive_leader_changes(cluster):
+    with ExactlyOnceClient(bank_client, cluster.ports, 6000) as client:
         for step in range(1, 5):
             client.wait_sent(step * 1000)
             cluster.change("transfer", (cluster.leader() + 1) % 3 + 1)
@@ -26,7 +23,7 @@ def sessions_survive_leader_changes():
         client.finish()
 
 
-def all_threads_serve_requests_and_queries():
+def all_threads_serve_requests_and_queries(cluster):
     """Uses many connections to reach all I/O threads, because the kernel assigns each connection to a random thread."""
     query = [bank, "query", "bank.Branch/0", "bank.GetTotal", "--connect", cluster.address(cluster.leader())]
     before = run(*query)
@@ -35,22 +32,24 @@ def all_threads_serve_requests_and_queries():
     assert len(totals) == 1 and before not in totals, (before, totals)
 
 
-def connection_limit_covers_the_node():
+def connection_limit_covers_the_node(cluster):
     sockets = [socket.create_connection(("127.0.0.1", cluster.port(2))) for _ in range(2 * max_connections)]
     cluster.wait("the node closes the excess", lambda: len(select.select(sockets, [], [], 0)[0]) >= max_connections - 3)
     for each in sockets:
         each.close()
 
 
-def another_node_cannot_share_the_port():
-    fails(7, ["in use"], bank, "serve", "--data", work + "/other", "--perimeters", "2", "--listen", cluster.address(0))
+def another_node_cannot_share_the_port(cluster):
+    fails(7, ["in use"], bank, "serve", "--data", cluster.work + "/other", "--perimeters", "2", "--listen", cluster.address(0))
 
 
-settings = cluster_settings | {"limits.max_connections": max_connections, "limits.frame_timeout_ms": 600_000}
-with tempfile.TemporaryDirectory() as work, Cluster(bank, work, settings, tool=lockstep, start=False) as cluster:
+def test_members_with_different_thread_counts(new_cluster):
+    cluster = new_cluster(bank, settings, start=False)
     cluster.overrides.update({i: {"threads.perimeters": i + 2} for i in range(3)})
     cluster.start(0, 1, 2)
-    run_cases(sessions_survive_leader_changes, all_threads_serve_requests_and_queries, connection_limit_covers_the_node,
-              another_node_cannot_share_the_port)
+    sessions_survive_leader_changes(cluster)
+    all_threads_serve_requests_and_queries(cluster)
+    connection_limit_covers_the_node(cluster)
+    another_node_cannot_share_the_port(cluster)
     cluster.wait_converged()
     cluster.stop_and_verify(replay=False)

@@ -1,16 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One `lockstep skip` resumes a halted cluster, and no query can stop a member.
-usage: poison_cluster_test.py POISON LOCKSTEP"""
+"""One `lockstep skip` resumes a halted cluster, and no query can stop a member."""
 
-import sys
-import tempfile
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import Cluster
 from node import Redis, capture, run, wait_until
-from support import cluster_settings, fails, poison_add, poison_probe, poison_total
+from programs import lockstep, poison
+from support import fails, poison_add, poison_probe, poison_total
 
-poison, lockstep = sys.argv[1:]
 crash_value = 666  # See poison/poison.cpp.
 fixed = {"POISON_FIXED": "1"}
 
@@ -89,8 +85,9 @@ def absent_members_agree(cluster):
     assert f'{{"address":"{cluster.peers[0]}","id":1,"role":"voter"}}' in members, members
 
 
-settings = cluster_settings | {"genesis.checkpoint_interval": 1, "threads.query_timeout_ms": 300, "cluster.election_ms": 500}
-with tempfile.TemporaryDirectory() as work, Cluster(poison, work, settings, tool=lockstep, resp=True) as members:
+def test_queries_and_crashes(new_cluster):
+    settings = {"genesis.checkpoint_interval": 1, "threads.query_timeout_ms": 300, "cluster.election_ms": 500}
+    members = new_cluster(poison, settings, resp=True)
     queries_fail_alone(members)
     halted_cluster_resumes(members)
     absent_members_agree(members)

@@ -1,18 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """After an invocation crashes the program twice, the node halts before it, serves queries and rejects requests.
-`lockstep skip` makes the node and every replay skip that invocation and no other.
-usage: poison_test.py POISON LOCKSTEP"""
+`lockstep skip` makes the node and every replay skip that invocation and no other."""
 
 import re
-import sys
-import tempfile
 from signal import SIGABRT, SIGFPE, SIGKILL, SIGSEGV
+
+import pytest
 
 from cluster import write_config
 from node import Node, Redis, run
+from programs import lockstep, poison
 from support import fails, node_settings, poison_probe, poison_total, run_json, with_resp
 
-poison, lockstep = sys.argv[1:]
 fixed = {"POISON_FIXED": "1"}
 
 
@@ -48,7 +47,12 @@ def crash_twice(data, where, how, signal, *phrases):
     return invocation
 
 
-def every_handler_can_be_skipped(data):
+@pytest.fixture
+def data(work):
+    return work + "/data"
+
+
+def test_every_handler_can_be_skipped(data):
     with serve(data) as node:
         assert send_fault(node, "beat", "none").read() == 0
         node.stop()
@@ -69,7 +73,7 @@ def every_handler_can_be_skipped(data):
     assert verdict["verdict"] == "equal" and verdict["traps"] == 8, verdict  # Seven skips and one exception.
 
 
-def halted_node_resumes_its_periodic_timer(data):
+def test_halted_node_resumes_its_periodic_timer(data):
     with serve(data) as node:
         assert Redis(node.port("resp")).ask("ADD", 6) == 6
         run(lockstep, "snapshot", "take", node.addresses["admin"])
@@ -94,7 +98,7 @@ def halted_node_resumes_its_periodic_timer(data):
         node.wait("the timer fires again", lambda: poison_probe(node)["beats"] > 4)
 
 
-def second_skip_cancels_a_periodic_timer(data):
+def test_second_skip_cancels_a_periodic_timer(data):
     run(lockstep, "skip", crash_twice(data, "beat", "null", SIGSEGV), "--data", data)
     for _ in range(2):
         with serve(data, wait=False) as node:
@@ -109,7 +113,7 @@ def second_skip_cancels_a_periodic_timer(data):
     assert run_json(poison, "replay", "verify", "--data", data)["traps"] == 2
 
 
-def killed_invocation_is_not_blamed(data):
+def test_killed_invocation_is_not_blamed(data):
     for attempt, signal in enumerate((SIGKILL, SIGKILL, SIGABRT, SIGABRT)):
         with serve(data, 1, wait=attempt == 0) as node:
             _connection = attempt == 0 and send_fault(node, "request", "sleep")
@@ -120,16 +124,10 @@ def killed_invocation_is_not_blamed(data):
         assert "halted" not in node.status() and "not counted as a crash" in node.log_text(), node.log_text()
 
 
-def acknowledged_invocation_cannot_be_skipped(data):
+def test_acknowledged_invocation_cannot_be_skipped(data):
     with serve(data, 1, env=fixed) as node:
         assert send_fault(node, "request", "null").read() == 0
     for _ in range(2):
         with serve(data, wait=False) as node:
             invocation = blamed(node, SIGSEGV)
     fails(2, ["was executed"], lockstep, "skip", invocation, "--data", data)
-
-
-for test in (every_handler_can_be_skipped, halted_node_resumes_its_periodic_timer, second_skip_cancels_a_periodic_timer,
-             killed_invocation_is_not_blamed, acknowledged_invocation_cannot_be_skipped):
-    with tempfile.TemporaryDirectory() as work:
-        test(work + "/data")

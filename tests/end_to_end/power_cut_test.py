@@ -1,20 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """Simulates power cuts under load by shutting down a loop-mounted ext4 without flushing its log. The node must exit with an
-error, and every acknowledged write must survive. Requires root and a loop device.
-usage: power_cut_test.py KV [CYCLES]"""
+error, and every acknowledged write must survive. Requires root and a loop device."""
 
 import fcntl
 import os
 import struct
-import sys
-import tempfile
+
+import pytest
 
 from acknowledged import check, start_writers
 from node import capture, run, timeout_s, wait_until
-from support import private_mounts, serve, skip, with_resp
+from programs import kv
+from support import private_mounts, serve, with_resp
 
-kv = sys.argv[1]
-cycles = int(sys.argv[2]) if len(sys.argv) > 2 else 3
 ext4_shutdown = 0x8004587D  # EXT4_IOC_SHUTDOWN, _IOR('X', 125, __u32)
 without_log_flush = 2
 
@@ -43,16 +41,16 @@ class Disk:
         wait_until("the file system is unmounted", lambda: capture("umount", self.mount_point).returncode == 0)
 
 
-with tempfile.TemporaryDirectory() as work:
+def test_acknowledged_writes_survive(work, rounds):
     if os.geteuid() != 0:
-        skip("loop mounts require root")
+        pytest.skip("loop mounts require root")
     private_mounts()
     disk = Disk(work)
     acknowledged = {}
-    for cycle in range(cycles):
+    for cycle in range(rounds):
         if not disk.mount():
             assert cycle == 0, "cannot mount the file system after a power cut"
-            skip("cannot mount a loop device")
+            pytest.skip("cannot mount a loop device")
         try:
             with serve(kv, disk.mount_point + "/data", *with_resp) as node:
                 check(node.port("resp"), acknowledged)
@@ -75,4 +73,4 @@ with tempfile.TemporaryDirectory() as work:
         run(kv, "replay", "verify", "--data", data, "--executors", "2")
     finally:
         disk.unmount()
-    print(sum(acknowledged.values()), "acknowledged writes survived", cycles, "power cuts")
+    print(sum(acknowledged.values()), "acknowledged writes survived", rounds, "power cuts")

@@ -1,20 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
 """Follows three procedures from docs/guides/operations.md: growing a standalone node and shrinking it again, upgrading to
-a program that behaves differently, and restoring a lost cluster from the backup of one member.
-usage: procedures_test.py POISON LOCKSTEP"""
+a program that behaves differently, and restoring a lost cluster from the backup of one member."""
 
 import json
 import os
 import shutil
 import sys
-import tempfile
 
-from cluster import Cluster, write_config
+import pytest
+
+from cluster import write_config
 from node import Process, run
-from support import (Redis, any_ports, cluster_settings, fails, patched_build, poison_add, poison_total, run_json, serve,
-                     with_resp)
+from programs import lockstep, poison
+from support import Redis, any_ports, fails, patched_build, poison_add, poison_total, run_json, serve, with_resp
 
-poison, lockstep = sys.argv[1:]
 host_value = 664  # The upgraded program adds one extra for this value.
 
 
@@ -108,7 +107,9 @@ def found_beside_a_running_cluster(cluster):
     cluster.start(0)
 
 
-def grow_and_shrink(cluster, has_snapshot):
+@pytest.mark.parametrize("has_snapshot", [False, True], ids=["journal", "snapshot"])
+def test_grow_and_shrink(new_cluster, has_snapshot):
+    cluster = new_cluster(poison, resp=True, start=False)
     data = cluster.data(0)
     if has_snapshot:
         with serve(poison, data) as node:
@@ -158,12 +159,8 @@ def grow_and_shrink(cluster, has_snapshot):
     run(poison, "replay", "verify", "--data", cluster.data(2))
 
 
-for has_snapshot in False, True:
-    with (tempfile.TemporaryDirectory() as work,
-          Cluster(poison, work, cluster_settings, tool=lockstep, resp=True, start=False) as cluster):
-        grow_and_shrink(cluster, has_snapshot)
-
-with tempfile.TemporaryDirectory() as work, Cluster(poison, work, cluster_settings, tool=lockstep, resp=True) as cluster:
+def test_upgrade_back_up_and_restore(work, new_cluster):
+    cluster = new_cluster(poison, resp=True)
     upgrade(cluster)
     leader = cluster.leader()
     follower = (leader + 1) % 3

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Runs the unit tests of the alert rules, and parses each query of the dashboard. `./dev test --all` installs promtool."""
 
@@ -8,13 +7,15 @@ import shutil
 import tempfile
 from pathlib import Path
 
+import pytest
+
 from node import run
-from support import run_cases, skip
 
 deploy = Path(__file__).resolve().parents[2] / "deploy"
+pytestmark = pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is missing; install the package prometheus")
 
 
-def each_alert_fires_in_a_test():
+def test_each_alert_fires_in_a_test():
     rules, tests = deploy / "prometheus/alerts.yml", deploy / "prometheus/alerts_test.yml"
     untested = set(re.findall(r"alert: (\w+)", rules.read_text())) - set(re.findall(r'alertname="(\w+)"', tests.read_text()))
     assert not untested, untested
@@ -22,7 +23,7 @@ def each_alert_fires_in_a_test():
     run("promtool", "test", "rules", str(tests))
 
 
-def dashboard_queries_parse():
+def test_dashboard_queries_parse():
     panels = json.loads((deploy / "grafana/dashboard.json").read_text())["panels"]
     queries = [target["expr"].replace("$__rate_interval", "1m") for panel in panels for target in panel.get("targets", [])]
     assert queries
@@ -30,7 +31,3 @@ def dashboard_queries_parse():
     with tempfile.NamedTemporaryFile("w") as file:
         print(json.dumps({"groups": [{"name": "dashboard", "rules": rules}]}), file=file, flush=True)
         run("promtool", "check", "rules", file.name)
-
-
-shutil.which("promtool") or skip("promtool is missing; install the package prometheus")
-run_cases(each_alert_fires_in_a_test, dashboard_queries_parse)

@@ -1,20 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A busy executor thread makes no system calls. strace counts them over a million messages.
-usage: quiet_executor_test.py BANK"""
+"""A busy executor thread makes no system calls. strace counts them over a million messages."""
 
 import re
 import signal
-import sys
-import tempfile
 from pathlib import Path
 
-from node import Node, Process, timeout_s, wait_until
-from support import load, skip, thread_named
+import pytest
 
-bank = sys.argv[1]
+from node import Node, Process, timeout_s, wait_until
+from programs import bank
+from support import load, thread_named
+
 requests = 1_000_000
 
-with tempfile.TemporaryDirectory() as work:
+
+def test_busy_executor_makes_no_system_calls(work):
     # Spinning threads never sleep, so no system calls are needed to wake them.
     with Node(bank, work + "/data", "--durability", "none", "--threads", "dedicated", "--executors", "1", "--spin-us",
               "1000000") as node:
@@ -24,7 +24,7 @@ with tempfile.TemporaryDirectory() as work:
         with Process("strace", "-c", "-o", counts, "-p", str(thread), env={"LC_ALL": "C"}) as strace:
             wait_until("strace attaches", lambda: "attached" in strace.log_text() or not strace.running())
             if "Operation not permitted" in strace.log_text():
-                skip("attaching with ptrace is not permitted")
+                pytest.skip("attaching with ptrace is not permitted")
             strace.check_running()
             load(node, requests)
             strace.process.send_signal(signal.SIGINT)

@@ -1,21 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The key-value store answers as redis-server does, and works with stock Redis clients.
-usage: redis_test.py KV"""
+"""The key-value store answers as redis-server does, and works with stock Redis clients."""
 
 import contextlib
 import os
 import random
-import sys
-import tempfile
 
-from cluster import Cluster
-from node import Process, Redis, free_ports, run
-from support import cluster_settings, run_cases, serve, with_resp
-
-sys.path.append("/usr/lib/python3/dist-packages")  # Finds python3-redis if the interpreter is not Debian's.
+import pytest
 import redis.sentinel
 
-kv = sys.argv[1]
+from node import Process, Redis, free_ports, run
+from programs import kv
+from support import serve, with_resp
+
 malformed = ["", "x", "007", "-0", "+1", " 1", "1 ", "1.0", "1e3", "0x10", b"1\0", 2**63, -2**63 - 1]
 numbers = [0, 1, -1, 7, 2**31, 2**63 - 1, 2**63 - 2, -2**63, 1 - 2**63]
 choices = {
@@ -76,7 +72,20 @@ def compare(seed, clients):
                 assert same(*result), f"seed {seed}: {words}: (command, kv, Redis) = {result} in {commands}"
 
 
-def random_commands_match_redis_server():
+@pytest.fixture
+def node(work):
+    """A node whose journal must replay after the test."""
+    with serve(kv, work + "/data", *with_resp, settings={"node.advertise_resp": "db1:6000"}) as started:
+        yield started
+        started.stop()
+    run(kv, "replay", "verify", "--data", work + "/data", "--executors", "2")
+
+
+def test_sentinel_names_the_advertised_address(node):
+    assert Redis(node.port("resp")).ask("SENTINEL", "get-master-addr-by-name", "mymaster") == [b"db1", b"6000"]
+
+
+def test_random_commands_match_redis_server(work, node):
     port, = free_ports(1)
     with Process("redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", "", "--dir", work) as server:
         server.wait("redis-server is ready", lambda: "Ready to accept" in server.output())
@@ -84,7 +93,7 @@ def random_commands_match_redis_server():
             compare(seed, [Redis(node.port("resp")), Redis(port)])
 
 
-def a_redis_py_pipeline_is_one_request():
+def test_a_redis_py_pipeline_is_one_request(node):
     pipeline = redis.Redis(port=node.port("resp"), db=2, client_name="test").pipeline()
     before = node.metrics()["lockstep_requests_total"]
     for _ in range(1000):
@@ -93,7 +102,7 @@ def a_redis_py_pipeline_is_one_request():
     assert node.metrics()["lockstep_requests_total"] == before + 1
 
 
-def node_redis_runs_a_transaction():
+def test_node_redis_runs_a_transaction(node):
     script = """const client = require("redis").createClient({url: process.argv[1]});
         client.connect().then(() => client.multi().set("n", 1).incr("n").get("none").exec())
             .then(replies => { console.log(JSON.stringify(replies)); process.exit(); })"""
@@ -101,8 +110,8 @@ def node_redis_runs_a_transaction():
     assert run("node", "-e", script, f"redis://{node.addresses['resp']}/3") == '["OK",2,null]\n'
 
 
-def redis_py_follows_a_failover():
-    with Cluster(kv, work, cluster_settings, resp=True) as cluster:
+def test_redis_py_follows_a_failover(new_cluster):
+    with new_cluster(kv, resp=True) as cluster:
         ports = [member.port("resp") for member in cluster.nodes]
         client = redis.sentinel.Sentinel([("127.0.0.1", port) for port in ports]).master_for("mymaster")
 
@@ -117,12 +126,3 @@ def redis_py_follows_a_failover():
             str(Redis(port).ask("GET", "a")).startswith("READONLY") for port in ports))
         cluster.kill(cluster.leader())
         assert cluster.wait("the client finds the new leader", lambda: attempt("GET", "a")) == b"kept"
-
-
-with tempfile.TemporaryDirectory() as work:
-    with serve(kv, work + "/data", *with_resp, settings={"node.advertise_resp": "db1:6000"}) as node:
-        assert Redis(node.port("resp")).ask("SENTINEL", "get-master-addr-by-name", "mymaster") == [b"db1", b"6000"]
-        run_cases(random_commands_match_redis_server, a_redis_py_pipeline_is_one_request, node_redis_runs_a_transaction)
-        node.stop()
-    run(kv, "replay", "verify", "--data", work + "/data", "--executors", "2")
-    run_cases(redis_py_follows_a_failover)

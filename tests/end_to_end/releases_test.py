@@ -1,21 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Upgrades of a stopped node, recovery across releases, and the commands that read an upgraded directory.
-usage: releases_test.py LEDGER-1 LEDGER-2 LEDGER-3 LOCKSTEP"""
+"""Upgrades of a stopped node, recovery across releases, and the commands that read an upgraded directory."""
 
 import glob
 import json
 import os
 import re
 import shutil
-import sys
 import tempfile
 from pathlib import Path
 
-from cluster import Cluster, write_config
-from node import Node, run
-from support import any_ports, cluster_settings, fails, flip_bit, load, node_settings, patched_build, run_cases, run_json, serve
+import pytest
 
-first, second, third, lockstep = sys.argv[1:]
+from cluster import write_config
+from node import Node, run
+from programs import ledgers, lockstep
+from support import any_ports, fails, flip_bit, load, node_settings, patched_build, run_json, serve
+
+first, second, third = ledgers
 installed = ("--releases", os.path.dirname(first))
 account = "ledger.Branch/0.accounts[0]"
 
@@ -39,22 +40,25 @@ def snapshots(data):
     return sorted(glob.glob(data + "/*.snp"))
 
 
-def copy_of_history(with_snapshots=True):
+def copy_of_history(work, history, with_snapshots=True):
     shutil.rmtree(work + "/copy", ignore_errors=True)
     return shutil.copytree(history, work + "/copy", ignore=None if with_snapshots else shutil.ignore_patterns("*.snp"))
 
 
-def rebuild(program, *replacements):
+def rebuild(work, program, *replacements):
     """Returns a copy of the program with another build ID."""
     return patched_build(program, re.search(r"Build ID: (\w{12})", run("readelf", "-n", program))[1], work + "/rebuilt",
                          *replacements)
 
 
-def records(kind):
+def records(history, kind):
     return [json.loads(line) for line in run(lockstep, "journal", "dump", history, "--type", kind, "--json").splitlines()]
 
 
-def three_releases():
+@pytest.fixture(scope="module")
+def history(module_work):
+    """A data directory that has run all three releases, with one deposit in each."""
+    history = module_work + "/history"
     with serve(first, history) as node:
         load(node, 1)
     fails(5, ["did not shut down cleanly", "SIGTERM"], second, "upgrade", "--data", history)
@@ -68,25 +72,29 @@ def three_releases():
     assert "release 2 to release 3" in run(third, "upgrade", "--data", history)
     run(third, "replay", "verify", "--data", history, *installed)
     assert served_balance(first, history, *installed, deposit=True) == 300
+    return history
+
+
+def test_repeated_upgrade_changes_nothing(history):
     assert run_json(third, "upgrade", "--data", history)["outcome"] == "unchanged"
 
 
-def verify_across_releases():
-    for data in (history, copy_of_history(with_snapshots=False)):
+def test_verify_across_releases(work, history):
+    for data in (history, copy_of_history(work, history, with_snapshots=False)):
         result = run_json(third, "replay", "verify", "--data", data, *installed, "--jobs", "2")
         assert (result["verdict"], result["handlers"], result["from_batch"]) == ("equal", 3, 0), result
         assert [each["migration_verified"] for each in result["releases"]] == [False, True, True]
     assert len(run_json(third, "replay", "verify", "--data", data, status=5)["not_run"]) == 3
-    to_second, to_third = (record["seq"] for record in records("activate"))
+    to_second, to_third = (record["seq"] for record in records(history, "activate"))
     result = run_json(third, "replay", "verify", "--data", history, status=5)
     assert (result["verdict"], result["equal_up_to_batch"], result["handlers"]) == ("incomplete", 0, 1), result
     assert [(gap["first_seq"], gap["last_seq"]) for gap in result["not_run"]] == [(1, to_second - 1), (to_second, to_third - 1)]
     run(third, "replay", "verify", "--data", history, "--from", str(to_third))
 
 
-def trace_and_blame_across_releases():
-    deposits = [record["seq"] for record in records("ledger.Deposit") if record["body"]["amount"] == 100]
-    for data in (history, copy_of_history(with_snapshots=False)):
+def test_trace_and_blame_across_releases(work, history):
+    deposits = [record["seq"] for record in records(history, "ledger.Deposit") if record["body"]["amount"] == 100]
+    for data in (history, copy_of_history(work, history, with_snapshots=False)):
         assert len(run_json(third, "replay", "blame", account, "--data", data, *installed)["invocations"]) == 3
         assert len(run_json(third, "replay", "trace", "start..end", "--data", data, *installed)["trees"]) == 3
         assert "micros" in run(first, "replay", "trace", str(deposits[2]), "--data", data, *installed)
@@ -97,15 +105,15 @@ def trace_and_blame_across_releases():
     fails(5, ["of release 1 did not run"], third, "replay", "trace", str(deposits[0]), "--data", history)
 
 
-def other_commands():
-    early = str(records("ledger.Deposit")[0]["seq"] - 1)
+def test_other_commands(work, history):
+    early = str(records(history, "ledger.Deposit")[0]["seq"] - 1)
     assert "3000000" in run(third, "state", "show", account, "--data", history)
     run(first, "state", "show", "--data", history, "--at", early)
     fails(4, ["executable of release 1"], third, "state", "show", "--data", history, "--at", early)
     fails(5, ["is outside release 3"], third, "replay", "gdb", "--data", history, "--at", early)
     fails(0, ["covers only release 2"], second, "replay", "diff", "--data", history, "--with", second)
     run(third, "manifest", "--diff", history)
-    copy = copy_of_history()
+    copy = copy_of_history(work, history)
     for command in (("journal", "verify"), ("journal", "repair"), ("hash", "compare", history), ("state", "diff", history),
                     ("replay", "bisect", history)):
         run(third, *command, copy)
@@ -118,27 +126,27 @@ def other_commands():
     assert served_balance(third, work + "/restored") == 200
 
 
-def lost_snapshots():
-    data = copy_of_history()
+def test_lost_snapshots(work, history):
+    data = copy_of_history(work, history)
     flip_bit(snapshots(data)[-1], 5000)
     assert served_balance(third, data) == 300
-    data = copy_of_history(with_snapshots=False)
+    data = copy_of_history(work, history, with_snapshots=False)
     fails_to_start(third, data, "needs release 1")
     fails_to_start(first, data, "needs release 2")
     assert served_balance(third, data, *installed) == 300
 
 
-def activation_snapshots_are_kept():
-    data = copy_of_history()
+def test_activation_snapshots_are_kept(work, history):
+    data = copy_of_history(work, history)
     with serve(third, data) as node:
         for _ in range(2):
             run(third, "snapshot", "take", node.addresses["admin"])
-    assert [int(path[-20:-4], 16) for path in snapshots(data)[:-2]] == [record["batch"] for record in records("activate")]
+    assert [int(path[-20:-4], 16) for path in snapshots(data)[:-2]] == [record["batch"] for record in records(history, "activate")]
 
 
-def same_manifest():
-    data = copy_of_history()
-    rebuilt = rebuild(third)
+def test_same_manifest(work, history):
+    data = copy_of_history(work, history)
+    rebuilt = rebuild(work, third)
     assert "only the code changed" in run(rebuilt, "upgrade", "--data", data)
     fails_to_start(third, data, "release 4 has replaced this build")
     raised = {"genesis.message_bytes": 1 << 20}
@@ -148,10 +156,10 @@ def same_manifest():
     assert [gap["release"] for gap in run_json(third, "replay", "verify", "--data", data, *installed, status=5)["not_run"]] == [4]
 
 
-def data_number_ahead_of_declared_number():
+def test_data_number_ahead_of_declared_number(work):
     data, releases = work + "/ahead", tempfile.mkdtemp(dir=work)
     assert served_balance(second, data, deposit=True) == 100
-    rebuilt = rebuild(second)
+    rebuilt = rebuild(work, second)
     assert "needs From<2> and `.release = 3`" in run(rebuilt, "upgrade", "--data", data)
     with Node(rebuilt, data, "--releases", releases) as node:
         upgrade = (third, "upgrade", "--admin", node.addresses["admin"], "--max-pause", "100")
@@ -161,14 +169,14 @@ def data_number_ahead_of_declared_number():
         os.rename(releases + "/ledger-3", releases + "/ledger-4")
         assert [run_json(*upgrade, "4")["outcome"] for _ in range(2)] == ["upgraded", "unchanged"]
         node.stop()
-    rebuilt = rebuild(third)
+    rebuilt = rebuild(work, third)
     assert "only the code changed" in run(rebuilt, "upgrade", "--data", data)
     assert served_balance(rebuilt, data) == 100
     os.symlink(os.path.abspath(second), releases + "/ledger-5")
     fails(4, ["ledger-5 is installed under the wrong number"], second, "serve", "--data", data, "--releases", releases, *any_ports)
 
 
-def check_before_shipping():
+def test_check_before_shipping(work, history):
     manifest = work + "/manifest"
     run(second, "manifest", "--out", manifest)
     run(second, "manifest", "--diff", manifest)
@@ -180,7 +188,7 @@ def check_before_shipping():
     fails(4, ["no release number"], third, "upgrade", "--check", manifest)
 
 
-def faulty_hooks():
+def test_faulty_hooks(work):
     data, hook = work + "/faulty", Path(work, "hook")
     faults = {"pid": ["not deterministic"],
               "exit": ["cannot migrate ledger.Branch/0", "call to exit()"],
@@ -208,32 +216,25 @@ def faulty_hooks():
     assert served_balance(second, data) == 100
 
 
-def state_across_releases():
-    deposits = [str(record["seq"]) for record in records("ledger.Deposit")]
+def test_state_across_releases(work, history):
+    deposits = [str(record["seq"]) for record in records(history, "ledger.Deposit")]
     assert "= 100" in run(third, "state", "show", account + ".cents", "--at", deposits[0], "--data", history, *installed)
     hints = re.findall(r"next: (.*)", run(third, "replay", "blame", "ledger.Branch/9", "--data", history, *installed))
     assert len({run(*hint.split()) for hint in hints}) == 3, hints
-    before = str(records("activate")[0]["seq"] - 1)
+    before = str(records(history, "activate")[0]["seq"] - 1)
     fails(4, ["counters.rejected was added"], third, "state", "diff", before, "end", "--data", history, *installed)
 
-    data, releases = copy_of_history(), tempfile.mkdtemp(dir=work)
+    data, releases = copy_of_history(work, history), tempfile.mkdtemp(dir=work)
     os.symlink(os.path.abspath(third), releases + "/ledger-3")
-    renamed = rebuild(third, (b"\t\0\0\0period_ms\0", b"\t\0\0\0period_MS\0"))
+    renamed = rebuild(work, third, (b"\t\0\0\0period_ms\0", b"\t\0\0\0period_MS\0"))
     upgrade = run_json(renamed, "upgrade", "--data", data)
     assert upgrade["changes"] and served_balance(renamed, data, deposit=True) == 400
     fails(1, ["micros: 3000000 -> 4000000"], renamed, "state", "diff", str(upgrade["seq"] - 1), "end", "--data", data,
           "--releases", releases)
 
 
-def cluster_member():
-    with Cluster(first, tempfile.mkdtemp(dir=work), cluster_settings, start=False) as cluster:
+def test_cluster_member(new_cluster):
+    with new_cluster(first, start=False) as cluster:
         cluster.start(0)
         cluster.stop(0)
         fails(2, ["belongs to member 1", "upgrade --admin"], second, "upgrade", "--data", cluster.data(0))
-
-
-with tempfile.TemporaryDirectory() as work:
-    history = work + "/history"
-    run_cases(three_releases, verify_across_releases, trace_and_blame_across_releases, other_commands, lost_snapshots,
-              activation_snapshots_are_kept, same_manifest, data_number_ahead_of_declared_number, check_before_shipping,
-              faulty_hooks, state_across_releases, cluster_member)

@@ -1,20 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
 """Installs the SDK and builds the project template outside the tree, as docs/reference/sdk.md describes.
-tutorial_test.py covers Meson with an installed SDK.
-usage: sdk_test.py BUILD SOURCE COMPILER"""
+tutorial_test.py covers Meson with an installed SDK."""
 
 import json
 import os
 import re
 import subprocess
-import sys
-import tempfile
 from pathlib import Path
 
+import pytest
+
 from node import Node
+from programs import build, compiler, root as source
 from support import fails
 
-build, source, compiler = Path(sys.argv[1]), Path(sys.argv[2]), sys.argv[3]
 STRICT = "-std=c++23 -O0 -Wall -Wextra -Werror"
 
 
@@ -25,12 +24,12 @@ def run(*command, **variables):
     return done.stdout
 
 
-def new_project(path, *options):
+def new_project(work, prefix, path, *options):
     """Runs `lockstep new`. Returns the project directory and the commands that the tool suggests running next."""
     return work / path, json.loads(run(prefix / "bin/lockstep", "new", work / path, "--json", *options))["next"]
 
 
-def run_page(page, folder):
+def run_page(pkg_config_path, page, folder):
     """Writes the source files shown on a documentation page to `folder`, and runs the first indented block of commands
     on that page."""
     text = (source / page).read_text()
@@ -41,7 +40,24 @@ def run_page(page, folder):
         run("env", "-C", folder, "sh", "-c", command, PKG_CONFIG_PATH=pkg_config_path)
 
 
-def check_installed_files():
+@pytest.fixture
+def work(work):
+    return Path(work)
+
+
+@pytest.fixture(scope="module")
+def prefix(module_work):
+    # The staged files are not at their configured prefix, so this also checks that an installation can be moved.
+    run("meson", "install", "-C", build, "--no-rebuild", "--destdir", module_work)
+    return next(Path(module_work).rglob("bin/lockstep")).parent.parent
+
+
+@pytest.fixture
+def pkg_config_path(prefix):
+    return next(prefix.rglob("lockstep.pc")).parent
+
+
+def test_installed_files(prefix):
     assert os.listdir(prefix / "include") == ["lockstep"]
     # Strip the debug information, which legitimately contains source paths. Nothing else may contain them.
     run("strip", "--strip-debug", prefix / "bin/lockstep", *prefix.rglob("*.a"))
@@ -50,22 +66,20 @@ def check_installed_files():
             assert path.encode() not in file.read_bytes(), f"{file} names {path}"
 
 
-def check_project_names():
+def test_project_names(work, prefix):
+    (work / "stage").mkdir()
     for name, reason in {"class": "keyword", "co-await": "keyword", "time": "uses that name", "test": "uses that name",
                          "Shop": "lower-case", "2go": "lower-case", "a--b": "lower-case", "stage": "exists"}.items():
         fails(2, [name, reason], str(prefix / "bin/lockstep"), "new", str(work / name))
     assert os.listdir(work) == ["stage"]
 
 
-def check_cmake():
-    folder, (change_directory, configure, test, _) = new_project("shop", "--build", "cmake")
+def test_cmake_project_and_pkg_config_client(work, prefix, pkg_config_path):
+    folder, (change_directory, configure, test, _) = new_project(work, prefix, "shop", "--build", "cmake")
     assert not (folder / "meson.build").exists()
     run("sh", "-c", f"{change_directory} && {configure} -DCMAKE_BUILD_TYPE=Debug && {test}", CXXFLAGS=STRICT)
 
-
-def check_pkg_config_client():
-    folder = work / "shop"
-    run_page("docs/reference/sdk.md", folder)
+    run_page(pkg_config_path, "docs/reference/sdk.md", folder)
     shop, data = str(folder / "build/shop"), str(folder / "data")
     with Node(shop, data) as node:
         assert [run(folder / "client", str(node.port("listen"))) for _ in range(2)] == ["5\n", "10\n"]
@@ -74,9 +88,9 @@ def check_pkg_config_client():
     assert "Counter::on" in stop, stop
 
 
-def check_meson_subproject():
+def test_meson_subproject(work, prefix):
     """Compiles the application but does not link it, because that would build all of lockstep again."""
-    folder, _ = new_project("corner-shop")
+    folder, _ = new_project(work, prefix, "corner-shop")
     (folder / "subprojects").mkdir()
     (folder / "subprojects/lockstep").symlink_to(source)
     run("meson", "setup", folder / "build", folder, "--buildtype=plain", "--force-fallback-for=lockstep",
@@ -84,25 +98,14 @@ def check_meson_subproject():
     run("ninja", "-C", folder / "build", "corner-shop.p/main.cpp.o")
 
 
-def check_readme_example():
+def test_actors_guide(work, pkg_config_path):
+    run_page(pkg_config_path, "docs/guides/actors.md", work)
+
+
+def test_readme_example(work, pkg_config_path):
     (code,) = re.findall(r"```cpp\n(.*?)```", (source / "README.md").read_text(), re.DOTALL)
     (work / "bank.cpp").write_text(code)
     options, flags = (run("pkg-config", query, "lockstep", PKG_CONFIG_PATH=pkg_config_path).split()
                       for query in ("--variable=flatc_options", "--cflags"))
     run("flatc", *options, "-o", work, source / "examples/bank/bank.fbs")
     run(*compiler.split(), *STRICT.split(), "-fsyntax-only", *flags, work / "bank.cpp")
-
-
-with tempfile.TemporaryDirectory(prefix="lockstep-sdk-") as directory:
-    work = Path(directory)
-    # The staged files are not at their configured prefix, so this also checks that an installation can be moved.
-    run("meson", "install", "-C", build, "--no-rebuild", "--destdir", work / "stage")
-    prefix = next(work.rglob("bin/lockstep")).parent.parent
-    pkg_config_path = next(prefix.rglob("lockstep.pc")).parent
-    check_installed_files()
-    check_project_names()
-    check_cmake()
-    check_pkg_config_client()
-    check_meson_subproject()
-    check_readme_example()
-    run_page("docs/guides/actors.md", work)

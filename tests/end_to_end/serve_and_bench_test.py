@@ -1,19 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Startup and shutdown of `serve` in unusual conditions, and the reports of `bench`.
-usage: serve_and_bench_test.py BANK"""
+"""Startup and shutdown of `serve` in unusual conditions, and the reports of `bench`."""
 
 import os
 import re
 import signal
 import socket
-import sys
-import tempfile
+
+import pytest
 
 from cluster import write_config
 from node import Node, Process, free_ports, run
-from support import any_ports, load, run_cases, serve
-
-bank, = sys.argv[1:]
+from programs import bank
+from support import any_ports, load, serve
 
 
 def expect_exit(process, status, *patterns):
@@ -23,7 +21,7 @@ def expect_exit(process, status, *patterns):
         assert re.search(pattern, output), f"expected '{pattern}' in\n{output}"
 
 
-def bench_reports_unsent_requests():
+def test_bench_reports_unsent_requests(work):
     with serve(bank, work + "/stopped", listen=f"127.0.0.1:{free_ports(1)[0]}") as node:
         command = [bank, "bench", "--connect", node.addresses["listen"]]
         bench = Process(*command, "--requests", "300000000")
@@ -33,7 +31,7 @@ def bench_reports_unsent_requests():
     expect_exit(Process(*command), 7, "refused")
 
 
-def bench_reports_json():
+def test_bench_reports_json(work):
     with serve(bank, work + "/served") as node:
         report = load(node, 2000)
         assert report["schema"] == "lockstep.bench/1" and report["requests"] == 2000, report
@@ -42,7 +40,7 @@ def bench_reports_json():
         node.stop()
 
 
-def sigterm_interrupts_recovery():
+def test_sigterm_interrupts_recovery(work):
     data, ready_file, requests = work + "/long", work + "/never-ready", 600000
     no_sync = ["--durability", "none", "--executors", "1"]
     with Node(bank, data, *no_sync) as node:
@@ -59,7 +57,7 @@ def sigterm_interrupts_recovery():
     run(bank, "replay", "verify", "--data", data)
 
 
-def oversized_configuration_is_rejected():
+def test_oversized_configuration_is_rejected(work):
     command = [bank, "serve", "--data", work + "/new/too-large", *any_ports]
     if os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") < 40 << 30:  # A larger host may have enough memory.
         config = write_config(work + "/node.toml", {"threads.executors": 64, "threads.perimeters": 64})
@@ -68,7 +66,7 @@ def oversized_configuration_is_rejected():
     assert not os.path.exists(work + "/new")
 
 
-def maximum_shard_count_works():
+def test_maximum_shard_count_works(work):
     data = work + "/shards"
     with serve(bank, data, "--executors", "1", settings={"genesis.shards": 4096}) as node:
         load(node, 20000)
@@ -76,32 +74,25 @@ def maximum_shard_count_works():
     run(bank, "replay", "verify", "--data", data)
 
 
-def unwritable_ready_file_leaves_no_files():
+def test_unwritable_ready_file_leaves_no_files(work):
     data = work + "/new/not-ready"
     for path in (work + "/no/such/directory", work):
         expect_exit(Process(bank, "serve", "--data", data, *any_ports, "--ready-file", path), 7, "ready file", path)
     assert not os.path.exists(work + "/new") and not os.path.exists(work + ".tmp")
 
 
-def ipv6_works():
+def test_ipv6_works(work):
     try:
         socket.create_server(("::1", 0), family=socket.AF_INET6).close()
     except OSError:
-        print("skipped: this host has no IPv6 loopback address")
-        return
+        pytest.skip("this host has no IPv6 loopback address")
     with serve(bank, work + "/ipv6", listen="[::1]:0") as node:
         assert node.addresses["listen"].startswith("[::1]:"), node.addresses
         load(node, 1000)
         node.stop()
 
 
-def admin_address_is_optional():
+def test_admin_address_is_optional(work):
     with serve(bank, work + "/no-admin", admin="") as node:
         node.stop()
         assert node.addresses["admin"] == "" and "without an admin address" in node.log_text(), node.log_text()
-
-
-with tempfile.TemporaryDirectory() as work:
-    run_cases(bench_reports_unsent_requests, bench_reports_json, sigterm_interrupts_recovery,
-              oversized_configuration_is_rejected, maximum_shard_count_works, unwritable_ready_file_leaves_no_files,
-              ipv6_works, admin_address_is_optional)

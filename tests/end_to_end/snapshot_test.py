@@ -1,18 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Takes snapshots of a running node, then lists, verifies and restores them. Restored directories must serve and replay.
-usage: snapshot_test.py KV LOCKSTEP"""
+"""Takes snapshots of a running node, then lists, verifies and restores them. Restored directories must serve and replay."""
 
 import glob
 import json
 import os
-import sys
-import tempfile
 
 from node import Process, Redis, run
+from programs import kv, lockstep
 from support import flip_bit, run_json, serve, with_resp
 
-kv, lockstep = sys.argv[1:3]
-work = tempfile.TemporaryDirectory(prefix="lockstep-snapshot-")
 pipeline = 10
 keys = [f"key:{i}" for i in range(500)]
 settings = {"snapshots.every_bytes": 0, "snapshots.journal_bytes": 0, "snapshots.on_shutdown": False,
@@ -36,29 +32,11 @@ def take(node):
     return json.loads(request.finish())
 
 
-data = os.path.join(work.name, "data")
-with serve(kv, data, *with_resp, settings=settings) as node:
-    redis = Redis(node.port("resp"))
-    load(redis, 0, 300)
-    first = take(node)
-    load(redis, 300, 300)
-    second = take(node)
-    load(redis, 600, 300)
-    redis.ask("SET", "last", "word")
-    expected = redis.ask("MGET", *keys)
-    node.kill()
-assert second["batch"] > first["batch"]
-
-listed = run_json(lockstep, "journal", "info", "--quick", data)
-assert [found["batch"] for found in listed["snapshots"]][:2] == [second["batch"], first["batch"]], listed
-run(lockstep, "journal", "verify", data)
-run(lockstep, "journal", "verify", second["file"])
-
-
-def check(directory, has_all_writes):
+def check(directory, expected=None):
+    """Serves the directory. With `expected`, it must have all writes."""
     with serve(kv, directory, *with_resp, settings=settings) as node:
         redis = Redis(node.port("resp"))
-        if has_all_writes:
+        if expected:
             assert redis.ask("MGET", *keys) == expected
             assert redis.ask("GET", "last") == b"word"
         redis.send(b"".join(Redis.encode("SET", f"after:{i}", i) for i in range(100)))  # Not part of `expected`.
@@ -66,43 +44,61 @@ def check(directory, has_all_writes):
         node.stop()
 
 
-replayed = run_json(kv, "replay", "verify", "--data", data)
-assert replayed["from_batch"] == 0
-check(data, has_all_writes=True)
+def test_take_verify_and_restore(work):
+    data = os.path.join(work, "data")
+    with serve(kv, data, *with_resp, settings=settings) as node:
+        redis = Redis(node.port("resp"))
+        load(redis, 0, 300)
+        first = take(node)
+        load(redis, 300, 300)
+        second = take(node)
+        load(redis, 600, 300)
+        redis.ask("SET", "last", "word")
+        expected = redis.ask("MGET", *keys)
+        node.kill()
+    assert second["batch"] > first["batch"]
 
-# Restore only a snapshot.
-snapshot_only = os.path.join(work.name, "snapshot_only")
-run(lockstep, "snapshot", "restore", first["file"], "--data", snapshot_only)
-run(lockstep, "snapshot", "restore", first["file"], "--data", snapshot_only, status=2)
-compared = run_json(lockstep, "hash", "compare", data, snapshot_only)
-assert compared["verdict"] == "equal" and compared["batch"] == first["batch"], compared
-check(snapshot_only, has_all_writes=False)
-check(snapshot_only, has_all_writes=False)
-replayed = run_json(kv, "replay", "verify", "--data", snapshot_only)
-assert replayed["from_batch"] == first["batch"] and replayed["verdict"] == "equal", replayed
+    listed = run_json(lockstep, "journal", "info", "--quick", data)
+    assert [found["batch"] for found in listed["snapshots"]][:2] == [second["batch"], first["batch"]], listed
+    run(lockstep, "journal", "verify", data)
+    run(lockstep, "journal", "verify", second["file"])
 
-# Restore a snapshot and the journal after it.
-with_journal = os.path.join(work.name, "with_journal")
-run(lockstep, "snapshot", "restore", second["file"], "--data", with_journal, "--journal", data)
-compared = run_json(lockstep, "hash", "compare", data, with_journal)
-assert compared["verdict"] == "equal" and compared["batch"] > second["batch"], compared
-check(with_journal, has_all_writes=True)
-reports = [run_json(kv, "replay", "verify", "--data", d) for d in (data, with_journal)]
-assert reports[0]["verdict"] == reports[1]["verdict"] == "equal", reports
+    replayed = run_json(kv, "replay", "verify", "--data", data)
+    assert replayed["from_batch"] == 0
+    check(data, expected)
 
-# The snapshot of an idle node covers its whole journal.
-with serve(kv, snapshot_only, *with_resp, settings=settings) as node:
-    last = run_json(lockstep, "snapshot", "take", node.addresses["admin"])
-    info = run_json(lockstep, "journal", "info", snapshot_only)
-    assert last["batch"] == info["last_batch"], (last, info)
-    node.stop()
+    # Restore only a snapshot.
+    snapshot_only = os.path.join(work, "snapshot_only")
+    run(lockstep, "snapshot", "restore", first["file"], "--data", snapshot_only)
+    run(lockstep, "snapshot", "restore", first["file"], "--data", snapshot_only, status=2)
+    compared = run_json(lockstep, "hash", "compare", data, snapshot_only)
+    assert compared["verdict"] == "equal" and compared["batch"] == first["batch"], compared
+    check(snapshot_only)
+    check(snapshot_only)
+    replayed = run_json(kv, "replay", "verify", "--data", snapshot_only)
+    assert replayed["from_batch"] == first["batch"] and replayed["verdict"] == "equal", replayed
 
-# `journal verify` detects a corrupt snapshot. Startup falls back to an older one, or to the journal.
-flip_bit(second["file"], 4096 + 600)
-run(lockstep, "journal", "verify", data, status=3)
-check(data, has_all_writes=True)
-for path in glob.glob(os.path.join(data, "snap-*.snp")):
-    os.unlink(path)
-check(data, has_all_writes=True)
-assert run_json(lockstep, "journal", "info", "--quick", data)["snapshots"] == []
-work.cleanup()
+    # Restore a snapshot and the journal after it.
+    with_journal = os.path.join(work, "with_journal")
+    run(lockstep, "snapshot", "restore", second["file"], "--data", with_journal, "--journal", data)
+    compared = run_json(lockstep, "hash", "compare", data, with_journal)
+    assert compared["verdict"] == "equal" and compared["batch"] > second["batch"], compared
+    check(with_journal, expected)
+    reports = [run_json(kv, "replay", "verify", "--data", d) for d in (data, with_journal)]
+    assert reports[0]["verdict"] == reports[1]["verdict"] == "equal", reports
+
+    # The snapshot of an idle node covers its whole journal.
+    with serve(kv, snapshot_only, *with_resp, settings=settings) as node:
+        last = run_json(lockstep, "snapshot", "take", node.addresses["admin"])
+        info = run_json(lockstep, "journal", "info", snapshot_only)
+        assert last["batch"] == info["last_batch"], (last, info)
+        node.stop()
+
+    # `journal verify` detects a corrupt snapshot. Startup falls back to an older one, or to the journal.
+    flip_bit(second["file"], 4096 + 600)
+    run(lockstep, "journal", "verify", data, status=3)
+    check(data, expected)
+    for path in glob.glob(os.path.join(data, "snap-*.snp")):
+        os.unlink(path)
+    check(data, expected)
+    assert run_json(lockstep, "journal", "info", "--quick", data)["snapshots"] == []

@@ -1,18 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`state show`, `state diff`, the filters of `journal dump`, `journal cut --new-snapshot` and `replay verify --jobs`.
-usage: state_test.py BANK POISON LOCKSTEP"""
+"""`state show`, `state diff`, the filters of `journal dump`, `journal cut --new-snapshot` and `replay verify --jobs`."""
 
+import contextlib
 import json
 import os
 import shutil
-import sys
-import tempfile
 from pathlib import Path
 
-from node import Process, Redis, run
-from support import contents, fails, flip_bit, load, run_cases, run_json, serve, with_resp
+import pytest
 
-bank, poison, lockstep = sys.argv[1:]
+from node import Process, Redis, run
+from programs import bank, lockstep, poison
+from support import contents, fails, flip_bit, load, run_json, serve, with_resp
 
 
 def take_snapshot(node, send):
@@ -26,11 +25,11 @@ def snapshots(directory):
     return sorted(str(path) for path in Path(directory).glob("snap-*.snp"))
 
 
-def dump(*arguments):
+def dump(data, *arguments):
     return [json.loads(line) for line in run(lockstep, "journal", "dump", data, "--json", *arguments).splitlines()]
 
 
-def show(*arguments, program=bank, source=None):
+def show(data, *arguments, program=bank, source=None):
     return run_json(program, "state", "show", "--data", source or data, *arguments)
 
 
@@ -38,27 +37,41 @@ def differences(report):
     return {each["path"]: tuple(each[side] and each[side]["value"] for side in "ab") for each in report["differences"]}
 
 
-def pages_of_a_running_node_add_up_to_its_reply():
+@contextlib.contextmanager
+def loaded_node(data):
+    """Runs a node that has taken two snapshots, with requests before, between and after them."""
     with serve(bank, data, settings={"genesis.checkpoint_interval": 64, "snapshots.on_shutdown": False}) as node:
         for _ in range(2):
             load(node, 500)
             take_snapshot(node, lambda: load(node, 64))
         load(node, 500)
+        yield node
+        node.stop()
+
+
+@pytest.fixture(scope="module")
+def data(module_work):
+    with loaded_node(module_work + "/data"):
+        pass
+    return module_work + "/data"
+
+
+def test_pages_of_a_running_node_add_up_to_its_reply(work):
+    with loaded_node(data := work + "/data") as node:
         total = run_json(bank, "query", "bank.Branch/3", "bank.GetTotal", "--connect", node.addresses["listen"])["body"]
-        pages = [show("bank.Branch/3.accounts", "--offset", str(i), "--limit", "7") for i in range(0, total["accounts"], 7)]
+        pages = [show(data, "bank.Branch/3.accounts", "--offset", str(i), "--limit", "7") for i in range(0, total["accounts"], 7)]
         balances = {entry["path"]: entry["value"] for page in pages for entry in page["entries"]}
         assert len(pages) > 1 and (len(balances), sum(balances.values())) == (total["accounts"], total["amount"]), pages
-        node.stop()
-    actors = show("--offset", "14")
+    actors = show(data, "--offset", "14")
     assert actors["actor_counts"] == {"bank.Branch": 16}, actors
     assert [entry["path"] for entry in actors["entries"]] == ["bank.Branch/14", "bank.Branch/15"], actors
-    posting = show("bank.Branch/3.postings[1]")["value"]
+    posting = show(data, "bank.Branch/3.postings[1]")["value"]
     assert posting["type"] == "bank.Posted" and posting["fields"]["amount"] == posting["fields"]["balance"], posting
-    timer = show("bank.Branch/3")["entries"][-1]["value"]
+    timer = show(data, "bank.Branch/3")["entries"][-1]["value"]
     assert (timer["message"], timer["body"], timer["period_ns"]) == ("bank.Accrue", {"rate_ppm": 50}, 86400 * 10**9), timer
 
 
-def errors_say_what_is_available():
+def test_errors_say_what_is_available(data):
     for path, phrase in (("bank.Brunch/3", "bank.Branch"), ("bank.Branch/99", "keys from 0 to 15"),
                          ("bank.Branch/3.acounts", "accounts"), ("bank.Branch/3.accounts[4]", "bank.Branch/3.accounts is {")):
         fails(2, [phrase], bank, "state", "show", path, "--data", data)
@@ -68,12 +81,12 @@ def errors_say_what_is_available():
     fails(4, ["different application"], poison, "state", "show", "--data", data, "--at", "50")
 
 
-def a_snapshot_needs_no_actor_code_and_equals_the_replay():
+def test_a_snapshot_needs_no_actor_code_and_equals_the_replay(work, data):
     older, newer = snapshots(data)
-    stored = show(program=lockstep)
+    stored = show(data, program=lockstep)
     assert stored["source"]["path"] == newer, stored["source"]
     run(lockstep, "journal", "cut", data, "-o", journal_only := f"{work}/journal-only")
-    replayed = show("--at", str(stored["source"]["position"]["seq"]), source=journal_only)
+    replayed = show(data, "--at", str(stored["source"]["position"]["seq"]), source=journal_only)
     assert replayed["source"]["replayed"] and replayed["entries"] == stored["entries"]
     run(bank, "state", "diff", older, journal_only)
     everything = run_json(lockstep, "state", "diff", older, newer, "--limit", "100000", status=1)
@@ -81,8 +94,8 @@ def a_snapshot_needs_no_actor_code_and_equals_the_replay():
     assert page["more"] and not everything["more"] and page["differences"] == everything["differences"][30:70]
 
 
-def a_deposit_changes_one_account():
-    records = dump("200..400")
+def test_a_deposit_changes_one_account(data):
+    records = dump(data, "200..400")
     deposit = next(this for this, following in zip(records, records[1:])
                    if this["type"] == "bank.Deposit" and this["batch"] == following["batch"])
     report = run_json(bank, "state", "diff", str(deposit["seq"] - 1), str(deposit["seq"]), "--data", data, status=1)
@@ -92,22 +105,22 @@ def a_deposit_changes_one_account():
     assert after - (before or 0) == deposit["body"]["amount"], report
 
 
-def dump_filters_by_actor_and_time():
-    records = dump()
+def test_dump_filters_by_actor_and_time(data):
+    records = dump(data)
     for arguments in (("--data", data, "start..9"), ("start..9", "--data", data)):
         assert run(lockstep, "journal", "dump", *arguments) == run(lockstep, "journal", "dump", data, "1..9")
-    assert dump("--actor", "bank.Branch/3") == [each for each in records if (each["actor_type"], each["key"]) == ("bank.Branch", 3)]
-    assert dump("--actor", "bank.Branch") == [each for each in records if each["type"].startswith("bank.")]
+    assert dump(data, "--actor", "bank.Branch/3") == [each for each in records if (each["actor_type"], each["key"]) == ("bank.Branch", 3)]
+    assert dump(data, "--actor", "bank.Branch") == [each for each in records if each["type"].startswith("bank.")]
     since, until = (run(lockstep, "journal", "dump", data, seq).split()[1] for seq in ("300", "1200"))
     period = range(records[299]["time_ns"], records[1199]["time_ns"])
-    assert dump("--since", since, "--until", until) == [each for each in records if each["time_ns"] in period]
-    assert dump("--since", "2001-01-01T00:00:00Z", "--until", "2200-01-01T00:00:00Z") == records
+    assert dump(data, "--since", since, "--until", until) == [each for each in records if each["time_ns"] in period]
+    assert dump(data, "--since", "2001-01-01T00:00:00Z", "--until", "2200-01-01T00:00:00Z") == records
     fails(2, ["timestamps run from"], lockstep, "journal", "dump", data, "--until", "2001-01-01T00:00:00Z")
     fails(2, ["bank.Branch"], lockstep, "journal", "dump", data, "--actor", "Brunch/3")
 
 
-def a_cut_with_a_new_snapshot_starts_at_its_range():
-    record, before = dump("--range=-100..end")[0], contents(data)
+def test_a_cut_with_a_new_snapshot_starts_at_its_range(work, data):
+    record, before = dump(data, "--range=-100..end")[0], contents(data)
     cut = run_json(bank, "journal", "cut", data, f"{record['seq']}..end", "--new-snapshot", "-o", out := f"{work}/incident")
     assert cut["first_batch"] == record["batch"] and contents(data) == before, cut
     run(bank, "replay", "verify", "--data", out)
@@ -116,8 +129,8 @@ def a_cut_with_a_new_snapshot_starts_at_its_range():
           run_json(lockstep, "journal", "cut", data, "1..100", "-o", f"{work}/early")["to"])
 
 
-def the_hash_of_the_starting_snapshot_does_not_verify_a_replay():
-    seq = show(source=snapshots(data)[0], program=lockstep)["source"]["position"]["seq"]
+def test_the_hash_of_the_starting_snapshot_does_not_verify_a_replay(work, data):
+    seq = show(data, source=snapshots(data)[0], program=lockstep)["source"]["position"]["seq"]
     run(lockstep, "journal", "cut", data, f"{seq + 1}..end", "-o", out := f"{work}/one-hash")
     os.truncate(f"{out}/hashlog", 2 * 128)  # Keeps the header and the hash of the snapshot.
     report = run_json(bank, "replay", "verify", "--data", out, status=5)
@@ -125,7 +138,7 @@ def the_hash_of_the_starting_snapshot_does_not_verify_a_replay():
     fails(5, ["INCOMPLETE"], bank, "replay", "verify", "--data", out)
 
 
-def jobs_give_the_result_of_one_replay():
+def test_jobs_give_the_result_of_one_replay(work, data):
     def verify(directory, *arguments):
         report = run_json(bank, "replay", "verify", "--data", directory, *arguments)
         return report.pop("parts"), report | {"seconds": 0, "data": ""}
@@ -137,7 +150,7 @@ def jobs_give_the_result_of_one_replay():
     assert verify(corrupt, "--jobs", "2") == (2, whole)
 
 
-def replicas_are_equal_only_if_the_nodes_were():
+def test_replicas_are_equal_only_if_the_nodes_were(work):
     bad, bad_journal, good = (f"{work}/{name}" for name in ("bad", "bad-journal", "good"))
     with serve(poison, bad, *with_resp, env={"POISON_HOST_DIFFERS": "1"}, settings={"genesis.checkpoint_interval": 4}) as node:
         redis = Redis(node.port("resp"))
@@ -159,11 +172,3 @@ def replicas_are_equal_only_if_the_nodes_were():
     # first job must match the snapshot from which the second starts.
     os.remove(f"{bad}/hashlog")
     fails(1, [os.path.basename(snapshots(bad)[0])], poison, "replay", "verify", "--data", bad, "--jobs", "2")
-
-
-with tempfile.TemporaryDirectory() as work:
-    data = f"{work}/data"
-    run_cases(pages_of_a_running_node_add_up_to_its_reply, errors_say_what_is_available,
-              a_snapshot_needs_no_actor_code_and_equals_the_replay, a_deposit_changes_one_account, dump_filters_by_actor_and_time,
-              a_cut_with_a_new_snapshot_starts_at_its_range, jobs_give_the_result_of_one_replay,
-              the_hash_of_the_starting_snapshot_does_not_verify_a_replay, replicas_are_equal_only_if_the_nodes_were)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Helpers shared by the end-to-end tests."""
+"""Helpers shared by the end-to-end tests, the demos and the benchmarks. They do not need pytest."""
 
 import contextlib
 import ctypes
@@ -8,9 +8,8 @@ import json
 import os
 import signal
 import struct
-import sys
 import tempfile
-import time
+import unittest
 from pathlib import Path
 
 from journal_reader import digest, stored_offset
@@ -26,23 +25,11 @@ any_ports = ("--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0")
 with_resp = ("--resp", "127.0.0.1:0")
 
 
-def skip(reason):
-    print(f"skipped: {reason}")
-    sys.exit(77)  # Meson reports this status as SKIP.
-
-
 def private_mounts():
     """Moves this process into its own mount namespace, so that its mounts end with it and concurrent tests cannot keep
     them busy. Returns whether it succeeded."""
     clone_newns = 0x00020000
     return ctypes.CDLL(None).unshare(clone_newns) == 0 and capture("mount", "--make-rprivate", "/").returncode == 0
-
-
-def run_cases(*cases):
-    for case in cases:
-        started = time.monotonic()
-        case()
-        print(f"{case.__name__}: ok ({time.monotonic() - started:.1f} s)", flush=True)
 
 
 def serve(program, data, *arguments, settings=None, **options):
@@ -75,7 +62,9 @@ def thread_named(node, name):
 
 def set_clock(work, offset):
     """Sets the offset of the fake clock, and returns the environment of a process that uses that clock."""
-    libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1") or skip("libfaketime is missing")
+    libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
+    if not libraries:
+        raise unittest.SkipTest("libfaketime is missing")
     Path(work, "next").write_text(offset)
     Path(work, "next").rename(f"{work}/offset")
     return {"LD_PRELOAD": libraries[0], "FAKETIME_TIMESTAMP_FILE": f"{work}/offset", "FAKETIME_NO_CACHE": "1",

@@ -1,17 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Follows docs/guides/tutorial.md with an installed SDK: applies its diff blocks and runs its console blocks.
-usage: tutorial_test.py BUILD COMPILER [--verbose]"""
+"""Follows docs/guides/tutorial.md with an installed SDK: applies its diff blocks and runs its console blocks."""
 
-import contextlib
 import json
 import os
 import re
 import signal
-import sys
-import tempfile
 from pathlib import Path
 
 from node import Process, capture, run, wait_until
+from programs import build, compiler
 from transcript import COMMAND, check_output, shell_output
 
 GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/tutorial.md"
@@ -30,8 +27,8 @@ def apply_diff(block):
 class Terminals:
     """Runs `dev` in the background, and the other commands one at a time."""
 
-    def __init__(self, cleanup):
-        self.cleanup, self.dev, self.actual = cleanup, None, {}
+    def __init__(self):
+        self.dev, self.actual = None, {}
 
     def localize(self, text):
         """Replaces the addresses and the sequence number in the guide with those of this run."""
@@ -44,7 +41,7 @@ class Terminals:
             os.chdir(os.environ["PWD"])
             return ""
         if " dev " in command:
-            self.dev = self.cleanup.enter_context(Process(*command.split()))
+            self.dev = Process(*command.split())
             self.dev.wait("the cluster is ready", lambda: "Ctrl-C" in self.dev.output())
             self.actual = dict(zip(ADDRESS.findall(expected)[:9], ADDRESS.findall(self.dev.output())))
             summary = "".join(self.dev.output().partition("Ctrl-C to stop\n")[:2])
@@ -65,29 +62,23 @@ class Terminals:
                                              for position in ("applied_batch", "last_batch")}) == 1
 
 
-def main():
-    with tempfile.TemporaryDirectory(prefix="lockstep-tutorial-") as home, contextlib.ExitStack() as cleanup:
-        run("meson", "install", "-C", sys.argv[1], "--no-rebuild", "--destdir", f"{home}/stage")
-        next(Path(home).rglob("bin/lockstep")).parent.parent.rename(f"{home}/.local")
-        os.chdir(home)
-        os.environ.pop("PKG_CONFIG_PATH", None)
-        # Scheduling delays must not trigger elections, and the project's tests must finish in a fixed order.
-        os.environ.update(HOME=home, CXX=sys.argv[2], LOCKSTEP_CLUSTER_ELECTION_MS="1000",
-                          LOCKSTEP_JOURNAL_SEGMENT_BYTES=str(16 << 20), MESON_TESTTHREADS="1")
-        terminals = Terminals(cleanup)
-        for kind, block in re.findall(r"(?ms)^```(\w+)\n(.*?)^```$", GUIDE.read_text()):
-            if kind == "diff":
-                apply_diff(block)
-                continue
-            for command, expected in COMMAND.findall(block):
-                output = terminals.output_of(command, expected)
-                if "--verbose" in sys.argv:
-                    print(f"$ {command}\n{output}", end="", flush=True)
-                assert check_output(command, terminals.localize(expected), output)
-        terminals.dev.process.send_signal(signal.SIGINT)
-        events = terminals.dev.finish()
-        for event in ("was killed by signal 9; restarting it in 3 s", "is the leader", "is running again", "stopped;"):
-            assert event in events, events
-
-
-main()
+def test_tutorial(work):
+    run("meson", "install", "-C", str(build), "--no-rebuild", "--destdir", f"{work}/stage")
+    next(Path(work).rglob("bin/lockstep")).parent.parent.rename(f"{work}/.local")
+    os.environ.pop("PKG_CONFIG_PATH", None)
+    # Scheduling delays must not trigger elections, and the project's tests must finish in a fixed order.
+    os.environ.update(HOME=work, CXX=compiler, LOCKSTEP_CLUSTER_ELECTION_MS="1000",
+                      LOCKSTEP_JOURNAL_SEGMENT_BYTES=str(16 << 20), MESON_TESTTHREADS="1")
+    terminals = Terminals()
+    for kind, block in re.findall(r"(?ms)^```(\w+)\n(.*?)^```$", GUIDE.read_text()):
+        if kind == "diff":
+            apply_diff(block)
+            continue
+        for command, expected in COMMAND.findall(block):
+            output = terminals.output_of(command, expected)
+            print(f"$ {command}\n{output}", end="")
+            assert check_output(command, terminals.localize(expected), output)
+    terminals.dev.process.send_signal(signal.SIGINT)
+    events = terminals.dev.finish()
+    for event in ("was killed by signal 9; restarting it in 3 s", "is the leader", "is running again", "stopped;"):
+        assert event in events, events

@@ -1,16 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """A member that runs a different build is rejected unless [cluster] upgrade is set. With that setting, a rolling upgrade
-succeeds under load.
-usage: two_builds_test.py BANK LOCKSTEP EXACTLY_ONCE_CLIENT"""
+succeeds under load."""
 
-import sys
-import tempfile
-
-from cluster import Cluster
 from node import ExactlyOnceClient
-from support import cluster_settings, patched_build
-
-bank, lockstep, client_program = sys.argv[1:]
+from programs import bank, bank_client
+from support import patched_build
 
 
 def builds(cluster):
@@ -18,7 +12,8 @@ def builds(cluster):
     return [row["build"] for row in cluster.wait_healthy()["members"]]
 
 
-with tempfile.TemporaryDirectory() as work, Cluster(bank, work, cluster_settings, tool=lockstep) as cluster:
+def test_rolling_upgrade(work, new_cluster):
+    cluster = new_cluster(bank)
     cluster.leader()
     old = cluster.status(0)["build"]
     assert builds(cluster) == [old] * 3, builds(cluster)
@@ -30,7 +25,7 @@ with tempfile.TemporaryDirectory() as work, Cluster(bank, work, cluster_settings
     cluster.wait_log(f"runs build {old}, but this node runs {new}", 2)
 
     cluster.leader()
-    with ExactlyOnceClient(client_program, cluster.ports, 6000) as client:
+    with ExactlyOnceClient(bank_client, cluster.ports, 6000) as client:
         client.wait_sent(1000)
         for i in (2, 0, 1):
             cluster.restart(i, {"cluster.upgrade": True})

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Opens the data directories that each version of lockstep wrote. See docs/reference/compatibility.md.
 
@@ -6,25 +5,24 @@ A version's folder holds `data.tar.gz`, with the directories of a standalone nod
 `recorded.json`, with the values that their clients saw. The nodes run with a fake clock, so that sessions do not expire
 and timers fire only when a test wants them to."""
 
-import argparse
 import contextlib
 import http.client
 import json
 import re
 import socket
 import struct
-import sys
-import tempfile
 import time
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-HERE = Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parent / "end_to_end"))
-from cluster import Cluster, write_config
-from node import run, timeout_s
-from support import cluster_settings, flip_bit, forget_boot, patched_build, run_json, serve, set_clock
+import pytest
 
+from cluster import write_config
+from node import run, timeout_s
+from programs import depot, lockstep as tool
+from support import flip_bit, forget_boot, patched_build, run_json, serve, set_clock
+
+HERE = Path(__file__).resolve().parent
+OWN = run_json(depot, "--version")
 WRITTEN_AT, DAY = 1_767_225_600, 86_400  # 2026-01-01
 GENESIS = {"genesis.shards": 4, "genesis.seed": 1, "genesis.checkpoint_interval": 16,
            "genesis.session_expiry_ms": 30 * DAY * 1000, "genesis.idempotency_window_ms": 30 * DAY * 1000}
@@ -90,8 +88,8 @@ def clock_at(work, seconds_after_writing):
 
 
 @contextlib.contextmanager
-def three_members(program, work, env, settings):
-    with Cluster(program, work, cluster_settings | HTTP | settings, start=False) as cluster:
+def three_members(new_cluster, program, work, env, settings):
+    with new_cluster(program, HTTP | settings, start=False) as cluster:
         cluster.env = dict.fromkeys(range(3), env)
         cluster.start(0, 1, 2)
         yield cluster
@@ -114,10 +112,9 @@ def fill(node, all_nodes):
     return {"sessions": sessions, "lottery": audit(node)["lottery"], "position": events(node, "oldest", 50)[-1]["position"]}
 
 
-def write(work):
-    folder = HERE / own["version"]
-    if folder.exists():
-        sys.exit(f"{folder} exists; raise the version first, because a published archive must never change")
+def write(new_cluster, work):
+    folder = HERE / OWN["version"]
+    assert not folder.exists(), f"{folder} exists; raise the version first, because a published archive must never change"
     # Another build ID makes every later start verify the hashes, even if the program is built from the same source.
     build_id = re.search(r"Build ID: (\w+)", run("readelf", "-n", depot))[1]
     program, env = patched_build(depot, build_id, f"{work}/depot"), clock_at(work, 0)
@@ -125,7 +122,7 @@ def write(work):
     with serve(program, f"{work}/standalone", settings=GENESIS | HTTP, env=env) as node:
         recorded["standalone"] = fill(node, [node])
         node.stop()
-    with three_members(program, work, env, GENESIS) as cluster:
+    with three_members(new_cluster, program, work, env, GENESIS) as cluster:
         recorded["cluster"] = fill(cluster.nodes[cluster.leader()], cluster.nodes)
         cluster.wait_converged()
         cluster.stop()
@@ -139,7 +136,28 @@ def write(work):
     print(f"wrote {folder}")
 
 
+def test_this_version_has_an_archive(new_cluster, work, pytestconfig):
+    if pytestconfig.getoption("update"):
+        write(new_cluster, work)
+    assert (HERE / OWN["version"]).is_dir(), f"version {OWN['version']} has no archive; run `./dev test golden --update`"
+
+
 # Checking.
+
+@pytest.fixture(params=sorted({OWN["version"], *(folder.name for folder in HERE.glob("[0-9]*"))}))
+def recorded(work, request):
+    """Extracts the archive of each version into `work`, and returns its recorded values."""
+    run("tar", "-C", work, "-xzf", str(HERE / request.param / "data.tar.gz"))
+    return json.loads((HERE / request.param / "recorded.json").read_text())
+
+
+@pytest.fixture
+def same_execution_version(recorded):
+    if recorded["written_by"]["execution_version"] != OWN["execution_version"]:
+        series = recorded["written_by"]["version"].rpartition(".")[0] + "."
+        assert not OWN["version"].startswith(series), "a patch version must not change the execution version"
+        pytest.skip("only an upgrade can open the data of an earlier execution version")
+
 
 def check_files(data):
     """Checks each file by itself, because a node would silently do without a corrupt snapshot."""
@@ -157,31 +175,34 @@ def check_clients(node, recorded):
     assert [event["body"]["item"] for event in events(node, recorded["position"], 31)] == list(range(51, ITEMS + 2))
 
 
-def replay_gives_the_recorded_hashes(work, _recorded):
+@pytest.mark.usefixtures("same_execution_version")
+def test_replay_gives_the_recorded_hashes(work):
     data = f"{work}/standalone"
     check_files(data)
     run(depot, "replay", "verify", "--data", data, "--executors", "3")  # Starts at batch 1.
     run(depot, "replay", "verify", "--data", data, "--from", "end")  # Starts at the snapshot.
 
 
-def node_serves(work, recorded):
+@pytest.mark.usefixtures("same_execution_version")
+def test_node_serves(work, recorded):
     with serve(depot, f"{work}/standalone", settings=HTTP, env=clock_at(work, 3600)) as node:
         assert "checking that this build" in node.log_text(), node.log_text()
         check_clients(node, recorded["standalone"])
         node.stop()
 
 
-def cluster_serves(work, recorded):
+@pytest.mark.usefixtures("same_execution_version")
+def test_cluster_serves(new_cluster, work, recorded):
     for member in 1, 2, 3:
         check_files(f"{work}/data{member}")
-    with three_members(depot, work, clock_at(work, 3600), GENESIS) as cluster:
+    with three_members(new_cluster, depot, work, clock_at(work, 3600), GENESIS) as cluster:
         check_clients(cluster.nodes[cluster.leader()], recorded["cluster"])
         cluster.wait_converged()
         cluster.tool = tool
         cluster.stop_and_verify()
 
 
-def upgrade_keeps_state_and_timers(work, recorded):
+def test_upgrade_keeps_state_and_timers(work, recorded):
     data = f"{work}/standalone"
     changed_limit = write_config(f"{work}/upgrade.toml", {"genesis.checkpoint_interval": 32})
     env = clock_at(work, 3600)
@@ -195,46 +216,15 @@ def upgrade_keeps_state_and_timers(work, recorded):
         node.wait("the timers fire", lambda: audit(node).items() >= {"reminders": STORED + ITEMS + 1, "ticks": 1}.items())
 
 
-def damage_is_detected(work, recorded):
+@pytest.mark.usefixtures("same_execution_version")
+def test_damage_is_detected(work):
     for pattern, offset in ("seg-*1.jnl", 5 * 4096 + 300), ("snap-*.snp", 4096 + 100), ("hashlog", 128 + 50):
         file = max(Path(work, "standalone").glob(pattern))
         flip_bit(file, offset)
         try:
-            replay_gives_the_recorded_hashes(work, recorded)
+            test_replay_gives_the_recorded_hashes(work)
         except AssertionError:
             flip_bit(file, offset)
         else:
             raise AssertionError(f"a flipped bit in {file.name} was not detected")
-    replay_gives_the_recorded_hashes(work, recorded)
-
-
-def check(folder):
-    recorded = json.loads((folder / "recorded.json").read_text())
-    cases = [upgrade_keeps_state_and_timers]
-    # Only an upgrade can open the data of an earlier execution version.
-    if recorded["written_by"]["execution_version"] == own["execution_version"]:
-        cases += [replay_gives_the_recorded_hashes, damage_is_detected, node_serves]
-        cases += [cluster_serves]
-    else:
-        assert not own["version"].startswith(folder.name.rpartition(".")[0] + "."), \
-            "a patch version must not change the execution version"
-    for case in cases:
-        with tempfile.TemporaryDirectory() as work:
-            run("tar", "-C", work, "-xzf", str(folder / "data.tar.gz"))
-            case(work, recorded)
-        print(f"{folder.name}: {case.__name__}: ok", flush=True)
-
-
-parser = argparse.ArgumentParser(description=__doc__)
-parser.add_argument("depot", help="the executable built from depot.cpp")
-parser.add_argument("lockstep", help="the lockstep tool")
-parser.add_argument("--write", action="store_true", help="first write the archive of this version")
-options = parser.parse_args()
-depot, tool = options.depot, options.lockstep
-own = run_json(depot, "--version")
-if options.write:
-    with tempfile.TemporaryDirectory() as scratch:
-        write(scratch)
-assert (HERE / own["version"]).is_dir(), f"version {own['version']} has no archive; run this script with --write"
-for version in sorted(HERE.glob("[0-9]*")):
-    check(version)
+    test_replay_gives_the_recorded_hashes(work)

@@ -5,5 +5,5 @@ depot = executable('depot', 'depot.cpp', depot_messages, dependencies: [tools_de
 # libfaketime and the sanitizers both intercept clock_gettime.
 if get_option('b_sanitize') == 'none'
   test('golden', python, suite: 'end_to_end', timeout: 300,
-    args: [files('golden_test.py'), depot, lockstep])
+    args: [pytest, files('golden_test.py')], env: pytest_env, depends: [depot, lockstep])
 endif

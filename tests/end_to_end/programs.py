@@ -1,0 +1,19 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The paths of the programs that the tests run. They are in build/main, or in the directory that TEST_BUILD names."""
+
+import os
+from pathlib import Path
+
+root = Path(__file__).resolve().parents[2]
+build = Path(os.environ.get("TEST_BUILD", root / "build/main")).resolve()
+compiler = os.environ.get("CXX", "g++")
+
+lockstep = f"{build}/tools/lockstep"
+bank, kv, matching_engine, outbox = (f"{build}/examples/{name}/{name}" for name in ("bank", "kv", "matching_engine", "outbox"))
+canvas, cards, echo, poison = (f"{build}/tests/end_to_end/{name}/{name}" for name in ("canvas", "cards", "echo", "poison"))
+bank_client = f"{build}/tests/end_to_end/bank_clients/bank_client"
+sample_journal = f"{build}/tests/end_to_end/bank_clients/sample_journal"
+inspected = [f"{build}/tests/end_to_end/inspected/inspected_O{level}" for level in (0, 3)]
+ledgers = [f"{build}/tests/end_to_end/ledger/ledger-{release}" for release in (1, 2, 3)]
+corpus, corpus_second = f"{build}/tests/divergence/corpus", f"{build}/tests/divergence/corpus_second"
+depot = f"{build}/tests/golden/depot"

@@ -1,20 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-# The curve fitting is tested even when the benchmarks are not built.
-test('bench', executable('bench_test', 'support/usl_test.cpp', 'support/usl.cpp',
-  dependencies: [base_dep, doctest_dep]))
+if not get_option('unit_only')
+  test('bench', python, args: [pytest, '-p', 'no:cacheprovider', files('support/report_test.py')])
+endif
 
 subdir('instructions')
 
 if get_option('bench')
   # Disable unity builds, so that the compiler cannot inline measured code into the loop that measures it.
   no_unity = {'override_options': 'unity=off'}
-  bench_lib = static_library('lockstep_bench', 'support/cpu.cpp', 'support/hiccup.cpp', 'support/options.cpp',
-    'support/plot.cpp', 'support/regime.cpp', 'support/report.cpp', 'support/results.cpp', 'support/rounds.cpp',
-    'support/table.cpp', 'support/tsc.cpp', 'support/usl.cpp',
+  bench_lib = static_library('lockstep_bench', 'support/cpu.cpp', 'support/hiccup.cpp', 'support/machine.cpp',
+    'support/options.cpp', 'support/regime.cpp', 'support/results.cpp', 'support/rounds.cpp', 'support/tsc.cpp',
     dependencies: [base_dep, cli11_dep], kwargs: no_unity)
   bench_dep = declare_dependency(link_with: bench_lib, dependencies: [base_dep, pch_dep])
-
-  subdir('load')
 
   subdir('actors')
   subdir('arena')

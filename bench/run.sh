@@ -88,9 +88,7 @@ for name in "${names[@]}"; do
   supervised "${run[@]}" --out "$fresh" "$@"
   # --help writes no results.
   [[ -n $(ls "$fresh" 2>/dev/null) ]] || continue
-  for plot in "$fresh"/*.gp; do
-    [[ ! -e $plot ]] || gnuplot "$plot" > "${plot%.gp}.svg"
-  done
+  [[ ! -e $fresh/figures.csv ]] || python3 -B bench/support/report.py "$fresh"
   rm -rf "$results"
   mv "$fresh" "$results"
   printf 'results are in %s\n' "$results"

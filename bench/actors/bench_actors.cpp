@@ -11,8 +11,8 @@
 #include "bench/actors/scaling.hpp"
 #include "bench/actors/throughput.hpp"
 #include "bench/support/cpu.hpp"
+#include "bench/support/machine.hpp"
 #include "bench/support/options.hpp"
-#include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
 
 namespace lockstep::bench {
@@ -23,16 +23,14 @@ int run(const Options& options, bool memory_only) {
     fmt::print(stderr, "bench_actors: two CPUs are required, but only {} is available\n", allowed_cpus().size());
     return 2;
   }
-  const Results results(options.out, "actors");
-  Table figures = figures_table();
+  Results results(options.out);
   fmt::print("{}", describe_machine());
-  measure_footprint(options.actors, figures);  // Runs first: reuse of freed memory would hide RSS growth.
+  measure_footprint(options.actors, results);  // Runs first: reuse of freed memory would hide RSS growth.
   if (!memory_only) {
-    measure_throughput(options.seconds * 0.15, figures);
-    compare_latencies(options.seconds * 0.7, results, figures);
-    measure_scaling(options.seconds * 0.15, results, figures);
+    measure_throughput(options.seconds * 0.15, results);
+    compare_latencies(options.seconds * 0.7, results);
+    measure_scaling(options.seconds * 0.15, results);
   }
-  results.figures(figures);
   return 0;
 }
 

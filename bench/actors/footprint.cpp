@@ -110,15 +110,15 @@ void cycle(Wallets& wallets, std::uint64_t first, std::uint64_t end) {
   }
 }
 
-void measure_in(const std::string& directory, std::uint64_t actors, Table& figures) {
+void measure_in(const std::string& directory, std::uint64_t actors, Results& results) {
   constexpr std::uint64_t warm_up_cycles = 100'000;  // Makes fixed buffers resident before memory is measured.
   constexpr double goal_bytes = 512;
-  Table table({"figure", "value", "unit", "goal"});
+  const std::string table =
+      fmt::format("{0} create/stop cycles, then {0} actors with 64 bytes of state", with_separators(actors));
   const auto report = [&](const char* figure, double value, const char* unit, std::optional<double> goal = {}) {
-    const std::string text = fmt::format("{:.1f}", value);
-    table.add_row({figure, text, unit,
-                   goal ? fmt::format("at most {}: {}", *goal, value <= *goal ? "reached" : "NOT reached") : ""});
-    figures.add_row({"memory", figure, "", unit, text, text, "1", "0"});
+    results.add({table, fmt::format("{}, {}", figure, unit)}, "value", {value}, Better::lower);
+    if (goal)
+      fmt::print("{}: goal at most {} {}: {}\n", figure, *goal, unit, value <= *goal ? "reached" : "NOT reached");
   };
   PosixDisk disk;
   or_exit(HardStateFile::create(disk, directory, {}));
@@ -139,16 +139,14 @@ void measure_in(const std::string& directory, std::uint64_t actors, Table& figur
   report("peak RSS per actor, with the snapshot", (process_bytes("VmHWM") - resident) / count, "bytes", goal_bytes);
   wallets.deposit(0, actors, -1);
   report("RSS per actor after all have stopped", (process_bytes("VmRSS") - resident) / count, "bytes");
-  fmt::print("\n{0} create/stop cycles, then {0} actors with 64 bytes of state\n{1}", with_separators(actors),
-             table.text());
 }
 
 }  // namespace
 
-void measure_footprint(std::uint64_t actors, Table& figures) {
+void measure_footprint(std::uint64_t actors, Results& results) {
   const std::string directory = std::filesystem::temp_directory_path() / fmt::format("lockstep-bench-{}", ::getpid());
   std::filesystem::create_directories(directory);
-  measure_in(directory, actors, figures);
+  measure_in(directory, actors, results);
   std::filesystem::remove_all(directory);
 }
 

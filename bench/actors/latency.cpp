@@ -35,19 +35,11 @@ struct RateSamples {
   Histogram all_ns;
   /// One letter per sample for its inter-core latency class (see regime.hpp), or ~ if the class changed in the sample.
   std::string regimes;
-  int overloaded = 0;
+  std::vector<double> overloaded;  ///< 1 for each sample in which the runtime fell behind, otherwise 0.
 };
 
 double median_or_nan(const std::vector<double>& values) {
   return median_of(values).value_or(std::nan(""));
-}
-
-double best_of(const std::vector<double>& values) {
-  return values.empty() ? std::nan("") : std::ranges::min(values);
-}
-
-std::string us(double value) {
-  return fmt::format("{:.{}f}", value, value < 10 ? 2 : value < 1000 ? 1 : 0);
 }
 
 std::string rate_name(double rate_per_s) {
@@ -80,63 +72,21 @@ void take_sample(const Contestant& contestant, double rate_per_s, double ticks_p
   }
   measured.replies_per_s.push_back(run.replies_per_s);
   measured.all_ns.merge(run.latency_ns);
-  measured.overloaded += run.overloaded ? 1 : 0;
+  measured.overloaded.push_back(run.overloaded ? 1 : 0);
 }
 
-void print_rate(double rate_per_s, const std::vector<Contestant>& names, const AtRate& at_rate) {
-  std::vector<std::string> columns{rate_name(rate_per_s), "p50 best"};
-  columns.insert(columns.end(), percentile_names.begin(), percentile_names.end());
-  columns.insert(columns.end(), {"replies/s", "overloaded", "regimes"});
-  Table table(std::move(columns));
-  for (std::size_t i = 0; i < names.size(); ++i) {
-    const RateSamples& measured = at_rate[i];
-    std::vector<std::string> row{names[i].name, us(best_of(measured.us[0]))};
-    for (const auto& values : measured.us) row.push_back(us(median_or_nan(values)));
-    row.push_back(fmt::format("{:.0f}", median_or_nan(measured.replies_per_s)));
-    row.push_back(fmt::format("{}", measured.overloaded));
-    row.push_back(measured.regimes);
-    table.add_row(std::move(row));
-  }
-  fmt::print("\n{}", table.text());
-}
-
-void add_rows(Table& figures, double rate_per_s, const std::string& name, const RateSamples& measured) {
-  const auto samples = fmt::format("{}", measured.replies_per_s.size());
-  for (std::size_t i = 0; i < percentiles.size(); ++i) {
-    figures.add_row({fmt::format("{} at {}", percentile_names[i], rate_name(rate_per_s)), name, "all", "us",
-                     fmt::format("{:.3f}", median_or_nan(measured.us[i])),
-                     fmt::format("{:.3f}", best_of(measured.us[i])), samples, "0"});
-  }
-  figures.add_row({fmt::format("replies at {}", rate_name(rate_per_s)), name, "all", "1/s",
-                   fmt::format("{:.0f}", median_or_nan(measured.replies_per_s)),
-                   fmt::format("{:.0f}", std::ranges::max(measured.replies_per_s)), samples, "0"});
-}
-
-void write_plots(const Results& results, const std::vector<Contestant>& names, const std::vector<AtRate>& measured) {
-  Plot by_rate{.title = "latency from scheduled send, by offered rate",
-               .x_label = "transactions per second",
-               .y_label = "microseconds",
-               .logarithmic_x = true,
-               .logarithmic_y = true,
-               .lines = {}};
-  Plot by_percentile = percentile_plot(fmt::format("{}: latency from scheduled send", rate_name(goal_rate_per_s)));
-  for (std::size_t i = 0; i < names.size(); ++i) {
-    PlotLine median{.name = fmt::format("{}, p50", names[i].name), .points = {}};
-    PlotLine tail{.name = fmt::format("{}, p99", names[i].name), .points = {}};
-    for (std::size_t rate = 0; rate < rates_per_s.size(); ++rate) {
-      if (rates_per_s[rate] == goal_rate_per_s) {
-        by_percentile.lines.push_back(percentile_line(names[i].name, measured[rate][i].all_ns));
-        results.distribution(fmt::format("{} {}", names[i].name, rate_name(goal_rate_per_s)), measured[rate][i].all_ns);
-      }
-      if (rates_per_s[rate] == 0) continue;
-      median.points.emplace_back(rates_per_s[rate], median_or_nan(measured[rate][i].us[0]));
-      tail.points.emplace_back(rates_per_s[rate], median_or_nan(measured[rate][i].us[2]));
-    }
-    by_rate.lines.push_back(std::move(median));
-    by_rate.lines.push_back(std::move(tail));
-  }
-  results.plot("rates", by_rate);
-  results.plot("percentiles", by_percentile);
+void add_results(Results& results, double rate_per_s, const std::string& name, const RateSamples& measured) {
+  const TableRow row{"latency, " + rate_name(rate_per_s), name};
+  for (std::size_t i = 0; i < percentiles.size(); ++i)
+    results.add(row, fmt::format("{} us", percentile_names[i]), measured.us[i], Better::lower);
+  results.add(row, "replies/s", measured.replies_per_s, Better::higher);
+  results.add(row, "overloaded", measured.overloaded, Better::lower);
+  fmt::print("{}, {}: inter-core latency classes {}\n", name, rate_name(rate_per_s), measured.regimes);
+  if (rate_per_s == goal_rate_per_s) results.add_latencies(row.table, name, measured.all_ns);
+  if (rate_per_s == 0) return;
+  const TableRow point{"latency by offered rate", name, "transactions/s", rate_per_s};
+  results.add(point, "p50 us", measured.us[0], Better::lower);
+  results.add(point, "p99 us", measured.us[2], Better::lower);
 }
 
 void check_goal(const std::vector<Contestant>& names, const std::vector<AtRate>& measured) {
@@ -155,7 +105,7 @@ void check_goal(const std::vector<Contestant>& names, const std::vector<AtRate>&
 
 }  // namespace
 
-void compare_latencies(double seconds, const Results& results, Table& figures) {
+void compare_latencies(double seconds, Results& results) {
   const std::vector<Contestant> names = contestants();
   std::vector<AtRate> measured(rates_per_s.size(), AtRate(names.size()));
   const double ticks_per_ns = calibrate_ticks().ticks_per_ns;
@@ -179,12 +129,10 @@ void compare_latencies(double seconds, const Results& results, Table& figures) {
       "reply to a second actor. Only lockstep timestamps, hashes and keeps an undo log.\n",
       rounds, sample_seconds);
   for (std::size_t rate = 0; rate < rates_per_s.size(); ++rate) {
-    print_rate(rates_per_s[rate], names, measured[rate]);
     for (std::size_t i = 0; i < names.size(); ++i)
-      add_rows(figures, rates_per_s[rate], names[i].name, measured[rate][i]);
+      add_results(results, rates_per_s[rate], names[i].name, measured[rate][i]);
   }
   check_goal(names, measured);
-  write_plots(results, names, measured);
 }
 
 }  // namespace lockstep::bench

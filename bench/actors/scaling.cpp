@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "bench/actors/scaling.hpp"
 
-#include <fmt/format.h>
-
 #include <algorithm>
 #include <chrono>
 #include <string>
@@ -13,7 +11,6 @@
 #include "bench/support/cpu.hpp"
 #include "bench/support/rounds.hpp"
 #include "bench/support/tsc.hpp"
-#include "bench/support/usl.hpp"
 
 namespace lockstep::bench {
 namespace {
@@ -66,41 +63,24 @@ void measure(std::vector<Degree>& degrees, double seconds, double ticks_per_ns) 
   } while (std::chrono::duration<double>(std::chrono::steady_clock::now() - start).count() < seconds);
 }
 
-void show(const std::vector<Degree>& degrees, const std::string& over, const Results& results, Table& figures) {
-  std::vector<UslPoint> points;
+/// report.py fits the Universal Scalability Law to a table whose name starts with "scalability".
+void add_rates(const std::vector<Degree>& degrees, const std::string& over, Results& results) {
   for (const Degree& degree : degrees) {
-    points.push_back({static_cast<double>(degree.n), *median_of(degree.rates_per_s) / 1e6});
+    results.add({"scalability by " + over, "lockstep", over, static_cast<double>(degree.n)}, "transactions/s",
+                degree.rates_per_s, Better::higher);
   }
-  const std::optional<UslFit> fit = fit_usl(points);
-  Table table({over, "million/s, median", "best", "fit", "X(N) / N X(1)", "n"});
-  for (std::size_t i = 0; i < degrees.size(); ++i) {
-    const Degree& degree = degrees[i];
-    const double best = std::ranges::max(degree.rates_per_s) / 1e6;
-    table.add_row({fmt::format("{}", degree.n), fmt::format("{:.3f}", points[i].rate), fmt::format("{:.3f}", best),
-                   fit ? fmt::format("{:.3f}", fit->rate(points[i].n)) : std::string("-"),
-                   fmt::format("{:.3f}", points[i].rate / points[i].n / points.front().rate),
-                   fmt::format("{}", degree.rates_per_s.size())});
-    figures.add_row({fmt::format("rate by {}", over), fmt::format("{}", degree.n), "all", "million/s",
-                     fmt::format("{:.4f}", points[i].rate), fmt::format("{:.4f}", best),
-                     fmt::format("{}", degree.rates_per_s.size()), "0"});
-  }
-  fmt::print("\n{}{}", table.text(), describe_usl(fit, points));
-  if (points.size() == 1) return;
-  results.plot(fmt::format("usl {}", over), usl_plot(fmt::format("lockstep's rate by {}", over), over,
-                                                     "million transactions per second", points, fit));
 }
 
 }  // namespace
 
-void measure_scaling(double seconds, const Results& results, Table& figures) {
+void measure_scaling(double seconds, Results& results) {
   const double ticks_per_ns = calibrate_ticks().ticks_per_ns;
   std::vector<Degree> by_window = in_flight_degrees();
   std::vector<Degree> by_executors = executor_degrees();
   measure(by_window, seconds * 0.7, ticks_per_ns);
   measure(by_executors, seconds * 0.3, ticks_per_ns);
-  fmt::print("\nlockstep throughput by concurrency\n");
-  show(by_window, "in flight", results, figures);
-  show(by_executors, "executors", results, figures);
+  add_rates(by_window, "requests in flight", results);
+  add_rates(by_executors, "executors", results);
 }
 
 }  // namespace lockstep::bench

@@ -8,12 +8,11 @@
 #include <vector>
 
 #include "bench/actors/in_process.hpp"
-#include "bench/support/report.hpp"
 #include "bench/support/rounds.hpp"
 
 namespace lockstep::bench {
 
-void measure_throughput(double seconds, Table& figures) {
+void measure_throughput(double seconds, Results& results) {
   struct Shape {
     const char* name;
     std::uint64_t accounts;
@@ -33,11 +32,10 @@ void measure_throughput(double seconds, Table& figures) {
     cases.push_back({shape.name, [node = nodes.back().get()] { return Sample{1e3 / node->sample(), false}; }});
   }
   const Series series = run_plain_rounds(cases, seconds);
-  fmt::print("\nsingle-threaded throughput (million messages/s)\n{}", table_of(series, Better::higher).text());
+  results.add_series("single-threaded throughput", "million messages/s", series, Better::higher);
   const double best = series.outcomes.front().median(Regime::one_cpu).value_or(0);
   fmt::print("goal: 10 million messages/s with state hashing and 1,000 accounts; median {:.2f}: {}\n", best,
              best >= 10 ? "reached" : "NOT reached");
-  add_figures(figures, series, Better::higher, "in-process", "million messages/s");
 }
 
 }  // namespace lockstep::bench

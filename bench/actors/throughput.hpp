@@ -3,11 +3,10 @@
 
 /// Measures single-threaded request throughput, without network or disk.
 
-#include "bench/support/table.hpp"
+#include "bench/support/results.hpp"
 
 namespace lockstep::bench {
 
-/// Prints the results and adds them to `figures`, which must come from figures_table().
-void measure_throughput(double seconds, Table& figures);
+void measure_throughput(double seconds, Results& results);
 
 }  // namespace lockstep::bench

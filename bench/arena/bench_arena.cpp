@@ -16,11 +16,10 @@
 
 #include "bench/arena/peer_allocators.hpp"
 #include "bench/support/cpu.hpp"
+#include "bench/support/machine.hpp"
 #include "bench/support/options.hpp"
-#include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
 #include "bench/support/rounds.hpp"
-#include "bench/support/table.hpp"
 #include "runtime/memory/tick_arena.hpp"
 
 namespace lockstep::bench {
@@ -181,38 +180,21 @@ std::string check_goal(const Series& series) {
                      ratio <= goal ? "reached" : "NOT reached");
 }
 
-/// Adds each allocator's median time to that allocator's curve in the plot.
-void add_points(Plot& plot, const Series& series, std::uint32_t blocks_per_tick) {
-  for (std::size_t i = 0; i < series.outcomes.size(); ++i) {
-    const Outcome& outcome = series.outcomes[i];
-    if (plot.lines.size() == i) plot.lines.push_back({.name = outcome.name, .points = {}});
-    if (const auto median = outcome.median(Regime::one_cpu))
-      plot.lines[i].points.emplace_back(blocks_per_tick, *median);
-  }
-}
-
 int run(const Options& options) {
   fmt::print("{}", describe_machine());
   if (!allowed_cpus().empty()) pin_to_cpu(allowed_cpus().front());
-  Table figures = figures_table();
+  Results results(options.out);
   constexpr std::array ticks{64U, 512U, 4096U};
-  Plot by_tick{.title = "allocating and freeing 64 B",
-               .x_label = "blocks per tick",
-               .y_label = "ns",
-               .logarithmic_x = true,
-               .logarithmic_y = true,
-               .lines = {}};
   for (const std::uint32_t blocks_per_tick : ticks) {
     const std::vector<Case> all = cases(blocks_per_tick);
     const Series series = run_plain_rounds(all, options.seconds / ticks.size());
-    const std::string title = fmt::format("allocation of {} B, {} per tick", block_bytes, blocks_per_tick);
-    fmt::print("\n{} (ns)\n{}{}", title, table_of(series, Better::lower).text(), check_goal(series));
-    add_figures(figures, series, Better::lower, title, "ns");
-    add_points(by_tick, series, blocks_per_tick);
+    fmt::print("{} blocks per tick: {}", blocks_per_tick, check_goal(series));
+    for (const Outcome& outcome : series.outcomes) {
+      results.add({fmt::format("allocating and freeing {} B", block_bytes), outcome.name, "blocks per tick",
+                   static_cast<double>(blocks_per_tick)},
+                  "ns", outcome.in(Regime::one_cpu), Better::lower, static_cast<std::size_t>(outcome.dropped));
+    }
   }
-  const Results results(options.out, "arena");
-  results.figures(figures);
-  results.plot("ticks", by_tick);
   return 0;
 }
 

@@ -24,8 +24,8 @@
 #include "base/descriptor.hpp"
 #include "base/histogram.hpp"
 #include "bench/support/fatal.hpp"
+#include "bench/support/machine.hpp"
 #include "bench/support/regime.hpp"
-#include "bench/support/report.hpp"
 #include "journal/disk/posix_disk.hpp"
 
 namespace lockstep::bench {

@@ -14,8 +14,8 @@
 #include "bench/io_profiles/report.hpp"
 #include "bench/io_profiles/server.hpp"
 #include "bench/support/cpu.hpp"
+#include "bench/support/machine.hpp"
 #include "bench/support/options.hpp"
-#include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
 #include "bench/support/rounds.hpp"
 
@@ -78,24 +78,18 @@ int run(const Options& options, bool force_sqpoll) {
   if (placement.client) pin_to_cpu(*placement.client);
 
   const std::vector<LoadSamples> all = measure_all(profiles, conditions, options.seconds);
-  const Results results(options.out, "io-profiles");
+  Results results(options.out);
   for (const LoadSamples& each : all) {
     if (std::ranges::all_of(each.profiles, [](const Samples& samples) { return samples.rounds.empty(); })) {
       fmt::print("\n{}: not measured within {} s\n", load_name(each.load), options.seconds);
       continue;
     }
-    fmt::print("\n{}\n{}{}", speed_table(each).text(), cost_table(each).text(), describe_conditions(each));
-    for (const Samples& samples : each.profiles) {
-      if (!samples.rounds.empty())
-        results.distribution(fmt::format("{} {}", load_name(each.load), profile_name(samples.profile)),
-                             latencies_of(samples));
-    }
-    results.plot(load_name(each.load), latency_plot(each));
+    fmt::print("\n{}: {}", load_name(each.load), describe_conditions(each));
+    add_results(results, each);
   }
   fmt::print(
       "\nLoads are connections x in-flight requests. Latency starts at the send (closed loop) or the scheduled "
       "time.\n");
-  results.figures(figures_of(all));
   return 0;
 }
 

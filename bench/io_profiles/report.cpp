@@ -19,39 +19,34 @@ constexpr double quiet_share = 0.2;
 using Value = std::function<std::optional<double>(const Measurement&)>;
 
 struct Figure {
-  const char* heading;  ///< Column heading in printed tables.
-  const char* name;     ///< Name of the metric in the CSV file.
-  const char* unit;
-  int decimals;
-  bool higher_is_better;
+  const char* name;
   Value value;
+  Better better = Better::lower;
 };
 
 const std::vector<Figure>& speed_figures() {
   static const std::vector<Figure> figures{
-      {"requests/s", "requests", "1/s", 0, true, [](const Measurement& m) { return m.requests_per_s; }},
-      {"p50 us", "p50", "us", 0, false, [](const Measurement& m) { return m.p50_us; }},
-      {"p99 us", "p99", "us", 0, false, [](const Measurement& m) { return m.p99_us; }},
-      {"p99.9 us", "p99.9", "us", 0, false, [](const Measurement& m) { return m.p999_us; }},
+      {"requests/s", &Measurement::requests_per_s, Better::higher},
+      {"p50 us", &Measurement::p50_us},
+      {"p99 us", &Measurement::p99_us},
+      {"p99.9 us", &Measurement::p999_us},
   };
   return figures;
 }
 
 const std::vector<Figure>& cost_figures() {
   static const std::vector<Figure> figures{
-      {"IPIs", "IPIs", "per 1000", 1, false, [](const Measurement& m) { return m.ipis_per_1000; }},
-      {"io_uring", "IPIs by io_uring", "per 1000", 1, false,
-       [](const Measurement& m) { return m.io_uring_ipis_per_1000; }},
-      {"RES", "RES", "per 1000", 1, false, [](const Measurement& m) { return m.res_per_1000; }},
-      {"CAL", "CAL", "per 1000", 1, false, [](const Measurement& m) { return m.cal_per_1000; }},
-      {"invol.", "involuntary switches", "per 1000", 1, false,
-       [](const Measurement& m) { return m.involuntary_per_1000; }},
-      {"vol.", "voluntary switches", "per 1000", 1, false, [](const Measurement& m) { return m.voluntary_per_1000; }},
-      {"calls/req", "system calls", "per request", 2, false, [](const Measurement& m) { return m.system_calls; }},
-      {"L1d/req", "L1d misses", "per request", 0, false, [](const Measurement& m) { return m.l1d_misses; }},
-      {"CPU us/req", "server CPU", "us per request", 2, false, [](const Measurement& m) { return m.server_cpu_us; }},
-      {"other %", "CPU of other processes", "%", 0, false, [](const Measurement& m) { return 100 * m.foreign_share; }},
-      {"steal %", "steal", "%", 1, false, [](const Measurement& m) { return 100 * m.stolen_share; }},
+      {"IPIs per 1000 requests", &Measurement::ipis_per_1000},
+      {"IPIs by io_uring per 1000", &Measurement::io_uring_ipis_per_1000},
+      {"RES interrupts per 1000", &Measurement::res_per_1000},
+      {"CAL interrupts per 1000", &Measurement::cal_per_1000},
+      {"involuntary switches per 1000", &Measurement::involuntary_per_1000},
+      {"voluntary switches per 1000", &Measurement::voluntary_per_1000},
+      {"system calls per request", &Measurement::system_calls},
+      {"L1d misses per request", &Measurement::l1d_misses},
+      {"server CPU us per request", &Measurement::server_cpu_us},
+      {"CPU % of other processes", [](const Measurement& m) { return 100 * m.foreign_share; }},
+      {"steal %", [](const Measurement& m) { return 100 * m.stolen_share; }},
   };
   return figures;
 }
@@ -73,64 +68,37 @@ std::vector<double> values_of(const Samples& samples, const Value& value) {
   return values;
 }
 
-std::optional<double> best_of(const std::vector<double>& values, bool higher_is_better) {
-  if (values.empty()) return std::nullopt;
-  return higher_is_better ? std::ranges::max(values) : std::ranges::min(values);
-}
-
-std::string cell(std::optional<double> value, int decimals) {
-  return value ? fmt::format("{:.{}f}", *value, decimals) : "n/a";
-}
-
-/// Divides each throughput in `samples` by that of `first` in the same round, and returns the median ratio.
-std::optional<double> paired_ratio(const Samples& samples, const Samples& first) {
+/// Divides each throughput in `samples` by that of `first` in the same round.
+std::vector<double> paired_ratios(const Samples& samples, const Samples& first) {
   std::vector<double> ratios;
   for (std::size_t i = 0; i < std::min(samples.rounds.size(), first.rounds.size()); ++i) {
     if (is_kept(samples, samples.rounds[i]) && is_kept(first, first.rounds[i]))
       ratios.push_back(samples.rounds[i].requests_per_s / first.rounds[i].requests_per_s);
   }
-  return median_of(std::move(ratios));
-}
-
-std::size_t kept(const Samples& samples) {
-  return static_cast<std::size_t>(
-      std::ranges::count_if(samples.rounds, [&](const Measurement& sample) { return is_kept(samples, sample); }));
+  return ratios;
 }
 
 }  // namespace
 
-Table speed_table(const LoadSamples& samples) {
-  std::vector<std::string> columns{load_name(samples.load), "x 1st"};
-  for (const Figure& figure : speed_figures()) columns.insert(columns.end(), {figure.heading, "best"});
-  columns.insert(columns.end(), {"n", "busy"});
-  Table table(columns);
+void add_results(Results& results, const LoadSamples& samples) {
+  const std::string load = load_name(samples.load);
   for (const Samples& each : samples.profiles) {
-    std::vector<std::string> row{std::string(profile_name(each.profile)),
-                                 cell(paired_ratio(each, samples.profiles.front()), 2)};
-    for (const Figure& figure : speed_figures()) {
-      const auto values = values_of(each, figure.value);
-      row.push_back(cell(median_of(values), figure.decimals));
-      row.push_back(cell(best_of(values, figure.higher_is_better), figure.decimals));
+    const std::string profile(profile_name(each.profile));
+    Histogram latencies_ns;
+    std::size_t dropped = 0;
+    for (const Measurement& sample : each.rounds) {
+      if (is_kept(each, sample))
+        latencies_ns.merge(sample.latencies_ns);
+      else
+        ++dropped;
     }
-    row.push_back(fmt::format("{}", kept(each)));
-    row.push_back(fmt::format("{}", each.rounds.size() - kept(each)));
-    table.add_row(std::move(row));
-  }
-  return table;
-}
-
-Table cost_table(const LoadSamples& samples) {
-  std::vector<std::string> columns{"per 1000 requests:"};
-  for (const Figure& figure : cost_figures()) columns.emplace_back(figure.heading);
-  Table table(columns);
-  for (const Samples& each : samples.profiles) {
-    if (each.rounds.empty()) continue;
-    std::vector<std::string> row{std::string(profile_name(each.profile))};
+    results.add_latencies("latency, " + load, profile, latencies_ns);
+    results.add({load, profile}, "x first", paired_ratios(each, samples.profiles.front()), Better::higher, dropped);
+    for (const Figure& figure : speed_figures())
+      results.add({load, profile}, figure.name, values_of(each, figure.value), figure.better, dropped);
     for (const Figure& figure : cost_figures())
-      row.push_back(cell(median_of(values_of(each, figure.value)), figure.decimals));
-    table.add_row(std::move(row));
+      results.add({"costs, " + load, figure.name}, profile, values_of(each, figure.value), figure.better, dropped);
   }
-  return table;
 }
 
 std::string describe_conditions(const LoadSamples& samples) {
@@ -159,41 +127,6 @@ std::string describe_conditions(const LoadSamples& samples) {
         "--force-sqpoll use `nice -n -20 PROGRAM`, because a real-time polling thread never yields)\n";
   }
   return text;
-}
-
-Histogram latencies_of(const Samples& samples) {
-  Histogram all;
-  for (const Measurement& sample : samples.rounds) {
-    if (is_kept(samples, sample)) all.merge(sample.latencies_ns);
-  }
-  return all;
-}
-
-Plot latency_plot(const LoadSamples& samples) {
-  Plot plot = percentile_plot(fmt::format("latency, {}", load_name(samples.load)));
-  for (const Samples& each : samples.profiles) {
-    if (!each.rounds.empty())
-      plot.lines.push_back(percentile_line(std::string(profile_name(each.profile)), latencies_of(each)));
-  }
-  return plot;
-}
-
-Table figures_of(const std::vector<LoadSamples>& all) {
-  Table table({"load", "profile", "figure", "unit", "median", "best", "samples", "dropped"});
-  const auto add = [&table](const Load& load, const Samples& samples, const Figure& figure) {
-    const auto values = values_of(samples, figure.value);
-    if (values.empty()) return;
-    table.add_row({load_name(load), std::string(profile_name(samples.profile)), figure.name, figure.unit,
-                   cell(median_of(values), 4), cell(best_of(values, figure.higher_is_better), 4),
-                   fmt::format("{}", values.size()), fmt::format("{}", samples.rounds.size() - kept(samples))});
-  };
-  for (const LoadSamples& each : all) {
-    for (const Samples& samples : each.profiles) {
-      for (const Figure& figure : speed_figures()) add(each.load, samples, figure);
-      for (const Figure& figure : cost_figures()) add(each.load, samples, figure);
-    }
-  }
-  return table;
 }
 
 }  // namespace lockstep::bench

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Formats the samples as tables and plots. A sample taken at full speed is dropped if other processes used over 20% of
+/// Selects the samples to report. A sample taken at full speed is dropped if other processes used over 20% of
 /// the CPUs, unless that would drop all samples. Fixed-rate samples are always kept, because they leave spare CPU time.
 
 #include <string>
@@ -10,8 +10,7 @@
 #include "bench/io_profiles/load.hpp"
 #include "bench/io_profiles/measurement.hpp"
 #include "bench/io_profiles/profiles.hpp"
-#include "bench/support/plot.hpp"
-#include "bench/support/table.hpp"
+#include "bench/support/results.hpp"
 
 namespace lockstep::bench {
 
@@ -27,16 +26,9 @@ struct LoadSamples {
   std::vector<Samples> profiles;
 };
 
-/// Tabulates throughput and latency for each I/O strategy, and its throughput relative to the first strategy.
-[[nodiscard]] Table speed_table(const LoadSamples& samples);
-/// Tabulates median interrupts, context switches, system calls and CPU time.
-[[nodiscard]] Table cost_table(const LoadSamples& samples);
+/// Adds the speed and the costs of each I/O strategy, and its throughput relative to the first strategy.
+void add_results(Results& results, const LoadSamples& samples);
 /// Describes the inter-core latency and the CPU use of other processes during the measurements.
 [[nodiscard]] std::string describe_conditions(const LoadSamples& samples);
-/// Merges the samples' latency histograms, skipping samples that were dropped because the machine was busy.
-[[nodiscard]] Histogram latencies_of(const Samples& samples);
-[[nodiscard]] Plot latency_plot(const LoadSamples& samples);
-/// Returns the CSV table, with one row per load, profile and metric.
-[[nodiscard]] Table figures_of(const std::vector<LoadSamples>& all);
 
 }  // namespace lockstep::bench

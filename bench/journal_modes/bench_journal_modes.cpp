@@ -15,11 +15,10 @@
 #include "bench/journal_modes/durable.hpp"
 #include "bench/journal_modes/hot_thread.hpp"
 #include "bench/support/cpu.hpp"
+#include "bench/support/machine.hpp"
 #include "bench/support/options.hpp"
-#include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
 #include "bench/support/rounds.hpp"
-#include "bench/support/table.hpp"
 #include "flow_run.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
@@ -88,79 +87,37 @@ std::vector<double> sorted(const Mode& mode, Of of) {
   return values;
 }
 
-/// Formats the median and best value of a metric over a mode's runs.
-template <class Of>
-std::string median_and_best(const Mode& mode, Of of) {
-  const std::vector<double> values = sorted(mode, of);
-  if (values.empty()) return "-";
-  return fmt::format("{:.0f} ({:.0f})", values[values.size() / 2], values.front());
-}
-
 template <class Of>
 double median(const Mode& mode, Of of) {
   const std::vector<double> values = sorted(mode, of);
   return values.empty() ? 0 : values[values.size() / 2];
 }
 
-template <class Of>
-std::string cell(const Mode& mode, Of of) {
-  return mode.runs.empty() ? "-" : fmt::format("{:.0f}", median(mode, of));
-}
-
 constexpr auto percentile(double percent) {
   return [percent](const HotRun& run) { return run.append_ns.percentile(percent); };
 }
 
-Table mode_table(const std::vector<Mode>& modes) {
-  Table table({"append, ns: median (best)", "reports", "runs", "p50", "p99", "p99.9", "max", "drain ms", "stalls",
-               "longest stall us", "dropped"});
-  for (const Mode& mode : modes) {
-    table.add_row({mode.name, fmt::format("{}", mode.reports), fmt::format("{}", mode.runs.size()),
-                   median_and_best(mode, percentile(50)), median_and_best(mode, percentile(99)),
-                   median_and_best(mode, percentile(99.9)),
-                   median_and_best(mode, [](const HotRun& run) { return run.append_ns.max(); }),
-                   median_and_best(mode, [](const HotRun& run) { return run.drained_ms; }),
-                   cell(mode, [](const HotRun& run) { return run.stalls; }),
-                   median_and_best(mode, [](const HotRun& run) { return run.longest_stall_ns / 1000; }),
-                   cell(mode, [](const HotRun& run) { return run.dropped; })});
-  }
-  return table;
-}
-
-void add_mode_figures(Table& figures, const std::vector<Mode>& modes, const std::string& load) {
-  const auto add = [&](const Mode& mode, const char* figure, const char* unit, const auto& of) {
-    const std::vector<double> values = sorted(mode, of);
-    if (values.empty()) return;
-    figures.add_row({load, mode.name, fmt::format("{}", mode.reports), figure, unit,
-                     fmt::format("{:.1f}", values[values.size() / 2]), fmt::format("{:.1f}", values.front()),
-                     fmt::format("{}", values.size())});
+void add_results(Results& results, const Mode& mode, const std::string& table) {
+  const auto add = [&](const char* figure, const auto& of) {
+    results.add({table, mode.name}, figure, sorted(mode, of), Better::lower);
   };
-  for (const Mode& mode : modes) {
-    add(mode, "p50", "ns", percentile(50));
-    add(mode, "p99", "ns", percentile(99));
-    add(mode, "p99.9", "ns", percentile(99.9));
-    add(mode, "max", "ns", [](const HotRun& run) { return run.append_ns.max(); });
-    add(mode, "drained", "ms", [](const HotRun& run) { return run.drained_ms; });
-    add(mode, "stalls", "", [](const HotRun& run) { return run.stalls; });
-    add(mode, "longest stall", "ns", [](const HotRun& run) { return run.longest_stall_ns; });
-    add(mode, "dropped", "", [](const HotRun& run) { return run.dropped; });
-  }
-}
-
-void write_distributions(const Results& results, const std::vector<Mode>& modes, const std::string& load) {
-  Plot plot = percentile_plot(fmt::format("appending an execution report, {}", load));
-  for (const Mode& mode : modes) {
-    Histogram all;
-    for (const HotRun& run : mode.runs) all.merge(run.append_ns);
-    results.distribution(fmt::format("{} {}", load, mode.name), all);
-    const bool shown = !mode.name.contains("batch") || mode.name.ends_with("batch 64");
-    if (shown && all.count() != 0) plot.lines.push_back(percentile_line(mode.name, all));
-  }
-  results.plot(load, plot);
+  add("reports", [&](const HotRun&) { return mode.reports; });
+  add("p50 ns", percentile(50));
+  add("p99 ns", percentile(99));
+  add("p99.9 ns", percentile(99.9));
+  add("max ns", [](const HotRun& run) { return run.append_ns.max(); });
+  add("drain ms", [](const HotRun& run) { return run.drained_ms; });
+  add("stalls", [](const HotRun& run) { return run.stalls; });
+  add("longest stall ns", [](const HotRun& run) { return run.longest_stall_ns; });
+  add("lost reports", [](const HotRun& run) { return run.dropped; });
+  Histogram all;
+  for (const HotRun& run : mode.runs) all.merge(run.append_ns);
+  const bool is_main = !mode.name.contains("batch") || mode.name.ends_with("batch 64");
+  results.add_latencies(is_main ? table : table + ", other batch sizes", mode.name, all);
 }
 
 void measure_hot_thread(const std::vector<ExecutionReport>& reports, double period_ns, double seconds,
-                        const Results& results, Table& figures) {
+                        Results& results) {
   const ScratchDirectory directory;
   const Load load{reports, period_ns, calibrate_ticks()};
   const std::string name = period_ns == 0 ? "back to back" : "one per microsecond";
@@ -174,8 +131,8 @@ void measure_hot_thread(const std::vector<ExecutionReport>& reports, double peri
   }
   const Series series =
       allowed_cpus().size() > 1 ? run_probed_rounds(cases, seconds) : run_plain_rounds(cases, seconds);
-  fmt::print("\nexecution reports, {}; timer overhead {:.0f} ns\n{}{}", name, load.clock.overhead_ns,
-             describe_regimes(series), mode_table(modes).text());
+  fmt::print("\nexecution reports, {}; timer overhead {:.0f} ns\n{}", name, load.clock.overhead_ns,
+             describe_regimes(series));
   const Mode& naive = modes.front();
   const Mode& ring = *std::ranges::find(modes, "ring + blocking, batch 64", &Mode::name);
   if (!naive.runs.empty() && !ring.runs.empty())
@@ -183,8 +140,7 @@ void measure_hot_thread(const std::vector<ExecutionReport>& reports, double peri
                median(naive, percentile(50)) / median(ring, percentile(50)),
                median(naive, percentile(99)) / median(ring, percentile(99)),
                median(naive, percentile(99.9)) / median(ring, percentile(99.9)));
-  add_mode_figures(figures, modes, name);
-  write_distributions(results, modes, name);
+  for (const Mode& mode : modes) add_results(results, mode, "appending an execution report, " + name);
 }
 
 std::string check_goal(const Series& series, const std::string& ours, const std::string& floor, double goal,
@@ -197,17 +153,7 @@ std::string check_goal(const Series& series, const std::string& ours, const std:
                      goal, (at_least ? ratio >= goal : ratio <= goal) ? "reached" : "NOT reached");
 }
 
-void add_durable_figures(Table& figures, const Series& series, Better better, const std::string& name,
-                         const std::string& figure, const std::string& unit) {
-  for (const Outcome& outcome : series.outcomes) {
-    const auto best = outcome.best(Regime::one_cpu, better);
-    if (!best) continue;
-    figures.add_row({name, outcome.name, "", figure, unit, fmt::format("{:.1f}", *outcome.median(Regime::one_cpu)),
-                     fmt::format("{:.1f}", *best), fmt::format("{}", outcome.in(Regime::one_cpu).size())});
-  }
-}
-
-void measure_group_commit(double seconds, Table& figures) {
+void measure_group_commit(double seconds, Results& results) {
   const ScratchDirectory directory;
   constexpr std::uint32_t sample_bytes = 16 << 20;
   std::vector<std::unique_ptr<DurableLoad>> loads;
@@ -224,13 +170,12 @@ void measure_group_commit(double seconds, Table& figures) {
         {"raw disk, " + sizes.back(), [&, mb_per_s] { return mb_per_s(load.raw_seconds(directory.path())); }});
   }
   const Series series = run_plain_rounds(cases, seconds);
-  fmt::print("\ndurable group commit, 8 blocks in flight (MB/s)\n{}", table_of(series, Better::higher).text());
+  results.add_series("durable group commit, 8 blocks in flight", "MB/s", series, Better::higher);
   for (const std::string& size : sizes)
     fmt::print("{}", check_goal(series, "journal, " + size, "raw disk, " + size, 0.9, true));
-  add_durable_figures(figures, series, Better::higher, "group commit", "rate", "MB/s");
 }
 
-void measure_latency(double seconds, const Results& results, Table& figures) {
+void measure_latency(double seconds, Results& results) {
   const ScratchDirectory directory;
   const DurableLoad load(disk_block_bytes, 400);
   Histogram journal_ns;
@@ -243,22 +188,15 @@ void measure_latency(double seconds, const Results& results, Table& figures) {
       {"journal, one record", [&] { return sample(journal_ns, load.journal_latency_ns(directory.path())); }},
       {"bare WRITE, then FSYNC", [&] { return sample(raw_ns, load.raw_latency_ns(directory.path())); }}};
   const Series series = run_plain_rounds(cases, seconds);
-  fmt::print("\ndurable latency of one record, one at a time (p50, us)\n{}{}", table_of(series, Better::lower).text(),
-             check_goal(series, "journal, one record", "bare WRITE, then FSYNC", 1.2, false));
-  for (const auto& [name, all] : {std::pair("journal", &journal_ns), std::pair("bare", &raw_ns)})
-    fmt::print("{}: p50 {:.0f}, p99 {:.0f}, p99.9 {:.0f}, max {:.0f} us over {} records\n", name,
-               static_cast<double>(all->percentile(50)) / 1e3, static_cast<double>(all->percentile(99)) / 1e3,
-               static_cast<double>(all->percentile(99.9)) / 1e3, static_cast<double>(all->max()) / 1e3, all->count());
-  add_durable_figures(figures, series, Better::lower, "durable latency", "p50", "us");
-  results.distribution("durable journal", journal_ns);
-  results.distribution("durable bare", raw_ns);
-  Plot plot = percentile_plot("durable latency of one record");
-  plot.lines = {percentile_line("journal", journal_ns), percentile_line("bare WRITE, then FSYNC", raw_ns)};
-  results.plot("durable latency", plot);
+  const std::string table = "durable latency of one record";
+  results.add_series(table, "p50 us", series, Better::lower);
+  results.add_latencies(table, "journal", journal_ns);
+  results.add_latencies(table, "bare WRITE, then FSYNC", raw_ns);
+  fmt::print("{}", check_goal(series, "journal, one record", "bare WRITE, then FSYNC", 1.2, false));
 }
 
 /// Measures write latency while another thread spins on the same CPU (see docs/guides/troubleshooting.md).
-void measure_with_spinner(double seconds, Table& figures) {
+void measure_with_spinner(double seconds, Results& results) {
   const ScratchDirectory directory;
   const DurableLoad load(disk_block_bytes, 50);
   const int here = allowed_cpus().front();
@@ -281,9 +219,7 @@ void measure_with_spinner(double seconds, Table& figures) {
       {"WRITE with RWF_DSYNC, busy CPU", with_spinner(&DurableLoad::dsync_latency_ns)},
   };
   const Series series = run_plain_rounds(cases, seconds);
-  fmt::print("\ndurable latency of one record with and without a spinning thread on the same CPU (p50, us)\n{}",
-             table_of(series, Better::lower).text());
-  add_durable_figures(figures, series, Better::lower, "busy CPU", "p50", "us");
+  results.add_series("durable latency with a spinning thread on the same CPU", "p50 us", series, Better::lower);
 }
 
 int run(const Options& options) {
@@ -291,16 +227,14 @@ int run(const Options& options) {
   if (allowed_cpus().size() < 2) fmt::print("only one CPU: the results include preemption by the writer threads\n");
   if (!has_sqpoll_cpu())
     fmt::print("SQPOLL shares the writer's CPU, so its runs are limited to {} batches\n", shared_cpu_writes);
-  const Results results(options.out, "journal-modes");
-  Table figures({"load", "mode", "reports", "figure", "unit", "median", "best", "samples"});
+  Results results(options.out);
   const std::vector<ExecutionReport> reports = matching::execution_reports(flow_seed, reports_per_run);
-  measure_hot_thread(reports, 0, options.seconds * 0.4, results, figures);
-  measure_hot_thread(reports, 1000, options.seconds * 0.4, results, figures);
+  measure_hot_thread(reports, 0, options.seconds * 0.4, results);
+  measure_hot_thread(reports, 1000, options.seconds * 0.4, results);
   pin_to_cpu(allowed_cpus().front());
-  measure_group_commit(options.seconds * 0.1, figures);
-  measure_latency(options.seconds * 0.1, results, figures);
-  measure_with_spinner(options.seconds * 0.05, figures);
-  results.figures(figures);
+  measure_group_commit(options.seconds * 0.1, results);
+  measure_latency(options.seconds * 0.1, results);
+  measure_with_spinner(options.seconds * 0.05, results);
   return 0;
 }
 

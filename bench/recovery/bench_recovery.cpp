@@ -17,8 +17,8 @@
 #include "bench/recovery/ledger_data.hpp"
 #include "bench/snapshot/ledger.hpp"
 #include "bench/support/fatal.hpp"
+#include "bench/support/machine.hpp"
 #include "bench/support/options.hpp"
-#include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
 #include "bench/support/rounds.hpp"
 #include "journal/disk/posix_disk.hpp"
@@ -123,19 +123,18 @@ int run(const Options& options) {
   std::filesystem::remove_all(directory);
   const double slower = std::max(*median_of(reads), *median_of(executions));
   const double messages = static_cast<double>(batches.headers.back().first_seq - batches.headers.front().first_seq);
-  Table table({"seconds", "median", "best"});
+  Results results(options.out);
   const auto row = [&](const char* name, const std::vector<double>& values) {
-    table.add_row({name, fmt::format("{:.2f}", *median_of(values)), fmt::format("{:.2f}", std::ranges::min(values))});
+    results.add({"recovery", name}, "seconds", values, Better::lower);
   };
   row("read the files (O_DIRECT)", reads);
   row("execute the batches from memory", executions);
   row("start the node", starts);
-  fmt::print("\n{:.0f} MiB of segments and snapshots, {:.1f} million messages after the snapshot, {} rounds\n{}",
-             total_mib, messages / 1e6, starts.size(), table.text());
+  fmt::print("\n{:.0f} MiB of segments and snapshots, {:.1f} million messages after the snapshot, {} rounds\n",
+             total_mib, messages / 1e6, starts.size());
   const double ratio = *median_of(starts) / slower;
   fmt::print("goal: startup within 1.5 times the slower of reading and executing; median {:.2f}: {}\n", ratio,
              ratio <= 1.5 ? "met" : "not met");
-  Results(options.out, "recovery").figures(table);
   return 0;
 }
 

@@ -11,25 +11,22 @@ Commands run with their default options. The tables show the median time and the
 
 import argparse
 import collections
-import csv
-import os
 import signal
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests" / "end_to_end"))
 import node
 from cluster import Cluster, write_config
 from divergence_demo import diverge
+from report import Report, print_table
 from support import load
 
 node.timeout_s = 3600
 Case = collections.namedtuple("Case", "name arguments status goal", defaults=(0, None))
-Row = collections.namedtuple("Row", "series command seconds ratio peak_mib")
+Row = collections.namedtuple("Row", "series command seconds ratio peak_mib goal")
 
 
 def sample(program, case):
@@ -44,14 +41,13 @@ def measure(series, program, cases, rounds):
     """Runs the cases in turn, prints a table and returns its rows. Ratios are relative to the first case."""
     samples = zip(*([sample(program, case) for case in cases] for _ in range(rounds)))
     rows = []
-    print(f"\n{series:<48}{'seconds':>8}{'x replay':>10}{'peak MiB':>10}")
     for case, taken in zip(cases, samples):
         times, peaks = zip(*taken)
         seconds = statistics.median(times)
-        row = Row(series, case.name, seconds, seconds / rows[0].seconds if rows else 1, max(peaks))
-        goal = f"  goal {case.goal}: {'met' if row.ratio <= case.goal else 'MISSED'}" if case.goal else ""
-        print(f"  {case.name:<46}{seconds:8.2f}{row.ratio:10.2f}{row.peak_mib:10.1f}{goal}", flush=True)
-        rows.append(row)
+        ratio = seconds / rows[0].seconds if rows else 1.0
+        goal = f"{case.goal}: {'met' if ratio <= case.goal else 'missed'}" if case.goal else ""
+        rows.append(Row(series, case.name, seconds, ratio, max(peaks), goal))
+    print_table([series, "seconds", "x replay", "peak MiB", "goal"], [row[1:] for row in rows])
     return rows
 
 
@@ -114,9 +110,7 @@ def main():
         with tempfile.TemporaryDirectory(prefix="bench-", dir=options.build) as work:
             rows += parts[name](options, work)
     if options.out and rows:
-        os.makedirs(options.out, exist_ok=True)
-        with open(f"{options.out}/replay-commands.csv", "w", newline="") as file:
-            csv.writer(file).writerows([Row._fields, *rows])
+        Report(options.out).save("commands", Row._fields, rows)
 
 
 if __name__ == "__main__":

@@ -12,7 +12,6 @@
 #include "base/clock.hpp"
 #include "bench/actors/in_process.hpp"
 #include "bench/support/fatal.hpp"
-#include "bench/support/report.hpp"
 #include "bench/support/rounds.hpp"
 #include "runtime/memory/shard_memory.hpp"
 
@@ -91,49 +90,31 @@ class State {
 
 struct Shape {
   std::uint64_t mib;
-  std::uint64_t per_mille;
   std::uint64_t dirty_pages;
 };
 
-void measure_states(double seconds, const Results& results, Table& figures) {
+void measure_states(double seconds, Results& results) {
   std::vector<Shape> shapes;
   std::vector<Case> cases;
   for (const std::uint64_t mib : state_mib) {
     const auto state = std::make_shared<State>(mib);
     for (const std::uint64_t per_mille : dirty_per_mille) {
       const std::uint64_t dirty = std::max<std::uint64_t>(1, state->pages() * per_mille / 1000);
-      shapes.push_back({mib, per_mille, dirty});
+      shapes.push_back({mib, dirty});
       cases.push_back({fmt::format("{} MiB, {} % dirty", mib, static_cast<double>(per_mille) / 10),
                        [state, dirty] { return Sample{state->checkpoint(dirty) / 1000, false}; }});
     }
   }
   const Series series = run_plain_rounds(cases, seconds);
-  add_figures(figures, series, Better::lower, "checkpoint", "us");
-  Table table({"state size, dirty pages", "us, median", "best", "ns per dirty page", "n"});
-  Plot plot{.title = "checkpoint time by dirty pages",
-            .x_label = "dirty pages",
-            .y_label = "microseconds",
-            .logarithmic_x = true,
-            .logarithmic_y = true,
-            .lines = {}};
   for (std::size_t i = 0; i < shapes.size(); ++i) {
-    const Outcome& outcome = series.outcomes[i];
-    const auto median = outcome.median(Regime::one_cpu);
-    if (!median) continue;
-    const double ns_per_page = *median * 1000 / static_cast<double>(shapes[i].dirty_pages);
-    table.add_row({outcome.name, fmt::format("{:.1f}", *median),
-                   fmt::format("{:.1f}", *outcome.best(Regime::one_cpu, Better::lower)),
-                   fmt::format("{:.0f}", ns_per_page), fmt::format("{}", outcome.in(Regime::one_cpu).size())});
-    if (i % dirty_per_mille.size() == 0)
-      plot.lines.push_back({.name = fmt::format("{} MiB", shapes[i].mib), .points = {}});
-    plot.lines.back().points.emplace_back(shapes[i].dirty_pages, *median);
+    results.add({"checkpoint time, one shard, one thread", fmt::format("{} MiB", shapes[i].mib), "dirty pages",
+                 static_cast<double>(shapes[i].dirty_pages)},
+                "us", series.outcomes[i].in(Regime::one_cpu), Better::lower);
   }
-  fmt::print("\nstate hashing, one shard, one thread\n{}", table.text());
-  results.plot("checkpoint", plot);
 }
 
 /// Compares the cost per message with and without checkpoints (periodic state hashes).
-void measure_share(double seconds, Table& figures) {
+void measure_share(double seconds, Results& results) {
   constexpr double goal_percent = 2;
   struct Load {
     const char* name;
@@ -151,8 +132,7 @@ void measure_share(double seconds, Table& figures) {
     cases.push_back({load.name, [node = nodes.back().get()] { return Sample{node->sample(), false}; }});
   }
   const Series series = run_plain_rounds(cases, seconds);
-  add_figures(figures, series, Better::lower, "message cost with and without checkpoints", "ns");
-  fmt::print("\ncost per bank message, single-threaded (ns)\n{}", table_of(series, Better::lower).text());
+  results.add_series("cost per bank message, single-threaded", "ns", series, Better::lower);
   for (std::size_t i = 0; i < loads.size(); i += 2) {
     const auto with = series.outcomes[i].median(Regime::one_cpu);
     const auto without = series.outcomes[i + 1].median(Regime::one_cpu);
@@ -167,9 +147,9 @@ void measure_share(double seconds, Table& figures) {
 
 }  // namespace
 
-void measure_checkpoints(double seconds, const Results& results, Table& figures) {
-  measure_states(seconds / 2, results, figures);
-  measure_share(seconds / 2, figures);
+void measure_checkpoints(double seconds, Results& results) {
+  measure_states(seconds / 2, results);
+  measure_share(seconds / 2, results);
 }
 
 }  // namespace lockstep::bench

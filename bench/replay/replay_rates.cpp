@@ -16,8 +16,8 @@
 #include "bench/replay/recorded_bank.hpp"
 #include "bench/snapshot/ledger.hpp"
 #include "bench/support/fatal.hpp"
+#include "bench/support/machine.hpp"
 #include "bench/support/options.hpp"
-#include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/core/replay_start.hpp"
@@ -52,24 +52,14 @@ class Directory {
 struct Row {
   std::string name;
   std::vector<double> values = {};
-
-  [[nodiscard]] double median() const {
-    std::vector<double> sorted = values;
-    std::ranges::sort(sorted);
-    return sorted[sorted.size() / 2];
-  }
-  [[nodiscard]] double best() const { return std::ranges::max(values); }
 };
 
-void add_rows(Table& figures, const std::string& series, const std::string& unit, const std::vector<Row>& rows) {
-  for (const Row& row : rows) {
-    figures.add_row({series, row.name, "-", unit, fmt::format("{:.4f}", row.median()),
-                     fmt::format("{:.4f}", row.best()), fmt::format("{}", row.values.size()), "0"});
-  }
+void add_rows(Results& results, const std::string& table, const std::string& unit, const std::vector<Row>& rows) {
+  for (const Row& row : rows) results.add({table, row.name}, unit, row.values, Better::higher);
 }
 
 /// Alternates between recording a new journal and replaying it, so that both run under the same machine conditions.
-void measure_replay(double seconds, double journal_mib, const Results& results, Table& figures) {
+void measure_replay(double seconds, double journal_mib, Results& results) {
   struct Shape {
     const char* name;
     std::uint32_t executors;
@@ -89,27 +79,18 @@ void measure_replay(double seconds, double journal_mib, const Results& results, 
     for (std::size_t i = 0; i < shapes.size(); ++i)
       rows[i + 1].values.push_back(messages / replay_bank(directory.path(), shapes[i].executors, recording));
   } while (now_s() - started_s < seconds);
-  Table table({"million messages/s", "median", "best", "x live", "n"});
-  Plot plot{
-      .title = "replay by executors", .x_label = "executors", .y_label = "million messages per second", .lines = {}};
-  plot.lines.push_back({.name = "replay", .points = {}});
-  plot.lines.push_back({.name = "live", .points = {{1, rows.front().median()}, {4, rows.front().median()}}});
-  for (std::size_t i = 0; i < rows.size(); ++i) {
-    table.add_row({rows[i].name, fmt::format("{:.3f}", rows[i].median()), fmt::format("{:.3f}", rows[i].best()),
-                   fmt::format("{:.2f}", rows[i].median() / rows.front().median()),
-                   fmt::format("{}", rows[i].values.size())});
-    if (i >= 1 && shapes[i - 1].executors > 0)
-      plot.lines.front().points.emplace_back(shapes[i - 1].executors, rows[i].median());
-  }
   fmt::print(
-      "\nbank deposits and transfers: {:.1f} million messages in {:.0f} MiB of journal, read from the page cache\n{}",
-      static_cast<double>(recording.messages) / 1e6, static_cast<double>(recording.bytes) / mib, table.text());
-  add_rows(figures, "replay", "million messages/s", rows);
-  results.plot("executors", plot);
+      "\nbank deposits and transfers: {:.1f} million messages in {:.0f} MiB of journal, read from the page cache\n",
+      static_cast<double>(recording.messages) / 1e6, static_cast<double>(recording.bytes) / mib);
+  add_rows(results, "replay", "million messages/s", rows);
+  for (std::size_t i = 1; i < shapes.size(); ++i) {
+    results.add({"replay by executors", "replay", "executors", static_cast<double>(shapes[i].executors)},
+                "million messages/s", rows[i + 1].values, Better::higher);
+  }
 }
 
 /// Compares one and two executors when the handlers take most of the time.
-void measure_slow_handlers(double seconds, Table& figures) {
+void measure_slow_handlers(double seconds, Results& results) {
   const Directory directory("slow");
   const Recording recording = record_bank(directory.path(), 24U << 20U, Handlers::slow);
   const auto messages = static_cast<double>(recording.messages) / 1e6;
@@ -119,13 +100,11 @@ void measure_slow_handlers(double seconds, Table& figures) {
     for (std::uint32_t i = 0; i < 2; ++i)
       rows[i].values.push_back(messages / replay_bank(directory.path(), i + 1, recording));
   }
-  fmt::print("\n2 us handlers: 2 executors are {:.2f} times as fast as 1 ({:.3f} and {:.3f} million messages/s)\n",
-             rows[1].median() / rows[0].median(), rows[1].median(), rows[0].median());
-  add_rows(figures, "replay with 2 us handlers", "million messages/s", rows);
+  add_rows(results, "replay with 2 us handlers", "million messages/s", rows);
 }
 
 /// Measures snapshot write and restore rates on the recovery benchmark's data.
-void measure_snapshots(double seconds, Table& figures) {
+void measure_snapshots(double seconds, Results& results) {
   constexpr double journal_mib = 64;
   Directory directory("snapshot");
   std::vector<Row> rows{{"snapshot written and verified"}, {"snapshot read, verified and restored"}};
@@ -142,24 +121,16 @@ void measure_snapshots(double seconds, Table& figures) {
     const auto execution = or_exit(start.execution(LedgerNode::application(), LedgerNode::genesis(), {}));
     rows[1].values.push_back(static_cast<double>(written.bytes) / mib / (now_s() - before_s));
   } while (now_s() - started_s < seconds);
-  Table table({"256 MiB of state (MiB/s)", "median", "best", "n"});
-  for (const Row& row : rows) {
-    table.add_row({row.name, fmt::format("{:.0f}", row.median()), fmt::format("{:.0f}", row.best()),
-                   fmt::format("{}", row.values.size())});
-  }
-  fmt::print("\n{}", table.text());
-  add_rows(figures, "snapshot", "MiB/s", rows);
+  add_rows(results, "256 MiB of state", "MiB/s", rows);
 }
 
 int run(const Options& options) {
   fmt::print("{}", describe_machine());
-  const Results results(options.out, "replay");
-  Table figures = figures_table();
-  measure_replay(options.seconds * 0.4, options.mib == 0 ? default_mib : options.mib, results, figures);
-  measure_slow_handlers(options.seconds * 0.1, figures);
-  measure_checkpoints(options.seconds * 0.3, results, figures);
-  measure_snapshots(options.seconds * 0.2, figures);
-  results.figures(figures);
+  Results results(options.out);
+  measure_replay(options.seconds * 0.4, options.mib == 0 ? default_mib : options.mib, results);
+  measure_slow_handlers(options.seconds * 0.1, results);
+  measure_checkpoints(options.seconds * 0.3, results);
+  measure_snapshots(options.seconds * 0.2, results);
   return 0;
 }
 

@@ -15,11 +15,10 @@
 #include "bench/ring/items.hpp"
 #include "bench/ring/queues.hpp"
 #include "bench/support/cpu.hpp"
+#include "bench/support/machine.hpp"
 #include "bench/support/options.hpp"
-#include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
 #include "bench/support/rounds.hpp"
-#include "bench/support/table.hpp"
 
 namespace lockstep::bench {
 namespace {
@@ -206,16 +205,14 @@ int run(const Options& options) {
     return 2;
   }
   fmt::print("{}", describe_machine());
-  const Results results(options.out, "ring");
-  Table figures = figures_table();
+  Results results(options.out);
   for (const Section& section : sections()) {
     const Series series = run_probed_rounds(section.cases, options.seconds * section.share_of_time);
-    fmt::print("\n{} ({}), capacity {}\n{}{}{}", section.title, section.unit, capacity_items, describe_regimes(series),
-               table_of(series, section.better).text(), section.summary(series));
-    add_figures(figures, series, section.better, section.title, section.unit);
-    if (section.title.starts_with("throughput")) results.plot(section.title, batch_plot(section.title, series));
+    fmt::print("\n{}, capacity {}\n{}{}", section.title, capacity_items, describe_regimes(series),
+               section.summary(series));
+    results.add_series(section.title, section.unit, series, section.better);
+    if (section.title.starts_with("throughput")) add_batch_sizes(results, section.title, series);
   }
-  results.figures(figures);
   return 0;
 }
 

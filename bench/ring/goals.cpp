@@ -101,27 +101,18 @@ std::string compare_optimizations(const Series& series) {
   return text;
 }
 
-Plot batch_plot(const std::string& title, const Series& series) {
+void add_batch_sizes(Results& results, const std::string& title, const Series& series) {
   const Regime regime = reported_regime(series);
-  Plot plot{.title = fmt::format("{}, regime {}", title, regime_name(regime)),
-            .x_label = "batch size",
-            .y_label = "million items per second",
-            .logarithmic_x = true,
-            .lines = {}};
+  const std::string table = fmt::format("{}, by batch size, regime {}", title, regime_name(regime));
+  const auto add = [&](const std::string& queue, int items, const std::string& name) {
+    results.add({table, queue, "batch size", static_cast<double>(items)}, "million items/s", series.of(name).in(regime),
+                Better::higher);
+  };
   for (const std::string queue : {"lockstep", "boost"}) {
-    PlotLine line{.name = queue, .points = {}};
-    const auto add = [&](int items, const std::string& name) {
-      if (const auto median = series.of(name).median(regime)) line.points.emplace_back(items, *median);
-    };
-    add(1, fmt::format("{} single", queue));
-    for (const int batch : batches) add(batch, fmt::format("{} batch {}", queue, batch));
-    plot.lines.push_back(std::move(line));
+    add(queue, 1, queue + " single");
+    for (const int batch : batches) add(queue, batch, fmt::format("{} batch {}", queue, batch));
   }
-  for (const std::string queue : {"lockstep lazy", "textbook single", "moodycamel single"}) {
-    if (const auto median = series.of(queue).median(regime))
-      plot.lines.push_back({.name = queue, .points = {{1, *median}, {256, *median}}});
-  }
-  return plot;
+  for (const std::string queue : {"lockstep lazy", "textbook single", "moodycamel single"}) add(queue, 1, queue);
 }
 
 }  // namespace lockstep::bench

@@ -7,7 +7,7 @@
 
 #include <string>
 
-#include "bench/support/plot.hpp"
+#include "bench/support/results.hpp"
 #include "bench/support/rounds.hpp"
 
 namespace lockstep::bench {
@@ -23,7 +23,7 @@ inline constexpr const char* all_optimizations = "all optimizations";
 /// Reports how throughput changes when the optimizations are disabled one at a time.
 [[nodiscard]] std::string compare_optimizations(const Series& series);
 
-/// Plots throughput by batch size.
-[[nodiscard]] Plot batch_plot(const std::string& title, const Series& series);
+/// Adds a table of throughput by batch size.
+void add_batch_sizes(Results& results, const std::string& title, const Series& series);
 
 }  // namespace lockstep::bench

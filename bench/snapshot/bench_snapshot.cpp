@@ -21,8 +21,8 @@
 #include "base/histogram.hpp"
 #include "bench/snapshot/ledger.hpp"
 #include "bench/support/hiccup.hpp"
+#include "bench/support/machine.hpp"
 #include "bench/support/options.hpp"
-#include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
 #include "bench/support/tsc.hpp"
 #include "journal/disk/posix_disk.hpp"
@@ -141,18 +141,18 @@ double best_of(const std::vector<Round>& rounds, double Round::* field) {
   return std::ranges::min(rounds, {}, field).*field;
 }
 
-void add_rows(Table& table, const char* name, const std::vector<Round>& rounds) {
-  for (const bool best : {false, true}) {
-    const auto cell = [&](double Round::* field) {
-      return fmt::format("{:.0f}", best ? best_of(rounds, field) : median_of(rounds, field));
-    };
-    std::uint64_t snapshots = 0;
-    std::uint64_t abandoned = 0;
-    for (const Round& round : rounds) snapshots += round.snapshots, abandoned += round.abandoned;
-    table.add_row({fmt::format("{}, {}", name, best ? "best" : "median"), cell(&Round::p50_us), cell(&Round::p99_us),
-                   cell(&Round::p999_us), cell(&Round::max_us), fmt::format("{}", snapshots),
-                   fmt::format("{}", abandoned)});
-  }
+void add_row(Results& results, const char* name, const std::vector<Round>& rounds) {
+  const auto add = [&](const char* figure, auto field, Better better = Better::lower) {
+    std::vector<double> values;
+    for (const Round& round : rounds) values.push_back(static_cast<double>(round.*field));
+    results.add({"256 MiB, 100,000 messages/s", name}, figure, values, better);
+  };
+  add("p50 us", &Round::p50_us);
+  add("p99 us", &Round::p99_us);
+  add("p99.9 us", &Round::p999_us);
+  add("max us", &Round::max_us);
+  add("snapshots", &Round::snapshots, Better::higher);
+  add("abandoned", &Round::abandoned);
 }
 
 int run(const Options& options) {
@@ -173,17 +173,15 @@ int run(const Options& options) {
   }
   std::filesystem::remove_all(directory);
   const Hiccups hiccups = measure_hiccups(1, calibrate_ticks().ticks_per_ns);
-  Table table({"256 MiB, 100,000 messages/s", "p50 us", "p99 us", "p99.9 us", "max us", "snapshots", "abandoned"});
-  add_rows(table, "no snapshots", without);
-  add_rows(table, "continuous snapshots", with);
-  fmt::print("\n{}", table.text());
+  Results results(options.out);
+  add_row(results, "no snapshots", without);
+  add_row(results, "continuous snapshots", with);
   fmt::print("system jitter over 1 s: p99.9 {:.1f} us, max {:.0f} us\n",
              static_cast<double>(hiccups.gaps_ns.percentile(99.9)) / 1000,
              static_cast<double>(hiccups.gaps_ns.max()) / 1000);
   const double added_us = median_of(with, &Round::p999_us) - median_of(without, &Round::p999_us);
   fmt::print("goal: snapshots add less than 1,000 us at p99.9; median {:.0f}, best {:.0f}: {}\n", added_us,
              best_of(with, &Round::p999_us) - best_of(without, &Round::p999_us), added_us < 1000 ? "met" : "not met");
-  Results(options.out, "snapshot").figures(table);
   return 0;
 }
 

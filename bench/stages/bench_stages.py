@@ -4,16 +4,14 @@
 Prints the throughput ceiling that these costs imply for larger hosts. The ceiling is a model, not a measurement."""
 
 import argparse
-import csv
 import json
 import shutil
 import sys
 import tempfile
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests/end_to_end"))
-from cluster import Cluster  # noqa: E402
-from node import capture, run  # noqa: E402
+from cluster import Cluster
+from node import capture, run
+from report import Report
 
 SAMPLE_NS = 250_000
 STAGES = ("perimeter", "sequencer", "journal and replicator", "executor", "background")
@@ -67,21 +65,16 @@ def print_model(cost_ns):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("build", help="build directory")
-    parser.add_argument("--out", type=Path, help="directory for stages.csv")
+    parser.add_argument("--out", required=True, help="directory for stages.csv")
     parser.add_argument("--seconds", type=float, default=5, help="duration of the profiled run, at most 20")
     options, _ = parser.parse_known_args()
     if not shutil.which("perf") or capture("perf", "stat", "-e", "cpu-clock", "true").returncode != 0:
         return print("skipped: perf cannot run; install linux-perf, and run as root or lower kernel.perf_event_paranoid")
     with tempfile.TemporaryDirectory(dir=options.build) as work:
         cost_ns = measure(f"{options.build}/examples/bank/bank", work, min(options.seconds, 20))
-    print("Measured CPU time per request on the leader, with 4,096 requests in flight:\n")
-    for stage, ns in cost_ns.items():
-        print(f"{stage:24}{ns:6.0f} ns")
+    print("Measured CPU time per request on the leader, with 4,096 requests in flight:")
+    Report(options.out).table("stages", ("stage", "ns_per_request"), [(stage, round(ns)) for stage, ns in cost_ns.items()])
     print_model(cost_ns)
-    if options.out:
-        options.out.mkdir(parents=True, exist_ok=True)
-        with open(options.out / "stages.csv", "w") as file:
-            csv.writer(file).writerows([("stage", "ns_per_request"), *((stage, round(ns)) for stage, ns in cost_ns.items())])
 
 
 if __name__ == "__main__":

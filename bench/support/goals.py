@@ -2,12 +2,11 @@
 """Runs a list of workloads and prints one table that compares each result with its goal."""
 
 import argparse
-import csv
 import os
 import sys
 import tempfile
 
-from plots import Plots
+from report import Report
 from servers import exit_on_signals
 
 
@@ -27,8 +26,8 @@ class Run:
         self.options = parser.parse_args()
         if self.options.rounds < 1:
             parser.error("--rounds must be at least 1")
-        self.plots = Plots(self.options.out, name)
-        self._rows = [("Workload", "Measured", "Compared with", "Ratio", "Goal", "Result")]
+        self.report = Report(self.options.out)
+        self._rows = []
 
     def example(self, name):
         return f"{self.options.build}/examples/{name}/{name}"
@@ -53,15 +52,10 @@ class Run:
 
     def execute(self):
         exit_on_signals()
-        os.makedirs(self.options.out, exist_ok=True)
         for name in self.options.only or self._workloads:
             print(f"{name}: {self._workloads[name].__doc__}", file=sys.stderr)
             os.sync()  # The previous workload's writes must not delay this one.
             # /tmp may be a memory file system, which would make syncs free.
             with tempfile.TemporaryDirectory(dir=os.environ.get("TMPDIR", "/var/tmp")) as work:
                 self._workloads[name](self, work)
-        widths = [max(map(len, column)) for column in zip(*self._rows)]
-        for row in self._rows:
-            print("  ".join(cell.ljust(width) for cell, width in zip(row, widths)).rstrip())
-        with open(f"{self.options.out}/{self._name}.csv", "w", newline="") as file:
-            csv.writer(file).writerows(self._rows)
+        self.report.table(self._name, ("Workload", "Measured", "Compared with", "Ratio", "Goal", "Result"), self._rows)

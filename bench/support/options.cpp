@@ -36,7 +36,9 @@ Options parse_options(int argc, char** argv, const std::string& description, dou
   app.add_option("--actors", options.actors, "Number of actors whose memory use is measured (actors only)")
       ->capture_default_str()
       ->check(positive());
-  app.add_option("--out", options.out, "Write results, histograms and plots to this directory")->type_name("DIR");
+  app.add_option("--out", options.out, "Write the results as CSV files to this directory")
+      ->capture_default_str()
+      ->type_name("DIR");
   for (const Switch& each : switches) app.add_flag(each.name, *each.on, each.help);
   try {
     app.parse(argc, argv);

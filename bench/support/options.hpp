@@ -13,7 +13,7 @@ struct Options {
   double seconds = 0;                 ///< Time limit for the whole run.
   double mib = 0;                     ///< Data size. 0 selects the benchmark's default.
   std::uint64_t actors = 10'000'000;  ///< Number of actors whose memory use is measured.
-  std::string out;                    ///< Optional output directory; see results.hpp.
+  std::string out = "results";        ///< Output directory; see results.hpp.
 };
 
 /// A benchmark-specific flag.

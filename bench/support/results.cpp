@@ -3,66 +3,67 @@
 
 #include <fmt/format.h>
 
-#include <cctype>
-#include <cstdio>
-#include <cstdlib>
+#include <algorithm>
+#include <cmath>
 #include <filesystem>
 #include <system_error>
-#include <utility>
+
+#include "bench/support/fatal.hpp"
 
 namespace lockstep::bench {
-
 namespace {
 
-/// Converts a label for use in a file name: "CAF, 2 threads" becomes "caf-2-threads".
-std::string file_part(const std::string& text) {
-  std::string part;
-  for (const char each : text) {
-    const auto byte = static_cast<unsigned char>(each);
-    if (std::isalnum(byte) != 0)
-      part += static_cast<char>(std::tolower(byte));
-    else if (!part.empty() && part.back() != '-')
-      part += '-';
-  }
-  while (part.ends_with('-')) part.pop_back();
-  return part;
+std::string cell(std::string_view text) {
+  std::string result = "\"";
+  for (const char each : text) result.append(each == '"' ? 2 : 1, each);
+  return result + '"';
 }
 
-[[noreturn]] void fatal(const std::string& name, const std::string& why) {
-  fmt::print(stderr, "bench_{}: {}\n", name, why);
-  std::exit(1);
+void write_line(std::ofstream& file, const std::string& line) {
+  if (!(file << line << "\r\n" << std::flush)) fatal("cannot write the results; check the directory that --out names");
 }
 
 }  // namespace
 
-Results::Results(std::string directory, std::string name) : directory_(std::move(directory)), name_(std::move(name)) {
-  if (directory_.empty()) return;
+Results::Results(const std::string& directory) {
   std::error_code error;
-  std::filesystem::create_directories(directory_, error);
-  if (error) fatal(name_, fmt::format("cannot create the output directory {}: {}", directory_, error.message()));
+  std::filesystem::create_directories(directory, error);
+  if (error) fatal(fmt::format("cannot create the output directory {}: {}", directory, error.message()));
+  figures_.open(directory + "/figures.csv");
+  latencies_.open(directory + "/latencies.csv");
+  write_line(figures_, "table,row,x_label,x,figure,median,best,samples,dropped");
+  write_line(latencies_, "plot,line,microseconds,quantile,count");
 }
 
-void Results::figures(const Table& table) const {
-  write("", "csv", table.csv());
+void Results::add(const TableRow& row, std::string_view figure, const std::vector<double>& samples, Better better,
+                  std::size_t dropped) {
+  if (samples.empty()) return;
+  const double best = better == Better::higher ? std::ranges::max(samples) : std::ranges::min(samples);
+  write_line(figures_,
+             fmt::format("{},{},{},{},{},{:.7g},{:.7g},{},{}", cell(row.table), cell(row.name), cell(row.x_label),
+                         row.x, cell(figure), *median_of(samples), best, samples.size(), dropped));
 }
 
-void Results::distribution(const std::string& series, const Histogram& values_ns) const {
-  write(series, "hgrm", values_ns.hgrm(1000));
-}
-
-void Results::plot(const std::string& subject, const Plot& plot) const {
-  if (!has_points(plot)) {
-    if (!directory_.empty()) fmt::print(stderr, "bench_{}: skipping the empty plot \"{}\"\n", name_, plot.title);
-    return;
+void Results::add_series(const std::string& table, std::string_view unit, const Series& series, Better better) {
+  for (const Outcome& outcome : series.outcomes) {
+    for (const Regime regime : all_regimes) {
+      add({table, outcome.name},
+          regime == Regime::one_cpu ? std::string(unit) : fmt::format("{}, {}", unit, regime_name(regime)),
+          outcome.in(regime), better, static_cast<std::size_t>(outcome.dropped));
+    }
   }
-  write(subject, "gp", to_gnuplot(plot));
 }
 
-void Results::write(const std::string& subject, const char* ending, const std::string& text) const {
-  if (directory_.empty()) return;
-  const std::string part = file_part(subject);
-  const std::string path = fmt::format("{}/{}{}{}.{}", directory_, name_, part.empty() ? "" : ".", part, ending);
-  if (const auto written = write_file(path, text); !written) fatal(name_, written.error().message);
+void Results::add_latencies(std::string_view plot, std::string_view line, const Histogram& values_ns) {
+  const auto count = static_cast<double>(values_ns.count());
+  const auto add_quantile = [&](double quantile) {
+    write_line(latencies_, fmt::format("{},{},{},{:.12f},{:.0f}", cell(plot), cell(line),
+                                       static_cast<double>(values_ns.percentile(100 * quantile)) / 1000, quantile,
+                                       quantile * count));
+  };
+  // Write ten quantiles from 0 to 0.9, ten more up to 0.99, and so on, as far as the samples reach.
+  for (int step = 0; std::pow(10, step / 10.0) <= count; ++step) add_quantile(1 - std::pow(10, -step / 10.0));
+  if (values_ns.count() != 0) add_quantile(1);
 }
 
 }  // namespace lockstep::bench

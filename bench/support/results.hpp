@@ -1,38 +1,48 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Writes a benchmark's output files:
+/// Writes a benchmark's measurements as CSV (RFC 4180). report.py turns them into tables, plots and histogram files.
 ///
-///     NAME.csv            Results (RFC 4180)
-///     NAME.SERIES.hgrm    A histogram for HdrHistogram's plotter
-///     NAME.SUBJECT.gp     A gnuplot script, which `./dev bench` renders to NAME.SUBJECT.svg
+///     figures.csv     table, row, x_label, x, figure, median, best, samples, dropped
+///     latencies.csv   plot, line, microseconds, quantile, count
 ///
 /// A write failure exits with status 1. Not thread-safe.
 
+#include <cstddef>
+#include <fstream>
 #include <string>
+#include <string_view>
+#include <vector>
 
 #include "base/histogram.hpp"
-#include "bench/support/plot.hpp"
-#include "bench/support/table.hpp"
+#include "bench/support/rounds.hpp"
 
 namespace lockstep::bench {
 
+/// A row of a table. If the rows of a table have an `x_label`, they are also plotted over `x`, with one line per name.
+struct TableRow {
+  std::string table;
+  std::string name;
+  std::string x_label = {};
+  double x = 0;
+};
+
 class Results {
  public:
-  /// Creates `directory` if needed. An empty `directory` disables output.
-  Results(std::string directory, std::string name);
+  /// Creates `directory` if needed.
+  explicit Results(const std::string& directory);
 
-  void figures(const Table& table) const;
-  /// Writes a histogram in microseconds. Spaces and punctuation in `series` become dashes in the file name.
-  void distribution(const std::string& series, const Histogram& values_ns) const;
-  /// Writes a plot, or prints a warning if it has no points.
-  void plot(const std::string& subject, const Plot& plot) const;
+  /// Writes the median and the best of `samples`, unless there are none. `figure` names the column, with its unit.
+  void add(const TableRow& row, std::string_view figure, const std::vector<double>& samples, Better better,
+           std::size_t dropped = 0);
+  /// Writes one row for each case, and one column for each inter-core latency class that has samples.
+  void add_series(const std::string& table, std::string_view unit, const Series& series, Better better);
+  /// Writes the percentiles of one line of a latency plot.
+  void add_latencies(std::string_view plot, std::string_view line, const Histogram& values_ns);
 
  private:
-  void write(const std::string& subject, const char* ending, const std::string& text) const;
-
-  std::string directory_;
-  std::string name_;
+  std::ofstream figures_;
+  std::ofstream latencies_;
 };
 
 }  // namespace lockstep::bench

@@ -17,7 +17,6 @@ host's CPUs and disk. The table shows medians. For a quick run, pass --rounds 1.
 import argparse
 import collections
 import concurrent.futures
-import csv
 import os
 import shutil
 import signal
@@ -25,11 +24,10 @@ import statistics
 import sys
 import tempfile
 import time
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests" / "end_to_end"))
 import node
 from cluster import Cluster
+from report import Report, print_table
 from support import load
 
 node.timeout_s = 3600
@@ -97,14 +95,15 @@ def measure(options, mib):
         goals = dict.fromkeys(("unchanged", "migrated"), (3, ["failover"]))
     else:
         goals = {"unchanged": (5, ["failover"]), "migrated": (1.5, ["snapshot", "restore"])}
-    print(f"\n{f'{mib} MiB of state':<20}{'median ms':>10}{'max ms':>10}")
+    rows = []
     for name, values in samples.items():
         factor, basis = goals.get(name, (0, []))
         basis_ms = sum(median[part] for part in basis)
-        verdict = "met" if median[name] <= factor * basis_ms else "MISSED"
-        goal = f"  {median[name] / basis_ms:.1f} x ({' + '.join(basis)}), goal {factor}: {verdict}" if basis else ""
-        print(f"  {name:<18}{median[name]:10.0f}{max(values):10.0f}{goal}", flush=True)
+        verdict = "met" if median[name] <= factor * basis_ms else "missed"
+        goal = f"{median[name] / basis_ms:.1f} x ({' + '.join(basis)}), at most {factor}: {verdict}" if basis else ""
+        rows.append([name, median[name], max(values), goal])
         yield Row(mib, name, round(median[name]), round(max(values)), round(factor * basis_ms) or "")
+    print_table([f"{mib} MiB of state", "median ms", "max ms", "goal"], rows)
 
 
 def main():
@@ -121,9 +120,7 @@ def main():
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     rows = [row for mib in options.mib for row in measure(options, mib)]
     if options.out:
-        os.makedirs(options.out, exist_ok=True)
-        with open(f"{options.out}/upgrade.csv", "w", newline="") as file:
-            csv.writer(file).writerows([Row._fields, *rows])
+        Report(options.out).save("upgrade", Row._fields, rows)
 
 
 if __name__ == "__main__":

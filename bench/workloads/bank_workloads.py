@@ -41,7 +41,7 @@ def tail_latency(run, work):
     run.compare("One node, 10,000/s, p50", " µs", sample.p50, label, floor["round_trip"] + floor["sync"], at_most=2.0)
     run.compare("One node, 10,000/s, p99", " µs", sample.p99, label + ", p99", floor["round_trip_p99"] + floor["sync_p99"],
                 at_most=5.0)
-    run.plots.percentiles("tail", "bank, one node, fsync, 10,000 requests/s", {"lockstep": sample.distribution})
+    run.report.percentiles("tail", "bank, one node, fsync, 10,000 requests/s", {"lockstep": sample.distribution})
 
 
 def programs(run):
@@ -77,8 +77,8 @@ def replication(run, work):
     ours, *old = run.alternate([functools.partial(sample, bank, 8_000, *ONE_IN_FLIGHT) for bank in programs(run)],
                                key=lambda result: result.p50)
     run.compare("Three nodes, one in flight, p50", " µs", ours.p50, "Baseline", old[0].p50 if old else None, at_most=0.6)
-    run.plots.percentiles("replication", "bank, three nodes, one request in flight",
-                          {name: result.distribution for name, result in zip(("lockstep", "baseline"), (ours, *old))})
+    run.report.percentiles("replication", "bank, three nodes, one request in flight",
+                           {name: result.distribution for name, result in zip(("lockstep", "baseline"), (ours, *old))})
 
 
 def replay(run, work):

@@ -60,7 +60,7 @@ def kv(run, work):
             if durability == "fsync":
                 ours, theirs = measure(run, servers, "get", 16)
                 run.compare("kv GET, fsync, pipeline 16", "/s", ours.rate, redis, theirs.rate, at_least=1.0)
-    run.plots.percentiles("kv", "kv SET, 50 connections, no pipelining", curves)
+    run.report.percentiles("kv", "kv SET, 50 connections, no pipelining", curves)
 
 
 def kv_large(run, work):
@@ -96,8 +96,8 @@ def growth(run, work):
         slowest = [server.measure("set", 16, 1_000_000).max for _ in range(8)]
     # If growing the map paused for a time proportional to its size, the ratio would be 8.
     run.compare("Slowest request, growing to 8 million keys", " µs", max(slowest), "First million", slowest[0], at_most=2.0)
-    run.plots.lines("growth", "Slowest SET while the store grows", "million keys", "microseconds",
-                    {"lockstep": list(enumerate(slowest, 1))})
+    run.report.lines("growth", "Slowest SET while the store grows", "million keys", "microseconds",
+                     {"lockstep": list(enumerate(slowest, 1))})
 
 
 ALL = [kv, kv_large, hashing, growth]

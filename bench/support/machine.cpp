@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/support/report.hpp"
+#include "bench/support/machine.hpp"
 
 #include <fmt/format.h>
 #include <sys/utsname.h>
 
-#include <algorithm>
 #include <fstream>
 
 #include "bench/support/cpu.hpp"
@@ -21,15 +20,6 @@ std::string cpu_model() {
     if (line.starts_with("model name")) return line.substr(line.find(':') + 2);
   }
   return "unknown CPU";
-}
-
-std::string number(std::optional<double> value) {
-  if (!value) return "";
-  return fmt::format("{:.{}f}", *value, *value < 10 ? 2 : 1);
-}
-
-bool has_samples(const Series& series, Regime regime) {
-  return std::ranges::any_of(series.outcomes, [regime](const Outcome& each) { return !each.in(regime).empty(); });
 }
 
 bool most_were_dropped(const Series& series) {
@@ -69,46 +59,6 @@ std::string describe_regimes(const Series& series) {
     text += "most samples were dropped because the CPUs were busy; use an idle machine or run `chrt -f 50 PROGRAM`\n";
   }
   return text;
-}
-
-Table table_of(const Series& series, Better better) {
-  std::vector<std::string> columns{"case"};
-  for (const Regime regime : all_regimes) {
-    if (!has_samples(series, regime)) continue;
-    const std::string prefix = regime == Regime::one_cpu ? "" : fmt::format("{} ", regime_name(regime));
-    columns.insert(columns.end(), {prefix + "median", prefix + "best", "n"});
-  }
-  columns.emplace_back("dropped");
-  Table table(std::move(columns));
-  for (const Outcome& outcome : series.outcomes) {
-    std::vector<std::string> cells{outcome.name};
-    for (const Regime regime : all_regimes) {
-      if (!has_samples(series, regime)) continue;
-      cells.push_back(number(outcome.median(regime)));
-      cells.push_back(number(outcome.best(regime, better)));
-      cells.push_back(fmt::format("{}", outcome.in(regime).size()));
-    }
-    cells.push_back(fmt::format("{}", outcome.dropped));
-    table.add_row(std::move(cells));
-  }
-  return table;
-}
-
-Table figures_table() {
-  return Table({"series", "case", "regime", "unit", "median", "best", "samples", "dropped"});
-}
-
-void add_figures(Table& figures, const Series& series, Better better, const std::string& series_name,
-                 const std::string& unit) {
-  for (const Outcome& outcome : series.outcomes) {
-    for (const Regime regime : all_regimes) {
-      if (outcome.in(regime).empty()) continue;
-      figures.add_row({series_name, outcome.name, std::string(regime_name(regime)), unit,
-                       fmt::format("{:.4f}", *outcome.median(regime)),
-                       fmt::format("{:.4f}", *outcome.best(regime, better)),
-                       fmt::format("{}", outcome.in(regime).size()), fmt::format("{}", outcome.dropped)});
-    }
-  }
 }
 
 }  // namespace lockstep::bench

@@ -1,0 +1,46 @@
+# SPDX-License-Identifier: Apache-2.0
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  dev:
+    name: ./dev ${{ matrix.command }} on ${{ matrix.image }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {image: "debian:12", command: test --all}
+          - {image: "debian:13", command: test}
+          - {image: "debian:13", command: fmt --check}
+    container:
+      image: ${{ matrix.image }}
+      # Docker's default profile blocks io_uring, and the tests create namespaces and mount loop devices.
+      # --init reaps the processes whose parent a test has killed.
+      options: --privileged --init
+    steps:
+      # Without git, the checkout would not be a repository.
+      - run: apt-get update -q && apt-get install -q -y --no-install-recommends ca-certificates git
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: ./dev ${{ matrix.command }}
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-${{ strategy.job-index }}
+          path: build/*/meson-logs/testlog.txt
+          if-no-files-found: ignore

@@ -64,7 +64,7 @@ endforeach
 configure_file(input: 'debugger/gdb/gdb_modules.hpp.in', output: 'gdb_modules.hpp',
   configuration: {'modules': gdb_modules})
 
-replay_deps = [runtime_dep, json_dep, openssl_dep]
+replay_deps = [protocols_dep, json_dep, openssl_dep]
 replay_options = {'dependencies': [replay_deps, cold_pch_dep], 'override_options': cold_code}
 replay_core_lib = static_library('lockstep_replay_core', replay_core_sources, kwargs: replay_options)
 replay_tools_lib = static_library('lockstep_replay_tools', replay_tools_sources, kwargs: replay_options)

@@ -54,7 +54,6 @@ runtime_sources = files(
   'executor/backlog.cpp',
   'executor/invocation_monitor.cpp',
   'executor/query_quarantine.cpp',
-  'executor/read_server.cpp',
   'executor/scrubber.cpp',
   'executor/reply_store.cpp',
   'executor/signal_stack.cpp',
@@ -103,10 +102,6 @@ runtime_sources = files(
   'perimeter/native_codec.cpp',
   'perimeter/outbox.cpp',
   'perimeter/perimeter.cpp',
-  'perimeter/resp_codec.cpp',
-  'perimeter/resp_commands.cpp',
-  'perimeter/resp_parser.cpp',
-  'perimeter/resp_transaction.cpp',
   'perimeter/subscriptions.cpp',
   'sequencer/session_directory.cpp',
   'storage/checkpoint_agent.cpp',
@@ -127,21 +122,6 @@ execution_sources = files(
   'executor/executor.cpp',
   'executor/session_table.cpp',
 )
-http_sources = files(
-  'json/json_document.cpp',
-  'json/json_encoder.cpp',
-  'json/json_scalars.cpp',
-  'json/message_to_json.cpp',
-  'perimeter/http/browser_policy.cpp',
-  'perimeter/http/event_stream.cpp',
-  'perimeter/http/exchange.cpp',
-  'perimeter/http/http_codec.cpp',
-  'perimeter/http/message_bodies.cpp',
-  'perimeter/http/problem.cpp',
-  'perimeter/http/request_parser.cpp',
-  'perimeter/http/router.cpp',
-)
-openapi_sources = files('json/json_schema.cpp', 'perimeter/http/openapi.cpp')
 # The mutation tests wrap functions in these files (tests/simulation/node_bugs.cpp). The linker can wrap only calls
 # between object files, so these stay out of unity builds.
 runtime_wrapped_sources = files(
@@ -158,15 +138,9 @@ runtime_wrapped_lib = static_library('lockstep_runtime_wrapped', runtime_wrapped
 execution_lib = static_library('lockstep_execution', execution_sources, dependencies: [runtime_deps, pch_dep],
   cpp_args: [runtime_args, cpp.get_supported_arguments('-fno-plt', '-Wno-subobject-linkage')],
   override_options: ['unity=on', 'unity_size=100'], build_by_default: false)
-# The templates of Beast and the JSON library compile slowly, so their users are separate translation units.
-http_lib = static_library('lockstep_http', http_sources, dependencies: [runtime_deps, json_dep, pch_dep],
-  build_by_default: false)
-openapi_lib = static_library('lockstep_openapi', openapi_sources, dependencies: [runtime_deps, json_dep, cold_pch_dep],
-  override_options: cold_code, build_by_default: false)
 runtime_lib = static_library('lockstep_runtime', runtime_sources, dependencies: [runtime_deps, pch_dep],
   cpp_args: runtime_args, objects: [runtime_wrapped_lib.extract_all_objects(recursive: false),
-    execution_lib.extract_all_objects(recursive: false),
-    http_lib.extract_all_objects(recursive: false), openapi_lib.extract_all_objects(recursive: false)])
+    execution_lib.extract_all_objects(recursive: false)])
 runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_deps)
 
 runtime_tests = files(
@@ -209,18 +183,11 @@ runtime_tests = files(
   'perimeter/perimeter_session_test.cpp',
   'perimeter/perimeter_test.cpp',
   'perimeter/query_rounds_test.cpp',
-  'perimeter/resp_codec_test.cpp',
-  'perimeter/resp_parser_test.cpp',
   'sequencer/cluster_clock_test.cpp',
   'sequencer/sequencer_test.cpp',
   'sequencer/session_directory_test.cpp',
   'storage/snapshot_test.cpp',
   'upgrade/memory_snapshot_test.cpp',
-)
-http_tests = files(
-  'executor/idempotency_keys_test.cpp',
-  'json/message_json_test.cpp',
-  'perimeter/http/http_codec_test.cpp',
 )
 threads_tests += files(
   'core/runner_test.cpp',
@@ -244,9 +211,3 @@ seccomp_tests = files(
 runtime_tests += files('cluster/membership/force_reconfigure_test.cpp')
 io_test_support = files('io/testing/test_support.cpp')
 fakes += files('testing/fake_network.cpp')
-
-# The code generated for a key calls std::stable_sort, for which clang 19 warns inside libstdc++ 12.
-drawing_dep = declare_dependency(compile_args: '-Wno-deprecated-declarations', sources: [
-  custom_target(input: 'json/testing/shapes.fbs', kwargs: compile_schema),
-  custom_target(input: 'json/testing/drawing.fbs', depend_files: 'json/testing/shapes.fbs', kwargs: compile_schema),
-])

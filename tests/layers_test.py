@@ -12,11 +12,12 @@ INCLUDE_PATH = [ROOT, ROOT / "actors", ROOT / "base/include", ROOT / "clients/cp
 
 # For each parent folder: the layers of its subfolders, lowest first.
 LAYERS = {
-    "": ["base schemas", "actors journal consensus", "clients runtime", "replay", "server", "tools", "examples",
+    "": ["base schemas", "actors journal consensus", "clients runtime", "protocols", "replay", "server", "tools", "examples",
          "tests bench"],
     "journal": ["disk", "format", "read", "snapshot", "write", "repair"],
     "replay": ["core", "debugger", "checks", "test_kit"],
-    "runtime": ["json ring", "memory", "io", "log", "core", "sequencer", "perimeter", "executor", "storage", "upgrade",
+    "protocols": ["json", "http redis"],
+    "runtime": ["ring", "memory", "io", "log", "core", "sequencer", "perimeter", "executor", "storage", "upgrade",
                 "cluster"],
     "server": ["config", "host", "startup", "upgrade", "admin", "node"],
 }

@@ -32,7 +32,7 @@ unit_tests = {
   'journal': [journal_tests, [journal_dep, fakes_dep]],
   'runtime': [[runtime_tests, io_test_support], [server_dep, replay_dep, fakes_dep]],
   'replay': [replay_tests, [replay_dep, drawing_dep, fakes_dep]],
-  'http': [http_tests, [replay_dep, drawing_dep, fakes_dep]],
+  'protocols': [protocols_tests, [replay_dep, drawing_dep, fakes_dep]],
   'server': [server_tests, [server_dep, replay_dep, fakes_dep]],
   'tools': [tools_tests, [tools_dep, fakes_dep, drawing_dep, kv_dep]],
   'bank': [bank_tests, [bank_dep, replay_dep]],

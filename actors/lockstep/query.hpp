@@ -14,8 +14,8 @@ class Query {
   Query(const Query&) = delete;
   Query& operator=(const Query&) = delete;
 
-  /// Returns the latest journal timestamp that has been applied. A Redis command sees its arrival time instead, if that
-  /// is later. That later time is capped at the next timer's deadline, because the timer has not fired yet.
+  /// Returns the time at which the query arrived, but no earlier time than that of the last executed batch. The time
+  /// stops just before the deadline of a timer that has not fired. In may_read(), returns the time of that batch.
   [[nodiscard]] Time now() const { return Time(Duration(delivery_.stamp_ns)); }
   [[nodiscard]] Address self() const { return delivery_.target; }
   /// Returns the client that is reading, or `anonymous` if it presented no credential.

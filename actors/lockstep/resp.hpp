@@ -20,6 +20,7 @@
 #include <algorithm>
 #include <charconv>
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <span>
 #include <string>
@@ -31,6 +32,21 @@
 #include "lockstep/detail/message.hpp"
 #include "lockstep/query.hpp"
 #include "lockstep/receives.hpp"
+
+namespace lockstep {
+class Codec;
+struct CodecContext;
+namespace io {
+struct Endpoint;
+}
+namespace resp {
+struct Application;
+}
+namespace detail {
+std::unique_ptr<Codec> make_resp_codec(const resp::Application& application, const CodecContext& context,
+                                       const io::Endpoint* advertised);
+}
+}  // namespace lockstep
 
 namespace lockstep::resp {
 
@@ -145,9 +161,8 @@ class Command {
   /// Sends an `M` built from one argument per field. render() receives the reply. Call at most once per command.
   ///
   /// If the actor handles `M` with a Query, the command is not journaled. It is still linearizable, and sees the
-  /// earlier commands of its connection and none of the later ones. If the actor does not exist, the query reads a
-  /// default-constructed actor. However, if the actor type has start() or a Creates list, the query fails with
-  /// `no_actor` instead.
+  /// earlier commands of its connection and none of the later ones. A query of an actor that does not exist fails,
+  /// unless the actor type declares `queries_initial_state`.
   template <Message M, class Actor, class... Args>
   void ask(Ref<Actor> to, const Args&... fields) {
     static_assert(detail::check_accepted<Actor, M>());
@@ -232,6 +247,8 @@ struct Application {
   /// that one handler runs them atomically. The messages have the same target, `actor`. render() is later called once
   /// for each message.
   void (*combine)(Command& exec, const Address& actor, std::span<const Queued> messages) = nullptr;
+  /// Leave this unset. It is the only reference to the protocol's code, so other programs do not link that code.
+  decltype(&detail::make_resp_codec) make_codec = detail::make_resp_codec;
 };
 
 }  // namespace lockstep::resp

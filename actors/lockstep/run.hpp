@@ -12,9 +12,12 @@
 
 #include "lockstep/application.hpp"
 #include "lockstep/load_command.hpp"
-#include "lockstep/resp.hpp"
 
 namespace lockstep {
+
+namespace resp {
+struct Application;  // See lockstep/resp.hpp.
+}
 
 /// An application-defined subcommand.
 struct ProgramCommand {

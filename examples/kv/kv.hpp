@@ -44,6 +44,7 @@ inline constexpr std::uint32_t databases = 16;
 struct Database {
   static constexpr auto name = "kv.Database";
   static constexpr std::uint64_t arena_bytes = std::uint64_t{4} << 30;
+  static constexpr bool queries_initial_state = true;  // A database that was never written is empty.
   using Accepts = Requests::Accepts;
   using Receives = lockstep::Receives<Sweep>;
   using Keys = lockstep::Keys<0, databases - 1>;

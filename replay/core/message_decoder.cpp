@@ -5,7 +5,7 @@
 
 #include "lockstep/detail/message_verifier.hpp"
 #include "lockstep/manifest.hpp"
-#include "runtime/json/message_json.hpp"
+#include "protocols/json/message_json.hpp"
 
 namespace lockstep {
 

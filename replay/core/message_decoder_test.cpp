@@ -12,7 +12,7 @@
 #include "lockstep/detail/actor_type.hpp"
 #include "lockstep/manifest.hpp"
 #include "lockstep/test_kit.hpp"
-#include "runtime/json/testing/json_round_trip.hpp"
+#include "protocols/json/testing/json_round_trip.hpp"
 #include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 

@@ -70,6 +70,26 @@ TEST_CASE("the test kit supports requests, handler failures, queries and timers"
   CHECK(kit.expect_none());
 }
 
+struct Tariff {
+  static constexpr auto name = "tariff";
+  static constexpr bool queries_initial_state = true;
+  using Accepts = lockstep::Accepts<GetBalance>;
+
+  std::int64_t fee = 25;
+
+  void on(const GetBalance& m, Query& query) const { query.reply<Balance>(m.account(), fee); }
+};
+
+TEST_CASE("a query of a missing actor reads the initial state only if the type declares that") {
+  TestKit<Bank, Tariff> kit;
+  const Digest before = kit.hash();
+  kit.query<GetBalance>(ref<Tariff>(1), 1U);
+  CHECK(kit.expect<Balance>([](const Balance& b) { CHECK(b.amount() == 25); }));
+  kit.query<GetBalance>(ref<Bank>(1), 1U);
+  CHECK(kit.expect_trap(TrapKind::no_actor));
+  CHECK(kit.hash() == before);
+}
+
 TEST_CASE("time starts at the configured value and changes only with advance()") {
   TestKit<Bank> kit({.start = Time(5s)});
   CHECK(kit.now() == Time(5s));

@@ -6,8 +6,9 @@
 /// 16, so messages are aligned. Frames never leave the process and have no version or checksum.
 ///
 /// A *durable* session is opened by a journal record, whose sequence number becomes the session id. It survives
-/// reconnects and restarts, and its requests are deduplicated. An *ephemeral* session (RESP, queries, tests) has the
-/// top id bit set and ends with its connection. A *route* is the ephemeral id of the connection that receives a reply.
+/// reconnects and restarts, and its requests are deduplicated. An *ephemeral* session (queries, and protocols without
+/// sessions) has the top id bit set and ends with its connection. A *route* is the ephemeral id of the connection that
+/// receives a reply.
 
 #include <cstddef>
 #include <cstdint>
@@ -60,7 +61,7 @@ struct QueryFrame {
   std::uint32_t zero = 0;
   std::uint64_t round = 0;  ///< The query runs after this Raft ReadIndex round completes. 0 means no wait.
   std::uint64_t principal = 0;
-  std::uint64_t padding = 0;
+  std::int64_t arrival_ns = 0;  ///< Cluster time.
 };
 static_assert(sizeof(QueryFrame) == 64 && offsetof(QueryFrame, length) == 32 && offsetof(QueryFrame, round) == 40);
 

@@ -354,7 +354,7 @@ Actor* ActorHost::find(const Address& address) {
   return actor.header().stopped == 0 ? &actor : nullptr;
 }
 
-const EffectHeader& ActorHost::reply(const Delivery& query, IfMissing if_missing) {
+const EffectHeader& ActorHost::reply(const Delivery& query) {
   stage_.begin();
   const Application::Route& route = application_.route(query.target.type, query.message_type);
   TrapKind trap = TrapKind::none;
@@ -363,10 +363,11 @@ const EffectHeader& ActorHost::reply(const Delivery& query, IfMissing if_missing
   } else if (const Actor* const actor = find(query.target)) {
     trap = run_query(*actor, *route.handler, query);
     metrics_.of(*route.type).queries_total.add();
-  } else if (if_missing == IfMissing::use_initial_state) {
-    trap = query_initial_state(*route.type, *route.handler, query);
+  } else if (!route.handler->keys.contains(query.target.key)) {
+    trap = TrapKind::invalid_key;
   } else {
-    trap = route.handler->keys.contains(query.target.key) ? TrapKind::no_actor : TrapKind::invalid_key;
+    trap = route.type->queries_initial_state ? query_initial_state(*route.type, *route.handler, query)
+                                             : TrapKind::no_actor;
   }
   if (trap != TrapKind::none) {
     // Pass no log sink: a replay does not run queries, and must produce the same actor log as the live node.
@@ -408,8 +409,6 @@ TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const 
 
 /// Answers a query for an actor that does not exist yet, by running it on a temporary actor in its initial state.
 TrapKind ActorHost::query_initial_state(const ActorType& type, const Handler& handler, const Delivery& query) {
-  const auto needs_actor = [](const Handler& each) { return !each.is_query() && !each.creates; };
-  if (type.start != nullptr || std::ranges::any_of(type.handlers, needs_actor)) return TrapKind::no_actor;
   scratch_.attach(arena_, 0);
   const auto user_code = [&] {
     const QueryStep step(arena_);

@@ -61,11 +61,8 @@ class ActorHost {
   template <Path path>
   [[nodiscard]] std::span<const std::byte> deliver(const InvocationInfo& info, const Delivery& delivery, Shard& shard);
 
-  /// What a query does if its actor does not exist: fail, or run on a temporary, newly constructed actor. The query
-  /// always fails if the actor type has start(), or has a `Creates` list that restricts which messages create it.
-  enum class IfMissing : bool { trap, use_initial_state };
   /// Runs a read-only query on the current state. Returns its first reply, a failure report or an empty reply.
-  [[nodiscard]] const EffectHeader& reply(const Delivery& query, IfMissing if_missing = IfMissing::trap);
+  [[nodiscard]] const EffectHeader& reply(const Delivery& query);
 
   /// Runs a function supplied by lockstep as a query on `actor`, so that failures in any application code that it calls
   /// are caught. Stream reads use this to call may_read(). Returns the kind of failure, or TrapKind::none. Discards any

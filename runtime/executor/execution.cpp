@@ -32,7 +32,6 @@ std::uint64_t Execution::memory_bytes(const Application& application, const Gene
   const std::uint64_t executors = options.executors;
   std::uint64_t bytes = options.sparse_slabs ? 0 : std::uint64_t{options.slabs} * options.max_batch_bytes;
   bytes += executors * options.perimeters * (reply_ring_bytes + query_ring_bytes);
-  if (options.perimeters != 0) bytes += executors * 2 * ReadQueue::ring_bytes;
   if (application.has_sends()) bytes += executors * (executors - 1) * message_ring_bytes;
   bytes += executors * 2 * genesis.message_bytes;  // Per executor: one encoded message and its copy in the output.
   return bytes;
@@ -72,7 +71,6 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
         std::make_unique<ByteRing>(reply_ring_bytes, effect_bytes(genesis.message_bytes) + sizeof(StreamPage)));
     queries_.push_back(std::make_unique<ByteRing>(query_ring_bytes, options.max_batch_bytes));
   }
-  if (options.perimeters != 0) reads_ = std::make_unique<ReadQueue>(options.executors, options.max_batch_bytes);
   for (std::uint32_t i = 0; i < options.executors; ++i) {
     Executor::Options parts;
     parts.application = &application_;
@@ -84,7 +82,6 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
       parts.replies.push_back(&replies(i, p));
       parts.queries.push_back(&queries(i, p));
     }
-    parts.reads = reads_.get();
     parts.own_routes = options.own_routes;
     parts.reply_store = &reply_store_;
     parts.collector = &collector_;

@@ -89,7 +89,6 @@ class Execution {
     return *queries_[executor * options_.perimeters + perimeter];
   }
   /// Returns the queue that carries queries from the sequencer to the executors, or null if no clients are served.
-  [[nodiscard]] ReadQueue* reads() { return reads_.get(); }
   /// Returns the executor that owns `actor`.
   [[nodiscard]] std::uint32_t owner(const Address& actor) const {
     return executor_of(shard_of(actor, genesis_.shards), options_.executors);
@@ -123,7 +122,6 @@ class Execution {
   std::vector<NextDue> due_;
   std::vector<std::unique_ptr<ByteRing>> replies_;
   std::vector<std::unique_ptr<ByteRing>> queries_;
-  std::unique_ptr<ReadQueue> reads_;
   QueryQuarantine quarantine_;
   SnapshotControl snapshots_;
   std::vector<std::unique_ptr<Executor>> executors_;

@@ -68,8 +68,7 @@ Executor::Executor(const Options& options)
                .message_rings = options.message_rings,
                .replies = options.replies,
                .own_routes = options.own_routes},
-              options.genesis, sessions_, backlog_),
-      reads_(options.reads, options.index, options.genesis.shards, host_, router_) {}
+              options.genesis, sessions_, backlog_) {}
 
 bool Executor::step(const BatchView& batch, bool take_snapshot) {
   if (phase_ == Phase::idle) {
@@ -99,7 +98,6 @@ void Executor::begin(const BatchView& batch) {
   batch_ = *batch.header;
   host_.monitor().begin_batch(batch_.index);
   for (const std::uint32_t number : host_.owned()) host_.shard(number).invocations = 0;
-  reads_.begin_batch();
   sessions_.begin_batch(batch);
   if (host_.recorder() != nullptr) host_.recorder()->begin_batch(batch_.index);
   is_checkpoint_ = is_checkpoint(batch, options_.genesis.checkpoint_interval);
@@ -161,7 +159,6 @@ bool Executor::run_records() {
     __builtin_prefetch(next_record_ + 576);
     if (next_record_ >= prefetched_) [[unlikely]]
       prefetch_actors();
-    if (!reads_.run_before(header.seq, header.timestamp_ns)) return false;
     next_record_ += record_bytes(header.length);
     if (header.kind != RecordKind::message) [[unlikely]] {
       run_control_record(header);
@@ -224,7 +221,6 @@ bool Executor::accept_request(const RecordHeader& header) {
 }
 
 [[gnu::noinline]] void Executor::delay_request(const RecordHeader& header, std::uint32_t shard) {
-  reads_.note_delayed(shard, header.seq);
   backlog_.add(shard, header.seq, view_of(header));
 }
 
@@ -440,7 +436,6 @@ void Executor::run_message(const Envelope& message, std::int64_t stamp_ns) {
 }
 
 [[gnu::noinline]] bool Executor::run_backlog() {
-  if (!reads_.run_resumed()) return false;
   work_ = backlog_.take();
   if (!work_) {
     phase_ = Phase::close_pass;
@@ -449,7 +444,6 @@ void Executor::run_message(const Envelope& message, std::int64_t stamp_ns) {
   } else if (const auto* const record = std::get_if<RecordView>(&*work_)) {
     Shard& shard = host_.shard_of({record->header->actor_type, 0, record->header->key});
     run_request<Path::general>(*record->header, shard, nullptr);
-    reads_.note_resumed(shard.number, *record->header);
   } else {
     const auto& timer = std::get<TimerIndex::Entry>(*work_);
     run_timer(timer, host_.shard_of(timer.actor));
@@ -524,9 +518,6 @@ void Executor::settle() {
 }
 
 bool Executor::checkpoint() {
-  // Queries that arrived before the batch's last record must not see later batches. They have already run, unless the
-  // batch runs no handlers.
-  if (!reads_.run_before(batch_.first_seq - 1 + batch_.record_count, batch_.last_time_ns)) return false;
   host_.remove_stopped();
   if (options_.collector != nullptr && is_checkpoint_) {
     const std::optional<CheckpointCollector::Slot> slot = options_.collector->open(options_.index);
@@ -565,7 +556,7 @@ int Executor::serve_queries() {
   if (Queries seen = queries_.load(); seen != Queries::served)
     return seen == Queries::stopping && queries_.compare_exchange_strong(seen, Queries::stopped) ? 1 : 0;
   constexpr int queries_per_ring = 256;  // Limit per call, so that a flood of queries cannot starve batches.
-  int replied = reads_.run_ready(batch_);
+  int replied = 0;
   for (ByteRing* ring : options_.queries) {
     for (int taken = 0; router_.flush() && taken != queries_per_ring; ++taken) {
       const std::span<const std::byte> frame = ring->peek();
@@ -577,11 +568,13 @@ int Executor::serve_queries() {
         ++replied;
         continue;
       }
+      // A query never sees the deadline of a timer that has not fired.
+      const std::int64_t max_time_ns = std::max(executed_ns_ + 1, host_.earliest_deadline_ns()) - 1;
       const Delivery delivery{.target = {query.actor_type, 0, query.key},
                               .message_type = query.message_type,
                               .payload = frame.subspan(sizeof(QueryFrame), query.length),
                               .cause_seq = executed_seq_,
-                              .stamp_ns = executed_ns_,
+                              .stamp_ns = std::max(executed_ns_, std::min(query.arrival_ns, max_time_ns)),
                               .session = query.route,
                               .request = query.request,
                               .principal = query.principal};
@@ -603,8 +596,8 @@ int Executor::serve_streams(std::int64_t now_ns) {
 }
 
 bool Executor::has_input() const {
-  return reads_.has_reads() || std::ranges::any_of(options_.queries, &ByteRing::has_frames) ||
-         queries_.load() == Queries::stopping || (options_.capture != nullptr && options_.capture->is_forced());
+  return std::ranges::any_of(options_.queries, &ByteRing::has_frames) || queries_.load() == Queries::stopping ||
+         (options_.capture != nullptr && options_.capture->is_forced());
 }
 
 bool Executor::has_blocked_output() const {

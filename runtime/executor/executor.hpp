@@ -33,7 +33,6 @@
 #include "runtime/executor/delivery_observer.hpp"
 #include "runtime/executor/effect_router.hpp"
 #include "runtime/executor/invocation_monitor.hpp"
-#include "runtime/executor/read_server.hpp"
 #include "runtime/executor/scrubber.hpp"
 #include "runtime/executor/session_table.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
@@ -54,7 +53,6 @@ class Executor {
     MessageRings* message_rings = nullptr;  ///< Required if multiple executors exchange messages.
     std::vector<ByteRing*> replies = {};    ///< Outgoing replies; one ring per client I/O thread.
     std::vector<ByteRing*> queries = {};    ///< Incoming queries; one ring per client I/O thread.
-    ReadQueue* reads = nullptr;
     RouteFilter own_routes = {};
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
@@ -194,7 +192,6 @@ class Executor {
   Backlog backlog_;
   EffectRouter router_;
   StreamServer streams_{host_, options_.replies};
-  ReadServer reads_;
   Scrubber scrubber_{*options_.application, host_, sessions_};
 
   // State of the current batch.

@@ -34,7 +34,7 @@ bool Authenticator::authenticate(Connection& connection, std::string_view token)
     return true;
   // A native-protocol connection may not change its credential after the handshake. Otherwise its subscriptions would
   // survive the revocation of the credential that opened them.
-  if (connection.codec == CodecKind::native && connection.handshake_done) return false;
+  if (connection.handshake_done) return false;
   if (!identify(connection, token.empty() ? connection.certificate : token_id(token))) return false;
   connection.token = token;
   return true;

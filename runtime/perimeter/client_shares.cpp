@@ -49,7 +49,7 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
   std::map<Principal, std::size_t> totals;
   for (Connection& connection : connections_.all()) {
     if (connection.usage.serial == 0) continue;
-    if (connection.resp != nullptr) connection.resp->shrink();
+    if (connection.state != nullptr) connection.state->shrink();
     measure(connection);
     holders.push_back({connection.session, connection.usage.memory_bytes, stalled_ns(connection)});
     totals[connection.principal] += connection.usage.memory_bytes;

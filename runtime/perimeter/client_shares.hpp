@@ -20,8 +20,6 @@
 #include "lockstep/detail/siphash.hpp"
 #include "runtime/io/tls/tls_network.hpp"
 #include "runtime/perimeter/connection.hpp"
-#include "runtime/perimeter/http/exchange.hpp"
-#include "runtime/perimeter/resp_session.hpp"
 
 namespace lockstep {
 
@@ -53,10 +51,9 @@ class ClientShares {
   /// Updates the memory total after the connection's buffers have changed.
   void measure(Connection& connection) {
     std::size_t bytes = connection.input.capacity() + connection.output.capacity() + connection.outgoing.capacity();
-    if (connection.resp != nullptr) bytes += connection.resp->memory_bytes();
+    if (connection.state != nullptr) bytes += connection.state->memory_bytes();
     if (connection.tls != TlsState::off)
       bytes += io::TlsNetwork::memory_bytes(connection.tls == TlsState::handshaking, connection.unsent_bytes());
-    if (connection.http != nullptr) bytes += connection.http->memory_bytes();
     memory_bytes_ += bytes - std::exchange(connection.usage.memory_bytes, bytes);
   }
   [[nodiscard]] std::size_t memory_bytes() const { return memory_bytes_; }

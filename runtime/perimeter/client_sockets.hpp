@@ -2,8 +2,8 @@
 #pragma once
 
 /// The client sockets that a node hands over to the new executable during an upgrade. Connections stay open if their
-/// clients cannot always retry: Redis clients, HTTP clients, and native-protocol clients before their first handshake.
-/// Other native-protocol clients reconnect and resume their sessions. A TLS connection is closed after its last reply,
+/// clients cannot always retry: those of protocols without sessions, and those before their first handshake.
+/// Other clients reconnect and resume their sessions. A TLS connection is closed after its last reply,
 /// because OpenSSL cannot export its state.
 
 #include <cstdint>
@@ -17,13 +17,10 @@ namespace lockstep {
 /// A connection that stays open across an upgrade. Every command that was decoded from it has been answered.
 struct KeptConnection {
   Descriptor socket;
-  std::string input;               ///< Bytes that were received but not yet decoded.
-  std::uint32_t resp_version = 0;  ///< The Redis protocol version in use, or 0 if this is not a Redis connection.
-  std::uint32_t database = 0;
-  std::string name = {};
-  std::string transaction = {};  ///< The commands of the open MULTI transaction.
-  std::string credential = {};   ///< See Connection::credential.
-  bool is_http = false;
+  std::string input;       ///< Bytes that were received but not yet decoded.
+  std::string protocol;    ///< Codec::Traits::name.
+  std::string state;       ///< From Codec::save().
+  std::string credential;  ///< See Connection::credential.
 };
 
 struct ClientSockets {

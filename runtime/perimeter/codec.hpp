@@ -1,20 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Types shared by the client protocol codecs (native, RESP and HTTP). A codec decodes requests and encodes replies,
-/// but performs no I/O. Each client I/O thread has one codec per protocol and calls it without virtual dispatch.
+/// The interface between the perimeter and a client protocol. A codec decodes requests and encodes replies, but
+/// performs no I/O. Each client I/O thread has one codec per protocol, and calls it once per socket read or reply.
 
 #include <algorithm>
 #include <cstddef>
 #include <cstdint>
+#include <optional>
+#include <span>
+#include <string>
 #include <string_view>
 
 #include "base/metrics.hpp"
 #include "lockstep/trap.hpp"
 #include "lockstep/wire.hpp"
+#include "runtime/core/agent.hpp"
+#include "runtime/core/frames.hpp"
+#include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/intake.hpp"
 
 namespace lockstep {
+
+class Authenticator;
+class Outbox;
+class Subscriptions;
 
 struct Consumed {
   enum class Then : std::uint8_t {
@@ -66,6 +76,66 @@ struct PerimeterMetrics {
   Counter holds_total;                           ///< Times a connection was paused by backpressure.
   Counter errors_total[wire::wire_error_count];  ///< Error counts, indexed by WireError.
   LatencyHistogram request_latency;
+};
+
+/// The parts of one client I/O thread that a codec uses. They outlive the codec.
+struct CodecContext {
+  const Application& application;
+  io::Network& network;
+  Authenticator& authenticator;
+  Intake& intake;
+  Outbox& outbox;
+  Subscriptions& subscriptions;
+  PerimeterMetrics& metrics;
+  const CodecLimits& limits;
+};
+
+/// Why the node cannot go on serving a connection.
+enum class Interruption : std::uint8_t {
+  leadership_lost,  ///< Requests in flight may or may not commit.
+  disk_full,        ///< Requests in flight wait for a journal write, and may still execute.
+  credential_revoked,
+  shutdown,
+};
+
+class Codec {
+ public:
+  struct Traits {
+    std::string_view name;            ///< Identifies the protocol to the next executable in an upgrade.
+    std::uint32_t max_in_flight = 1;  ///< Per connection.
+    /// A connection starts with a handshake, and its client reconnects and retries by itself.
+    bool has_sessions = false;
+    /// Closing after a normal reply is routine, so the client gets the full send timeout to read that reply.
+    bool closes_routinely = false;
+  };
+  /// The effect of a reply or an interruption on a connection.
+  struct Answered {
+    std::uint32_t requests = 0;  ///< The number of requests that are no longer in flight.
+    bool closes = false;         ///< The connection must close once its output is sent.
+  };
+
+  explicit Codec(const Traits& protocol) : traits(protocol) {}
+  Codec(const Codec&) = delete;
+  Codec& operator=(const Codec&) = delete;
+  virtual ~Codec() = default;
+
+  /// Starts a poll iteration. A codec limits its work per iteration, so that it cannot delay Raft on the same thread.
+  virtual void begin_poll() {}
+  /// Consumes complete requests from the start of `bytes`, and adds those that it submits to Connection::in_flight.
+  [[nodiscard]] virtual Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) = 0;
+  /// Encodes a reply. Ignores a reply that the connection does not wait for.
+  [[nodiscard]] virtual Answered send_reply(Connection& connection, const ReplyFrame& reply,
+                                            std::span<const std::byte> payload) = 0;
+  /// Tells the client about an interruption. After a revocation or a shutdown, the connection closes in any case.
+  virtual Answered interrupt(Connection& connection, Interruption why) = 0;
+
+  /// Returns the state of a connection without requests in flight, for restore() in the next executable. Returns
+  /// nullopt if the connection must close instead.
+  [[nodiscard]] virtual std::optional<std::string> save(const Connection&) const { return ""; }
+  /// Returns false if the connection must close, because `saved` cannot be read.
+  [[nodiscard]] virtual bool restore(Connection&, std::string_view saved, const Now&) { return saved.empty(); }
+
+  const Traits traits;
 };
 
 /// Converts the reason for rejecting a message to the error code sent to the client.

@@ -5,15 +5,8 @@
 
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/perimeter/http/exchange.hpp"
-#include "runtime/perimeter/resp_session.hpp"
 
 namespace lockstep {
-
-Connection::Connection() = default;
-Connection::~Connection() = default;
-Connection::Connection(Connection&&) noexcept = default;
-Connection& Connection::operator=(Connection&&) noexcept = default;
 
 ConnectionTable::ConnectionTable(std::uint32_t max_connections, std::uint64_t incarnation, std::uint8_t perimeter)
     : max_connections_(max_connections),

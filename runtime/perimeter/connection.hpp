@@ -23,13 +23,20 @@
 
 namespace lockstep {
 
+class Codec;
 struct Connection;
-struct RespSession;
-namespace http {
-struct Exchange;
-}
 
-enum class CodecKind : std::uint8_t { native, resp, http };
+/// The state that a codec keeps for one connection.
+class CodecState {
+ public:
+  virtual ~CodecState() = default;
+  /// Returns the memory that counts against the clients' limit.
+  [[nodiscard]] virtual std::size_t memory_bytes() const = 0;
+  /// Frees the memory that is not in use.
+  virtual void shrink() {}
+  /// Returns true if the state holds a partial request, which the client must finish within the frame timeout.
+  [[nodiscard]] virtual bool is_unfinished() const { return false; }
+};
 
 /// Why a connection's input is not being read.
 enum class Hold : std::uint8_t {
@@ -69,7 +76,7 @@ struct Connection {
   std::uint32_t in_flight = 0;                   ///< Unanswered requests, queries, and session opens or closes.
   std::uint32_t allowance = 0;                   ///< The current limit on `in_flight`.
   std::uint32_t subscriptions = 0;               ///< Stream subscriptions, which `in_flight` does not count.
-  CodecKind codec = CodecKind::native;
+  Codec* codec = nullptr;
   Hold hold = Hold::none;
   bool awaits_output = false;    ///< `input` holds commands that wait until the client reads its replies.
   bool handshake_done = false;   ///< The client has sent the native protocol's hello frame.
@@ -84,12 +91,11 @@ struct Connection {
   DeadlineLink frame_deadline;         ///< Deadline for receiving the rest of a frame or handshake.
   DeadlineLink send_deadline;          ///< Deadline for completing the send in flight.
   ConnectionUsage usage;
-  std::size_t sent_bytes = 0;            ///< Bytes at the start of `outgoing` that have been sent.
-  std::string input;                     ///< A partial frame, or input buffered while paused.
-  std::string outgoing;                  ///< Bytes being sent.
-  std::string output;                    ///< Bytes queued for the next send.
-  std::unique_ptr<RespSession> resp;     ///< Redis protocol state, created on the first input.
-  std::unique_ptr<http::Exchange> http;  ///< HTTP state, created on the first input.
+  std::size_t sent_bytes = 0;         ///< Bytes at the start of `outgoing` that have been sent.
+  std::string input;                  ///< A partial frame, or input buffered while paused.
+  std::string outgoing;               ///< Bytes being sent.
+  std::string output;                 ///< Bytes queued for the next send.
+  std::unique_ptr<CodecState> state;  ///< Created by the codec on the first input, if it needs one.
   RequestTimer timer;
 
   // Maintained by Authenticator.
@@ -100,11 +106,6 @@ struct Connection {
   std::string certificate;  ///< The Credential::id of the client's certificate, or empty.
   /// The last accepted token. If the client presents it again, it need not be hashed and looked up.
   std::string token;
-
-  Connection();
-  ~Connection();
-  Connection(Connection&&) noexcept;
-  Connection& operator=(Connection&&) noexcept;
 
   [[nodiscard]] std::size_t unsent_bytes() const { return outgoing.size() - sent_bytes + output.size(); }
   /// Returns true if the node should postpone `input_bytes` of received commands until the client has read more

@@ -41,7 +41,7 @@ Intake::Intake(const Application& application, Routes routes, std::size_t max_pa
                     "a message of max_payload_bytes must fit in a batch");
   else
     LOCKSTEP_ASSERT(
-        sizeof(RecordHeader) + sizeof(RecordPrefix) + max_payload_bytes <= routes_.records->max_frame_bytes(),
+        sizeof(InboundFrame) + sizeof(RecordPrefix) + max_payload_bytes <= routes_.records->max_frame_bytes(),
         "a message of max_payload_bytes must fit in the sequencer's input ring");
   for (const ByteRing* ring : routes_.queries)
     LOCKSTEP_ASSERT(sizeof(QueryFrame) + max_payload_bytes <= ring->max_frame_bytes(),
@@ -81,17 +81,17 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
 Admission Intake::submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix,
                                  std::span<const std::byte> payload, const Handler& handler) {
   if (is_paused()) return Admission::no_capacity;
-  const std::span<std::byte> frame = routes_.records->claim(sizeof(RecordHeader) + header.length);
+  const std::span<std::byte> frame = routes_.records->claim(sizeof(InboundFrame) + header.length);
   if (frame.empty()) {
     routes_.records->publish();
     return Admission::no_capacity;
   }
-  const std::span<std::byte> body = frame.subspan(sizeof(RecordHeader));
+  const std::span<std::byte> body = frame.subspan(sizeof(InboundFrame));
   const bool valid = application_.verify(handler, write_body(body.data(), prefix, payload));
-  RecordHeader stamped = header;
-  stamped.seq = valid ? step_downs_ : 0;
-  if (!valid) stamped.kind = void_record;
-  std::memcpy(frame.data(), &stamped, sizeof stamped);
+  const InboundFrame inbound{.kind = valid ? InboundFrame::Kind::record : InboundFrame::Kind::rejected,
+                             .step_downs = step_downs_,
+                             .record = header};
+  copy(frame.data(), object_bytes(inbound));
   return valid ? Admission::accepted : Admission::verification_failed;
 }
 
@@ -118,24 +118,27 @@ Admission Intake::submit_session(RecordKind kind, std::uint64_t session, std::ui
     return Admission::accepted;
   }
   if (is_paused()) return Admission::no_capacity;
-  const std::span<std::byte> frame = routes_.records->claim(sizeof header + body.size());
+  const std::span<std::byte> frame = routes_.records->claim(sizeof(InboundFrame) + body.size());
   if (frame.empty()) {
     routes_.records->publish();
     return Admission::no_capacity;
   }
-  header.seq = step_downs_;
-  std::memcpy(frame.data(), &header, sizeof header);
-  copy(frame.data() + sizeof header, body);
+  copy(frame.data(), object_bytes(InboundFrame{.step_downs = step_downs_, .record = header}));
+  copy(frame.data() + sizeof(InboundFrame), body);
   return Admission::accepted;
 }
 
-Admission Intake::query(const InboundMessage& message, bool stale) {
+Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, bool stale) {
   const Handler* const handler = application_.find(message.actor_type, message.message_type);
   if (handler == nullptr || !handler->from_clients || !handler->is_query()) return Admission::unknown_type;
   if (!handler->keys.contains(message.key)) return Admission::invalid_key;
+  if (!takes_queries()) return Admission::not_leader;
   const bool waits = waiting_ != nullptr && !stale;
   if (waits && !may_sequence()) return routes_.halted ? Admission::halted : Admission::not_leader;
-  if (const Admission verdict = verify_query(*handler, message.payload); verdict != Admission::accepted) return verdict;
+  if (message.payload.size() > max_payload_bytes_) return Admission::too_large;
+  auto* const aligned = reinterpret_cast<std::byte*>(scratch_.get());
+  copy(aligned, message.payload);
+  if (!application_.verify(*handler, {aligned, message.payload.size()})) return Admission::verification_failed;
 
   ByteRing& ring = waits ? *waiting_ : ring_to(message.actor_type, message.key);
   const std::span<std::byte> frame = ring.claim(sizeof(QueryFrame) + message.payload.size());
@@ -146,6 +149,7 @@ Admission Intake::query(const InboundMessage& message, bool stale) {
   QueryFrame header;
   header.route = message.session;
   header.principal = message.principal;
+  header.arrival_ns = arrival_ns;
   header.request = message.request;
   header.key = message.key;
   header.actor_type = message.actor_type;
@@ -168,48 +172,6 @@ bool Intake::read_stream(std::uint64_t route, std::uint64_t id, const Address& a
                           .length = sizeof read};
   std::memcpy(frame.data(), &header, sizeof header);
   std::memcpy(frame.data() + sizeof header, &read, sizeof read);
-  return true;
-}
-
-Admission Intake::verify_query(const Handler& handler, std::span<const std::byte> payload) {
-  if (payload.size() > max_payload_bytes_) return Admission::too_large;
-  auto* const aligned = reinterpret_cast<std::byte*>(scratch_.get());
-  copy(aligned, payload);
-  return application_.verify(handler, {aligned, payload.size()}) ? Admission::accepted : Admission::verification_failed;
-}
-
-Admission Intake::read(const InboundMessage& message, bool follows_write, std::int64_t arrival_ns) {
-  const Handler* const handler = application_.find(message.actor_type, message.message_type);
-  if (handler == nullptr || !handler->from_clients || !handler->is_query()) return Admission::unknown_type;
-  if (!handler->keys.contains(message.key)) return Admission::invalid_key;
-  if (routes_.halted) return Admission::halted;
-  if (!may_sequence() || !takes_queries()) return Admission::not_leader;
-  // Reject even a read while the disk is full. The read may have to wait for a due timer, and firing a timer requires a
-  // journal write.
-  if (is_disk_full_) return Admission::disk_full;
-  if (const Admission verdict = verify_query(*handler, message.payload); verdict != Admission::accepted) return verdict;
-  const std::uint32_t executor = routes_.executor_of(routes_.context, {message.actor_type, 0, message.key});
-  ReadFrame header{.query = {.route = message.session,
-                             .request = message.request,
-                             .key = message.key,
-                             .actor_type = message.actor_type,
-                             .message_type = message.message_type,
-                             .length = static_cast<std::uint32_t>(message.payload.size()),
-                             .principal = message.principal},
-                   .time_ns = arrival_ns,
-                   .executor = static_cast<std::uint16_t>(executor),
-                   .follows_write = follows_write};
-  return send_read(header, message.payload) ? Admission::accepted : Admission::no_capacity;
-}
-
-bool Intake::send_read(ReadFrame& header, std::span<const std::byte> payload) {
-  if (routes_.sequencer != nullptr) return routes_.sequencer->add_read(header, payload);
-  if (is_paused()) return false;
-  const std::span<std::byte> frame = routes_.records->claim(sizeof(RecordHeader) + sizeof header + payload.size());
-  if (frame.empty()) return false;
-  copy(frame.data(), object_bytes(RecordHeader{.kind = read_record, .seq = step_downs_}));
-  std::memcpy(frame.data() + sizeof(RecordHeader), &header, sizeof header);
-  copy(frame.data() + sizeof(RecordHeader) + sizeof header, payload);
   return true;
 }
 
@@ -244,9 +206,9 @@ void Intake::follow_pause() {
   const std::uint64_t number = routes_.pause_number->load(std::memory_order_relaxed);
   if (number == pause_number_) return;
   if (routes_.records != nullptr && number % 2 != 0) {
-    const std::span<std::byte> frame = routes_.records->claim(sizeof(RecordHeader));
+    const std::span<std::byte> frame = routes_.records->claim(sizeof(InboundFrame));
     if (frame.empty()) return;
-    copy(frame.data(), object_bytes(RecordHeader{.kind = void_record, .seq = number}));
+    copy(frame.data(), object_bytes(InboundFrame{.kind = InboundFrame::Kind::paused, .pause_number = number}));
   }
   pause_number_ = number;
 }

@@ -59,8 +59,6 @@ class Intake {
     ByteRing* records = nullptr;
     /// Queues for read-only queries, one per executor; empty if the node does not serve queries.
     std::vector<ByteRing*> queries;
-    /// Queue for queries that run in order with their connection's requests (see read()). Null if there are none.
-    ReadQueue* reads = nullptr;
     /// Returns the executor that owns an actor. Receives `context` as its first argument.
     std::uint32_t (*executor_of)(const void* context, const Address& actor) = nullptr;
     const void* context = nullptr;
@@ -78,17 +76,11 @@ class Intake {
   Intake(const Application& application, Routes routes, std::size_t max_payload_bytes);
 
   [[nodiscard]] Admission submit(const InboundMessage& message, std::int64_t arrival_ns);
-  /// Submits a query. If `stale` is set, any member may serve it from its local state.
-  [[nodiscard]] Admission query(const InboundMessage& message, bool stale = false);
+  /// Submits a query. If `stale` is set, any member may serve it from its local state. A node that serves no
+  /// queries returns not_leader.
+  [[nodiscard]] Admission query(const InboundMessage& message, std::int64_t arrival_ns, bool stale = false);
   /// Asks the actor's executor for the next events of a stream. Returns false if the executor's queue is full.
   [[nodiscard]] bool read_stream(std::uint64_t route, std::uint64_t id, const Address& actor, const StreamRead& read);
-  /// Submits a query that must run in order with the connection's requests, as Redis commands do. `follows_write` is
-  /// true if the query must wait for an earlier write of the same connection.
-  [[nodiscard]] Admission read(const InboundMessage& message, bool follows_write, std::int64_t arrival_ns);
-  /// Cancels the queries that a closed connection submitted with read().
-  void cancel_reads(std::uint64_t route) const {
-    if (routes_.reads != nullptr) routes_.reads->cancel(route);
-  }
   /// Forwards queries whose ReadIndex round has completed and returns their count. Call once per poll.
   int release_queries();
   /// Returns true, and drops the waiting queries, if the node has stepped down since the last call. Call once per poll.
@@ -137,8 +129,6 @@ class Intake {
 
   [[nodiscard]] Admission submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix,
                                          std::span<const std::byte> payload, const Handler& handler);
-  [[nodiscard]] bool send_read(ReadFrame& header, std::span<const std::byte> payload);
-  [[nodiscard]] Admission verify_query(const Handler& handler, std::span<const std::byte> payload);
   [[nodiscard]] ByteRing& ring_to(std::uint32_t actor_type, std::uint64_t key) const {
     return *routes_.queries[routes_.executor_of(routes_.context, {actor_type, 0, key})];
   }

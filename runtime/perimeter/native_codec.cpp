@@ -28,7 +28,7 @@ void append(std::string& output, std::span<const std::byte> bytes) {
 
 }  // namespace
 
-Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte> bytes, std::int64_t arrival_ns) {
+Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) {
   Consumed consumed;
   while (bytes.size() - consumed.bytes >= sizeof(FrameHeader)) {
     const std::span<const std::byte> rest = bytes.subspan(consumed.bytes);
@@ -43,7 +43,7 @@ Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte>
       return consumed;
     }
     if (rest.size() < sizeof header + header.length) return consumed;
-    consumed.then = take(connection, header, rest.subspan(sizeof header, header.length), arrival_ns);
+    consumed.then = take(connection, header, rest.subspan(sizeof header, header.length), now.real_ns);
     if (consumed.then == Then::wait_capacity || consumed.then == Then::wait_replies) return consumed;
     consumed.bytes += sizeof header + header.length;
     if (consumed.then != Then::more) return consumed;
@@ -218,8 +218,8 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
     write_error(connection, header.request, WireError::unsupported, 0);
     return Then::more;
   }
-  const Admission admission =
-      is_query ? intake_.query(message, (header.flags & wire::flag_stale) != 0) : intake_.submit(message, arrival_ns);
+  const Admission admission = is_query ? intake_.query(message, arrival_ns, (header.flags & wire::flag_stale) != 0)
+                                       : intake_.submit(message, arrival_ns);
   if (admission == Admission::no_capacity) return Then::wait_capacity;
   if (admission == Admission::not_leader) {
     redirect(connection);
@@ -282,19 +282,20 @@ bool NativeCodec::write_end(Connection& connection, std::uint64_t id, const wire
          error.code == WireError::too_large;
 }
 
-bool NativeCodec::send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload) {
+Codec::Answered NativeCodec::send_reply(Connection& connection, const ReplyFrame& reply,
+                                        std::span<const std::byte> payload) {
   switch (reply.outcome) {
     case Outcome::session:
-      return take_event(connection, reply);
+      return {reply.replies, take_event(connection, reply)};
     case Outcome::trapped:
       write_error(connection, reply.request, WireError::trapped, reply.detail);
-      return false;
+      return {reply.replies};
     case Outcome::incomplete:
       write_error(connection, reply.request, WireError::incomplete, reply.detail);
-      return false;
+      return {reply.replies};
     case Outcome::rejected:
       write_error(connection, reply.request, static_cast<WireError>(reply.detail), 0);
-      return false;
+      return {reply.replies};
     case Outcome::reply:
     case Outcome::no_reply:
     case Outcome::stream_page:
@@ -308,7 +309,7 @@ bool NativeCodec::send_reply(Connection& connection, const ReplyFrame& reply, st
   std::string& output = outbox_.open(connection);
   append(output, header);
   append(output, payload);
-  return false;
+  return {reply.replies};
 }
 
 bool NativeCodec::take_event(Connection& connection, const ReplyFrame& reply) {
@@ -335,18 +336,28 @@ bool NativeCodec::take_event(Connection& connection, const ReplyFrame& reply) {
   return true;
 }
 
-void NativeCodec::goodbye(Connection& connection) {
-  FrameHeader header;
-  header.kind = FrameKind::goodbye;
-  append(outbox_.open(connection), header);
+Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why) {
+  switch (why) {
+    case Interruption::leadership_lost:  // The client retries on the new leader, with the same request numbers.
+      if (connection.durable == 0 && connection.in_flight == 0) return {};
+      redirect(connection);
+      break;
+    case Interruption::disk_full:
+      if (connection.durable == 0 && !connection.opening) return {};  // Only queries are in flight.
+      report_full_disk(connection);
+      break;
+    case Interruption::credential_revoked:
+      write_error(connection, 0, WireError::unauthenticated, 0, "the token or client certificate has been revoked");
+      break;
+    case Interruption::shutdown:
+      if (!connection.close_when_flushed) append(outbox_.open(connection), FrameHeader{.kind = FrameKind::goodbye});
+      break;
+  }
+  return {.closes = true};
 }
 
 void NativeCodec::report_full_disk(Connection& connection) {
   write_error(connection, 0, WireError::overload, 0, disk_full_text);
-}
-
-void NativeCodec::report_revocation(Connection& connection) {
-  write_error(connection, 0, WireError::unauthenticated, 0, "the token or client certificate has been revoked");
 }
 
 void NativeCodec::redirect(Connection& connection) {

@@ -20,34 +20,25 @@
 
 namespace lockstep {
 
-class NativeCodec final : private StreamSink {
+class NativeCodec final : public Codec, private StreamSink {
  public:
   /// Generates session secrets, which must be unpredictable.
   using DrawSecret = std::uint64_t (*)();
 
-  NativeCodec(Authenticator& authenticator, Intake& intake, Outbox& outbox, Subscriptions& subscriptions,
-              PerimeterMetrics& metrics, const CodecLimits& limits, std::uint64_t schema_id, DrawSecret draw_secret)
-      : authenticator_(authenticator),
-        intake_(intake),
-        outbox_(outbox),
-        subscriptions_(subscriptions),
-        metrics_(metrics),
-        limits_(limits),
+  NativeCodec(const CodecContext& context, std::uint64_t schema_id, DrawSecret draw_secret)
+      : Codec({.name = "native", .max_in_flight = context.limits.native_in_flight(), .has_sessions = true}),
+        authenticator_(context.authenticator),
+        intake_(context.intake),
+        outbox_(context.outbox),
+        subscriptions_(context.subscriptions),
+        metrics_(context.metrics),
+        limits_(context.limits),
         schema_id_(schema_id),
         draw_secret_(draw_secret) {}
 
-  /// Consumes complete frames from the start of `bytes`.
-  [[nodiscard]] Consumed consume(Connection& connection, std::span<const std::byte> bytes, std::int64_t arrival_ns);
-  /// Encodes a reply. Returns true if the connection must then close.
-  [[nodiscard]] bool send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload);
-  /// Notifies the client that the node is closing the connection.
-  void goodbye(Connection& connection);
-  /// Tells the client that its credential is no longer valid. The caller closes the connection.
-  void report_revocation(Connection& connection);
-  /// Sends a not_leader error with the leader's id. The caller closes the connection.
-  void redirect(Connection& connection);
-  /// Tells the client to reconnect and retry later. The caller must close the connection.
-  void report_full_disk(Connection& connection);
+  Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) override;
+  Answered send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload) override;
+  Answered interrupt(Connection& connection, Interruption why) override;
 
  private:
   using Then = Consumed::Then;
@@ -57,6 +48,10 @@ class NativeCodec final : private StreamSink {
   [[nodiscard]] Then take_hello(Connection& connection, std::span<const std::byte> payload, std::int64_t arrival_ns);
   [[nodiscard]] Then take_goodbye(Connection& connection, std::int64_t arrival_ns);
   [[nodiscard]] bool take_event(Connection& connection, const ReplyFrame& reply);
+  /// Sends a not_leader error with the leader's id. The caller closes the connection.
+  void redirect(Connection& connection);
+  /// Tells the client to reconnect and retry later. The caller closes the connection.
+  void report_full_disk(Connection& connection);
   void send_members(Connection& connection);
   void send_handshake(Connection& connection);
   [[nodiscard]] Then take_message(Connection& connection, const wire::FrameHeader& header,

@@ -42,23 +42,13 @@ Perimeter::Perimeter(io::Network& network, const Application& application, Intak
       intake_(application, std::move(routes), options.max_payload_bytes),
       outbox_(network_, options.max_output_bytes, options.frame_timeout_ns),
       subscriptions_(application, intake_, metrics_),
-      native_(authenticator_, intake_, outbox_, subscriptions_, metrics_, options.codec, options.schema_id,
-              options.draw_secret != nullptr ? options.draw_secret : random_secret),
-      frames_(options.frame_timeout_ns) {
-  const auto address_of = [this](io::ConnectionId id) {
-    return options_.advertised_resp.value_or(network_.endpoints(id).local);
-  };
-  if (options.resp) resp_.emplace(address_of, authenticator_, intake_, outbox_, metrics_, options.codec, *options.resp);
-  if (options.http)
-    http_.emplace(application, intake_, outbox_, authenticator_, subscriptions_, metrics_, *options.http);
-}
+      context_{application, network_, authenticator_, intake_, outbox_, subscriptions_, metrics_, options_.codec},
+      native_(context_, options.schema_id, options.draw_secret != nullptr ? options.draw_secret : random_secret),
+      frames_(options.frame_timeout_ns) {}
 
-Result<io::Endpoint> Perimeter::listen(const io::Endpoint& at, CodecKind codec) {
-  if (codec == CodecKind::resp && !resp_)
-    return fail(ErrorCode::usage, "cannot listen for RESP on " + at.text() + ": this program maps no RESP commands");
-  LOCKSTEP_ASSERT(codec != CodecKind::http || http_, "an HTTP listener requires Options::http");
+Result<io::Endpoint> Perimeter::listen(const io::Endpoint& at, std::unique_ptr<Codec> codec) {
   Result<io::Endpoint> bound = network_.listen(at);
-  if (bound) listeners_.push_back(codec);
+  if (bound) listeners_.push_back(codec == nullptr ? &native_ : codecs_.emplace_back(std::move(codec)).get());
   return bound;
 }
 
@@ -80,14 +70,13 @@ int Perimeter::do_work(const Now& now) {
   now_ = now;
   seen_version_.store(intake_.node_version(), std::memory_order_relaxed);
   if (ipc_ != nullptr) ipc_->set_may_sleep(now.may_sleep);
-  if (resp_) resp_->begin_poll();
-  if (http_) http_->begin_poll();
+  for (const auto& codec : codecs_) codec->begin_poll();
   subscriptions_.begin_poll(now.steady_ns);
   int done = drain_replies();
   follow_leadership();
   intake_.follow_pause();
-  if (intake_.follow_disk()) report_full_disk();
-  if (authenticator_.follow_credentials()) close_revoked();
+  if (intake_.follow_disk()) interrupt_all(Interruption::disk_full);
+  if (authenticator_.follow_credentials()) interrupt_all(Interruption::credential_revoked);
   if (!inherited_.empty()) adopt_inherited();
   done += intake_.release_queries();
   done += retry_held();
@@ -145,24 +134,21 @@ void Perimeter::deliver(std::span<const std::byte> frame) {
     return;
   }
   metrics_.replies_total.add();
-  bool ends = false;
-  std::uint32_t replied = reply.replies;
-  if (connection->codec == CodecKind::native)
-    ends = native_.send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length));
-  else if (connection->codec == CodecKind::http)
-    replied = http_->send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length)) ? 1 : 0;
-  else if (!resp_->send_reply(*connection, reply, frame.data() + sizeof reply))
-    replied = 0;
-  // Avoid underflow: a resumed session may get replies to requests that were counted on its previous connection.
-  replied = std::min(replied, connection->in_flight);
-  connection->in_flight -= replied;
-  in_flight_ -= replied;
-  connection->timer.finish(replied, now_.steady_ns, metrics_.request_latency);
   ClientShares::note_reply(*connection, reply.length);
-  if (connection->hold == Hold::replies && connection->in_flight <= connection->allowance / 2)
-    hold(*connection, Hold::capacity);
-  if (ends || (connection->close_when_idle && connection->in_flight == 0)) end(*connection);
-  limit_memory(*connection);
+  settle(*connection, connection->codec->send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length)));
+}
+
+/// Updates a connection after its codec has answered requests.
+inline void Perimeter::settle(Connection& connection, Codec::Answered answered) {
+  // A resumed session may get replies to requests that were counted on its previous connection.
+  const std::uint32_t requests = std::min(answered.requests, connection.in_flight);
+  connection.in_flight -= requests;
+  in_flight_ -= requests;
+  connection.timer.finish(requests, now_.steady_ns, metrics_.request_latency);
+  if (connection.hold == Hold::replies && connection.in_flight <= connection.allowance / 2)
+    hold(connection, Hold::capacity);
+  if (answered.closes || (connection.close_when_idle && connection.in_flight == 0)) end(connection);
+  limit_memory(connection);
 }
 
 int Perimeter::retry_held() {
@@ -185,7 +171,7 @@ int Perimeter::take_events() {
   const std::span<const io::NetworkEvent> events = network_.poll();
   for (const io::NetworkEvent& event : events) {
     if (event.kind == io::NetworkEventKind::accepted) {
-      admit(event.connection, listeners_[event.listener]);
+      admit(event.connection, *listeners_[event.listener]);
       continue;
     }
     Connection* const connection = connections_.find(event.connection);
@@ -219,7 +205,7 @@ int Perimeter::take_events() {
 }
 
 /// Registers a new connection. If the node is stopping or has no capacity for it, closes it and returns null.
-Connection* Perimeter::admit(io::ConnectionId id, CodecKind codec) {
+Connection* Perimeter::admit(io::ConnectionId id, Codec& codec) {
   Connection* const connection = stop_ == Stop::no ? connections_.open(id) : nullptr;
   if (connection == nullptr) {
     metrics_.connections_rejected_total.add();
@@ -233,7 +219,7 @@ Connection* Perimeter::admit(io::ConnectionId id, CodecKind codec) {
     }
   }
   shares_.add(*connection, network_.endpoints(id).remote.host, now_.steady_ns);
-  connection->codec = codec;
+  connection->codec = &codec;
   authenticator_.admit(*connection, ipc_ != nullptr && ipc_->is_local(id));
   metrics_.connections_total.add();
   update_frame_deadline(*connection, true);
@@ -260,17 +246,14 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
 }
 
 void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
-  if (leader_by_ns_ != INT64_MAX && connection.codec != CodecKind::native) [[unlikely]] {
+  if (leader_by_ns_ != INT64_MAX && !connection.codec->traits.has_sessions) [[unlikely]] {
     keep_rest(connection, bytes);
     return hold(connection, Hold::capacity);
   }
   const std::uint32_t in_flight_before = connection.in_flight;
-  const std::uint32_t max_in_flight =
-      connection.codec == CodecKind::native ? options_.codec.native_in_flight() : options_.codec.max_in_flight;
-  connection.allowance = std::min(max_in_flight, shares_.allowance(connection, in_flight_, now_.steady_ns));
-  const Consumed consumed = connection.codec == CodecKind::native ? native_.consume(connection, bytes, now_.real_ns)
-                            : connection.codec == CodecKind::http ? http_->consume(connection, bytes, now_.real_ns)
-                                                                  : resp_->consume(connection, bytes, now_);
+  connection.allowance =
+      std::min(connection.codec->traits.max_in_flight, shares_.allowance(connection, in_flight_, now_.steady_ns));
+  const Consumed consumed = connection.codec->consume(connection, bytes, now_);
   in_flight_ += connection.in_flight - in_flight_before;
   connection.timer.start(connection.in_flight - in_flight_before);
   keep_rest(connection, bytes.subspan(consumed.bytes));
@@ -312,8 +295,8 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
 /// connection has no timeout, because the rest of its frame may be unread in the socket buffer.
 void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
   const bool unfinished = !connection.input.empty() || !connection.authenticated ||
-                          (connection.codec == CodecKind::native && !connection.handshake_done) ||
-                          (connection.resp != nullptr && connection.resp->has_large_transaction());
+                          (connection.codec->traits.has_sessions && !connection.handshake_done) ||
+                          (connection.state != nullptr && connection.state->is_unfinished());
   if (connection.hold != Hold::none || connection.awaits_output || !unfinished)
     frames_.stop(connection);
   else if ((restart && connection.authenticated) || connection.frame_deadline.at_ns == 0)
@@ -360,9 +343,7 @@ void Perimeter::end(Connection& connection) {
   hold(connection, Hold::ended);
   if (connection.close_when_flushed) return;
   connection.close_when_flushed = true;
-  // An HTTP connection is often closed after a normal response, so allow the full send timeout for reading that
-  // response. In all other cases, allow only the shorter linger_ns.
-  const bool is_routine = connection.codec == CodecKind::http && !connection.lingers && stop_ == Stop::no;
+  const bool is_routine = connection.codec->traits.closes_routinely && !connection.lingers && stop_ == Stop::no;
   connection.close_deadline_ns = now_.steady_ns + (is_routine ? options_.frame_timeout_ns : options_.linger_ns);
   ended_.push_back(&connection);
 }
@@ -377,9 +358,7 @@ void Perimeter::close(Connection& connection) {
 void Perimeter::retire(Connection& connection) {
   connection.closing = true;
   connection.hold = Hold::ended;
-  if (connection.in_flight != 0) intake_.cancel_reads(connection.session);
-  connection.resp.reset();
-  connection.http.reset();
+  connection.state.reset();
   frames_.stop(connection);
   outbox_.discard(connection);
   subscriptions_.close_all(connection);
@@ -427,48 +406,20 @@ void Perimeter::close_ended() {
     deadline_ns_ = std::min(deadline_ns_, connection->close_deadline_ns);
 }
 
-/// Disconnects clients when leadership is lost. Their requests may or may not commit, so they retry on the new leader
-/// with the same request numbers. Idle native and HTTP connections without a session stay open.
 void Perimeter::follow_leadership() {
   if (intake_.may_sequence() || now_.steady_ns >= leader_by_ns_) leader_by_ns_ = INT64_MAX;
-  if (!intake_.follow_leadership()) return;
+  if (intake_.follow_leadership()) interrupt_all(Interruption::leadership_lost);
+}
+
+/// Lets the codec of each affected connection tell its client.
+[[gnu::cold]] void Perimeter::interrupt_all(Interruption why) {
+  const bool is_revocation = why == Interruption::credential_revoked;
   for (Connection& connection : connections_.all()) {
     if (connection.id == io::ConnectionId::none || connection.closing || connection.close_when_flushed) continue;
-    if (connection.codec != CodecKind::resp && connection.durable == 0 && connection.in_flight == 0) continue;
-    if (connection.codec == CodecKind::native) native_.redirect(connection);
-    if (connection.codec == CodecKind::http) http_->interrupt(connection, "the node is no longer the leader");
-    end(connection);
-  }
-}
-
-/// Reports a full disk to the clients whose requests wait for a journal write. Those requests remain queued and may
-/// still execute.
-[[gnu::cold]] void Perimeter::report_full_disk() {
-  for (Connection& connection : connections_.all()) {
-    if (connection.id == io::ConnectionId::none || connection.in_flight == 0 || connection.close_when_flushed) continue;
-    if (connection.codec == CodecKind::resp) {
-      resp_->report_full_disk(connection);
-      connection.timer.finish(connection.in_flight, now_.steady_ns, metrics_.request_latency);
-      in_flight_ -= std::exchange(connection.in_flight, 0U);
-      if (connection.hold == Hold::replies) hold(connection, Hold::capacity);
-      if (connection.close_when_idle) end(connection);
-    } else if (connection.codec == CodecKind::http) {
-      http_->interrupt(connection, disk_full_text);
-      end(connection);
-    } else if (connection.durable != 0 || connection.opening) {
-      native_.report_full_disk(connection);
-      end(connection);
-    }
-    limit_memory(connection);
-  }
-}
-
-[[gnu::cold]] void Perimeter::close_revoked() {
-  for (Connection& connection : connections_.all()) {
-    if (connection.closing || connection.close_when_flushed || !authenticator_.is_revoked(connection)) continue;
-    if (connection.codec == CodecKind::native) native_.report_revocation(connection);
-    if (connection.codec == CodecKind::http) http_->interrupt(connection, "the credential was revoked");
-    end(connection);
+    if (why == Interruption::disk_full && connection.in_flight == 0) continue;
+    if (is_revocation && !authenticator_.is_revoked(connection)) continue;
+    const Codec::Answered answered = connection.codec->interrupt(connection, why);
+    settle(connection, {answered.requests, answered.closes || is_revocation});
   }
 }
 
@@ -493,28 +444,26 @@ bool Perimeter::release_sockets() {
 }
 
 void Perimeter::release(Connection& connection) {
-  const RespSession unused;
-  const RespSession& session = connection.resp != nullptr ? *connection.resp : unused;
-  if (session.transaction != nullptr && session.transaction->is_aborted()) return close(connection);
+  std::optional<std::string> state = connection.codec->save(connection);
+  if (!state) return close(connection);
   auto socket = network_.release(connection.id, connection.input);
   if (!socket) return;
-  const auto version = connection.codec == CodecKind::resp ? static_cast<std::uint32_t>(session.protocol) : 0;
   if (socket->is_open())
-    kept_.connections.push_back({std::move(*socket), connection.input, version, session.database, session.name,
-                                 session.transcript, connection.credential, connection.codec == CodecKind::http});
+    kept_.connections.push_back({std::move(*socket), connection.input, std::string(connection.codec->traits.name),
+                                 std::move(*state), connection.credential});
   close(connection);
 }
 
 void Perimeter::adopt_inherited() {
   for (KeptConnection& kept : std::exchange(inherited_, {})) {
-    const bool is_resp = kept.resp_version != 0;
+    const auto codec = std::ranges::find(listeners_, kept.protocol, [](Codec* each) { return each->traits.name; });
+    if (codec == listeners_.end()) continue;
     const io::ConnectionId id = network_.adopt(std::move(kept.socket));
-    const CodecKind codec = is_resp ? CodecKind::resp : kept.is_http ? CodecKind::http : CodecKind::native;
-    Connection* const connection = id == io::ConnectionId::none ? nullptr : admit(id, codec);
+    Connection* const connection = id == io::ConnectionId::none ? nullptr : admit(id, **codec);
     if (connection == nullptr) continue;
     if (!kept.credential.empty() && !authenticator_.identify(*connection, kept.credential)) end(*connection);
     update_frame_deadline(*connection, false);
-    if (is_resp) resp_->restore(*connection, kept, now_);
+    if (!(*codec)->restore(*connection, kept.state, now_)) end(*connection);
     if (!kept.input.empty()) on_received(*connection, bytes_of(kept.input));
   }
 }
@@ -534,8 +483,7 @@ void Perimeter::step_stop() {
     if (!hands_over_) metrics_.outstanding_total.add(in_flight_);
     for (Connection& connection : connections_.all()) {
       if (connection.id == io::ConnectionId::none || connection.closing) continue;
-      if (!connection.close_when_flushed && connection.codec == CodecKind::native) native_.goodbye(connection);
-      if (connection.codec == CodecKind::http) http_->interrupt(connection, "the node is shutting down");
+      connection.codec->interrupt(connection, Interruption::shutdown);
       end(connection);
     }
   }

@@ -14,7 +14,7 @@
 /// all clients. An idle connection stays open unless it is evicted at the connection limit.
 ///
 /// Native-protocol clients use sessions that are stored in the journal, so hello and goodbye complete only when their
-/// journal records execute. The session of a RESP or HTTP client lasts only as long as its connection (see frames.hpp).
+/// journal records execute. Other protocols are added as a Codec, and have no such sessions (see frames.hpp).
 ///
 /// One thread calls do_work(), after listen() and add_replies(). request_stop(), stopped() and metrics() are
 /// thread-safe.
@@ -22,7 +22,7 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
-#include <optional>
+#include <memory>
 #include <vector>
 
 #include "base/error.hpp"
@@ -34,11 +34,9 @@
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/deadline_list.hpp"
-#include "runtime/perimeter/http/http_codec.hpp"
 #include "runtime/perimeter/intake.hpp"
 #include "runtime/perimeter/native_codec.hpp"
 #include "runtime/perimeter/outbox.hpp"
-#include "runtime/perimeter/resp_codec.hpp"
 #include "runtime/perimeter/subscriptions.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
@@ -60,17 +58,16 @@ class Perimeter final : public Agent {
     std::uint8_t index = 0;                ///< Index of this client I/O thread, embedded in session ids.
     std::uint64_t schema_id = 0;
     NativeCodec::DrawSecret draw_secret = nullptr;  ///< Generates session secrets. If null, getrandom(2) is used.
-    std::optional<resp::Application> resp;          ///< RESP command mapping; required for a RESP listener.
-    std::optional<io::Endpoint> advertised_resp;    ///< Overrides the address that SENTINEL reports.
-    std::optional<http::HttpCodec::Options> http;   ///< Required for an HTTP listener.
   };
 
   Perimeter(io::Network& network, const Application& application, Intake::Routes routes, const Options& options);
   Perimeter(const Perimeter&) = delete;
   Perimeter& operator=(const Perimeter&) = delete;
 
-  /// Accepts clients that use `codec`. Returns the bound endpoint.
-  [[nodiscard]] Result<io::Endpoint> listen(const io::Endpoint& at, CodecKind codec);
+  /// Returns what the constructor of a codec needs.
+  [[nodiscard]] const CodecContext& codec_context() const { return context_; }
+  /// Accepts clients that use `codec`, or the native protocol if it is null. Returns the bound endpoint.
+  [[nodiscard]] Result<io::Endpoint> listen(const io::Endpoint& at, std::unique_ptr<Codec> codec = nullptr);
   [[nodiscard]] std::size_t listener_count() const { return listeners_.size(); }
   /// Registers the ring buffer through which an executor returns replies.
   void add_replies(ByteRing& ring) { replies_.push_back(&ring); }
@@ -82,7 +79,7 @@ class Perimeter final : public Agent {
   /// take_sockets() after the thread has ended.
   void request_handover(std::int64_t deadline_ns);
   [[nodiscard]] ClientSockets take_sockets() { return std::move(kept_); }
-  /// Takes over the connections of the previous executable after an upgrade. Redis and HTTP requests then wait until
+  /// Takes over the connections of the previous executable after an upgrade. Requests without a session wait until
   /// this node is the leader, but not beyond the monotonic time `leader_by_ns`. Call before do_work().
   void inherit(std::vector<KeptConnection> connections, std::int64_t leader_by_ns);
   /// Returns true once shutdown has closed all connections.
@@ -100,7 +97,7 @@ class Perimeter final : public Agent {
   void deliver(std::span<const std::byte> frame);
   int retry_held();
   int take_events();
-  Connection* admit(io::ConnectionId id, CodecKind codec);
+  Connection* admit(io::ConnectionId id, Codec& codec);
   void on_received(Connection& connection, std::span<const std::byte> bytes);
   void on_closed(Connection& connection);
   void feed(Connection& connection, std::span<const std::byte> bytes);
@@ -120,9 +117,9 @@ class Perimeter final : public Agent {
   void release(Connection& connection);
   void adopt_inherited();
   [[nodiscard]] bool has_queue() const { return !held_.empty() && !intake_.is_paused(); }
+  void settle(Connection& connection, Codec::Answered answered);
   void follow_leadership();
-  void report_full_disk();
-  void close_revoked();
+  void interrupt_all(Interruption why);
 
   std::unique_ptr<io::IpcNetwork> ipc_;
   Authenticator authenticator_;
@@ -134,10 +131,10 @@ class Perimeter final : public Agent {
   Intake intake_;
   Outbox outbox_;
   Subscriptions subscriptions_;
+  CodecContext context_;
   NativeCodec native_;
-  std::optional<RespCodec> resp_;
-  std::optional<http::HttpCodec> http_;
-  std::vector<CodecKind> listeners_;
+  std::vector<std::unique_ptr<Codec>> codecs_;  ///< The protocols other than the native one.
+  std::vector<Codec*> listeners_;
   std::vector<ByteRing*> replies_;
 
   Now now_;                         ///< Time of the current poll iteration.
@@ -161,7 +158,7 @@ class Perimeter final : public Agent {
   bool hands_over_ = false;
   ClientSockets kept_;
   std::vector<KeptConnection> inherited_;
-  /// Just after an upgrade, Redis and HTTP requests are held back until this node becomes the leader. This is the
+  /// Just after an upgrade, requests without a session are held back until this node becomes the leader. This is the
   /// deadline for that wait, or INT64_MAX if requests are not being held back.
   std::int64_t leader_by_ns_ = INT64_MAX;
 };

@@ -30,7 +30,7 @@ struct Side {
         records(1U << 18),
         replies(1U << 18),
         perimeter(reactor->network(), bank_application(), routes(records), options(index)),
-        port(perimeter.listen({}, CodecKind::native).value().port) {
+        port(perimeter.listen({}).value().port) {
     perimeter.add_replies(replies);
     thread = std::thread([this, &end] {
       SystemClock clock;

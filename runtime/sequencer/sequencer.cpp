@@ -53,7 +53,7 @@ std::byte* Sequencer::claim(std::size_t payload_bytes) {
 
 void Sequencer::commit(const RecordHeader& header, std::int64_t arrival_ns) {
   LOCKSTEP_ASSERT(claimed_bytes_ == header.length, "commit() requires a claim() of the same length");
-  time_ns_ = std::max({time_ns_, read_ns_, arrival_ns});
+  time_ns_ = std::max(time_ns_, arrival_ns);
   auto* const record = reinterpret_cast<RecordHeader*>(base_ + used_bytes_);
   *record = header;
   record->seq = ++seq_;
@@ -62,26 +62,6 @@ void Sequencer::commit(const RecordHeader& header, std::int64_t arrival_ns) {
   used_bytes_ += static_cast<std::uint32_t>(record_bytes(header.length));
   claimed_bytes_ = nothing_claimed;
   note_session(*record);
-}
-
-bool Sequencer::add_read(ReadFrame& read, std::span<const std::byte> message) {
-  if (is_frozen_ || !sequencing_) return false;
-  read.batch = read.follows_write ? index_ + (record_count_ != 0 ? 1 : 0) : pool_.committed().read();
-  read.seq = seq_;
-  read.time_ns = read_ns_ = std::max(read_ns_, read.time_ns);
-  return reads_->push(read, message);
-}
-
-bool Sequencer::take_read(ByteRing& ring, std::span<const std::byte> frame) {
-  ReadFrame read = frame_at<ReadFrame>(frame);
-  if (!add_read(read, frame.subspan(sizeof read))) return false;
-  ring.release();
-  return true;
-}
-
-/// Cancels the queued reads without replying. Call only after losing leadership, which closes their connections.
-void Sequencer::cancel_reads() {
-  if (std::exchange(read_ns_, INT64_MIN) != INT64_MIN) reads_->cancel_all();
 }
 
 void Sequencer::note_session(const RecordHeader& record) {
@@ -212,7 +192,6 @@ bool Sequencer::has_reached_activation() const {
 }
 
 void Sequencer::follow(const BatchView& next) {
-  cancel_reads();
   const BatchHeader& batch = *next.header;
   LOCKSTEP_ASSERT(!sequencing_ && batch.index == index_ + 1 && batch.prev_chain == chain_,
                   "a batch from the leader must directly follow the local log, and local sequencing must be disabled");
@@ -236,7 +215,6 @@ void Sequencer::follow(const BatchView& next) {
 }
 
 void Sequencer::rewind_to(const JournalPosition& end) {
-  if (end.seq != seq_ || end.index != index_) cancel_reads();
   base_ = nullptr;
   record_count_ = 0;
   claimed_bytes_ = nothing_claimed;
@@ -370,19 +348,19 @@ int Sequencer::merge_inbound() {
 bool Sequencer::take_frame(ByteRing& ring) {
   const std::span<const std::byte> frame = ring.peek();
   if (frame.empty()) return false;
-  RecordHeader header;
-  std::memcpy(&header, frame.data(), sizeof header);
-  if (header.kind == void_record || header.seq != step_downs_) {
-    if (header.kind == void_record && header.seq != 0 && header.seq == pause_number_.load(std::memory_order_relaxed))
+  const auto& inbound = frame_at<InboundFrame>(frame);
+  if (inbound.kind != InboundFrame::Kind::record || inbound.step_downs != step_downs_) {
+    if (inbound.kind == InboundFrame::Kind::paused &&
+        inbound.pause_number == pause_number_.load(std::memory_order_relaxed))
       ++paused_rings_;
     ring.release();
     return true;
   }
-  if (header.kind == read_record) return take_read(ring, frame.subspan(sizeof header));
+  const RecordHeader& header = inbound.record;
   if (!make_room_for(header)) return false;
   std::byte* const payload = claim(header.length);
   if (payload == nullptr) return false;
-  std::memcpy(payload, frame.data() + sizeof header, header.length);
+  std::memcpy(payload, frame.data() + sizeof inbound, header.length);
   commit(header, header.timestamp_ns);
   ring.release();
   return true;
@@ -447,9 +425,8 @@ int Sequencer::stamp_tick(const Now& now) {
   if (due_.empty() || pool_.executed_by_all() != index_) return 0;
   const std::int64_t due_ns = earliest_due_ns();
   if (due_ns == NextDue::nothing_due) return 0;
-  const bool blocks_read = due_ns <= read_ns_ && time_ns_ < read_ns_;
-  if (due_ns != NextDue::messages_deferred && !blocks_read && is_stopping()) return 0;
-  const std::int64_t stamp_ns = std::max({time_ns_, read_ns_, now.real_ns});
+  if (due_ns != NextDue::messages_deferred && is_stopping()) return 0;
+  const std::int64_t stamp_ns = std::max(time_ns_, now.real_ns);
   if (due_ns > stamp_ns) {
     schedule_wakeup(due_ns, now);
     return 0;

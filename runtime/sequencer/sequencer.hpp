@@ -29,7 +29,6 @@
 #include "runtime/core/agent.hpp"
 #include "runtime/core/batch_pool.hpp"
 #include "runtime/core/next_due.hpp"
-#include "runtime/core/read_queue.hpp"
 #include "runtime/core/snapshot_control.hpp"
 #include "runtime/core/upgrade_record.hpp"
 #include "runtime/ring/byte_ring.hpp"
@@ -37,12 +36,20 @@
 
 namespace lockstep {
 
-/// Record kind that cancels a queued record. A client I/O thread verifies a message after copying it into the ring to
-/// the sequencer, and sets this kind if the message is invalid. Such a record is never journaled.
-inline constexpr RecordKind void_record{0};
-/// Record kind that a client I/O thread uses to pass a read-only query to the sequencer. The payload is a ReadFrame and
-/// the query message. It is never journaled.
-inline constexpr RecordKind read_record{255};
+/// A frame in the ring from another client I/O thread to the sequencer. The record's payload follows it.
+struct InboundFrame {
+  enum class Kind : std::uint64_t {
+    record,
+    rejected,  ///< The message failed verification after it was copied into the ring.
+    paused,    ///< The thread queues no more records until Sequencer::pause_number() changes.
+  };
+  Kind kind = Kind::record;
+  std::uint64_t step_downs = 0;    ///< In a record, the Leadership::step_downs that the thread has seen.
+  std::uint64_t pause_number = 0;  ///< In a pause, the number that it confirms.
+  std::uint64_t padding = 0;
+  RecordHeader record = {};
+};
+static_assert(sizeof(InboundFrame) % record_alignment == 0);
 
 class Sequencer final : public Agent {
  public:
@@ -70,8 +77,6 @@ class Sequencer final : public Agent {
   void add_inbound(ByteRing& ring) { inbound_.push_back(&ring); }
   /// Registers the variable in which an executor publishes its next timer deadline. Call before do_work().
   void add_due(const NextDue& due) { due_.push_back(&due); }
-  /// Sets the queue through which add_read() passes queries to the executors. Call before do_work().
-  void send_reads_to(ReadQueue* reads) { reads_ = reads; }
   /// Stops creating batches for timers, and ends the log with a checkpoint once all batches have executed. Thread-safe.
   /// The flag is relaxed, because it publishes no data.
   void begin_stopping() { is_stopping_.store(true, std::memory_order_relaxed); }
@@ -92,11 +97,6 @@ class Sequencer final : public Agent {
   [[nodiscard]] std::byte* claim(std::size_t payload_bytes);
   /// Appends the claimed record with a new sequence number and timestamp. All other fields come from `header`.
   void commit(const RecordHeader& header, std::int64_t arrival_ns);
-
-  /// Queues a read-only query, which will see the effects of all records appended so far and of no later record.
-  /// Returns false if the read queue is full or an upgrade delays requests; retry on a later poll. The read is
-  /// cancelled if another leader changes the log.
-  [[nodiscard]] bool add_read(ReadFrame& read, std::span<const std::byte> message);
 
   /// Appends the first record of a journal (genesis), which holds its fixed settings. No record may precede it.
   void append_genesis(std::span<const std::byte> payload, std::int64_t now_ns);
@@ -119,8 +119,8 @@ class Sequencer final : public Agent {
   [[nodiscard]] bool seal_skip(const InvocationId& id);
   /// Copies a complete batch, such as one from the leader, to the end of the log. The pool must have space for it.
   void follow(const BatchView& next);
-  /// Sets the number of times that this node has lost leadership. Client I/O threads put that number in the `seq` field
-  /// of each record that they queue. The sequencer discards records with any other value (see Leadership::step_downs).
+  /// Sets the number of times that this node has lost leadership. The sequencer discards a queued record whose
+  /// InboundFrame has another number.
   void set_step_downs(std::uint64_t step_downs) { step_downs_ = step_downs; }
   /// Truncates the uncommitted batches after `end`.
   void rewind_to(const JournalPosition& end);
@@ -134,8 +134,8 @@ class Sequencer final : public Agent {
   [[nodiscard]] bool freeze();
   void unfreeze();
   [[nodiscard]] bool is_frozen() const { return is_frozen_; }
-  /// Returns a counter that is odd while client I/O threads must pause. A thread confirms its pause by queuing a record
-  /// of kind void_record, with the counter's value in `seq`. Loads may be relaxed.
+  /// Returns a counter that is odd while client I/O threads must pause. A thread confirms its pause with an
+  /// InboundFrame. Loads may be relaxed.
   [[nodiscard]] const std::atomic<std::uint64_t>& pause_number() const { return pause_number_; }
   /// Publishes an upgrade record as its own batch. Requires is_frozen(). Returns false if the batch pool is full.
   [[nodiscard]] bool seal_upgrade(RecordKind kind, std::span<const std::byte> payload);
@@ -157,8 +157,6 @@ class Sequencer final : public Agent {
   static constexpr std::int64_t unknown_lead_ns = INT64_MIN / 2;
 
   void note_activation();
-  void cancel_reads();
-  [[nodiscard]] bool take_read(ByteRing& ring, std::span<const std::byte> frame);
   void note_close(std::uint64_t session);
   void watch_clock(const Now& now);
   [[nodiscard]] bool open_batch();
@@ -195,9 +193,6 @@ class Sequencer final : public Agent {
   std::uint32_t claimed_bytes_ = nothing_claimed;  // Payload size reserved by claim(), until commit().
   std::uint32_t record_count_ = 0;
   std::int64_t first_time_ns_ = 0;
-
-  ReadQueue* reads_ = nullptr;
-  std::int64_t read_ns_ = INT64_MIN;  // Time of the newest read. No later record gets an earlier timestamp.
 
   std::vector<ByteRing*> inbound_;
   std::uint64_t step_downs_ = 0;

@@ -57,13 +57,16 @@ struct Fixture {
   std::uint64_t requests = 0;
 };
 
-void enqueue(ByteRing& ring, std::string_view payload, std::uint64_t step_downs = 0) {
-  RecordHeader header = header_for(payload, 1);
-  header.seq = step_downs;
-  const std::span<std::byte> frame = ring.claim(sizeof header + payload.size());
-  std::memcpy(frame.data(), &header, sizeof header);
-  std::memcpy(frame.data() + sizeof header, payload.data(), payload.size());
+void enqueue(ByteRing& ring, const InboundFrame& inbound, std::string_view payload) {
+  const auto frame = ring.claim(sizeof inbound + payload.size());
+  REQUIRE(!frame.empty());
+  std::memcpy(frame.data(), &inbound, sizeof inbound);
+  std::memcpy(frame.data() + sizeof inbound, payload.data(), payload.size());
   ring.publish();
+}
+
+void enqueue(ByteRing& ring, std::string_view payload, std::uint64_t step_downs = 0) {
+  enqueue(ring, {.step_downs = step_downs, .record = header_for(payload, 1)}, payload);
 }
 
 TEST_CASE("records that were queued before the node stepped down are discarded") {
@@ -237,14 +240,11 @@ TEST_CASE("records from multiple client I/O threads are merged with monotonic ti
   ByteRing right(4096);
   fixture.sequencer.add_inbound(left);
   fixture.sequencer.add_inbound(right);
-  const auto push = [](ByteRing& ring, std::string_view payload, std::int64_t arrival_ns, bool is_void = false) {
+  const auto push = [](ByteRing& ring, std::string_view payload, std::int64_t arrival_ns, bool is_rejected = false) {
     RecordHeader header = header_for(payload, 1);
     header.timestamp_ns = arrival_ns;
-    if (is_void) header.kind = void_record;
-    const auto frame = ring.claim(sizeof header + payload.size());
-    std::memcpy(frame.data(), &header, sizeof header);
-    std::memcpy(frame.data() + sizeof header, payload.data(), payload.size());
-    ring.publish();
+    enqueue(ring, {.kind = is_rejected ? InboundFrame::Kind::rejected : InboundFrame::Kind::record, .record = header},
+            payload);
   };
   push(left, "l1", 50);
   push(left, "rejected", 55, true);
@@ -268,13 +268,7 @@ TEST_CASE("incoming records stay queued while all batch buffers are in use") {
   ByteRing ring(1U << 16);
   fixture.sequencer.add_inbound(ring);
   const std::string payload(3000, 'z');
-  const RecordHeader header = header_for(payload, 1);
-  for (int i = 0; i != 6; ++i) {
-    const auto frame = ring.claim(sizeof header + payload.size());
-    std::memcpy(frame.data(), &header, sizeof header);
-    std::memcpy(frame.data() + sizeof header, payload.data(), payload.size());
-  }
-  ring.publish();
+  for (int i = 0; i != 6; ++i) enqueue(ring, payload);
   while (fixture.work() != 0) continue;
   CHECK(fixture.pool.sealed() == 4);
   CHECK_FALSE(ring.is_empty());

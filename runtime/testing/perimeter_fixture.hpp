@@ -237,7 +237,7 @@ struct FakeNetworkHolder {
 struct PerimeterFixture : FakeNetworkHolder, NodeFixture {
   PerimeterFixture() : PerimeterFixture(Options{}) {}
   explicit PerimeterFixture(const Options& options) : NodeFixture(network, options) {
-    LOCKSTEP_ASSERT(perimeter.listen({}, CodecKind::native).has_value(), "listen must succeed on a fake network");
+    LOCKSTEP_ASSERT(perimeter.listen({}).has_value(), "listen must succeed on a fake network");
   }
 
   /// Connects a client and completes its handshake. Stores the response in `handshake`.

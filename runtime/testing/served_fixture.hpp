@@ -22,7 +22,7 @@ class ServedFixture {
       : reactor_(io::make_reactor(backend).value()),
         fixture_(reactor_->network(), options),
         leadership_(options.leadership),
-        port_(fixture_.perimeter.listen({.port = port}, CodecKind::native).value().port),
+        port_(fixture_.perimeter.listen({.port = port}).value().port),
         thread_([this] { serve(); }) {}
   ~ServedFixture() {
     end_.store(true, std::memory_order_relaxed);

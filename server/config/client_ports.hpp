@@ -8,8 +8,8 @@
 
 #include "base/error.hpp"
 #include "base/metrics.hpp"
+#include "protocols/http/browser_policy.hpp"
 #include "runtime/core/member_directory.hpp"
-#include "runtime/perimeter/http/browser_policy.hpp"
 #include "server/config/config.hpp"
 
 namespace lockstep {

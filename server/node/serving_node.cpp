@@ -13,6 +13,8 @@
 #include "base/decimal.hpp"
 #include "base/log.hpp"
 #include "runtime/core/periodic_thread.hpp"
+#include "lockstep/resp.hpp"
+#include "protocols/http/http_codec.hpp"
 #include "runtime/executor/trap_log.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_api.hpp"
@@ -138,8 +140,9 @@ class ServingNode final : public Node {
 
  private:
   void make_perimeter(std::uint32_t index);
-  Result<void> listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec, io::Endpoint& bound,
-                      const ClientSockets& inherited);
+  Result<void> listen_on_ports(Perimeter& perimeter, const ClientSockets& inherited);
+  Result<void> listen(Perimeter& perimeter, const std::string& wanted, std::unique_ptr<Codec> codec,
+                      io::Endpoint& bound, const ClientSockets& inherited);
   void make_runners();
   void start_bundle_saver();
   bool has_overdue_work() const;
@@ -155,7 +158,6 @@ class ServingNode final : public Node {
   io::Endpoint native_;
   io::Endpoint resp_;
   io::Endpoint http_;
-  std::optional<io::Endpoint> advertised_resp_;
   std::shared_ptr<std::atomic<std::uint32_t>> connection_count_ = std::make_shared<std::atomic<std::uint32_t>>(0);
   bool started_ = false;
   // True if the node stops so that the next release can take over. Set before the threads are told to stop.
@@ -184,31 +186,25 @@ class ServingNode final : public Node {
 Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
   access_ = LOCKSTEP_TRY(open_client_access(config_));
   upgrades_ = std::make_unique<UpgradeAgent>(env_, *state_, *log_, handover.frozen_at_ns);
-  // After an upgrade, members that were followers delay their elections, so that the previous leader wins again. Redis
-  // clients stay connected to that node and cannot follow a change of leader.
+  // After an upgrade, members that were followers delay their elections, so that the previous leader wins again.
+  // Clients without sessions stay connected to that node and cannot follow a change of leader.
   const std::int64_t elected_by_ns = env_.clock.steady_ns() + std::int64_t{config_.election_ms} * 10 * 1'000'000;
   const bool has_led = handover.frozen_at_ns != 0;
   if (is_handover && !has_led) log_->replicator().defer_election(elected_by_ns);
   // Drop the previous release's sockets if the number of client I/O threads has changed. With one thread, the listener
   // was opened without SO_REUSEPORT, so additional threads could not share its port.
   if (handover.clients.size() != config_.perimeters) handover.clients = std::vector<ClientSockets>(config_.perimeters);
-  if (!config_.advertise_resp.empty()) advertised_resp_ = LOCKSTEP_TRY(parse_endpoint(config_.advertise_resp));
   for (std::uint32_t i = 0; i < config_.perimeters; ++i) {
     make_perimeter(i);
     ClientSockets inherited = std::move(handover.clients[i]);
     perimeters_.back()->inherit(std::move(inherited.connections), has_led ? elected_by_ns : 0);
-    LOCKSTEP_TRY(listen(*perimeters_.back(), config_.listen, CodecKind::native, native_, inherited));
-    if (!config_.resp.empty() && env_.resp == nullptr)
-      return fail(ErrorCode::usage, "this program does not support the Redis protocol; omit --resp");
-    LOCKSTEP_TRY(listen(*perimeters_.back(), config_.resp, CodecKind::resp, resp_, inherited));
-    LOCKSTEP_TRY(listen(*perimeters_.back(), config_.http, CodecKind::http, http_, inherited));
+    LOCKSTEP_TRY(listen_on_ports(*perimeters_.back(), inherited));
     if (i != 0 || config_.ipc.empty()) continue;
     const io::Endpoint local{
         .host = config_.ipc, .inherited = next_listener(*perimeters_[0], inherited), .is_local = true};
-    LOCKSTEP_TRY(perimeters_[0]->listen(local, CodecKind::native));
+    LOCKSTEP_TRY(perimeters_[0]->listen(local));
   }
   if (env_.is_member()) {
-    state_->execution().reads()->confirm_with(member_.leadership().reads);
     member_.leadership().members.set(client_addresses(config_, member_.peer_address(), native_, http_));
   }
   make_runners();
@@ -251,13 +247,12 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   if (index == 0) {
     routes.sequencer = &log_->sequencer();
   } else {
-    inbound_.push_back(std::make_unique<ByteRing>(record_ring_bytes, config_.max_batch_bytes + sizeof(ReadFrame)));
+    inbound_.push_back(std::make_unique<ByteRing>(record_ring_bytes, config_.max_batch_bytes + sizeof(InboundFrame)));
     log_->sequencer().add_inbound(*inbound_.back());
     routes.records = inbound_.back().get();
   }
   for (std::uint32_t i = 0; !state_->fence() && i < env_.layout.executors(); ++i)
     routes.queries.push_back(&state_->execution().queries(i, index));
-  routes.reads = state_->execution().reads();
   routes.pause_number = &log_->sequencer().pause_number();
   routes.disk_full = &health_.rejects_requests();
   routes.executor_of = executor_of_actor;
@@ -282,28 +277,40 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   // with the request's connection ID. With equal IDs, another member could send the reply to the wrong client.
   options.incarnation = state_->identity().incarnation * 64 + member_.self();
   options.index = static_cast<std::uint8_t>(index);
-  options.advertised_resp = advertised_resp_;
   options.schema_id = env_.application.schema_id();
-  if (env_.resp != nullptr) options.resp = *env_.resp;
-  if (!config_.http.empty())
-    options.http = {browser_policy(config_, member_.peer_address()), config_.cluster_node,
-                    state_->genesis().idempotency_window_ms};
   io::Network& network = index == 0 ? log_->client_network() : env_.reactors[index]->network();
   perimeters_.push_back(std::make_unique<Perimeter>(network, env_.application, std::move(routes), options));
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
     perimeters_.back()->add_replies(state_->execution().replies(i, index));
 }
 
+Result<void> ServingNode::listen_on_ports(Perimeter& perimeter, const ClientSockets& inherited) {
+  const CodecContext& context = perimeter.codec_context();
+  if (!config_.listen.empty()) LOCKSTEP_TRY(listen(perimeter, config_.listen, nullptr, native_, inherited));
+  if (!config_.resp.empty()) {
+    if (env_.resp == nullptr)
+      return fail(ErrorCode::usage, "this program does not support the Redis protocol; remove [node] resp");
+    std::optional<io::Endpoint> advertised;
+    if (!config_.advertise_resp.empty()) advertised = LOCKSTEP_TRY(parse_endpoint(config_.advertise_resp));
+    auto codec = env_.resp->make_codec(*env_.resp, context, advertised ? &*advertised : nullptr);
+    LOCKSTEP_TRY(listen(perimeter, config_.resp, std::move(codec), resp_, inherited));
+  }
+  if (config_.http.empty()) return {};
+  http::HttpCodec::Options options{browser_policy(config_, member_.peer_address()), config_.cluster_node,
+                                   state_->genesis().idempotency_window_ms};
+  return listen(perimeter, config_.http, std::make_unique<http::HttpCodec>(context, std::move(options)), http_,
+                inherited);
+}
+
 /// The first client I/O thread binds the configured address. The other threads listen on the same port.
-Result<void> ServingNode::listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec, io::Endpoint& bound,
-                                 const ClientSockets& inherited) {
-  if (wanted.empty()) return {};
+Result<void> ServingNode::listen(Perimeter& perimeter, const std::string& wanted, std::unique_ptr<Codec> codec,
+                                 io::Endpoint& bound, const ClientSockets& inherited) {
   auto at = LOCKSTEP_TRY(parse_endpoint(wanted));
   at.shared = config_.perimeters > 1;
   at.is_first = bound.port == 0;
   if (bound.port != 0) at.port = bound.port;
   at.inherited = next_listener(perimeter, inherited);
-  bound = LOCKSTEP_TRY(perimeter.listen(at, codec));
+  bound = LOCKSTEP_TRY(perimeter.listen(at, std::move(codec)));
   return {};
 }
 

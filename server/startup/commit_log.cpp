@@ -34,7 +34,6 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachi
   for (const auto& [session, last_activity_ns] : execution.sessions())
     sequencer->add_session(session, last_activity_ns);
   for (std::uint32_t i = 0; i < execution.executors(); ++i) sequencer->add_due(execution.due(i));
-  sequencer->send_reads_to(execution.reads());
   return sequencer;
 }
 

@@ -33,11 +33,8 @@ nlohmann::json publish_sockets(const ClientSockets& sockets) {
   for (const KeptConnection& each : sockets.connections)
     page["connections"].push_back({{"socket", keep_across_exec(each.socket.get())},
                                    {"input", each.input},
-                                   {"resp_version", each.resp_version},
-                                   {"http", each.is_http},
-                                   {"database", each.database},
-                                   {"name", each.name},
-                                   {"transaction", each.transaction},
+                                   {"protocol", each.protocol},
+                                   {"state", each.state},
                                    {"credential", each.credential}});
   return page;
 }
@@ -47,9 +44,7 @@ ClientSockets receive_sockets(const nlohmann::json& page) {
   for (const auto& each : page.at("listeners")) sockets.listeners.push_back(inherit_descriptor(each.get<int>()));
   for (const auto& each : page.at("connections"))
     sockets.connections.push_back({inherit_descriptor(each.value("socket", -1)), each.value("input", ""),
-                                   each.value("resp_version", 0U), each.value("database", 0U), each.value("name", ""),
-                                   each.value("transaction", ""), each.value("credential", ""),
-                                   each.value("http", false)});
+                                   each.value("protocol", ""), each.value("state", ""), each.value("credential", "")});
   return sockets;
 }
 

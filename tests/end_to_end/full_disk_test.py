@@ -144,8 +144,8 @@ def test_state_outgrows_the_disk():
         while (reply := redis.ask("SET", keys, bytes(500_000))) == "OK":
             keys += 1
         assert re.search("disk is full.*may still be executed", str(reply)), reply
-        for command in ("GET", 0), ("FLUSHDB",):
-            assert re.search("disk is full.*was not executed", str(redis.ask(*command)))
+        assert re.search("disk is full.*was not executed", str(redis.ask("FLUSHDB")))
+        assert redis.ask("GET", 0) == bytes(500_000)
         with socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s) as native:
             native.sendall(hello())
             assert b"disk is full" in native.makefile("rb").read()

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // libFuzzer target for HTTP requests and their JSON.
-#include "runtime/testing/http_fixture.hpp"
+#include "protocols/http/testing/http_fixture.hpp"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* bytes, std::size_t size) {
   static lockstep::testing::HttpFixture node;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // libFuzzer target for the verification, JSON conversion and forwarding of messages.
-#include "runtime/json/testing/json_round_trip.hpp"
+#include "protocols/json/testing/json_round_trip.hpp"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* bytes, std::size_t size) {
   using namespace lockstep;

@@ -7,31 +7,32 @@
 #include <string_view>
 
 #include "lockstep/detail/assert.hpp"
-#include "runtime/testing/bank_resp.hpp"
+#include "protocols/redis/testing/bank_resp.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 
 namespace lockstep::testing {
 namespace {
+
+enum class Port { native, resp };
 
 /// The node under attack, reused for all fuzz inputs. It also serves one well-behaved client per protocol. Its size and
 /// connection limits are small so that inputs often reach them.
 class Victim {
  public:
   Victim() : fixture_(options()) {
-    LOCKSTEP_ASSERT(fixture_.perimeter.listen({}, CodecKind::resp).has_value(),
-                    "listen() must succeed on a fake network");
+    listen_for_resp(fixture_.perimeter);
     native_ = fixture_.connect_client();
     resp_ = fixture_.network.connect(1);
   }
 
-  void attack(CodecKind codec, std::string_view bytes, std::size_t chunk_bytes) {
+  void attack(Port port, std::string_view bytes, std::size_t chunk_bytes) {
     FakeNetwork& network = fixture_.network;
-    const auto attacker = network.connect(codec == CodecKind::native ? 0 : 1);
+    const auto attacker = network.connect(port == Port::native ? 0 : 1);
     network.set_chunk_bytes(chunk_bytes);
     network.client_sends(attacker, bytes);
     settle();
     const std::string read = network.client_reads(attacker);
-    if (codec == CodecKind::native)
+    if (port == Port::native)
       (void)frames_of(read);
     else
       LOCKSTEP_ASSERT(read.empty() || read.ends_with("\r\n"), "RESP output must end with CRLF");
@@ -50,7 +51,6 @@ class Victim {
     made.perimeter.max_connections = 4;
     made.perimeter.max_output_bytes = 1U << 18;
     made.perimeter.codec.max_in_flight = 32;
-    made.perimeter.resp = bank_resp_application();
     return made;
   }
 
@@ -145,7 +145,7 @@ void drive_native(std::span<const std::uint8_t> input) {
       deposit_frame(3, 2);
   std::string bytes = (input[0] & 1U) != 0 ? hello_frame() : std::string();
   bytes += (input[0] & 2U) != 0 ? patched(valid, input.subspan(1)) : text_of(input.subspan(1));
-  victim().attack(CodecKind::native, bytes, chunk_of(input[0]));
+  victim().attack(Port::native, bytes, chunk_of(input[0]));
 }
 
 void drive_resp(std::span<const std::uint8_t> input) {
@@ -153,7 +153,7 @@ void drive_resp(std::span<const std::uint8_t> input) {
   static const std::string valid =
       "*3\r\n$7\r\nDEPOSIT\r\n$1\r\n1\r\n$2\r\n10\r\nECHO \"a\\x41\" \r\n*2\r\n$3\r\nBIG\r\n$3\r\n300\r\nPING\r\n";
   const auto rest = input.subspan(1);
-  victim().attack(CodecKind::resp, (input[0] & 2U) != 0 ? patched(valid, rest) : std::string(text_of(rest)),
+  victim().attack(Port::resp, (input[0] & 2U) != 0 ? patched(valid, rest) : std::string(text_of(rest)),
                   chunk_of(input[0]));
 }
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Harnesses that feed arbitrary bytes to the client and peer ports and check the invariants.
-hostile_lib = static_library('hostile', 'hostile.cpp', dependencies: [runtime_dep, fakes_dep, pch_dep])
-hostile_dep = declare_dependency(link_with: hostile_lib, dependencies: [runtime_dep, fakes_dep])
+hostile_lib = static_library('hostile', 'hostile.cpp', dependencies: [protocols_dep, fakes_dep, pch_dep])
+hostile_dep = declare_dependency(link_with: hostile_lib, dependencies: [protocols_dep, fakes_dep])
 hostile_peer_lib = static_library('hostile_peer', 'hostile_peer.cpp', dependencies: [runtime_dep, pch_dep])
 hostile_peer_dep = declare_dependency(link_with: hostile_peer_lib, dependencies: [runtime_dep, fakes_dep])
 
@@ -17,8 +17,8 @@ if get_option('fuzz')
     'verify': hostile_dep,
     'state': actors_dep,
     'peer': hostile_peer_dep,
-    'json': [runtime_dep, drawing_dep],
-    'http': [runtime_dep, drawing_dep, fakes_dep],
+    'json': [protocols_dep, drawing_dep],
+    'http': [protocols_dep, drawing_dep, fakes_dep],
     'journal': [runtime_dep, fakes_dep],
   }
     fuzzers += executable('fuzz_' + name, 'fuzz_' + name + '.cpp', dependencies: [subject, pch_dep],

@@ -11,7 +11,7 @@
 #include "base/system_error.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/core/stored_manifest.hpp"
-#include "runtime/perimeter/http/openapi.hpp"
+#include "protocols/http/openapi.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 

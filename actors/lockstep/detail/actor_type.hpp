@@ -57,6 +57,7 @@ struct ActorType {
   std::uint64_t arena_bytes = 0;                       ///< Maximum size of one actor's state.
   void (*construct)(std::byte* root) = nullptr;        ///< Constructs the actor in the zeroed memory at `root`.
   void (*start)(std::byte* root, Context&) = nullptr;  ///< Calls the actor's start() method. Null if it has none.
+  bool queries_initial_state = false;                  ///< A query of a missing actor reads a newly constructed one.
   std::span<const Handler> handlers;
   std::span<const std::uint32_t> sends;  ///< Ids of the message types that this actor type may send.
   std::span<const CallType> calls;
@@ -255,6 +256,11 @@ consteval ActorType make_actor_type() {
     }
     result.construct = construct<A>;
     if constexpr (Starts<A>) result.start = start<A>;
+    if constexpr (requires { A::queries_initial_state; }) {
+      static_assert(!A::queries_initial_state || !Starts<A>,
+                    "lockstep: queries_initial_state cannot be combined with start(), which a query cannot run");
+      result.queries_initial_state = A::queries_initial_state;
+    }
     result.handlers = HandlerTable<A, AcceptsOf<A>, ReceivesOf<A>>::value;
     if constexpr (HasSends<A>) result.sends = IdTable<typename A::Sends>::value;
     if constexpr (requires { typename A::Calls; }) result.calls = CallTable<A, typename A::Calls>::value;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/json/testing/canvas.hpp"
+#include "protocols/json/testing/canvas.hpp"
 
 #include "lockstep/run.hpp"
 

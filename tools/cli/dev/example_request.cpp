@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/join.hpp"
-#include "runtime/perimeter/http/openapi.hpp"
+#include "protocols/http/openapi.hpp"
 
 namespace lockstep {
 namespace {

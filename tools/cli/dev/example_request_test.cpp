@@ -5,7 +5,7 @@
 
 #include "drawing_bfbs_generated.h"
 #include "kv_bfbs_generated.h"
-#include "runtime/json/message_json.hpp"
+#include "protocols/json/message_json.hpp"
 
 namespace lockstep::example_request_test {
 

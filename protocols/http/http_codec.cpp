@@ -1,0 +1,276 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "protocols/http/http_codec.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <bit>
+#include <utility>
+
+#include "base/json_text.hpp"
+#include "protocols/http/exchange.hpp"
+#include "protocols/http/openapi.hpp"
+#include "runtime/perimeter/credentials_file.hpp"
+
+namespace lockstep::http {
+namespace {
+
+using Stage = Exchange::Stage;
+using Then = Consumed::Then;
+
+constexpr std::size_t max_polled_bytes = 512U << 10U;
+
+/// Derives the message's session id and request number from a hash of the client's identity (principal), the actor and
+/// the idempotency key. A retry thus gets the same ids and is recognized as a duplicate. The hash is cryptographic, so
+/// that no client can choose a key that collides with another client's.
+Checked<void> apply_idempotency_key(std::string_view key, InboundMessage& message) {
+  struct {
+    std::uint64_t principal, actor_type, actor_key, key_bytes;
+    char key[256];
+  } scope{message.principal, message.actor_type, message.key, key.size(), {}};
+  if (key.empty() || key.size() >= sizeof scope.key)
+    return reject(problems::invalid_header, "Idempotency-Key must have 1 to 255 characters", "Idempotency-Key");
+  key.copy(scope.key, key.size());
+  const std::string_view used(reinterpret_cast<const char*>(&scope), sizeof scope - sizeof scope.key + key.size());
+  const auto hash = std::bit_cast<std::array<std::uint64_t, 4>>(sha256(used));
+  message.route = std::exchange(message.session, keyed_bit | hash[0] >> 2U);
+  message.request = hash[1];
+  return {};
+}
+
+/// Returns true if the header equals `value` and false if it is absent. Any other value is an error.
+Checked<bool> read_switch(const Request& request, Header header, std::string_view value) {
+  if (!request.has(header) || request[header] == value) return request.has(header);
+  const std::string name(header_names[static_cast<std::size_t>(header)]);
+  return reject(problems::invalid_header, fmt::format("{} must be '{}' or absent", name, value), name);
+}
+
+/// Returns true if the Lockstep-Read header asks for a stale read. Rejects the header on a message that is not a query,
+/// because the client evidently expects a read-only operation.
+Checked<bool> read_staleness(const Request& request, bool is_query) {
+  if (!request.has(Header::read)) return false;
+  const std::string_view mode = request[Header::read];
+  if (is_query && (mode == "stale" || mode == "linearizable")) return mode == "stale";
+  return reject(problems::invalid_header,
+                is_query ? "Lockstep-Read must be 'linearizable', 'stale' or absent"
+                         : "this message is not a query; send it as a request, without Lockstep-Read",
+                "Lockstep-Read");
+}
+
+std::string preflight_headers(const Request& request) {
+  if (!request.has(Header::origin)) return "Allow: GET, HEAD, POST\r\n";
+  return fmt::format(
+      "Access-Control-Allow-Methods: GET, HEAD, POST\r\nAccess-Control-Allow-Headers: {}\r\nAccess-Control-Max-Age: "
+      "600\r\n",
+      request[Header::requested_headers]);
+}
+
+wire::ErrorBody error_of(const ReplyFrame& reply) {
+  if (reply.outcome == Outcome::rejected) return {static_cast<wire::WireError>(reply.detail)};
+  return {reply.outcome == Outcome::trapped ? wire::WireError::trapped : wire::WireError::incomplete, reply.detail};
+}
+
+bool is_running(const Connection& connection) {
+  return connection.state != nullptr && exchange_of(connection).stage == Stage::running;
+}
+
+std::string_view text_of(Interruption why) {
+  switch (why) {
+    case Interruption::leadership_lost:
+      return "the node is no longer the leader";
+    case Interruption::disk_full:
+      return disk_full_text;
+    case Interruption::credential_revoked:
+      return "the credential was revoked";
+    case Interruption::shutdown:
+      break;
+  }
+  return "the node is shutting down";
+}
+
+}  // namespace
+
+HttpCodec::HttpCodec(const CodecContext& context, Options options)
+    : Codec({.name = "http", .max_in_flight = context.limits.max_in_flight, .closes_routinely = true}),
+      intake_(context.intake),
+      outbox_(context.outbox),
+      authenticator_(context.authenticator),
+      metrics_(context.metrics),
+      options_(std::move(options)),
+      router_(context.application),
+      bodies_(context.application.message_types(), intake_.max_payload_bytes()),
+      events_(context.subscriptions, outbox_, bodies_),
+      openapi_(openapi_document(context.application)) {}
+
+Consumed HttpCodec::consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) {
+  if (connection.state == nullptr) connection.state = std::make_unique<Exchange>(bodies_.max_body_bytes());
+  const Exchange& exchange = exchange_of(connection);
+  const std::string_view input(reinterpret_cast<const char*>(bytes.data()), bytes.size());
+  for (std::size_t used = 0;;) {
+    used = std::min(input.size(), input.find_first_not_of("\r\n", used));  // Empty lines may precede a request.
+    if (exchange.stage == Stage::finished) return {input.size(), Then::close};
+    if (exchange.stage == Stage::running && !exchange.request.keeps_alive) return {input.size(), Then::drain};
+    if (used == input.size() || exchange.stage > Stage::running) return {input.size(), Then::more};
+    if (exchange.stage == Stage::running) return {used, Then::wait_replies};
+    const Consumed taken = take_request(connection, input.substr(used), now.real_ns);
+    used += taken.bytes;
+    if (taken.bytes == 0 || taken.then != Then::more) return {used, taken.then};
+  }
+}
+
+Consumed HttpCodec::take_request(Connection& connection, std::string_view input, std::int64_t arrival_ns) {
+  Exchange& exchange = exchange_of(connection);
+  const Checked<std::size_t> bytes = exchange.parser.parse(input);
+  if (!bytes) {
+    exchange.request.keeps_alive = false;
+    exchange.is_origin_allowed =
+        exchange.request.has(Header::origin) && options_.browsers.check_origin(exchange.request);
+    report(connection, bytes.error());
+    return {input.size(), Then::linger};
+  }
+  if (*bytes == 0) {
+    if (std::exchange(exchange.request.expects_continue, false))
+      outbox_.open(connection) += "HTTP/1.1 100 Continue\r\n\r\n";
+    return {};
+  }
+  if (polled_bytes_ > max_polled_bytes) return {0, Then::wait_capacity};
+  const std::size_t output_before = connection.output.size();
+  if (exchange.stage == Stage::reading) polled_bytes_ += *bytes;
+  if (const Checked<void> served = serve(connection, arrival_ns); !served) report(connection, served.error());
+  polled_bytes_ += connection.output.size() - output_before;
+  return exchange.stage == Stage::encoded ? Consumed{0, Then::wait_capacity} : Consumed{*bytes};
+}
+
+Checked<void> HttpCodec::serve(Connection& connection, std::int64_t arrival_ns) {
+  Exchange& exchange = exchange_of(connection);
+  LOCKSTEP_TRY(options_.browsers.check_origin(exchange.request));
+  exchange.is_origin_allowed = exchange.request.has(Header::origin);
+  if (exchange.request.method == Method::options) {
+    exchange.respond(outbox_.open(connection), "204 No Content", "", preflight_headers(exchange.request));
+    return {};
+  }
+  LOCKSTEP_TRY(authenticate(connection));
+  const Resource resource = LOCKSTEP_TRY(router_.resolve(exchange.request));
+  if (resource.kind == Resource::Kind::message) return submit(connection, resource, arrival_ns);
+  if (resource.kind == Resource::Kind::stream) return events_.open(connection, resource);
+  exchange.respond(outbox_.open(connection), "200 OK",
+                   resource.kind == Resource::Kind::node ? describe_node() : openapi_);
+  return {};
+}
+
+Checked<void> HttpCodec::authenticate(Connection& connection) {
+  constexpr std::string_view scheme = "Bearer ";
+  const Request& request = exchange_of(connection).request;
+  const std::string_view value = request[Header::authorization];
+  const auto deny = [](std::string_view message) {
+    return std::unexpected(Problem{
+        .kind = problems::unauthenticated, .message = std::string(message), .headers = "WWW-Authenticate: Bearer\r\n"});
+  };
+  if (request.has(Header::authorization) && !equals_ignoring_case(value.substr(0, scheme.size()), scheme))
+    return deny("the Authorization header must have the form 'Bearer TOKEN'");
+  const std::string_view token = value.substr(std::min(value.size(), value.find_first_not_of(' ', scheme.size())));
+  if (!authenticator_.authenticate(connection, token))
+    return deny(!token.empty() ? rejection_text(wire::WireError::unauthenticated)
+                               : "the request has no valid credentials; send 'Authorization: Bearer TOKEN', also after "
+                                 "a redirect (curl --location-trusted)");
+  // Only anonymous plaintext requests need the Host check against DNS rebinding. An attacking web page cannot present
+  // credentials, and with TLS its host name would not match the node's certificate.
+  if (connection.principal != anonymous || authenticator_.uses_tls()) return {};
+  return options_.browsers.check_host(request);
+}
+
+/// Encodes and submits the request's message. If the node's queue is full, the exchange stays in Stage::encoded, and a
+/// later poll retries.
+Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource, std::int64_t arrival_ns) {
+  Exchange& exchange = exchange_of(connection);
+  Request& request = exchange.request;
+  const bool is_query = resource.handler->is_query();
+  const bool is_stale = LOCKSTEP_TRY(read_staleness(request, is_query));
+  LOCKSTEP_TRY(read_switch(request, Header::redirect, "no"));
+  if (std::exchange(exchange.stage, Stage::encoded) == Stage::reading) {
+    const std::span<const std::byte> payload = LOCKSTEP_TRY(bodies_.read(request, resource));
+    request.body.assign(reinterpret_cast<const char*>(payload.data()), payload.size());
+  }
+  InboundMessage message{.actor_type = resource.actor.type,
+                         .message_type = resource.handler->message_type,
+                         .key = resource.actor.key,
+                         .session = connection.session,
+                         .request = ++exchange.requests,
+                         .payload = std::as_bytes(std::span(request.body)),
+                         .principal = connection.principal};
+  if (!is_query && request.has(Header::idempotency_key))
+    LOCKSTEP_TRY(apply_idempotency_key(request[Header::idempotency_key], message));
+  const Admission admission =
+      is_query ? intake_.query(message, arrival_ns, is_stale) : intake_.submit(message, arrival_ns);
+  if (admission == Admission::no_capacity) return {};
+  if (admission != Admission::accepted) return std::unexpected(admission_problem(request, admission));
+  exchange.stage = Stage::running;
+  exchange.awaited = message.request;
+  ++connection.in_flight;
+  (is_query ? metrics_.queries_total : metrics_.requests_total).add();
+  return {};
+}
+
+Problem HttpCodec::admission_problem(const Request& request, Admission admission) const {
+  if (admission == Admission::disk_full) return {problems::unavailable, std::string(disk_full_text)};
+  if (admission != Admission::not_leader) return problem_of({rejection(admission)});
+  if (const std::uint64_t leader = intake_.leader(); leader == 0 || leader == options_.member)
+    return {problems::not_leader, "this node does not know of a leader that accepts requests; try again shortly"};
+  const std::string url = leader_url();
+  if (url.empty()) return {problems::not_leader, "the leader does not serve HTTP; set [http] listen on every member"};
+  Problem problem{.kind = problems::not_leader,
+                  .message = "this node is not the leader; send the request to " + url,
+                  .leader = url};
+  // Return an error instead of a redirect if the client asked for that, or if the leader might run the request as
+  // anonymous. The latter can happen because most clients drop the Authorization header on a redirect.
+  if (request.has(Header::redirect) || (request.has(Header::authorization) && authenticator_.allows_anonymous()))
+    return problem;
+  problem.kind = problems::redirect;
+  problem.headers = fmt::format("Location: {}{}\r\n", url, request.target);
+  return problem;
+}
+
+std::string HttpCodec::leader_url() const {
+  const std::vector<MemberAddresses> members = intake_.members();
+  const auto leader = std::ranges::find(members, intake_.leader(), &MemberAddresses::id);
+  return leader == members.end() ? "" : leader->http;
+}
+
+std::string HttpCodec::describe_node() const {
+  std::string members;
+  for (const MemberAddresses& member : intake_.members())
+    if (!member.http.empty()) members.append(members.empty() ? "" : ",").append(json_text(member.http));
+  const std::string leader = leader_url();
+  return fmt::format(R"({{"release":{},"idempotency_window_ms":{},"leader":{},"members":[{}]}})", intake_.release(),
+                     options_.idempotency_window_ms, leader.empty() ? "null" : json_text(leader), members);
+}
+
+Codec::Answered HttpCodec::send_reply(Connection& connection, const ReplyFrame& reply,
+                                      std::span<const std::byte> payload) {
+  if (!is_running(connection) || exchange_of(connection).awaited != reply.request) return {};
+  Checked<std::string_view> json = R"({"type":null,"body":null})";
+  if (reply.outcome == Outcome::reply)
+    json = bodies_.print(reply.message_type, payload);
+  else if (reply.outcome != Outcome::no_reply)
+    json = std::unexpected(problem_of(error_of(reply)));
+  json ? exchange_of(connection).respond(outbox_.open(connection), "200 OK", *json) : report(connection, json.error());
+  return {1};
+}
+
+Codec::Answered HttpCodec::interrupt(Connection& connection, Interruption why) {
+  if (is_running(connection)) {
+    exchange_of(connection).request.keeps_alive = false;
+    report(connection,
+           {problems::interrupted, fmt::format("{}; the request may still take effect, so retry it only with the same "
+                                               "Idempotency-Key",
+                                               text_of(why))});
+  }
+  return {.closes = connection.in_flight != 0};
+}
+
+void HttpCodec::report(Connection& connection, const Problem& problem) {
+  metrics_.errors_total[static_cast<std::size_t>(problem.kind.counted_as)].add();
+  exchange_of(connection).respond(outbox_.open(connection), problem);
+}
+
+}  // namespace lockstep::http

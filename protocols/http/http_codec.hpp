@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Serves an application's requests, queries and streams over HTTP, as described in docs/guides/http.md.
+///
+/// A request's bytes stay in Connection::input until the request is submitted or rejected. As a result, the usual
+/// timeout for incomplete input also applies to HTTP, and a partly received request survives an upgrade.
+///
+/// Client I/O thread only.
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <string>
+#include <string_view>
+
+#include "protocols/http/browser_policy.hpp"
+#include "protocols/http/event_stream.hpp"
+#include "runtime/perimeter/authenticator.hpp"
+#include "runtime/perimeter/codec.hpp"
+
+namespace lockstep::http {
+
+class HttpCodec final : public Codec {
+ public:
+  struct Options {
+    BrowserPolicy browsers;
+    std::uint64_t member = 0;  ///< This node's id, or 0 if it is standalone.
+    std::uint32_t idempotency_window_ms = 0;
+  };
+
+  HttpCodec(const CodecContext& context, Options options);
+
+  void begin_poll() override { polled_bytes_ = 0; }
+  Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) override;
+  Answered send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload) override;
+  Answered interrupt(Connection& connection, Interruption why) override;
+
+ private:
+  [[nodiscard]] Consumed take_request(Connection& connection, std::string_view input, std::int64_t arrival_ns);
+  [[nodiscard]] Checked<void> serve(Connection& connection, std::int64_t arrival_ns);
+  [[nodiscard]] Checked<void> authenticate(Connection& connection);
+  [[nodiscard]] Checked<void> submit(Connection& connection, const Resource& resource, std::int64_t arrival_ns);
+  [[nodiscard]] Problem admission_problem(const Request& request, Admission admission) const;
+  [[nodiscard]] std::string leader_url() const;
+  [[nodiscard]] std::string describe_node() const;
+  void report(Connection& connection, const Problem& problem);
+
+  Intake& intake_;
+  Outbox& outbox_;
+  Authenticator& authenticator_;
+  PerimeterMetrics& metrics_;
+  Options options_;
+  Router router_;
+  MessageBodies bodies_;
+  EventStream events_;
+  std::string openapi_;
+  /// Bytes of requests and immediate responses handled in this poll iteration. Limited, so that HTTP clients cannot
+  /// occupy the thread indefinitely.
+  std::size_t polled_bytes_ = 0;
+};
+
+}  // namespace lockstep::http

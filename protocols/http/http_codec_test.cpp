@@ -1,0 +1,164 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <doctest/doctest.h>
+
+#include <random>
+
+#include "protocols/http/problem.hpp"
+#include "protocols/http/testing/http_fixture.hpp"
+
+namespace lockstep::http_codec_test {
+
+using testing::http_request;
+using testing::HttpFixture;
+
+const std::string post_index = "POST /v1/Canvas/1/Index";
+const std::string chunked = post_index + " HTTP/1.1\r\nHost: db1\r\nTransfer-Encoding: chunked\r\n\r\n";
+
+std::string rank(int score, const std::string& headers = "") {
+  return http_request("POST /v1/Canvas/1/Rank", "{\"score\":" + std::to_string(score) + "}", headers);
+}
+
+/// Returns the status codes of all responses, separated by spaces.
+std::string statuses(const std::string& output) {
+  std::string codes;
+  for (std::size_t at = 0; (at = output.find("HTTP/1.1 ", at)) != std::string::npos; ++at)
+    if (at == 0 || output[at - 1] == '\n') codes += (codes.empty() ? "" : " ") + output.substr(at + 9, 3);
+  return codes;
+}
+
+TEST_CASE("every kind of field passes through a body or a query string") {
+  HttpFixture node;
+  CHECK(node.ask(http_request("POST /v1/test.Canvas/1/lockstep.drawing.Drawing", drawing::web_drawing))
+            .ends_with(std::string(R"({"type":"lockstep.drawing.Drawing","body":)") + drawing::web_drawing + "}\n"));
+  CHECK(node.ask(http_request(
+                     R"(GET /v1/Canvas/1/Search?text=1+%26%22&exact=true&bytes=AP8%3D&near={"x":1,"y":2}&color=Red)"))
+            .contains(R"({"text":"1 &\"","exact":true,"bytes":"AP8=","near":{"x":1,"y":"2"},"color":"Red"})"));
+  CHECK(node.stamped() == 1);
+  CHECK(node.ask(http_request("HEAD /v1/Canvas/1/Search")).ends_with("\r\n\r\n"));
+}
+
+TEST_CASE("pipelined requests are answered in order, however they are fragmented") {
+  HttpFixture node;
+  const std::string input = rank(1) + "\r\n" + http_request("GET /x") + chunked + "0\r\n\r\n" + chunked +
+                            "1\r\n{\r\n1;a=b\r\n}\r\n0\r\nOrigin: trailer\r\n\r\n" + rank(2, "Connection: close\r\n") +
+                            rank(3);
+  const std::string whole = node.ask(input);
+  CHECK(statuses(whole) == "200 404 200 200 200");
+  CHECK(node.stamped() == 4);
+  for (std::size_t bytes = 1; bytes < 70; ++bytes) {
+    node.network.set_chunk_bytes(bytes);
+    CHECK(node.ask(input) == whole);
+  }
+}
+
+TEST_CASE("an invalid request names its fault and is not journaled") {
+  HttpFixture node;
+  const std::string search = "GET /v1/Canvas/1/Search";
+  const struct {
+    std::string request, status, phrase;
+  } cases[] = {{http_request(post_index, R"({"ranks":[{"score":1e10}]})"), "400", R"("field":"ranks[0].score")"},
+               {http_request(post_index, "[]"), "400", "must be a JSON object"},
+               {http_request(post_index + "?ranks=[]"), "400", R"("field":"ranks")"},
+               {http_request(search + "?text=%ff"), "400", "text is not valid UTF-8"},
+               {http_request(search + "?text=%f"), "400", "percent escape"},
+               {http_request(search + "?text=a&text=b"), "400", "text is given twice"},
+               {http_request(search + "?bytes=A"), "400", "bytes must be a base64"},
+               {http_request(search, "{}"), "400", "has a body"},
+               {http_request("GET /v1/Canvas/1/streams/drawings?from=7"), "400", R"("field":"from")"},
+               {http_request("POST /v1/Canvas/10/Index"), "400", "from 0 to 9"},
+               {http_request("POST /v1/Canvas/1/Options"), "404", "unknown message 'Options'"},
+               {http_request("GET /v1/Canvas/1/Index"), "405", "Allow: POST"},
+               {rank(1, "Idempotency-Key:\r\n"), "400", "1 to 255"},
+               {rank(1, "Idempotency-Key: " + std::string(256, 'k') + "\r\n"), "400", "1 to 255"},
+               {rank(1, "Idempotency-Key: a\r\nidempotency-key: b\r\n"), "400", "given twice"},
+               {rank(1, "Transfer-Encoding: chunked\r\n") + rank(2), "400", "Connection: close"},
+               {post_index + " HTTP/1.1\r\nHost: db1\r\nTransfer-Encoding: gzip\r\n\r\n" + rank(2), "400", "chunked"},
+               {post_index + " HTTP/1.1\r\n\r\n", "400", "Host"},
+               {rank(1, "A: " + std::string(17'000, 'a') + "\r\n"), "431", "too_large"},
+               {chunked + "ffffff\r\n", "413", "too_large"},
+               {chunked + "1;" + std::string(50'000, 'a'), "413", "too_large"},
+               {http_request(search + "?text=" + std::string(3000, 'a')), "413", "when encoded"},
+               {rank(1, "Origin: https://shop.example.evil\r\n"), "403", "[http] origins"},
+               {rank(1, "Origin: null\r\n"), "403", "[http] origins"},
+               {http_request(search, "", "Sec-Fetch-Site: cross-site\r\n"), "403", "CORS"},
+               {search + " HTTP/1.1\r\nHost: 127.0.0.1.evil:80\r\n\r\n", "403", "[http] hosts"}};
+  for (const auto& each : cases) {
+    const std::string output = node.ask(each.request);
+    CAPTURE(output);
+    CHECK(statuses(output) == each.status);
+    CHECK(output.contains(each.phrase));
+    CHECK_FALSE(output.contains("Access-Control"));
+  }
+  CHECK(node.stamped() == 0);
+}
+
+TEST_CASE("a configured origin gets CORS headers") {
+  HttpFixture node;
+  const std::string origin = "Origin: https://shop.example\r\n";
+  CHECK(node.ask(http_request("OPTIONS /v1", "", origin + "Access-Control-Request-Headers: authorization\r\n"))
+            .contains("Access-Control-Allow-Headers: authorization\r\n"));
+  CHECK(node.ask(rank(1, origin)).contains("Access-Control-Allow-" + origin));
+  CHECK(node.stamped() == 1);
+}
+
+TEST_CASE("a client is asked for its body once, and must send it within the frame timeout") {
+  HttpFixture node;
+  const io::ConnectionId client = node.network.connect(1);
+  const std::string request = rank(1, "Expect: 100-continue\r\n");
+  CHECK(statuses(node.exchange(client, request.substr(0, request.find('{')))) == "100");
+  node.steady_ns += 20'000'000'000;
+  CHECK(node.exchange(client, "{").empty());
+  CHECK(node.network.is_open(client));
+  node.steady_ns += 20'000'000'000;
+  node.poll_times(3);
+  CHECK_FALSE(node.network.is_open(client));
+}
+
+TEST_CASE("a request that waits for capacity is submitted once") {
+  HttpFixture node;
+  const std::string request = http_request("POST /v1/Canvas/1/Entry", R"({"name":")" + std::string(2000, 'n') + "\"}");
+  std::vector<io::ConnectionId> clients;
+  while (clients.size() < 60) node.send_and_poll(clients.emplace_back(node.network.connect(1)), request, 2);
+  REQUIRE(node.stamped() < clients.size());
+  for (const io::ConnectionId client : clients) CHECK(node.exchange(client, "").ends_with("nnn\"}}\n"));
+  CHECK(node.stamped() == clients.size());
+}
+
+TEST_CASE("a deposed leader reports an unknown outcome, and then redirects") {
+  Leadership leadership;
+  leadership.sequencing = true;
+  leadership.leader = 1;
+  leadership.members.set({1, "db1:7070", "http://db1:80"});
+  leadership.members.set({2, "db2:7070", "http://db2:80"});
+  HttpFixture node(&leadership);
+  const io::ConnectionId busy = node.network.connect(1);
+  const io::ConnectionId idle = node.network.connect(1);
+  node.send_and_poll(busy, rank(1), 2);
+  leadership.step_down();
+  CHECK(node.exchange(busy, "").ends_with("\"executed\":\"unknown\"}}\n"));
+  CHECK(statuses(node.exchange(idle, rank(1))) == "503");
+  leadership.leader = 2;
+  CHECK(node.exchange(idle, rank(1)).contains("Location: http://db2:80/v1/Canvas/1/Rank\r\n"));
+  CHECK(statuses(node.ask(rank(1, "Lockstep-Redirect: no\r\n") + http_request("GET /v1/Canvas/1/Search") +
+                          http_request("GET /v1/Canvas/1/Search", "", "Lockstep-Read: stale\r\n"))) == "503 307 200");
+}
+
+TEST_CASE("an event that no member can send is a final error") {
+  CHECK(http::problem_of({wire::WireError::too_large}).kind.code == "too_large");
+  CHECK(http::problem_of({wire::WireError::halted}).kind.code == "unavailable");
+}
+
+TEST_CASE("randomly edited requests get well-formed responses") {
+  HttpFixture node;
+  for (unsigned seed = 0; seed < 1000; ++seed) {
+    CAPTURE(seed);
+    std::mt19937 random(seed);
+    std::string input(4 + random() % 12, '\0');
+    for (char& c : input) c = static_cast<char>(random());
+    if (seed % 4 != 0) input[0] |= 3;
+    node.attack(input);
+  }
+  CHECK(node.stamped() > 500);
+}
+
+}  // namespace lockstep::http_codec_test

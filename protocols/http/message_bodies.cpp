@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "protocols/http/message_bodies.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "lockstep/detail/message_verifier.hpp"
+
+namespace lockstep::http {
+
+bool is_json_parameter(const fbs::Field& field) {
+  using fbs::Kind;
+  if (field.is_vector) return !fbs::is_plain_byte(field.type);
+  const Kind kind = field.type.kind;
+  return field.array_length != 0 ||
+         (kind != Kind::string && kind != Kind::signed_integer && kind != Kind::unsigned_integer);
+}
+
+MessageBodies::MessageBodies(const fbs::MessageTypes& types, std::size_t max_payload_bytes)
+    : types_(types), max_payload_bytes_(max_payload_bytes), document_(max_payload_bytes / 8 + 4096) {}
+
+Checked<std::span<const std::byte>> MessageBodies::read(const Request& request, const Resource& resource) {
+  const fbs::Object* const type = types_.find(resource.handler->message_type);
+  if (type == nullptr) return reject(problems::not_found, "the actor's Schema does not contain this message");
+  const auto invalid = [&](const fbs::JsonError& error) {
+    return reject(error.field.empty() ? problems::malformed : problems::invalid_field, error.text(type->name),
+                  error.field);
+  };
+  if (const auto parsed = parse(request, resource, *type); !parsed) return invalid(parsed.error());
+  const auto payload = encoder_.encode(*type, document_.root());
+  if (!payload) return invalid(payload.error());
+  if (payload->size() <= max_payload_bytes_) return *payload;
+  return reject(problems::too_large, fmt::format("{} has {} bytes when encoded, but the limit is {}", type->name,
+                                                 payload->size(), max_payload_bytes_));
+}
+
+fbs::JsonResult<void> MessageBodies::parse(const Request& request, const Resource& resource, const fbs::Object& type) {
+  const auto error = [](std::string_view field, const char* problem) {
+    return std::unexpected(fbs::JsonError{std::string(field), problem});
+  };
+  if (request.method == Method::post) {
+    if (!resource.parameters.empty())
+      return error(resource.parameters.front().name, "is in the query string; in a POST, put the fields in the body");
+    return document_.parse(request.body.empty() ? std::string_view("{}") : request.body);
+  }
+  if (!request.body.empty()) return error("", "has a body; in a GET, put the fields in the query string");
+  for (fbs::JsonDocument::Member& parameter : resource.parameters) {
+    if (!fbs::is_utf8(parameter.text)) return error(parameter.name, "is not valid UTF-8");
+    const auto field = std::ranges::find(type.fields, parameter.name, &fbs::Field::name);
+    parameter.is_json = field != type.fields.end() && is_json_parameter(*field);
+  }
+  return document_.parse(resource.parameters);
+}
+
+Checked<std::string_view> MessageBodies::print(std::uint32_t message_type, std::span<const std::byte> payload) {
+  const fbs::Object* const type = types_.find(message_type);
+  if (type == nullptr)
+    return reject(problems::invalid_reply,
+                  "the actor produced a message whose type is not listed in any actor's Schema");
+  if (!fbs::verify_message(*type, payload))
+    return reject(problems::invalid_reply, fmt::format("the actor produced an invalid {}", type->name));
+  text_.clear();
+  text_.append(R"({"type":")").append(type->name).append(R"(","body":)");
+  fbs::append_json(text_, *type, payload, fbs::JsonStyle::web);
+  return text_ += '}';
+}
+
+}  // namespace lockstep::http

@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "protocols/http/openapi.hpp"
+
+#include <fmt/format.h>
+
+#include <cctype>
+
+#include "base/join.hpp"
+#include "base/json_text.hpp"
+#include "protocols/http/message_bodies.hpp"
+#include "protocols/json/json_schema.hpp"
+
+namespace lockstep::http {
+namespace {
+
+using Json = nlohmann::json;
+
+/// The parts of the OpenAPI document that are the same for all applications. The schema names defined here contain a
+/// hyphen, so they cannot collide with message names.
+constexpr std::string_view common_parts = R"json({
+"openapi": "3.1.0",
+"servers": [{"url": "/"}],
+"security": [{}, {"token": []}],
+"paths": {"/v1": {"get": {"operationId": "node", "summary": "Describe the node and its cluster", "responses": {
+  "200": {"description": "The node and the members that it knows.", "content": {"application/json": {"schema": {
+    "type": "object", "required": ["release", "idempotency_window_ms", "leader", "members"], "properties": {
+      "release": {"type": "integer"},
+      "idempotency_window_ms": {"type": "integer"},
+      "leader": {"type": ["string", "null"]},
+      "members": {"type": "array", "items": {"type": "string"}}}}}}},
+  "default": {"$ref": "#/components/responses/Error"}}}}},
+"components": {
+  "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
+  "parameters": {
+    "idempotency": {"name": "Idempotency-Key", "in": "header",
+      "schema": {"type": "string", "minLength": 1, "maxLength": 255},
+      "description": "A retry with the same key gets the first reply, within idempotency_window_ms."},
+    "read": {"name": "Lockstep-Read", "in": "header", "schema": {"type": "string", "enum": ["linearizable", "stale"]},
+      "description": "The value stale lets any member reply from its own state."},
+    "redirect": {"name": "Lockstep-Redirect", "in": "header", "schema": {"type": "string", "enum": ["no"]},
+      "description": "Makes a follower respond with status 503 instead of 307."},
+    "from": {"name": "from", "in": "query", "schema": {"type": "string", "default": "end"},
+      "description": "A stream position, oldest or end."},
+    "resume": {"name": "Last-Event-ID", "in": "header", "schema": {"type": "string"},
+      "description": "The last id that was received. Overrides from."}},
+  "responses": {
+    "Reply": {"description": "The actor's reply. Its type is null if the actor did not reply.",
+      "content": {"application/json": {"schema": {"$ref": "#/components/schemas/lockstep-Reply"}}}},
+    "Error": {"description": "A failure, or a redirect to the leader.",
+      "content": {"application/json": {"schema": {"$ref": "#/components/schemas/lockstep-Error"}}}}},
+  "schemas": {
+    "lockstep-Reply": {"oneOf": [{"type": "object", "required": ["type", "body"],
+      "properties": {"type": {"type": "null"}, "body": {"type": "null"}}}]},
+    "lockstep-Error": {"type": "object", "required": ["error"], "properties": {"error": {
+      "type": "object", "required": ["code", "message", "executed"], "properties": {
+        "code": {"type": "string"},
+        "message": {"type": "string"},
+        "executed": {"type": "string", "enum": ["no", "yes", "unknown"],
+          "description": "Whether this attempt took effect."},
+        "field": {"type": "string", "description": "The invalid field or header."},
+        "trap": {"type": "string", "description": "Why the handler failed."},
+        "leader": {"type": "string", "description": "The URL of the leader."}}}}}}}
+})json";
+
+Json component(const std::string& path) {
+  return {{"$ref", "#/components/" + path}};
+}
+
+/// Returns the JSON schema of the {"type", "body"} object that wraps a reply or event of message type `name`.
+Json tagged_schema(const std::string& name) {
+  return {{"type", "object"},
+          {"required", Json::array({"type", "body"})},
+          {"properties", {{"type", {{"type", "string"}, {"const", name}}}, {"body", fbs::schema_reference(name)}}}};
+}
+
+Json operation(const ActorType& actor, std::string_view verb, std::string_view name,
+               std::initializer_list<std::string> parameters) {
+  const KeyRange keys = actor.handlers.empty() ? KeyRange{} : actor.handlers.front().keys;
+  Json made{{"operationId", fmt::format("{}-{}-{}", verb, escape_segment(actor.name), name)},
+            {"summary", std::string(name)},
+            {"tags", Json::array({actor.name})},
+            {"responses", {{"200", component("responses/Reply")}, {"default", component("responses/Error")}}}};
+  made["parameters"].push_back({{"name", "key"},
+                                {"in", "path"},
+                                {"required", true},
+                                {"description", fmt::format("The actor's key, from {} to {}.", keys.first, keys.last)},
+                                {"schema", {{"type", "string"}, {"format", "uint64"}, {"pattern", "^[0-9]+$"}}}});
+  for (const std::string& parameter : parameters) made["parameters"].push_back(component("parameters/" + parameter));
+  return made;
+}
+
+Json message_path(const ActorType& actor, const fbs::Object& type, bool is_query) {
+  Json path;
+  path["post"] =
+      operation(actor, is_query ? "query" : "send", type.name, {is_query ? "read" : "idempotency", "redirect"});
+  path["post"]["requestBody"]["required"] = !type.fields.empty();
+  path["post"]["requestBody"]["content"]["application/json"]["schema"] = fbs::schema_reference(type.name);
+  if (!is_query) return path;
+  path["get"] = operation(actor, "get", type.name, {"read", "redirect"});
+  for (const fbs::Field& field : type.fields) {
+    if (field.deprecated) continue;
+    Json parameter{{"name", field.name}, {"in", "query"}, {"required", field.required || type.type.is_inline()}};
+    (is_json_parameter(field) ? parameter["content"]["application/json"] : parameter)["schema"] =
+        fbs::json_schema(field);
+    path["get"]["parameters"].push_back(parameter);
+  }
+  return path;
+}
+
+Json stream_path(const ActorType& actor, const StreamType& stream, const fbs::MessageTypes& types) {
+  Json get = operation(actor, "subscribe", stream.name, {"from", "resume"});
+  Json& response = get["responses"]["200"];
+  response = {{"description",
+               "Server-sent events. The schema describes the data of each unnamed event. The events named start, gap "
+               "and reset carry a position."}};
+  for (const auto& event : stream.events)
+    if (const fbs::Object* const type = types.find(event.id))
+      response["content"]["text/event-stream"]["schema"]["oneOf"].push_back(tagged_schema(type->name));
+  return {{"get", get}};
+}
+
+}  // namespace
+
+std::string escape_segment(std::string_view name) {
+  std::string escaped;
+  for (const char c : name) {
+    const auto byte = static_cast<unsigned char>(c);
+    escaped += std::isalnum(byte) != 0 || std::string_view("-._~").contains(c) ? std::string(1, c)
+                                                                               : fmt::format("%{:02X}", byte);
+  }
+  return escaped;
+}
+
+std::string openapi_document(const Application& application) {
+  const fbs::MessageTypes& types = application.message_types();
+  Json document = parse_json(common_parts);
+  document["info"] = {{"title", join(application.actors(), ", ", &ActorType::name)},
+                      {"version", std::to_string(application.release())}};
+  Json& schemas = document["components"]["schemas"];
+  // Handlers do not declare their replies, so a reply can have any type.
+  for (const std::string& name : types.names()) {
+    schemas[name] = fbs::json_schema(*types.find(name_id(name)));
+    schemas["lockstep-Reply"]["oneOf"].push_back(tagged_schema(name));
+  }
+  for (const ActorType& actor : application.actors()) {
+    const std::string prefix = fmt::format("/v1/{}/{{key}}/", escape_segment(actor.name));
+    for (const Handler& handler : actor.handlers)
+      if (const fbs::Object* const type = types.find(handler.message_type); type != nullptr && handler.from_clients)
+        document["paths"][prefix + type->name] = message_path(actor, *type, handler.is_query());
+    for (const StreamType& stream : actor.streams)
+      if (stream.is_public)
+        document["paths"][prefix + "streams/" + escape_segment(stream.name)] = stream_path(actor, stream, types);
+  }
+  return json_text(document);
+}
+
+}  // namespace lockstep::http

@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "protocols/http/problem.hpp"
+
+#include <fmt/format.h>
+
+#include "base/json_text.hpp"
+#include "runtime/perimeter/codec.hpp"
+
+namespace lockstep::http {
+
+std::string Problem::json() const {
+  const std::pair<std::string_view, std::string_view> members[] = {
+      {"message", message}, {"executed", kind.executed}, {"field", field}, {"trap", trap}, {"leader", leader}};
+  std::string text = fmt::format(R"({{"error":{{"code":"{}")", kind.code);
+  for (const auto& [name, value] : members)
+    if (!value.empty()) text += fmt::format(R"(,"{}":{})", name, json_text(std::string(value)));
+  return text + "}}";
+}
+
+Problem problem_of(const wire::ErrorBody& error) {
+  using wire::WireError;
+  const std::string text(rejection_text(error.code));
+  const auto trap = static_cast<TrapKind>(error.detail);
+  const auto trap_problem = [&](const ProblemKind& kind) {
+    return Problem{.kind = kind, .message = fmt::format("{}: {}", text, trap_text(trap)), .trap = trap_name(trap)};
+  };
+  switch (error.code) {
+    case WireError::trapped:
+      if (trap != TrapKind::no_actor) return trap_problem(problems::trapped);
+      return {problems::no_actor, "the actor does not exist: no message has created it, or it has stopped"};
+    case WireError::incomplete:
+      return trap_problem(problems::incomplete);
+    case WireError::verification_failed:
+      return {problems::malformed, text};
+    case WireError::forbidden:
+      return {problems::forbidden, text};
+    // In this function, too_large can only come from a subscription whose next event is too large for any node to send.
+    case WireError::too_large:
+      return {problems::too_large,
+              "the next event exceeds [genesis] message_bytes; raise that limit, or subscribe from a later position"};
+    case WireError::reply_lost:
+      return {problems::reply_lost, text};
+    case WireError::not_leader:
+      return {problems::not_leader, text};
+    case WireError::stale:
+      return {problems::key_mismatch, "this Idempotency-Key was already used for a different message; use a new key"};
+    case WireError::window:
+      return {problems::keys_full,
+              "the actor's shard has no capacity for more Idempotency-Keys from this client; retry later, or raise "
+              "[genesis] reply_bytes"};
+    default:
+      return {{problems::unavailable.status, problems::unavailable.code, error.code}, text};
+  }
+}
+
+}  // namespace lockstep::http

@@ -1,0 +1,124 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "protocols/http/router.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <charconv>
+#include <functional>
+
+#include "base/decimal.hpp"
+#include "base/error.hpp"
+
+namespace lockstep::http {
+namespace {
+
+/// Removes and returns the text before the first separator.
+std::string_view take_until(std::string_view& text, char separator) {
+  const std::string_view taken = text.substr(0, text.find(separator));
+  text.remove_prefix(std::min(text.size(), taken.size() + 1));
+  return taken;
+}
+
+/// Finds an actor type, message or stream by its full or unqualified name, among those that clients may use
+/// (`is_visible`). The error lists the available names.
+template <class Item>
+Checked<const Item*> find_named(std::span<const Item> items, std::string_view wanted, std::string_view noun,
+                                auto name_of, auto is_visible) {
+  const Item* found = nullptr;
+  int matches = 0;
+  for (const Item& item : items) {
+    if (!std::invoke(is_visible, item)) continue;
+    const std::string_view name = item.*name_of;
+    if (name == wanted) return &item;
+    if (name.substr(name.rfind('.') + 1) == wanted && ++matches == 1) found = &item;
+  }
+  if (matches == 1) return found;
+  std::string names;
+  for (const Item& item : items)
+    if (std::invoke(is_visible, item)) names.append(names.empty() ? "" : ", ").append(item.*name_of);
+  return reject(problems::not_found, fmt::format("{} {} '{}'; available: {}", matches == 0 ? "unknown" : "ambiguous",
+                                                 noun, wanted, names.empty() ? "none" : names));
+}
+
+Checked<std::uint64_t> parse_key(const ActorType& actor, std::string_view text) {
+  const KeyRange keys = actor.handlers.empty() ? KeyRange{} : actor.handlers.front().keys;
+  if (const auto key = parse_decimal<std::uint64_t>(text); key && keys.contains(*key)) return *key;
+  return reject(problems::invalid_key,
+                fmt::format("the key of {} must be an integer from {} to {}", actor.name, keys.first, keys.last),
+                "key");
+}
+
+Checked<void> check_method(const Resource& resource, Method method) {
+  std::string_view allowed = resource.kind == Resource::Kind::stream ? "GET" : "GET, HEAD";
+  if (resource.handler != nullptr) allowed = resource.handler->is_query() ? "GET, HEAD, POST" : "POST";
+  if ((method == Method::get && allowed.starts_with("GET")) || (method == Method::head && allowed.contains("HEAD")) ||
+      (method == Method::post && allowed.ends_with("POST")))
+    return {};
+  return std::unexpected(Problem{.kind = problems::wrong_method,
+                                 .message = fmt::format("this path allows only {}", allowed),
+                                 .headers = fmt::format("Allow: {}\r\n", allowed)});
+}
+
+}  // namespace
+
+Checked<Resource> Router::resolve(const Request& request) {
+  std::string_view rest = request.target;
+  decoded_.clear();
+  decoded_.reserve(2 * rest.size() + 2);
+  parameters_.clear();
+  Resource resource = LOCKSTEP_TRY(resolve_path(take_until(rest, '?')));
+  LOCKSTEP_TRY(check_method(resource, request.method));
+  while (!rest.empty()) {
+    std::string_view parameter = take_until(rest, '&');
+    if (parameter.empty()) continue;
+    const std::string_view name = LOCKSTEP_TRY(unescape(take_until(parameter, '='), ' '));
+    const std::string_view value = LOCKSTEP_TRY(unescape(parameter, ' '));
+    parameters_.push_back({name, value});
+  }
+  resource.parameters = parameters_;
+  return resource;
+}
+
+Checked<Resource> Router::resolve_path(std::string_view path) {
+  if (path == "/v1" || path == "/v1/") return Resource{Resource::Kind::node};
+  if (path == "/openapi.json") return Resource{Resource::Kind::openapi};
+  if (!path.starts_with("/v1/") || std::ranges::count(path, '/') < 4)
+    return reject(problems::not_found,
+                  "unknown path; use /v1/ACTOR/KEY/MESSAGE or /v1/ACTOR/KEY/streams/NAME, as listed in /openapi.json");
+  path.remove_prefix(4);
+  const std::string_view actor_name = LOCKSTEP_TRY(unescape(take_until(path, '/')));
+  const auto any = [](const ActorType&) { return true; };
+  const ActorType* const actor =
+      LOCKSTEP_TRY(find_named(application_.actors(), actor_name, "actor type", &ActorType::name, any));
+  const std::uint64_t key = LOCKSTEP_TRY(parse_key(*actor, take_until(path, '/')));
+  std::string_view name = LOCKSTEP_TRY(unescape(path));
+  if (!name.starts_with("streams/")) {
+    const Handler* const handler =
+        LOCKSTEP_TRY(find_named(actor->handlers, name, "message", &Handler::message_name, &Handler::from_clients));
+    return Resource{.kind = Resource::Kind::message, .actor = {actor->id, 0, key}, .handler = handler};
+  }
+  take_until(name, '/');
+  const StreamType* const stream =
+      LOCKSTEP_TRY(find_named(actor->streams, name, "stream", &StreamType::name, &StreamType::is_public));
+  return Resource{.kind = Resource::Kind::stream, .actor = {actor->id, 0, key}, .stream = stream->id};
+}
+
+/// Decodes percent escapes, and replaces each '+' with `plus`.
+Checked<std::string_view> Router::unescape(std::string_view text, char plus) {
+  const std::size_t start = decoded_.size();
+  for (std::size_t i = 0; i < text.size(); ++i) {
+    auto byte = static_cast<unsigned char>(text[i] == '+' ? plus : text[i]);
+    if (byte == '%') {
+      const std::string_view digits = text.substr(i + 1, 2);
+      if (std::from_chars(digits.data(), digits.data() + digits.size(), byte, 16).ptr - digits.data() != 2)
+        return reject(problems::malformed, fmt::format("'{}' in the URL has an invalid percent escape", text));
+      i += 2;
+    }
+    decoded_ += static_cast<char>(byte);
+  }
+  decoded_ += '\0';
+  return std::string_view(decoded_).substr(start, decoded_.size() - 1 - start);
+}
+
+}  // namespace lockstep::http

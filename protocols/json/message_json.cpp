@@ -1,0 +1,298 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <flatbuffers/flexbuffers.h>
+#include <fmt/format.h>
+#include <openssl/evp.h>
+
+#include <algorithm>
+#include <charconv>
+#include <cmath>
+#include <limits>
+#include <utility>
+
+#include "lockstep/detail/flat_view.hpp"
+#include "protocols/json/message_json.hpp"
+
+namespace lockstep::fbs {
+namespace {
+
+std::string to_base64(const void* data, std::size_t bytes) {
+  std::string text((bytes + 2) / 3 * 4, '\0');
+  EVP_EncodeBlock(reinterpret_cast<unsigned char*>(text.data()), static_cast<const unsigned char*>(data),
+                  static_cast<int>(bytes));
+  return text;
+}
+
+/// Appends `text` as a JSON string, or returns false if it is not UTF-8. A NUL byte must follow `text`.
+bool append_string(std::string& out, std::string_view text) {
+  if (!is_utf8(text)) return false;
+  out += '"';
+  const char* copied = text.data();
+  const char* const end = text.data() + text.size();
+  for (const char* at = copied; at < end;) {
+    const char* const first = at;
+    const int code = flatbuffers::FromUTF8(&at);
+    // Escape every character that could end the line or control a terminal.
+    const bool is_control = code < 0x20 || (code >= 0x7f && code < 0xa0) || code == 0x2028 || code == 0x2029;
+    if (!is_control && code != '"' && code != '\\') continue;
+    out.append(std::exchange(copied, at), first).push_back('\\');
+    if (!is_control || code == '\n') {
+      out += is_control ? 'n' : *first;
+      continue;
+    }
+    out += 'u';
+    for (const int shift : {12, 8, 4, 0}) out += "0123456789abcdef"[code >> shift & 15];
+  }
+  out.append(copied, end).push_back('"');
+  return true;
+}
+
+/// Returns the name of an enum value, or the names of a set of flags. Returns "" unless every bit has a name.
+std::string enum_names(const Enum& enumeration, std::uint64_t bits) {
+  if (const Enum::Value* const value = enumeration.find(bits)) return value->name;
+  if (!enumeration.bit_flags) return "";
+  std::string names;
+  for (const Enum::Value& flag : enumeration.values) {
+    if ((bits & flag.bits) != flag.bits) continue;
+    names += (names.empty() ? "" : " ") + flag.name;
+    bits &= ~flag.bits;
+  }
+  return bits == 0 ? names : "";
+}
+
+class JsonPrinter {
+ public:
+  JsonPrinter(std::string& out, JsonStyle style) : out_(out), is_web_(style == JsonStyle::web) {}
+
+  void print(const Object& object, std::span<const std::byte> payload) {
+    slot(object.type, payload.data());
+    if (needs_raw_ && !is_web_) {
+      out_.pop_back();
+      key("$raw");
+      out_ += fmt::format("\"{}\"}}", to_base64(payload.data(), payload.size()));
+    }
+  }
+
+  void print_default(const Field& field) {
+    if (field.type.kind != Kind::real)
+      return integer(field.type, reinterpret_cast<const std::byte*>(&field.default_bits));
+    field.type.bytes == sizeof(float) ? real(static_cast<float>(field.default_real)) : real(field.default_real);
+  }
+
+ private:
+  void key(std::string_view name) {
+    if (out_.back() != '{') out_ += ',';
+    if (!append_string(out_, name)) {
+      needs_raw_ = true;
+      string(to_base64(name.data(), name.size()));
+    }
+    out_ += is_web_ ? ":" : ": ";
+  }
+
+  void list(std::size_t count, const auto& print_element) {
+    out_ += '[';
+    for (std::size_t i = 0; i < count; ++i) {
+      if (i != 0) out_ += ',';
+      print_element(i);
+    }
+    out_ += ']';
+  }
+
+  void binary(const void* data, std::size_t bytes) {
+    out_ += fmt::format(R"({{"base64": "{}"}})", to_base64(data, bytes));
+  }
+
+  /// Returns false if the text is not UTF-8 and was printed as base64.
+  bool string(std::string_view text) {
+    const bool is_text = append_string(out_, text);
+    if (!is_text) binary(text.data(), text.size());
+    return is_text;
+  }
+
+  template <class Real>
+  void real(Real number) {
+    std::string text = fmt::format("{}", number);
+    if (!std::isfinite(number)) {
+      const Real plain_nan = std::copysign(std::numeric_limits<Real>::quiet_NaN(), number);
+      needs_raw_ |= std::isnan(number) && std::memcmp(&number, &plain_nan, sizeof number) != 0;
+      string(text);
+      return;
+    }
+    // A JSON parser reads the text as a double, which is then rounded to a float. Rounding twice changes a few values,
+    // such as 7.038531e-26. Print those with double precision.
+    double parsed = 0;
+    std::from_chars(text.data(), text.data() + text.size(), parsed);
+    if (static_cast<Real>(parsed) != number) text = fmt::format("{}", static_cast<double>(number));
+    out_ += text;
+    if (text.find_first_of(".e") == std::string::npos) out_ += ".0";
+  }
+
+  void integer(const Type& type, const std::byte* at) {
+    const bool is_signed = type.kind == Kind::signed_integer;
+    const std::uint64_t sign = is_signed ? std::uint64_t{1} << (8 * type.bytes - 1) : 0;
+    const std::uint64_t bits = (load_bits(at, type.bytes) ^ sign) - sign;
+    const std::string names = type.enumeration == nullptr ? "" : enum_names(*type.enumeration, bits);
+    if (!names.empty() || (is_web_ && bits == 0 && type.enumeration != nullptr && type.enumeration->bit_flags)) {
+      string(names);
+    } else if (type.kind == Kind::boolean && (bits <= 1 || is_web_)) {
+      out_ += bits != 0 ? "true" : "false";
+    } else {
+      const auto digits = is_signed ? fmt::format_int(static_cast<std::int64_t>(bits)) : fmt::format_int(bits);
+      const std::string_view quote = is_web_ && type.bytes == 8 ? "\"" : "";
+      out_.append(quote).append(digits.data(), digits.size()).append(quote);
+    }
+  }
+
+  /// Prints a field or a vector element. `tag` selects the member of a union.
+  void slot(const Type& type, const std::byte* at, std::uint8_t tag = 0) {
+    if (type.kind != Kind::union_value) return value(type, type.is_inline() ? at : follow(at));
+    if (const Type* const member = type.enumeration->member(tag)) return value(*member, follow(at));
+    needs_raw_ |= tag != 0 || follow(at) != at;
+    out_ += "null";
+  }
+
+  void value(const Type& type, const std::byte* at) {
+    switch (type.kind) {
+      case Kind::real:
+        return type.bytes == sizeof(float) ? real(load<float>(at)) : real(load<double>(at));
+      case Kind::structure:
+        return structure(*type.object, at);
+      case Kind::table:
+        return is_web_ ? web_table(*type.object, TableView(at)) : table(*type.object, TableView(at));
+      case Kind::string:
+        string(VectorView(at).text());
+        return;
+      case Kind::nested_buffer:
+        return value(type.object->type, follow(VectorView(at).data()));
+      case Kind::flexbuffer: {
+        const std::string_view bytes = VectorView(at).text();
+        const std::vector<std::uint8_t> aligned(bytes.begin(), bytes.end());
+        return flex(flexbuffers::GetRoot(aligned));
+      }
+      default:
+        return integer(type, at);
+    }
+  }
+
+  void structure(const Object& object, const std::byte* at) {
+    out_ += '{';
+    for (const Field& field : object.fields) {
+      key(field.name);
+      const auto element = [&](std::size_t i) { value(field.type, at + field.offset + i * field.type.bytes); };
+      field.array_length == 0 ? element(0) : list(field.array_length, element);
+    }
+    out_ += '}';
+  }
+
+  void table(const Object& object, const TableView& view) {
+    out_ += '{';
+    std::vector<std::size_t> unknown;
+    for (std::size_t id = 0; id < view.entries(); ++id) {
+      if (view.field(id) == nullptr) continue;
+      id < object.fields.size() ? table_field(object.fields[id], view, id) : unknown.push_back(id);
+    }
+    if (!unknown.empty()) {
+      needs_raw_ = true;
+      key("$unknown_fields");
+      list(unknown.size(), [&](std::size_t i) { out_ += std::to_string(unknown[i]); });
+    }
+    out_ += '}';
+  }
+
+  /// Prints a table as application code sees it: absent fields get their defaults, and deprecated or unknown fields are
+  /// omitted.
+  void web_table(const Object& object, const TableView& view) {
+    out_ += '{';
+    for (std::size_t id = 0; id < object.fields.size(); ++id) {
+      const Field& field = object.fields[id];
+      if (field.deprecated) continue;
+      if (view.field(id) != nullptr) {
+        table_field(field, view, id);
+      } else if (field.has_default) {
+        key(field.name);
+        print_default(field);
+      }
+    }
+    out_ += '}';
+  }
+
+  void table_field(const Field& field, const TableView& view, std::size_t id) {
+    key(field.name);
+    const bool is_union = field.type.kind == Kind::union_value;
+    if (!field.is_vector) return slot(field.type, view.field(id), is_union ? view.tag(id) : std::uint8_t{0});
+    const VectorView vector(follow(view.field(id)));
+    if (is_web_ && is_plain_byte(field.type)) {
+      out_.append("\"").append(to_base64(vector.data(), vector.size())).append("\"");
+      return;
+    }
+    list(vector.size(), [&](std::size_t i) {
+      slot(field.type, vector.data() + i * field.type.bytes, is_union ? view.tags(id)[i] : std::uint8_t{0});
+    });
+  }
+
+  void flex(const flexbuffers::Reference& node) {
+    const auto elements = [&](const auto& vector) { list(vector.size(), [&](std::size_t i) { flex(vector[i]); }); };
+    if (node.IsMap()) return flex_map(node.AsMap());
+    if (node.IsVector()) return elements(node.AsVector());
+    if (node.IsTypedVector()) return elements(node.AsTypedVector());
+    if (node.IsFixedTypedVector()) return elements(node.AsFixedTypedVector());
+    // A blob prints as {"base64": ...} and NaN as "nan". A FlexBuffer has no schema, so these would be parsed back as a
+    // map and a string. Such a message therefore needs the "$raw" copy of its bytes.
+    if (node.IsBlob()) {
+      needs_raw_ = true;
+      binary(node.AsBlob().data(), node.AsBlob().size());
+    } else if (node.IsFloat()) {
+      needs_raw_ |= !std::isfinite(node.AsDouble());
+      real(node.AsDouble());
+    } else if (node.IsString() || node.IsKey()) {
+      needs_raw_ |= !string(node.IsKey() ? std::string(node.AsKey()) : node.AsString().str());
+    } else if (is_web_ && node.IsIntOrUint() && std::abs(node.AsDouble()) >= 0x1p53) {
+      string(node.ToString());
+    } else {
+      out_ += node.ToString();
+    }
+  }
+
+  void flex_map(const flexbuffers::Map& map) {
+    out_ += '{';
+    std::string_view previous;
+    for (std::size_t i = 0; i < map.size(); ++i) {
+      const std::string_view name = map.Keys()[i].AsKey();
+      needs_raw_ |= i != 0 && name <= previous;
+      previous = name;
+      key(name);
+      flex(map.Values()[i]);
+    }
+    out_ += '}';
+  }
+
+  std::string& out_;
+  bool is_web_;
+  /// True if the JSON fields cannot reproduce the message. JsonStyle::exact then adds the message's bytes as "$raw".
+  bool needs_raw_ = false;
+};
+
+}  // namespace
+
+bool is_utf8(std::string_view text) {
+  for (const char* at = text.data(); at < text.data() + text.size();)
+    if (flatbuffers::FromUTF8(&at) < 0) return false;
+  return true;
+}
+
+void append_json(std::string& out, const Object& type, std::span<const std::byte> payload, JsonStyle style) {
+  JsonPrinter(out, style).print(type, payload);
+}
+
+std::string message_to_json(const Object& type, std::span<const std::byte> payload, JsonStyle style) {
+  std::string text;
+  append_json(text, type, payload, style);
+  return text;
+}
+
+std::string default_to_json(const Field& field) {
+  std::string text;
+  JsonPrinter(text, JsonStyle::web).print_default(field);
+  return text;
+}
+
+}  // namespace lockstep::fbs

@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: Apache-2.0
+# The templates of Beast and the JSON library compile slowly, so their users are separate translation units.
+http_sources = files(
+  'http/browser_policy.cpp',
+  'http/event_stream.cpp',
+  'http/exchange.cpp',
+  'http/http_codec.cpp',
+  'http/message_bodies.cpp',
+  'http/problem.cpp',
+  'http/request_parser.cpp',
+  'http/router.cpp',
+  'json/json_document.cpp',
+  'json/json_encoder.cpp',
+  'json/json_scalars.cpp',
+  'json/message_json.cpp',
+)
+openapi_sources = files(
+  'http/openapi.cpp',
+  'json/json_schema.cpp',
+)
+# This code is an object file of its own, so that only the programs that map Redis commands link it.
+redis_sources = files(
+  'redis/resp_codec.cpp',
+  'redis/resp_commands.cpp',
+  'redis/resp_parser.cpp',
+  'redis/resp_transaction.cpp',
+)
+openapi_lib = static_library('lockstep_openapi', openapi_sources, dependencies: [runtime_deps, json_dep, cold_pch_dep],
+  override_options: cold_code, build_by_default: false)
+redis_lib = static_library('lockstep_redis', redis_sources, dependencies: [runtime_deps, pch_dep],
+  cpp_args: runtime_args, build_by_default: false)
+protocols_lib = static_library('lockstep_protocols', http_sources, dependencies: [runtime_dep, json_dep, pch_dep],
+  objects: [openapi_lib.extract_all_objects(recursive: false), redis_lib.extract_all_objects(recursive: false)])
+protocols_dep = declare_dependency(link_with: protocols_lib, dependencies: runtime_dep)
+
+protocols_tests = files(
+  '../runtime/executor/idempotency_keys_test.cpp',
+  'http/http_codec_test.cpp',
+  'json/message_json_test.cpp',
+  'redis/resp_codec_test.cpp',
+  'redis/resp_parser_test.cpp',
+)
+
+# The code generated for a key calls std::stable_sort, for which clang 19 warns inside libstdc++ 12.
+drawing_dep = declare_dependency(compile_args: '-Wno-deprecated-declarations', sources: [
+  custom_target(input: 'json/testing/shapes.fbs', kwargs: compile_schema),
+  custom_target(input: 'json/testing/drawing.fbs', depend_files: 'json/testing/shapes.fbs', kwargs: compile_schema),
+])

@@ -1,0 +1,390 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "protocols/redis/resp_codec.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <memory>
+#include <sstream>
+#include <utility>
+
+#include "lockstep/detail/assert.hpp"
+#include "lockstep/trap.hpp"
+#include "protocols/redis/resp_commands.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Limits the commands per poll that are answered without an actor, such as PING. Backpressure does not apply to them,
+/// so they could otherwise occupy the thread indefinitely.
+constexpr std::uint32_t local_commands_per_poll = 4096;
+
+constexpr std::string_view oversized_transaction =
+    "-ERR the transaction is larger than [genesis] message_bytes; split it, or pipeline without MULTI\r\n";
+
+/// Returns the parser's size limits. A command may be larger than the largest message, because RESP adds framing to
+/// each argument.
+RespLimits limits_for(std::size_t max_payload_bytes) {
+  RespLimits limits;
+  limits.max_command_bytes = 2 * max_payload_bytes + limits.max_inline_bytes;
+  limits.max_arguments = std::max(limits.max_arguments, max_payload_bytes / 8);
+  return limits;
+}
+
+/// Returns a suffix for a trap's error message that says what to do, or "".
+std::string_view advice_for(TrapKind kind) {
+  switch (kind) {
+    case TrapKind::effect_bytes:
+      return ": the output exceeds [genesis] message_bytes or handler_effect_bytes; request less data at a time";
+    case TrapKind::too_many_effects:
+      return ": the command exceeds [genesis] handler_effects; split it";
+    case TrapKind::write_budget:
+      return ": the command exceeds [genesis] handler_write_bytes; split it";
+    case TrapKind::message_flood:
+      return ": the command exceeds [genesis] cascade_bytes; split it";
+    case TrapKind::arena_exhausted:
+      return ": the actor has reached its arena_bytes; delete data";
+    case TrapKind::shard_full:
+      return ": the shard has reached [genesis] shard_memory_bytes; delete data";
+    case TrapKind::no_actor:
+      return ": to read an actor before it exists, declare queries_initial_state in its type";
+    default:
+      return "";
+  }
+}
+
+RespSession& session_of(const Connection& connection) {
+  return static_cast<RespSession&>(*connection.state);
+}
+
+}  // namespace
+
+RespCodec::RespCodec(const resp::Application& application, const CodecContext& context, const io::Endpoint* advertised)
+    : Codec({.name = "resp", .max_in_flight = context.limits.max_in_flight}),
+      network_(context.network),
+      advertised_(advertised != nullptr ? std::optional(*advertised) : std::nullopt),
+      authenticator_(context.authenticator),
+      intake_(context.intake),
+      outbox_(context.outbox),
+      metrics_(context.metrics),
+      limits_(context.limits),
+      application_(application),
+      parser_(limits_for(intake_.max_payload_bytes())),
+      builder_(intake_.max_payload_bytes()) {
+  LOCKSTEP_ASSERT(application.translate != nullptr && application.render != nullptr,
+                  "a RESP application must set the `translate` and `render` callbacks");
+}
+
+Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) {
+  if (connection.state == nullptr) connection.state = std::make_unique<RespSession>();
+  if (started_ns_ < 0) started_ns_ = now.steady_ns;
+  RespSession& session = session_of(connection);
+  const std::string_view text(reinterpret_cast<const char*>(bytes.data()), bytes.size());
+  if (session.awaits_replies && connection.in_flight != 0) return {0, Then::wait_replies};
+  session.awaits_replies = false;
+  Consumed consumed;
+  while (consumed.bytes != text.size()) {
+    if (connection.should_await_output(text.size() - consumed.bytes)) return {consumed.bytes, Then::wait_output};
+    // Stop reading at the in-flight limits. Also stop once buffered out-of-order replies fill half the output limit,
+    // because a client that exceeds the output limit is disconnected.
+    if (connection.in_flight >= connection.allowance || session.count >= limits_.max_in_flight ||
+        session.early_bytes >= outbox_.max_output_bytes() / 2) {
+      consumed.then = Then::wait_replies;
+      return consumed;
+    }
+    if (local_commands_ >= local_commands_per_poll) return {consumed.bytes, Then::wait_capacity};
+    const RespParsed parsed = parser_.parse(text.substr(consumed.bytes), session.scan);
+    if (parsed.status == RespParsed::Status::incomplete) return consumed;
+    if (parsed.status == RespParsed::Status::broken) {
+      metrics_.errors_total[static_cast<std::size_t>(wire::WireError::malformed)].add();
+      reply_now(connection, fmt::format("-ERR {}\r\n", parsed.error_text));
+      consumed.then = Then::drain;
+      return consumed;
+    }
+    if (parser_.arguments().empty())
+      ++local_commands_;
+    else
+      consumed.then = run(connection, now);
+    if (consumed.then == Then::wait_capacity || consumed.then == Then::wait_replies) return consumed;
+    if (session.transaction != nullptr && !session.transaction->is_aborted())
+      session.transcript.append(text.substr(consumed.bytes, parsed.bytes));
+    else if (!session.transcript.empty())
+      std::string().swap(session.transcript);
+    consumed.bytes += parsed.bytes;
+    if (consumed.then != Then::more) return consumed;
+  }
+  return consumed;
+}
+
+std::optional<std::string> RespCodec::save(const Connection& connection) const {
+  if (connection.state == nullptr) return "";
+  const RespSession& session = session_of(connection);
+  if (session.transaction != nullptr && session.transaction->is_aborted()) return std::nullopt;
+  return fmt::format("{} {} {}\n{}", std::to_underlying(session.protocol), session.database, session.name,
+                     session.transcript);
+}
+
+bool RespCodec::restore(Connection& connection, std::string_view saved, const Now& now) {
+  if (saved.empty()) return true;
+  const std::size_t line_bytes = saved.find('\n');
+  std::istringstream line{std::string(saved.substr(0, line_bytes))};
+  auto session = std::make_unique<RespSession>();
+  int version = 0;
+  if (line_bytes == std::string_view::npos || !(line >> version >> session->database)) return false;
+  line >> session->name;  // A name has no spaces, and may be empty.
+  session->protocol = version == 3 ? resp::Protocol::resp3 : resp::Protocol::resp2;
+  connection.state = std::move(session);
+  connection.allowance = 1;
+  auto rest = std::as_bytes(std::span(saved).subspan(line_bytes + 1));
+  for (std::size_t bytes = 1; bytes != 0; rest = rest.subspan(bytes)) {
+    begin_poll();
+    bytes = consume(connection, rest, now).bytes;
+  }
+  // The loop above rebuilt the open MULTI transaction by parsing its commands again. Discard their replies, which the
+  // client already has.
+  connection.output.clear();
+  return true;
+}
+
+/// Runs application code. If that code throws, puts an error for the client in reply_ and returns false.
+template <class Call>
+bool RespCodec::call_application(const Call& call) {
+  try {
+    call();
+    return true;
+  } catch (const TrapError& trap) {  // The application tried to build an invalid or oversized actor message.
+    detail::clear_trap();
+    reply_ = rejection_reply(trap.kind == TrapKind::misuse ? wire::WireError::verification_failed
+                                                           : wire::WireError::too_large);
+  } catch (...) {
+    reply_ = "-ERR the command was not executed, because translate() threw an exception\r\n";
+  }
+  return false;
+}
+
+Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
+  const RespSession& session = session_of(connection);
+  const std::span<const std::string_view> arguments = parser_.arguments();
+  reply_.clear();
+  resp::Command command(uppercase_name(arguments[0]), arguments, session.database, builder_, reply_, session.protocol);
+  if (session.transaction != nullptr && name_ != "QUIT") return run_in_transaction(connection, command, now);
+  if (!connection.authenticated || (authenticator_.has_credentials() && (name_ == "AUTH" || name_ == "HELLO"))) {
+    // Bypass translate(), so that the application never sees a token or an unauthenticated command.
+    (void)run_built_in(connection, command, now);
+  } else if (call_application([&] { application_.translate(command); })) {
+    if (command.is_forwarded()) return ask(connection, command, now);
+    if (!command.has_reply()) (void)run_built_in(connection, command, now);
+  }
+  reply_now(connection, reply_);
+  return name_ == "QUIT" ? Then::drain : Then::more;
+}
+
+/// Writes the command's reply to reply_. Returns false if the command is unknown.
+bool RespCodec::run_built_in(Connection& connection, resp::Command& command, const Now& now) {
+  const RespServerInfo info{.connections = metrics_.connections.value(),
+                            .commands = metrics_.requests_total.value() + metrics_.queries_total.value(),
+                            .uptime_seconds = static_cast<std::uint64_t>(now.steady_ns - started_ns_) / 1'000'000'000,
+                            .databases = application_.databases,
+                            .session = connection.session,
+                            .is_leader = intake_.may_sequence() && !intake_.is_halted(),
+                            .has_transactions = application_.combine != nullptr,
+                            .address = [&] { return advertised_.value_or(network_.endpoints(connection.id).local); },
+                            .has_credentials = authenticator_.has_credentials(),
+                            .is_authenticated = connection.authenticated,
+                            .authenticate = [&](std::string_view token) { return authenticate(connection, token); }};
+  reply_to_server_command(command, session_of(connection), info, reply_);
+  if (!reply_.empty()) return true;
+  constexpr std::size_t longest_echo = 128;
+  std::string name(parser_.arguments()[0].substr(0, longest_echo));
+  std::ranges::replace_if(name, [](char c) { return c < ' ' || c > '~'; }, '?');
+  command.reply().error(fmt::format("ERR unknown command '{}'", name));
+  return false;
+}
+
+bool RespCodec::authenticate(Connection& connection, std::string_view token) {
+  if (!token.empty() && authenticator_.authenticate(connection, token)) return true;
+  metrics_.errors_total[static_cast<std::size_t>(wire::WireError::unauthenticated)].add();
+  return false;
+}
+
+Consumed::Then RespCodec::run_in_transaction(Connection& connection, resp::Command& command, const Now& now) {
+  std::unique_ptr<RespTransaction>& transaction = session_of(connection).transaction;
+  if (name_ == "EXEC") return exec(connection, command, now);
+  if (name_ == "DISCARD" && command.arguments().empty()) {
+    transaction.reset();
+    command.reply().simple("OK");
+  } else if (name_ == "MULTI" && command.arguments().empty()) {
+    command.reply().error("ERR MULTI calls can not be nested");
+  } else if (enqueue(connection, command, now)) {
+    reply_ = "+QUEUED\r\n";
+  } else {
+    transaction->abort();
+  }
+  reply_now(connection, reply_);
+  return Then::more;
+}
+
+/// Adds a command to the open transaction. Returns false, with an error in reply_, if the transaction must abort.
+bool RespCodec::enqueue(Connection& connection, resp::Command& command, const Now& now) {
+  RespTransaction& transaction = *session_of(connection).transaction;
+  const auto reject = [&](std::string_view error) {
+    reply_ = error;
+    return false;
+  };
+  // These commands would change the connection's state before EXEC, and DISCARD could not undo that.
+  if (name_ == "SELECT" || name_ == "HELLO" || name_ == "CLIENT" || name_ == "AUTH")
+    return reject("-ERR Command not allowed inside a transaction\r\n");
+  if (!call_application([&] { application_.translate(command); })) return false;
+  if (command.is_forwarded()) {
+    if (!transaction.add_message(command)) return reject("-ERR all commands of a transaction must use one actor\r\n");
+  } else {
+    if ((!command.has_reply() && !run_built_in(connection, command, now)) || command.is_malformed()) return false;
+    transaction.add_reply(reply_);
+  }
+  // Limit the memory that an open transaction can hold. The factor 4 allows for padding and unused vector capacity.
+  // exec() later checks the exact message size.
+  return transaction.memory_bytes() <= 4 * intake_.max_payload_bytes() || reject(oversized_transaction);
+}
+
+Consumed::Then RespCodec::exec(Connection& connection, resp::Command& command, const Now& now) {
+  RespSession& session = session_of(connection);
+  const RespTransaction& transaction = *session.transaction;
+  const std::vector<resp::Queued> messages = transaction.messages();
+  if (!command.arguments().empty()) {
+    (void)run_built_in(connection, command, now);
+  } else if (transaction.is_aborted()) {
+    command.reply().error("EXECABORT Transaction discarded because of previous errors.");
+  } else if (messages.empty()) {
+    transaction.render(application_, {}, session.protocol, reply_);
+  } else if (call_application([&] { application_.combine(command, transaction.actor(), messages); })) {
+    if (!command.has_reply()) return ask(connection, command, now);
+  } else if (reply_.contains(rejection_text(wire::WireError::too_large))) {
+    reply_ = oversized_transaction;
+  }
+  session.transaction.reset();
+  reply_now(connection, reply_);
+  return Then::more;
+}
+
+Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& command, const Now& now) {
+  RespSession& session = session_of(connection);
+  const InboundMessage message{
+      command.to().type,  command.message_type(),        command.to().key,
+      connection.session, session.first + session.count, static_cast<std::uint32_t>(session.count),
+      command.payload(),  connection.principal};
+  // Queries bypass the journal. To keep a connection's commands in order, a query waits for the replies to earlier
+  // writes, and a write for the replies to earlier queries.
+  session.awaits_replies = connection.in_flight != 0 && session.runs_queries != command.is_query();
+  if (session.awaits_replies) return Then::wait_replies;
+  const Admission admission =
+      command.is_query() ? intake_.query(message, now.real_ns) : intake_.submit(message, now.real_ns);
+  if (admission == Admission::no_capacity) return Then::wait_capacity;
+  if (admission == Admission::accepted) {
+    RespSession::Pending& slot = session.push(command.shape());
+    if (session.transaction != nullptr) session.submit_transaction(slot);
+    ++connection.in_flight;
+    session.runs_queries = command.is_query();
+    (command.is_query() ? metrics_.queries_total : metrics_.requests_total).add();
+  } else {
+    session.transaction.reset();
+    reply_now(connection, admission == Admission::disk_full ? full_disk_reply("was not executed")
+                                                            : rejection_reply(rejection(admission)));
+  }
+  return Then::more;
+}
+
+/// Queues a reply that needs no actor, such as PONG or an error, after the replies to all earlier commands.
+void RespCodec::reply_now(Connection& connection, std::string_view text) {
+  RespSession& session = session_of(connection);
+  ++local_commands_;
+  if (session.count == 0) {
+    outbox_.open(connection).append(text);
+    return;
+  }
+  session.keep(session.push(0), text);
+}
+
+Codec::Answered RespCodec::send_reply(Connection& connection, const ReplyFrame& reply,
+                                      std::span<const std::byte> payload) {
+  if (connection.state == nullptr) return {};  // The connection has sent no commands.
+  RespSession& session = session_of(connection);
+  RespSession::Pending* const slot = session.find(reply.request);
+  if (slot == nullptr || slot->replied) return {};
+  if (slot != &session.front()) {
+    reply_.clear();
+    render(*slot, reply, payload.data(), reply_);
+    session.keep(*slot, reply_);
+    return {1};
+  }
+  std::string& output = outbox_.open(connection);
+  render(*slot, reply, payload.data(), output);
+  session.pop();
+  for (; session.count != 0 && session.front().replied; session.pop()) output.append(session.front().early);
+  return {1};
+}
+
+/// A full disk fails every pending command and keeps the connection open. Later replies to those commands are ignored.
+Codec::Answered RespCodec::interrupt(Connection& connection, Interruption why) {
+  if (why != Interruption::disk_full) return {.closes = true};
+  std::string& output = outbox_.open(connection);
+  for (RespSession& session = session_of(connection); session.count != 0; session.pop())
+    output.append(session.front().replied ? session.front().early : full_disk_reply("may still be executed later"));
+  return {connection.in_flight};
+}
+
+std::string RespCodec::full_disk_reply(std::string_view outcome) {
+  metrics_.errors_total[static_cast<std::size_t>(wire::WireError::overload)].add();
+  return fmt::format("-ERR {}; the command {}\r\n", disk_full_text, outcome);
+}
+
+void RespCodec::render(const RespSession::Pending& slot, const ReplyFrame& reply, const std::byte* payload,
+                       std::string& output) const {
+  resp::Writer out(output, slot.protocol);
+  const std::size_t start = output.size();
+  switch (reply.outcome) {
+    case Outcome::reply:
+      try {
+        const resp::Reply message{slot.shape, reply.message_type, payload};
+        if (slot.transaction != nullptr) return slot.transaction->render(application_, message, slot.protocol, output);
+        application_.render(message, out);
+      } catch (...) {
+        output.resize(start);
+        out.error("ERR the command was executed, but render() threw an exception");
+      }
+      break;
+    case Outcome::trapped:
+    case Outcome::incomplete: {
+      const auto error = reply.outcome == Outcome::trapped ? wire::WireError::trapped : wire::WireError::incomplete;
+      metrics_.errors_total[static_cast<std::size_t>(error)].add();
+      const auto kind = static_cast<TrapKind>(reply.detail);
+      out.error(fmt::format("ERR {} (trap {}){}", rejection_text(error), trap_name(kind), advice_for(kind)));
+      break;
+    }
+    case Outcome::no_reply:
+    case Outcome::rejected:  // Never occurs for RESP clients, whose requests are not deduplicated.
+    case Outcome::session:
+    case Outcome::stream_page:
+      out.simple("OK");
+      break;
+  }
+}
+
+std::string_view RespCodec::uppercase_name(std::string_view name) {
+  name_.assign(name);
+  for (char& c : name_)
+    if (c >= 'a' && c <= 'z') c = static_cast<char>(c - 'a' + 'A');
+  return name_;
+}
+
+std::string RespCodec::rejection_reply(wire::WireError error) {
+  metrics_.errors_total[static_cast<std::size_t>(error)].add();
+  // A Redis replica rejects writes with READONLY. Use that error here, because it makes clients look for the leader.
+  return fmt::format("-{} {}\r\n", error == wire::WireError::not_leader ? "READONLY" : "ERR", rejection_text(error));
+}
+
+std::unique_ptr<Codec> detail::make_resp_codec(const resp::Application& application, const CodecContext& context,
+                                               const io::Endpoint* advertised) {
+  return std::make_unique<RespCodec>(application, context, advertised);
+}
+
+}  // namespace lockstep

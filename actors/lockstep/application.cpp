@@ -32,8 +32,8 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
   mask_ = table_.size() - 1;
   for (const ActorType& actor : actors) {
     has_sends_ = has_sends_ || !actor.sends.empty() || !actor.calls.empty();
-    const auto add_route = [&](std::uint32_t message_type) -> Route& {
-      auto& added = const_cast<Route&>(route(actor.id, message_type));
+    const auto add_dispatch = [&](std::uint32_t message_type) -> Dispatch& {
+      auto& added = const_cast<Dispatch&>(dispatch(actor.id, message_type));
       added.ids = ids_of(actor.id, message_type);
       added.type = &actor;
       added.type_index = static_cast<std::uint32_t>(&actor - actors.data());
@@ -41,11 +41,11 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
       return added;
     };
     for (const Handler& handler : actor.handlers) {
-      Route& added = add_route(handler.message_type);
+      Dispatch& added = add_dispatch(handler.message_type);
       added.handler = &handler;
       added.handles[0] = handler.handle;
     }
-    for (const CallType& call : actor.calls) add_route(call.request_type).handles[1] = call.outcome.handle;
+    for (const CallType& call : actor.calls) add_dispatch(call.request_type).handles[1] = call.outcome.handle;
   }
 }
 

@@ -40,7 +40,7 @@ class Application {
     return nullptr;
   }
   /// What an actor type does with one message type.
-  struct Route {
+  struct Dispatch {
     std::uint64_t ids = 0;  ///< The ids of both types, or 0.
     const ActorType* type = nullptr;
     const Handler* handler = nullptr;
@@ -49,8 +49,8 @@ class Application {
     std::uint32_t type_index = 0;         ///< The position of `type` in actors().
     std::uint32_t first_block_bytes = 0;  ///< That of `type`.
   };
-  /// Returns an empty route if the actor type neither handles the message type nor sends it in calls.
-  [[nodiscard]] const Route& route(std::uint32_t actor_type, std::uint32_t message_type) const {
+  /// Returns an empty entry if the actor type neither handles the message type nor sends it in calls.
+  [[nodiscard]] const Dispatch& dispatch(std::uint32_t actor_type, std::uint32_t message_type) const {
     const std::uint64_t ids = ids_of(actor_type, message_type);
     std::size_t at = (actor_type ^ message_type) & mask_;  // The ids are already hashes of names.
     while (table_[at].ids != ids && table_[at].type != nullptr) [[unlikely]]
@@ -59,7 +59,7 @@ class Application {
   }
   /// Returns the actor type's handler for a message type, or null if there is none.
   [[nodiscard]] const Handler* find(std::uint32_t actor_type, std::uint32_t message_type) const {
-    return route(actor_type, message_type).handler;
+    return dispatch(actor_type, message_type).handler;
   }
   /// Returns the name of a message type that some actor handles, or a placeholder. Takes linear time.
   [[nodiscard]] const char* message_name(std::uint32_t message_type) const;
@@ -83,7 +83,7 @@ class Application {
   }
 
   std::span<const ActorType> actors_;
-  std::vector<Route> table_;
+  std::vector<Dispatch> table_;
   std::size_t mask_ = 0;
   bool has_sends_ = false;
   fbs::MessageTypes types_;

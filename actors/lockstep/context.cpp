@@ -10,7 +10,7 @@ namespace lockstep {
 
 TimerId Context::set_timer(Time deadline, Duration period, std::uint32_t message_type,
                            std::span<const std::byte> payload) {
-  if (application_.route(type_->id, message_type).handles[0] == nullptr)
+  if (application_.dispatch(type_->id, message_type).handles[0] == nullptr)
     detail::trap(TrapKind::no_handler, "a timer's message must be in the actor's Receives or Accepts, and not a query");
   const std::int64_t deadline_ns = deadline.time_since_epoch().count();
   const TimerId id = ActorTimers(arena_, *header_).set(deadline_ns, period.count(), message_type, payload);

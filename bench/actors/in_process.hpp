@@ -81,7 +81,7 @@ class InProcess {
     header.actor_type = name_id(bank::Branch::name);
     header.message_type = message_id<bank::Deposit>;
     header.key = account % bank::branches;
-    header.session = session_number(1, 0, 1);
+    header.session = ephemeral_session(route_id(1, 0, 1));
     header.request = 1;
     message.header = header;
   }
@@ -89,11 +89,14 @@ class InProcess {
   void open_session() {
     flatbuffers::FlatBufferBuilder fbb;
     fbb.Finish(control::CreateSessionOpen(fbb, 1));
-    RecordHeader header;
-    header.kind = RecordKind::session_open;
-    header.length = fbb.GetSize();
-    header.request = session_number(1, 0, 1);
-    append(header, fbb.GetBufferPointer());
+    const RecordPrefix prefix{.route = route_id(1, 0, 1)};
+    std::vector<std::byte> body(sizeof prefix + fbb.GetSize());
+    std::memcpy(body.data(), &prefix, sizeof prefix);
+    std::memcpy(body.data() + sizeof prefix, fbb.GetBufferPointer(), fbb.GetSize());
+    append({.length = static_cast<std::uint32_t>(body.size()),
+            .kind = RecordKind::session_open,
+            .flags = record_flag_prefix},
+           body.data());
     sessions_.push_back({sequencer_.last_seq(), 0});
   }
 

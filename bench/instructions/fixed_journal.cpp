@@ -38,8 +38,9 @@ MemoryJournal generate(const CountedWorkload& workload) {
   MemoryJournal journal({Limits{}, workload.application.digest()}, workload.application.schema_id(), time_ns);
   std::vector<std::uint64_t> sessions;
   for (std::uint32_t i = 1; i <= workload.sessions; ++i) {
-    const std::uint64_t connection = session_number(1, 0, i);
-    sessions.push_back(workload.durable_sessions ? journal.add_session_open(i, connection, time_ns) : connection);
+    const RouteId connection = route_id(1, 0, i);
+    sessions.push_back(workload.durable_sessions ? journal.add_session_open(i, connection, time_ns)
+                                                 : ephemeral_session(connection));
   }
   MessageBuilder builder(4096);
   for (std::uint64_t index = 0; index < total_requests(workload);) {

@@ -41,13 +41,18 @@ enum class RecordKind : std::uint8_t {
 /// Set if the payload starts with a RecordPrefix. The record's `length` then includes the prefix.
 inline constexpr std::uint8_t record_flag_prefix = 1U << 0U;
 
+/// Identifies the client connection that receives a reply. It is unique across members and restarts.
+enum class RouteId : std::uint64_t { none = 0 };
+
 /// Describes the client that sent a record. The prefix is not stored if both fields are 0.
 struct RecordPrefix {
-  std::uint64_t principal = 0;  ///< The authenticated client, or 0 if the client is anonymous.
-  std::uint64_t route = 0;      ///< The connection that receives the reply, or 0 to reply on the session's connection.
+  std::uint64_t principal = 0;    ///< The authenticated client, or 0 if the client is anonymous.
+  RouteId route = RouteId::none;  ///< The client's connection, if the record's session does not determine it.
 
   /// Returns the number of bytes that this prefix adds to a record.
-  [[nodiscard]] std::size_t stored_bytes() const { return (principal | route) != 0 ? sizeof(RecordPrefix) : 0; }
+  [[nodiscard]] std::size_t stored_bytes() const {
+    return principal != 0 || route != RouteId::none ? sizeof(RecordPrefix) : 0;
+  }
 };
 static_assert(sizeof(RecordPrefix) == record_alignment && offsetof(RecordPrefix, route) == 8);
 

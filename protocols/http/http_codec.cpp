@@ -33,7 +33,7 @@ Checked<void> apply_idempotency_key(std::string_view key, InboundMessage& messag
   key.copy(scope.key, key.size());
   const std::string_view used(reinterpret_cast<const char*>(&scope), sizeof scope - sizeof scope.key + key.size());
   const auto hash = std::bit_cast<std::array<std::uint64_t, 4>>(sha256(used));
-  message.route = std::exchange(message.session, keyed_bit | hash[0] >> 2U);
+  message.session = keyed_bit | hash[0] >> 2U;
   message.request = hash[1];
   return {};
 }
@@ -194,7 +194,7 @@ Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource
   InboundMessage message{.actor_type = resource.actor.type,
                          .message_type = resource.handler->message_type,
                          .key = resource.actor.key,
-                         .session = connection.session,
+                         .route = connection.route,
                          .request = ++exchange.requests,
                          .payload = std::as_bytes(std::span(request.body)),
                          .principal = connection.principal};

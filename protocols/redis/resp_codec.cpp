@@ -185,7 +185,7 @@ bool RespCodec::run_built_in(Connection& connection, resp::Command& command, con
                             .commands = metrics_.requests_total.value() + metrics_.queries_total.value(),
                             .uptime_seconds = static_cast<std::uint64_t>(now.steady_ns - started_ns_) / 1'000'000'000,
                             .databases = application_.databases,
-                            .session = connection.session,
+                            .client_id = static_cast<std::int64_t>(std::to_underlying(connection.route) & INT64_MAX),
                             .is_leader = intake_.may_sequence() && !intake_.is_halted(),
                             .has_transactions = application_.combine != nullptr,
                             .address = [&] { return advertised_.value_or(network_.endpoints(connection.id).local); },
@@ -268,10 +268,14 @@ Consumed::Then RespCodec::exec(Connection& connection, resp::Command& command, c
 
 Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& command, const Now& now) {
   RespSession& session = session_of(connection);
-  const InboundMessage message{
-      command.to().type,  command.message_type(),        command.to().key,
-      connection.session, session.first + session.count, static_cast<std::uint32_t>(session.count),
-      command.payload(),  connection.principal};
+  const InboundMessage message{.actor_type = command.to().type,
+                               .message_type = command.message_type(),
+                               .key = command.to().key,
+                               .route = connection.route,
+                               .request = session.first + session.count,
+                               .ack_distance = static_cast<std::uint32_t>(session.count),
+                               .payload = command.payload(),
+                               .principal = connection.principal};
   // Queries bypass the journal. To keep a connection's commands in order, a query waits for the replies to earlier
   // writes, and a write for the replies to earlier queries.
   session.awaits_replies = connection.in_flight != 0 && session.runs_queries != command.is_query();

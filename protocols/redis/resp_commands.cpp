@@ -24,11 +24,6 @@ constexpr std::string_view reported_version = "7.0.0";
 
 constexpr std::string_view authentication_required = "NOAUTH Authentication required.";
 
-/// Returns the session id without its top bit, because Redis client ids are positive.
-std::int64_t client_id(const RespServerInfo& info) {
-  return static_cast<std::int64_t>(info.session & ~ephemeral_bit);
-}
-
 void reply_to_ping(Command& command) {
   if (command.arguments().size() > 1) return command.fail_arguments();
   if (command.arguments().empty())
@@ -80,7 +75,7 @@ void reply_to_client(Command& command, RespSession& session, const RespServerInf
     else
       command.reply().bulk(session.name);
   } else if (is_keyword(verb, "ID")) {
-    command.reply().integer(client_id(info));
+    command.reply().integer(info.client_id);
   } else if (is_keyword(verb, "SETINFO") || is_keyword(verb, "NO-EVICT") || is_keyword(verb, "NO-TOUCH")) {
     command.reply().simple("OK");
   } else {
@@ -183,7 +178,7 @@ void reply_to_hello(Command& command, RespSession& session, const RespServerInfo
   write_bulks(out, {"server", "lockstep", "version", reported_version, "proto"});
   out.integer(static_cast<std::int64_t>(session.protocol));
   out.bulk("id");
-  out.integer(client_id(info));
+  out.integer(info.client_id);
   write_bulks(out, {"mode", "standalone", "role", info.is_leader ? "master" : "replica", "modules"});
   out.array(0);
 }

@@ -19,7 +19,7 @@ struct RespServerInfo {
   std::uint64_t commands = 0;
   std::uint64_t uptime_seconds = 0;
   std::uint32_t databases = 16;
-  std::uint64_t session = 0;  ///< Id of the connection, from which the Redis client id is derived.
+  std::int64_t client_id = 0;
   bool is_leader = true;
   bool has_transactions = false;
   std::function<io::Endpoint()> address;  ///< Returns the address at which the client reached this node.

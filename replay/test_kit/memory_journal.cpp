@@ -27,34 +27,38 @@ MemoryJournal::MemoryJournal(const Genesis& genesis, std::uint64_t schema_id, co
     : genesis_(genesis), schema_id_(schema_id), end_(start), seq_(start.seq), time_ns_(start.time_ns) {}
 
 void MemoryJournal::add(const Message& message, std::span<const std::byte> payload, std::int64_t time_ns) {
-  std::vector<std::byte> body(message.prefix.stored_bytes() + payload.size());
-  const auto prefix = std::as_bytes(std::span(&message.prefix, 1)).first(message.prefix.stored_bytes());
-  std::ranges::copy(payload, std::ranges::copy(prefix, body.begin()).out);
-  append({.flags = prefix.empty() ? std::uint8_t{0} : record_flag_prefix,
-          .actor_type = message.target.type,
+  append({.actor_type = message.target.type,
           .message_type = message.message_type,
           .key = message.target.key,
           .session = message.session,
           .request = message.request,
           .ack_distance = message.ack_distance},
-         body, time_ns);
+         message.prefix, payload, time_ns);
 }
 
-std::uint64_t MemoryJournal::add_session_open(std::uint64_t secret, std::uint64_t route, std::int64_t time_ns,
+std::uint64_t MemoryJournal::add_session_open(std::uint64_t secret, RouteId route, std::int64_t time_ns,
                                               std::uint64_t resume) {
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateSessionOpen(fbb, secret));
-  append({.kind = RecordKind::session_open, .session = resume, .request = route},
+  append({.kind = RecordKind::session_open, .session = resume}, {.route = route},
          std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), time_ns);
   return resume != 0 ? resume : seq_;
 }
 
-void MemoryJournal::add_session_close(std::uint64_t session, std::uint64_t route, std::int64_t time_ns) {
+void MemoryJournal::add_session_close(std::uint64_t session, RouteId route, std::int64_t time_ns) {
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateSessionClose(
-      fbb, route != 0 ? control::CloseReason::goodbye : control::CloseReason::expired, time_ns));
-  append({.kind = RecordKind::session_close, .session = session, .request = route},
+      fbb, route != RouteId::none ? control::CloseReason::goodbye : control::CloseReason::expired, time_ns));
+  append({.kind = RecordKind::session_close, .session = session}, {.route = route},
          std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), time_ns);
+}
+
+void MemoryJournal::append(RecordHeader header, const RecordPrefix& prefix, std::span<const std::byte> payload,
+                           std::int64_t time_ns) {
+  std::vector<std::byte> body(prefix.stored_bytes() + payload.size());
+  std::ranges::copy(payload, std::ranges::copy(object_bytes(prefix).first(prefix.stored_bytes()), body.begin()).out);
+  if (prefix.stored_bytes() != 0) header.flags = record_flag_prefix;
+  append(header, body, time_ns);
 }
 
 void MemoryJournal::append(RecordHeader header, std::span<const std::byte> payload, std::int64_t time_ns) {

@@ -35,10 +35,9 @@ class MemoryJournal {
   /// Adds a record to the open batch. The timestamp is clamped so that it never decreases.
   void add(const Message& message, std::span<const std::byte> payload, std::int64_t time_ns);
   /// Opens a session on connection `route`, or resumes session `resume` if nonzero. Returns the session ID.
-  std::uint64_t add_session_open(std::uint64_t secret, std::uint64_t route, std::int64_t time_ns,
-                                 std::uint64_t resume = 0);
-  /// Adds a record that closes `session`. `route` is the requesting connection, or 0 if the session expired.
-  void add_session_close(std::uint64_t session, std::uint64_t route, std::int64_t time_ns);
+  std::uint64_t add_session_open(std::uint64_t secret, RouteId route, std::int64_t time_ns, std::uint64_t resume = 0);
+  /// Adds a record that closes `session`. `route` is the requesting connection, or none if the session expired.
+  void add_session_close(std::uint64_t session, RouteId route, std::int64_t time_ns);
   /// Finishes the current batch. A batch without records only advances time to `time_ns`.
   BatchView seal(std::int64_t time_ns);
   /// Appends a copy of a batch that continues from end(). No batch may be open.
@@ -64,6 +63,8 @@ class MemoryJournal {
     AlignedBytes payload;
   };
 
+  void append(RecordHeader header, const RecordPrefix& prefix, std::span<const std::byte> payload,
+              std::int64_t time_ns);
   void append(RecordHeader header, std::span<const std::byte> payload, std::int64_t time_ns);
 
   Genesis genesis_;

@@ -160,7 +160,7 @@ TEST_CASE_FIXTURE(Saved, "state that is handed over in memory equals state that 
   ReplayStart start = must(start_from_snapshot(disk, after(grow, 20'000).snapshot));
   MemoryJournal journal(*start.genesis, 0, start.position);
   auto live = must(start.execution(application<Old>(), *start.genesis, {.sparse_slabs = true}));
-  const std::uint64_t session = journal.add_session_open(7, 1, 0);
+  const std::uint64_t session = journal.add_session_open(7, RouteId{1}, 0);
   SnapshotHeader header = snapshot_header_of(run(*live, journal.seal(0)), {}, encode(*start.genesis));
   const Application releases[] = {application<Old>().as_release(1), application<Old>().as_release(2),
                                   application<New>().as_release(3)};

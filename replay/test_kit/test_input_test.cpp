@@ -39,8 +39,8 @@ struct Incident {
   Incident() {
     const Application& faulty = application<Account<false>>();
     MemoryJournal journal(Genesis({.shards = 1, .checkpoint_interval = 1}, faulty.digest()), faulty.schema_id(), 0);
-    const std::array sessions{journal.add_session_open(1, session_number(1, 0, 1), 0),
-                              journal.add_session_open(2, session_number(1, 0, 2), 0)};
+    const std::array sessions{journal.add_session_open(1, route_id(1, 0, 1), 0),
+                              journal.add_session_open(2, route_id(1, 0, 2), 0)};
     MessageBuilder builder(256);
     std::uint64_t request = 0;
     for (const auto& amounts : std::vector<std::vector<int>>{{100}, {4, 6}, {5, -500}, {1}}) {

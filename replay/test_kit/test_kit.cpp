@@ -270,7 +270,7 @@ UntrackedWrite TestInput::trace_write(UntrackedWrite write) {
 
 constexpr std::size_t test_ring_bytes = std::size_t{2} << 20U;
 constexpr int max_deferred_batches = 10'000;
-constexpr std::uint64_t client_session = session_number(0, 0, 1);
+constexpr RouteId client_route = route_id(0, 0, 1);
 
 struct LinesToStderr final : LogSink {
   void write(std::string_view line) override { std::fwrite(line.data(), 1, line.size(), stderr); }
@@ -360,13 +360,13 @@ struct TestKitCore::Core {
   void await_reply(const RecordHeader& record) {
     if (record.kind != RecordKind::message) return;
     if (!is_durable(record.session)) {
-      unanswered.emplace(record.session, record.request);
+      unanswered.emplace(route_of(record.session), record.request);
     } else if (const auto* const session = live->all_executors()[0]->sessions().find(record.session)) {
       unanswered.emplace(session->route, record.request);
     }
   }
   std::uint64_t open_request() {
-    unanswered.emplace(client_session, ++requests);
+    unanswered.emplace(client_route, ++requests);
     return requests;
   }
   void with_call_traps(const std::function<void()>& run_handlers) const {
@@ -476,7 +476,7 @@ struct TestKitCore::Core {
   std::function<void(const std::string&)> handler;
   std::uint64_t requests = 0;
   // (connection, request number) of each request that awaits a reply.
-  std::set<std::pair<std::uint64_t, std::uint64_t>> unanswered;
+  std::set<std::pair<RouteId, std::uint64_t>> unanswered;
   bool together = false;
   Principal principal = anonymous;
   int exceptions = std::uncaught_exceptions();
@@ -499,7 +499,7 @@ void TestKitCore::send_bytes(const Address& to, std::uint32_t message_type, std:
   if (!core_->verified(to, message_type, payload)) return;
   core_->journal.add({.target = to,
                       .message_type = message_type,
-                      .session = client_session,
+                      .session = ephemeral_session(client_route),
                       .request = core_->open_request(),
                       .prefix = {core_->principal}},
                      payload, core_->clock.real_ns());
@@ -508,7 +508,7 @@ void TestKitCore::send_bytes(const Address& to, std::uint32_t message_type, std:
 
 void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
   if (!core_->verified(to, message_type, payload)) return;
-  const QueryFrame query{.route = client_session,
+  const QueryFrame query{.route = client_route,
                          .request = core_->open_request(),
                          .key = to.key,
                          .actor_type = to.type,
@@ -538,7 +538,7 @@ std::vector<TestStreamItem> TestKitCore::events_of(const Address& actor, std::st
       .position = after, .principal = core_->principal, .stream = name_id(stream), .max_bytes = UINT32_MAX};
   StreamReader reader(core_->live->host(0));
   StreamReader::Page page;
-  core_->with_call_traps([&] { page = reader.read(actor, read, {end.index, end.seq, end.time_ns}, client_session); });
+  core_->with_call_traps([&] { page = reader.read(actor, read, {end.index, end.seq, end.time_ns}, client_route); });
   core_->check_handlers();
   if (page.header.error == wire::WireError::forbidden) reject("may_read() returned false");
   if (page.trap != TrapKind::none) reject("may_read() failed" + core_->traps.note({}));

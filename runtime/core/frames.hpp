@@ -7,12 +7,14 @@
 ///
 /// A *durable* session is opened by a journal record, whose sequence number becomes the session id. It survives
 /// reconnects and restarts, and its requests are deduplicated. An *ephemeral* session (queries, and protocols without
-/// sessions) has the top id bit set and ends with its connection. A *route* is the ephemeral id of the connection that
-/// receives a reply.
+/// sessions) has the top id bit set and ends with its connection.
 
 #include <cstddef>
 #include <cstdint>
 #include <span>
+#include <utility>
+
+#include "journal/format/record.hpp"
 
 namespace lockstep {
 
@@ -39,7 +41,7 @@ enum class SessionEvent : std::uint8_t {
 };
 
 struct ReplyFrame {
-  std::uint64_t route = 0;  ///< Id of the client connection that receives the reply.
+  RouteId route = RouteId::none;
   std::uint64_t request = 0;
   std::uint32_t message_type = 0;
   std::uint32_t length = 0;
@@ -52,7 +54,7 @@ static_assert(sizeof(ReplyFrame) == 32 && offsetof(ReplyFrame, outcome) == 24 &&
 
 /// Header of a read-only query. The executor copies `route` and `request` into its ReplyFrame.
 struct QueryFrame {
-  std::uint64_t route = 0;
+  RouteId route = RouteId::none;
   std::uint64_t request = 0;
   std::uint64_t key = 0;
   std::uint32_t actor_type = 0;
@@ -81,14 +83,24 @@ inline constexpr std::uint64_t keyed_bit = std::uint64_t{1} << 62;
   return static_cast<std::int64_t>(session) >= static_cast<std::int64_t>(keyed_bit);
 }
 
-/// Builds the id of a session that lasts for one connection; the id also identifies the connection. Bits 40-62 hold the
-/// node's start count, bits 32-39 the index of the client I/O thread and bits 0-31 a counter.
-[[nodiscard]] constexpr std::uint64_t session_number(std::uint64_t incarnation, std::uint8_t perimeter,
-                                                     std::uint32_t counter) {
-  return ephemeral_bit | incarnation << 40 | std::uint64_t{perimeter} << 32 | counter;
+/// Builds a connection's id. Bit 63 is set, bits 40-62 hold the node's start count, bits 32-39 the index of the client
+/// I/O thread and bits 0-31 a counter.
+[[nodiscard]] constexpr RouteId route_id(std::uint64_t incarnation, std::uint8_t perimeter, std::uint32_t counter) {
+  return RouteId{ephemeral_bit | incarnation << 40 | std::uint64_t{perimeter} << 32 | counter};
 }
-[[nodiscard]] constexpr std::uint8_t perimeter_of(std::uint64_t route) {
-  return static_cast<std::uint8_t>(route >> 32);
+[[nodiscard]] constexpr std::uint8_t perimeter_of(RouteId route) {
+  return static_cast<std::uint8_t>(std::to_underlying(route) >> 32);
+}
+[[nodiscard]] constexpr std::uint32_t counter_of(RouteId route) {
+  return static_cast<std::uint32_t>(route);
+}
+
+/// Converts between a connection and its ephemeral session.
+[[nodiscard]] constexpr std::uint64_t ephemeral_session(RouteId route) {
+  return std::to_underlying(route);
+}
+[[nodiscard]] constexpr RouteId route_of(std::uint64_t ephemeral) {
+  return RouteId{ephemeral};
 }
 
 /// Selects the connections that an executor sends replies to. The default selects all.
@@ -99,9 +111,9 @@ struct RouteFilter {
   [[nodiscard]] static constexpr RouteFilter none() { return {0, 1}; }
   /// Selects the connections of one cluster member, whose incarnations all end in the six bits of its node id.
   [[nodiscard]] static constexpr RouteFilter of_member(std::uint64_t node) {
-    return {session_number(63, 0, 0), session_number(node % 64, 0, 0)};
+    return {std::to_underlying(route_id(63, 0, 0)), std::to_underlying(route_id(node % 64, 0, 0))};
   }
-  [[nodiscard]] constexpr bool contains(std::uint64_t route) const { return (route & mask) == bits; }
+  [[nodiscard]] constexpr bool contains(RouteId route) const { return (std::to_underlying(route) & mask) == bits; }
 };
 
 /// Returns the header at the start of `bytes`, which must be suitably aligned.

@@ -75,29 +75,29 @@ std::span<const std::byte> ActorHost::deliver(const InvocationInfo& info, const 
 
 template <Path path>
 [[gnu::always_inline]] inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
-  const Application::Route& route = application_.route(delivery.target.type, delivery.message_type);
+  const Application::Dispatch& dispatch = application_.dispatch(delivery.target.type, delivery.message_type);
   const bool is_outcome = path != Path::request && delivery.is_outcome();
-  if (route.handles[is_outcome ? 1 : 0] == nullptr) return TrapKind::no_handler;
+  if (dispatch.handles[is_outcome ? 1 : 0] == nullptr) return TrapKind::no_handler;
   std::uint32_t index = shard.memory.find(delivery.target);
   if (index == ShardMemory::none) [[unlikely]] {
-    if (const TrapKind trap = create(delivery, shard, route); trap != TrapKind::none) return trap;
+    if (const TrapKind trap = create(delivery, shard, dispatch); trap != TrapKind::none) return trap;
     index = shard.memory.arena_count() - 1;
   }
-  const std::uint32_t root_bytes = route.first_block_bytes;
+  const std::uint32_t root_bytes = dispatch.first_block_bytes;
   shard.memory.open(index, root_bytes);
   shard.memory.attach(arena_, index);
   actor_.address = delivery.target;
-  actor_.type = route.type;
+  actor_.type = dispatch.type;
   if (header().stopped != 0) return TrapKind::no_actor;  // The actor stopped earlier in this batch.
 
   const bool is_observed = path == Path::general && observer_ != nullptr;
   if (is_observed)
-    observer_->before(actor_, is_outcome ? route.type->find_call(delivery.message_type)->outcome : *route.handler,
+    observer_->before(actor_, is_outcome ? dispatch.type->find_call(delivery.message_type)->outcome : *dispatch.handler,
                       delivery);
   const TrapKind trap = traps_.guard([&] {
     if (!arena_.begin_step(root_bytes)) [[unlikely]]
       detail::trap(TrapKind::write_budget, "handler_write_bytes", genesis_.handler_write_bytes);
-    call_handler<path>(route, delivery);
+    call_handler<path>(dispatch, delivery);
   });
   if (is_observed) observer_->after(trap, stage_.staged());
   if (trap != TrapKind::none) [[unlikely]] {
@@ -110,7 +110,7 @@ template <Path path>
   const bool has_used_allocator = arena_.has_used_allocator();
   recorder_ == nullptr ? arena_.commit() : recorder_->commit(monitor_.current(), arena_, stage_);
   if (is_observed) observer_->settled();
-  ActorTypeMetrics& metrics = metrics_.at(route.type_index);
+  ActorTypeMetrics& metrics = metrics_.at(dispatch.type_index);
   metrics.messages_total.add();
   if (has_used_allocator) metrics.update(actor_, arena_.old_header(), arena_.header());
   if (stage_.has_stopped() || !stage_.timers().empty() || publishers_.is_used() ||
@@ -125,11 +125,12 @@ template <Path path>
   --actor_count_;
 }
 
-[[gnu::noinline]] TrapKind ActorHost::create(const Delivery& delivery, Shard& shard, const Application::Route& route) {
-  const ActorType& type = *route.type;
+[[gnu::noinline]] TrapKind ActorHost::create(const Delivery& delivery, Shard& shard,
+                                             const Application::Dispatch& dispatch) {
+  const ActorType& type = *dispatch.type;
   if (delivery.is_outcome()) return TrapKind::no_actor;
-  if (!route.handler->keys.contains(delivery.target.key)) return TrapKind::invalid_key;
-  if (!route.handler->creates) return TrapKind::no_actor;
+  if (!dispatch.handler->keys.contains(delivery.target.key)) return TrapKind::invalid_key;
+  if (!dispatch.handler->creates) return TrapKind::no_actor;
   if (Arena::initial_bytes(type.first_block_bytes()) > type.arena_bytes) {
     detail::note_trap(TrapKind::arena_exhausted, "arena_bytes", type.arena_bytes);
     return TrapKind::arena_exhausted;
@@ -149,19 +150,20 @@ template <Path path>
 }
 
 template <Path path>
-[[gnu::always_inline]] inline void ActorHost::call_handler(const Application::Route& route, const Delivery& delivery) {
+[[gnu::always_inline]] inline void ActorHost::call_handler(const Application::Dispatch& dispatch,
+                                                           const Delivery& delivery) {
   constexpr bool is_request = path == Path::request;
   ActorHeader& header = this->header();
   header.last_now_ns = std::max(header.last_now_ns, delivery.stamp_ns);
   arena_.reserve_capacity(std::uint64_t{header.reserved_units} * 16);
-  context_.begin(delivery, *route.type, header);
+  context_.begin(delivery, *dispatch.type, header);
   context_.owes_answer_ = !is_request && delivery.role == MessageRole::call;
   if (header.invocations++ == 0) [[unlikely]]
     start_actor();
   const std::byte* message = delivery.payload.data();
-  auto handle = route.handles[0];
+  auto handle = dispatch.handles[0];
   if (!is_request && delivery.is_outcome()) {
-    handle = route.handles[1];
+    handle = dispatch.handles[1];
     ActorCalls calls(arena_, header);
     if (path == Path::general && delivery.is_timer()) {
       calls.remove(delivery.timer);
@@ -356,18 +358,18 @@ Actor* ActorHost::find(const Address& address) {
 
 const EffectHeader& ActorHost::reply(const Delivery& query) {
   stage_.begin();
-  const Application::Route& route = application_.route(query.target.type, query.message_type);
+  const Application::Dispatch& dispatch = application_.dispatch(query.target.type, query.message_type);
   TrapKind trap = TrapKind::none;
-  if (route.handler == nullptr || !route.handler->is_query()) {
+  if (dispatch.handler == nullptr || !dispatch.handler->is_query()) {
     trap = TrapKind::no_handler;
   } else if (const Actor* const actor = find(query.target)) {
-    trap = run_query(*actor, *route.handler, query);
-    metrics_.of(*route.type).queries_total.add();
-  } else if (!route.handler->keys.contains(query.target.key)) {
+    trap = run_query(*actor, *dispatch.handler, query);
+    metrics_.of(*dispatch.type).queries_total.add();
+  } else if (!dispatch.handler->keys.contains(query.target.key)) {
     trap = TrapKind::invalid_key;
   } else {
-    trap = route.type->queries_initial_state ? query_initial_state(*route.type, *route.handler, query)
-                                             : TrapKind::no_actor;
+    trap = dispatch.type->queries_initial_state ? query_initial_state(*dispatch.type, *dispatch.handler, query)
+                                                : TrapKind::no_actor;
   }
   if (trap != TrapKind::none) {
     // Pass no log sink: a replay does not run queries, and must produce the same actor log as the live node.

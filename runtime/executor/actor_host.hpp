@@ -129,8 +129,8 @@ class ActorHost {
   template <Path path>
   [[nodiscard]] TrapKind run(const Delivery& delivery, Shard& shard);
   template <Path path>
-  void call_handler(const Application::Route& route, const Delivery& delivery);
-  [[nodiscard]] TrapKind create(const Delivery& delivery, Shard& shard, const Application::Route& route);
+  void call_handler(const Application::Dispatch& dispatch, const Delivery& delivery);
+  [[nodiscard]] TrapKind create(const Delivery& delivery, Shard& shard, const Application::Dispatch& dispatch);
   void start_actor();
   void check_limits(const Delivery& delivery);
   void note_changes(const Delivery& delivery);

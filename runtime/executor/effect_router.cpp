@@ -112,7 +112,7 @@ inline bool EffectRouter::put_reply(const EffectHeader& reply, const Delivery& c
   if (stored == nullptr && !is_durable(cause.session)) {
     if (cause.session == 0) return true;  // No client is waiting, as when a timer caused the reply.
     if (!sessionless_.empty()) mark_answered(cause);
-    send_reply({cause.session}, cause.request, reply);
+    send_reply({route_of(cause.session)}, cause.request, reply);
     return true;
   }
   if (stored == nullptr) stored = sessions_.find_running(cause.session, cause.request, cause.origin);
@@ -135,7 +135,7 @@ void EffectRouter::send_reply(const Recipient& to, std::uint64_t request, const 
 }
 
 [[gnu::noinline]] void EffectRouter::send(const ReplyFrame& frame, const std::byte* payload) {
-  if (frame.route == 0 || !options_.own_routes.contains(frame.route)) return;
+  if (frame.route == RouteId::none || !options_.own_routes.contains(frame.route)) return;
   if (unsent_.empty() && try_send(frame, payload)) return;
   unsent_.push_back({frame, payload});
   is_blocked_ = true;

@@ -83,7 +83,9 @@ TEST_CASE("a long chain of messages does not delay the empty replies of other re
   for (const int kind : {0, 1, 2}) {
     CAPTURE(kind);
     Chains load;
-    const std::uint64_t session = kind == 0 ? load.open_session() : kind == 1 ? keyed_bit : Chains::default_route;
+    const std::uint64_t session = kind == 0   ? load.open_session()
+                                  : kind == 1 ? keyed_bit
+                                              : ephemeral_session(Chains::default_route);
     load.add({.session = session, .request = 100, .ack_distance = 100, .hops = 17});
     // Request N has its last message delivered in batch N.
     for (std::uint32_t request = 1; request <= 6; ++request)
@@ -152,10 +154,10 @@ TEST_CASE("a key that is reused in the batch in which its overdue request ends g
 TEST_CASE("a member builds frames only for its own connections, and its hashes do not depend on that") {
   Chains load;
   for (const std::uint64_t incarnation : {1U, 2U, 64U + 1U, 64U + 3U}) {
-    const std::uint64_t route = session_number(incarnation, 0, 7);
+    const RouteId route = route_id(incarnation, 0, 7);
     const std::uint64_t session = load.open_session(route);
     for (int attempt = 0; attempt < 2; ++attempt) {
-      for (const std::uint64_t sender : {session, keyed_bit + incarnation, route}) {
+      for (const std::uint64_t sender : {session, keyed_bit + incarnation, ephemeral_session(route)}) {
         for (std::uint32_t i = 0; i < 4; ++i) load.add({sender, 1 + i, 4, i, i / 2 * 10, i % 2, 0, anonymous, route});
       }
       load.seal();
@@ -171,7 +173,7 @@ TEST_CASE("a member builds frames only for its own connections, and its hashes d
                            {.executors = 2, .own_routes = RouteFilter::of_member(node)});
     member.run();
     std::vector<Frame> expected = all.frames();
-    std::erase_if(expected, [&](const Frame& frame) { return (frame.route >> 40U) % 64 != node; });
+    std::erase_if(expected, [&](const Frame& frame) { return (std::to_underlying(frame.route) >> 40U) % 64 != node; });
     CHECK(expected.empty() == (node == 4));
     CHECK(member.frames() == expected);
     CHECK(member.first_difference_from(all) == 0);

@@ -231,9 +231,7 @@ bool Executor::accept_request(const RecordHeader& header) {
   ++progress_;
   if (admission.verdict == Verdict::attached) return true;
   const SessionTable::Session* const session = sessions_.find(header.session);
-  const std::uint64_t route = session != nullptr         ? session->route
-                              : is_keyed(header.session) ? record_prefix(header).route
-                                                         : 0;
+  const RouteId route = session != nullptr ? session->route : record_prefix(header).route;
   shard.add_effect(xxh3_64_of(header.seq, std::to_underlying(admission.verdict)));
   if (const EffectHeader* const reply =
           admission.verdict == Verdict::replied ? sessions_.load(*admission.stored, host_.stage()) : nullptr) {
@@ -307,12 +305,12 @@ void Executor::pause_after(std::uint64_t seq, const InvocationId& invocation) {
 void Executor::open_session(const RecordView& record) {
   const RecordHeader& header = *record.header;
   const std::uint64_t secret = decode<control::SessionOpen>(record.payload.data()).secret();
-  const std::uint64_t route = header.request;
+  const RouteId route = record_prefix(header).route;
   if (header.session == 0) {
     const bool is_open = sessions_.open(header.seq, secret, route, header.timestamp_ns);
     return notify(header.seq, route, is_open ? SessionEvent::opened : SessionEvent::rejected);
   }
-  const std::optional<std::uint64_t> before = sessions_.resume(header.session, secret, route, header.timestamp_ns);
+  const std::optional<RouteId> before = sessions_.resume(header.session, secret, route, header.timestamp_ns);
   notify(header.session, route, before ? SessionEvent::resumed : SessionEvent::unknown);
   if (before.value_or(route) != route) notify(header.session, *before, SessionEvent::moved);
 }
@@ -323,17 +321,17 @@ void Executor::close_session(const RecordView& record) {
       decode<control::SessionClose>(record.payload.data()).reason() == control::CloseReason::goodbye;
   const SessionTable::Session* const session = sessions_.find(header.session);
   // Ignore a client's close request if the session has since moved to another connection.
-  if (session == nullptr || (is_goodbye && session->route != header.request)) return;
+  if (session == nullptr || (is_goodbye && session->route != record_prefix(header).route)) return;
   notify(header.session, sessions_.close(header.session).value(),
          is_goodbye ? SessionEvent::closed : SessionEvent::expired);
 }
 
 /// Every executor knows every session, but only the owner of one shard tells the client about a change.
-void Executor::notify(std::uint64_t session, std::uint64_t route, SessionEvent event) {
+void Executor::notify(std::uint64_t session, RouteId route, SessionEvent event) {
   ++progress_;
   const std::uint32_t home = shard_of({.key = session}, options_.genesis.shards);
   if (!host_.owns(home)) return;
-  host_.shard(home).add_effect(xxh3_64_of(session, route + std::to_underlying(event)));
+  host_.shard(home).add_effect(xxh3_64_of(session, std::to_underlying(route) + std::to_underlying(event)));
   const bool is_unsolicited = event == SessionEvent::moved || event == SessionEvent::expired;
   router_.send_notice({.route = route,
                        .request = session,
@@ -364,8 +362,7 @@ bool Executor::run_timers() {
   if (!timer) return;
   timer->cause_seq = batch_.first_seq;
   timer->stamp_ns = batch_.first_time_ns;
-  // The cascade_bytes limit applies to all the messages that one request or timer causes, identified by (cause_seq,
-  // request). All timers of a batch share a cause_seq, so give each timer a distinct `request`.
+  // All timers of a batch share a cause_seq, but each has its own cascade_bytes budget.
   timer->request = address_hash(entry.actor) + static_cast<std::uint64_t>(entry.id);
   const InvocationKind kind = timer->is_outcome() ? kind_of_outcome(*timer) : InvocationKind::timer;
   router_.route(deliver<Path::general>(*timer, shard, kind), *timer, shard);
@@ -575,7 +572,7 @@ int Executor::serve_queries() {
                               .payload = frame.subspan(sizeof(QueryFrame), query.length),
                               .cause_seq = executed_seq_,
                               .stamp_ns = std::max(executed_ns_, std::min(query.arrival_ns, max_time_ns)),
-                              .session = query.route,
+                              .session = ephemeral_session(query.route),
                               .request = query.request,
                               .principal = query.principal};
       router_.send_reply({query.route}, query.request, host_.reply(delivery));

@@ -157,7 +157,7 @@ class Executor {
   void run_control_record(const RecordHeader& header);
   void open_session(const RecordView& record);
   void close_session(const RecordView& record);
-  void notify(std::uint64_t session, std::uint64_t route, SessionEvent event);
+  void notify(std::uint64_t session, RouteId route, SessionEvent event);
   template <Path path>
   [[nodiscard, gnu::noinline, gnu::flatten]] bool run_messages();
   template <Path path>

@@ -55,7 +55,7 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
   for (std::uint64_t i = 0; i < batches * per_batch; ++i) {
     history.add({.target = ref<Busy>(i % 100).address(),
                  .message_type = message_id<Deposit>,
-                 .session = session_number(0, 0, 1)},
+                 .session = ephemeral_session(route_id(0, 0, 1))},
                 builder.encode<Deposit>(i, 1), 0);
     if (i % per_batch == per_batch - 1) history.seal(0);
   }
@@ -100,7 +100,7 @@ TEST_CASE("an executor allocates nothing while it handles durable session reques
   std::vector<std::uint64_t> numbers;
   numbers.reserve(sessions);
   for (std::uint64_t i = 0; i < sessions; ++i) {
-    numbers.push_back(history.add_session_open(1, session_number(1, 0, 1 + static_cast<std::uint32_t>(i)), 0));
+    numbers.push_back(history.add_session_open(1, route_id(1, 0, 1 + static_cast<std::uint32_t>(i)), 0));
   }
   history.seal(0);
   MessageBuilder builder(4096);

@@ -206,21 +206,21 @@ TEST_CASE("a message without a matching handler fails with no_handler") {
   MessageBuilder builder(1024);
   history.add({.target = {name_id("nobody"), 0, 1},
                .message_type = message_id<Do>,
-               .session = session_number(0, 0, 1),
+               .session = ephemeral_session(route_id(0, 0, 1)),
                .request = 1},
               builder.encode<Do>(0U, 0U, 0U, ""), 2000);
   run.run(history.seal(2000));
   CHECK(run.last_trap() == TrapKind::no_handler);
   history.add({.target = ref<Worker>(1).address(),
                .message_type = message_id<Deposit>,
-               .session = session_number(0, 0, 1),
+               .session = ephemeral_session(route_id(0, 0, 1)),
                .request = 2},
               builder.encode<Deposit>(0U, 0), 2000);
   run.run(history.seal(2000));
   CHECK(run.last_trap() == TrapKind::no_handler);
   history.add({.target = ref<Worker>(1).address(),
                .message_type = message_id<Look>,
-               .session = session_number(0, 0, 1),
+               .session = ephemeral_session(route_id(0, 0, 1)),
                .request = 3},
               builder.encode<Look>(0U), 2000);
   run.run(history.seal(2000));
@@ -393,7 +393,7 @@ struct QueryFixture {
   /// Runs a query. The returned frame is valid until the next call.
   const ReplyFrame& submit(std::uint64_t key, std::uint32_t message_type, std::span<const std::byte> payload) {
     while (!replies.peek().empty()) replies.release();
-    const QueryFrame query{.route = session_number(0, 0, 5),
+    const QueryFrame query{.route = route_id(0, 0, 5),
                            .request = 9,
                            .key = key,
                            .actor_type = name_id("worker"),
@@ -428,7 +428,7 @@ TEST_CASE("queries run between batches and neither modify state nor create actor
   const Checkpoint before = test.replica.end();
   CHECK(test.look(1).a() == 2);
   const ReplyFrame* reply = &test.submit(1, message_id<Look>, test.builder.encode<Look>(0U));
-  CHECK(reply->route == session_number(0, 0, 5));
+  CHECK(reply->route == route_id(0, 0, 5));
   CHECK(reply->request == 9);
   reply = &test.submit(77, message_id<Look>, test.builder.encode<Look>(0U));
   CHECK(reply->outcome == Outcome::trapped);

@@ -87,13 +87,13 @@ TEST_CASE("a restored table still completes its running requests") {
 }
 
 /// Returns the single response that each connection receives.
-std::map<std::uint64_t, std::string> responses(const MemoryJournal& journal, std::uint32_t executors) {
-  std::map<std::uint64_t, std::string> received;
+std::map<RouteId, std::string> responses(const MemoryJournal& journal, std::uint32_t executors) {
+  std::map<RouteId, std::string> received;
   ByteRing ring(1024);
   InlineReplayer replica(testing::workload(), journal.genesis(), {.executors = executors, .replies = &ring});
   const auto drain = [&] {
     for (auto bytes = ring.peek(); !bytes.empty(); bytes = ring.peek()) {
-      const std::uint64_t route = frame_at<ReplyFrame>(bytes).route;
+      const RouteId route = frame_at<ReplyFrame>(bytes).route;
       const auto rest = bytes.subspan(sizeof route);
       REQUIRE(received.try_emplace(route, reinterpret_cast<const char*>(rest.data()), rest.size()).second);
       ring.release();
@@ -117,7 +117,7 @@ TEST_CASE("every attempt gets the first outcome, including those that arrive whi
                    .message_type = message_id<testing::Do>,
                    .session = keyed_bit,
                    .request = i % count,
-                   .prefix = {.route = session_number(1, 0, attempts++)}},
+                   .prefix = {.route = route_id(1, 0, attempts++)}},
                   builder.encode<testing::Do>(static_cast<std::uint32_t>(op), op == Op::pass ? 15U : 2U, 9U, ""), 1000);
     }
     journal.seal(1000);
@@ -125,7 +125,7 @@ TEST_CASE("every attempt gets the first outcome, including those that arrive whi
   const auto received = responses(journal, 1);
   REQUIRE(received.size() == attempts);
   for (std::uint32_t i = count; i < attempts; ++i)
-    REQUIRE(received.at(session_number(1, 0, i)) == received.at(session_number(1, 0, i % count)));
+    REQUIRE(received.at(route_id(1, 0, i)) == received.at(route_id(1, 0, i % count)));
   CHECK(responses(journal, 3) == received);
 }
 

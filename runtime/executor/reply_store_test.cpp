@@ -63,7 +63,7 @@ class RandomClients {
   };
 
   std::uint64_t below(std::uint64_t bound) { return random_() % bound; }
-  std::uint64_t new_route() { return session_number(1, 0, ++connections_); }
+  RouteId new_route() { return route_id(1, 0, ++connections_); }
 
   void step() {
     load_.advance(static_cast<std::int64_t>(below(1000)));

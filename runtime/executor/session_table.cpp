@@ -41,7 +41,7 @@ std::uint64_t hash_of_key(std::uint64_t request, const KeyUse& use) {
 }
 
 std::uint64_t hash_of_session(const SavedSession& session) {
-  return xxh3_64_of(xxh3_64_of(session.number, session.secret), session.route);
+  return xxh3_64_of(xxh3_64_of(session.number, session.secret), std::to_underlying(session.route));
 }
 
 EffectHeader header_of(const StoredReply& stored) {
@@ -113,24 +113,24 @@ void SessionTable::end_batch() {
 
 // Sessions.
 
-bool SessionTable::open(std::uint64_t number, std::uint64_t secret, std::uint64_t route, std::int64_t stamp_ns) {
+bool SessionTable::open(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns) {
   if (size() >= genesis_.max_sessions) return false;
   hash_session(sessions_[number] = {{number, secret, route, stamp_ns}, {}}, 1);
   return true;
 }
 
-std::optional<std::uint64_t> SessionTable::resume(std::uint64_t number, std::uint64_t secret, std::uint64_t route,
-                                                  std::int64_t stamp_ns) {
+std::optional<RouteId> SessionTable::resume(std::uint64_t number, std::uint64_t secret, RouteId route,
+                                            std::int64_t stamp_ns) {
   Session* const session = look_up(number);
   if (session == nullptr || session->secret != secret) return std::nullopt;
   hash_session(*session, -1);
-  const std::uint64_t before = std::exchange(session->route, route);
+  const RouteId before = std::exchange(session->route, route);
   session->last_activity_ns = stamp_ns;
   hash_session(*session, 1);
   return before;
 }
 
-std::optional<std::uint64_t> SessionTable::close(std::uint64_t number) {
+std::optional<RouteId> SessionTable::close(std::uint64_t number) {
   const Session* const session = look_up(number);
   if (session == nullptr) return std::nullopt;
   for (StoredReply* const stored : unacknowledged(*session)) destroy(*stored);
@@ -221,7 +221,8 @@ void SessionTable::trim_queues() {
                    siphash13(genesis_.hash_secret, record.payload) + header.message_type};
   if (StoredReply* const known = find_key(header.session, header.request, shard, header.timestamp_ns)) {
     if (known->keyed.use.fingerprint != use.fingerprint) return {Verdict::mismatch};
-    if (known->state == RequestState::running && prefix.route != 0) key_waiters_.emplace(known, prefix.route);
+    if (known->state == RequestState::running && prefix.route != RouteId::none)
+      key_waiters_.emplace(known, prefix.route);
     return duplicate_of(*known);
   }
   const Room room = store_.room(ReplyStore::small, shard, request_bytes + assured_bytes,
@@ -233,9 +234,9 @@ void SessionTable::trim_queues() {
 }
 
 /// Removes and returns a connection that waits for a key's reply. Returns 0 if there is none.
-[[gnu::noinline]] std::uint64_t SessionTable::take_key_waiter(const StoredReply& stored) {
+[[gnu::noinline]] std::optional<RouteId> SessionTable::take_key_waiter(const StoredReply& stored) {
   const auto waiter = key_waiters_.extract(&stored);
-  return waiter ? waiter.mapped() : 0;
+  return waiter ? std::optional(waiter.mapped()) : std::nullopt;
 }
 
 StoredReply*& SessionTable::bucket_of(std::uint64_t session, std::uint64_t request) {
@@ -315,7 +316,7 @@ void SessionTable::hold(ReplyStore::Pool pool, const StoredReply& stored, std::u
 
 // Replies.
 
-inline StoredReply& SessionTable::create(std::uint64_t session, std::uint64_t request, std::uint64_t route,
+inline StoredReply& SessionTable::create(std::uint64_t session, std::uint64_t request, RouteId route,
                                          std::uint32_t shard) {
   store_.charge(ReplyStore::small, shard, request_bytes);
   ++running_;

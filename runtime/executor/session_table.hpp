@@ -52,8 +52,8 @@ struct StoredReply {
 
   std::uint64_t session;
   std::uint64_t request;
-  std::uint64_t hash;   ///< The effect_hash() of the reply, which also serves as its checksum. 0 while running.
-  std::uint64_t route;  ///< The connection on which the request last arrived. For a key, the first connection.
+  std::uint64_t hash;  ///< The effect_hash() of the reply, which also serves as its checksum. 0 while running.
+  RouteId route;       ///< The connection on which the request last arrived. For a key, the first connection.
   std::uint32_t length;
   std::uint32_t message_type;
   TrapKind trap;
@@ -95,7 +95,7 @@ struct RequestAdmission {
 
 /// Where to send a reply.
 struct Recipient {
-  std::uint64_t route = 0;
+  RouteId route = RouteId::none;
   /// The number of frames that the reply answers: 0 if the client has reconnected and has not resent the request.
   std::uint16_t replies = 1;
 };
@@ -121,13 +121,12 @@ class SessionTable {
   void end_batch();
 
   /// Opens a session. Returns false if max_sessions are already open.
-  [[nodiscard]] bool open(std::uint64_t number, std::uint64_t secret, std::uint64_t route, std::int64_t stamp_ns);
+  [[nodiscard]] bool open(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns);
   /// Redirects the session's replies to the connection `route`. Returns the previous connection, or nullopt if the
   /// session is unknown or the secret is wrong.
-  std::optional<std::uint64_t> resume(std::uint64_t number, std::uint64_t secret, std::uint64_t route,
-                                      std::int64_t stamp_ns);
+  std::optional<RouteId> resume(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns);
   /// Removes the session and its replies. Returns its connection, or nullopt if the session is unknown.
-  std::optional<std::uint64_t> close(std::uint64_t number);
+  std::optional<RouteId> close(std::uint64_t number);
   /// Returns null if the session is unknown.
   [[nodiscard]] Session* find(std::uint64_t number) { return number == last_->number ? last_ : look_up(number); }
   [[nodiscard]] std::size_t size() const { return sessions_.size(); }
@@ -157,13 +156,13 @@ class SessionTable {
   template <class Send>
   void for_each_recipient(StoredReply& stored, Send&& send) {
     if (!is_keyed(stored.session)) [[likely]] {
-      const std::uint64_t route = find(stored.session)->route;
+      const RouteId route = find(stored.session)->route;
       if (stored.route != route) [[unlikely]]
         return send(Recipient{route, 0});
       return send(Recipient{route, stored.waiters});
     }
     send(Recipient{stored.route});
-    while (const std::uint64_t route = take_key_waiter(stored)) send(Recipient{route});
+    while (const auto route = take_key_waiter(stored)) send(Recipient{*route});
   }
   /// Copies a stored reply to `stage`, and returns it. Returns null if it does not match its checksum.
   [[nodiscard]] const EffectHeader* load(StoredReply& stored, EffectStage& stage);
@@ -205,13 +204,12 @@ class SessionTable {
                                       std::int64_t now_ns);
   [[nodiscard]] bool has_expired(const StoredReply& stored, std::int64_t now_ns) const;
   void add_key(StoredReply& stored, const KeyUse& use);
-  [[nodiscard]] std::uint64_t take_key_waiter(const StoredReply& stored);
+  [[nodiscard]] std::optional<RouteId> take_key_waiter(const StoredReply& stored);
   void expire_keys(std::int64_t now_ns, std::uint64_t limit);
   [[nodiscard]] std::uint64_t held_by(ReplyStore::Pool pool, std::uint32_t shard, Principal principal) const;
   void hold(ReplyStore::Pool pool, const StoredReply& stored, std::uint64_t bytes, int sign);
 
-  [[nodiscard]] StoredReply& create(std::uint64_t session, std::uint64_t request, std::uint64_t route,
-                                    std::uint32_t shard);
+  [[nodiscard]] StoredReply& create(std::uint64_t session, std::uint64_t request, RouteId route, std::uint32_t shard);
   [[nodiscard]] bool store_other(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash);
   [[nodiscard]] ReplyStore::Room room_for_reply(const StoredReply& stored, std::uint32_t length);
   [[nodiscard]] static std::uint64_t chunked_bytes_in(const Session& session, std::uint32_t shard,
@@ -246,7 +244,7 @@ class SessionTable {
   std::uint64_t bucket_mask_ = 0;
   std::int64_t next_expiry_ns_ = INT64_MAX;  // No key expires before this time.
   // Further connections that wait for a key's reply. They are not replicated, because they do not survive a restart.
-  std::multimap<const StoredReply*, std::uint64_t> key_waiters_;
+  std::multimap<const StoredReply*, RouteId> key_waiters_;
 
   Counter corrupt_replies_;
   bool exposes_corruption_ = false;

@@ -14,8 +14,8 @@
 
 namespace lockstep::session_table_test {
 
-constexpr std::uint64_t route_a = 0xA;
-constexpr std::uint64_t route_b = 0xB;
+constexpr RouteId route_a{0xA};
+constexpr RouteId route_b{0xB};
 
 using testing::SessionTableFixture;
 

@@ -17,12 +17,12 @@ using namespace testing;
 using wire::WireError;
 
 constexpr std::size_t tiny_ring_bytes = 1024;
-constexpr std::uint64_t route_a = session_number(1, 0, 1);
-constexpr std::uint64_t route_b = session_number(1, 0, 2);
+constexpr RouteId route_a = route_id(1, 0, 1);
+constexpr RouteId route_b = route_id(1, 0, 2);
 constexpr std::uint64_t secret = 77;
 
 struct Response {
-  std::uint64_t route = 0;
+  RouteId route = RouteId::none;
   std::uint64_t request = 0;
   Outcome outcome = Outcome::reply;
   std::uint32_t detail = 0;
@@ -261,7 +261,7 @@ TEST_CASE("a session ends when it expires or its own connection closes it; other
   CHECK(one.run.received.at(0).is(SessionEvent::closed));
   one.session = one.load.open_session(secret, route_a);
   one.seal();
-  one.load.close_session(one.session, 0);
+  one.load.close_session(one.session, RouteId::none);
   one.seal();
   CHECK(one.run.received.at(0).is(SessionEvent::expired));
   CHECK(one.run.received.at(0).replies == 0);
@@ -347,7 +347,7 @@ TEST_CASE("all retries of a request get the same reply on any connection") {
     run.run(load.history().batch(0));
     for (int i = 0; i < 60; ++i) run.run(load.random_batch());
     while (run.replica.next_due_ns() == NextDue::messages_deferred) run.run(load.tick());
-    std::map<std::uint64_t, std::uint64_t> session_of;  // Maps connection id to session id.
+    std::map<RouteId, std::uint64_t> session_of;
     for (const Response& received : run.received) {
       if (received.is(SessionEvent::opened) || received.is(SessionEvent::resumed))
         session_of[received.route] = received.request;
@@ -357,7 +357,7 @@ TEST_CASE("all retries of a request get the same reply on any connection") {
       if (received.outcome == Outcome::session || received.outcome == Outcome::rejected) continue;
       REQUIRE(session_of.contains(received.route));
       const std::pair key{session_of[received.route], received.request};
-      received.route = 0;
+      received.route = RouteId::none;
       received.replies = 0;
       const auto [first, is_new] = responses.try_emplace(key, received);
       CHECK(first->second == received);

@@ -16,6 +16,7 @@
 #include <span>
 #include <vector>
 
+#include "journal/format/record.hpp"
 #include "lockstep/detail/effects.hpp"
 #include "runtime/executor/actor_messages.hpp"
 
@@ -33,7 +34,7 @@ static_assert(sizeof(TablesHeader) == 16);
 struct SavedSession {
   std::uint64_t number = 0;
   std::uint64_t secret = 0;
-  std::uint64_t route = 0;            ///< Connection that receives replies (see frames.hpp).
+  RouteId route = RouteId::none;
   std::int64_t last_activity_ns = 0;  ///< Timestamp of the session's last record.
   std::uint64_t ack_below = 0;        ///< The client has acknowledged all lower request numbers.
   std::uint64_t zero = 0;
@@ -56,9 +57,9 @@ struct KeyUse {
 struct SavedReply {
   std::uint64_t session = 0;
   std::uint64_t request = 0;
-  KeyUse key = {};            ///< Zero for a request of a session.
-  std::uint64_t route = 0;    ///< For a running request of a session, the connection on which it last arrived.
-  std::uint16_t waiters = 0;  ///< The number of times that it arrived there.
+  KeyUse key = {};                ///< Zero for a request of a session.
+  RouteId route = RouteId::none;  ///< For a running request of a session, the connection on which it last arrived.
+  std::uint16_t waiters = 0;      ///< The number of times that it arrived there.
   RequestState state = RequestState::running;
   std::uint8_t zero[13] = {};
   EffectHeader reply = {};  ///< Followed by its payload.

@@ -28,7 +28,7 @@ std::vector<std::byte> example() {
   ReplierJournal<Forwarder> load(limits);
   load.advance(1000);
   const std::uint64_t session = load.open_session();
-  load.open_session(session_number(1, 0, 2));
+  load.open_session(route_id(1, 0, 2));
   load.add({.request = 9, .principal = 7});
   load.add({.session = session, .request = 1, .ack_distance = 0, .reply_bytes = 100});
   load.add({.session = session, .request = 2, .ack_distance = 1, .reply_bytes = 100});

@@ -6,7 +6,7 @@
 namespace lockstep {
 
 const StreamReader::Page& StreamReader::read(const Address& address, const StreamRead& request,
-                                             const ExecutedPoint& executed, std::uint64_t route) {
+                                             const ExecutedPoint& executed, RouteId route) {
   request_ = request;
   executed_ = executed;
   page_ = {.header = {request.position}, .events = std::move(page_.events)};
@@ -33,7 +33,7 @@ const StreamReader::Page& StreamReader::read(const Address& address, const Strea
                               .payload = std::as_bytes(std::span(&self, 1)),
                               .cause_seq = executed.seq,
                               .stamp_ns = executed.time_ns,
-                              .session = route,
+                              .session = ephemeral_session(route),
                               .principal = request.principal});
   if (page_.trap != TrapKind::none) page_.header.error = wire::WireError::trapped;
   return page_;

@@ -34,10 +34,10 @@ class StreamReader {
 
   explicit StreamReader(ActorHost& host) : host_(host) {}
 
-  /// Reads the next page of `request.stream`, which the actor's type must declare. `route` identifies the connection.
+  /// Reads the next page of `request.stream`, which the actor's type must declare.
   /// The result is valid until the next call.
   [[nodiscard]] const Page& read(const Address& address, const StreamRead& request, const ExecutedPoint& executed,
-                                 std::uint64_t route);
+                                 RouteId route);
 
  private:
   void read_actor(const std::byte* root, const Query& query);

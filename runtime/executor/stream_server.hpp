@@ -44,7 +44,7 @@ class StreamServer {
   static constexpr std::size_t min_read_bytes = 2U << 10U;
 
   struct Read {
-    std::uint64_t route = 0;
+    RouteId route = RouteId::none;
     std::uint64_t id = 0;
     Address actor = {};
     StreamRead request = {};

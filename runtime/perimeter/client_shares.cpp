@@ -51,21 +51,21 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
     if (connection.usage.serial == 0) continue;
     if (connection.state != nullptr) connection.state->shrink();
     measure(connection);
-    holders.push_back({connection.session, connection.usage.memory_bytes, stalled_ns(connection)});
+    holders.push_back({std::to_underlying(connection.route), connection.usage.memory_bytes, stalled_ns(connection)});
     totals[connection.principal] += connection.usage.memory_bytes;
   }
   // Never evict an authenticated client (principal) whose connections together use at most an equal share of the memory
   // limit. The share is per principal, so opening more connections does not increase it.
   std::size_t limit_bytes = limits_.memory_bytes;
   std::erase_if(holders, [&](const MemoryHolder& holder) {
-    const Principal principal = connections_.find_session(holder.id)->principal;
+    const Principal principal = connections_.find(RouteId{holder.id})->principal;
     const bool is_spared = principal != anonymous && totals[principal] <= limits_.memory_bytes / totals.size();
     if (is_spared) limit_bytes -= holder.bytes;
     return is_spared;
   });
   std::vector<Connection*> victims;
   for (const MemoryHolder& victim : choose_memory_victims(std::move(holders), limit_bytes))
-    victims.push_back(connections_.find_session(victim.id));
+    victims.push_back(connections_.find(RouteId{victim.id}));
   return victims;
 }
 

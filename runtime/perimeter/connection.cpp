@@ -10,7 +10,8 @@ namespace lockstep {
 
 ConnectionTable::ConnectionTable(std::uint32_t max_connections, std::uint64_t incarnation, std::uint8_t perimeter)
     : max_connections_(max_connections),
-      session_base_(session_number(incarnation, perimeter, 0)),
+      incarnation_(incarnation),
+      perimeter_(perimeter),
       connections_(std::make_unique<Connection[]>(max_connections)),
       by_counter_(std::bit_ceil(std::size_t{max_connections} * 2)) {
   LOCKSTEP_ASSERT(max_connections != 0, "max_connections must be positive");
@@ -34,7 +35,7 @@ Connection* ConnectionTable::open(io::ConnectionId id) {
   if (slot >= by_network_slot_.size()) by_network_slot_.resize(std::bit_ceil(std::size_t{slot} + 1));
   by_network_slot_[slot] = connection;
   connection->id = id;
-  connection->session = session_base_ | counter_;
+  connection->route = route_id(incarnation_, perimeter_, counter_);
   ++count_;
   return connection;
 }
@@ -46,14 +47,14 @@ Connection* ConnectionTable::find(io::ConnectionId id) {
   return connection != nullptr && connection->id == id ? connection : nullptr;
 }
 
-Connection* ConnectionTable::find_session(std::uint64_t session) {
-  Connection* const connection = by_counter_[session & (by_counter_.size() - 1)];
-  return connection != nullptr && connection->session == session ? connection : nullptr;
+Connection* ConnectionTable::find(RouteId route) {
+  Connection* const connection = by_counter_[counter_of(route) & (by_counter_.size() - 1)];
+  return connection != nullptr && connection->route == route ? connection : nullptr;
 }
 
 void ConnectionTable::release(Connection& connection) {
   by_network_slot_[network_slot(connection.id)] = nullptr;
-  by_counter_[connection.session & (by_counter_.size() - 1)] = nullptr;
+  by_counter_[counter_of(connection.route) & (by_counter_.size() - 1)] = nullptr;
   connection = Connection{};
   free_.push_back(&connection);
   --count_;

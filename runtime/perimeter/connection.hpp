@@ -3,9 +3,8 @@
 
 /// Connection holds one client's session, buffers and protocol state. An idle connection holds no buffers.
 ///
-/// ConnectionTable looks up connections by network id or session id without hashing. The low bits of a session id index
-/// an array with at least twice as many entries as the connection limit. When a new session id is assigned, ids that
-/// map to an occupied entry are skipped.
+/// ConnectionTable looks up connections by network id or RouteId without hashing. The low bits of a RouteId index an
+/// array with at least twice as many entries as the connection limit. A new RouteId skips the occupied entries.
 ///
 /// Client I/O thread only.
 
@@ -17,6 +16,7 @@
 #include <string_view>
 #include <vector>
 
+#include "journal/format/record.hpp"
 #include "lockstep/address.hpp"
 #include "runtime/io/network.hpp"
 #include "runtime/perimeter/request_timer.hpp"
@@ -69,13 +69,13 @@ struct ConnectionUsage {
 
 struct Connection {
   io::ConnectionId id = io::ConnectionId::none;  ///< Id in the network layer, or `none` if this slot is free.
-  std::uint64_t session = 0;                     ///< Id that lasts only for this connection; used to route replies.
-  std::uint64_t durable = 0;                     ///< Id of the client's resumable session, or 0 if it has none.
-  std::uint64_t secret = 0;                      ///< Token that the client must present to resume its session.
-  std::uint32_t capabilities = 0;                ///< Feature flags agreed in the native protocol's handshake.
-  std::uint32_t in_flight = 0;                   ///< Unanswered requests, queries, and session opens or closes.
-  std::uint32_t allowance = 0;                   ///< The current limit on `in_flight`.
-  std::uint32_t subscriptions = 0;               ///< Stream subscriptions, which `in_flight` does not count.
+  RouteId route = RouteId::none;
+  std::uint64_t session = 0;        ///< Id of the client's resumable session, or 0 if it has none.
+  std::uint64_t secret = 0;         ///< Token that the client must present to resume its session.
+  std::uint32_t capabilities = 0;   ///< Feature flags agreed in the native protocol's handshake.
+  std::uint32_t in_flight = 0;      ///< Unanswered requests, queries, and session opens or closes.
+  std::uint32_t allowance = 0;      ///< The current limit on `in_flight`.
+  std::uint32_t subscriptions = 0;  ///< Stream subscriptions, which `in_flight` does not count.
   Codec* codec = nullptr;
   Hold hold = Hold::none;
   bool awaits_output = false;    ///< `input` holds commands that wait until the client reads its replies.
@@ -119,15 +119,15 @@ struct Connection {
 
 class ConnectionTable {
  public:
-  /// Creates an empty table. To keep session ids unique across restarts and threads, each id includes `incarnation`
+  /// Creates an empty table. To keep RouteIds unique across restarts and threads, each id includes `incarnation`
   /// (the node's start count) and `perimeter` (the index of the client I/O thread).
   ConnectionTable(std::uint32_t max_connections, std::uint64_t incarnation, std::uint8_t perimeter);
 
-  /// Adds a connection and assigns its session id. Returns nullptr at the connection limit.
+  /// Adds a connection and assigns its RouteId. Returns nullptr at the connection limit.
   [[nodiscard]] Connection* open(io::ConnectionId id);
   /// Returns nullptr if the connection is unknown.
   [[nodiscard]] Connection* find(io::ConnectionId id);
-  [[nodiscard]] Connection* find_session(std::uint64_t session);
+  [[nodiscard]] Connection* find(RouteId route);
   void release(Connection& connection);
 
   [[nodiscard]] std::uint32_t count() const { return count_; }
@@ -137,7 +137,8 @@ class ConnectionTable {
   [[nodiscard]] static std::uint32_t network_slot(io::ConnectionId id) { return static_cast<std::uint32_t>(id); }
 
   std::uint32_t max_connections_;
-  std::uint64_t session_base_;
+  std::uint64_t incarnation_;
+  std::uint8_t perimeter_;
   std::uint32_t counter_ = 0;
   std::uint32_t count_ = 0;
   std::uint32_t used_ = 0;                     ///< High-water mark of used slots.

@@ -29,61 +29,62 @@ std::span<const std::byte> write_body(std::byte* to, const RecordPrefix& prefix,
 
 }  // namespace
 
-Intake::Intake(const Application& application, Routes routes, std::size_t max_payload_bytes)
+Intake::Intake(const Application& application, Destinations destinations, std::size_t max_payload_bytes)
     : application_(application),
-      routes_(std::move(routes)),
+      destinations_(std::move(destinations)),
       max_payload_bytes_(max_payload_bytes),
-      scratch_(routes_.queries.empty() ? nullptr : std::make_unique<Unit[]>(max_payload_bytes / sizeof(Unit) + 1)) {
-  LOCKSTEP_ASSERT((routes_.sequencer == nullptr) != (routes_.records == nullptr),
-                  "exactly one of Routes::sequencer and Routes::records must be set");
-  if (routes_.sequencer != nullptr)
-    LOCKSTEP_ASSERT(sizeof(RecordPrefix) + max_payload_bytes <= routes_.sequencer->max_payload_bytes(),
+      scratch_(destinations_.queries.empty() ? nullptr
+                                             : std::make_unique<Unit[]>(max_payload_bytes / sizeof(Unit) + 1)) {
+  LOCKSTEP_ASSERT((destinations_.sequencer == nullptr) != (destinations_.records == nullptr),
+                  "exactly one of Destinations::sequencer and Destinations::records must be set");
+  if (destinations_.sequencer != nullptr)
+    LOCKSTEP_ASSERT(sizeof(RecordPrefix) + max_payload_bytes <= destinations_.sequencer->max_payload_bytes(),
                     "a message of max_payload_bytes must fit in a batch");
   else
     LOCKSTEP_ASSERT(
-        sizeof(InboundFrame) + sizeof(RecordPrefix) + max_payload_bytes <= routes_.records->max_frame_bytes(),
+        sizeof(InboundFrame) + sizeof(RecordPrefix) + max_payload_bytes <= destinations_.records->max_frame_bytes(),
         "a message of max_payload_bytes must fit in the sequencer's input ring");
-  for (const ByteRing* ring : routes_.queries)
+  for (const ByteRing* ring : destinations_.queries)
     LOCKSTEP_ASSERT(sizeof(QueryFrame) + max_payload_bytes <= ring->max_frame_bytes(),
                     "a message of max_payload_bytes must fit in each query ring");
-  if (routes_.leadership != nullptr && takes_queries())
-    waiting_ =
-        std::make_unique<ByteRing>(routes_.queries.front()->capacity_bytes(), sizeof(QueryFrame) + max_payload_bytes);
+  if (destinations_.leadership != nullptr && takes_queries())
+    waiting_ = std::make_unique<ByteRing>(destinations_.queries.front()->capacity_bytes(),
+                                          sizeof(QueryFrame) + max_payload_bytes);
 }
 
 Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns) {
   const Handler* const handler = application_.find(message.actor_type, message.message_type);
   if (handler == nullptr || !handler->from_clients || handler->is_query()) return Admission::unknown_type;
   if (!handler->keys.contains(message.key)) return Admission::invalid_key;
-  if (routes_.halted) return Admission::halted;
+  if (destinations_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
   if (is_disk_full_) return Admission::disk_full;
   if (message.payload.size() > max_payload_bytes_) return Admission::too_large;
-  const RecordPrefix prefix{message.principal, message.route};
+  const RecordPrefix prefix{message.principal, is_keyed(message.session) ? message.route : RouteId::none};
   RecordHeader header;
   set_length(header, prefix, message.payload.size());
   header.actor_type = message.actor_type;
   header.message_type = message.message_type;
   header.key = message.key;
-  header.session = message.session;
+  header.session = message.session != 0 ? message.session : ephemeral_session(message.route);
   header.request = message.request;
   header.ack_distance = message.ack_distance;
   header.timestamp_ns = arrival_ns;
-  if (routes_.records != nullptr) return submit_to_ring(header, prefix, message.payload, *handler);
+  if (destinations_.records != nullptr) return submit_to_ring(header, prefix, message.payload, *handler);
 
-  std::byte* const at = routes_.sequencer->claim(header.length);
+  std::byte* const at = destinations_.sequencer->claim(header.length);
   if (at == nullptr) return Admission::no_capacity;
   if (!application_.verify(*handler, write_body(at, prefix, message.payload))) return Admission::verification_failed;
-  routes_.sequencer->commit(header, arrival_ns);
+  destinations_.sequencer->commit(header, arrival_ns);
   return Admission::accepted;
 }
 
 Admission Intake::submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix,
                                  std::span<const std::byte> payload, const Handler& handler) {
   if (is_paused()) return Admission::no_capacity;
-  const std::span<std::byte> frame = routes_.records->claim(sizeof(InboundFrame) + header.length);
+  const std::span<std::byte> frame = destinations_.records->claim(sizeof(InboundFrame) + header.length);
   if (frame.empty()) {
-    routes_.records->publish();
+    destinations_.records->publish();
     return Admission::no_capacity;
   }
   const std::span<std::byte> body = frame.subspan(sizeof(InboundFrame));
@@ -95,32 +96,31 @@ Admission Intake::submit_to_ring(const RecordHeader& header, const RecordPrefix&
   return valid ? Admission::accepted : Admission::verification_failed;
 }
 
-Admission Intake::submit_session(RecordKind kind, std::uint64_t session, std::uint64_t route,
+Admission Intake::submit_session(RecordKind kind, std::uint64_t session, RouteId route,
                                  std::span<const std::byte> payload, std::int64_t arrival_ns, Principal principal) {
-  if (routes_.halted) return Admission::halted;
+  if (destinations_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
   if (is_disk_full_) return Admission::disk_full;
-  const RecordPrefix prefix{principal};
+  const RecordPrefix prefix{principal, route};
   RecordHeader header;
   header.kind = kind;
   set_length(header, prefix, payload.size());
   std::vector<std::byte> body(header.length);
   write_body(body.data(), prefix, payload);
   header.session = session;
-  header.request = route;
   header.timestamp_ns = arrival_ns;
-  if (routes_.sequencer != nullptr) {
-    if (!routes_.sequencer->make_room_for(header)) return Admission::no_capacity;
-    std::byte* const at = routes_.sequencer->claim(body.size());
+  if (destinations_.sequencer != nullptr) {
+    if (!destinations_.sequencer->make_room_for(header)) return Admission::no_capacity;
+    std::byte* const at = destinations_.sequencer->claim(body.size());
     if (at == nullptr) return Admission::no_capacity;
     copy(at, body);
-    routes_.sequencer->commit(header, arrival_ns);
+    destinations_.sequencer->commit(header, arrival_ns);
     return Admission::accepted;
   }
   if (is_paused()) return Admission::no_capacity;
-  const std::span<std::byte> frame = routes_.records->claim(sizeof(InboundFrame) + body.size());
+  const std::span<std::byte> frame = destinations_.records->claim(sizeof(InboundFrame) + body.size());
   if (frame.empty()) {
-    routes_.records->publish();
+    destinations_.records->publish();
     return Admission::no_capacity;
   }
   copy(frame.data(), object_bytes(InboundFrame{.step_downs = step_downs_, .record = header}));
@@ -134,7 +134,7 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
   if (!handler->keys.contains(message.key)) return Admission::invalid_key;
   if (!takes_queries()) return Admission::not_leader;
   const bool waits = waiting_ != nullptr && !stale;
-  if (waits && !may_sequence()) return routes_.halted ? Admission::halted : Admission::not_leader;
+  if (waits && !may_sequence()) return destinations_.halted ? Admission::halted : Admission::not_leader;
   if (message.payload.size() > max_payload_bytes_) return Admission::too_large;
   auto* const aligned = reinterpret_cast<std::byte*>(scratch_.get());
   copy(aligned, message.payload);
@@ -147,7 +147,7 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
     return Admission::no_capacity;
   }
   QueryFrame header;
-  header.route = message.session;
+  header.route = message.route;
   header.principal = message.principal;
   header.arrival_ns = arrival_ns;
   header.request = message.request;
@@ -155,13 +155,13 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
   header.actor_type = message.actor_type;
   header.message_type = message.message_type;
   header.length = static_cast<std::uint32_t>(message.payload.size());
-  if (waits) header.round = routes_.leadership->reads.join();
+  if (waits) header.round = destinations_.leadership->reads.join();
   std::memcpy(frame.data(), &header, sizeof header);
   copy(frame.data() + sizeof header, message.payload);
   return Admission::accepted;
 }
 
-bool Intake::read_stream(std::uint64_t route, std::uint64_t id, const Address& actor, const StreamRead& read) {
+bool Intake::read_stream(RouteId route, std::uint64_t id, const Address& actor, const StreamRead& read) {
   const std::span<std::byte> frame = ring_to(actor.type, actor.key).claim(sizeof(QueryFrame) + sizeof read);
   if (frame.empty()) return false;
   const QueryFrame header{.route = route,
@@ -181,7 +181,7 @@ int Intake::release_queries() {
   for (auto frame = waiting_->peek(); !frame.empty(); frame = waiting_->peek(), ++released) {
     QueryFrame header;
     std::memcpy(&header, frame.data(), sizeof header);
-    if (header.round > routes_.leadership->reads.passed()) break;
+    if (header.round > destinations_.leadership->reads.passed()) break;
     ByteRing& ring = ring_to(header.actor_type, header.key);
     const std::span<std::byte> to = ring.claim(frame.size());
     if (to.empty()) break;  // The executor's ring is full; retry on a later poll.
@@ -193,20 +193,20 @@ int Intake::release_queries() {
 }
 
 bool Intake::follow_leadership() {
-  if (routes_.leadership == nullptr) return false;
+  if (destinations_.leadership == nullptr) return false;
   // Pairs with the release in Leadership::step_down().
-  const std::uint64_t step_downs = routes_.leadership->step_downs.load(std::memory_order_acquire);
+  const std::uint64_t step_downs = destinations_.leadership->step_downs.load(std::memory_order_acquire);
   if (std::exchange(step_downs_, step_downs) == step_downs) return false;
   while (waiting_ != nullptr && !waiting_->peek().empty()) waiting_->release();
   return true;
 }
 
 void Intake::follow_pause() {
-  if (routes_.pause_number == nullptr) return;
-  const std::uint64_t number = routes_.pause_number->load(std::memory_order_relaxed);
+  if (destinations_.pause_number == nullptr) return;
+  const std::uint64_t number = destinations_.pause_number->load(std::memory_order_relaxed);
   if (number == pause_number_) return;
-  if (routes_.records != nullptr && number % 2 != 0) {
-    const std::span<std::byte> frame = routes_.records->claim(sizeof(InboundFrame));
+  if (destinations_.records != nullptr && number % 2 != 0) {
+    const std::span<std::byte> frame = destinations_.records->claim(sizeof(InboundFrame));
     if (frame.empty()) return;
     copy(frame.data(), object_bytes(InboundFrame{.kind = InboundFrame::Kind::paused, .pause_number = number}));
   }
@@ -214,25 +214,28 @@ void Intake::follow_pause() {
 }
 
 bool Intake::follow_disk() {
-  const bool is_full = routes_.disk_full != nullptr && routes_.disk_full->load(std::memory_order_relaxed);
+  const bool is_full = destinations_.disk_full != nullptr && destinations_.disk_full->load(std::memory_order_relaxed);
   return !std::exchange(is_disk_full_, is_full) && is_full;
 }
 
 std::uint64_t Intake::node_version() const {
-  std::uint64_t changes = routes_.pause_number != nullptr ? routes_.pause_number->load(std::memory_order_relaxed) : 0;
-  if (routes_.leadership != nullptr) changes += routes_.leadership->step_downs.load(std::memory_order_relaxed);
+  std::uint64_t changes =
+      destinations_.pause_number != nullptr ? destinations_.pause_number->load(std::memory_order_relaxed) : 0;
+  if (destinations_.leadership != nullptr)
+    changes += destinations_.leadership->step_downs.load(std::memory_order_relaxed);
   return 2 * changes + (leader() != 0 ? 1 : 0);
 }
 
 bool Intake::is_blocked() const {
   return (waiting_ != nullptr && waiting_->has_frames()) ||
-         (routes_.pause_number != nullptr && routes_.pause_number->load(std::memory_order_relaxed) != pause_number_);
+         (destinations_.pause_number != nullptr &&
+          destinations_.pause_number->load(std::memory_order_relaxed) != pause_number_);
 }
 
 void Intake::flush() {
   if (waiting_ != nullptr) waiting_->publish();
-  if (routes_.records != nullptr) routes_.records->publish();
-  for (ByteRing* ring : routes_.queries) ring->publish();
+  if (destinations_.records != nullptr) destinations_.records->publish();
+  for (ByteRing* ring : destinations_.queries) ring->publish();
 }
 
 }  // namespace lockstep

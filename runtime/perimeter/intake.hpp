@@ -30,12 +30,12 @@ struct InboundMessage {
   std::uint32_t actor_type = 0;
   std::uint32_t message_type = 0;
   std::uint64_t key = 0;
-  std::uint64_t session = 0;
+  RouteId route = RouteId::none;
+  std::uint64_t session = 0;  ///< A durable session, or 0 for the connection's ephemeral session. Queries ignore it.
   std::uint64_t request = 0;
   std::uint32_t ack_distance = 0;
   std::span<const std::byte> payload;
   Principal principal = anonymous;
-  std::uint64_t route = 0;  ///< The connection that gets the reply, or 0 if `session` identifies it.
 };
 
 enum class Admission {
@@ -52,7 +52,7 @@ enum class Admission {
 
 class Intake {
  public:
-  struct Routes {
+  struct Destinations {
     /// Receives requests directly if the sequencer runs on this thread; otherwise null.
     Sequencer* sequencer = nullptr;
     /// Carries requests to the sequencer if it runs on another thread; otherwise null.
@@ -73,20 +73,20 @@ class Intake {
   };
 
   /// `application` must outlive this object. A message of `max_payload_bytes` must fit in a batch and in each ring.
-  Intake(const Application& application, Routes routes, std::size_t max_payload_bytes);
+  Intake(const Application& application, Destinations destinations, std::size_t max_payload_bytes);
 
   [[nodiscard]] Admission submit(const InboundMessage& message, std::int64_t arrival_ns);
   /// Submits a query. If `stale` is set, any member may serve it from its local state. A node that serves no
   /// queries returns not_leader.
   [[nodiscard]] Admission query(const InboundMessage& message, std::int64_t arrival_ns, bool stale = false);
   /// Asks the actor's executor for the next events of a stream. Returns false if the executor's queue is full.
-  [[nodiscard]] bool read_stream(std::uint64_t route, std::uint64_t id, const Address& actor, const StreamRead& read);
+  [[nodiscard]] bool read_stream(RouteId route, std::uint64_t id, const Address& actor, const StreamRead& read);
   /// Forwards queries whose ReadIndex round has completed and returns their count. Call once per poll.
   int release_queries();
   /// Returns true, and drops the waiting queries, if the node has stepped down since the last call. Call once per poll.
   [[nodiscard]] bool follow_leadership();
   /// Submits a session_open or session_close record. Returns accepted, no_capacity, halted, disk_full or not_leader.
-  [[nodiscard]] Admission submit_session(RecordKind kind, std::uint64_t session, std::uint64_t route,
+  [[nodiscard]] Admission submit_session(RecordKind kind, std::uint64_t session, RouteId route,
                                          std::span<const std::byte> payload, std::int64_t arrival_ns,
                                          Principal principal = anonymous);
 
@@ -107,20 +107,21 @@ class Intake {
   [[nodiscard]] std::size_t max_payload_bytes() const { return max_payload_bytes_; }
   /// Returns true while an upgrade delays all requests.
   [[nodiscard]] bool is_paused() const { return pause_number_ % 2 != 0; }
-  [[nodiscard]] bool is_halted() const { return routes_.halted; }
+  [[nodiscard]] bool is_halted() const { return destinations_.halted; }
   /// Returns true on a standalone node or on a leader that is ready for requests.
   [[nodiscard]] bool may_sequence() const {
-    return routes_.leadership == nullptr || routes_.leadership->sequencing.load(std::memory_order_relaxed);
+    return destinations_.leadership == nullptr || destinations_.leadership->sequencing.load(std::memory_order_relaxed);
   }
   /// Returns the leader's id, or 0 if unknown.
   [[nodiscard]] std::uint64_t leader() const {
-    return routes_.leadership == nullptr ? 0 : routes_.leadership->leader.load(std::memory_order_relaxed);
+    return destinations_.leadership == nullptr ? 0 : destinations_.leadership->leader.load(std::memory_order_relaxed);
   }
   /// Returns the client addresses of the known members, including this one. Empty on a standalone node.
   [[nodiscard]] std::vector<MemberAddresses> members() const {
-    return routes_.leadership == nullptr ? std::vector<MemberAddresses>() : routes_.leadership->members.all();
+    return destinations_.leadership == nullptr ? std::vector<MemberAddresses>()
+                                               : destinations_.leadership->members.all();
   }
-  [[nodiscard]] bool takes_queries() const { return !routes_.queries.empty(); }
+  [[nodiscard]] bool takes_queries() const { return !destinations_.queries.empty(); }
 
  private:
   struct alignas(16) Unit {
@@ -130,11 +131,11 @@ class Intake {
   [[nodiscard]] Admission submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix,
                                          std::span<const std::byte> payload, const Handler& handler);
   [[nodiscard]] ByteRing& ring_to(std::uint32_t actor_type, std::uint64_t key) const {
-    return *routes_.queries[routes_.executor_of(routes_.context, {actor_type, 0, key})];
+    return *destinations_.queries[destinations_.executor_of(destinations_.context, {actor_type, 0, key})];
   }
 
   const Application& application_;
-  Routes routes_;
+  Destinations destinations_;
   std::size_t max_payload_bytes_;
   std::uint64_t pause_number_ = 0;
   std::uint64_t step_downs_ = 0;

@@ -54,7 +54,7 @@ Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte>
 bool NativeCodec::is_valid(const Connection& connection, const FrameHeader& header) const {
   switch (header.kind) {
     case FrameKind::hello:
-      return connection.durable == 0 && !connection.opening && header.flags == 0 && header.ack_distance == 0 &&
+      return connection.session == 0 && !connection.opening && header.flags == 0 && header.ack_distance == 0 &&
              header.request == 0;
     case FrameKind::request:
       return connection.handshake_done && header.flags == 0 && header.request != 0 &&
@@ -119,7 +119,7 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   connection.secret = hello.resume_session == 0 ? draw_secret_() : hello.resume_secret;
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateSessionOpen(fbb, session_verifier(connection.principal, connection.secret)));
-  const Admission admission = intake_.submit_session(RecordKind::session_open, hello.resume_session, connection.session,
+  const Admission admission = intake_.submit_session(RecordKind::session_open, hello.resume_session, connection.route,
                                                      std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())),
                                                      arrival_ns, connection.principal);
   if (admission == Admission::no_capacity) return Then::wait_capacity;
@@ -133,7 +133,7 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   }
   connection.handshake_done = true;
   if (admission == Admission::halted) {  // The node has stopped applying the log, so it can only serve queries.
-    connection.durable = hello.resume_session;
+    connection.session = hello.resume_session;
     send_handshake(connection);
     return Then::more;
   }
@@ -156,8 +156,8 @@ void NativeCodec::send_members(Connection& connection) {
 void NativeCodec::send_handshake(Connection& connection) {
   send_members(connection);
   wire::HelloOk ok;
-  ok.capabilities = connection.capabilities | (connection.durable != 0 ? wire::capability_sessions : 0U);
-  ok.session = connection.durable;
+  ok.capabilities = connection.capabilities | (connection.session != 0 ? wire::capability_sessions : 0U);
+  ok.session = connection.session;
   ok.session_secret = connection.secret;
   ok.release = static_cast<std::uint16_t>(std::min<std::uint32_t>(intake_.release(), UINT16_MAX));
   ok.principal = connection.principal;
@@ -177,11 +177,11 @@ void NativeCodec::send_handshake(Connection& connection) {
 /// Closes the client's session. Waits for in-flight requests first, because closing would discard their replies.
 Consumed::Then NativeCodec::take_goodbye(Connection& connection, std::int64_t arrival_ns) {
   if (connection.in_flight != 0) return Then::wait_replies;
-  if (connection.durable == 0) return Then::drain;
+  if (connection.session == 0) return Then::drain;
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateSessionClose(fbb, control::CloseReason::goodbye));
   const Admission admission =
-      intake_.submit_session(RecordKind::session_close, connection.durable, connection.session,
+      intake_.submit_session(RecordKind::session_close, connection.session, connection.route,
                              std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), arrival_ns);
   if (admission == Admission::no_capacity) return Then::wait_capacity;
   if (admission == Admission::accepted) {
@@ -194,7 +194,7 @@ Consumed::Then NativeCodec::take_goodbye(Connection& connection, std::int64_t ar
 Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHeader& header,
                                          std::span<const std::byte> payload, std::int64_t arrival_ns) {
   const bool is_query = header.kind == FrameKind::query;
-  if (!is_query && connection.durable == 0 && !intake_.is_halted()) {
+  if (!is_query && connection.session == 0 && !intake_.is_halted()) {
     write_error(connection, header.request, WireError::no_session, 0);
     return Then::more;
   }
@@ -205,7 +205,8 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
   const InboundMessage message{.actor_type = header.actor_type,
                                .message_type = header.message_type,
                                .key = header.key,
-                               .session = is_query ? connection.session : connection.durable,
+                               .route = connection.route,
+                               .session = connection.session,
                                .request = header.request,
                                .ack_distance = header.ack_distance,
                                .payload = payload,
@@ -317,7 +318,7 @@ bool NativeCodec::take_event(Connection& connection, const ReplyFrame& reply) {
   switch (static_cast<SessionEvent>(reply.detail)) {
     case SessionEvent::opened:
     case SessionEvent::resumed:
-      connection.durable = reply.request;
+      connection.session = reply.request;
       send_handshake(connection);
       return false;
     case SessionEvent::closed:
@@ -339,11 +340,11 @@ bool NativeCodec::take_event(Connection& connection, const ReplyFrame& reply) {
 Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why) {
   switch (why) {
     case Interruption::leadership_lost:  // The client retries on the new leader, with the same request numbers.
-      if (connection.durable == 0 && connection.in_flight == 0) return {};
+      if (connection.session == 0 && connection.in_flight == 0) return {};
       redirect(connection);
       break;
     case Interruption::disk_full:
-      if (connection.durable == 0 && !connection.opening) return {};  // Only queries are in flight.
+      if (connection.session == 0 && !connection.opening) return {};  // Only queries are in flight.
       report_full_disk(connection);
       break;
     case Interruption::credential_revoked:

@@ -31,7 +31,7 @@ std::uint64_t random_secret() {
 
 }  // namespace
 
-Perimeter::Perimeter(io::Network& network, const Application& application, Intake::Routes routes,
+Perimeter::Perimeter(io::Network& network, const Application& application, Intake::Destinations destinations,
                      const Options& options)
     : ipc_(options.serves_ipc ? std::make_unique<io::IpcNetwork>(network) : nullptr),
       authenticator_(ipc_ != nullptr ? *ipc_ : network, options.access),
@@ -39,7 +39,7 @@ Perimeter::Perimeter(io::Network& network, const Application& application, Intak
       options_(options),
       connections_(options.max_connections + closing_slots, options.incarnation, options.index),
       shares_(connections_, options.shares),
-      intake_(application, std::move(routes), options.max_payload_bytes),
+      intake_(application, std::move(destinations), options.max_payload_bytes),
       outbox_(network_, options.max_output_bytes, options.frame_timeout_ns),
       subscriptions_(application, intake_, metrics_),
       context_{application, network_, authenticator_, intake_, outbox_, subscriptions_, metrics_, options_.codec},
@@ -122,7 +122,7 @@ int Perimeter::drain_replies() {
 void Perimeter::deliver(std::span<const std::byte> frame) {
   ReplyFrame reply;
   std::memcpy(&reply, frame.data(), sizeof reply);
-  Connection* const connection = connections_.find_session(reply.route);
+  Connection* const connection = connections_.find(reply.route);
   if (reply.outcome == Outcome::stream_page) [[unlikely]] {
     if (subscriptions_.deliver(reply, frame.subspan(sizeof reply))) end(*connection);
     if (connection != nullptr) limit_memory(*connection);

@@ -54,13 +54,14 @@ class Perimeter final : public Agent {
     CodecLimits codec;
     ClientShares::Limits shares;
     const ClientAccess* access = nullptr;  ///< TLS and credentials. If null, clients are anonymous and use plaintext.
-    std::uint64_t incarnation = 1;         ///< The node's start count; keeps session ids unique across restarts.
-    std::uint8_t index = 0;                ///< Index of this client I/O thread, embedded in session ids.
+    std::uint64_t incarnation = 1;         ///< The node's start count; keeps RouteIds unique across restarts.
+    std::uint8_t index = 0;                ///< Index of this client I/O thread, embedded in RouteIds.
     std::uint64_t schema_id = 0;
     NativeCodec::DrawSecret draw_secret = nullptr;  ///< Generates session secrets. If null, getrandom(2) is used.
   };
 
-  Perimeter(io::Network& network, const Application& application, Intake::Routes routes, const Options& options);
+  Perimeter(io::Network& network, const Application& application, Intake::Destinations destinations,
+            const Options& options);
   Perimeter(const Perimeter&) = delete;
   Perimeter& operator=(const Perimeter&) = delete;
 

@@ -112,7 +112,7 @@ TEST_CASE("the slot of a connection closed while paused can be reused") {
   const auto client = fixture.network.connect();
   fixture.send_and_poll(client, hello_frame(hello) + deposit_frame(1), 2);
   RecordCursor records(fixture.pool.view(2).payload);
-  const std::uint64_t route = records.next()->header->request;
+  const RouteId route = record_prefix(*records.next()->header).route;
   std::string bytes;
   for (std::uint64_t request = 1; request <= 200; ++request) bytes += deposit_frame(request);
   fixture.network.set_chunk_bytes(3000);
@@ -142,7 +142,7 @@ TEST_CASE("exceeding the session limit returns overload and closes the connectio
   const auto client = fixture.network.connect();
   fixture.send_and_poll(client, hello_frame(), 2);
   RecordCursor records(fixture.pool.view(1).payload);
-  fixture.push_reply({.route = records.next()->header->request,
+  fixture.push_reply({.route = record_prefix(*records.next()->header).route,
                       .request = 1,
                       .outcome = Outcome::session,
                       .detail = static_cast<std::uint32_t>(SessionEvent::rejected)},

@@ -29,7 +29,7 @@ struct Side {
       : reactor(io::make_reactor(io::Backend::epoll).value()),
         records(1U << 18),
         replies(1U << 18),
-        perimeter(reactor->network(), bank_application(), routes(records), options(index)),
+        perimeter(reactor->network(), bank_application(), destinations(records), options(index)),
         port(perimeter.listen({}).value().port) {
     perimeter.add_replies(replies);
     thread = std::thread([this, &end] {
@@ -40,8 +40,8 @@ struct Side {
       }
     });
   }
-  static Intake::Routes routes(ByteRing& records) {
-    Intake::Routes made;
+  static Intake::Destinations destinations(ByteRing& records) {
+    Intake::Destinations made;
     made.records = &records;
     return made;
   }
@@ -111,8 +111,8 @@ class EchoNode {
         continue;
       }
       const bool opens = header.kind == RecordKind::session_open;
-      routes_[opens ? header.seq : header.session] = header.request;
-      push({.route = header.request,
+      routes_[opens ? header.seq : header.session] = record_prefix(header).route;
+      push({.route = record_prefix(header).route,
             .request = header.seq,
             .outcome = Outcome::session,
             .detail = static_cast<std::uint32_t>(opens ? SessionEvent::opened : SessionEvent::closed)},
@@ -136,7 +136,7 @@ class EchoNode {
   std::atomic<bool> end_{false};
   std::atomic<std::uint64_t> records_{0};
   std::atomic<std::uint64_t> defects_{0};
-  std::map<std::uint64_t, std::uint64_t> routes_;
+  std::map<std::uint64_t, RouteId> routes_;
   std::thread thread_;
 };
 

@@ -29,7 +29,7 @@ std::optional<wire::ErrorBody> Subscriptions::open(Connection& connection, const
                                   .actor = request.actor,
                                   .read = {request.position, request.principal, request.stream, request.start},
                                   .credit_bytes = request.credit_bytes};
-  const auto [entry, is_new] = all_.try_emplace({connection.session, request.id}, subscription);
+  const auto [entry, is_new] = all_.try_emplace({connection.route, request.id}, subscription);
   if (!is_new) return wire::ErrorBody{malformed};
   ++connection.subscriptions;
   metrics_.subscriptions.set(all_.size());
@@ -46,19 +46,19 @@ std::optional<wire::ErrorBody> Subscriptions::unavailability() const {
 }
 
 void Subscriptions::add_credit(const Connection& connection, std::uint64_t id, std::uint32_t bytes) {
-  const Entry entry = all_.find({connection.session, id});
+  const Entry entry = all_.find({connection.route, id});
   if (entry == all_.end()) return;
   entry->second.credit_bytes = std::min(entry->second.credit_bytes + bytes, unlimited_credit);
   schedule(entry);
 }
 
 void Subscriptions::close(const Connection& connection, std::uint64_t id) {
-  if (const Entry entry = all_.find({connection.session, id}); entry != all_.end()) remove(entry);
+  if (const Entry entry = all_.find({connection.route, id}); entry != all_.end()) remove(entry);
 }
 
 void Subscriptions::close_all(const Connection& connection) {
-  for (Entry entry = all_.lower_bound({connection.session, 0});
-       entry != all_.end() && entry->first.first == connection.session;) {
+  for (Entry entry = all_.lower_bound({connection.route, 0});
+       entry != all_.end() && entry->first.first == connection.route;) {
     entry->second.connection = nullptr;
     remove(entry++);
   }
@@ -84,9 +84,9 @@ void Subscriptions::schedule(Entry entry) {
 }
 
 void Subscriptions::resume(const Connection& connection) {
-  for (auto key = blocked_.lower_bound({connection.session, 0, 0});
-       key != blocked_.end() && key->route == connection.session;)
-    start_read(all_.find({connection.session, key++->id}));
+  for (auto key = blocked_.lower_bound({connection.route, 0, 0});
+       key != blocked_.end() && key->route == connection.route;)
+    start_read(all_.find({connection.route, key++->id}));
 }
 
 void Subscriptions::start_read(Entry entry) {

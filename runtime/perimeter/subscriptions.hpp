@@ -84,7 +84,7 @@ class Subscriptions {
   [[nodiscard]] bool has_unsent_reads() const { return !ready_.empty(); }
 
  private:
-  using Key = std::pair<std::uint64_t, std::uint64_t>;  // Connection::session and the subscription's id.
+  using Key = std::pair<RouteId, std::uint64_t>;  // The second part is the subscription's id.
   struct Subscription {
     Connection* connection = nullptr;  // Null once the connection has closed.
     StreamSink* sink = nullptr;        // Null once the subscription has closed.
@@ -99,7 +99,7 @@ class Subscriptions {
   /// Sort key that puts a connection's least recently served subscription first, so that subscriptions take turns on a
   /// saturated connection.
   struct BlockedKey {
-    std::uint64_t route;
+    RouteId route;
     std::int64_t heartbeat_ns;
     std::uint64_t id;
     friend auto operator<=>(const BlockedKey&, const BlockedKey&) = default;

@@ -31,7 +31,7 @@ class DriftingReplica final : private LogSink {
   };
   struct Frame {
     std::size_t batch = 0;  ///< The position in the journal of the batch that sent the frame.
-    std::uint64_t route = 0;
+    RouteId route = RouteId::none;
     std::uint64_t request = 0;
     Outcome outcome = Outcome::reply;
     std::uint32_t detail = 0;

@@ -99,7 +99,7 @@ struct NodeFixture {
         sequencer(pool, {}, {.seal_depth = 2, .schema_id = 1}),
         replies(1U << 20),
         queries(1U << 18),
-        perimeter(network, *options.application, routes_of(options), limited(options)) {
+        perimeter(network, *options.application, destinations_of(options), limited(options)) {
     perimeter.add_replies(replies);
   }
 
@@ -157,7 +157,7 @@ struct NodeFixture {
                   std::uint32_t detail = 0) {
     push_reply({.route = is_keyed(record.session)     ? record_prefix(record).route
                          : is_durable(record.session) ? routes.at(record.session)
-                                                      : record.session,
+                                                      : route_of(record.session),
                 .request = record.request,
                 .message_type = record.message_type,
                 .length = static_cast<std::uint32_t>(payload.size()),
@@ -173,11 +173,11 @@ struct NodeFixture {
       routes.erase(session);
     } else if (record.session == 0 || routes.contains(session)) {
       event = record.session == 0 ? SessionEvent::opened : SessionEvent::resumed;
-      routes[session] = record.request;
+      routes[session] = record_prefix(record).route;
     } else {
       event = SessionEvent::unknown;
     }
-    push_reply({.route = record.request,
+    push_reply({.route = record_prefix(record).route,
                 .request = session,
                 .outcome = Outcome::session,
                 .detail = static_cast<std::uint32_t>(event)},
@@ -202,7 +202,7 @@ struct NodeFixture {
   }
   std::int64_t steady_ns = 0;
   std::uint64_t executed = 0;
-  std::map<std::uint64_t, std::uint64_t> routes;  ///< Maps each open session to its connection.
+  std::map<std::uint64_t, RouteId> routes;  ///< Maps each open session to its connection.
 
  private:
   static bool has_requests(const BatchView& batch) {
@@ -212,8 +212,8 @@ struct NodeFixture {
     }
     return false;
   }
-  Intake::Routes routes_of(const Options& options) {
-    Intake::Routes made;
+  Intake::Destinations destinations_of(const Options& options) {
+    Intake::Destinations made;
     made.sequencer = &sequencer;
     made.leadership = options.leadership;
     if (options.with_queries) {

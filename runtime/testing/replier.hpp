@@ -47,7 +47,7 @@ struct Forwarder {
 template <class A>
 class ReplierJournal {
  public:
-  static constexpr std::uint64_t default_route = session_number(1, 0, 1);
+  static constexpr RouteId default_route = route_id(1, 0, 1);
 
   struct Request {
     std::uint64_t session = keyed_bit;
@@ -58,7 +58,7 @@ class ReplierJournal {
     std::uint32_t hops = 0;
     std::uint64_t label = 0;
     Principal principal = 1;
-    std::uint64_t route = default_route;  ///< Used only with an idempotency key.
+    RouteId route = default_route;  ///< Used only with an idempotency key.
   };
 
   explicit ReplierJournal(const Limits& limits) : journal_(Genesis(limits, application<A>().digest()), 0, 0) {}
@@ -71,17 +71,17 @@ class ReplierJournal {
     return key;
   }
 
-  std::uint64_t open_session(std::uint64_t route = default_route, std::uint64_t resume = 0) {
+  std::uint64_t open_session(RouteId route = default_route, std::uint64_t resume = 0) {
     return journal_.add_session_open(1, route, now_ns_, resume);
   }
-  void close_session(std::uint64_t session) { journal_.add_session_close(session, 0, now_ns_); }
+  void close_session(std::uint64_t session) { journal_.add_session_close(session, RouteId::none, now_ns_); }
   void add(const Request& each) {
     journal_.add({.target = ref<A>(each.actor).address(),
                   .message_type = message_id<Pass>,
                   .session = each.session,
                   .request = each.request,
                   .ack_distance = each.ack_distance,
-                  .prefix = {each.principal, is_keyed(each.session) ? each.route : 0}},
+                  .prefix = {each.principal, is_keyed(each.session) ? each.route : RouteId::none}},
                  builder_.encode<Pass>(each.hops, each.reply_bytes, each.label), now_ns_);
   }
   void advance(std::int64_t by_ns) { now_ns_ += by_ns; }

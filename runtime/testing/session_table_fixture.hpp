@@ -19,7 +19,7 @@ namespace lockstep::testing {
 class SessionTableFixture {
  public:
   static constexpr std::uint32_t reply_type = 7;
-  static constexpr std::uint64_t key_route = 0xC;
+  static constexpr RouteId key_route{0xC};
 
   explicit SessionTableFixture(const Limits& limits = {}) : genesis_(with_one_shard(limits)) { begin_batch(); }
   /// Restores the result of save().

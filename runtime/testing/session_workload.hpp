@@ -25,10 +25,10 @@ class SessionWorkload {
   };
   struct Client {
     std::uint64_t session = 0;
-    std::uint64_t route = 0;
+    RouteId route = RouteId::none;
     std::uint64_t ack_below = 1;
     std::map<std::uint64_t, Request> requests;
-    std::uint64_t secret_of = 0;  ///< Id of the client's first connection, from which its secret is derived.
+    RouteId secret_of = RouteId::none;  ///< Id of the client's first connection, from which its secret is derived.
     bool open = true;
   };
 
@@ -53,7 +53,7 @@ class SessionWorkload {
  private:
   static constexpr std::uint64_t window = 12;
 
-  std::uint64_t new_route() { return session_number(1, 0, ++connections_); }
+  RouteId new_route() { return route_id(1, 0, ++connections_); }
 
   void step() {
     if (clients_.size() < 3 || load_.below(40) == 0) {
@@ -74,7 +74,7 @@ class SessionWorkload {
         return;
       case 2:
         if (load_.below(3) != 0) return;
-        load_.close_session(client.session, load_.below(2) == 0 ? client.route : 0);
+        load_.close_session(client.session, load_.below(2) == 0 ? client.route : RouteId::none);
         client.open = false;
         return;
       case 3:  // Try to close the session from a connection that does not own it.
@@ -103,7 +103,7 @@ class SessionWorkload {
     if (load_.below(4) == 0) client.ack_below += load_.below(4);
   }
 
-  static std::uint64_t secret(std::uint64_t route) { return route * 31; }
+  static std::uint64_t secret(RouteId route) { return std::to_underlying(route) * 31; }
 
   Workload load_;
   std::vector<Client> clients_;

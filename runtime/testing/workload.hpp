@@ -205,7 +205,7 @@ class Workload {
 
   /// Adds a request from one of three clients whose requests are not deduplicated.
   void add(Op op, std::uint64_t worker, std::uint64_t a, std::uint64_t b, std::string_view text = "text") {
-    const std::uint64_t session = session_number(0, 0, 1 + static_cast<std::uint32_t>(request_ % 3));
+    const std::uint64_t session = ephemeral_session(route_id(0, 0, 1 + static_cast<std::uint32_t>(request_ % 3)));
     add_request(session, ++request_, 0, op, worker, a, b, text);
   }
   void add_request(std::uint64_t session, std::uint64_t request, std::uint32_t ack_distance, Op op,
@@ -217,13 +217,11 @@ class Workload {
                   .ack_distance = ack_distance},
                  builder_.encode<Do>(static_cast<std::uint32_t>(op), a, b, text), time_ns_);
   }
-  std::uint64_t open_session(std::uint64_t secret, std::uint64_t route, std::uint64_t resume = 0) {
+  std::uint64_t open_session(std::uint64_t secret, RouteId route, std::uint64_t resume = 0) {
     return history_.add_session_open(secret, route, time_ns_, resume);
   }
-  /// Closes the session at the request of connection `route`, or as expired if `route` is 0.
-  void close_session(std::uint64_t session, std::uint64_t route) {
-    history_.add_session_close(session, route, time_ns_);
-  }
+  /// Closes the session at the request of connection `route`, or as expired if `route` is none.
+  void close_session(std::uint64_t session, RouteId route) { history_.add_session_close(session, route, time_ns_); }
   BatchView seal() { return history_.seal(time_ns_); }
   void advance(std::int64_t by_ns) { time_ns_ += by_ns; }
 

@@ -12,9 +12,9 @@
 
 #include "base/decimal.hpp"
 #include "base/log.hpp"
-#include "runtime/core/periodic_thread.hpp"
 #include "lockstep/resp.hpp"
 #include "protocols/http/http_codec.hpp"
+#include "runtime/core/periodic_thread.hpp"
 #include "runtime/executor/trap_log.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_api.hpp"
@@ -243,23 +243,23 @@ std::vector<Result<void>> ServingNode::reload() {
 }
 
 void ServingNode::make_perimeter(std::uint32_t index) {
-  Intake::Routes routes;
+  Intake::Destinations destinations;
   if (index == 0) {
-    routes.sequencer = &log_->sequencer();
+    destinations.sequencer = &log_->sequencer();
   } else {
     inbound_.push_back(std::make_unique<ByteRing>(record_ring_bytes, config_.max_batch_bytes + sizeof(InboundFrame)));
     log_->sequencer().add_inbound(*inbound_.back());
-    routes.records = inbound_.back().get();
+    destinations.records = inbound_.back().get();
   }
   for (std::uint32_t i = 0; !state_->fence() && i < env_.layout.executors(); ++i)
-    routes.queries.push_back(&state_->execution().queries(i, index));
-  routes.pause_number = &log_->sequencer().pause_number();
-  routes.disk_full = &health_.rejects_requests();
-  routes.executor_of = executor_of_actor;
-  routes.context = &state_->execution();
-  routes.halted = !env_.is_member() && state_->is_log_only();
+    destinations.queries.push_back(&state_->execution().queries(i, index));
+  destinations.pause_number = &log_->sequencer().pause_number();
+  destinations.disk_full = &health_.rejects_requests();
+  destinations.executor_of = executor_of_actor;
+  destinations.context = &state_->execution();
+  destinations.halted = !env_.is_member() && state_->is_log_only();
   // A standalone node has no other leader to refer clients to, so their requests wait until it has elected itself.
-  if (env_.is_member()) routes.leadership = &member_.leadership();
+  if (env_.is_member()) destinations.leadership = &member_.leadership();
   Perimeter::Options options;
   options.access = access_.get();
   options.serves_ipc = index == 0 && !config_.ipc.empty();
@@ -279,7 +279,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.index = static_cast<std::uint8_t>(index);
   options.schema_id = env_.application.schema_id();
   io::Network& network = index == 0 ? log_->client_network() : env_.reactors[index]->network();
-  perimeters_.push_back(std::make_unique<Perimeter>(network, env_.application, std::move(routes), options));
+  perimeters_.push_back(std::make_unique<Perimeter>(network, env_.application, std::move(destinations), options));
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
     perimeters_.back()->add_replies(state_->execution().replies(i, index));
 }

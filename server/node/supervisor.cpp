@@ -17,12 +17,12 @@
 #include <system_error>
 #include <utility>
 
+#include "base/child_process.hpp"
 #include "base/clock.hpp"
 #include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "base/system_error.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "base/child_process.hpp"
 #include "replay/core/release_executable.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/executor/crash_handler.hpp"

@@ -12,8 +12,8 @@
 #include <utility>
 
 #include "base/log.hpp"
-#include "replay/core/release_executable.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "replay/core/release_executable.hpp"
 #include "replay/core/releases.hpp"
 
 namespace lockstep {

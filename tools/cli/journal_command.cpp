@@ -24,10 +24,10 @@
 #include "replay/core/replayer.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "runtime/executor/crash_handler.hpp"
+#include "server/host/signals.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
-#include "server/host/signals.hpp"
 #include "tools/console/command_process.hpp"
 
 namespace lockstep {

@@ -10,8 +10,8 @@
 
 #include "base/system_error.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "replay/core/stored_manifest.hpp"
 #include "protocols/http/openapi.hpp"
+#include "replay/core/stored_manifest.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 

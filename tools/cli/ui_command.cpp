@@ -10,8 +10,8 @@
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_access.hpp"
 #include "server/admin/admin_client.hpp"
-#include "tools/cli/commands.hpp"
 #include "server/host/signals.hpp"
+#include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/console/console.hpp"
 

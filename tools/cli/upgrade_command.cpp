@@ -20,6 +20,7 @@
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/config/config.hpp"
+#include "server/host/signals.hpp"
 #include "server/upgrade/offline_upgrade.hpp"
 #include "server/upgrade/release_process.hpp"
 #include "server/upgrade/upgrade_coordinator.hpp"
@@ -28,7 +29,6 @@
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
 #include "tools/cli/progress.hpp"
-#include "server/host/signals.hpp"
 
 namespace lockstep {
 namespace {

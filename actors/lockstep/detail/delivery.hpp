@@ -20,7 +20,7 @@ struct Delivery {
   std::uint64_t cause_seq = 0;
   std::int64_t stamp_ns = 0;  ///< Time that the handler sees as now(), unless the actor already saw a later time.
   std::uint64_t session = 0;  ///< Session of the client's request, or 0 if a timer caused the message.
-  std::uint64_t request = 0;
+  std::uint64_t request = 0;  ///< With `cause_seq`, identifies the cause: the request's number, or a hash of the timer.
   Principal principal = anonymous;
   Address sender = {};
   TimerId timer = TimerId::none;  ///< The timer that fired, or that scheduled a MessageRole::retry.

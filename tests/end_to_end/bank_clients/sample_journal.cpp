@@ -17,7 +17,7 @@ struct SampleJournal {
   const Application& program = application<bank::Branch>();
   std::int64_t now_ns = 1'767'780'000 * second_ns;  // 2026-01-07T10:00:00Z
   MemoryJournal journal{Genesis({.checkpoint_interval = 4}, program.digest()), program.schema_id(), now_ns};
-  std::uint64_t session = journal.add_session_open(1, 1, now_ns);
+  std::uint64_t session = journal.add_session_open(1, RouteId{1}, now_ns);
   std::uint64_t requests = 0;
   MessageBuilder builder{4096};
 

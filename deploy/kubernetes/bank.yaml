@@ -5,7 +5,7 @@ kind: ConfigMap
 metadata:
   name: bank
 data:
-  # A member reads this file when it starts. `app serve --dump-config` describes every key.
+  # A member reads this file when it starts. `app serve --dump-config` describes the keys.
   node.toml: |
     [node]
     listen = "0.0.0.0:7070"

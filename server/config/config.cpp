@@ -15,7 +15,6 @@
 #include <memory>
 #include <optional>
 #include <sstream>
-#include <type_traits>
 
 #include "base/decimal.hpp"
 #include "base/host_limits.hpp"
@@ -41,20 +40,18 @@ struct Key {
   std::function<std::string(const NodeConfig&)> print;
 };
 
-/// Defines an integer key. `field` must work on const and non-const configs: [](auto& c) -> auto& { return c.x; }
-template <class Field>
-Key integer(const char* section, const char* name, Field field, std::int64_t lowest, std::int64_t highest,
-            const char* help) {
+template <class Integer>
+Key integer(const char* section, const char* name, Integer NodeConfig::* field, std::int64_t lowest,
+            std::int64_t highest, const char* help) {
   return {section, name, help,
           [=](NodeConfig& config, const toml::node& node) -> std::optional<std::string> {
             const auto value = node.value_exact<std::int64_t>();
             if (!value || *value < lowest || *value > highest)
               return fmt::format("an integer from {} to {}", lowest, highest);
-            auto& target = field(config);
-            target = static_cast<std::remove_reference_t<decltype(target)>>(*value);
+            config.*field = static_cast<Integer>(*value);
             return std::nullopt;
           },
-          [=](const NodeConfig& config) { return fmt::format("{}", field(config)); }};
+          [=](const NodeConfig& config) { return std::to_string(config.*field); }};
 }
 
 Key text(const char* section, const char* name, std::string NodeConfig::* field, const char* help) {
@@ -137,71 +134,50 @@ std::vector<Key> make_config_keys() {
       choice("node", "io", &NodeConfig::io,
              {{"auto", io::Backend::automatic}, {"uring", io::Backend::uring}, {"epoll", io::Backend::epoll}},
              "I/O backend: auto, uring or epoll."),
-      integer(
-          "node", "shutdown_timeout_ms", [](auto& c) -> auto& { return c.shutdown_timeout_ms; }, 100, 600'000,
-          "Time limit for a graceful shutdown."),
-      integer(
-          "threads", "executors", [](auto& c) -> auto& { return c.executors; }, 0, 64,
-          "Number of executors, which run actors. 0 chooses automatically."),
-      integer(
-          "threads", "perimeters", [](auto& c) -> auto& { return c.perimeters; }, 0, 64,
-          "Number of client I/O threads. The first also runs the sequencer. 0 chooses automatically."),
+      integer("node", "shutdown_timeout_ms", &NodeConfig::shutdown_timeout_ms, 100, 600'000,
+              "Time limit for a graceful shutdown."),
+      integer("threads", "executors", &NodeConfig::executors, 0, 64,
+              "Number of executors, which run actors. 0 chooses automatically."),
+      integer("threads", "perimeters", &NodeConfig::perimeters, 0, 64,
+              "Number of client I/O threads. The first also runs the sequencer. 0 chooses automatically."),
       text("threads", "layout", &NodeConfig::threads,
            "Where executors run: auto, shared (on the first I/O thread) or dedicated (a thread each)."),
-      integer(
-          "threads", "spin_us", [](auto& c) -> auto& { return c.spin_us; }, -1, 1'000'000,
-          "Time an idle thread polls before it sleeps. -1 chooses automatically."),
-      integer(
-          "threads", "sqpoll_cpu", [](auto& c) -> auto& { return c.sqpoll_cpu; }, -1, 4095,
-          "Dedicate this CPU to a kernel thread that submits journal and network I/O (SQPOLL). -1 disables it."),
+      integer("threads", "spin_us", &NodeConfig::spin_us, -1, 1'000'000,
+              "Time an idle thread polls before it sleeps. -1 chooses automatically."),
+      integer("threads", "sqpoll_cpu", &NodeConfig::sqpoll_cpu, -1, 4095,
+              "Dedicate this CPU to a kernel thread that submits journal and network I/O (SQPOLL). -1 disables it."),
       flag("threads", "pin", &NodeConfig::pin, "Pin each thread to its own CPU."),
-      integer(
-          "threads", "handler_timeout_ms", [](auto& c) -> auto& { return c.handler_timeout_ms; }, 0, 86'400'000,
-          "Abort the process if a handler runs longer than this. 0 disables this limit and query_timeout_ms."),
-      integer(
-          "threads", "query_timeout_ms", [](auto& c) -> auto& { return c.query_timeout_ms; }, 1, 86'400'000,
-          "Fail a query that runs longer than this or than handler_timeout_ms."),
-      integer(
-          "limits", "max_connections", [](auto& c) -> auto& { return c.max_connections; }, 1, 1'000'000,
-          "Maximum number of client connections."),
-      integer(
-          "limits", "max_frame_bytes", [](auto& c) -> auto& { return c.max_frame_bytes; }, 0, message_bytes_limit,
-          "Maximum size of a request or query. 0 uses [genesis] message_bytes."),
-      integer(
-          "limits", "output_limit_bytes", [](auto& c) -> auto& { return c.output_limit_bytes; }, 0, 1 << 30,
-          "Disconnect a client whose unread replies exceed this size. 0 chooses a size automatically."),
-      integer(
-          "limits", "client_memory_bytes", [](auto& c) -> auto& { return c.client_memory_bytes; }, 0, 1LL << 40,
-          "Disconnect the slowest clients if all client buffers together exceed this size. 0 is automatic."),
-      integer(
-          "limits", "frame_timeout_ms", [](auto& c) -> auto& { return c.frame_timeout_ms; }, 100, 86'400'000,
-          "Disconnect a client that takes longer to finish a frame or its handshake, or to read 1 MiB of replies."),
-      integer(
-          "batches", "slabs", [](auto& c) -> auto& { return c.batch_slabs; }, 4, 1024,
-          "Number of batch buffers. Must be a power of two."),
-      integer(
-          "batches", "max_bytes", [](auto& c) -> auto& { return c.max_batch_bytes; }, 16 << 10, batch_bytes_limit,
-          "Maximum size of a batch. The node raises it to fit the largest request."),
-      integer(
-          "batches", "seal_depth", [](auto& c) -> auto& { return c.seal_depth; }, 1, 64,
-          "Keep adding requests to the current batch while this many earlier batches await commit."),
-      integer(
-          "journal", "segment_bytes", [](auto& c) -> auto& { return c.segment_bytes; }, 16 << 20, 1 << 30,
-          "Size of a segment file. The node raises it to fit the largest batch."),
-      integer(
-          "journal", "inflight", [](auto& c) -> auto& { return c.journal_inflight; }, 1, 64,
-          "Maximum number of concurrent block writes."),
+      integer("threads", "handler_timeout_ms", &NodeConfig::handler_timeout_ms, 0, 86'400'000,
+              "Abort the process if a handler runs longer than this. 0 disables this limit and query_timeout_ms."),
+      integer("threads", "query_timeout_ms", &NodeConfig::query_timeout_ms, 1, 86'400'000,
+              "Fail a query that runs longer than this or than handler_timeout_ms."),
+      integer("limits", "max_connections", &NodeConfig::max_connections, 1, 1'000'000,
+              "Maximum number of client connections."),
+      integer("limits", "max_frame_bytes", &NodeConfig::max_frame_bytes, 0, message_bytes_limit,
+              "Maximum size of a request or query. 0 uses [genesis] message_bytes."),
+      integer("limits", "output_limit_bytes", &NodeConfig::output_limit_bytes, 0, 1 << 30,
+              "Disconnect a client whose unread replies exceed this size. 0 chooses a size automatically."),
+      integer("limits", "client_memory_bytes", &NodeConfig::client_memory_bytes, 0, 1LL << 40,
+              "Disconnect the slowest clients if all client buffers together exceed this size. 0 is automatic."),
+      integer("limits", "frame_timeout_ms", &NodeConfig::frame_timeout_ms, 100, 86'400'000,
+              "Disconnect a client that takes longer to finish a frame or its handshake, or to read 1 MiB of replies."),
+      integer("batches", "slabs", &NodeConfig::batch_slabs, 4, 1024,
+              "Number of batch buffers. Must be a power of two."),
+      integer("batches", "max_bytes", &NodeConfig::max_batch_bytes, 16 << 10, batch_bytes_limit,
+              "Maximum size of a batch. The node raises it to fit the largest request."),
+      integer("batches", "seal_depth", &NodeConfig::seal_depth, 1, 64,
+              "Keep adding requests to the current batch while this many earlier batches await commit."),
+      integer("journal", "segment_bytes", &NodeConfig::segment_bytes, 16 << 20, 1 << 30,
+              "Size of a segment file. The node raises it to fit the largest batch."),
+      integer("journal", "inflight", &NodeConfig::journal_inflight, 1, 64,
+              "Maximum number of concurrent block writes."),
       flag("journal", "pack", &NodeConfig::journal_pack,
            "Shrink full segments that hold small batches by removing their padding, in the background."),
-      integer(
-          "clock", "jump_delay_s", [](auto& c) -> auto& { return c.clock_jump_delay_s; }, 0, 86'400,
-          "After its wall clock jumps, a standalone node waits this long before it adopts the new time."),
-      integer(
-          "clock", "max_jump_s", [](auto& c) -> auto& { return c.clock_max_jump_s; }, 0, 4'000'000'000,
-          "If its wall clock jumps by more than this, a standalone node waits for `lockstep clock accept`."),
-      integer(
-          "cluster", "node", [](auto& c) -> auto& { return c.cluster_node; }, 0, 63,
-          "ID of this member. 0 runs a standalone node."),
+      integer("clock", "jump_delay_s", &NodeConfig::clock_jump_delay_s, 0, 86'400,
+              "After its wall clock jumps, a standalone node waits this long before it adopts the new time."),
+      integer("clock", "max_jump_s", &NodeConfig::clock_max_jump_s, 0, 4'000'000'000,
+              "If its wall clock jumps by more than this, a standalone node waits for `lockstep clock accept`."),
+      integer("cluster", "node", &NodeConfig::cluster_node, 0, 63, "ID of this member. 0 runs a standalone node."),
       text("cluster", "name", &NodeConfig::cluster_name, "Cluster name. Must be the same on all members."),
       text("cluster", "members", &NodeConfig::cluster_members,
            "Peer addresses: \"1=db1:7100 2=10.0.0.2:7100\". This member advertises its own entry."),
@@ -219,14 +195,10 @@ std::vector<Key> make_config_keys() {
            "If the data directory is empty, wait to be added by `lockstep cluster add`."),
       flag("cluster", "upgrade", &NodeConfig::cluster_upgrade,
            "Accept peers that run a different build. Set during a rolling upgrade."),
+      integer("cluster", "election_ms", &NodeConfig::election_ms, 10, 60'000,
+              "Election timeout. Use at least ten times the disk's worst-case sync latency."),
       integer(
-          "cluster", "election_ms", [](auto& c) -> auto& { return c.election_ms; }, 10, 60'000,
-          "Election timeout. Use at least ten times the disk's worst-case sync latency."),
-      integer(
-          "cluster", "heartbeat_ms", [](auto& c) -> auto& { return c.heartbeat_ms; }, 1, 6'000,
-          "Interval between leader heartbeats."),
-      integer(
-          "cluster", "evidence_bytes", [](auto& c) -> auto& { return c.evidence_bytes; }, 0, 1LL << 32,
+          "cluster", "evidence_bytes", &NodeConfig::evidence_bytes, 0, 1LL << 32,
           "Memory that records recent handler calls, so that `replay bisect` can explain a divergence. 0 disables it."),
       text("http", "listen", &NodeConfig::http, "Listen address for requests, queries and streams. Empty disables it."),
       text("http", "advertise", &NodeConfig::advertise_http,
@@ -265,30 +237,56 @@ std::vector<Key> make_config_keys() {
              "Log format: text, or json for one object per line."),
       text("log", "file", &NodeConfig::log_file, "Log file, which SIGHUP reopens. Empty logs to stderr."),
       text("log", "actor_file", &NodeConfig::actor_log, "File for cx.log() output. Empty discards the output."),
-      integer(
-          "snapshots", "every_bytes", [](auto& c) -> auto& { return c.snapshot_every_bytes; }, 0, any,
-          "Take a snapshot after this many journal bytes. 0 disables automatic snapshots."),
+      integer("snapshots", "every_bytes", &NodeConfig::snapshot_every_bytes, 0, any,
+              "Take a snapshot after this many journal bytes. 0 disables automatic snapshots."),
       flag("snapshots", "on_shutdown", &NodeConfig::snapshot_on_shutdown,
            "Save the state of a standalone node when it stops. `upgrade --data` needs that state."),
+      integer("snapshots", "keep", &NodeConfig::snapshots_kept, 2, 64,
+              "Number of snapshots to keep. The journal after the second newest snapshot is always kept."),
       integer(
-          "snapshots", "keep", [](auto& c) -> auto& { return c.snapshots_kept; }, 2, 64,
-          "Number of snapshots to keep. The journal after the second newest snapshot is always kept."),
-      integer(
-          "snapshots", "quota_bytes", [](auto& c) -> auto& { return c.snapshot_quota_bytes; }, 0, 1LL << 40,
+          "snapshots", "quota_bytes", &NodeConfig::snapshot_quota_bytes, 0, 1LL << 40,
           "Memory for copies of pages that change during a snapshot. Requests are slowed to stay within this limit. "
           "0 means a quarter of the state's size."),
-      integer(
-          "snapshots", "journal_bytes", [](auto& c) -> auto& { return c.journal_kept_bytes; }, 0, any,
-          "Journal bytes to retain for replay, beyond those the snapshots need, if the disk has space."),
-      integer(
-          "snapshots", "journal_hours", [](auto& c) -> auto& { return c.journal_kept_hours; }, 0, 1'000'000,
-          "Maximum age of journal records retained only for replay. 0 means no limit."),
-      integer(
-          "genesis", "seed", [](auto& c) -> auto& { return c.seed; }, 0, any, "Seed for random(). 0 generates a seed."),
+      integer("snapshots", "journal_bytes", &NodeConfig::journal_kept_bytes, 0, any,
+              "Journal bytes to retain for replay, beyond those the snapshots need, if the disk has space."),
+      integer("snapshots", "journal_hours", &NodeConfig::journal_kept_hours, 0, 1'000'000,
+              "Maximum age of journal records retained only for replay. 0 means no limit."),
+      integer("genesis", "seed", &NodeConfig::seed, 0, any, "Seed for random(). 0 generates a seed."),
   };
   for (const LimitField& field : limit_fields()) keys.push_back(limit_key(field));
   return keys;
 }
+
+/// Keys whose defaults suit nearly every node.
+constexpr std::string_view tuning_keys[] = {"node.shutdown_timeout_ms",
+                                            "threads.perimeters",
+                                            "threads.layout",
+                                            "threads.spin_us",
+                                            "threads.sqpoll_cpu",
+                                            "threads.pin",
+                                            "limits.max_frame_bytes",
+                                            "limits.output_limit_bytes",
+                                            "limits.client_memory_bytes",
+                                            "limits.frame_timeout_ms",
+                                            "batches.slabs",
+                                            "batches.max_bytes",
+                                            "batches.seal_depth",
+                                            "journal.segment_bytes",
+                                            "journal.inflight",
+                                            "journal.pack",
+                                            "clock.jump_delay_s",
+                                            "clock.max_jump_s",
+                                            "cluster.evidence_bytes",
+                                            "snapshots.on_shutdown",
+                                            "snapshots.quota_bytes",
+                                            "genesis.max_rounds",
+                                            "genesis.checkpoint_interval",
+                                            "genesis.handler_effect_bytes",
+                                            "genesis.handler_write_bytes",
+                                            "genesis.cascade_bytes",
+                                            "genesis.shard_send_bytes",
+                                            "genesis.reply_window",
+                                            "genesis.session_reply_bytes"};
 
 const std::vector<Key>& config_keys() {
   static const std::vector<Key> keys = make_config_keys();
@@ -342,8 +340,6 @@ Result<void> validate_cluster(const NodeConfig& config) {
   if (config.cluster_bootstrap && config.cluster_join)
     return reject("[cluster] bootstrap and join are mutually exclusive");
   if (config.durability != Durability::fsync) return reject("[node] durability must be \"fsync\" on a cluster member");
-  if (config.heartbeat_ms * 3 > config.election_ms)
-    return reject("[cluster] election_ms must be at least three times heartbeat_ms");
   return {};
 }
 
@@ -414,13 +410,13 @@ Result<void> parse_config(std::string_view toml_text, const std::string& name, N
     const toml::table* table = content.as_table();
     if (table == nullptr || !is_section(section.str()))
       return reject(name, content.source(),
-                    fmt::format("unknown section or key '{}'; --dump-config lists all keys", section.str()));
+                    fmt::format("unknown section or key '{}'; --dump-config --tuning lists all keys", section.str()));
     for (const auto& [entry, value] : *table) {
       const Key* key = find_key(section.str(), entry.str());
       if (key == nullptr)
         return reject(
             name, value.source(),
-            fmt::format("unknown key '{}' in [{}]; --dump-config lists all keys", entry.str(), section.str()));
+            fmt::format("unknown key '{}' in [{}]; --dump-config --tuning lists all keys", entry.str(), section.str()));
       if (const auto wanted = key->read(config, value))
         return reject(name, value.source(), fmt::format("[{}] {} must be {}", section.str(), entry.str(), *wanted));
     }
@@ -457,7 +453,8 @@ void warn_of_unknown_variables() {
       continue;
     if (std::ranges::any_of(keys, [&](const std::string& key) { return resembles_key(name, key); }))
       log(LogLevel::warning, "node",
-          "ignoring the environment variable {}; use LOCKSTEP_SECTION_KEY with a key that --dump-config lists", name);
+          "ignoring the environment variable {}; use LOCKSTEP_SECTION_KEY with a key that --dump-config --tuning lists",
+          name);
   }
 }
 
@@ -549,10 +546,15 @@ void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema
   config.segment_bytes = std::max(config.segment_bytes, std::uint64_t{3} * block_total_bytes(config.max_batch_bytes));
 }
 
-std::string dump_config(const NodeConfig& config) {
+std::string dump_config(const NodeConfig& config, const DumpOptions& options) {
+  const NodeConfig defaults;
   std::string out;
   std::string_view section;
   for (const Key& key : config_keys()) {
+    const std::string name = fmt::format("{}.{}", key.section, key.name);
+    const bool is_hidden = (!options.has_tuning_keys && std::ranges::count(tuning_keys, name) != 0) ||
+                           (!options.has_redis_keys && name.ends_with("resp"));
+    if (is_hidden && key.print(config) == key.print(defaults)) continue;
     if (section != key.section) {
       section = key.section;
       out += fmt::format("{}[{}]\n", out.empty() ? "" : "\n", section);

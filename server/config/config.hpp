@@ -6,6 +6,7 @@
 /// Settings that affect actor state are under [genesis]. Only an upgrade can change them. They are stored in the
 /// first journal record.
 
+#include <algorithm>
 #include <cstdint>
 #include <functional>
 #include <memory>
@@ -89,7 +90,7 @@ struct NodeConfig {
   bool cluster_join = false;
   bool cluster_upgrade = false;     ///< Accept peers that run a different build.
   std::uint32_t election_ms = 150;  ///< Minimum election timeout; randomized up to twice this value.
-  std::uint32_t heartbeat_ms = 15;
+  [[nodiscard]] std::uint32_t heartbeat_ms() const { return std::min(election_ms / 10, 15U); }
   /// Total memory in which the executors record their recent writes, for diagnosing a divergence; 0 disables this.
   std::uint64_t evidence_bytes = 64 << 20;
   bool is_simulated = false;  ///< The simulator polls the node, so its startup must not use other threads.
@@ -191,7 +192,13 @@ void warn_of_unknown_variables();
 /// message or for the program's schema.
 void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema_bytes);
 
+/// Selects the keys that dump_config() prints even if they have their default values.
+struct DumpOptions {
+  bool has_tuning_keys = false;
+  bool has_redis_keys = false;
+};
+
 /// Returns the configuration as commented TOML that parse_config() can read back.
-[[nodiscard]] std::string dump_config(const NodeConfig& config);
+[[nodiscard]] std::string dump_config(const NodeConfig& config, const DumpOptions& options = {});
 
 }  // namespace lockstep

@@ -23,6 +23,16 @@ TEST_CASE("a dumped configuration round-trips") {
   CHECK(read.seed == 77);
 }
 
+TEST_CASE("a dump has the tuning keys and the Redis keys only if they are requested or changed") {
+  NodeConfig config;
+  CHECK_FALSE(dump_config(config).contains("[batches]"));
+  CHECK_FALSE(dump_config(config, {.has_tuning_keys = true}).contains("Redis"));
+  CHECK(dump_config(config, {.has_tuning_keys = true}).contains("slabs = 16"));
+  CHECK(dump_config(config, {.has_redis_keys = true}).contains("advertise_resp = "));
+  config.batch_slabs = 32;
+  CHECK(dump_config(config).contains("[batches]\nslabs = 32"));
+}
+
 TEST_CASE("a configuration error reports the line, key and valid values") {
   const auto rejection = [](std::string_view text) {
     NodeConfig config;

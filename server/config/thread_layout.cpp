@@ -42,7 +42,7 @@ ThreadLayout::ThreadLayout(const NodeConfig& config, HostLimits host) {
   // With so few cores, a wakeup for each batch costs more than running in parallel gains.
   is_shared_ = config.threads == "auto" ? host.cores <= 2 && executors_ == 1 : config.threads == "shared";
   busy_threads_ = perimeters + (is_shared_ ? 0 : executors_);
-  takeover_ns_ = std::int64_t{config.heartbeat_ms} * 1'000'000;
+  takeover_ns_ = std::int64_t{config.heartbeat_ms()} * 1'000'000;
   spin_ns_ = config.spin_us >= 0 ? config.spin_us * 1000 : (!is_shared_ && busy_threads_ < host.cores ? 20'000 : 0);
   if (config.pin) pinned_cpus_ = host.cpus;
 }

@@ -197,7 +197,7 @@ TEST_CASE("a journal written under mixed load and snapshots replays to the recor
   // the I/O thread, whose standby takes over often.
   NodeConfig shared = threaded_config(directory.path());
   shared.threads = "shared";
-  shared.heartbeat_ms = 1;
+  shared.election_ms = 10;
   shared.executors = 1;
   serve(shared, clock);
   for (const bool own_threads : {true, false}) {

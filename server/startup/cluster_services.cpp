@@ -76,7 +76,7 @@ Result<std::unique_ptr<consensus::Engine>> make_engine(const NodeConfig& config,
   options.id = self.id;
   options.address = self.address;
   options.election_timeout_ms = config.election_ms;
-  options.heartbeat_ms = config.heartbeat_ms;
+  options.heartbeat_ms = config.heartbeat_ms();
   options.in_flight_entries = 0;  // AppendSender sends the entries.
   options.install_timeout_ms = install_timeout_ms;
   // Use a fresh seed on each start. Otherwise two members with equal timeouts would split the vote every time.

@@ -16,6 +16,8 @@ from node import Process, Redis, capture, free_ports, run, wait_until
 from programs import bank, kv, lockstep
 from support import any_ports, contents, fails, flip_bit, load, run_json, serve, with_resp
 
+with_resp_variable = "env", "LOCKSTEP_NODE_RESP=127.0.0.1:0"
+
 
 @pytest.fixture(scope="module")
 def recorded(module_work):
@@ -55,7 +57,8 @@ def test_usage_and_help(work):
     fails(2, ["missing command", "journal, state"], lockstep)
     fails(2, ["--executors: ", "0 to 64"], bank, "serve", "--data", "x", "--executors", "1000")
     fails(2, ["--spin-us: "], bank, "serve", "--data", "x", "--spin-us", "abc")
-    fails(2, ["Redis"], bank, "serve", "--data", work + "/never2", *with_resp)
+    fails(2, ["--resp"], bank, "serve", "--data", work + "/never2", *with_resp)
+    fails(2, ["Redis"], *with_resp_variable, bank, "serve", "--data", work + "/never2")
     for public in ("0.0.0.0:0", "[::]:0", "192.168.1.1:9000"):
         fails(2, ["loopback", "ssh -L"], bank, "serve", "--data", work + "/never3", "--admin", public)
     for flag in ("--listen", "--admin"):
@@ -118,7 +121,7 @@ def test_config_file(work):
     # --dump-config validates like `serve`, and its output round-trips.
     for words, flags in ((["'two'"], ["--threads", "two"]), (["HOST:PORT"], ["--listen", "nonsense"]),
                          (["HOST:PORT"], ["--resp", "nonsense"]), (["UTF-8"], ["--data", os.fsdecode(b"bad\xff")])):
-        fails(2, words, bank, "serve", *flags, "--dump-config")
+        fails(2, words, kv, "serve", *flags, "--dump-config")
     for words, line in ((["handler_effect_bytes", "one message"], "[genesis]\nhandler_effect_bytes = 4096"),
                         (["segment_bytes", "multiple of 4096"], "[journal]\nsegment_bytes = 16777217"),
                         (["segment_bytes", "16777216 to"], "[journal]\nsegment_bytes = 65536")):
@@ -187,6 +190,12 @@ def test_compare_live_nodes(work):
     wrong_hash_log_is_divergence(work)
 
 
+def test_a_program_without_redis_commands_has_no_trace_of_redis():
+    for command in (["--help"], ["serve", "--help"], ["dev", "--help"], ["serve", "--dump-config", "--tuning"]):
+        assert "redis" not in run(bank, *command).lower(), command
+    assert b"WRONGPASS" in Path(kv).read_bytes() and b"WRONGPASS" not in Path(bank).read_bytes()
+
+
 def path_aliases(path):
     link = path + "-link"
     if not os.path.islink(link):
@@ -231,7 +240,7 @@ def test_replay_and_dump(work):
     first = work + "/first"
     verified = run_json(bank, "replay", "verify", "--data", first)
     assert verified["verdict"] == "equal" and verified["compared"] > 0, verified
-    assert 500 <= run_json(bank, "replay", "verify", "--to", "500", "--data", first)["seq"] < verified["seq"]
+    assert 2000 <= run_json(bank, "replay", "verify", "--to", "2000", "--data", first)["seq"] < verified["seq"]
     fails(2, [f"to seq {verified['seq']} "], bank, "replay", "verify", "--to", "999999999", "--data", first)
     fails(4, ["a different application"], kv, "replay", "verify", "--data", first)
     fails(4, ["a different application"], kv, "serve", "--data", first, *any_ports)
@@ -482,16 +491,16 @@ def test_failed_commands_leave_no_files(work):
         fails(2, ["assigned to this host"], bank, "serve", "--data", created, "--listen", "192.0.2.1:1", "--allow-anonymous")
         node.stop()
     fails(7, ["No such file"], lockstep, "snapshot", "restore", snapshot, "--data", created, "--journal", work + "/never")
-    fails(2, ["Redis"], bank, "serve", "--data", created, *any_ports, *with_resp)
+    fails(2, ["Redis"], *with_resp_variable, bank, "serve", "--data", created, *any_ports)
     fails(2, ["no batch"], lockstep, "journal", "cut", first, "99999999..999999999", "-o", created)
     assert not os.path.exists(work + "/created")
     # Existing directories and unrelated files are kept.
     os.makedirs(created)
-    fails(2, ["Redis"], bank, "serve", "--data", created, *any_ports, *with_resp)
+    fails(2, ["Redis"], *with_resp_variable, bank, "serve", "--data", created, *any_ports)
     assert os.listdir(created) == []
     with open(created + "/notes.txt", "w") as file:
         file.write("mine")
-    fails(2, ["Redis"], bank, "serve", "--data", created, *any_ports, *with_resp)
+    fails(2, ["Redis"], *with_resp_variable, bank, "serve", "--data", created, *any_ports)
     assert "notes.txt" in os.listdir(created)
     fails(7, ["Not a directory"], lockstep, "snapshot", "restore", snapshot, "--data", created + "/notes.txt")
     fails(7, ["Not a directory"], bank, "serve", "--data", created + "/notes.txt", "--listen", "127.0.0.1:0")

@@ -57,6 +57,7 @@ ExitCode serve_command(const Application& application, ServeOptions& options) {
 struct ServeFlags {
   std::string config_file;
   bool dump_config = false;
+  DumpOptions dump;
   bool allow_anonymous = false;
   bool allow_plaintext_tokens = false;
   ServeOptions options;
@@ -68,11 +69,11 @@ struct ServeFlags {
 };
 
 /// Validates the configuration as `serve` does, except that the data directory is optional, and prints it.
-ExitCode print_config(const NodeConfig& config) {
+ExitCode print_config(const NodeConfig& config, const DumpOptions& options) {
   NodeConfig checked = config;
   if (checked.data.empty()) checked.data = ".";
   if (const auto valid = validate(checked); !valid) return report(valid.error());
-  const std::string text = dump_config(config);
+  const std::string text = dump_config(config, options);
   if (!parse_config(text, "as TOML", checked) || checked.data != config.data)
     return report({ErrorCode::usage, "cannot print the configuration as TOML: the data directory path is not UTF-8"});
   fmt::print("{}", text);
@@ -88,7 +89,9 @@ ExitCode configure_and_serve(const Application& application, ServeFlags& flags) 
     if (const auto set = set_config(key, given.value, given.flag, config); !set) return report(set.error());
   config.allow_anonymous |= flags.allow_anonymous;
   config.allow_plaintext_tokens |= flags.allow_plaintext_tokens;
-  return flags.dump_config ? print_config(config) : serve_command(application, flags.options);
+  if (flags.dump.has_tuning_keys && !flags.dump_config)
+    return report({ErrorCode::usage, "--tuning requires --dump-config"});
+  return flags.dump_config ? print_config(config, flags.dump) : serve_command(application, flags.options);
 }
 
 }  // namespace
@@ -98,11 +101,14 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   cli::Command command = parent.add("serve", "Run a node until SIGTERM or SIGINT",
                                     [flags, &application] { return configure_and_serve(application, *flags); });
   flags->options.resp = program.resp;
+  flags->dump.has_redis_keys = program.resp != nullptr;
   if (const char* const path = std::getenv("LOCKSTEP_CONFIG")) flags->config_file = path;
   command.text(
       "--config", &flags->config_file,
       "TOML file with all settings, including [cluster]; LOCKSTEP_SECTION_KEY variables and flags override it");
   command.flag("--dump-config", &flags->dump_config, "Print the effective configuration and exit");
+  command.flag("--tuning", &flags->dump.has_tuning_keys,
+               "With --dump-config, also print the keys that few nodes change");
   command.text("--ready-file", &flags->options.ready_file,
                "Write the node's addresses to this file once it is serving");
   const auto setting = [&](const char* name, const char* key, const char* help) {
@@ -113,7 +119,7 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   setting("--listen", "node.listen",
           "HOST:PORT for the native protocol (default 127.0.0.1:7070; port 0 picks a free port)");
   setting("--ipc", "node.ipc", "Path of a Unix socket for shared-memory clients, which connect to ipc:PATH");
-  setting("--resp", "node.resp", "HOST:PORT for the Redis protocol");
+  if (program.resp != nullptr) setting("--resp", "node.resp", "HOST:PORT for the Redis protocol");
   setting("--http", "http.listen", "HOST:PORT for requests, queries and streams over HTTP");
   setting("--http-origins", "http.origins", "Origins of the web pages that may use --http, separated by commas");
   setting("--http-hosts", "http.hosts", "Host headers that --http accepts from anonymous clients, separated by commas");

@@ -8,6 +8,7 @@ server_sources = files(
   'admin/health_monitor.cpp',
   'admin/http.cpp',
   'admin/metrics.cpp',
+  'admin/node_status.cpp',
   'config/client_ports.cpp',
   'config/config.cpp',
   'config/thread_layout.cpp',

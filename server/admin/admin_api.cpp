@@ -18,6 +18,7 @@
 #include "replay/core/actor_hashes.hpp"
 #include "replay/core/hash_compare.hpp"
 #include "server/admin/metrics.hpp"
+#include "server/admin/node_status.hpp"
 
 namespace lockstep {
 namespace {
@@ -114,21 +115,18 @@ std::string handle_upgrade_request(UpgradeAgent& agent, const ClusterClock& cloc
   return json_text(page);
 }
 
-/// Returns the `upgrade` object of /status.
-nlohmann::json upgrade_json(const UpgradeAgent& agent, StateMachine& state) {
+NodeStatus::Upgrade upgrade_status(const UpgradeAgent& agent, StateMachine& state) {
   constexpr const char* phase_names[] = {"idle", "rehearsing", "rehearsed", "migrating", "activating", "abandoned"};
   const auto [progress, pause_ms] = agent.status();
-  nlohmann::json page{{"phase", phase_names[static_cast<int>(progress.phase)]}};
-  if (state.snapshots() != nullptr)
-    page["has_snapshot"] = state.snapshots()->reply().last_index > state.genesis().frozen_batch;
-  if (pause_ms) page["pause_ms"] = *pause_ms;
-  if (progress.phase == UpgradePhase::idle) return page;
-  page["attempt"] = progress.attempt;
-  page["term"] = progress.term;
-  page["plan"] = progress.plan;
-  page["expected_pause_ms"] = progress.expected_pause_ms;
-  page["reason"] = progress.reason;
-  return page;
+  return {.phase = phase_names[static_cast<int>(progress.phase)],
+          .has_snapshot =
+              state.snapshots() != nullptr && state.snapshots()->reply().last_index > state.genesis().frozen_batch,
+          .attempt = progress.attempt,
+          .term = progress.term,
+          .plan = progress.plan,
+          .expected_pause_ms = progress.expected_pause_ms,
+          .reason = progress.reason,
+          .pause_ms = pause_ms};
 }
 
 std::string_view outcome_name(ChangeOutcome outcome) {
@@ -159,95 +157,96 @@ Result<consensus::NodeId> parse_node_id(const Parameters& parameters, const std:
   return *node;
 }
 
-constexpr std::string_view role_names[] = {"follower", "candidate", "leader"};
-constexpr std::string_view member_role_names[] = {"learner", "voter", "spare"};
-constexpr std::string_view catch_up_names[] = {"none", "running", "aborted", "finished"};
+constexpr const char* role_names[] = {"follower", "candidate", "leader"};
+constexpr const char* member_role_names[] = {"learner", "voter", "spare"};
+constexpr const char* catch_up_names[] = {"none", "running", "aborted", "finished"};
 
-nlohmann::json members_of(const cluster::MembershipView& view, const cluster::MemberHealth& health,
-                          consensus::NodeId self) {
-  nlohmann::json members = nlohmann::json::array();
+std::vector<NodeStatus::Member> members_of(const cluster::MembershipView& view, const cluster::MemberHealth& health,
+                                           consensus::NodeId self) {
+  std::vector<NodeStatus::Member> members;
   for (const auto& [known, progress, is_connected, differs_at] : view) {
-    nlohmann::json entry{{"node", known.id},
-                         {"address", known.address},
-                         {"role", member_role_names[static_cast<std::size_t>(known.role)]}};
-    if (known.id != self) entry["connected"] = is_connected;
-    if (is_connected && health.has_wrong_clock(known.id)) entry["clock_alarm"] = true;
-    if (health.is_behind(known.id)) entry["behind"] = true;
-    if (differs_at != 0) entry["diverged_at"] = differs_at;
-    if (progress) {
-      entry["durable_batch"] = progress->match_index;
-      entry["catch_up"] = catch_up_names[static_cast<std::size_t>(progress->catch_up)];
-    }
-    members.push_back(std::move(entry));
+    members.push_back({.node = known.id,
+                       .address = known.address,
+                       .role = member_role_names[static_cast<std::size_t>(known.role)],
+                       .connected = known.id != self ? std::optional(is_connected) : std::nullopt,
+                       .clock_alarm = is_connected && health.has_wrong_clock(known.id),
+                       .diverged_at = differs_at,
+                       .behind = health.is_behind(known.id)});
+    if (!progress) continue;
+    members.back().durable_batch = progress->match_index;
+    members.back().catch_up = catch_up_names[static_cast<std::size_t>(progress->catch_up)];
   }
   return members;
 }
 
-nlohmann::json cluster_json(const NodeConfig& config, const ClusterId& id, cluster::ClusterServices& member,
-                            const consensus::Status& status, bool is_stale) {
+NodeStatus::Cluster cluster_status(const NodeView& node) {
+  const NodeConfig& config = node.env.config;
+  cluster::ClusterServices& member = node.log.member();
   const cluster::Replicator& replicator = *member.replicator();
-  nlohmann::json page{{"node", member.self()},
-                      {"name", config.cluster_node != 0 ? config.cluster_name : id.hex()},
-                      {"build", cluster::own_build().text()},
-                      {"encrypted", !config.cluster_certificate.empty()},
-                      {"peers", config.cluster_node != 0 ? member.endpoint().text() : ""},
-                      {"role", role_names[static_cast<std::size_t>(status.role)]},
-                      {"term", status.term},
-                      {"leader", status.leader},
-                      {"stale", is_stale},
-                      {"lost_batches", replicator.health().has_lost_batches},
-                      {"accepts_requests", !is_stale && member.leadership().sequencing.load(std::memory_order_relaxed)},
-                      {"last_batch", status.last_index},
-                      {"durable_batch", status.durable_index},
-                      {"committed_batch", status.commit_index},
-                      {"applied_batch", status.applied_index},
-                      {"recovering", status.recovering},
-                      {"installing", status.installing},
-                      {"transferring_to", status.transferring_to},
-                      {"disk_full", replicator.lacks_space()},
-                      {"members", members_of(replicator.members(), replicator.health(), member.self())}};
+  const consensus::Status raft = node.member_status();
+  const bool is_stale = node.is_status_stale();
+  NodeStatus::Cluster status{
+      .node = member.self(),
+      .name = config.cluster_node != 0 ? config.cluster_name : node.state.identity().cluster_id.hex(),
+      .build = cluster::own_build().text(),
+      .encrypted = !config.cluster_certificate.empty(),
+      .peers = config.cluster_node != 0 ? member.endpoint().text() : "",
+      .role = role_names[static_cast<std::size_t>(raft.role)],
+      .term = raft.term,
+      .leader = raft.leader,
+      .stale = is_stale,
+      .lost_batches = replicator.health().has_lost_batches,
+      .accepts_requests = !is_stale && member.leadership().sequencing.load(std::memory_order_relaxed),
+      .last_batch = raft.last_index,
+      .durable_batch = raft.durable_index,
+      .committed_batch = raft.commit_index,
+      .applied_batch = raft.applied_index,
+      .recovering = raft.recovering,
+      .installing = raft.installing,
+      .transferring_to = raft.transferring_to,
+      .disk_full = replicator.lacks_space(),
+      .members = members_of(replicator.members(), replicator.health(), member.self())};
   if (const auto fetching = replicator.fetching())
-    page["fetching"] = {{"batch", fetching->index}, {"bytes", fetching->bytes}, {"total_bytes", fetching->total_bytes}};
-  return page;
+    status.fetching = NodeStatus::Fetch{fetching->index, fetching->bytes, fetching->total_bytes};
+  return status;
 }
 
 std::string status_page(const NodeView& node) {
-  nlohmann::json page{{"schema", "lockstep.status/1"},
-                      {"data", node.env.config.data},
-                      {"replica", node.state.identity().node_id()},
-                      {"incarnation", node.state.identity().incarnation},
-                      {"durability", durability_name(node.env.config.durability)},
-                      {"io", node.env.reactor().backend()},
-                      {"ipc", node.env.config.ipc},
-                      {"sqpoll_cpu", node.env.config.sqpoll_cpu},
-                      {"registered_buffers", node.log.has_registered_buffers()},
-                      {"perimeters", node.env.config.perimeters},
-                      {"executors", node.env.layout.executors()},
-                      {"threads", node.env.layout.is_shared() ? "shared" : "dedicated"},
-                      {"listen", node.native.text()},
-                      {"resp", node.resp.port == 0 ? "" : node.resp.text()},
-                      {"http", node.http.port == 0 ? "" : node.http.text()},
-                      {"batch_sealed", node.log.sealed_index()},
-                      {"batch_executed", node.executed_batch()},
-                      {"failed", node.log.failed()}};
+  const NodeConfig& config = node.env.config;
   const ClockStatus clock = node.log.clock().status();
-  page["clock"] = {{"alarm", clock.alarm}, {"offset_ms", clock.ahead_ns / 1'000'000}};
   const Health health = node.health.health();
-  page["live"] = health.is_live();
-  page["ready"] = health.is_ready();
-  if (!health.is_ready()) page["not_ready"] = health.not_ready;
-  page["release"] = node.state.genesis().release;
-  page["upgrade"] = upgrade_json(node.upgrades, node.state);
-  if (node.log.failed()) page["failure"] = node.log.failure().message;
-  page["cluster"] = cluster_json(node.env.config, node.state.identity().cluster_id, node.log.member(),
-                                 node.member_status(), node.is_status_stale());
-  page["disk_full"] = node.log.lacks_space();
-  if (const auto& fence = node.state.fence()) page["fenced"] = {{"at_batch", fence->batch}};
+  NodeStatus status{.data = config.data,
+                    .replica = node.state.identity().node_id(),
+                    .incarnation = node.state.identity().incarnation,
+                    .release = node.state.genesis().release,
+                    .durability = std::string(durability_name(config.durability)),
+                    .io = std::string(node.env.reactor().backend()),
+                    .sqpoll_cpu = config.sqpoll_cpu,
+                    .registered_buffers = node.log.has_registered_buffers(),
+                    .perimeters = config.perimeters,
+                    .executors = node.env.layout.executors(),
+                    .threads = node.env.layout.is_shared() ? "shared" : "dedicated",
+                    .listen = node.native.text(),
+                    .ipc = config.ipc,
+                    .http = node.http.port == 0 ? "" : node.http.text(),
+                    .resp = node.resp.port == 0 ? "" : node.resp.text(),
+                    .batch_sealed = node.log.sealed_index(),
+                    .batch_executed = node.executed_batch(),
+                    .live = health.is_live(),
+                    .ready = health.is_ready(),
+                    .failed = node.log.failed(),
+                    .disk_full = node.log.lacks_space(),
+                    .clock = {clock.alarm, clock.ahead_ns / 1'000'000},
+                    .cluster = cluster_status(node),
+                    .upgrade = upgrade_status(node.upgrades, node.state)};
+  if (!status.ready) status.not_ready = health.not_ready;
+  if (status.failed) status.failure = node.log.failure().message;
+  if (const auto& fence = node.state.fence()) status.fenced = NodeStatus::Fence{fence->batch};
   if (const auto& poison = node.state.halted_before())
-    page["halted"] = {{"invocation", poison->invocation.id.text()},
-                      {"description", fmt::to_string(describe_invocation(node.env.application, poison->invocation))},
-                      {"crashes", poison->count}};
-  return json_text(page);
+    status.halted =
+        NodeStatus::Halt{poison->invocation.id.text(),
+                         fmt::to_string(describe_invocation(node.env.application, poison->invocation)), poison->count};
+  return encode_status(status);
 }
 
 std::string hash_page(const NodeView& node) {

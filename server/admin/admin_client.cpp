@@ -107,6 +107,13 @@ Result<std::string> admin_get(const AdminAddress& at, const std::string& path, i
   return admin_request(call);
 }
 
+Result<NodeStatus> get_status(const AdminAddress& at, int timeout_ms) {
+  auto status = decode_status(LOCKSTEP_TRY(admin_get(at, "/status", timeout_ms)));
+  if (status) return status;
+  return fail(ErrorCode::incomplete,
+              at.text() + " is not the admin address of a lockstep node: " + status.error().message);
+}
+
 Result<std::string> admin_post(const AdminAddress& at, const std::string& path, int timeout_ms) {
   AdminCall call{at, "POST", path, timeout_ms};
   return admin_request(call);

@@ -6,6 +6,7 @@
 #include <string>
 
 #include "base/error.hpp"
+#include "server/admin/node_status.hpp"
 #include "server/config/config.hpp"
 
 namespace lockstep {
@@ -22,6 +23,9 @@ struct AdminCredentials {
 /// Sends a GET and returns the response body. `timeout_ms` applies separately to connecting and to each exchange. Fails
 /// with ErrorCode::usage if access is denied. Any other failure is ErrorCode::incomplete.
 [[nodiscard]] Result<std::string> admin_get(const AdminAddress& at, const std::string& path, int timeout_ms);
+
+/// Reads /status. Fails like admin_get(), and if the reply is not a status.
+[[nodiscard]] Result<NodeStatus> get_status(const AdminAddress& at, int timeout_ms);
 
 /// Like admin_get(), but sends an empty POST.
 [[nodiscard]] Result<std::string> admin_post(const AdminAddress& at, const std::string& path, int timeout_ms);

@@ -4,13 +4,12 @@
 
 #include <algorithm>
 #include <memory>
-#include <nlohmann/json.hpp>
 #include <utility>
 
-#include "base/json_text.hpp"
 #include "replay/core/hash_compare.hpp"
 #include "server/admin/admin_server.hpp"
 #include "server/admin/metrics.hpp"
+#include "server/admin/node_status.hpp"
 #include "server/node/node.hpp"
 #include "server/startup/node_recovery.hpp"
 
@@ -125,31 +124,23 @@ std::vector<Sample> RepairNode::samples() const {
 
 std::string RepairNode::status() const {
   const cluster::RepairProgress progress = repair_.progress();
-  const nlohmann::json repairing{{"gaps", progress.gaps},
-                                 {"first_batch", progress.first},
-                                 {"last_batch", progress.last},
-                                 {"fetched_batches", progress.fetched},
-                                 {"activity", progress.activity}};
-  nlohmann::json page{{"schema", "lockstep.status/1"},
-                      {"data", config_.data},
-                      {"replica", identity_.replica_id},
-                      {"incarnation", identity_.incarnation},
-                      {"io", env_.reactor().backend()},
-                      {"failed", failed()},
-                      {"live", health().is_live()},
-                      {"ready", false},
-                      {"not_ready", health().not_ready},
-                      {"cluster",
-                       {{"node", config_.cluster_node},
-                        {"name", config_.cluster_name},
-                        {"peers", member_->endpoint().text()},
-                        {"role", "repairing"},
-                        {"term", identity_.term},
-                        {"leader", 0},
-                        {"accepts_requests", false},
-                        {"repairing", repairing}}}};
-  if (failed()) page["failure"] = failure().message;
-  return json_text(page);
+  NodeStatus status{.data = config_.data,
+                    .replica = identity_.replica_id,
+                    .incarnation = identity_.incarnation,
+                    .durability = std::string(durability_name(config_.durability)),
+                    .io = std::string(env_.reactor().backend()),
+                    .live = health().is_live(),
+                    .not_ready = std::string(health().not_ready),
+                    .failed = failed(),
+                    .cluster = {.node = config_.cluster_node,
+                                .name = config_.cluster_name,
+                                .peers = member_->endpoint().text(),
+                                .role = "repairing",
+                                .term = identity_.term}};
+  status.cluster.repairing = NodeStatus::Repair{progress.gaps, progress.first, progress.last, progress.fetched,
+                                                std::string(progress.activity)};
+  if (status.failed) status.failure = failure().message;
+  return encode_status(status);
 }
 
 }  // namespace

@@ -4,13 +4,11 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <nlohmann/json.hpp>
 #include <set>
 #include <tuple>
 #include <utility>
 
 #include "base/decimal.hpp"
-#include "base/json_text.hpp"
 #include "runtime/cluster/membership/membership_view.hpp"
 #include "server/admin/admin_client.hpp"
 
@@ -21,73 +19,37 @@ namespace {
 constexpr std::string_view repairing_role = "repairing";
 constexpr std::string_view clock_note = "CLOCK: its clock disagrees with cluster time; check its time service";
 
-std::uint64_t number_in(const nlohmann::json& page, const char* key) {
-  const auto found = page.find(key);
-  return found == page.end() || !found->is_number_unsigned() ? 0 : found->get<std::uint64_t>();
+using KnownMember = NodeStatus::Member;
+
+std::string repair_note(const NodeStatus::Repair& repair) {
+  if (repair.gaps == 0) return "repairing its journal: " + repair.activity;
+  return fmt::format("repairing its journal: batches {} to {} missing, {} fetched, {} left; {}", repair.first_batch,
+                     repair.last_batch, repair.fetched_batches, pluralize(repair.gaps, "gap"), repair.activity);
 }
 
-std::string text_in(const nlohmann::json& page, const char* key) {
-  const auto found = page.find(key);
-  return found == page.end() || !found->is_string() ? std::string() : found->get<std::string>();
-}
-
-bool is_set(const nlohmann::json& page, const char* key) {
-  const auto found = page.find(key);
-  return found != page.end() && found->is_boolean() && found->get<bool>();
-}
-
-void read_members(const nlohmann::json& cluster, ClusterRow& row) {
-  const auto listed = cluster.find("members");
-  if (listed == cluster.end() || !listed->is_array()) return;
-  for (const nlohmann::json& entry : *listed) {
-    if (!entry.is_object()) continue;
-    KnownMember known{.node = number_in(entry, "node"),
-                      .address = text_in(entry, "address"),
-                      .role = text_in(entry, "role"),
-                      .durable_batch = {},
-                      .catch_up = text_in(entry, "catch_up"),
-                      .diverged_at = number_in(entry, "diverged_at"),
-                      .is_connected = is_set(entry, "connected"),
-                      .has_clock_alarm = is_set(entry, "clock_alarm"),
-                      .is_behind = is_set(entry, "behind")};
-    if (entry.contains("durable_batch")) known.durable_batch = number_in(entry, "durable_batch");
-    row.members.push_back(std::move(known));
-  }
-}
-
-std::string repair_note(const nlohmann::json& repairing) {
-  if (number_in(repairing, "gaps") == 0) return "repairing its journal: " + text_in(repairing, "activity");
-  return fmt::format("repairing its journal: batches {} to {} missing, {} fetched, {} left; {}",
-                     number_in(repairing, "first_batch"), number_in(repairing, "last_batch"),
-                     number_in(repairing, "fetched_batches"), pluralize(number_in(repairing, "gaps"), "gap"),
-                     text_in(repairing, "activity"));
-}
-
-void read_notes(const nlohmann::json& page, const nlohmann::json& cluster, ClusterRow& row) {
-  if (const auto repairing = cluster.find("repairing"); repairing != cluster.end() && repairing->is_object())
-    row.notes.push_back(repair_note(*repairing));
-  if (is_set(page, "failed")) row.notes.push_back("FAILED: " + text_in(page, "failure"));
-  if (const auto fenced = page.find("fenced"); fenced != page.end() && fenced->is_object()) {
-    row.fenced_at = number_in(*fenced, "at_batch");
+void add_notes(const NodeStatus& status, ClusterRow& row) {
+  const NodeStatus::Cluster& cluster = status.cluster;
+  if (cluster.repairing) row.notes.push_back(repair_note(*cluster.repairing));
+  if (status.failed) row.notes.push_back("FAILED: " + status.failure.value_or(""));
+  if (status.fenced)
     row.notes.push_back(
         fmt::format("FENCED: state diverged from the majority at batch {}; the member stores the log and votes but "
                     "does not execute. Fix the cause, stop it and run: lockstep cluster unfence --data {}",
-                    *row.fenced_at, text_in(page, "data")));
-  }
-  if (const auto halted = page.find("halted"); halted != page.end())
+                    status.fenced->at_batch, status.data));
+  if (status.halted)
     row.notes.push_back(fmt::format(
         "HALTED before {}, which crashes the program; the member stores the log and votes. Run: lockstep skip {} "
         "--admin {}. Or fix the program, stop the member and run: lockstep cluster unfence --data {}",
-        text_in(*halted, "description"), text_in(*halted, "invocation"), row.admin, text_in(page, "data")));
+        status.halted->description, status.halted->invocation, row.admin, status.data));
   if (row.has_clock_alarm) row.notes.emplace_back(clock_note);
   if (row.is_disk_full) row.notes.emplace_back("no space left for its journal");
-  if (is_set(cluster, "recovering"))
+  if (cluster.recovering)
     row.notes.emplace_back("recovering: its log may be incomplete; cannot lead or vote normally until caught up");
   if (row.has_lost_data) row.notes.emplace_back("LOST acknowledged batches: its directory was erased or restored");
   if (row.notes.empty() && !row.not_ready.empty()) row.notes.push_back("NOT READY: " + row.not_ready);
-  if (is_set(cluster, "installing")) row.notes.emplace_back("installing a snapshot");
-  if (const std::uint64_t to = number_in(cluster, "transferring_to"); to != 0)
-    row.notes.push_back(fmt::format("transferring leadership to node {}", to));
+  if (cluster.installing) row.notes.emplace_back("installing a snapshot");
+  if (cluster.transferring_to != 0)
+    row.notes.push_back(fmt::format("transferring leadership to node {}", cluster.transferring_to));
 }
 
 const KnownMember* find_known(const std::vector<KnownMember>& members, std::uint64_t node) {
@@ -127,7 +89,7 @@ void apply_leader_view(ClusterRow& row, const ClusterRow& leader, const KnownMem
     row.lag = leader.last_batch - std::min(leader.last_batch, std::max(row.durable_batch, *known.durable_batch));
   }
   // The member itself learns this late, because the leader's report waits behind the batches that it lacks.
-  if (known.is_behind && row.not_ready != cluster::behind_problem) {
+  if (known.behind && row.not_ready != cluster::behind_problem) {
     row.notes.push_back(fmt::format("NOT READY: {}", cluster::behind_problem));
     if (row.not_ready.empty()) row.not_ready = cluster::behind_problem;
   }
@@ -163,9 +125,9 @@ void add_missing_members(ClusterReport& summary, const ClusterRow& authority) {
 void add_peer_reports(ClusterReport& summary, const ClusterRow& authority) {
   for (const KnownMember& known : authority.members) {
     ClusterRow& row = *std::ranges::find(summary.rows, known.node, &ClusterRow::node);
-    if (row.error && known.is_connected) row.notes.push_back(fmt::format("connected to node {}", authority.node));
-    if (known.has_clock_alarm && !std::exchange(row.has_clock_alarm, true)) row.notes.emplace_back(clock_note);
-    if (summary.leader != 0 && known.role == "voter" && (known.is_connected || known.node == summary.leader))
+    if (row.error && known.connected == true) row.notes.push_back(fmt::format("connected to node {}", authority.node));
+    if (known.clock_alarm && !std::exchange(row.has_clock_alarm, true)) row.notes.emplace_back(clock_note);
+    if (summary.leader != 0 && known.role == "voter" && (known.connected == true || known.node == summary.leader))
       ++summary.connected;
   }
 }
@@ -226,8 +188,7 @@ void assess_health(ClusterReport& summary) {
 
 Result<ClusterRow> query_member(const std::string& admin, int timeout_ms) {
   const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
-  const auto body = LOCKSTEP_TRY(admin_get(at, "/status", timeout_ms));
-  return read_cluster_row(admin, body);
+  return make_cluster_row(admin, LOCKSTEP_TRY(get_status(at, timeout_ms)));
 }
 
 /// Sets the role "deposed" for each member that claims to lead although another member knows a leader in a later term.
@@ -240,32 +201,28 @@ void mark_deposed_leaders(std::vector<ClusterRow>& rows) {
 
 }  // namespace
 
-Result<ClusterRow> read_cluster_row(const std::string& admin, const std::string& body) {
-  const nlohmann::json page = parse_json(body);
-  if (!page.is_object() || text_in(page, "schema") != "lockstep.status/1")
-    return fail(ErrorCode::incomplete, "the reply is not valid lockstep.status/1 JSON");
-  const auto cluster = page.find("cluster");
-  if (cluster == page.end() || !cluster->is_object())
-    return fail(ErrorCode::incomplete, "the node is not a cluster member");
+ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) {
+  const NodeStatus::Cluster& cluster = status.cluster;
   ClusterRow row;
   row.admin = admin;
-  row.node = number_in(*cluster, "node");
-  row.address = text_in(*cluster, "peers");
-  row.role = is_set(*cluster, "stale") ? "stuck" : text_in(*cluster, "role");
-  row.not_ready = text_in(page, "not_ready");
-  row.has_lost_data = is_set(*cluster, "lost_batches");
-  row.has_clock_alarm = page.contains("clock") && is_set(page["clock"], "alarm");
-  row.is_disk_full = is_set(*cluster, "disk_full");
-  row.build = text_in(*cluster, "build");
-  row.term = number_in(*cluster, "term");
-  row.leader = number_in(*cluster, "leader");
-  row.last_batch = number_in(*cluster, "last_batch");
-  row.durable_batch = number_in(*cluster, "durable_batch");
-  row.committed_batch = number_in(*cluster, "committed_batch");
-  row.applied_batch = number_in(*cluster, "applied_batch");
-  read_members(*cluster, row);
+  row.node = cluster.node;
+  row.address = cluster.peers;
+  row.role = cluster.stale ? "stuck" : cluster.role;
+  row.not_ready = status.not_ready.value_or("");
+  row.has_lost_data = cluster.lost_batches;
+  row.has_clock_alarm = status.clock.alarm;
+  row.is_disk_full = cluster.disk_full;
+  row.build = cluster.build;
+  row.term = cluster.term;
+  row.leader = cluster.leader;
+  row.last_batch = cluster.last_batch;
+  row.durable_batch = cluster.durable_batch;
+  row.committed_batch = cluster.committed_batch;
+  row.applied_batch = cluster.applied_batch;
+  row.members = cluster.members;
+  if (status.fenced) row.fenced_at = status.fenced->at_batch;
   if (const KnownMember* const listed = find_known(row.members, row.node)) row.address = listed->address;
-  read_notes(page, *cluster, row);
+  add_notes(status, row);
   if (row.role == repairing_role) return row;
   if (row.members.empty()) return row;  // A node that has just started does not list the members yet.
   if (const KnownMember* const self = find_known(row.members, row.node); self == nullptr) {

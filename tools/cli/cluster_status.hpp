@@ -11,22 +11,10 @@
 #include <vector>
 
 #include "replay/core/hash_compare.hpp"
+#include "server/admin/node_status.hpp"
 #include "tools/cli/exit_code.hpp"
 
 namespace lockstep {
-
-/// An entry in the member list of a /status response.
-struct KnownMember {
-  std::uint64_t node = 0;
-  std::string address;                         ///< Peer address.
-  std::string role;                            ///< "voter", "learner" or "spare" (non-voting).
-  std::optional<std::uint64_t> durable_batch;  ///< The member's match index. Only the leader reports it.
-  std::string catch_up;                        ///< Learner's catch-up state; empty if unknown.
-  std::uint64_t diverged_at = 0;               ///< Batch at which the member's state differed from the majority, or 0.
-  bool is_connected = false;
-  bool has_clock_alarm = false;
-  bool is_behind = false;  ///< The member lacks a batch that was committed long ago. Only the leader reports it.
-};
 
 /// The status of one member.
 struct ClusterRow {
@@ -46,11 +34,11 @@ struct ClusterRow {
   bool has_lost_data = false;  ///< True if batches that the member acknowledged are missing from its disk.
   bool has_clock_alarm = false;
   bool is_disk_full = false;
-  std::optional<std::uint64_t> fenced_at;  ///< Batch at which the member's state differed from the majority's.
-  std::optional<std::uint64_t> lag;        ///< Number of the leader's batches not yet durable on this member.
-  std::optional<Checkpoint> checkpoint;    ///< The member's latest state hash.
-  std::vector<std::string> notes;          ///< Remarks printed below the member's row in the status table.
-  std::vector<KnownMember> members;        ///< The cluster membership as this member reports it.
+  std::optional<std::uint64_t> fenced_at;   ///< Batch at which the member's state differed from the majority's.
+  std::optional<std::uint64_t> lag;         ///< Number of the leader's batches not yet durable on this member.
+  std::optional<Checkpoint> checkpoint;     ///< The member's latest state hash.
+  std::vector<std::string> notes;           ///< Remarks printed below the member's row in the status table.
+  std::vector<NodeStatus::Member> members;  ///< The cluster membership as this member reports it.
 };
 
 struct ClusterReport {
@@ -64,8 +52,7 @@ struct ClusterReport {
   std::string reason;  ///< Why the cluster is unhealthy; empty if it is healthy.
 };
 
-/// Parses a /status response. Fails unless it comes from a cluster member.
-[[nodiscard]] Result<ClusterRow> read_cluster_row(const std::string& admin, const std::string& body);
+[[nodiscard]] ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status);
 
 /// Builds the report from one row per admin address. `sources` holds the checkpoints of the reachable members.
 [[nodiscard]] ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vector<HashSource>& sources);

@@ -48,6 +48,10 @@ json page_of(const MemberState& state) {
             {"members", members}}}};
 }
 
+Result<ClusterRow> read_cluster_row(const std::string& admin, const std::string& body) {
+  return make_cluster_row(admin, LOCKSTEP_TRY(decode_status(body)));
+}
+
 ClusterRow row_of(const MemberState& state) {
   return must(read_cluster_row(fmt::format("127.0.0.1:900{}", state.node), page_of(state).dump()));
 }
@@ -155,9 +159,8 @@ TEST_CASE("a response that is not a member status is rejected") {
   CHECK_FALSE(read_cluster_row("a", "<html>"));
   CHECK_FALSE(read_cluster_row("a", R"({"schema":"lockstep.status/1"})"));
   CHECK_FALSE(read_cluster_row("a", R"({"schema":"lockstep.status/2","cluster":{}})"));
-  const auto odd =
-      must(read_cluster_row("a", R"({"schema":"lockstep.status/1","cluster":{"node":-1,"members":[7,{}]}})"));
-  CHECK(odd.node == 0);
+  CHECK_FALSE(read_cluster_row("a", R"({"schema":"lockstep.status/1","cluster":{"node":-1,"members":[7,{}]}})"));
+  CHECK(must(read_cluster_row("a", R"({"schema":"lockstep.status/1","cluster":{"members":[{}]}})")).node == 0);
 }
 
 TEST_CASE("cluster status reports a member's fatal error and full disk") {

@@ -230,9 +230,8 @@ ExitCode DevCluster::report_startup_failure(const DevNode& node, ExitStatus stat
 Result<void> DevCluster::find_leader() {
   const auto leads = [&](const DevNode& node) {
     if (!node.is_serving || nodes_.size() == 1) return node.is_serving;
-    const nlohmann::json page =
-        parse_json(admin_get(io::Endpoint{.port = node.ports[admin_port].port()}, "/status", 1000).value_or(""));
-    return page.is_object() && page.value(nlohmann::json::json_pointer("/cluster/accepts_requests"), false);
+    const auto status = get_status(io::Endpoint{.port = node.ports[admin_port].port()}, 1000);
+    return status && status->cluster.accepts_requests;
   };
   if (leader_ != 0 && leads(nodes_[leader_ - 1])) return {};
   const auto found = std::ranges::find_if(nodes_, leads);

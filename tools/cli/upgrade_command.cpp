@@ -112,20 +112,16 @@ struct OnlineUpgradeOptions {
   std::uint32_t timeout_ms = 600'000;
 };
 
-/// A node and its last /status page, which is empty if the node did not reply.
 struct WatchedNode {
   AdminAddress admin;
-  nlohmann::json page = nlohmann::json::object();
-  std::string error = {};
+  NodeStatus status = {};  ///< Empty if `error` is set.
+  std::string error = {};  ///< Why the last request for the status failed.
   std::chrono::steady_clock::time_point replied_at = std::chrono::steady_clock::now();
 
-  template <class T>
-  [[nodiscard]] T get(const char* path, T fallback = {}) const {
-    return page.value(nlohmann::json::json_pointer(path), fallback);
-  }
-  [[nodiscard]] std::uint32_t release() const { return get<std::uint32_t>("/release"); }
-  [[nodiscard]] std::uint64_t term() const { return get<std::uint64_t>("/cluster/term"); }
-  [[nodiscard]] bool leads() const { return page.contains("upgrade") && get("/cluster/accepts_requests", true); }
+  [[nodiscard]] NodeStatus::Upgrade upgrade() const { return status.upgrade.value_or(NodeStatus::Upgrade{}); }
+  [[nodiscard]] std::uint32_t release() const { return status.release; }
+  [[nodiscard]] std::uint64_t term() const { return status.cluster.term; }
+  [[nodiscard]] bool leads() const { return status.cluster.accepts_requests; }
 };
 
 class OnlineUpgrade {
@@ -208,7 +204,7 @@ Result<void> OnlineUpgrade::upgrade() {
 Result<void> OnlineUpgrade::find_leader() {
   while (std::ranges::none_of(nodes_, &WatchedNode::leads)) {
     LOCKSTEP_TRY(refresh());
-    if (std::ranges::all_of(nodes_, [](const WatchedNode& node) { return node.page.empty(); }))
+    if (std::ranges::all_of(nodes_, [](const WatchedNode& node) { return !node.error.empty(); }))
       return fail(ErrorCode::incomplete, nodes_.front().error);
     if (elapsed() > std::chrono::seconds(20))
       return fail(ErrorCode::incomplete,
@@ -216,8 +212,8 @@ Result<void> OnlineUpgrade::find_leader() {
                   "cluster status`");
   }
   std::erase_if(nodes_, [&](const WatchedNode& node) {
-    const std::string id = std::to_string(node.get<std::uint64_t>("/cluster/node"));
-    return node.page.empty() || (!node.leads() && std::ranges::count(options_.without, id) != 0);
+    const std::string id = std::to_string(node.status.cluster.node);
+    return !node.error.empty() || (!node.leads() && std::ranges::count(options_.without, id) != 0);
   });
   leader_ = &*std::ranges::find_if(nodes_, &WatchedNode::leads);
   from_ = leader_->release();
@@ -246,13 +242,13 @@ Result<void> OnlineUpgrade::start() {
 Result<void> OnlineUpgrade::await_decision() {
   for (;;) {
     LOCKSTEP_TRY(refresh());
-    const bool is_known = leader_->get<std::uint32_t>("/upgrade/attempt") == attempt_;
+    const bool is_known = leader_->upgrade().attempt == attempt_;
     if (is_known) {
       show_progress(*leader_);
-      term_ = std::max(term_, leader_->get<std::uint64_t>("/upgrade/term"));
-      const auto phase = leader_->get<std::string>("/upgrade/phase");
+      term_ = std::max(term_, leader_->upgrade().term);
+      const auto phase = leader_->upgrade().phase;
       if (phase == "rehearsed") return {};
-      const auto reason = leader_->get<std::string>("/upgrade/reason");
+      const auto reason = leader_->upgrade().reason;
       if (phase == "abandoned") return abandoned(reason, reason.starts_with("the leader changed"));
     }
     for (const WatchedNode& node : nodes_) {
@@ -266,9 +262,9 @@ Result<void> OnlineUpgrade::await_decision() {
 }
 
 void OnlineUpgrade::show_progress(const WatchedNode& leader) {
-  const auto plan = leader.get<std::string>("/upgrade/plan");
+  const auto plan = leader.upgrade().plan;
   if (plan.empty() || result_.contains("plan")) return;
-  const auto pause_ms = leader.get<std::uint32_t>("/upgrade/expected_pause_ms");
+  const auto pause_ms = leader.upgrade().expected_pause_ms;
   result_["plan"] = plan;
   result_["expected_pause_ms"] = pause_ms;
   say(fmt::format("{}expected pause: {} ms{}", plan, pause_ms,
@@ -276,15 +272,14 @@ void OnlineUpgrade::show_progress(const WatchedNode& leader) {
                       ? fmt::format(", which needs --max-pause {}", suggested_max_pause_s(pause_ms))
                       : ""));
   if (pause_ms > 5000) say("warning: the clients' request timeout (10 s by default) must be longer than the pause");
-  if (!is_dry_run_ && leader.get<std::string>("/upgrade/phase") != "abandoned")
-    say("pausing writes and migrating the state");
+  if (!is_dry_run_ && leader.upgrade().phase != "abandoned") say("pausing writes and migrating the state");
 }
 
 /// Waits until each node can restart without the old executable.
 Result<void> OnlineUpgrade::await_members() {
   say(fmt::format("activated release {}; waiting until each node has saved a snapshot of it", options_.release));
   const auto is_done = [&](const WatchedNode& node) {
-    return node.release() >= options_.release && node.get("/upgrade/has_snapshot", false);
+    return node.release() >= options_.release && node.upgrade().has_snapshot;
   };
   began_ = std::chrono::steady_clock::now();
   for (auto late = nodes_.begin(); late != nodes_.end(); late = std::ranges::find_if_not(nodes_, is_done))
@@ -293,7 +288,7 @@ Result<void> OnlineUpgrade::await_members() {
                   fmt::format("release {} is active, but the node at {} has not finished upgrading; check its log, "
                               "and keep the executable of release {} installed",
                               options_.release, late->admin.text(), from_));
-  const auto pause_ms = leader_->get<std::uint64_t>("/upgrade/pause_ms");
+  const auto pause_ms = leader_->upgrade().pause_ms.value_or(0);
   if (pause_ms != 0) result_["pause_ms"] = pause_ms;
   say(fmt::format("done: release {} is running{}", options_.release,
                   pause_ms == 0 ? "" : fmt::format("; writes were paused for {} ms", pause_ms)));
@@ -311,11 +306,10 @@ Result<void> OnlineUpgrade::refresh() {
       std::ranges::all_of(nodes_, [this](const WatchedNode& node) { return is_lost(node); }))
     return fail(ErrorCode::incomplete, "the outcome of the upgrade is unknown; check `lockstep cluster status`");
   for (WatchedNode& node : nodes_) {
-    const auto body = admin_get(node.admin, "/status", reply_limit_ms);
-    if (body) node.replied_at = std::chrono::steady_clock::now();
-    node.page = parse_json(body.value_or(""));
-    node.error = body ? node.admin.text() + " is not the admin address of a lockstep node" : body.error().message;
-    if (!node.page.is_object()) node.page = nlohmann::json::object();
+    const auto status = get_status(node.admin, reply_limit_ms);
+    if (status) node.replied_at = std::chrono::steady_clock::now();
+    node.status = status.value_or(NodeStatus{});
+    node.error = status ? "" : status.error().message;
   }
   return {};
 }

@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The document that a node serves at /status. Field names are the JSON keys, and an empty optional is omitted.
+/// All functions are pure.
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/error.hpp"
+
+namespace lockstep {
+
+struct NodeStatus {
+  /// What this node knows about one member of its cluster.
+  struct Member {
+    std::uint64_t node = 0;
+    std::string address = {};            ///< Peer address.
+    std::string role = {};               ///< "voter", "learner" or "spare" (non-voting).
+    std::optional<bool> connected = {};  ///< Empty for this node itself.
+    bool clock_alarm = false;
+    std::uint64_t diverged_at = 0;  ///< Batch at which the member's state differed from the majority, or 0.
+    // Only the leader reports the remaining fields.
+    bool behind = false;  ///< The member lacks a batch that was committed long ago.
+    std::optional<std::uint64_t> durable_batch = {};
+    std::optional<std::string> catch_up = {};  ///< "none", "running", "aborted" or "finished".
+  };
+  /// A snapshot that the node is receiving.
+  struct Fetch {
+    std::uint64_t batch = 0;
+    std::uint64_t bytes = 0;
+    std::uint64_t total_bytes = 0;
+  };
+  /// The gaps in the node's journal, and the one that it is fetching from its peers.
+  struct Repair {
+    std::uint64_t gaps = 0;
+    std::uint64_t first_batch = 0;
+    std::uint64_t last_batch = 0;
+    std::uint64_t fetched_batches = 0;
+    std::string activity = {};
+  };
+  struct Cluster {
+    std::uint64_t node = 0;
+    std::string name = {};
+    std::string build = {};
+    bool encrypted = false;
+    std::string peers = {};  ///< The address at which the node listens for peers.
+    std::string role = {};   ///< "follower", "candidate", "leader" or "repairing".
+    std::uint64_t term = 0;
+    std::uint64_t leader = 0;  ///< 0 if unknown.
+    bool stale = false;        ///< The node's replication thread has stopped updating these fields.
+    bool lost_batches = false;
+    bool accepts_requests = false;
+    std::uint64_t last_batch = 0;
+    std::uint64_t durable_batch = 0;
+    std::uint64_t committed_batch = 0;
+    std::uint64_t applied_batch = 0;
+    bool recovering = false;
+    bool installing = false;
+    std::uint64_t transferring_to = 0;
+    bool disk_full = false;
+    std::vector<Member> members = {};
+    std::optional<Fetch> fetching = {};
+    std::optional<Repair> repairing = {};
+  };
+  struct Clock {
+    bool alarm = false;
+    std::int64_t offset_ms = 0;  ///< How far the node's clock is ahead of cluster time.
+  };
+  /// The latest online upgrade.
+  struct Upgrade {
+    std::string phase = {};  ///< "idle", "rehearsing", "rehearsed", "migrating", "activating" or "abandoned".
+    bool has_snapshot = false;  ///< The node can restart without the previous release.
+    std::uint64_t attempt = 0;
+    std::uint64_t term = 0;
+    std::string plan = {};
+    std::uint32_t expected_pause_ms = 0;
+    std::string reason = {};
+    std::optional<std::uint64_t> pause_ms = {};
+  };
+  struct Fence {
+    std::uint64_t at_batch = 0;
+  };
+  struct Halt {
+    std::string invocation = {};
+    std::string description = {};
+    std::uint64_t crashes = 0;
+  };
+
+  std::string data = {};
+  std::uint64_t replica = 0;
+  std::uint64_t incarnation = 0;
+  std::uint32_t release = 0;  ///< 0 while the node repairs its journal.
+  std::string durability = {};
+  std::string io = {};
+  std::int32_t sqpoll_cpu = -1;
+  bool registered_buffers = false;
+  std::uint32_t perimeters = 0;
+  std::uint32_t executors = 0;
+  std::string threads = {};
+  std::string listen = {};
+  std::string ipc = {};
+  std::string http = {};
+  std::string resp = {};
+  std::uint64_t batch_sealed = 0;
+  std::uint64_t batch_executed = 0;
+  bool live = false;
+  bool ready = false;
+  std::optional<std::string> not_ready = {};
+  bool failed = false;
+  std::optional<std::string> failure = {};
+  bool disk_full = false;
+  Clock clock = {};
+  Cluster cluster = {};
+  std::optional<Upgrade> upgrade = {};
+  std::optional<Fence> fenced = {};
+  std::optional<Halt> halted = {};
+};
+
+[[nodiscard]] std::string encode_status(const NodeStatus& status);
+
+/// A missing key keeps its default. Fails with ErrorCode::incomplete if the schema or the type of a value is wrong.
+[[nodiscard]] Result<NodeStatus> decode_status(std::string_view text);
+
+}  // namespace lockstep

@@ -15,7 +15,7 @@
 #include <string_view>
 
 #include "base/descriptor.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {

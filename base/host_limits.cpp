@@ -8,8 +8,8 @@
 #include <fstream>
 #include <sstream>
 
-#include "base/affinity.hpp"
-#include "base/decimal.hpp"
+#include "base/cpu.hpp"
+#include "base/text.hpp"
 
 namespace lockstep {
 namespace {

@@ -12,7 +12,7 @@
 #include <utility>
 
 #include "base/descriptor.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 
 namespace lockstep {
 namespace {

@@ -23,10 +23,9 @@ base_sources = files(
   'ipc_channel.cpp',
   'json_text.cpp',
   'log.cpp',
-  'output_queue.cpp',
   'shared_memory.cpp',
   'state_digest.cpp',
-  'system_error.cpp',
+  'error.cpp',
 )
 base_deps = [root_dep, fmt_dep, thread_dep]
 base_lib = static_library('lockstep_base', base_sources, dependencies: [base_deps, json_dep, xxhash_dep, pch_dep],
@@ -35,7 +34,7 @@ base_dep = declare_dependency(link_with: base_lib, dependencies: base_deps)
 
 base_tests = files(
   'child_process_test.cpp',
-  'decimal_test.cpp',
+  'text_test.cpp',
   'digest_test.cpp',
   'eviction_test.cpp',
   'histogram_test.cpp',

@@ -10,7 +10,7 @@
 #include <span>
 #include <string>
 
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {

@@ -8,7 +8,7 @@
 #include <cerrno>
 
 #include "base/aligned_buffer.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 
 namespace lockstep {
 

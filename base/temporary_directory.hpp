@@ -8,7 +8,7 @@
 #include <string>
 #include <string_view>
 
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 
 namespace lockstep {
 

@@ -3,14 +3,11 @@ clients_sources = files(
   'cpp/async_client.cpp',
   'cpp/client.cpp',
   'cpp/client_types.cpp',
-  'cpp/connector.cpp',
   'cpp/link.cpp',
-  'cpp/node_list.cpp',
   'cpp/requester.cpp',
   'cpp/subscriber.cpp',
   'cpp/session.cpp',
   'cpp/socket.cpp',
-  'cpp/tls.cpp',
   'cpp/transport.cpp',
 )
 clients_deps = [actors_dep, openssl_dep, declare_dependency(include_directories: 'cpp/include')]

@@ -5,14 +5,49 @@
 /// terms of log entries, so this class also stores the entries, the snapshot metadata and the appends in flight.
 /// In all functions, `what` is the start of the error message. Not thread-safe.
 
+#include <algorithm>
+#include <deque>
 #include <map>
 
-#include "consensus/appends_in_flight.hpp"
 #include "consensus/descriptor_log.hpp"
+#include "consensus/engine.hpp"
 #include "consensus/raft_engine.hpp"
 #include "consensus/raft_library.hpp"
 
 namespace lockstep::consensus {
+
+/// Tracks log appends that are not yet durable, and the last index that each will make durable. If a later append
+/// truncates the log, the last indexes of the pending appends are lowered to match. Not thread-safe.
+class AppendsInFlight {
+ public:
+  [[nodiscard]] Ticket begin(Index last) {
+    appends_.push_back({++newest_, last});
+    return newest_;
+  }
+
+  /// Excludes indexes `first` and above from all pending appends, because those entries were truncated.
+  void truncate(Index first) {
+    for (InFlight& append : appends_) append.last = std::min(append.last, first - 1);
+  }
+
+  /// Completes the append numbered `ticket` and all earlier ones. Returns the highest index they made durable, or 0.
+  [[nodiscard]] Index finish(Ticket ticket) {
+    Index last = 0;
+    for (; !appends_.empty() && appends_.front().ticket <= ticket; appends_.pop_front())
+      last = std::max(last, appends_.front().last);
+    return last;
+  }
+
+  [[nodiscard]] Ticket newest() const { return newest_; }
+
+ private:
+  struct InFlight {
+    Ticket ticket;
+    Index last;
+  };
+  Ticket newest_ = 0;
+  std::deque<InFlight> appends_;
+};
 
 class RaftAdapter {
  public:

@@ -7,7 +7,7 @@
 #include <memory>
 #include <vector>
 
-#include "base/cpu_relax.hpp"
+#include "base/cpu.hpp"
 #include "bench/actors/actor_runtime.hpp"
 
 namespace lockstep::bench {

@@ -10,7 +10,7 @@
 #include <string>
 
 #include "base/clock.hpp"
-#include "base/decimal.hpp"
+#include "base/text.hpp"
 #include "bench/snapshot/ledger.hpp"
 #include "bench/support/fatal.hpp"
 #include "journal/disk/posix_disk.hpp"

@@ -8,7 +8,7 @@
 
 #include "bank.hpp"
 #include "base/clock.hpp"
-#include "base/cpu_relax.hpp"
+#include "base/cpu.hpp"
 #include "bench/support/cpu.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"

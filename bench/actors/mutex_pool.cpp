@@ -8,7 +8,7 @@
 #include <thread>
 #include <vector>
 
-#include "base/cpu_relax.hpp"
+#include "base/cpu.hpp"
 #include "bench/actors/actor_runtime.hpp"
 
 namespace lockstep::bench {

@@ -10,7 +10,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/cpu_relax.hpp"
+#include "base/cpu.hpp"
 #include "bench/actors/actor_runtime.hpp"
 
 namespace lockstep::bench {

@@ -9,7 +9,7 @@
 #include <string>
 #include <string_view>
 
-#include "base/decimal.hpp"
+#include "base/text.hpp"
 #include "bench/instructions/workload.hpp"
 #include "bench/support/fatal.hpp"
 #include "clients/cpp/session.hpp"

@@ -17,7 +17,7 @@
 #include <semaphore>
 #include <thread>
 
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "bench/io_profiles/service.hpp"
 #include "bench/support/cpu.hpp"
 #include "bench/support/fatal.hpp"

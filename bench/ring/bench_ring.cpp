@@ -10,7 +10,7 @@
 #include <memory>
 #include <vector>
 
-#include "base/cpu_relax.hpp"
+#include "base/cpu.hpp"
 #include "bench/ring/goals.hpp"
 #include "bench/ring/items.hpp"
 #include "bench/ring/queues.hpp"

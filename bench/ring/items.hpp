@@ -7,7 +7,7 @@
 #include <cstdio>
 #include <cstdlib>
 
-#include "runtime/ring/cache_line.hpp"
+#include "base/cpu.hpp"
 
 namespace lockstep::bench {
 

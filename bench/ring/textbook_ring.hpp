@@ -7,7 +7,7 @@
 #include <atomic>
 #include <cstddef>
 
-#include "runtime/ring/cache_line.hpp"
+#include "base/cpu.hpp"
 
 namespace lockstep::bench {
 

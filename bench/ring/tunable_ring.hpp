@@ -8,7 +8,7 @@
 #include <cstddef>
 #include <cstdint>
 
-#include "runtime/ring/cache_line.hpp"
+#include "base/cpu.hpp"
 
 namespace lockstep::bench {
 

@@ -8,8 +8,7 @@
 #include <algorithm>
 #include <chrono>
 
-#include "base/affinity.hpp"
-#include "base/cpu_relax.hpp"
+#include "base/cpu.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep::bench {

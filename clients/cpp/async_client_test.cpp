@@ -10,8 +10,8 @@
 #include <vector>
 
 #include "base/testing/results.hpp"
-#include "clients/cpp/connector.hpp"
-#include "clients/cpp/node_list.hpp"
+#include "clients/cpp/link.hpp"
+#include "clients/cpp/socket.hpp"
 #include "runtime/testing/served_fixture.hpp"
 
 namespace lockstep::async_client_test {

@@ -10,15 +10,60 @@
 #include <functional>
 #include <map>
 #include <optional>
+#include <span>
 #include <string>
+#include <string_view>
 #include <utility>
 
-#include "clients/cpp/connector.hpp"
-#include "clients/cpp/node_list.hpp"
+#include "base/host_resolver.hpp"
 #include "clients/cpp/session.hpp"
-#include "clients/cpp/tls.hpp"
+#include "clients/cpp/socket.hpp"
+#include "clients/cpp/transport.hpp"
+#include "lockstep/client_types.hpp"
 
 namespace lockstep::client {
+
+// Moves bytes between a Session and a socket without blocking. Both functions return true if any bytes moved, and
+// report socket errors to the session.
+
+inline bool write_some(Session& session, ClientSocket& socket, Instant now) {
+  const auto output = session.output();
+  if (output.empty()) return false;
+  const auto bytes = socket.write(std::as_bytes(std::span(output)));
+  bytes ? session.on_written(*bytes, now) : session.on_disconnected(bytes.error());
+  return bytes && *bytes != 0;
+}
+
+inline bool read_some(Session& session, ClientSocket& socket, Instant now) {
+  if (!session.is_connected()) return false;
+  const auto bytes = socket.read(session.input_space());
+  bytes ? session.on_read(*bytes, now) : session.on_disconnected(bytes.error());
+  return bytes && *bytes != 0;
+}
+
+/// The nodes that a client knows: first the configured ones, then those that cluster members reported. Adding nodes
+/// never invalidates an index or a reference. Not thread-safe.
+class NodeList {
+ public:
+  struct Node {
+    NodeAddress address;
+    HostResolver resolver;
+  };
+
+  NodeList(const NodeAddress& first, std::span<const NodeAddress> others);
+
+  /// Adds the unknown addresses from the payload of a `members` frame, which has one HOST:PORT per line. Ignores
+  /// invalid lines.
+  void learn(std::string_view members);
+
+  [[nodiscard]] std::size_t size() const { return nodes_.size(); }
+  [[nodiscard]] Node& operator[](std::size_t index) { return nodes_[index]; }
+
+ private:
+  void add(const NodeAddress& address);
+
+  std::deque<Node> nodes_;
+};
 
 template <class T>
 [[nodiscard]] std::optional<T> take_front(std::deque<T>& queue) {

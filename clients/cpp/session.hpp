@@ -16,8 +16,11 @@
 /// may pass a constant time.
 
 #include <algorithm>
+#include <chrono>
 #include <cstddef>
 #include <cstdint>
+#include <cstring>
+#include <memory>
 #include <optional>
 #include <span>
 #include <string>
@@ -25,13 +28,254 @@
 #include <utility>
 #include <vector>
 
-#include "clients/cpp/frame_reader.hpp"
-#include "clients/cpp/leader_search.hpp"
-#include "clients/cpp/pending_requests.hpp"
 #include "lockstep/client_types.hpp"
 #include "lockstep/wire.hpp"
 
 namespace lockstep::client {
+
+using Instant = std::chrono::steady_clock::time_point;
+
+/// Returns `now + timeout`, or Instant::max() if the sum would overflow.
+[[nodiscard]] inline Instant deadline_after(Instant now, std::chrono::milliseconds timeout) {
+  return timeout < std::chrono::floor<std::chrono::milliseconds>(Instant::max() - now) ? now + timeout : Instant::max();
+}
+
+/// Settings of the search for the leader. ClientOptions documents the timeouts.
+struct SearchOptions {
+  std::size_t nodes = 1;
+  std::chrono::milliseconds connect_timeout{2'000};
+  std::chrono::milliseconds silence_timeout{2'000};
+};
+
+struct ConnectAttempt {
+  std::size_t node = 0;
+  Instant start_at;
+  Instant connect_by;
+  Instant handshake_by;
+};
+
+/// Decides which node a Session connects to, and when. After trying every node once, the search pauses and starts over.
+/// The pause is 1/8 of the outage so far, which keeps failover fast and limits retries during long outages. Not
+/// thread-safe.
+class LeaderSearch {
+ public:
+  explicit LeaderSearch(const SearchOptions& options) : options_(options) {}
+
+  /// Chooses the node and time of the next connection attempt. After every node has been tried, the search pauses and
+  /// starts over. It gives up instead, and returns nothing, if the client has never connected or if the pause would
+  /// reach `deadline`.
+  [[nodiscard]] std::optional<ConnectAttempt> next(Instant now, Instant deadline) {
+    if (!std::exchange(searching_, true)) {
+      if (redirects_ == 0) outage_since_ = now;
+      // Once every node has replied not_leader, pause before trying them again.
+      tried_ = redirects_ != 0 && redirects_ % options_.nodes == 0 ? options_.nodes : 0;
+    }
+    Instant start = now;
+    if (tried_ == options_.nodes) {
+      start += std::clamp<Instant::duration>((now - outage_since_) / 8, shortest_pause, longest_pause);
+      tried_ = 0;
+      searching_ = has_connected_ && start < deadline;
+      if (!searching_) return std::nullopt;
+    }
+    if (tried_ == 0) round_end_ = std::min(deadline, start + options_.connect_timeout);
+    // Split the remaining time equally among the untried nodes. The handshake of a reconnect may take longer than its
+    // share, because the node must commit a journal record to resume the session.
+    const Instant share = start + (round_end_ - start) / static_cast<int>(options_.nodes - tried_++);
+    const Instant resume_by = std::max(share, std::min(deadline, start + options_.silence_timeout));
+    return ConnectAttempt{node_, start, share, has_connected_ ? resume_by : share};
+  }
+
+  /// Updates the number of nodes to try. The number must not decrease.
+  void set_nodes(std::size_t nodes) { options_.nodes = nodes; }
+  void skip_node() { node_ = (node_ + 1) % options_.nodes; }
+  void on_handshake() {
+    searching_ = false;
+    has_connected_ = true;
+  }
+  /// Moves to the next node when the current one accepted the handshake but later replied not_leader.
+  void on_redirect(Instant now) {
+    if (redirects_++ == 0) outage_since_ = now;
+    skip_node();
+  }
+  void on_reply() { redirects_ = 0; }
+
+  [[nodiscard]] bool is_active() const { return searching_; }
+  [[nodiscard]] Instant silence_deadline(Instant silent_since) const {
+    return options_.nodes == 1 ? Instant::max() : silent_since + options_.silence_timeout;
+  }
+
+ private:
+  static constexpr std::chrono::milliseconds shortest_pause{5};
+  static constexpr std::chrono::milliseconds longest_pause{250};
+
+  SearchOptions options_;
+  std::size_t node_ = 0;
+  std::size_t tried_ = 0;      ///< Number of nodes tried since the search last started over.
+  std::size_t redirects_ = 0;  ///< Number of not_leader errors since the last reply.
+  bool searching_ = false;
+  bool has_connected_ = false;
+  Instant outage_since_;
+  Instant round_end_;
+};
+
+/// Appends an encoded frame to `output`.
+inline void append_frame(std::string& output, wire::FrameHeader header, std::span<const std::byte> payload) {
+  header.length = static_cast<std::uint32_t>(payload.size());
+  output.append(reinterpret_cast<const char*>(&header), sizeof header);
+  output.append(reinterpret_cast<const char*>(payload.data()), payload.size());
+}
+
+/// Keeps a copy of each unanswered request or query for resending, and assigns them consecutive numbers from 1. Storage
+/// is reused, so a steady workload does not allocate. Not thread-safe.
+class PendingRequests {
+ public:
+  /// Stores a copy of the frame and returns its number.
+  std::uint64_t add(wire::FrameHeader header, std::span<const std::byte> payload) {
+    header.request = next_++;
+    header.length = static_cast<std::uint32_t>(payload.size());
+    entries_.push_back({header, payloads_.size()});
+    payloads_.append(reinterpret_cast<const char*>(payload.data()), payload.size());
+    ++size_;
+    advance_oldest_request();
+    return header.request;
+  }
+  /// Removes request `number`. Returns false if it was not pending.
+  bool erase(std::uint64_t number) {
+    if (!contains(number)) return false;
+    entries_[index_of(number)].erased = true;
+    --size_;
+    advance_oldest_request();
+    if (entries_.size() > 4 * size_) compact();
+    return true;
+  }
+  /// Appends pending frame `number` to `output`. If the frame is a request, it also tells the node that the replies to
+  /// requests below oldest_request() are no longer needed.
+  void append_to(std::string& output, std::uint64_t number) const {
+    wire::FrameHeader header = at(number).header;
+    if (header.kind == wire::FrameKind::request)
+      header.ack_distance = static_cast<std::uint16_t>(number - oldest_request_);
+    append_frame(output, header, std::as_bytes(std::span(payloads_)).subspan(at(number).offset, header.length));
+  }
+
+  [[nodiscard]] bool contains(std::uint64_t number) const {
+    const std::size_t index = index_of(number);
+    return index != entries_.size() && entries_[index].header.request == number && !entries_[index].erased;
+  }
+  /// Returns true if `number` is pending and is not a query.
+  [[nodiscard]] bool is_request(std::uint64_t number) const {
+    return contains(number) && at(number).header.kind == wire::FrameKind::request;
+  }
+  [[nodiscard]] std::uint32_t payload_bytes(std::uint64_t number) const { return at(number).header.length; }
+  [[nodiscard]] bool empty() const { return size_ == 0; }
+  [[nodiscard]] std::size_t size() const { return size_; }
+  [[nodiscard]] std::size_t stored_bytes() const { return payloads_.size(); }
+  [[nodiscard]] std::uint64_t next_number() const { return next_; }
+  /// Returns the number of the oldest pending request, ignoring queries, or next_number() if there is none.
+  [[nodiscard]] std::uint64_t oldest_request() const { return oldest_request_; }
+  /// Returns the distance from the oldest pending request number to the next number, or 0 if no request is pending.
+  [[nodiscard]] std::uint64_t window_used() const { return next_ - oldest_request_; }
+  /// Returns the numbers of all pending requests and queries in ascending order.
+  [[nodiscard]] std::vector<std::uint64_t> numbers() const {
+    std::vector<std::uint64_t> found;
+    for (const Entry& entry : entries_)
+      if (!entry.erased) found.push_back(entry.header.request);
+    return found;
+  }
+
+ private:
+  struct Entry {
+    wire::FrameHeader header;
+    std::size_t offset = 0;  ///< Start of the payload in payloads_.
+    bool erased = false;
+  };
+
+  /// Returns the index of the first entry whose request number is at least `number`.
+  [[nodiscard]] std::size_t index_of(std::uint64_t number) const {
+    // Numbers are consecutive, so this guess is correct unless compact() has removed a later entry.
+    const std::size_t guess = entries_.size() - (next_ - number);
+    if (guess < entries_.size() && entries_[guess].header.request == number) return guess;
+    const auto found =
+        std::ranges::lower_bound(entries_, number, {}, [](const Entry& each) { return each.header.request; });
+    return static_cast<std::size_t>(found - entries_.begin());
+  }
+  [[nodiscard]] const Entry& at(std::uint64_t number) const { return entries_[index_of(number)]; }
+  void advance_oldest_request() {
+    while (oldest_request_ != next_ &&
+           (!contains(oldest_request_) || at(oldest_request_).header.kind != wire::FrameKind::request))
+      ++oldest_request_;
+  }
+  /// Discards the erased entries and their payloads.
+  void compact() {
+    std::erase_if(entries_, [](const Entry& entry) { return entry.erased; });
+    std::size_t bytes = 0;
+    for (Entry& entry : entries_) {
+      std::memmove(payloads_.data() + bytes, payloads_.data() + entry.offset, entry.header.length);
+      entry.offset = bytes;
+      bytes += entry.header.length;
+    }
+    payloads_.resize(bytes);
+  }
+
+  std::vector<Entry> entries_;  ///< Sorted by number.
+  std::string payloads_;
+  std::size_t size_ = 0;
+  std::uint64_t oldest_request_ = 1;
+  std::uint64_t next_ = 1;
+};
+
+struct Frame {
+  wire::FrameHeader header;
+  std::span<const std::byte> payload;
+};
+
+/// Splits a byte stream into frames. Payloads point into the buffer, may be unaligned, and are valid until the next
+/// call. Not thread-safe.
+class FrameReader {
+ public:
+  /// Returns a non-empty buffer to read into. Call added() afterwards.
+  [[nodiscard]] std::span<std::byte> space() {
+    if (begin_ == end_) begin_ = end_ = 0;
+    if (capacity_ - end_ < min_space) make_space();
+    return {buffer_.get() + end_, capacity_ - end_};
+  }
+  void added(std::size_t bytes) { end_ += bytes; }
+  void clear() { begin_ = end_ = 0; }
+
+  /// Returns the next complete frame, if any.
+  [[nodiscard]] std::optional<Frame> next() {
+    Frame frame;
+    if (end_ - begin_ < sizeof frame.header) return std::nullopt;
+    std::memcpy(&frame.header, buffer_.get() + begin_, sizeof frame.header);
+    const std::size_t bytes = sizeof frame.header + frame.header.length;
+    if (end_ - begin_ < bytes) return std::nullopt;
+    frame.payload = {buffer_.get() + begin_ + sizeof frame.header, frame.header.length};
+    begin_ += bytes;
+    return frame;
+  }
+
+ private:
+  static constexpr std::size_t min_space = 16 * 1024;
+
+  void make_space() {
+    const std::size_t kept = end_ - begin_;
+    if (kept + min_space > capacity_ / 2) {
+      const std::size_t capacity = (kept + min_space) * 2;
+      auto larger = std::make_unique_for_overwrite<std::byte[]>(capacity);
+      if (kept != 0) std::memcpy(larger.get(), buffer_.get() + begin_, kept);
+      buffer_ = std::move(larger);
+      capacity_ = capacity;
+    } else {
+      std::memmove(buffer_.get(), buffer_.get() + begin_, kept);
+    }
+    begin_ = 0;
+    end_ = kept;
+  }
+
+  std::unique_ptr<std::byte[]> buffer_;
+  std::size_t capacity_ = 0;
+  std::size_t begin_ = 0;
+  std::size_t end_ = 0;
+};
 
 /// The outcome of a request or query, or an item of a subscription. The views are valid until the next input_space() or
 /// on_connected() call.

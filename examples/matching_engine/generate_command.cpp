@@ -5,7 +5,7 @@
 #include <cstdio>
 #include <string>
 
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "commands.hpp"
 #include "flow_run.hpp"
 #include "lobster.hpp"

@@ -9,7 +9,7 @@
 #include <charconv>
 #include <fstream>
 
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 
 namespace matching {
 namespace {

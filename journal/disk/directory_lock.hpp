@@ -7,7 +7,7 @@
 #include <string>
 
 #include "base/error.hpp"
-#include "journal/disk/owned_file.hpp"
+#include "journal/disk/disk.hpp"
 
 namespace lockstep {
 

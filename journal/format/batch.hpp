@@ -161,4 +161,11 @@ class RecordCursor {
 [[nodiscard]] std::optional<InvocationId> skipped_by(const RecordView& record);
 [[nodiscard]] std::optional<InvocationId> skipped_by(const BatchView& batch);
 
+/// A batch together with its Raft metadata, which the chain hash does not cover.
+struct StoredBatch {
+  BatchView batch;
+  std::uint64_t term = 0;    ///< Raft term.
+  bool is_committed = true;  ///< True if the batch is known to be committed.
+};
+
 }  // namespace lockstep

@@ -24,11 +24,13 @@
 /// A running node locks this file as well as the data directory. Not thread-safe.
 
 #include <array>
+#include <cstddef>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "base/error.hpp"
-#include "journal/disk/owned_file.hpp"
+#include "journal/disk/disk.hpp"
 #include "journal/format/format.hpp"
 
 namespace lockstep {
@@ -172,5 +174,37 @@ inline constexpr const char* hard_state_name = "hardstate";
 /// both copies are invalid, or the copies are more than one update apart or conflict. Fails with `incompatible` for a
 /// newer format version.
 [[nodiscard]] Result<HardState> read_hard_state(Disk& disk, FileId file, const std::string& path);
+
+// The log base is the Raft log's compaction point: the index, term and membership as of the last discarded batch. It
+// is stored in HardState::config, so it changes atomically with the snapshot and oldest-segment fields. The journal
+// treats the membership as opaque bytes. `config_index` is the index of the batch that set the membership.
+// Layout, with byte offsets:
+//     config:   0        8       16                 config_bytes
+//              +--------+-------+----------------------+
+//              | index  | term  | members ...          |
+//              +--------+-------+----------------------+
+
+struct LogBaseHead {
+  std::uint64_t index = 0;
+  std::uint64_t term = 0;
+};
+static_assert(sizeof(LogBaseHead) == 16 && offsetof(LogBaseHead, term) == 8);
+
+struct LogBase {
+  std::uint64_t index = 0;  ///< Last batch discarded by log compaction; 0 if none.
+  std::uint64_t term = 0;   ///< Term of batch `index`.
+  std::uint64_t members_index = 0;
+  std::vector<std::byte> members;  ///< Membership in effect at `index`, set by batch `members_index`.
+
+  friend bool operator==(const LogBase&, const LogBase&) = default;
+};
+
+/// Maximum size of the encoded membership.
+inline constexpr std::size_t log_base_members_bytes = sizeof(HardState::config) - sizeof(LogBaseHead);
+
+/// Encodes `base` into `state`. `base.members` must not exceed log_base_members_bytes.
+void put_log_base(const LogBase& base, HardState& state);
+/// Decodes the Raft log's compaction point. Returns nullopt if there is none, and ErrorCode::corrupt if it is invalid.
+[[nodiscard]] Result<std::optional<LogBase>> log_base_of(const HardState& state);
 
 }  // namespace lockstep

@@ -7,7 +7,7 @@
 #include <cstring>
 #include <utility>
 
-#include "journal/disk/corrupt_read.hpp"
+#include "journal/disk/file_contents.hpp"
 #include "journal/format/block.hpp"
 #include "journal/format/flipped_bit.hpp"
 

@@ -23,7 +23,7 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "journal/disk/owned_file.hpp"
+#include "journal/disk/disk.hpp"
 #include "journal/format/format.hpp"
 
 namespace lockstep {

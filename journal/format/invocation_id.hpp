@@ -12,7 +12,7 @@
 #include <string>
 #include <string_view>
 
-#include "base/decimal.hpp"
+#include "base/text.hpp"
 
 namespace lockstep {
 

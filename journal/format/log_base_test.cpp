@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "journal/format/log_base.hpp"
+#include "journal/format/hard_state.hpp"
 
 #include <doctest/doctest.h>
 

@@ -6,7 +6,7 @@
 #include <algorithm>
 #include <cstring>
 
-#include "journal/disk/file_copy.hpp"
+#include "journal/disk/file_contents.hpp"
 #include "journal/format/directory.hpp"
 
 namespace lockstep {

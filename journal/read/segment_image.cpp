@@ -6,7 +6,7 @@
 #include <algorithm>
 #include <cstring>
 
-#include "journal/disk/corrupt_read.hpp"
+#include "journal/disk/file_contents.hpp"
 #include "journal/format/block.hpp"
 
 namespace lockstep {

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Reads the bytes of a segment as the writer wrote them, even if the file has since been packed, that is, rewritten
-/// without its padding (journal/format/packed_page.hpp). Unreadable sectors and corrupt pages read as
+/// without its padding (journal/format/format.hpp). Unreadable sectors and corrupt pages read as
 /// `unreadable_fill`, so the blocks in them count as corrupt. Reading a packed file is fast only at ascending offsets.
 /// Single-threaded.
 
@@ -10,8 +10,8 @@
 #include <string>
 
 #include "base/aligned_buffer.hpp"
-#include "journal/disk/owned_file.hpp"
-#include "journal/format/packed_page.hpp"
+#include "journal/disk/disk.hpp"
+#include "journal/format/format.hpp"
 
 namespace lockstep {
 

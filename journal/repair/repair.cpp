@@ -8,7 +8,7 @@
 #include <optional>
 #include <ranges>
 
-#include "journal/disk/file_copy.hpp"
+#include "journal/disk/file_contents.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/format.hpp"
 #include "journal/read/corrupt_header.hpp"

@@ -12,7 +12,7 @@
 #include <string>
 #include <vector>
 
-#include "journal/format/stored_batch.hpp"
+#include "journal/format/batch.hpp"
 #include "journal/read/gaps.hpp"
 #include "journal/read/tail_classification.hpp"
 

@@ -10,7 +10,7 @@
 #include <string>
 
 #include "base/error.hpp"
-#include "journal/disk/owned_file.hpp"
+#include "journal/disk/disk.hpp"
 #include "journal/format/block.hpp"
 #include "journal/format/segment_file.hpp"
 

@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "journal/disk/directory_lock.hpp"
-#include "journal/disk/owned_file.hpp"
+#include "journal/disk/disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"

@@ -6,7 +6,7 @@
 #include <algorithm>
 #include <memory>
 
-#include "journal/disk/file_copy.hpp"
+#include "journal/disk/file_contents.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"

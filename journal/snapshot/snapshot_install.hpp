@@ -14,7 +14,9 @@
 
 #include <string>
 
-#include "journal/format/log_base.hpp"
+#include "journal/disk/disk.hpp"
+#include "journal/format/hard_state.hpp"
+#include "journal/format/snapshot_format.hpp"
 
 namespace lockstep {
 
@@ -67,5 +69,12 @@ static_assert(sizeof(InstallPage::config) == sizeof(HardState::config));
 
 /// Installs the fetched snapshot if commit_install() completed. Otherwise removes leftover files and returns false.
 [[nodiscard]] Result<bool> apply_pending_install(Disk& disk, const std::string& directory);
+
+// A journal that starts from a snapshot begins with a segment that holds no batches, only the snapshot's position.
+
+/// Durably creates the empty first segment of a journal that starts from `snapshot`. `segment_id` must exceed 1,
+/// because readers assume that segment 1 starts at batch 1. Blocking.
+[[nodiscard]] Result<void> make_sealed_start(Disk& disk, const std::string& directory, const SnapshotHeader& snapshot,
+                                             std::uint64_t replica_id, std::uint64_t segment_id);
 
 }  // namespace lockstep

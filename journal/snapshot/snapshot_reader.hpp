@@ -14,7 +14,7 @@
 #include "base/error.hpp"
 #include "base/shared_memory.hpp"
 #include "base/state_digest.hpp"
-#include "journal/disk/owned_file.hpp"
+#include "journal/disk/disk.hpp"
 #include "journal/format/snapshot_format.hpp"
 
 namespace lockstep {

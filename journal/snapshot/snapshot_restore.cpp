@@ -4,11 +4,11 @@
 #include <fmt/format.h>
 
 #include "journal/disk/directory_lock.hpp"
-#include "journal/disk/file_copy.hpp"
+#include "journal/disk/file_contents.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
-#include "journal/snapshot/sealed_start.hpp"
+#include "journal/snapshot/snapshot_install.hpp"
 #include "journal/snapshot/snapshots.hpp"
 
 namespace lockstep {

@@ -12,7 +12,7 @@
 #include "journal/testing/example_snapshot.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
-#include "journal/write/retention.hpp"
+#include "journal/write/maintenance.hpp"
 
 namespace lockstep::snapshot_restore_test {
 

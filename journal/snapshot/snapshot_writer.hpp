@@ -19,7 +19,7 @@
 
 #include "base/error.hpp"
 #include "base/state_digest.hpp"
-#include "journal/disk/owned_file.hpp"
+#include "journal/disk/disk.hpp"
 #include "journal/format/snapshot_format.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
 

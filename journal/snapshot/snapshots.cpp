@@ -8,7 +8,7 @@
 #include <functional>
 #include <ranges>
 
-#include "journal/disk/owned_file.hpp"
+#include "journal/disk/disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/format.hpp"
 #include "journal/format/hard_state.hpp"

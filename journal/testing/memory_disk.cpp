@@ -10,7 +10,7 @@
 #include <utility>
 
 #include "base/aligned_buffer.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {

@@ -11,13 +11,14 @@
 ///
 /// run() is called by the writer's background task. All other calls belong to the writer's thread.
 
+#include <cstdint>
 #include <optional>
 #include <string>
 #include <vector>
 
 #include "base/error.hpp"
+#include "journal/disk/disk.hpp"
 #include "journal/format/hard_state.hpp"
-#include "journal/format/log_base.hpp"
 
 namespace lockstep {
 
@@ -105,5 +106,17 @@ class JournalMaintenance {
   HardState next_;              ///< The hard state that run() writes to disk.
   std::optional<Error> fatal_;  ///< Fatal error from run(), if any. Read it only after run() completes.
 };
+
+/// Retention policy for segments that recovery no longer needs but that are useful for replay and audits.
+/// Single-threaded and blocking.
+struct Retention {
+  std::uint64_t max_bytes = 0;  ///< Limit on the total segment size. 0 keeps only the segments that recovery needs.
+  std::int64_t max_age_ns = 0;  ///< Maximum age of a segment's newest batch. 0 means no limit.
+};
+
+/// Returns the index of the first batch to keep, or 0 to keep all. Only whole segments are pruned, so the journal may
+/// exceed max_bytes by one segment.
+[[nodiscard]] Result<std::uint64_t> first_batch_to_keep(Disk& disk, const std::string& directory,
+                                                        const Retention& retention, std::int64_t now_ns);
 
 }  // namespace lockstep

@@ -7,7 +7,7 @@
 #include <random>
 #include <utility>
 
-#include "journal/disk/owned_file.hpp"
+#include "journal/disk/disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/format.hpp"
 #include "journal/read/preallocated.hpp"

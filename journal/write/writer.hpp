@@ -22,7 +22,7 @@
 #include "base/metrics.hpp"
 #include "journal/format/segment_file.hpp"
 #include "journal/write/maintenance.hpp"
-#include "journal/write/packing_queue.hpp"
+#include "journal/write/packing.hpp"
 #include "journal/write/recovery.hpp"
 
 namespace lockstep {

@@ -5,8 +5,8 @@
 
 #include <cctype>
 
-#include "base/join.hpp"
 #include "base/json_text.hpp"
+#include "base/text.hpp"
 #include "protocols/http/message_bodies.hpp"
 #include "protocols/json/json_schema.hpp"
 

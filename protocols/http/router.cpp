@@ -7,8 +7,8 @@
 #include <charconv>
 #include <functional>
 
-#include "base/decimal.hpp"
 #include "base/error.hpp"
+#include "base/text.hpp"
 
 namespace lockstep::http {
 namespace {

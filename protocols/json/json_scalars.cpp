@@ -10,8 +10,7 @@
 #include <optional>
 #include <ranges>
 
-#include "base/decimal.hpp"
-#include "base/join.hpp"
+#include "base/text.hpp"
 
 namespace lockstep::fbs {
 namespace {

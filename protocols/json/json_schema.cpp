@@ -3,8 +3,8 @@
 
 #include <fmt/format.h>
 
-#include "base/join.hpp"
 #include "base/json_text.hpp"
+#include "base/text.hpp"
 #include "protocols/json/json_scalars.hpp"
 
 namespace lockstep::fbs {

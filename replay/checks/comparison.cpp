@@ -6,7 +6,7 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
-#include "base/decimal.hpp"
+#include "base/text.hpp"
 
 namespace lockstep {
 namespace {

@@ -6,7 +6,7 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
-#include "base/join.hpp"
+#include "base/text.hpp"
 #include "journal/format/hash_log.hpp"
 
 namespace lockstep {

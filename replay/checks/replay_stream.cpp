@@ -14,9 +14,9 @@
 #include <nlohmann/json.hpp>
 
 #include "base/child_process.hpp"
-#include "base/decimal.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "base/temporary_directory.hpp"
+#include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/checks/variation.hpp"
 #include "replay/core/record_printer.hpp"

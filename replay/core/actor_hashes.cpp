@@ -7,8 +7,8 @@
 #include <cstring>
 #include <set>
 
-#include "base/join.hpp"
 #include "base/json_text.hpp"
+#include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/actor_names.hpp"

@@ -3,7 +3,7 @@
 
 #include <fmt/format.h>
 
-#include "base/decimal.hpp"
+#include "base/text.hpp"
 #include "lockstep/detail/state_reader.hpp"
 #include "lockstep/detail/state_text.hpp"
 #include "lockstep/state_view.hpp"

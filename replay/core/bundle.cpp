@@ -7,9 +7,9 @@
 #include <filesystem>
 #include <map>
 
-#include "base/system_error.hpp"
-#include "journal/disk/file_copy.hpp"
-#include "journal/disk/owned_file.hpp"
+#include "base/error.hpp"
+#include "journal/disk/disk.hpp"
+#include "journal/disk/file_contents.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"

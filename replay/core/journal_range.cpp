@@ -8,7 +8,7 @@
 #include <optional>
 #include <string>
 
-#include "base/decimal.hpp"
+#include "base/text.hpp"
 #include "journal/read/reader.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/core/record_printer.hpp"

@@ -10,8 +10,8 @@
 #include <string_view>
 #include <utility>
 
-#include "base/join.hpp"
 #include "base/json_text.hpp"
+#include "base/text.hpp"
 #include "control_generated.h"
 #include "lockstep/detail/message.hpp"
 #include "runtime/core/upgrade_record.hpp"

@@ -8,8 +8,8 @@
 #include <cstdio>
 
 #include "base/child_process.hpp"
-#include "base/join.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
+#include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 
 namespace lockstep {

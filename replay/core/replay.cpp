@@ -9,7 +9,7 @@
 #include <thread>
 #include <vector>
 
-#include "base/affinity.hpp"
+#include "base/cpu.hpp"
 #include "runtime/core/runner.hpp"
 
 namespace lockstep {

@@ -6,8 +6,8 @@
 #include <algorithm>
 #include <ranges>
 
-#include "base/join.hpp"
 #include "base/json_text.hpp"
+#include "base/text.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
 #include "replay/core/actor_names.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"

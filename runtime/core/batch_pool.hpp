@@ -25,7 +25,7 @@
 #include <span>
 #include <vector>
 
-#include "base/prefetch.hpp"
+#include "base/cpu.hpp"
 #include "journal/format/batch.hpp"
 #include "runtime/core/cursor.hpp"
 #include "runtime/memory/region.hpp"

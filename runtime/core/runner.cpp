@@ -6,7 +6,7 @@
 
 #include <algorithm>
 
-#include "base/cpu_relax.hpp"
+#include "base/cpu.hpp"
 #include "base/futex.hpp"
 #include "base/log.hpp"
 #include "lockstep/detail/assert.hpp"

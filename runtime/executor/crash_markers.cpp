@@ -9,8 +9,8 @@
 #include <thread>
 #include <utility>
 
-#include "base/system_error.hpp"
-#include "journal/disk/owned_file.hpp"
+#include "base/error.hpp"
+#include "journal/disk/disk.hpp"
 
 namespace lockstep {
 namespace {

@@ -8,8 +8,8 @@
 #include <string>
 #include <utility>
 
-#include "base/decimal.hpp"
 #include "base/host_limits.hpp"
+#include "base/text.hpp"
 #include "runtime/executor/snapshot_load.hpp"
 
 namespace lockstep {

@@ -3,8 +3,8 @@
 
 #include <chrono>
 
-#include "base/decimal.hpp"
 #include "base/log.hpp"
+#include "base/text.hpp"
 
 namespace lockstep {
 namespace {

@@ -5,7 +5,7 @@
 /// Disk.
 
 #include "journal/disk/pacer.hpp"
-#include "journal/disk/posix_files.hpp"
+#include "journal/disk/posix_disk.hpp"
 
 namespace lockstep::io {
 

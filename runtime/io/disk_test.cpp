@@ -8,7 +8,6 @@
 #include <set>
 #include <thread>
 
-#include "journal/disk/owned_file.hpp"
 #include "runtime/io/background_disk.hpp"
 #include "runtime/io/testing/test_support.hpp"
 

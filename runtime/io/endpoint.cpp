@@ -8,7 +8,7 @@
 #include <cctype>
 #include <string_view>
 
-#include "base/decimal.hpp"
+#include "base/text.hpp"
 
 namespace lockstep {
 

@@ -9,7 +9,7 @@
 #include <memory>
 
 #include "base/descriptor.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "runtime/io/proc_files.hpp"
 #include "runtime/io/uring/buffer_ring.hpp"
 #include "runtime/io/uring/io_uring.hpp"

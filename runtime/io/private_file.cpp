@@ -8,7 +8,7 @@
 #include <cerrno>
 
 #include "base/descriptor.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 
 namespace lockstep::io {
 

@@ -8,7 +8,7 @@
 #include <fmt/format.h>
 
 #include "base/aligned_buffer.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep::io {

@@ -14,8 +14,8 @@
 #include <memory>
 #include <thread>
 
+#include "base/error.hpp"
 #include "base/host_resolver.hpp"
-#include "base/system_error.hpp"
 
 namespace lockstep::io {
 namespace {

@@ -17,7 +17,6 @@
 
 #include "base/descriptor.hpp"
 #include "base/error.hpp"
-#include "base/system_error.hpp"
 
 namespace lockstep::io {
 

@@ -13,11 +13,10 @@
 #include <cerrno>
 #include <chrono>
 
-#include "base/affinity.hpp"
-#include "base/cpu_relax.hpp"
+#include "base/cpu.hpp"
+#include "base/error.hpp"
 #include "base/futex.hpp"
 #include "base/log.hpp"
-#include "base/system_error.hpp"
 #include "runtime/log/blocking_log_writer.hpp"
 #include "runtime/log/uring_log_writer.hpp"
 

@@ -25,12 +25,12 @@
 #include <thread>
 #include <vector>
 
+#include "base/cpu.hpp"
 #include "base/descriptor.hpp"
 #include "base/error.hpp"
 #include "base/metrics.hpp"
 #include "runtime/log/log_writer.hpp"
 #include "runtime/ring/byte_ring.hpp"
-#include "runtime/ring/cache_line.hpp"
 
 namespace lockstep {
 

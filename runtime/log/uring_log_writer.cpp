@@ -6,7 +6,7 @@
 #include <algorithm>
 #include <cerrno>
 
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "runtime/io/io_caps.hpp"
 
 namespace lockstep {

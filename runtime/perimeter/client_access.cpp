@@ -6,8 +6,8 @@
 
 #include <utility>
 
-#include "base/decimal.hpp"
 #include "base/log.hpp"
+#include "base/text.hpp"
 #include "runtime/perimeter/credentials_file.hpp"
 
 namespace lockstep {

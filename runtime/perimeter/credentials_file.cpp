@@ -11,10 +11,9 @@
 #include <sstream>
 #include <unordered_set>
 
-#include "base/decimal.hpp"
 #include "base/descriptor.hpp"
-#include "base/join.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
+#include "base/text.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {

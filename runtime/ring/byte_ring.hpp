@@ -28,7 +28,7 @@
 #include <new>
 #include <span>
 
-#include "base/prefetch.hpp"
+#include "base/cpu.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/ring/ring_sides.hpp"
 

@@ -14,7 +14,7 @@
 #include <atomic>
 #include <cstdint>
 
-#include "runtime/ring/cache_line.hpp"
+#include "base/cpu.hpp"
 
 namespace lockstep::ring_detail {
 

@@ -27,7 +27,7 @@
 #include "base/error.hpp"
 #include "base/metrics.hpp"
 #include "journal/snapshot/snapshot_writer.hpp"
-#include "journal/write/retention.hpp"
+#include "journal/write/maintenance.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/executor/execution.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"

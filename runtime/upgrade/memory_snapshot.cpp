@@ -9,7 +9,7 @@
 #include <cerrno>
 #include <cstring>
 
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "runtime/executor/execution.hpp"
 
 namespace lockstep {

@@ -15,9 +15,9 @@
 #include <utility>
 
 #include "base/descriptor.hpp"
+#include "base/error.hpp"
 #include "base/host_resolver.hpp"
 #include "base/log.hpp"
-#include "base/system_error.hpp"
 #include "runtime/io/endpoint.hpp"
 #include "runtime/io/private_file.hpp"
 #include "runtime/io/sockets.hpp"

@@ -13,8 +13,8 @@
 #include <utility>
 #include <vector>
 
-#include "base/decimal.hpp"
 #include "base/json_text.hpp"
+#include "base/text.hpp"
 #include "replay/core/actor_hashes.hpp"
 #include "replay/core/hash_compare.hpp"
 #include "server/admin/metrics.hpp"

@@ -7,8 +7,8 @@
 #include <string_view>
 #include <utility>
 
-#include "base/decimal.hpp"
 #include "base/log.hpp"
+#include "base/text.hpp"
 #include "runtime/io/sockets.hpp"
 #include "runtime/io/tls/tls_credentials.hpp"
 #include "server/admin/admin_access.hpp"

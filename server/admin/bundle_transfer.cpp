@@ -8,9 +8,9 @@
 #include <map>
 #include <ranges>
 
-#include "base/decimal.hpp"
 #include "base/json_text.hpp"
-#include "journal/disk/owned_file.hpp"
+#include "base/text.hpp"
+#include "journal/disk/disk.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"

@@ -16,15 +16,24 @@ struct nlohmann::adl_serializer<std::optional<T>> {
 
 namespace lockstep {
 
-NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Member, node, address, role, connected, clock_alarm, diverged_at, behind, durable_batch, catch_up)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Member, node, address, role, connected, clock_alarm,
+                                                diverged_at, behind, durable_batch, catch_up)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Fetch, batch, bytes, total_bytes)
-NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Repair, gaps, first_batch, last_batch, fetched_batches, activity)
-NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Cluster, node, name, build, encrypted, peers, role, term, leader, stale, lost_batches, accepts_requests, last_batch, durable_batch, committed_batch, applied_batch, recovering, installing, transferring_to, disk_full, members, fetching, repairing)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Repair, gaps, first_batch, last_batch, fetched_batches,
+                                                activity)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Cluster, node, name, build, encrypted, peers, role, term,
+                                                leader, stale, lost_batches, accepts_requests, last_batch,
+                                                durable_batch, committed_batch, applied_batch, recovering, installing,
+                                                transferring_to, disk_full, members, fetching, repairing)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Clock, alarm, offset_ms)
-NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Upgrade, phase, has_snapshot, attempt, term, plan, expected_pause_ms, reason, pause_ms)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Upgrade, phase, has_snapshot, attempt, term, plan,
+                                                expected_pause_ms, reason, pause_ms)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Fence, at_batch)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Halt, invocation, description, crashes)
-NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus, data, replica, incarnation, release, durability, io, sqpoll_cpu, registered_buffers, perimeters, executors, threads, listen, ipc, http, resp, batch_sealed, batch_executed, live, ready, not_ready, failed, failure, disk_full, clock, cluster, upgrade, fenced, halted)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus, data, replica, incarnation, release, durability, io,
+                                                sqpoll_cpu, registered_buffers, perimeters, executors, threads, listen,
+                                                ipc, http, resp, batch_sealed, batch_executed, live, ready, not_ready,
+                                                failed, failure, disk_full, clock, cluster, upgrade, fenced, halted)
 
 namespace {
 

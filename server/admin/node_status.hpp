@@ -72,7 +72,7 @@ struct NodeStatus {
   };
   /// The latest online upgrade.
   struct Upgrade {
-    std::string phase = {};  ///< "idle", "rehearsing", "rehearsed", "migrating", "activating" or "abandoned".
+    std::string phase = {};     ///< "idle", "rehearsing", "rehearsed", "migrating", "activating" or "abandoned".
     bool has_snapshot = false;  ///< The node can restart without the previous release.
     std::uint64_t attempt = 0;
     std::uint64_t term = 0;

@@ -16,10 +16,10 @@
 #include <optional>
 #include <sstream>
 
-#include "base/decimal.hpp"
+#include "base/error.hpp"
 #include "base/host_limits.hpp"
 #include "base/log.hpp"
-#include "base/system_error.hpp"
+#include "base/text.hpp"
 #include "journal/format/format.hpp"
 #include "journal/format/record.hpp"
 #include "lockstep/detail/assert.hpp"

@@ -11,8 +11,8 @@
 #include <system_error>
 #include <thread>
 
-#include "base/decimal.hpp"
 #include "base/log.hpp"
+#include "base/text.hpp"
 #include "runtime/log/uring_log_writer.hpp"
 #include "runtime/memory/region.hpp"
 #include "server/config/thread_layout.hpp"

@@ -12,7 +12,7 @@
 #include <cstdlib>
 #include <utility>
 
-#include "base/decimal.hpp"
+#include "base/text.hpp"
 
 namespace lockstep {
 namespace {

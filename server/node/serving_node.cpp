@@ -10,8 +10,8 @@
 #include <utility>
 #include <vector>
 
-#include "base/decimal.hpp"
 #include "base/log.hpp"
+#include "base/text.hpp"
 #include "lockstep/resp.hpp"
 #include "protocols/http/http_codec.hpp"
 #include "runtime/core/periodic_thread.hpp"

@@ -19,9 +19,9 @@
 
 #include "base/child_process.hpp"
 #include "base/clock.hpp"
+#include "base/error.hpp"
 #include "base/json_text.hpp"
 #include "base/log.hpp"
-#include "base/system_error.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/core/release_executable.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"

@@ -13,7 +13,7 @@
 #include <string>
 
 #include "base/descriptor.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 
 namespace lockstep {
 

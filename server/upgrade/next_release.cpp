@@ -4,7 +4,7 @@
 #include <fmt/format.h>
 
 #include "base/host_limits.hpp"
-#include "base/join.hpp"
+#include "base/text.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/core/replay_start.hpp"
 #include "runtime/upgrade/state_migration.hpp"

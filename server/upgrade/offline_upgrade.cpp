@@ -5,7 +5,7 @@
 
 #include <bit>
 
-#include "base/join.hpp"
+#include "base/text.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/write/append_record.hpp"
 #include "replay/core/releases.hpp"

@@ -10,7 +10,7 @@
 #include <thread>
 
 #include "base/child_process.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "runtime/upgrade/migration_guard.hpp"
 #include "runtime/upgrade/state_migration.hpp"

@@ -13,14 +13,12 @@
 #include <string>
 #include <vector>
 
-#include "base/decimal.hpp"
 #include "base/error.hpp"
-#include "base/join.hpp"
+#include "base/text.hpp"
 #include "clients/cpp/socket.hpp"
-#include "clients/cpp/tls.hpp"
+#include "clients/cpp/transport.hpp"
 #include "lockstep/application.hpp"
 #include "lockstep/client.hpp"
-#include "lockstep/client_security.hpp"
 #include "lockstep/client_types.hpp"
 #include "replay/core/message_decoder.hpp"
 #include "runtime/core/genesis.hpp"

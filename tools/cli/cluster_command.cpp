@@ -11,10 +11,9 @@
 #include <string_view>
 #include <thread>
 
-#include "base/decimal.hpp"
-#include "base/join.hpp"
 #include "base/json_text.hpp"
 #include "base/log.hpp"
+#include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "runtime/cluster/membership/force_reconfigure.hpp"
 #include "server/admin/admin_client.hpp"

@@ -8,7 +8,7 @@
 #include <tuple>
 #include <utility>
 
-#include "base/decimal.hpp"
+#include "base/text.hpp"
 #include "runtime/cluster/membership/membership_view.hpp"
 #include "server/admin/admin_client.hpp"
 

@@ -16,8 +16,8 @@
 #include <sstream>
 
 #include "base/descriptor.hpp"
-#include "base/join.hpp"
 #include "base/openssl_support.hpp"
+#include "base/text.hpp"
 #include "runtime/perimeter/credentials_file.hpp"
 #include "tools/cli/output.hpp"
 

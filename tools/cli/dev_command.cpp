@@ -13,11 +13,10 @@
 
 #include <fcntl.h>
 #include "base/child_process.hpp"
-#include "base/decimal.hpp"
 #include "base/descriptor.hpp"
-#include "base/join.hpp"
+#include "base/error.hpp"
 #include "base/json_text.hpp"
-#include "base/system_error.hpp"
+#include "base/text.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/host/signals.hpp"

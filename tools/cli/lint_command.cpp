@@ -6,7 +6,7 @@
 #include <memory>
 #include <nlohmann/json.hpp>
 
-#include "base/decimal.hpp"
+#include "base/text.hpp"
 #include "replay/checks/lint/lint.hpp"
 #include "tools/cli/output.hpp"
 

@@ -8,7 +8,7 @@
 #include <memory>
 #include <nlohmann/json.hpp>
 
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "protocols/http/openapi.hpp"
 #include "replay/core/stored_manifest.hpp"

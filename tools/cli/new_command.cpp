@@ -10,8 +10,8 @@
 #include <memory>
 #include <nlohmann/json.hpp>
 
-#include "base/join.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
+#include "base/text.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/text_file.hpp"
 #include "tools/new/template_files.hpp"

@@ -11,8 +11,8 @@
 #include <cstdio>
 #include <nlohmann/json.hpp>
 
+#include "base/error.hpp"
 #include "base/json_text.hpp"
-#include "base/system_error.hpp"
 
 namespace lockstep {
 

@@ -9,8 +9,7 @@
 #include <sstream>
 #include <utility>
 
-#include "base/decimal.hpp"
-#include "base/join.hpp"
+#include "base/text.hpp"
 
 namespace lockstep::cli {
 namespace {

@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "base/clock.hpp"
-#include "base/decimal.hpp"
+#include "base/text.hpp"
 #include "tools/console/command_process.hpp"
 
 namespace lockstep {

@@ -17,12 +17,10 @@
 
 #include "base/child_process.hpp"
 #include "base/clock.hpp"
-#include "base/decimal.hpp"
 #include "base/error.hpp"
 #include "base/host_limits.hpp"
-#include "base/join.hpp"
 #include "base/json_text.hpp"
-#include "base/system_error.hpp"
+#include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/checks/comparison.hpp"
 #include "replay/checks/full_replay.hpp"

@@ -10,8 +10,8 @@
 #include <optional>
 #include <thread>
 
-#include "base/decimal.hpp"
 #include "base/json_text.hpp"
+#include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/snapshot/snapshot_restore.hpp"

@@ -8,7 +8,7 @@
 #include <filesystem>
 #include <memory>
 
-#include "base/decimal.hpp"
+#include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/core/record_printer.hpp"
 #include "replay/debugger/state_report.hpp"

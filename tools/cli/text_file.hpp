@@ -10,7 +10,7 @@
 #include <string_view>
 
 #include "base/descriptor.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 
 namespace lockstep {
 

@@ -11,8 +11,8 @@
 #include <string>
 #include <vector>
 
-#include "base/decimal.hpp"
 #include "base/json_text.hpp"
+#include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "lockstep/application.hpp"
 #include "replay/core/stored_manifest.hpp"

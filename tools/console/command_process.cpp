@@ -12,7 +12,7 @@
 
 #include <fcntl.h>
 #include "base/child_process.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "base/temporary_directory.hpp"
 #include "server/upgrade/memory_files.hpp"
 

@@ -21,9 +21,8 @@
 #include <utility>
 
 #include "base/clock.hpp"
-#include "clients/cpp/node_list.hpp"
+#include "clients/cpp/link.hpp"
 #include "clients/cpp/session.hpp"
-#include "clients/cpp/session_io.hpp"
 #include "clients/cpp/socket.hpp"
 
 namespace lockstep {

@@ -6,8 +6,8 @@
 #include <array>
 #include <nlohmann/json.hpp>
 
-#include "base/decimal.hpp"
 #include "base/json_text.hpp"
+#include "base/text.hpp"
 
 namespace lockstep {
 namespace {

@@ -16,7 +16,7 @@
 #include "base/aligned_buffer.hpp"
 #include "base/child_process.hpp"
 #include "base/descriptor.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "replay/checks/lint/rules.hpp"
 
 namespace lockstep::lint {

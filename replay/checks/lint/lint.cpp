@@ -17,7 +17,7 @@
 #include <utility>
 
 #include "base/aligned_buffer.hpp"
-#include "base/join.hpp"
+#include "base/text.hpp"
 #include "replay/checks/lint/executable.hpp"
 #include "replay/checks/lint/source_file.hpp"
 #include "replay/debugger/entry_points.hpp"

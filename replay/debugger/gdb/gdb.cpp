@@ -11,8 +11,8 @@
 #include <iostream>
 
 #include "base/child_process.hpp"
+#include "base/error.hpp"
 #include "base/json_text.hpp"
-#include "base/system_error.hpp"
 #include "base/temporary_directory.hpp"
 #include "lockstep/actor.hpp"
 #include "lockstep/detail/state_reader.hpp"

@@ -6,9 +6,9 @@
 #include <algorithm>
 #include <span>
 
-#include "base/decimal.hpp"
 #include "base/log.hpp"
-#include "journal/disk/owned_file.hpp"
+#include "base/text.hpp"
+#include "journal/disk/disk.hpp"
 
 namespace lockstep::cluster {
 namespace {

@@ -6,7 +6,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/decimal.hpp"
+#include "base/text.hpp"
 #include "runtime/io/endpoint.hpp"
 
 namespace lockstep::cluster {

@@ -28,7 +28,7 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "journal/format/stored_batch.hpp"
+#include "journal/format/batch.hpp"
 #include "runtime/cluster/transport/peer_frames.hpp"
 
 namespace lockstep::cluster {

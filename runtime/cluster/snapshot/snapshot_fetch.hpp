@@ -21,7 +21,7 @@
 
 #include "base/aligned_buffer.hpp"
 #include "consensus/message.hpp"
-#include "journal/disk/owned_file.hpp"
+#include "journal/disk/disk.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
 #include "runtime/cluster/snapshot/snapshot_frames.hpp"
 

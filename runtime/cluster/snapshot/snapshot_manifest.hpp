@@ -16,8 +16,8 @@
 #include <span>
 #include <vector>
 
-#include "consensus/snapshot.hpp"
-#include "journal/format/log_base.hpp"
+#include "consensus/message.hpp"
+#include "journal/format/hard_state.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
 
 namespace lockstep::cluster {

@@ -56,10 +56,10 @@
 
 #include "base/error.hpp"
 #include "consensus/message.hpp"
+#include "journal/format/batch.hpp"
 #include "journal/format/format.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/invocation_id.hpp"
-#include "journal/format/stored_batch.hpp"
 #include "lockstep/detail/siphash.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/core/checkpoint.hpp"

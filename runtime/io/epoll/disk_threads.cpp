@@ -6,7 +6,7 @@
 #include <csignal>
 #include <utility>
 
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "runtime/io/background_disk.hpp"
 
 namespace lockstep::io {

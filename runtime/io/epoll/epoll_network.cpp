@@ -8,8 +8,8 @@
 #include <cerrno>
 
 #include "base/clock.hpp"
+#include "base/error.hpp"
 #include "base/log.hpp"
-#include "base/system_error.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/io/sockets.hpp"
 

@@ -5,7 +5,7 @@
 #include <cerrno>
 
 #include "base/clock.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep::io {

@@ -7,7 +7,7 @@
 #include <bit>
 #include <cerrno>
 
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep::io {

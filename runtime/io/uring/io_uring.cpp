@@ -4,8 +4,8 @@
 #include <algorithm>
 #include <cerrno>
 
+#include "base/error.hpp"
 #include "base/log.hpp"
-#include "base/system_error.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/io/uring/uring_abi.hpp"
 

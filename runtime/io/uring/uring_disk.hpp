@@ -6,7 +6,7 @@
 
 #include <vector>
 
-#include "journal/disk/posix_files.hpp"
+#include "journal/disk/posix_disk.hpp"
 #include "runtime/io/disk_operations.hpp"
 #include "runtime/io/epoll/disk_threads.hpp"
 #include "runtime/io/uring/io_uring.hpp"

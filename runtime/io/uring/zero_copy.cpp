@@ -15,7 +15,7 @@
 #include <optional>
 
 #include "base/descriptor.hpp"
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 #include "runtime/io/uring/uring_abi.hpp"
 
 namespace lockstep::io {

@@ -10,11 +10,10 @@
 #include <fstream>
 #include <random>
 
-#include "base/decimal.hpp"
-#include "base/join.hpp"
+#include "base/error.hpp"
 #include "base/json_text.hpp"
-#include "base/system_error.hpp"
 #include "base/temporary_directory.hpp"
+#include "base/text.hpp"
 #include "server/admin/admin_access.hpp"
 #include "tools/cli/text_file.hpp"
 

@@ -6,7 +6,7 @@
 #include <algorithm>
 #include <vector>
 
-#include "base/join.hpp"
+#include "base/text.hpp"
 #include "protocols/http/openapi.hpp"
 
 namespace lockstep {

@@ -17,8 +17,8 @@
 #include <utility>
 
 #include "base/descriptor.hpp"
+#include "base/error.hpp"
 #include "base/host_limits.hpp"
-#include "base/system_error.hpp"
 #include "runtime/io/proc_files.hpp"
 #include "tools/cli/doctor/host_tuning.hpp"
 

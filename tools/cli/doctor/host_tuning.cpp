@@ -10,7 +10,7 @@
 #include <set>
 #include <sstream>
 
-#include "base/affinity.hpp"
+#include "base/cpu.hpp"
 #include "runtime/io/proc_files.hpp"
 
 namespace lockstep::io {

@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Strict parsing and formatting of decimal integers.
+/// Strict parsing of decimal integers, and formatting of numbers and lists. All functions are pure.
+
+#include <fmt/format.h>
 
 #include <charconv>
 #include <concepts>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -37,6 +40,25 @@ template <std::integral Number>
 [[nodiscard]] inline std::string pluralize(std::uint64_t count, std::string_view noun) {
   const char* const plural = noun.ends_with("ch") ? "es" : "s";
   return with_separators(count).append(" ").append(noun).append(count == 1 ? "" : plural);
+}
+
+/// Formats `project(item)` for each item, with `separator` between the results. Use this function instead of
+/// fmt::join(), which causes a false -Wstringop-overflow in g++ 12.
+template <class Range, class Project = std::identity>
+[[nodiscard]] std::string join(const Range& items, std::string_view separator, Project project = {}) {
+  std::string text;
+  std::string_view before = "";
+  for (const auto& item : items) {
+    text += fmt::format("{}{}", before, std::invoke(project, item));
+    before = separator;
+  }
+  return text;
+}
+
+/// Returns two lower-case hexadecimal digits per byte.
+template <class Range>
+[[nodiscard]] std::string hex_bytes(const Range& bytes) {
+  return join(bytes, "", [](auto byte) { return fmt::format("{:02x}", static_cast<unsigned char>(byte)); });
 }
 
 }  // namespace lockstep

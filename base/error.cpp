@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "base/system_error.hpp"
+#include "base/error.hpp"
 
 #include <fmt/format.h>
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "base/decimal.hpp"
+#include "base/text.hpp"
 
 #include <doctest/doctest.h>
 

@@ -2,8 +2,6 @@
 # The templates of Beast and the JSON library compile slowly, so their users are separate translation units.
 http_sources = files(
   'http/browser_policy.cpp',
-  'http/event_stream.cpp',
-  'http/exchange.cpp',
   'http/http_codec.cpp',
   'http/message_bodies.cpp',
   'http/problem.cpp',
@@ -11,19 +9,17 @@ http_sources = files(
   'http/router.cpp',
   'json/json_document.cpp',
   'json/json_encoder.cpp',
-  'json/json_scalars.cpp',
   'json/message_json.cpp',
 )
 openapi_sources = files(
   'http/openapi.cpp',
-  'json/json_schema.cpp',
 )
 # This code is an object file of its own, so that only the programs that map Redis commands link it.
 redis_sources = files(
   'redis/resp_codec.cpp',
   'redis/resp_commands.cpp',
   'redis/resp_parser.cpp',
-  'redis/resp_transaction.cpp',
+  'redis/resp_session.cpp',
 )
 openapi_lib = static_library('lockstep_openapi', openapi_sources, dependencies: [runtime_deps, json_dep, cold_pch_dep],
   override_options: cold_code, build_by_default: false)

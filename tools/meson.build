@@ -27,7 +27,6 @@ tools_sources = files(
   'cli/state_command.cpp',
   'cli/ui_command.cpp',
   'cli/upgrade_command.cpp',
-  'load/load_report.cpp',
 )
 
 subdir('console')
@@ -60,4 +59,4 @@ tools_tests = files(
   'cli/doctor/host_tuning_test.cpp',
 )
 # The test compiles the report itself, so that it does not need the command line library.
-threads_tests += files('load/load_test.cpp', 'load/load_report.cpp')
+threads_tests += files('load/load_test.cpp',)

@@ -15,7 +15,7 @@
 #include "bench/support/fatal.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "lockstep/array.hpp"
-#include "runtime/io/proc_files.hpp"
+#include "runtime/io/text_files.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 
 namespace lockstep::bench {

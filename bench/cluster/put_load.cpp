@@ -11,7 +11,7 @@
 #include "bench/support/fatal.hpp"
 #include "kv.hpp"
 #include "lockstep/load_command.hpp"
-#include "tools/load/load_report.hpp"
+#include "tools/load/load.hpp"
 
 namespace lockstep::bench {
 namespace {

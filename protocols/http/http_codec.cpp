@@ -5,14 +5,158 @@
 
 #include <algorithm>
 #include <bit>
+#include <cstddef>
+#include <cstdint>
+#include <iterator>
+#include <string>
+#include <string_view>
 #include <utility>
 
 #include "base/json_text.hpp"
-#include "protocols/http/exchange.hpp"
 #include "protocols/http/openapi.hpp"
+#include "protocols/http/request_parser.hpp"
+#include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/credentials_file.hpp"
 
 namespace lockstep::http {
+
+/// Exchange is the state of an HTTP connection: its current request, and the functions that write the response. A
+/// connection runs one request at a time, so pipelined requests take effect and are answered in order.
+///
+/// Client I/O thread only.
+struct Exchange final : CodecState {
+  enum class Stage : std::uint8_t {
+    reading,
+    encoded,      ///< `request.body` holds the encoded message, which waits for space in the node's queue.
+    running,      ///< The message was submitted and awaits its reply.
+    subscribing,  ///< The subscription is open. The response headers will be sent with its first item.
+    streaming,
+    finished,  ///< The connection's last response was written.
+  };
+
+  explicit Exchange(std::size_t max_body_bytes) : parser(request, max_body_bytes) {}
+
+  /// Appends the status line and the headers that every response has.
+  void write_head(std::string& out, std::string_view status) const;
+  /// Appends a complete response with a JSON body, which may be empty, and moves on to the next request.
+  void respond(std::string& out, std::string_view status, std::string_view json, std::string_view headers = {});
+  void respond(std::string& out, const Problem& problem);
+  [[nodiscard]] std::size_t memory_bytes() const override;
+
+  Request request;
+  RequestParser parser;
+  Stage stage = Stage::reading;
+  bool is_origin_allowed = false;  ///< The response needs CORS headers.
+  std::uint64_t requests = 0;      ///< Counter from which this connection's requests get their numbers.
+  std::uint64_t awaited = 0;       ///< Number of the running request. A reply with another number is ignored.
+};
+
+/// Requires that the connection has received input.
+[[nodiscard]] inline Exchange& exchange_of(const Connection& connection) {
+  return static_cast<Exchange&>(*connection.state);
+}
+
+void Exchange::write_head(std::string& out, std::string_view status) const {
+  out.append("HTTP/1.1 ").append(status).append("\r\nCache-Control: no-store\r\n");
+  if (!request.keeps_alive) out += "Connection: close\r\n";
+  if (request.keeps_alive && request.is_http_1_0) out += "Connection: keep-alive\r\n";
+  if (is_origin_allowed)
+    out.append("Vary: Origin\r\nAccess-Control-Allow-Origin: ").append(request[Header::origin]).append("\r\n");
+}
+
+void Exchange::respond(std::string& out, std::string_view status, std::string_view json, std::string_view headers) {
+  write_head(out, status);
+  out += headers;
+  if (json.empty()) {
+    out += "\r\n";
+  } else {
+    const fmt::format_int length(json.size() + 1);
+    out.append("Content-Type: application/json\r\nContent-Length: ").append(length.data(), length.size());
+    out += "\r\n\r\n";
+    if (request.method != Method::head) out.append(json).push_back('\n');
+  }
+  stage = request.keeps_alive ? Stage::reading : Stage::finished;
+  is_origin_allowed = false;
+  parser.reset();
+}
+
+void Exchange::respond(std::string& out, const Problem& problem) {
+  const bool is_temporary = problem.kind.status.starts_with("429") || problem.kind.status.starts_with("503");
+  respond(out, problem.kind.status, problem.json(), problem.headers + (is_temporary ? "Retry-After: 1\r\n" : ""));
+}
+
+std::size_t Exchange::memory_bytes() const {
+  std::size_t bytes = sizeof *this + request.target.capacity() + request.body.capacity();
+  for (const std::string& header : request.headers) bytes += header.capacity();
+  return bytes;
+}
+
+Checked<void> EventStream::open(Connection& connection, const Resource& resource) {
+  Exchange& exchange = exchange_of(connection);
+  const bool is_resuming = !exchange.request[Header::last_event_id].empty();
+  std::string_view from = is_resuming ? exchange.request[Header::last_event_id] : "end";
+  for (const auto& parameter : resource.parameters) {
+    if (parameter.name != "from" || &parameter != resource.parameters.data())
+      return reject(problems::invalid_field, "a stream takes one parameter: from", std::string(parameter.name));
+    if (!is_resuming) from = parameter.text;
+  }
+  Subscriptions::Request wanted{
+      .id = 1, .actor = resource.actor, .stream = resource.stream, .principal = connection.principal};
+  if (const auto position = StreamPosition::parse(from)) {
+    wanted.start = StreamStart::position;
+    wanted.position = *position;
+  } else if (is_resuming) {
+    return reject(problems::invalid_header, "Last-Event-ID must be a stream position", "Last-Event-ID");
+  } else if (from == "oldest") {
+    wanted.start = StreamStart::oldest;
+  } else if (from != "end") {
+    return reject(problems::invalid_field, "from must be a stream position, oldest or end", "from");
+  }
+  if (const auto error = subscriptions_.open(connection, wanted, *this)) return std::unexpected(problem_of(*error));
+  exchange.request.keeps_alive = false;
+  exchange.stage = Exchange::Stage::subscribing;
+  return {};
+}
+
+void EventStream::write_item(Connection& connection, std::uint64_t, const wire::StreamItem& item,
+                             std::uint32_t message_type, std::span<const std::byte> message) {
+  std::string& out = outbox_.open(connection);
+  const bool is_first =
+      std::exchange(exchange_of(connection).stage, Exchange::Stage::streaming) == Exchange::Stage::subscribing;
+  if (is_first) {
+    exchange_of(connection).write_head(out, "200 OK");
+    out += "Content-Type: text/event-stream\r\nX-Accel-Buffering: no\r\n\r\n";  // nginx would otherwise delay events.
+  }
+  StreamPosition::TextBuffer buffer;
+  const std::string_view position = item.position.text(buffer);
+  const auto notify = [&](std::string_view name) {
+    fmt::format_to(std::back_inserter(out), "event: {0}\nid: {1}\ndata: {{\"position\":\"{1}\"}}\n\n", name, position);
+  };
+  switch (item.kind) {
+    case StreamItemKind::gap:
+      return notify("gap");
+    case StreamItemKind::reset:
+      return notify("reset");
+    case StreamItemKind::heartbeat:
+      if (is_first) return notify("start");
+      out.append(": heartbeat\nid: ").append(position).append("\n\n");
+      return;
+    case StreamItemKind::event:
+      if (const auto json = bodies_.print(message_type, message))
+        out.append("id: ").append(position).append("\ndata: ").append(*json).append("\n\n");
+      else
+        out += fmt::format("event: error\nid: {}\ndata: {}\n\n", position, json.error().json());
+  }
+}
+
+bool EventStream::write_end(Connection& connection, std::uint64_t, const wire::ErrorBody& error) {
+  if (exchange_of(connection).stage == Exchange::Stage::subscribing)
+    exchange_of(connection).respond(outbox_.open(connection), problem_of(error));
+  else
+    outbox_.open(connection) += fmt::format("event: error\ndata: {}\n\n", problem_of(error).json());
+  return true;
+}
+
 namespace {
 
 using Stage = Exchange::Stage;

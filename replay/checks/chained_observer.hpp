@@ -2,7 +2,7 @@
 #pragma once
 
 #include "runtime/executor/actor_host.hpp"
-#include "runtime/executor/invocation_observer.hpp"
+#include "runtime/executor/observers.hpp"
 
 namespace lockstep {
 

@@ -24,7 +24,7 @@
 
 #include "lockstep/detail/arena.hpp"
 #include "runtime/executor/actor_host.hpp"
-#include "runtime/executor/invocation_observer.hpp"
+#include "runtime/executor/observers.hpp"
 
 namespace lockstep {
 

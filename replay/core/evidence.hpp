@@ -2,7 +2,7 @@
 #pragma once
 
 /// The validated contents of an evidence file, which records what the recent handlers of one node wrote and sent. See
-/// runtime/executor/evidence_format.hpp for the format. Immutable and thread-safe.
+/// runtime/executor/evidence_recorder.hpp for the format. Immutable and thread-safe.
 
 #include <functional>
 #include <span>

@@ -19,7 +19,7 @@
 #include "replay/core/actor_hashes.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/core/replica_pair.hpp"
-#include "runtime/executor/evidence_format.hpp"
+#include "runtime/executor/evidence_recorder.hpp"
 #include "runtime/executor/symbolizer.hpp"
 
 namespace lockstep {

@@ -13,7 +13,7 @@
 #include "replay/core/replayer.hpp"
 #include "replay/debugger/change_tracker.hpp"
 #include "replay/debugger/invocation_record.hpp"
-#include "runtime/executor/delivery_observer.hpp"
+#include "runtime/executor/observers.hpp"
 
 namespace lockstep {
 

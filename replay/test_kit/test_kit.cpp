@@ -28,7 +28,7 @@
 #include "replay/test_kit/inline_replayer.hpp"
 #include "replay/test_kit/memory_journal.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/executor/stream_reader.hpp"
+#include "runtime/executor/stream_server.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"

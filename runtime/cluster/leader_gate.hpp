@@ -12,7 +12,7 @@
 #include "runtime/cluster/context.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
 #include "runtime/cluster/health/loss_detector.hpp"
-#include "runtime/cluster/membership/leadership_transfer.hpp"
+#include "runtime/cluster/membership/membership_changer.hpp"
 #include "runtime/cluster/read_index.hpp"
 #include "runtime/cluster/transport/clock_watch.hpp"
 

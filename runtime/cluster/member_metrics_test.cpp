@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/cluster/member_metrics.hpp"
+#include "runtime/cluster/status_publisher.hpp"
 
 #include <doctest/doctest.h>
 

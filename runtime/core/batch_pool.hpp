@@ -19,6 +19,7 @@
 /// Only the sequencer thread calls can_open, payload, header, publish_sealed and truncate. Any thread may read the
 /// batches up to a cursor value that it has loaded.
 
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <optional>
@@ -27,10 +28,23 @@
 
 #include "base/cpu.hpp"
 #include "journal/format/batch.hpp"
-#include "runtime/core/cursor.hpp"
 #include "runtime/memory/region.hpp"
 
 namespace lockstep {
+
+/// A batch index that one thread writes and any thread reads. Aligned to 128 bytes to avoid false sharing, because x86
+/// prefetches cache lines in pairs.
+class alignas(128) SharedCursor {
+ public:
+  explicit SharedCursor(std::uint64_t start = 0) : value_(start) {}
+
+  /// Marks all batches up to `index` as done. Owner thread only. The release pairs with the acquire in read().
+  void publish(std::uint64_t index) { value_.store(index, std::memory_order_release); }
+  [[nodiscard]] std::uint64_t read() const { return value_.load(std::memory_order_acquire); }
+
+ private:
+  std::atomic<std::uint64_t> value_;
+};
 
 class BatchPool {
  public:

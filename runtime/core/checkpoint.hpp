@@ -15,7 +15,7 @@
 
 #include "journal/format/batch.hpp"
 #include "lockstep/detail/digest.hpp"
-#include "runtime/core/cursor.hpp"
+#include "runtime/core/batch_pool.hpp"
 
 namespace lockstep {
 

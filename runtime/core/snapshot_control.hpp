@@ -14,8 +14,8 @@
 #include <vector>
 
 #include "journal/write/maintenance.hpp"
+#include "runtime/core/batch_pool.hpp"
 #include "runtime/core/checkpoint.hpp"
-#include "runtime/core/cursor.hpp"
 
 namespace lockstep {
 

@@ -2,20 +2,85 @@
 #include "runtime/executor/crash_handler.hpp"
 
 #include <dlfcn.h>
+#include <pthread.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
 #include <array>
 #include <atomic>
+#include <csignal>
+#include <cstddef>
+#include <cstdint>
 #include <cstdlib>
 #include <iterator>
+#include <memory>
 #include <mutex>
 #include <utility>
 
 #include "base/log.hpp"
 #include "lockstep/detail/uninterruptible.hpp"
-#include "runtime/executor/signal_stack.hpp"
 
 namespace lockstep {
+
+/// Lets a thread handle its own stack overflow. Provides a separate stack for signal handlers, and makes the last 64
+/// KiB of the thread's stack (the reserve) inaccessible. If the stack overflows inside malloc(), open_reserve() gives
+/// that call enough stack to return.
+///
+/// Construct, use and destroy the object on one thread.
+class SignalStack {
+ public:
+  SignalStack();
+  ~SignalStack();
+  SignalStack(const SignalStack&) = delete;
+  SignalStack& operator=(const SignalStack&) = delete;
+
+  /// Returns true if a fault at `address` indicates a stack overflow. This function and the next two are signal-safe.
+  [[nodiscard]] bool is_overflow(const void* address) const;
+  /// Makes the reserved last 64 KiB of the stack usable, so that a function that overflowed the stack can return.
+  /// Returns false if no reserve is available, as on the main thread.
+  bool open_reserve();
+  void close_reserve();
+
+ private:
+  static constexpr std::size_t handler_stack_bytes = 1U << 20U;  // libdw needs a large stack.
+  static constexpr std::size_t reserve_bytes = 64U << 10U;
+
+  std::unique_ptr<std::byte[]> handler_stack_;
+  stack_t previous_{};
+  void* reserve_ = nullptr;
+  bool is_closed_ = false;
+};
+
+SignalStack::SignalStack() : handler_stack_(std::make_unique_for_overwrite<std::byte[]>(handler_stack_bytes)) {
+  const stack_t stack{.ss_sp = handler_stack_.get(), .ss_flags = 0, .ss_size = handler_stack_bytes};
+  sigaltstack(&stack, &previous_);
+  pthread_attr_t attributes;
+  if (pthread_getattr_np(pthread_self(), &attributes) != 0) return;
+  std::size_t bytes = 0;
+  pthread_attr_getstack(&attributes, &reserve_, &bytes);
+  pthread_attr_destroy(&attributes);
+  close_reserve();
+}
+
+SignalStack::~SignalStack() {
+  open_reserve();  // Remove the page protection, because the C library reuses this stack for other threads.
+  sigaltstack(&previous_, nullptr);
+}
+
+bool SignalStack::is_overflow(const void* address) const {
+  const auto at = reinterpret_cast<std::uintptr_t>(address);
+  const auto end = reinterpret_cast<std::uintptr_t>(reserve_);
+  return end != 0 && at + reserve_bytes >= end && at < end + reserve_bytes;
+}
+
+bool SignalStack::open_reserve() {
+  return std::exchange(is_closed_, false) && mprotect(reserve_, reserve_bytes, PROT_READ | PROT_WRITE) == 0;
+}
+
+void SignalStack::close_reserve() {
+  is_closed_ = is_closed_ || mprotect(reserve_, reserve_bytes, PROT_NONE) == 0;
+}
+
 namespace {
 
 constexpr std::pair<int, const char*> crash_causes[] = {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/crash_markers.hpp"
+#include "runtime/executor/crash_marker.hpp"
 
 #include <doctest/doctest.h>
 

@@ -27,7 +27,7 @@
 
 #include "journal/format/batch.hpp"
 #include "lockstep/limits.hpp"
-#include "runtime/core/cursor.hpp"
+#include "runtime/core/batch_pool.hpp"
 
 namespace lockstep {
 

@@ -6,6 +6,107 @@
 
 namespace lockstep {
 
+const StreamReader::Page& StreamReader::read(const Address& address, const StreamRead& request,
+                                             const ExecutedPoint& executed, RouteId route) {
+  request_ = request;
+  executed_ = executed;
+  page_ = {.header = {request.position}, .events = std::move(page_.events)};
+  page_.events.clear();
+  const Actor* const actor = host_.find(address);
+  if (actor == nullptr) {
+    const StreamPosition next_actor{.born = executed.batch + 1};
+    if (request.start != StreamStart::position) {
+      page_.header.start = next_actor;
+    } else {
+      check_other_actor(next_actor);
+    }
+    page_.header.end = page_.header.start;
+    return page_;
+  }
+  stream_ = actor->type->find_stream(request.stream);
+  const auto run = [](const std::byte* root, const std::byte* payload, Query& query) {
+    (*reinterpret_cast<StreamReader* const*>(payload))->read_actor(root, query);
+  };
+  StreamReader* const self = this;
+  page_.trap = host_.inspect(*actor, {.message_type = stream_->id, .message_name = "may_read()", .reply = run},
+                             {.target = address,
+                              .message_type = stream_->id,
+                              .payload = std::as_bytes(std::span(&self, 1)),
+                              .cause_seq = executed.seq,
+                              .stamp_ns = executed.time_ns,
+                              .session = ephemeral_session(route),
+                              .principal = request.principal});
+  if (page_.trap != TrapKind::none) page_.header.error = wire::WireError::trapped;
+  return page_;
+}
+
+void StreamReader::read_actor(const std::byte* root, const Query& query) {
+  const detail::EventLog& log = stream_->log_in(root);
+  if (stream_->may_read != nullptr && !stream_->may_read(root, stream_->name, query)) {
+    page_.header.error = wire::WireError::forbidden;
+    return;
+  }
+  if (request_.start != StreamStart::position)
+    page_.header.start = log.position(request_.start == StreamStart::end ? log.stored().last : log.stored().dropped);
+  // If the subscriber has fallen behind, check_position() moves it to the oldest stored event. Send events from there
+  // right away. If they waited for the next read, a busy stream could drop them first, again and again.
+  const bool has_reached = check_position(log) || page_.header.kind != StreamItemKind::heartbeat;
+  page_.header.end = page_.header.start;
+  if (has_reached && request_.max_bytes != 0) copy_events(root, query);
+}
+
+/// Returns true if the requested position is valid in the actor's event log. Otherwise makes the response (page_)
+/// report a gap (events were dropped) or a reset (the position is not from this log). If this node has not yet reached
+/// the position, the response stays empty.
+bool StreamReader::check_position(const detail::EventLog& log) {
+  StreamPosition& position = page_.header.start;
+  const StreamPosition oldest = log.position(log.stored().dropped);
+  if (!position.has_actor() && position.born <= oldest.born) position = log.position(0);
+  if (position.born != oldest.born) {
+    check_other_actor(oldest);
+  } else if (position.number < oldest.number) {
+    page_.header = {oldest, StreamItemKind::gap};
+  } else if (position.number <= log.stored().last) {
+    if (position == log.position(position.number)) return true;
+    page_.header = {oldest, StreamItemKind::reset};
+  } else if (position.time_ns < executed_.time_ns) {
+    // The position is beyond the last event, yet this node has already executed past the position's timestamp. The
+    // event will therefore never appear, so the position is not from this log.
+    page_.header = {oldest, StreamItemKind::reset};
+  }
+  return false;
+}
+
+/// Called when the subscriber's position was not issued by the current actor, for example because the actor was stopped
+/// and created again. Tells the subscriber to restart at `oldest`, the first readable position. Does nothing if the
+/// position may come from a batch that this node has not executed yet, or if the actor has yet to be created.
+void StreamReader::check_other_actor(const StreamPosition& oldest) {
+  const StreamPosition position = page_.header.start;
+  const bool is_ahead =
+      position.born > executed_.batch && (position.number == 0 || position.time_ns >= executed_.time_ns);
+  if (!is_ahead && (position.has_actor() || oldest.has_actor())) page_.header = {oldest, StreamItemKind::reset};
+}
+
+void StreamReader::copy_events(const std::byte* root, const Query& query) {
+  StreamPosition& position = page_.header.end;
+  stream_->log_in(root).for_each(position.number, [&](std::uint64_t number, const detail::StoredEvent& stored) {
+    const PageEvent event{{position.born, number, stored.time_ns}, stored.message_type, stored.length};
+    if (page_.examined_bytes != 0 && page_.examined_bytes + event.bytes() > request_.max_bytes) return false;
+    page_.examined_bytes += event.bytes();
+    position = event.position;
+    const std::byte* const message = stored.message().data();
+    const EventType* const type = stream_->find_event(stored.message_type);
+    if (type == nullptr || (type->may_read != nullptr && !type->may_read(root, message, query))) return true;
+
+    const detail::Uninterruptible section;  // A query timeout must not interrupt the vector's reallocation.
+    const std::size_t at = page_.events.size();
+    page_.events.resize(at + event.bytes());
+    std::memcpy(&page_.events[at], &event, sizeof event);
+    std::memcpy(&page_.events[at + sizeof event], message, event.length);
+    return true;
+  });
+}
+
 StreamServer::StreamServer(ActorHost& host, std::span<ByteRing* const> replies) : host_(host), reader_(host) {
   for (ByteRing* const ring : replies) queues_.push_back({ring});
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/trap_log.hpp"
+#include "runtime/executor/trap_reporter.hpp"
 
 #include <doctest/doctest.h>
 

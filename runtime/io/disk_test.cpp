@@ -8,7 +8,7 @@
 #include <set>
 #include <thread>
 
-#include "runtime/io/background_disk.hpp"
+#include "runtime/io/epoll/disk_threads.hpp"
 #include "runtime/io/testing/test_support.hpp"
 
 namespace lockstep::disk_test {

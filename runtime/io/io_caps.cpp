@@ -10,10 +10,10 @@
 
 #include "base/descriptor.hpp"
 #include "base/error.hpp"
-#include "runtime/io/proc_files.hpp"
-#include "runtime/io/uring/buffer_ring.hpp"
+#include "runtime/io/text_files.hpp"
 #include "runtime/io/uring/io_uring.hpp"
 #include "runtime/io/uring/uring_abi.hpp"
+#include "runtime/io/uring/uring_network.hpp"
 #include "runtime/io/uring/zero_copy.hpp"
 
 namespace lockstep::io {

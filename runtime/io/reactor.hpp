@@ -10,6 +10,7 @@
 #include <string_view>
 
 #include "base/error.hpp"
+#include "base/metrics.hpp"
 #include "journal/disk/disk.hpp"
 #include "runtime/io/network.hpp"
 
@@ -67,5 +68,29 @@ struct ReactorOptions {
 /// Creates a reactor. If io_uring is blocked or unsupported, `automatic` logs a warning and uses epoll, and `uring`
 /// fails.
 [[nodiscard]] Result<std::unique_ptr<Reactor>> make_reactor(Backend backend, const ReactorOptions& options = {});
+
+/// Counters written by the reactor's thread and readable from any thread.
+struct ReactorCounts {
+  Counter enters;  ///< System calls that poll epoll. The io_uring backend counts its calls in IoUring.
+  Counter sleeps;
+  Counter completions;
+  Counter buffer_shortages;
+  Counter receives_rearmed;
+  Counter partial_sends;
+  Counter accept_pauses;
+  Counter rejected_connections;
+
+  /// Returns the current values, except the wakeup and io_uring counts, which the caller fills in.
+  [[nodiscard]] ReactorCounters read() const {
+    return {.enters = enters.value(),
+            .sleeps = sleeps.value(),
+            .completions = completions.value(),
+            .buffer_shortages = buffer_shortages.value(),
+            .receives_rearmed = receives_rearmed.value(),
+            .partial_sends = partial_sends.value(),
+            .accept_pauses = accept_pauses.value(),
+            .rejected_connections = rejected_connections.value()};
+  }
+};
 
 }  // namespace lockstep::io

@@ -6,8 +6,8 @@
 #include <random>
 #include <thread>
 
+#include "runtime/io/backend.hpp"
 #include "runtime/io/testing/test_support.hpp"
-#include "runtime/io/waker.hpp"
 
 namespace lockstep::wake_test {
 

@@ -8,7 +8,7 @@
 #include <csignal>
 #include <thread>
 
-#include "runtime/log/blocking_log_writer.hpp"
+#include "runtime/log/log_writer.hpp"
 #include "runtime/log/testing/log_test_support.hpp"
 
 namespace lockstep::log_fault_test {

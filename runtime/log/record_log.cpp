@@ -17,8 +17,7 @@
 #include "base/error.hpp"
 #include "base/futex.hpp"
 #include "base/log.hpp"
-#include "runtime/log/blocking_log_writer.hpp"
-#include "runtime/log/uring_log_writer.hpp"
+#include "runtime/log/log_writer.hpp"
 
 namespace lockstep {
 namespace {

@@ -6,8 +6,8 @@
 #include <thread>
 #include <utility>
 
+#include "runtime/log/log_writer.hpp"
 #include "runtime/log/testing/log_test_support.hpp"
-#include "runtime/log/uring_log_writer.hpp"
 
 namespace lockstep::record_log_test {
 

@@ -8,6 +8,8 @@
 ///
 /// Client I/O thread only.
 
+#include <algorithm>
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <memory>
@@ -16,12 +18,54 @@
 #include <string_view>
 #include <vector>
 
+#include "base/descriptor.hpp"
+#include "base/metrics.hpp"
 #include "journal/format/record.hpp"
 #include "lockstep/address.hpp"
 #include "runtime/io/network.hpp"
-#include "runtime/perimeter/request_timer.hpp"
 
 namespace lockstep {
+
+/// Measures the latency of one connection's requests without storing a time for each request. Requests that arrive
+/// together share one timestamp, and each reply is assumed to answer the oldest request. If all timestamps are in use,
+/// new requests are averaged into the newest one. Client I/O thread only.
+class RequestTimer {
+ public:
+  /// Records when input arrived. Latency is measured from this time, even if a pause delays submitting the requests.
+  void receive(std::int64_t now_ns) { received_ns_ = now_ns; }
+
+  void start(std::uint32_t requests) {
+    if (requests == 0) return;
+    if (end_ - begin_ < capacity) groups_[end_++ % capacity] = {received_ns_, 0};
+    Group& newest = groups_[(end_ - 1) % capacity];
+    newest.requests += requests;
+    if (newest.arrival_ns != received_ns_)
+      newest.arrival_ns += (received_ns_ - newest.arrival_ns) / newest.requests * requests;
+  }
+
+  void finish(std::uint32_t requests, std::int64_t now_ns, LatencyHistogram& latency) {
+    while (requests != 0 && begin_ != end_) {
+      Group& oldest = groups_[begin_ % capacity];
+      const std::uint32_t finished = std::min(requests, oldest.requests);
+      latency.add(now_ns - oldest.arrival_ns, finished);
+      requests -= finished;
+      oldest.requests -= finished;
+      if (oldest.requests == 0) ++begin_;
+    }
+  }
+
+ private:
+  struct Group {
+    std::int64_t arrival_ns;
+    std::uint32_t requests;
+  };
+  static constexpr std::uint32_t capacity = 8;
+
+  std::int64_t received_ns_ = 0;
+  std::uint32_t begin_ = 0;
+  std::uint32_t end_ = 0;
+  std::array<Group, capacity> groups_{};
+};
 
 class Codec;
 struct Connection;
@@ -146,6 +190,60 @@ class ConnectionTable {
   std::vector<Connection*> free_;
   std::vector<Connection*> by_network_slot_;
   std::vector<Connection*> by_counter_;
+};
+
+/// Intrusive list of the connections that wait for one kind of event. All have the same timeout, so appending keeps the
+/// list sorted by deadline. Remove a connection before releasing it. Client I/O thread only.
+template <DeadlineLink Connection::* link>
+class DeadlineList {
+ public:
+  explicit DeadlineList(std::int64_t allowed_ns) : allowed_ns_(allowed_ns) {}
+
+  /// Starts or restarts the connection's timeout.
+  void start(Connection& connection, std::int64_t now_ns) {
+    stop(connection);
+    connection.*link = {now_ns + allowed_ns_, last_, nullptr};
+    (last_ != nullptr ? (last_->*link).next : first_) = &connection;
+    last_ = &connection;
+  }
+  void stop(Connection& connection) {
+    DeadlineLink& own = connection.*link;
+    if (own.at_ns == 0) return;
+    (own.previous != nullptr ? (own.previous->*link).next : first_) = own.next;
+    (own.next != nullptr ? (own.next->*link).previous : last_) = own.previous;
+    own = {};
+  }
+  /// Returns the time since start(), or 0 if the connection is not in the list.
+  [[nodiscard]] std::int64_t waited_ns(const Connection& connection, std::int64_t now_ns) const {
+    return (connection.*link).at_ns == 0 ? 0 : now_ns + allowed_ns_ - (connection.*link).at_ns;
+  }
+  /// Returns a connection whose deadline has passed, or nullptr.
+  [[nodiscard]] Connection* overdue(std::int64_t now_ns) const { return next_ns() <= now_ns ? first_ : nullptr; }
+  [[nodiscard]] std::int64_t next_ns() const { return first_ != nullptr ? (first_->*link).at_ns : INT64_MAX; }
+
+ private:
+  std::int64_t allowed_ns_;
+  Connection* first_ = nullptr;
+  Connection* last_ = nullptr;
+};
+
+// The client sockets that a node hands over to the new executable during an upgrade. Connections stay open if their
+// clients cannot always retry: those of protocols without sessions, and those before their first handshake.
+// Other clients reconnect and resume their sessions. A TLS connection is closed after its last reply,
+// because OpenSSL cannot export its state.
+
+/// A connection that stays open across an upgrade. Every command that was decoded from it has been answered.
+struct KeptConnection {
+  Descriptor socket;
+  std::string input;       ///< Bytes that were received but not yet decoded.
+  std::string protocol;    ///< Codec::Traits::name.
+  std::string state;       ///< From Codec::save().
+  std::string credential;  ///< See Connection::credential.
+};
+
+struct ClientSockets {
+  std::vector<Descriptor> listeners;  ///< In the order of the Perimeter::listen() calls.
+  std::vector<KeptConnection> connections;
 };
 
 }  // namespace lockstep

@@ -18,8 +18,8 @@
 
 #include "lockstep/address.hpp"
 #include "lockstep/application.hpp"
+#include "runtime/core/frames.hpp"
 #include "runtime/core/leadership.hpp"
-#include "runtime/core/stream_frames.hpp"
 #include "runtime/ring/byte_ring.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 

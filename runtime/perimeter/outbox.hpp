@@ -17,7 +17,6 @@
 
 #include "runtime/io/network.hpp"
 #include "runtime/perimeter/connection.hpp"
-#include "runtime/perimeter/deadline_list.hpp"
 
 namespace lockstep {
 

@@ -226,8 +226,8 @@ TEST_CASE("a FlatBuffer with exponential verification cost is rejected quickly")
   const auto client = fixture.connect_client();
   fixture.send_and_poll(
       client,
-      message_frame<Node>(FrameKind::request, 1, 1,
-                          {reinterpret_cast<const char*>(builder.GetBufferPointer()), builder.GetSize()}),
+      message_frame<testing::Node>(FrameKind::request, 1, 1,
+                                   {reinterpret_cast<const char*>(builder.GetBufferPointer()), builder.GetSize()}),
       2);
   CHECK(fixture.read(client).at(0).error().code == WireError::verification_failed);
 }

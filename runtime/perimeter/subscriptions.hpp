@@ -18,7 +18,6 @@
 
 #include "lockstep/wire.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/core/stream_frames.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
 

@@ -14,8 +14,8 @@
 #include "journal/format/hash_log.hpp"
 #include "journal/format/snapshot_format.hpp"
 #include "runtime/core/agent.hpp"
+#include "runtime/core/batch_pool.hpp"
 #include "runtime/core/checkpoint.hpp"
-#include "runtime/core/cursor.hpp"
 
 namespace lockstep {
 

@@ -26,6 +26,7 @@
 
 #include "base/error.hpp"
 #include "base/metrics.hpp"
+#include "journal/disk/disk.hpp"
 #include "journal/snapshot/snapshot_writer.hpp"
 #include "journal/write/maintenance.hpp"
 #include "runtime/core/agent.hpp"
@@ -138,5 +139,11 @@ class SnapshotAgent final : public Agent {
 /// Builds the header of a snapshot file. `genesis` is the payload of the journal's first record.
 [[nodiscard]] SnapshotHeader snapshot_header_of(const Checkpoint& checkpoint, const ClusterId& cluster_id,
                                                 std::span<const std::byte> genesis);
+
+/// Like remove_older_snapshots(), but also keeps the first snapshot after each upgrade, as long as the journal reaches
+/// back to that upgrade. The batches after the upgrade can then be replayed without the previous release's executable.
+/// Blocking.
+[[nodiscard]] Result<void> remove_unneeded_snapshots(Disk& disk, const std::string& directory, std::size_t keep,
+                                                     std::uint64_t previous_index);
 
 }  // namespace lockstep

@@ -4,12 +4,58 @@
 /// The nodes that take part in an online upgrade, as one of them sees them. Use only on the sequencer's thread.
 
 #include <cstdint>
+#include <span>
+#include <string>
 #include <utility>
 #include <vector>
 
-#include "runtime/upgrade/upgrade_message.hpp"
+#include "runtime/core/upgrade_record.hpp"
 
 namespace lockstep {
+
+// The messages of an online upgrade. Members exchange them in peer frames, and the next release's executable prints
+// one as the result of a migration. The encoding is an UpgradeMessageHeader and a payload. All functions are pure.
+
+enum class UpgradeStep : std::uint32_t {
+  // Orders from the leader. They have no payload.
+  rehearse = 1,  ///< Run a trial migration on a snapshot, while the cluster still accepts writes.
+  migrate = 2,
+  cancel = 3,
+  // Reports to the leader.
+  rehearsed = 4,        ///< The trial succeeded. The payload is an UpgradeRecord with the upgrade plan in `reason`.
+  migrated = 5,         ///< The payload is an UpgradeRecord with the state hashes before and after migration.
+  failed = 6,           ///< The payload is the text of the error.
+  snapshot_needed = 7,  ///< A new member asks for a snapshot, because its release cannot replay the oldest batches.
+};
+
+struct UpgradeMessageHeader {
+  std::uint32_t version = 1;
+  UpgradeStep step = UpgradeStep::failed;
+  std::uint64_t attempt = 0;  ///< Identifies one run of the `upgrade` command.
+  /// Batch at which requests were paused for the migration, or 0 during the trial run (rehearsal).
+  std::uint64_t frozen_batch = 0;
+  std::uint32_t release = 0;  ///< The number of the next release.
+  /// How long the upgrade pauses client requests: the limit in a message from the leader, or an estimate in a report to
+  /// the leader.
+  std::uint32_t pause_ms = 0;
+};
+static_assert(sizeof(UpgradeMessageHeader) == 32 && offsetof(UpgradeMessageHeader, attempt) == 8);
+static_assert(offsetof(UpgradeMessageHeader, frozen_batch) == 16 && offsetof(UpgradeMessageHeader, pause_ms) == 28);
+
+struct UpgradeMessage {
+  UpgradeMessageHeader header = {};
+  UpgradeRecord record = {};  ///< A `failed` report uses only `reason`.
+
+  [[nodiscard]] bool is_order() const { return header.step <= UpgradeStep::cancel; }
+};
+
+/// Builds the message that tells the leader that an upgrade step failed, and why.
+[[nodiscard]] UpgradeMessage upgrade_failure(std::string reason);
+
+/// Encodes a message. Truncates `record.reason` to 32 KiB.
+[[nodiscard]] std::vector<std::byte> encode(const UpgradeMessage& message);
+/// Decodes and validates a message. `bytes` may be untrusted, and must be 16-byte aligned.
+[[nodiscard]] Result<UpgradeMessage> decode_upgrade_message(std::span<const std::byte> bytes);
 
 class UpgradeGroup {
  public:

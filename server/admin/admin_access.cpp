@@ -18,9 +18,8 @@
 #include "base/error.hpp"
 #include "base/host_resolver.hpp"
 #include "base/log.hpp"
-#include "runtime/io/endpoint.hpp"
-#include "runtime/io/private_file.hpp"
 #include "runtime/io/sockets.hpp"
+#include "runtime/io/text_files.hpp"
 
 namespace lockstep {
 namespace {

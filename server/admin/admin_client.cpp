@@ -7,7 +7,7 @@
 #include <string_view>
 #include <utility>
 
-#include "runtime/io/endpoint.hpp"
+#include "runtime/io/sockets.hpp"
 #include "server/admin/admin_access.hpp"
 #include "server/admin/http.hpp"
 

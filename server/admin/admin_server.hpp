@@ -14,7 +14,7 @@
 #include <string>
 
 #include "base/error.hpp"
-#include "runtime/io/endpoint.hpp"
+#include "runtime/io/sockets.hpp"
 #include "server/admin/admin_access.hpp"
 #include "server/admin/http.hpp"
 #include "server/config/config.hpp"

@@ -26,7 +26,6 @@
 
 #include "base/host_limits.hpp"
 #include "clients/cpp/socket.hpp"
-#include "runtime/io/endpoint.hpp"
 #include "runtime/io/sockets.hpp"
 
 namespace lockstep {

@@ -8,7 +8,7 @@
 #include <utility>
 
 #include "base/log.hpp"
-#include "runtime/cluster/member_metrics.hpp"
+#include "runtime/cluster/status_publisher.hpp"
 #include "runtime/core/frames.hpp"
 #include "server/admin/admin_api.hpp"
 

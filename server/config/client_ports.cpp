@@ -3,8 +3,8 @@
 
 #include <fmt/format.h>
 
-#include "runtime/io/endpoint.hpp"
-#include "runtime/perimeter/client_access.hpp"
+#include "runtime/io/sockets.hpp"
+#include "runtime/perimeter/authenticator.hpp"
 
 namespace lockstep {
 

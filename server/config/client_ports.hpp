@@ -9,7 +9,7 @@
 #include "base/error.hpp"
 #include "base/metrics.hpp"
 #include "protocols/http/browser_policy.hpp"
-#include "runtime/core/member_directory.hpp"
+#include "runtime/core/leadership.hpp"
 #include "server/config/config.hpp"
 
 namespace lockstep {

@@ -23,7 +23,7 @@
 #include "journal/format/format.hpp"
 #include "journal/format/record.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "runtime/io/endpoint.hpp"
+#include "runtime/io/sockets.hpp"
 #include "server/config/client_ports.hpp"
 #include "server/config/thread_layout.hpp"
 

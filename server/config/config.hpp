@@ -21,8 +21,8 @@
 #include "consensus/raft_engine.hpp"
 #include "runtime/core/durability.hpp"
 #include "runtime/core/genesis.hpp"
-#include "runtime/io/endpoint.hpp"
 #include "runtime/io/reactor.hpp"
+#include "runtime/io/sockets.hpp"
 
 namespace lockstep {
 

@@ -13,7 +13,7 @@
 
 #include "base/log.hpp"
 #include "base/text.hpp"
-#include "runtime/log/uring_log_writer.hpp"
+#include "runtime/log/log_writer.hpp"
 #include "runtime/memory/region.hpp"
 #include "server/config/thread_layout.hpp"
 

@@ -15,7 +15,7 @@
 #include "lockstep/resp.hpp"
 #include "protocols/http/http_codec.hpp"
 #include "runtime/core/periodic_thread.hpp"
-#include "runtime/executor/trap_log.hpp"
+#include "runtime/executor/trap_reporter.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_api.hpp"
 #include "server/admin/health_monitor.hpp"

@@ -16,8 +16,8 @@
 #include "base/log.hpp"
 #include "consensus/raft_engine.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "runtime/cluster/transport/peer_addresses.hpp"
-#include "runtime/io/endpoint.hpp"
+#include "runtime/cluster/membership/membership_history.hpp"
+#include "runtime/io/sockets.hpp"
 
 namespace lockstep::cluster {
 

@@ -18,7 +18,7 @@
 #include "replay/core/replay_start.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/core/batch_timer.hpp"
-#include "runtime/executor/crash_markers.hpp"
+#include "runtime/executor/crash_marker.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
 #include "runtime/executor/execution.hpp"
 #include "runtime/executor/watchdog.hpp"

@@ -12,7 +12,7 @@
 #include "base/clock.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/upgrade/memory_snapshot.hpp"
-#include "runtime/upgrade/upgrade_message.hpp"
+#include "runtime/upgrade/upgrade_group.hpp"
 #include "server/config/config.hpp"
 
 namespace lockstep {

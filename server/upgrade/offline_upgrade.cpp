@@ -13,7 +13,7 @@
 #include "replay/core/stored_manifest.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
-#include "runtime/storage/old_snapshots.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/startup/release_switch.hpp"
 

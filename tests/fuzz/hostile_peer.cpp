@@ -15,7 +15,7 @@
 #include "runtime/cluster/snapshot/snapshot_frames.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/testing/fake_network.hpp"
-#include "runtime/upgrade/upgrade_message.hpp"
+#include "runtime/upgrade/upgrade_group.hpp"
 
 namespace lockstep::testing {
 namespace {

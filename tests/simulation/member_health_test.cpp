@@ -3,7 +3,7 @@
 // batches.
 #include <doctest/doctest.h>
 
-#include "runtime/cluster/membership/membership_view.hpp"
+#include "runtime/cluster/membership/membership_history.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 
 namespace lockstep::member_health_test {

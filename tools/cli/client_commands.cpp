@@ -22,14 +22,13 @@
 #include "lockstep/client_types.hpp"
 #include "replay/core/message_decoder.hpp"
 #include "runtime/core/genesis.hpp"
-#include "runtime/io/endpoint.hpp"
-#include "runtime/io/private_file.hpp"
+#include "runtime/io/sockets.hpp"
+#include "runtime/io/text_files.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/load/load.hpp"
-#include "tools/load/load_report.hpp"
 
 namespace lockstep {
 namespace {

@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "base/text.hpp"
-#include "runtime/cluster/membership/membership_view.hpp"
+#include "runtime/cluster/membership/membership_history.hpp"
 #include "server/admin/admin_client.hpp"
 
 namespace lockstep {

@@ -121,4 +121,12 @@ struct LoadResult {
 [[nodiscard]] Result<LoadResult> run_load_on(const LoadAdapters& connections, LoadOptions options,
                                              const std::function<void(std::uint64_t replied)>& progress = {});
 
+// Formats load generator results as text or JSON.
+
+/// Formats throughput, latency percentiles in microseconds, and errors.
+[[nodiscard]] std::string load_text(const LoadOptions& options, const LoadResult& result);
+
+/// Formats the result as a JSON object with latencies in nanoseconds.
+[[nodiscard]] std::string load_json(const LoadOptions& options, const LoadResult& result);
+
 }  // namespace lockstep

@@ -13,7 +13,6 @@
 
 #include "base/testing/results.hpp"
 #include "runtime/testing/served_fixture.hpp"
-#include "tools/load/load_report.hpp"
 
 namespace lockstep::load_test {
 

@@ -20,7 +20,7 @@
 #include "replay/core/replayer.hpp"
 #include "replay/debugger/invocation_recorder.hpp"
 #include "replay/gdb_modules.hpp"
-#include "runtime/executor/delivery_observer.hpp"
+#include "runtime/executor/observers.hpp"
 
 namespace lockstep::gdb {
 namespace {

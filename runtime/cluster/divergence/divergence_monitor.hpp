@@ -15,7 +15,7 @@
 #include <utility>
 
 #include "runtime/cluster/context.hpp"
-#include "runtime/cluster/membership/leadership_transfer.hpp"
+#include "runtime/cluster/membership/membership_changer.hpp"
 
 namespace lockstep::cluster {
 

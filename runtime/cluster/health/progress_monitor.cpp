@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/log.hpp"
-#include "runtime/cluster/membership/membership_view.hpp"
+#include "runtime/cluster/membership/membership_history.hpp"
 
 namespace lockstep::cluster {
 

@@ -14,7 +14,7 @@
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "runtime/cluster/stored_log.hpp"
-#include "runtime/io/endpoint.hpp"
+#include "runtime/io/sockets.hpp"
 
 namespace lockstep::cluster {
 

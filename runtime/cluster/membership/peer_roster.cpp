@@ -7,7 +7,7 @@
 
 #include "base/log.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
-#include "runtime/cluster/transport/peer_addresses.hpp"
+#include "runtime/cluster/membership/membership_history.hpp"
 
 namespace lockstep::cluster {
 

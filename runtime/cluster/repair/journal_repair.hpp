@@ -29,7 +29,7 @@
 #include <vector>
 
 #include "journal/write/recovery.hpp"
-#include "runtime/cluster/repair/repair_source.hpp"
+#include "runtime/cluster/repair/repair_responder.hpp"
 #include "runtime/cluster/snapshot/snapshot_fetch.hpp"
 #include "runtime/cluster/stored_log.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"

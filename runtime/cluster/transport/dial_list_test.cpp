@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/cluster/transport/dial_list.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
 
 #include <doctest/doctest.h>
 

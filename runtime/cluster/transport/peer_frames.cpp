@@ -11,7 +11,7 @@
 #include "journal/format/block.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/snapshot/snapshot_frames.hpp"
-#include "runtime/io/endpoint.hpp"
+#include "runtime/io/sockets.hpp"
 
 namespace lockstep::cluster {
 

@@ -38,7 +38,7 @@
 ///     term_question    TermBody: is the receiver still in this term? (read_index.hpp)
 ///     term_reply       TermBody: sent only if the term matches
 ///     skip             SkipBody: one step of skipping an invocation (skip_agreement.hpp)
-///     upgrade          an UpgradeMessage (runtime/upgrade/upgrade_message.hpp)
+///     upgrade          an UpgradeMessage (runtime/upgrade/upgrade_group.hpp)
 ///     alive            empty: keepalive
 ///
 /// An entry is sent as its term and its batch (log_entry.hpp). A request that does not fit in one frame is split into
@@ -63,7 +63,7 @@
 #include "lockstep/detail/siphash.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/core/checkpoint.hpp"
-#include "runtime/core/member_directory.hpp"
+#include "runtime/core/leadership.hpp"
 
 namespace lockstep::cluster {
 

@@ -11,7 +11,7 @@
 #include "journal/testing/batches.hpp"
 #include "journal/testing/golden.hpp"
 #include "runtime/cluster/log_entry.hpp"
-#include "runtime/upgrade/upgrade_message.hpp"
+#include "runtime/upgrade/upgrade_group.hpp"
 
 namespace lockstep::peer_frames_test {
 
@@ -64,21 +64,21 @@ std::vector<Result<PeerMessage>> read_all(std::string& output, std::deque<std::v
 
 TEST_CASE("Raft messages round-trip") {
   History history({100, 0, 5000});
-  const Message messages[] = {{2, VoteRequest{5, 10, 4, true, false}},
-                              {2, VoteReply{5, true, false}},
-                              {2, AppendReply{5, 0, 12}},
-                              {2, AppendReply{5, 9, 7}},
-                              {2, ElectNow{5, 12, 4}},
-                              {2, history.request(0, 0)},
-                              {2, history.request(1, 3)}};
-  for (const Message& message : messages) {
+  const consensus::Message messages[] = {{2, VoteRequest{5, 10, 4, true, false}},
+                                         {2, VoteReply{5, true, false}},
+                                         {2, AppendReply{5, 0, 12}},
+                                         {2, AppendReply{5, 9, 7}},
+                                         {2, ElectNow{5, 12, 4}},
+                                         {2, history.request(0, 0)},
+                                         {2, history.request(1, 3)}};
+  for (const consensus::Message& message : messages) {
     std::string output;
     write_message(message, history, max_body_bytes(4096), output);
     std::deque<std::vector<Aligned>> bodies;
     const auto read = read_all(output, bodies);
     REQUIRE(read.size() == 1);
     REQUIRE_MESSAGE(read[0], read[0].error().message);
-    CHECK(read[0]->message == Message{3, message.body});
+    CHECK(read[0]->message == consensus::Message{3, message.body});
   }
 }
 
@@ -154,9 +154,10 @@ TEST_CASE("frames match the golden file") {
   for (std::uint8_t i = 0; i < 32; ++i) hello.nonce[i] = i;
   write_frame(PeerFrameKind::hello, object_bytes(hello), frames);
   write_frame(PeerFrameKind::proof, object_bytes(PeerProof{{1, 2, 3}}), frames);
-  for (const Message& message :
-       {Message{2, VoteRequest{5, 10, 4, true, false}}, Message{2, VoteReply{5, true, false}},
-        Message{2, history.request(0, 2)}, Message{2, AppendReply{5, 9, 7}}, Message{2, ElectNow{5, 12, 4}}})
+  for (const consensus::Message& message :
+       {consensus::Message{2, VoteRequest{5, 10, 4, true, false}}, consensus::Message{2, VoteReply{5, true, false}},
+        consensus::Message{2, history.request(0, 2)}, consensus::Message{2, AppendReply{5, 9, 7}},
+        consensus::Message{2, ElectNow{5, 12, 4}}})
     write_message(message, history, max_body_bytes(4096), frames);
   write_frame(PeerFrameKind::address, std::as_bytes(std::span(std::string_view("db1:7100"))), frames);
   write_frame(PeerFrameKind::clock, object_bytes(ClockBody{1, 2, 3}), frames);

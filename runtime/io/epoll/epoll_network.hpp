@@ -8,13 +8,10 @@
 #include <vector>
 
 #include "base/descriptor.hpp"
-#include "runtime/io/connection_table.hpp"
-#include "runtime/io/event_queue.hpp"
+#include "runtime/io/backend.hpp"
 #include "runtime/io/network.hpp"
 #include "runtime/io/reactor.hpp"
-#include "runtime/io/reactor_counts.hpp"
 #include "runtime/io/receive_buffers.hpp"
-#include "runtime/io/tag.hpp"
 
 namespace lockstep::io {
 

@@ -14,7 +14,7 @@
 #include "base/log.hpp"
 #include "base/openssl_support.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "runtime/io/private_file.hpp"
+#include "runtime/io/text_files.hpp"
 
 namespace lockstep::io {
 

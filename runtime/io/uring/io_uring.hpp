@@ -23,7 +23,7 @@
 
 #include "base/error.hpp"
 #include "base/metrics.hpp"
-#include "runtime/io/tag.hpp"
+#include "runtime/io/backend.hpp"
 
 namespace lockstep::io {
 

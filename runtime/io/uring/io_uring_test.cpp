@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "base/descriptor.hpp"
-#include "runtime/io/uring/buffer_ring.hpp"
+#include "runtime/io/uring/uring_network.hpp"
 
 namespace lockstep::io_uring_test {
 

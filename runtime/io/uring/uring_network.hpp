@@ -9,23 +9,54 @@
 /// On EOF, an error or close(), the socket is shut down and its operations are cancelled. Only after all of them
 /// complete is the descriptor closed, the connection's slot released and the `closed` event delivered.
 
+#include <liburing.h>
+
 #include <cstdint>
 #include <deque>
 #include <memory>
 #include <vector>
 
 #include "base/descriptor.hpp"
-#include "runtime/io/connection_table.hpp"
-#include "runtime/io/event_queue.hpp"
+#include "base/error.hpp"
+#include "runtime/io/backend.hpp"
 #include "runtime/io/network.hpp"
 #include "runtime/io/reactor.hpp"
-#include "runtime/io/reactor_counts.hpp"
 #include "runtime/io/receive_buffers.hpp"
 #include "runtime/io/sockets.hpp"
-#include "runtime/io/uring/buffer_ring.hpp"
 #include "runtime/io/uring/io_uring.hpp"
 
 namespace lockstep::io {
+
+/// The queue of free receive buffers from which io_uring picks (a "provided buffer ring"). Used buffers are returned to
+/// the kernel in batches. This object and its buffers must outlive the IoUring. Not thread-safe.
+class BufferRing {
+ public:
+  BufferRing() = default;
+  ~BufferRing();
+  BufferRing(const BufferRing&) = delete;
+  BufferRing& operator=(const BufferRing&) = delete;
+
+  /// Registers all `buffers` as `group`. Their count must be a power of two up to 32768.
+  [[nodiscard]] Result<void> open(IoUring& ring, ReceiveBuffers& buffers, std::uint16_t group);
+
+  [[nodiscard]] std::uint16_t group() const { return group_; }
+  /// Returns the number of buffers available to the kernel.
+  [[nodiscard]] std::uint32_t available() const { return available_; }
+
+  /// Records that the kernel took a buffer. Call for every completion that carries a buffer id, even a failed one.
+  void consumed() { --available_; }
+  void recycle(std::uint32_t index);
+  /// Makes recycled buffers available to the kernel.
+  void publish();
+
+ private:
+  io_uring_buf_ring* ring_ = nullptr;
+  std::size_t mapped_bytes_ = 0;
+  ReceiveBuffers* buffers_ = nullptr;
+  std::uint16_t group_ = 0;
+  std::uint32_t available_ = 0;
+  std::uint32_t recycled_ = 0;
+};
 
 class UringNetwork final : public Network {
  public:

@@ -19,7 +19,7 @@
 #include "base/descriptor.hpp"
 #include "base/error.hpp"
 #include "base/host_limits.hpp"
-#include "runtime/io/proc_files.hpp"
+#include "runtime/io/text_files.hpp"
 #include "tools/cli/doctor/host_tuning.hpp"
 
 namespace lockstep::io {

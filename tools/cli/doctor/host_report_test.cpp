@@ -5,7 +5,7 @@
 
 #include <algorithm>
 
-#include "runtime/io/proc_files.hpp"
+#include "runtime/io/text_files.hpp"
 
 namespace lockstep::host_report_test {
 

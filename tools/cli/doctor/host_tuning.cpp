@@ -11,7 +11,7 @@
 #include <sstream>
 
 #include "base/cpu.hpp"
-#include "runtime/io/proc_files.hpp"
+#include "runtime/io/text_files.hpp"
 
 namespace lockstep::io {
 namespace {

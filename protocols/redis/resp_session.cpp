@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "protocols/redis/resp_transaction.hpp"
+#include "protocols/redis/resp_session.hpp"
 
 namespace lockstep {
 

@@ -1,19 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// An InvocationObserver is called around each handler and query that an ActorHost runs, and for each write to an
-/// arena. The constructor and start() of an actor are part of its first invocation. Only offline tools and TestKit set
-/// an observer. All calls are made on the executor thread, and must not throw.
+/// The interfaces through which debugging tools watch an executor.
 
 #include <cstddef>
 #include <span>
 
 #include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/write_observer.hpp"
+#include "runtime/executor/crash_marker.hpp"
 #include "runtime/executor/shard.hpp"
 
 namespace lockstep {
 
+/// An InvocationObserver is called around each handler and query that an ActorHost runs, and for each write to an
+/// arena. The constructor and start() of an actor are part of its first invocation. Only offline tools and TestKit set
+/// an observer. All calls are made on the executor thread, and must not throw.
 class InvocationObserver : public WriteObserver {
  public:
   /// Called before user code runs. The arguments stay valid until settled() returns. The arena of a new actor holds
@@ -31,6 +33,29 @@ class InvocationObserver : public WriteObserver {
 
  protected:
   ~InvocationObserver() = default;
+};
+
+class ActorHost;
+
+struct ObservedDelivery {
+  InvocationId id;
+  InvocationKind kind;
+  std::uint32_t round;
+  const Delivery& delivery;
+  ActorHost& host;
+};
+
+/// A DeliveryObserver is called before and after an Executor delivers each message, even if no handler runs because the
+/// message is skipped or its actor does not exist. Only offline tools set one. All calls are made on the executor
+/// thread.
+class DeliveryObserver {
+ public:
+  virtual void begin_delivery(const ObservedDelivery& observed) = 0;
+  /// Called after the commit or rollback. `effects` holds the handler's output or the report of its trap.
+  virtual void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) = 0;
+
+ protected:
+  ~DeliveryObserver() = default;
 };
 
 }  // namespace lockstep

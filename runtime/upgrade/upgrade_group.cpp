@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/upgrade/upgrade_message.hpp"
+#include "runtime/upgrade/upgrade_group.hpp"
 
 #include <algorithm>
 #include <cstring>

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/crash_markers.hpp"
+#include "runtime/executor/crash_marker.hpp"
 
 #include <sys/mman.h>
+
 #include <algorithm>
 #include <cerrno>
 #include <cstring>

@@ -35,7 +35,7 @@ struct Skips {
 /// Durably creates the empty file `skip-<id>`, which records that the cluster agreed not to execute invocation `id`.
 [[nodiscard]] Result<void> store_skip(Disk& disk, const std::string& directory, const InvocationId& id);
 
-/// The crashes and execution progress that a node recorded in earlier runs (runtime/executor/crash_marker.hpp).
+/// The crashes and execution progress that a node recorded in earlier runs (runtime/crash/crash_marker.hpp).
 struct CrashHistory {
   std::optional<InvocationId> poison = {};  ///< The invocation that repeatedly crashed the node.
   std::uint64_t executed_batch = 0;         ///< The last batch that the node is known to have completed.

@@ -18,7 +18,7 @@
 #include "replay/checks/call_log.hpp"
 #include "replay/checks/call_traps.hpp"
 #include "replay/checks/chained_observer.hpp"
-#include "runtime/executor/symbolizer.hpp"
+#include "runtime/crash/symbolizer.hpp"
 
 namespace lockstep {
 

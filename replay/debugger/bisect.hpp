@@ -19,8 +19,8 @@
 #include "replay/core/actor_hashes.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/core/replica_pair.hpp"
+#include "runtime/crash/symbolizer.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
-#include "runtime/executor/symbolizer.hpp"
 
 namespace lockstep {
 

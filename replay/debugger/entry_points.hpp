@@ -9,7 +9,7 @@
 
 #include "base/error.hpp"
 #include "lockstep/application.hpp"
-#include "runtime/executor/symbolizer.hpp"
+#include "runtime/crash/symbolizer.hpp"
 
 namespace lockstep {
 

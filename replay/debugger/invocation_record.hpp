@@ -11,7 +11,7 @@
 #include "lockstep/address.hpp"
 #include "lockstep/trap.hpp"
 #include "replay/core/replayer.hpp"
-#include "runtime/executor/crash_marker.hpp"
+#include "runtime/crash/crash_marker.hpp"
 
 namespace lockstep {
 

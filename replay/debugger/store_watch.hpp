@@ -13,8 +13,8 @@
 #include <span>
 #include <vector>
 
-#include "runtime/executor/backtrace.hpp"
-#include "runtime/executor/symbolizer.hpp"
+#include "runtime/crash/backtrace.hpp"
+#include "runtime/crash/symbolizer.hpp"
 
 namespace lockstep {
 

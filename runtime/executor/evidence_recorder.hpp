@@ -20,7 +20,7 @@
 #include "lockstep/address.hpp"
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/effects.hpp"
-#include "runtime/executor/crash_marker.hpp"
+#include "runtime/crash/crash_marker.hpp"
 #include "runtime/executor/shard.hpp"
 
 namespace lockstep {

@@ -8,7 +8,7 @@
 
 #include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/write_observer.hpp"
-#include "runtime/executor/crash_marker.hpp"
+#include "runtime/crash/crash_marker.hpp"
 #include "runtime/executor/shard.hpp"
 
 namespace lockstep {

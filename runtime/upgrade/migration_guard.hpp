@@ -8,7 +8,7 @@
 
 #include "journal/format/snapshot_format.hpp"
 #include "runtime/core/periodic_thread.hpp"
-#include "runtime/executor/crash_handler.hpp"
+#include "runtime/crash/crash_handler.hpp"
 
 namespace lockstep {
 

@@ -25,7 +25,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "replay/core/release_executable.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
-#include "runtime/executor/crash_handler.hpp"
+#include "runtime/crash/crash_handler.hpp"
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_server.hpp"
 #include "server/config/client_ports.hpp"

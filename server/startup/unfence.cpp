@@ -12,7 +12,7 @@
 #include "journal/format/hash_log.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
-#include "runtime/executor/crash_marker.hpp"
+#include "runtime/crash/crash_marker.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 
 namespace lockstep::cluster {

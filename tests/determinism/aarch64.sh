@@ -26,7 +26,7 @@ unit actors actors/lockstep/{application,context,manifest,state_descriptor}.cpp 
 unit journal base/*.cpp journal/{disk,format,read}/*.cpp journal/snapshot/snapshots.cpp
 # executor.cpp inlines all that it can see, which takes very long if that includes the code of fmt's callers.
 unit executor runtime/executor/executor.cpp
-unit runtime runtime/{core,memory}/*.cpp runtime/executor/!(executor).cpp \
+unit runtime runtime/{core,crash,memory}/*.cpp runtime/executor/!(executor).cpp \
   replay/core/replay.cpp tests/determinism/{no_symbolizer,replay_probe}.cpp
 # Unused functions refer to sources that were not compiled, so the linker must discard them.
 aarch64-linux-gnu-g++ -pthread -Wl,--gc-sections "$cross"/{actors,journal,executor,runtime}.o -o "$probe.aarch64"

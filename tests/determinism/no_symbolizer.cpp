@@ -4,7 +4,7 @@
 
 #include <fmt/format.h>
 
-#include "runtime/executor/symbolizer.hpp"
+#include "runtime/crash/symbolizer.hpp"
 
 namespace lockstep {
 

@@ -10,7 +10,7 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/read/reader.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
-#include "runtime/executor/crash_marker.hpp"
+#include "runtime/crash/crash_marker.hpp"
 #include "server/startup/unfence.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulation/nondeterministic_branch.hpp"

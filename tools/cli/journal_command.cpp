@@ -23,7 +23,7 @@
 #include "replay/core/record_printer.hpp"
 #include "replay/core/replayer.hpp"
 #include "replay/core/stored_manifest.hpp"
-#include "runtime/executor/crash_handler.hpp"
+#include "runtime/crash/crash_handler.hpp"
 #include "server/host/signals.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"

@@ -34,7 +34,7 @@
 #include "replay/debugger/gdb/gdb.hpp"
 #include "replay/debugger/state_report.hpp"
 #include "replay/debugger/trace.hpp"
-#include "runtime/executor/crash_handler.hpp"
+#include "runtime/crash/crash_handler.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/bundle_transfer.hpp"
 #include "tools/cli/commands.hpp"

@@ -11,7 +11,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/skips.hpp"
-#include "runtime/executor/crash_marker.hpp"
+#include "runtime/crash/crash_marker.hpp"
 #include "server/admin/admin_client.hpp"
 #include "tools/cli/output.hpp"
 

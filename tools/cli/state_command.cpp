@@ -12,7 +12,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "replay/core/record_printer.hpp"
 #include "replay/debugger/state_report.hpp"
-#include "runtime/executor/crash_handler.hpp"
+#include "runtime/crash/crash_handler.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/cli/release_replay.hpp"

@@ -16,7 +16,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "lockstep/application.hpp"
 #include "replay/core/stored_manifest.hpp"
-#include "runtime/executor/crash_handler.hpp"
+#include "runtime/crash/crash_handler.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/config/config.hpp"

@@ -13,7 +13,7 @@
 #include "base/error.hpp"
 #include "lockstep/application.hpp"
 #include "replay/checks/lint/rules.hpp"
-#include "runtime/executor/symbolizer.hpp"
+#include "runtime/crash/symbolizer.hpp"
 
 namespace lockstep::lint {
 

@@ -7,7 +7,7 @@
 #include <cctype>
 #include <span>
 
-#include "runtime/executor/symbolizer.hpp"
+#include "runtime/crash/symbolizer.hpp"
 
 namespace lockstep::lint {
 namespace {

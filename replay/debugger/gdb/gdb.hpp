@@ -12,7 +12,7 @@
 #include "base/error.hpp"
 #include "lockstep/application.hpp"
 #include "replay/core/data_directory.hpp"
-#include "runtime/executor/symbolizer.hpp"
+#include "runtime/crash/symbolizer.hpp"
 
 namespace lockstep::gdb {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/watchdog.hpp"
+#include "runtime/crash/watchdog.hpp"
 
 #include <pthread.h>
 #include <unistd.h>
@@ -8,8 +8,8 @@
 #include <csignal>
 #include <vector>
 
-#include "runtime/executor/crash_handler.hpp"
-#include "runtime/executor/query_quarantine.hpp"
+#include "runtime/crash/crash_handler.hpp"
+#include "runtime/crash/query_quarantine.hpp"
 
 namespace lockstep {
 

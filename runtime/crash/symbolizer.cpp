@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/symbolizer.hpp"
+#include "runtime/crash/symbolizer.hpp"
 
 #include <cxxabi.h>
 #include <dwarf.h>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/invocation_monitor.hpp"
+#include "runtime/crash/invocation_monitor.hpp"
 
 #include <fcntl.h>
 #include <unistd.h>

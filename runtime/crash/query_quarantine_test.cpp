@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/query_quarantine.hpp"
+#include "runtime/crash/query_quarantine.hpp"
 
 #include <doctest/doctest.h>
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/crash_marker.hpp"
+#include "runtime/crash/crash_marker.hpp"
 
 #include <doctest/doctest.h>
 
@@ -125,7 +125,7 @@ TEST_CASE("the crash marker file matches its golden file") {
   PosixDisk disk;
   const auto memory = must(disk.map_shared(scratch.file(CrashMarkers::file_name), 11904));
   const std::span<const std::byte> bytes(memory.get(), 11904);
-  CHECK(dump(bytes) == golden("runtime/executor/golden/crash_markers.hex", bytes));
+  CHECK(dump(bytes) == golden("runtime/crash/golden/crash_markers.hex", bytes));
 }
 
 TEST_CASE("crashes are counted per message and the earliest message with repeated crashes is reported") {

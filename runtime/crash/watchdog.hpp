@@ -15,7 +15,7 @@
 #include <span>
 #include <thread>
 
-#include "runtime/executor/crash_marker.hpp"
+#include "runtime/crash/crash_marker.hpp"
 
 namespace lockstep {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/backtrace.hpp"
+#include "runtime/crash/backtrace.hpp"
 
 #include <dlfcn.h>
 #include <execinfo.h>
@@ -11,7 +11,7 @@
 #include <span>
 
 #include "base/log.hpp"
-#include "runtime/executor/symbolizer.hpp"
+#include "runtime/crash/symbolizer.hpp"
 
 // The linker defines these bounds of the executable's code.
 extern "C" const char __executable_start;  // NOLINT(bugprone-reserved-identifier)

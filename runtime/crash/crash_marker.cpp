@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/crash_marker.hpp"
+#include "runtime/crash/crash_marker.hpp"
 
 #include <sys/mman.h>
 

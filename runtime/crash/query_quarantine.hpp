@@ -13,7 +13,7 @@
 #include <mutex>
 #include <optional>
 
-#include "runtime/executor/crash_marker.hpp"
+#include "runtime/crash/crash_marker.hpp"
 
 namespace lockstep {
 

@@ -17,8 +17,8 @@
 #include <cstdint>
 
 #include "lockstep/application.hpp"
-#include "runtime/executor/backtrace.hpp"
-#include "runtime/executor/crash_marker.hpp"
+#include "runtime/crash/backtrace.hpp"
+#include "runtime/crash/crash_marker.hpp"
 
 namespace lockstep {
 

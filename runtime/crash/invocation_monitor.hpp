@@ -12,8 +12,8 @@
 
 #include "base/descriptor.hpp"
 #include "lockstep/application.hpp"
-#include "runtime/executor/crash_handler.hpp"
-#include "runtime/executor/query_quarantine.hpp"
+#include "runtime/crash/crash_handler.hpp"
+#include "runtime/crash/query_quarantine.hpp"
 
 namespace lockstep {
 

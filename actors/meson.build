@@ -14,7 +14,6 @@ actors_sources = files(
   'lockstep/detail/log_sink.cpp',
   'lockstep/detail/message_copier.cpp',
   'lockstep/detail/message_types.cpp',
-  'lockstep/detail/message_verifier.cpp',
   'lockstep/detail/overflow.cpp',
   'lockstep/detail/state_converter.cpp',
   'lockstep/detail/state_reader.cpp',

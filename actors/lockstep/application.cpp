@@ -6,7 +6,7 @@
 #include <cstdlib>
 
 #include "lockstep/detail/digest.hpp"
-#include "lockstep/detail/message_verifier.hpp"
+#include "lockstep/detail/message_types.hpp"
 
 namespace lockstep {
 

@@ -5,7 +5,7 @@
 
 #include <algorithm>
 
-#include "lockstep/detail/message_verifier.hpp"
+#include "lockstep/detail/message_types.hpp"
 
 namespace lockstep::http {
 

@@ -14,7 +14,7 @@
 
 #include "base/text.hpp"
 #include "lockstep/detail/message.hpp"
-#include "lockstep/detail/message_verifier.hpp"
+#include "lockstep/detail/message_types.hpp"
 
 namespace lockstep::fbs {
 namespace {

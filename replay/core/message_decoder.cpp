@@ -3,7 +3,7 @@
 
 #include <fmt/format.h>
 
-#include "lockstep/detail/message_verifier.hpp"
+#include "lockstep/detail/message_types.hpp"
 #include "lockstep/manifest.hpp"
 #include "protocols/json/message_json.hpp"
 

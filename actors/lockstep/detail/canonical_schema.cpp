@@ -7,7 +7,7 @@
 #include <algorithm>
 #include <string_view>
 
-#include "lockstep/detail/base_type.hpp"
+#include "lockstep/detail/message_types.hpp"
 
 namespace lockstep::detail {
 namespace {

@@ -5,6 +5,9 @@
 /// resolved. Verification and JSON conversion both use it, so they agree on which messages are valid. Const methods are
 /// thread-safe.
 
+#include <flatbuffers/reflection.h>
+
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <expected>
@@ -103,5 +106,39 @@ class MessageTypes {
   std::vector<std::vector<Enum>> enums_;
   std::unordered_map<std::uint32_t, const Object*> by_id_;
 };
+
+}  // namespace lockstep::fbs
+
+namespace lockstep {
+
+// Reads the type codes of a binary schema that may be corrupt. The FlatBuffers verifier does not check enum values,
+// and the generated accessors have undefined behaviour for a value outside the enum. For such a value, these functions
+// return MaxBaseType.
+
+inline reflection::BaseType read_type_code(const reflection::Type& type, flatbuffers::voffset_t field) {
+  const int code = reinterpret_cast<const flatbuffers::Table&>(type).GetField<std::uint8_t>(field, 0);
+  return static_cast<reflection::BaseType>(std::min<int>(code, reflection::MaxBaseType));
+}
+inline reflection::BaseType base_type_of(const reflection::Type& type) {
+  return read_type_code(type, reflection::Type::VT_BASE_TYPE);
+}
+inline reflection::BaseType element_type_of(const reflection::Type& type) {
+  return read_type_code(type, reflection::Type::VT_ELEMENT);
+}
+
+}  // namespace lockstep
+
+namespace lockstep::fbs {
+
+// Verifies an untrusted message against its schema. The verifier that flatc generates is not sufficient for this:
+//
+// * It resets its depth limit in each nested buffer, so a recursive schema lets a client overflow the stack.
+// * It does not limit the sharing of vectors and strings, so a small message can take very long to read.
+// * It accepts a FlexBuffer with an unterminated key, or with fewer keys than values.
+// * It skips deprecated fields, which lockstep prints and forwards.
+
+/// Returns true if all of `payload` is safe to read as a `type`, within max_message_depth and max_message_expansion.
+/// Takes time linear in the size of the payload and does not allocate. Thread-safe.
+[[nodiscard]] bool verify_message(const Object& type, std::span<const std::byte> payload);
 
 }  // namespace lockstep::fbs

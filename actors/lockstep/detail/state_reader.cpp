@@ -9,7 +9,7 @@
 
 #include "lockstep/detail/hash_buckets.hpp"
 #include "lockstep/detail/key.hpp"
-#include "lockstep/detail/map_node.hpp"
+#include "lockstep/detail/map_tree.hpp"
 #include "lockstep/detail/state_text.hpp"
 #include "lockstep/detail/stored_containers.hpp"
 

@@ -4,14 +4,48 @@
 /// StateReader decodes one value in an image, which is an untrusted copy of an actor's memory. It implements the
 /// containers' byte layouts for StateView. Every function throws StateError if the image is corrupt.
 
+#include <algorithm>
+#include <cstdint>
 #include <functional>
+#include <span>
+#include <vector>
 
 #include "lockstep/detail/arena.hpp"
 #include "lockstep/detail/event_log.hpp"
-#include "lockstep/detail/touched_units.hpp"
 #include "lockstep/state_view.hpp"
 
 namespace lockstep::detail {
+
+/// The parts of an actor's memory that may have changed, as a set of 16-byte units.
+struct TouchedUnits {
+  static constexpr std::uint64_t unit_bytes = 16;
+
+  /// An array of `count` elements of `slot_bytes` each, which starts at byte `offset`. The elements are numbered from
+  /// `first`.
+  struct Slots {
+    std::uint64_t offset, slot_bytes, first, count;
+  };
+
+  std::vector<std::uint64_t> units;  ///< Byte offsets divided by unit_bytes, in ascending order.
+
+  /// Returns the elements of `units` that overlap a range of bytes.
+  [[nodiscard]] std::span<const std::uint64_t> within(std::uint64_t offset, std::uint64_t bytes) const {
+    if (bytes == 0) return {};
+    return {std::ranges::lower_bound(units, offset / unit_bytes),
+            std::ranges::upper_bound(units, (offset + bytes - 1) / unit_bytes)};
+  }
+
+  /// Appends to `numbers` the number of each array element that overlaps memory that may have changed.
+  void add_slots(const Slots& slots, std::vector<std::uint64_t>& numbers) const {
+    std::uint64_t next = 0;
+    for (const std::uint64_t unit : within(slots.offset, slots.count * slots.slot_bytes)) {
+      const std::uint64_t begin = std::max(unit * unit_bytes, slots.offset) - slots.offset;
+      const std::uint64_t end = (unit + 1) * unit_bytes - slots.offset;
+      next = std::max(next, begin / slots.slot_bytes);
+      for (; next < slots.count && next * slots.slot_bytes < end; ++next) numbers.push_back(slots.first + next);
+    }
+  }
+};
 
 struct StateBlock {
   std::uint64_t offset = 0;

@@ -11,7 +11,7 @@
 #include "drawing_generated.h"
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/encode.hpp"
-#include "lockstep/detail/message_verifier.hpp"
+#include "lockstep/detail/message_types.hpp"
 #include "protocols/json/message_json.hpp"
 
 namespace lockstep::drawing {

@@ -16,6 +16,7 @@ base_sources = files(
   'child_process.cpp',
   'clock.cpp',
   'digest.cpp',
+  'error.cpp',
   'eviction.cpp',
   'histogram.cpp',
   'host_limits.cpp',
@@ -25,7 +26,6 @@ base_sources = files(
   'log.cpp',
   'shared_memory.cpp',
   'state_digest.cpp',
-  'error.cpp',
 )
 base_deps = [root_dep, fmt_dep, thread_dep]
 base_lib = static_library('lockstep_base', base_sources, dependencies: [base_deps, json_dep, xxhash_dep, pch_dep],
@@ -34,9 +34,9 @@ base_dep = declare_dependency(link_with: base_lib, dependencies: base_deps)
 
 base_tests = files(
   'child_process_test.cpp',
-  'text_test.cpp',
   'digest_test.cpp',
   'eviction_test.cpp',
   'histogram_test.cpp',
   'siphash_test.cpp',
+  'text_test.cpp',
 )

@@ -5,9 +5,9 @@ clients_sources = files(
   'cpp/client_types.cpp',
   'cpp/link.cpp',
   'cpp/requester.cpp',
-  'cpp/subscriber.cpp',
   'cpp/session.cpp',
   'cpp/socket.cpp',
+  'cpp/subscriber.cpp',
   'cpp/transport.cpp',
 )
 clients_deps = [actors_dep, openssl_dep, declare_dependency(include_directories: 'cpp/include')]

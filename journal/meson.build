@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 journal_sources = files(
-  'disk/file_contents.cpp',
   'disk/directory_lock.cpp',
+  'disk/file_contents.cpp',
   'disk/posix_disk.cpp',
   'format/block.cpp',
   'format/directory.cpp',
@@ -12,10 +12,10 @@ journal_sources = files(
   'read/block_stream.cpp',
   'read/corrupt_header.cpp',
   'read/gaps.cpp',
+  'read/preallocated.cpp',
   'read/reader.cpp',
   'read/segment_image.cpp',
   'read/segment_scan.cpp',
-  'read/preallocated.cpp',
   'read/tail_classification.cpp',
   'repair/inspect.cpp',
   'repair/repair.cpp',
@@ -28,9 +28,9 @@ journal_sources = files(
   'snapshot/snapshot_writer.cpp',
   'snapshot/snapshots.cpp',
   'write/append_record.cpp',
+  'write/maintenance.cpp',
   'write/packing.cpp',
   'write/recovery.cpp',
-  'write/maintenance.cpp',
   'write/writer.cpp',
 )
 # Outside unity builds, so that the mutation tests can wrap position_after(). See runtime/meson.build.
@@ -41,7 +41,6 @@ journal_lib = static_library('lockstep_journal', journal_sources, dependencies: 
 journal_dep = declare_dependency(link_with: journal_lib, dependencies: base_dep)
 
 journal_tests = files(
-  'regression_test.cpp',
   'disk/lock_test.cpp',
   'disk/pacer_test.cpp',
   'disk/posix_disk_test.cpp',
@@ -53,6 +52,7 @@ journal_tests = files(
   'read/corrupt_header_test.cpp',
   'read/reader_test.cpp',
   'read/tail_classification_test.cpp',
+  'regression_test.cpp',
   'repair/repair_test.cpp',
   'repair/skips_test.cpp',
   'repair/slice_test.cpp',

@@ -37,8 +37,8 @@ server_lib = static_library('lockstep_server', server_sources, override_options:
 server_dep = declare_dependency(link_with: server_lib, dependencies: [replay_core_dep, clients_dep])
 
 server_tests = files(
-  'admin/admin_server_test.cpp',
   'admin/admin_api_test.cpp',
+  'admin/admin_server_test.cpp',
   'config/config_test.cpp',
   'host/resources_test.cpp',
   'upgrade/offline_upgrade_test.cpp',

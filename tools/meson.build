@@ -58,5 +58,4 @@ tools_tests = files(
   'cli/doctor/host_report_test.cpp',
   'cli/doctor/host_tuning_test.cpp',
 )
-# The test compiles the report itself, so that it does not need the command line library.
-threads_tests += files('load/load_test.cpp',)
+threads_tests += files('load/load_test.cpp')

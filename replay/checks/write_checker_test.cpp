@@ -6,8 +6,8 @@
 #include <cstring>
 #include <random>
 
+#include "actors/testing/sample_state.hpp"
 #include "lockstep/test_kit.hpp"
-#include "lockstep/testing/sample_state.hpp"
 #include "replay/test_kit/inline_replayer.hpp"
 #include "test_messages_generated.h"
 

@@ -3,9 +3,9 @@
 
 #include <fmt/format.h>
 
+#include "actors/src/state_reader.hpp"
+#include "actors/src/state_text.hpp"
 #include "base/text.hpp"
-#include "lockstep/detail/state_reader.hpp"
-#include "lockstep/detail/state_text.hpp"
 #include "lockstep/state_view.hpp"
 #include "replay/core/data_directory.hpp"
 

@@ -6,7 +6,7 @@
 #include <random>
 #include <set>
 
-#include "lockstep/testing/sample_state.hpp"
+#include "actors/testing/sample_state.hpp"
 
 namespace lockstep::change_tracker_test {
 

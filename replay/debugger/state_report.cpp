@@ -8,9 +8,9 @@
 #include <cstring>
 #include <iterator>
 
+#include "actors/src/calls.hpp"
 #include "base/json_text.hpp"
 #include "base/text.hpp"
-#include "lockstep/detail/calls.hpp"
 #include "replay/core/actor_names.hpp"
 #include "replay/core/record_printer.hpp"
 

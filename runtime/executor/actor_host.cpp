@@ -6,9 +6,9 @@
 #include <algorithm>
 #include <new>
 
+#include "actors/src/calls.hpp"
 #include "lockstep/context.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "lockstep/detail/calls.hpp"
 #include "lockstep/detail/timers.hpp"
 #include "lockstep/query.hpp"
 #include "runtime/core/frames.hpp"

@@ -11,15 +11,15 @@
 #include <optional>
 #include <thread>
 
+#include "actors/src/calls.hpp"
+#include "actors/src/conversion_plan.hpp"
+#include "actors/src/state_converter.hpp"
+#include "actors/src/upgrade_plan.hpp"
 #include "base/error.hpp"
 #include "base/host_limits.hpp"
 #include "base/state_digest.hpp"
 #include "journal/format/snapshot_format.hpp"
-#include "lockstep/detail/calls.hpp"
-#include "lockstep/detail/conversion_plan.hpp"
 #include "lockstep/detail/elements.hpp"
-#include "lockstep/detail/state_converter.hpp"
-#include "lockstep/upgrade_plan.hpp"
 #include "runtime/executor/handler_environment.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/executor/shard_tables.hpp"

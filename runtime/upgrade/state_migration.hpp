@@ -5,8 +5,8 @@
 /// release's settings (`genesis`). Timers, open calls, deferred messages and client sessions are kept. All functions
 /// block.
 
+#include "actors/src/upgrade_plan.hpp"
 #include "journal/snapshot/snapshot_writer.hpp"
-#include "lockstep/upgrade_plan.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/upgrade/memory_snapshot.hpp"
 

@@ -7,9 +7,9 @@
 #include <ranges>
 #include <utility>
 
+#include "actors/src/upgrade_plan.hpp"
 #include "base/log.hpp"
 #include "journal/disk/directory_lock.hpp"
-#include "lockstep/upgrade_plan.hpp"
 #include "replay/core/release_executable.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/core/stored_manifest.hpp"

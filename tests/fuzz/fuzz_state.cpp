@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // libFuzzer target for reading corrupt actor state and corrupt descriptions of its layout.
-#include "lockstep/testing/sample_state.hpp"
+#include "actors/testing/sample_state.hpp"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* bytes, std::size_t size) {
   lockstep::testing::read_corrupt_sample({bytes, size});

@@ -1,7 +1,7 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
 # usage: install_headers.sh INCLUDEDIR BASE DIRECTORY...
-# Run by `meson install`. Installs lockstep/**/*.hpp from each BASE/DIRECTORY, without the test code stored beside them.
+# Run by `meson install`. Installs lockstep/**/*.hpp from each BASE/DIRECTORY.
 set -eu
 case $1 in
   /*) target=${DESTDIR:-}$1 ;;
@@ -11,5 +11,5 @@ base=$2
 shift 2
 for directory; do
   cd "$base/$directory"
-  find lockstep -name '*.hpp' -not -path '*/testing/*' | xargs -I {} install -D -C -m 644 {} "$target/{}"
+  find lockstep -name '*.hpp' | xargs -I {} install -D -C -m 644 {} "$target/{}"
 done

@@ -10,12 +10,12 @@
 #include <fstream>
 #include <iostream>
 
+#include "actors/src/state_reader.hpp"
 #include "base/child_process.hpp"
 #include "base/error.hpp"
 #include "base/json_text.hpp"
 #include "base/temporary_directory.hpp"
 #include "lockstep/actor.hpp"
-#include "lockstep/detail/state_reader.hpp"
 #include "replay/core/actor_names.hpp"
 #include "replay/core/replayer.hpp"
 #include "replay/debugger/invocation_recorder.hpp"

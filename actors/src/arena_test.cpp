@@ -11,9 +11,9 @@
 #include <utility>
 #include <vector>
 
+#include "actors/testing/twin_state.hpp"
 #include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/standalone_arena.hpp"
-#include "lockstep/testing/twin_state.hpp"
 
 namespace lockstep::arena_test {
 

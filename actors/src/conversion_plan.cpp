@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "lockstep/detail/conversion_plan.hpp"
+#include "actors/src/conversion_plan.hpp"
 
 #include <fmt/format.h>
 

@@ -8,7 +8,7 @@
 #include <string>
 #include <unordered_map>
 
-#include "lockstep/testing/twin_state.hpp"
+#include "actors/testing/twin_state.hpp"
 #include "lockstep/vector.hpp"
 
 namespace lockstep::hash_map_test {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "lockstep/detail/state_reader.hpp"
+#include "actors/src/state_reader.hpp"
 
 #include <fmt/format.h>
 
@@ -7,10 +7,10 @@
 #include <bit>
 #include <cstring>
 
+#include "actors/src/state_text.hpp"
 #include "lockstep/detail/hash_buckets.hpp"
 #include "lockstep/detail/key.hpp"
 #include "lockstep/detail/map_tree.hpp"
-#include "lockstep/detail/state_text.hpp"
 #include "lockstep/detail/stored_containers.hpp"
 
 namespace lockstep::detail {

@@ -6,8 +6,8 @@
 #include <random>
 #include <string>
 
+#include "actors/testing/twin_state.hpp"
 #include "lockstep/string.hpp"
-#include "lockstep/testing/twin_state.hpp"
 
 namespace lockstep::vector_test {
 

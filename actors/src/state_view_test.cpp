@@ -7,7 +7,7 @@
 #include <random>
 #include <set>
 
-#include "lockstep/testing/sample_state.hpp"
+#include "actors/testing/sample_state.hpp"
 
 namespace lockstep::state_view_test {
 

@@ -7,7 +7,7 @@
 #include <random>
 #include <string>
 
-#include "lockstep/testing/twin_state.hpp"
+#include "actors/testing/twin_state.hpp"
 #include "lockstep/vector.hpp"
 
 namespace lockstep::map_test {

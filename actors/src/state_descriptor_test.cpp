@@ -56,7 +56,7 @@ std::string changes() {
 }  // namespace
 
 TEST_CASE("every compiler produces the golden state descriptor") {
-  std::ifstream file("actors/lockstep/testing/golden/state_descriptor.txt");
+  std::ifstream file("actors/golden/state_descriptor.txt");
   const std::string golden(std::istreambuf_iterator<char>(file), {});
   CHECK(describe_state<Everything>().encode() == golden);
   CHECK(StateDescriptor::decode(golden).value() == describe_state<Everything>());

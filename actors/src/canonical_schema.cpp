@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "lockstep/detail/canonical_schema.hpp"
+#include "actors/src/canonical_schema.hpp"
 
 #include <flatbuffers/reflection.h>
 #include <fmt/format.h>

@@ -6,11 +6,11 @@
 #include <set>
 #include <string>
 
+#include "actors/testing/twin_state.hpp"
 #include "lockstep/hash_map.hpp"
 #include "lockstep/map.hpp"
 #include "lockstep/pool.hpp"
 #include "lockstep/ring.hpp"
-#include "lockstep/testing/twin_state.hpp"
 
 namespace lockstep::cursor_test {
 

@@ -8,8 +8,8 @@
 #include <charconv>
 #include <cstring>
 
+#include "actors/src/canonical_schema.hpp"
 #include "lockstep/detail/actor_type.hpp"
-#include "lockstep/detail/canonical_schema.hpp"
 
 namespace lockstep {
 namespace {

@@ -10,10 +10,10 @@
 #include <ranges>
 #include <string>
 
+#include "actors/testing/twin_state.hpp"
 #include "lockstep/hash_map.hpp"
 #include "lockstep/map.hpp"
 #include "lockstep/ring.hpp"
-#include "lockstep/testing/twin_state.hpp"
 #include "lockstep/vector.hpp"
 
 namespace lockstep::containers_test {

@@ -12,11 +12,11 @@
 #include <utility>
 #include <vector>
 
+#include "actors/testing/twin_state.hpp"
 #include "lockstep/hash_map.hpp"
 #include "lockstep/map.hpp"
 #include "lockstep/pool.hpp"
 #include "lockstep/ring.hpp"
-#include "lockstep/testing/twin_state.hpp"
 #include "lockstep/vector.hpp"
 
 namespace lockstep::undo_log_test {

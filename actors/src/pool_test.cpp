@@ -7,8 +7,8 @@
 #include <random>
 #include <string>
 
+#include "actors/testing/twin_state.hpp"
 #include "lockstep/string.hpp"
-#include "lockstep/testing/twin_state.hpp"
 
 namespace lockstep::pool_test {
 

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "lockstep/upgrade_plan.hpp"
+#include "actors/src/upgrade_plan.hpp"
 
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <cstdlib>
 
-#include "lockstep/detail/canonical_schema.hpp"
-#include "lockstep/detail/conversion_plan.hpp"
+#include "actors/src/canonical_schema.hpp"
+#include "actors/src/conversion_plan.hpp"
 
 namespace lockstep {
 namespace {

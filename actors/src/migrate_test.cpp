@@ -3,8 +3,8 @@
 
 #include <doctest/doctest.h>
 
-#include "lockstep/detail/state_converter.hpp"
-#include "lockstep/testing/sample_state.hpp"
+#include "actors/src/state_converter.hpp"
+#include "actors/testing/sample_state.hpp"
 
 namespace lockstep::migrate_test {
 

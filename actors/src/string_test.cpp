@@ -6,7 +6,7 @@
 #include <random>
 #include <string>
 
-#include "lockstep/testing/twin_state.hpp"
+#include "actors/testing/twin_state.hpp"
 
 namespace lockstep::string_test {
 

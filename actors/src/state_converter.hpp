@@ -8,8 +8,8 @@
 /// Containers keep their capacity. Each Pool object keeps its index and each Ring element its position, so handles and
 /// cursors stay valid. Not thread-safe.
 
-#include "lockstep/detail/conversion_plan.hpp"
-#include "lockstep/detail/state_reader.hpp"
+#include "actors/src/conversion_plan.hpp"
+#include "actors/src/state_reader.hpp"
 
 namespace lockstep::detail {
 

@@ -5,9 +5,9 @@
 
 #include <algorithm>
 
+#include "actors/src/state_reader.hpp"
+#include "actors/src/state_text.hpp"
 #include "lockstep/detail/actor_header.hpp"
-#include "lockstep/detail/state_reader.hpp"
-#include "lockstep/detail/state_text.hpp"
 
 namespace lockstep {
 namespace {

@@ -3,8 +3,8 @@
 
 #include <algorithm>
 
+#include "actors/src/calls.hpp"
 #include "lockstep/application.hpp"
-#include "lockstep/detail/calls.hpp"
 
 namespace lockstep {
 

@@ -7,9 +7,9 @@
 #include <random>
 #include <string>
 
+#include "actors/testing/twin_state.hpp"
 #include "lockstep/array.hpp"
 #include "lockstep/string.hpp"
-#include "lockstep/testing/twin_state.hpp"
 #include "lockstep/vector.hpp"
 
 namespace lockstep::optional_test {

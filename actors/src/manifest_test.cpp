@@ -4,9 +4,9 @@
 #include <doctest/doctest.h>
 #include <flatbuffers/idl.h>
 
+#include "actors/src/upgrade_plan.hpp"
 #include "journal/testing/golden.hpp"
 #include "lockstep/actor.hpp"
-#include "lockstep/upgrade_plan.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::manifest_test {

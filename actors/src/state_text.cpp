@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "lockstep/detail/state_text.hpp"
+#include "actors/src/state_text.hpp"
 
 #include <flatbuffers/util.h>
 #include <fmt/format.h>

@@ -5,7 +5,7 @@
 
 #include <cstdint>
 
-namespace lockstep::decimal_test {
+namespace lockstep::text_test {
 
 TEST_CASE("parse_decimal accepts valid integers") {
   CHECK(parse_decimal<std::uint64_t>("0") == 0);
@@ -23,4 +23,4 @@ TEST_CASE("parse_decimal rejects extra characters, overflow and leading zeros") 
   CHECK_FALSE(parse_decimal<std::uint16_t>("65536").has_value());
 }
 
-}  // namespace lockstep::decimal_test
+}  // namespace lockstep::text_test

@@ -14,7 +14,7 @@
 
 namespace lockstep::persistent_test {
 
-// Tests the detection of invalid state types. tests/compile_fail checks the compiler messages.
+// Tests the detection of invalid state types. tests/compile_errors_test.py checks the compiler messages.
 
 template <class T>
 constexpr StateFault fault = lockstep::detail::fault_of<T, false>();

@@ -37,7 +37,9 @@ class StubEngine final : public Engine {
   Result<void> persisted(std::uint64_t, Ticket, Update&) override { return unexpected_call(); }
   Result<void> installed(std::uint64_t, Update&) override { return unexpected_call(); }
   Result<void> timeout(std::uint64_t, Update&) override { return unexpected_call(); }
-  Result<Index> submit(std::uint64_t, std::span<const consensus::Descriptor>, Update&) override { return unexpected_call(); }
+  Result<Index> submit(std::uint64_t, std::span<const consensus::Descriptor>, Update&) override {
+    return unexpected_call();
+  }
   Result<Index> change_membership(std::uint64_t, const Membership&, Update&) override { return unexpected_call(); }
   Result<void> applied(std::uint64_t, Index, Update&) override { return unexpected_call(); }
   [[nodiscard]] Result<consensus::SnapshotMark> mark(Index) const override { return unexpected_call(); }

@@ -3,7 +3,7 @@
 # Checks that each compiler option that would change a handler's results fails the build or stops the program.
 # usage: compiler_options.sh COMPILER [ARG...]
 set -u
-compiler=$* root=$(dirname "$0")/../..
+compiler=$* root=$(dirname "$0")/..
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 printf '#include <lockstep/detail/compiler_options.hpp>\nint main() {}\n' >"$work/main.cpp"

@@ -1,0 +1,126 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Checks the SDK's compile-time errors. Each case has a wrong and a right version: «wrong|right»."""
+
+import re
+import subprocess
+
+import pytest
+
+from programs import build, compiler, root
+
+PRELUDE = """#include <lockstep/actor.hpp>
+#include <lockstep/application.hpp>
+#include <lockstep/test_kit.hpp>
+#include <map>
+#include "test_messages_generated.h"
+using namespace lockstep;
+using namespace lockstep::testing;
+"""
+NAME, ACCEPTS, HANDLER = 'static constexpr auto name = "bank";', "using Accepts = lockstep::Accepts<Deposit>;", \
+    "void on(const Deposit&, Context&) {}"
+FEED = f"{NAME} {ACCEPTS} {HANDLER} Stream<4096, Balance> feed;"
+PADDING = "padding bytes, which make the state hash nondeterministic; reorder or widen its fields"
+FLOAT = "float or double, whose results differ .* use lockstep::Fixed"
+POINTER = "contains a pointer, .* a key, an index or a lockstep::Pool handle"
+
+
+def state(fields, before=""):
+    return f"{before} struct Bank {{ std::uint64_t total = 0; {fields} }}; static_assert(check_state<Bank>());"
+
+
+def actor(body):
+    return f"struct Bank {{ {body} }}; static_assert(actor_type<Bank>.id != 0);"
+
+
+CASES = {
+    "padding": (PADDING, state("«std::uint32_t rejected = 0;|»")),
+    "padding_in_element": (PADDING, state("std::array<Account, 4> accounts;",
+                                          "struct Account { std::int64_t balance = 0; «bool frozen = false;|» };")),
+    "padding_in_map": ('padding_after.*Seat.*"held".* 7',
+                       """struct Seat { std::uint64_t owner = 0; «bool held = false;|» std::int64_t price = 0; };
+                          void use_seats() { const Map<std::uint64_t, Seat> seats; }"""),
+    "float": (FLOAT, state("«double rate = 0;|»")),
+    "float_in_container": (FLOAT, state("Map<std::uint64_t, Vector<«double|std::int64_t»>> rates;")),
+    "long_double": ("long double, .* use lockstep::Fixed", state("«std::uint64_t zero = 0; long double rate = 0;|»")),
+    "plain_char": ("plain char .* use std::int8_t or std::uint8_t", state("«char currency[8] = {};|»")),
+    "pointer": (POINTER, state("«const std::uint64_t* best = nullptr;|»")),
+    # Even a local container allocates in the actor's replicated memory.
+    "pointer_on_stack": (POINTER, "void handler() { Vector<«const std::uint64_t*|std::uint64_t»> places; }"),
+    "reference": ("contains a reference, .* a key, an index or a lockstep::Pool handle", state("«std::uint64_t& best;|»")),
+    "virtual": ("virtual functions, .* use an enum field and a switch", state("«virtual ~Bank() = default;|»")),
+    "std_container": ("std container, .* use lockstep::Vector, String, Map",
+                      state("«std::map<std::uint64_t, std::int64_t> accounts;|»")),
+    "opaque_class": ("class with constructors or private fields, .* make it a plain aggregate",
+                     state("«Money fees;|»", "class Money { public: Money() = default; private: std::int64_t cents_ = 0; };")),
+    "base_class": ("base class, .* make the base a field",
+                   """struct Totals { std::uint64_t total = 0; };
+                      struct Bank «: Totals {|{ Totals totals;» std::uint64_t rejected = 0; };
+                      static_assert(check_state<Bank>());"""),
+    "union": ("contains a union, .* use an enum and separate fields",
+              state("«Word word = {};|»", "union Word { std::uint64_t word; std::uint8_t bytes[8]; };")),
+    "too_many_fields": ("more than 32 fields .* group them into nested structs",
+                        state("".join(f"std::uint64_t field_{i};" for i in range(31)) + "«std::uint64_t last;|»")),
+    "missing_handler": (r"Receives has no handler; add `void on\(const Message&",
+                        actor(f"""{NAME} using Accepts = lockstep::Accepts<Deposit, Withdraw>; {HANDLER}
+                                  «|void on(const Withdraw&, Context&) {{}}»""")),
+    "query_and_handler": ("both a handler and a query handler; .* use a separate message type for the query",
+                          actor(f"{NAME} {ACCEPTS} void on(const Deposit&, Query&) const {{}} «{HANDLER}|»")),
+    "wrong_argument": ("arguments do not match .* pass one value per field, in schema order",
+                       actor(f"""{NAME} {ACCEPTS}
+                           void on(const Deposit& m, Context& cx) {{ cx.reply<Balance>(m.account(), «"all"|m.amount()»); }}""")),
+    "not_received": ("target actor does not list this message in Receives; add it there",
+                     actor(f"""{NAME} {ACCEPTS} using Sends = lockstep::Sends<Deposit, Withdraw>;
+                         void on(const Deposit& m, Context& cx) {{ cx.send<«Withdraw|Deposit»>(ref<Bank>(1), 1U, m.amount()); }}""")),
+    "not_a_message": ("message list is not a message; list tables or structs that flatc generated",
+                      "struct Plain {}; Receives<Deposit«, Plain|»> list;"),
+    "duplicate_message": ("listed twice, or the names .* list each once, or rename",
+                          actor(f"{NAME} using Accepts = lockstep::Accepts<Deposit«, Deposit|»>; {HANDLER}")),
+    "duplicate_actor": ("two actor types have the same name or name hash; rename one of them",
+                        f"""struct Bank {{ {NAME} {ACCEPTS} {HANDLER} }};
+                            struct Vault {{ static constexpr auto name = «"bank"|"vault"»; {ACCEPTS} {HANDLER} }};
+                            const Application& app = application<Bank, Vault>();"""),
+    "in_both_lists": ("listed in both Accepts and Receives; keep it in Accepts if",
+                      actor(f"{NAME} {ACCEPTS} {HANDLER} «using Receives = lockstep::Receives<Deposit>;|»")),
+    "not_accepted": ("does not list this message in Accepts, so clients cannot send it",
+                     f"""struct Bank {{ {NAME} «using Receives = lockstep::Receives<Deposit>;|{ACCEPTS}» {HANDLER} }};
+                         void deposit(TestKit<Bank>& kit) {{ kit.send<Deposit>(ref<Bank>(1), 1U, 1); }}"""),
+    "creates_unlisted": ("Creates must list one or more messages from Accepts or Receives",
+                         actor(f"{NAME} {ACCEPTS} {HANDLER} «using Creates = lockstep::Creates<Withdraw>;|»")),
+    "call_without_failed": ("a Call needs a handler for each outcome; .* `void failed",
+                            actor(f"""{NAME} {ACCEPTS} {HANDLER} using Calls = lockstep::Calls<Call<Deposit, Balance>>;
+                                      void answered(const Deposit&, const Balance&, Context&) {{}}
+                                      «|void failed(const Deposit&, TrapKind, Context&) {{}}»""")),
+    "may_read_not_const": (r"may_read\(\) would never be called; declare it as public",
+                           actor(f"{FEED} bool may_read(const Balance&, const Query&) «|const» {{ return false; }}")),
+    "unknown_public_stream": ("PublicStreams lists .* not a stream field",
+                              actor(f'{FEED} using PublicStreams = lockstep::PublicStreams<«"fede"|"feed"»>;')),
+    "no_name": ("actor type has no name; add `static constexpr auto name",
+                f"struct Bank {{ «|{NAME}» {ACCEPTS} {HANDLER} }}; constexpr ActorType type = actor_type<Bank>;"),
+}
+
+
+@pytest.fixture(scope="module")
+def compile_source(module_work):
+    command = [*compiler.split(), "-std=c++23", "-fsigned-char", f"-I{root}/base/include", f"-I{root}/actors", f"-I{build}/actors"]
+    header = f"{module_work}/prelude.hpp"
+    with open(header, "w") as file:
+        file.write(PRELUDE)
+    subprocess.run([*command, "-c", header, "-o", f"{header}.gch"], check=True)
+    return lambda source: subprocess.run([*command, "-include", header, "-fsyntax-only", "-xc++", "-"], input=source,
+                                         capture_output=True, text=True)
+
+
+def version(source, is_wrong):
+    return re.sub(r"«(.*?)\|(.*?)»", r"\1" if is_wrong else r"\2", source)
+
+
+def test_right_versions_compile(compile_source):
+    done = compile_source("".join(f"namespace {name}_case {{ {version(source, False)} }}\n" for name, (_, source) in CASES.items()))
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_wrong_version_names_the_remedy(compile_source, name):
+    message, source = CASES[name]
+    done = compile_source(version(source, True))
+    assert done.returncode != 0 and re.search(message, done.stderr), done.stderr

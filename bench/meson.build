@@ -8,8 +8,8 @@ subdir('instructions')
 if get_option('bench')
   # Disable unity builds, so that the compiler cannot inline measured code into the loop that measures it.
   no_unity = {'override_options': 'unity=off'}
-  bench_lib = static_library('lockstep_bench', 'support/cpu.cpp', 'support/hiccup.cpp', 'support/machine.cpp',
-    'support/options.cpp', 'support/regime.cpp', 'support/results.cpp', 'support/rounds.cpp', 'support/tsc.cpp',
+  bench_lib = static_library('lockstep_bench', 'support/cpu.cpp', 'support/machine.cpp',
+    'support/results.cpp', 'support/rounds.cpp',
     dependencies: [base_dep, cli11_dep], kwargs: no_unity)
   bench_dep = declare_dependency(link_with: bench_lib, dependencies: [base_dep, pch_dep])
 

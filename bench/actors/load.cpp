@@ -14,7 +14,6 @@
 #include <vector>
 
 #include "bench/support/cpu.hpp"
-#include "bench/support/tsc.hpp"
 
 namespace lockstep::bench {
 namespace {

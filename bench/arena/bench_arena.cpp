@@ -17,7 +17,6 @@
 #include "bench/arena/peer_allocators.hpp"
 #include "bench/support/cpu.hpp"
 #include "bench/support/machine.hpp"
-#include "bench/support/options.hpp"
 #include "bench/support/results.hpp"
 #include "bench/support/rounds.hpp"
 #include "runtime/memory/tick_arena.hpp"

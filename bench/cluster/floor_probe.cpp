@@ -25,7 +25,7 @@
 #include "base/histogram.hpp"
 #include "bench/support/fatal.hpp"
 #include "bench/support/machine.hpp"
-#include "bench/support/regime.hpp"
+#include "bench/support/rounds.hpp"
 #include "journal/disk/posix_disk.hpp"
 
 namespace lockstep::bench {

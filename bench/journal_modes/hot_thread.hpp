@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "base/histogram.hpp"
-#include "bench/support/tsc.hpp"
+#include "bench/support/cpu.hpp"
 #include "execution_report.hpp"
 #include "runtime/log/record_log.hpp"
 

@@ -18,7 +18,6 @@
 #include "bench/snapshot/ledger.hpp"
 #include "bench/support/fatal.hpp"
 #include "bench/support/machine.hpp"
-#include "bench/support/options.hpp"
 #include "bench/support/results.hpp"
 #include "bench/support/rounds.hpp"
 #include "journal/disk/posix_disk.hpp"

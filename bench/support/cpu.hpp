@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// CPU pinning and two-thread timing.
+/// CPU pinning, two-thread timing and the time stamp counter.
 
 #include <atomic>
+#include <chrono>
+#include <cstdint>
 #include <functional>
 #include <thread>
 #include <vector>
@@ -39,5 +41,32 @@ struct PairTiming {
 
 /// Runs `first` on the first allowed CPU and `second` on the second one, started together.
 [[nodiscard]] PairTiming run_pair(const std::function<void()>& first, const std::function<void()>& second);
+
+}  // namespace lockstep::bench
+
+#if defined(__x86_64__)
+#include <x86intrin.h>
+#endif
+
+namespace lockstep::bench {
+
+[[nodiscard]] inline std::uint64_t ticks() {
+#if defined(__x86_64__)
+  return __rdtsc();
+#else
+  return static_cast<std::uint64_t>(std::chrono::steady_clock::now().time_since_epoch().count());
+#endif
+}
+
+/// Reads the CPU timestamp counter, calibrated against CLOCK_MONOTONIC_RAW. On virtual machines it is accurate only to
+/// within 10 to 40 ns. To measure a shorter operation, time many repetitions together. Thread-safe.
+struct TickCalibration {
+  double ticks_per_ns = 1;
+  std::uint64_t step_ticks = 1;  ///< Smallest observed increment of the counter.
+  double overhead_ns = 0;        ///< Median time between back-to-back readings.
+};
+
+/// Measures the timestamp counter's frequency, resolution and overhead. Spins for 100 ms.
+[[nodiscard]] TickCalibration calibrate_ticks();
 
 }  // namespace lockstep::bench

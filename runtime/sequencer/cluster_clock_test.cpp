@@ -3,7 +3,7 @@
 
 #include <doctest/doctest.h>
 
-#include "tests/simulator/member_clock.hpp"
+#include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::cluster_clock_test {
 

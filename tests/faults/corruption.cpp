@@ -18,7 +18,6 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "tests/faults/campaign.hpp"
-#include "tests/faults/invariants.hpp"
 
 namespace {
 

@@ -9,7 +9,6 @@
 
 #include "journal/testing/journal_run.hpp"
 #include "tests/faults/campaign.hpp"
-#include "tests/faults/invariants.hpp"
 
 namespace {
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # Fault-injection campaigns for the journal. The test suite runs a sample of the cases, and torture.sh runs all.
-campaign_lib = static_library('campaign', 'campaign.cpp', 'invariants.cpp', dependencies: [journal_dep, fakes_dep, pch_dep])
+campaign_lib = static_library('campaign', 'campaign.cpp', dependencies: [journal_dep, fakes_dep, pch_dep])
 campaign_dep = declare_dependency(link_with: campaign_lib, dependencies: [journal_dep, fakes_dep])
 
 campaigns = {

@@ -15,7 +15,6 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/write/recovery.hpp"
 #include "tests/faults/campaign.hpp"
-#include "tests/faults/invariants.hpp"
 
 namespace {
 

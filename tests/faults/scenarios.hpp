@@ -9,7 +9,7 @@
 #include <string>
 
 #include "journal/testing/journal_run.hpp"
-#include "tests/faults/invariants.hpp"
+#include "tests/faults/campaign.hpp"
 
 namespace lockstep::faults {
 

@@ -12,7 +12,7 @@
 #include "journal/snapshot/snapshot_install.hpp"
 #include "runtime/cluster/stored_log.hpp"
 #include "tests/simulation/cluster_checks.hpp"
-#include "tests/simulator/disk_corruption.hpp"
+#include "tests/simulator/fault_injector.hpp"
 
 namespace lockstep::cluster_repair_test {
 

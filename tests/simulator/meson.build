@@ -2,7 +2,6 @@
 # Sources of the deterministic simulator. They are compiled in tests/simulation, because they depend on test fakes.
 sim_sources = files(
   'cluster_oracle.cpp',
-  'disk_corruption.cpp',
   'fault_injector.cpp',
   'register_history.cpp',
   'simulated_members.cpp',

@@ -5,8 +5,8 @@
 #include <random>
 #include <vector>
 
-#include "tests/simulator/member_clock.hpp"
 #include "tests/simulator/register_history.hpp"
+#include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::register_history_test {
 

@@ -12,7 +12,6 @@
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/runner.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
-#include "tests/simulator/simulated_release.hpp"
 
 namespace lockstep::testing {
 

@@ -21,8 +21,7 @@ namespace lockstep {
   return cpus;
 }
 
-// Issues the CPU's spin-wait hint.
-
+/// Issues the CPU's spin-wait hint.
 inline void cpu_relax() {
 #if defined(__x86_64__) || defined(__i386__)
   __builtin_ia32_pause();
@@ -31,9 +30,8 @@ inline void cpu_relax() {
 #endif
 }
 
-// Prefetches a cache line in exclusive state, so that a later write does not stall on another core's copy. The address
-// need not be valid.
-
+/// Prefetches a cache line in exclusive state, so that a later write does not stall on another core's copy. The address
+/// need not be valid.
 inline void prefetch_for_write(const void* address) {
 #if defined(__x86_64__)
   // Use assembly, because __builtin_prefetch() emits a read prefetch unless CPU-specific compiler flags are set.
@@ -44,9 +42,8 @@ inline void prefetch_for_write(const void* address) {
 #endif
 }
 
-// Cache line size, for avoiding false sharing. std::hardware_destructive_interference_size is unsuitable because it
-// varies with -mtune.
-
+/// Cache line size, for avoiding false sharing. std::hardware_destructive_interference_size is unsuitable because it
+/// varies with -mtune.
 inline constexpr std::size_t cache_line_bytes = 64;
 
 }  // namespace lockstep

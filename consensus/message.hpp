@@ -10,8 +10,7 @@
 
 namespace lockstep::consensus {
 
-// Snapshot metadata: the log prefix that a snapshot covers, and a description of its files that Raft does not read.
-
+/// Snapshot metadata: the log prefix that a snapshot covers, and a description of its files that Raft does not read.
 struct SnapshotMark {
   Index index = 0;  ///< Index of the last entry that the snapshot covers. That entry is committed and applied.
   Term term = 0;    ///< Term of the last included entry.

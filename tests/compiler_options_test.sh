@@ -1,7 +1,7 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
 # Checks that each compiler option that would change a handler's results fails the build or stops the program.
-# usage: compiler_options.sh COMPILER [ARG...]
+# usage: compiler_options_test.sh COMPILER [ARG...]
 set -u
 compiler=$* root=$(dirname "$0")/..
 work=$(mktemp -d)

@@ -57,6 +57,11 @@ def test_repository_paths():
     check(PAGES, rf"`((?:{'|'.join(FOLDERS)})/[\w./-]*)`", path_exists)
 
 
+def test_sources_name_existing_files():
+    names = {path.name for path in files("*.[ch]pp")}
+    check(files("*.[ch]pp"), r"//.*?\b(\w+\.[ch]pp)\b", lambda _, name: name in names)
+
+
 def test_references_from_sources():
     sources = [ROOT / "dev", *files("*.[ch]pp", "*.py", "*.sh", "*.yml", "*.yaml", "*.toml", "*.service", "Containerfile",
                                     "meson.build")]

@@ -192,7 +192,7 @@ struct RateSamples {
   std::array<std::vector<double>, percentiles.size()> us;  ///< Latencies, indexed by percentile, then by sample.
   std::vector<double> replies_per_s;
   Histogram all_ns;
-  /// One letter per sample for its inter-core latency class (see regime.hpp), or ~ if the class changed in the sample.
+  /// One letter per sample for its inter-core latency class, or ~ if the class changed in the sample.
   std::string regimes;
   std::vector<double> overloaded;  ///< 1 for each sample in which the runtime fell behind, otherwise 0.
 };

@@ -20,8 +20,7 @@
 
 namespace lockstep::bench {
 
-// Command-line options shared by all benchmarks.
-
+/// Command-line options shared by all benchmarks.
 struct Options {
   double seconds = 0;                 ///< Time limit for the whole run.
   double mib = 0;                     ///< Data size. 0 selects the benchmark's default.

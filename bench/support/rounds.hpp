@@ -51,7 +51,7 @@ struct Case {
   std::function<Sample()> run;
 };
 
-/// The samples of one benchmark case, grouped by the latency between the two CPUs at the time (see regime.hpp).
+/// The samples of one benchmark case, grouped by the latency between the two CPUs at the time.
 struct Outcome {
   std::string name;
   std::array<std::vector<double>, all_regimes.size()> samples;

@@ -23,9 +23,8 @@
 
 namespace lockstep::client {
 
-// Moves bytes between a Session and a socket without blocking. Both functions return true if any bytes moved, and
-// report socket errors to the session.
-
+/// Moves bytes between a Session and a socket without blocking. Both functions return true if any bytes moved, and
+/// report socket errors to the session.
 inline bool write_some(Session& session, ClientSocket& socket, Instant now) {
   const auto output = session.output();
   if (output.empty()) return false;

@@ -244,8 +244,8 @@ struct Database {
   }
 
   /// Sets the timer that deletes expired keys, unless it already fires by the earliest expiry. The timer adds a journal
-  /// batch at the moment of expiry, and queries take their time from the journal. A key that a query has seen as
-  /// expired therefore cannot reappear after a failover.
+  /// batch at the moment of expiry, and no query sees that moment before the timer has fired. A key that a query has
+  /// seen as expired therefore cannot reappear after a failover.
   void schedule_sweep(Context& cx) {
     if (expiries.empty()) return;
     const std::int64_t earliest_ms = expiries.cbegin()->first.at_ms;

@@ -13,8 +13,6 @@
 
 namespace lockstep {
 
-// Blocking reads that treat an unreadable sector as corrupt and continue with the next sector.
-
 /// The byte value returned in place of unreadable data. It is not zero, because recovery would take zeros for a torn
 /// write rather than corruption.
 inline constexpr int unreadable_fill = 0x5A;

@@ -243,12 +243,11 @@ static_assert(block_header_bytes(batch_bytes_limit) == 36864);
 /// would forget its later votes and acknowledgements.
 inline constexpr const char* restore_advice = "restore a standalone node from a backup, or replace a cluster member";
 
-// Packing saves disk space by rewriting a finished segment without its padding bytes. The file holds the unchanged
-// segment header and then pages of 4096 bytes. Each page can be decoded alone, so corruption affects only the blocks
-// in that page.
-//
-//     | PackedPageHeader | PackedRun ... | the data of each run ... | zeros |
-
+/// Packing saves disk space by rewriting a finished segment without its padding bytes. The file holds the unchanged
+/// segment header and then pages of 4096 bytes. Each page can be decoded alone, so corruption affects only the blocks
+/// in that page.
+///
+///     | PackedPageHeader | PackedRun ... | the data of each run ... | zeros |
 inline constexpr std::uint64_t packed_page_magic = magic("LKSTPACK");
 inline constexpr std::uint16_t packed_page_version = 1;
 

@@ -175,15 +175,14 @@ inline constexpr const char* hard_state_name = "hardstate";
 /// newer format version.
 [[nodiscard]] Result<HardState> read_hard_state(Disk& disk, FileId file, const std::string& path);
 
-// The log base is the Raft log's compaction point: the index, term and membership as of the last discarded batch. It
-// is stored in HardState::config, so it changes atomically with the snapshot and oldest-segment fields. The journal
-// treats the membership as opaque bytes. `config_index` is the index of the batch that set the membership.
-// Layout, with byte offsets:
-//     config:   0        8       16                 config_bytes
-//              +--------+-------+----------------------+
-//              | index  | term  | members ...          |
-//              +--------+-------+----------------------+
-
+/// The log base is the Raft log's compaction point: the index, term and membership as of the last discarded batch. It
+/// is stored in HardState::config, so it changes atomically with the snapshot and oldest-segment fields. The journal
+/// treats the membership as opaque bytes. `config_index` is the index of the batch that set the membership.
+/// Layout, with byte offsets:
+///     config:   0        8       16                 config_bytes
+///              +--------+-------+----------------------+
+///              | index  | term  | members ...          |
+///              +--------+-------+----------------------+
 struct LogBaseHead {
   std::uint64_t index = 0;
   std::uint64_t term = 0;

@@ -28,7 +28,7 @@ void to_json(nlohmann::json& out, const InvocationDifference& difference);
 
 using DifferenceSink = std::function<void(InvocationDifference&&)>;
 
-/// Compares the invocations of one batch in two replays, given as frame bodies (record_stream.hpp). Reports the
+/// Compares the invocations of one batch in two replays, given as frame bodies (replay_stream.hpp). Reports the
 /// differences in the baseline's order, followed by the invocations that only the other replay ran.
 [[nodiscard]] Result<void> compare_batches(std::string_view baseline, std::string_view other,
                                            const DifferenceSink& sink);

@@ -66,7 +66,7 @@ void send_frame(std::string_view kind, std::uint64_t number, std::string_view bo
   }
 }
 
-/// Reports the handler calls of a replay to the parent process, in one frame per batch (see record_stream.hpp).
+/// Reports the handler calls of a replay to the parent process, in one frame per batch.
 class BatchStreamer {
  public:
   BatchStreamer(Replayer& replayer, const StreamSettings& settings)

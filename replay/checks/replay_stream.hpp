@@ -97,7 +97,7 @@ struct DifferingResult {
 
 inline constexpr const char* this_program = "/proc/self/exe";
 
-/// A ReplayProcess starts a child process that replays a journal, and reads the child's output (see record_stream.hpp).
+/// A ReplayProcess starts a child process that replays a journal, and reads the child's output.
 /// The child blocks when its pipe is full, so memory use does not depend on the length of the journal. Not thread-safe,
 /// and unusable after an error.
 class ReplayProcess {
@@ -117,7 +117,7 @@ class ReplayProcess {
   [[nodiscard]] std::uint64_t start_batch() const { return start_batch_.value_or(0); }
   /// Returns the index of the current batch, or no_batch at the end.
   [[nodiscard]] std::uint64_t batch() const { return batch_; }
-  /// Returns the child's encoded records of the handler calls in the current batch (see record_stream.hpp). The view is
+  /// Returns the child's encoded records of the handler calls in the current batch. The view is
   /// valid until advance(). A second call returns an empty view.
   [[nodiscard]] std::string_view take_body() { return std::exchange(body_, {}); }
   [[nodiscard]] const StreamEnd& end() const { return end_; }
@@ -146,7 +146,7 @@ class ReplayProcess {
   StreamEnd end_;
 };
 
-/// Replays a journal in a child process, and sends the results to the parent (see record_stream.hpp). `settings` is an
+/// Replays a journal in a child process, and sends the results to the parent. `settings` is an
 /// encoded StreamSettings. This function permanently replaces library functions in the process. A replay that tests
 /// snapshot restores also restarts the process with exec() after each batch in StreamSettings::restore_batches.
 [[nodiscard]] Result<void> stream_replay(const Application& application, std::string_view settings);

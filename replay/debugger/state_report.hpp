@@ -27,7 +27,7 @@ struct StateValue {
   [[nodiscard]] bool operator==(const StateValue&) const = default;
 };
 
-/// A pending timer, or a stuck call (lockstep/detail/calls.hpp).
+/// A pending timer, or a stuck call (actors/src/calls.hpp).
 struct StoredTimer {
   TimerSlot slot;
   std::span<const std::byte> payload;  ///< Points into the image.

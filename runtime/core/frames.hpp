@@ -27,7 +27,7 @@ enum class Outcome : std::uint8_t {
   rejected = 4,     ///< The request was rejected, or is a retry whose reply was lost; `detail` is the wire::WireError.
   session = 5,      ///< A session changed state; `request` is the session id and `detail` is the SessionEvent.
   incomplete = 6,   ///< The handler took effect, but a handler that it triggered failed; `detail` is the TrapKind.
-  stream_page = 7,  ///< The payload is a StreamPage and its events (see stream_frames.hpp).
+  stream_page = 7,  ///< The payload is a StreamPage and its events.
 };
 
 /// A session state change reported to the connection.

@@ -2,7 +2,7 @@
 #pragma once
 
 /// A crash marker records which handler an executor is running, so that a crash can be attributed to it. A node keeps
-/// its markers in a file that survives a process crash (see crash_markers.hpp). Only the executor's thread and its
+/// its markers in a file that survives a process crash (CrashMarkers). Only the executor's thread and its
 /// signal handlers use the fields that are not atomic.
 
 #include <atomic>

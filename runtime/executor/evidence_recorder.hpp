@@ -2,8 +2,8 @@
 #pragma once
 
 /// Records an executor's recent activity, for diagnosing divergence between replicas: the writes and output of each
-/// handler call, and the hash of each changed actor whenever its shard is hashed. This data ("evidence", see
-/// evidence_format.hpp) is kept in a ring of fixed-size chunks. Recording allocates only for a handler whose writes do
+/// handler call, and the hash of each changed actor whenever its shard is hashed. This data
+/// is kept in a ring of fixed-size chunks. Recording allocates only for a handler whose writes do
 /// not fit its record. Executor thread only, except for request().
 
 #include <atomic>

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Socket setup shared by both Network backends. Thread-safe.
+/// Address parsing, and the socket setup that both Network backends share. Thread-safe.
 
 #include <sys/socket.h>
 
@@ -12,8 +12,6 @@
 #include "runtime/io/network.hpp"
 
 namespace lockstep {
-
-// Network address parsing. Thread-safe.
 
 /// Parses "HOST:PORT" or ":PORT". The host defaults to 127.0.0.1.
 [[nodiscard]] Result<io::Endpoint> parse_endpoint(const std::string& text);

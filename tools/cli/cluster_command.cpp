@@ -159,7 +159,8 @@ struct ClusterUnfenceOptions {
   bool json = false;
 };
 
-/// Lets a stopped member apply the log again after a state mismatch or repeated crashes. See server/unfence.hpp.
+/// Lets a stopped member apply the log again after a state mismatch or repeated crashes. See
+/// server/startup/unfence.hpp.
 ExitCode cluster_unfence_command(const ClusterUnfenceOptions& options) {
   PosixDisk disk;
   const auto unfenced = cluster::unfence(disk, options.data);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "tools/cli/commands.hpp"
 
+#include <fcntl.h>
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -11,7 +12,6 @@
 #include <fstream>
 #include <memory>
 
-#include <fcntl.h>
 #include "base/child_process.hpp"
 #include "base/descriptor.hpp"
 #include "base/error.hpp"

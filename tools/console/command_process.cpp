@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "tools/console/command_process.hpp"
 
+#include <fcntl.h>
 #include <fmt/format.h>
 #include <sys/resource.h>
 #include <sys/socket.h>
@@ -10,7 +11,6 @@
 #include <filesystem>
 #include <fstream>
 
-#include <fcntl.h>
 #include "base/child_process.hpp"
 #include "base/error.hpp"
 #include "base/temporary_directory.hpp"

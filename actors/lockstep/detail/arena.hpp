@@ -39,9 +39,8 @@
 
 namespace lockstep {
 
-// Arena size classes. Blocks are rounded up to a class and reused only within it. Classes are 16 bytes apart up to
-// 256, then four per power of two, which wastes at most 25%. Changing them changes every state hash.
-
+/// Arena size classes. Blocks are rounded up to a class and reused only within it. Classes are 16 bytes apart up to
+/// 256, then four per power of two, which wastes at most 25%. Changing them changes every state hash.
 inline constexpr std::uint32_t size_class_count = 112;
 
 /// Returns the size class for `bytes`, treating 0 as 1.

@@ -350,7 +350,7 @@ class MapTree {
     (right.is_null() ? last_ : writable(leaf_at(right).prev)) = left;
   }
 
-  /// Inserts `link` into `node`, with its search key or key fingerprint (`label`, see map_node.hpp). If `node` is full,
+  /// Inserts `link` into `node`, with its search key or key fingerprint (`label`). If `node` is full,
   /// splits it and returns the new right sibling. When appending to the last node of a level, the split leaves `node`
   /// full instead of half full, so that ascending inserts waste no space.
   template <class Node, class Label>

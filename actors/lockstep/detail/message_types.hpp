@@ -111,10 +111,9 @@ class MessageTypes {
 
 namespace lockstep {
 
-// Reads the type codes of a binary schema that may be corrupt. The FlatBuffers verifier does not check enum values,
-// and the generated accessors have undefined behaviour for a value outside the enum. For such a value, these functions
-// return MaxBaseType.
-
+/// Reads the type codes of a binary schema that may be corrupt. The FlatBuffers verifier does not check enum values,
+/// and the generated accessors have undefined behaviour for a value outside the enum. For such a value, these functions
+/// return MaxBaseType.
 inline reflection::BaseType read_type_code(const reflection::Type& type, flatbuffers::voffset_t field) {
   const int code = reinterpret_cast<const flatbuffers::Table&>(type).GetField<std::uint8_t>(field, 0);
   return static_cast<reflection::BaseType>(std::min<int>(code, reflection::MaxBaseType));

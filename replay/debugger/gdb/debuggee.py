@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Access to the debugged replay (debuggee.cpp) and to the process that decodes its memory (inspector.cpp)."""
+"""Access to the debugged replay and to the process that decodes its memory. gdb.cpp implements both."""
 
 import ctypes
 import enum

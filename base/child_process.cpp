@@ -68,7 +68,9 @@ void execute_in_child(const ChildLaunch& launch) {
   sigset_t mask = launch.signal_mask;
   if (options.reset_signals) sigemptyset(&mask);
   ::sigprocmask(SIG_SETMASK, &mask, nullptr);
-  ::execvpe(options.file.c_str(), launch.argv.data(), launch.environment.data());
+  // execvpe() would pass a file that is not an executable to the shell.
+  (options.file.contains('/') ? ::execve : ::execvpe)(options.file.c_str(), launch.argv.data(),
+                                                      launch.environment.data());
 }
 
 /// Uses vfork(), because posix_spawn() cannot set the parent-death signal, and fork() copies the page tables.

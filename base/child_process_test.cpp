@@ -3,6 +3,7 @@
 
 #include <doctest/doctest.h>
 #include <fcntl.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
 #include <csignal>
@@ -60,6 +61,14 @@ TEST_CASE("a child process gets its variables, and descriptors whose numbers are
   CHECK(ChildProcess::start(options).value().wait().shell_status() == 0);
   CHECK(first.read_all().empty());
   CHECK(second.read_all() == "overridden\n");
+}
+
+TEST_CASE("a file that is not an executable is not run as a script") {
+  const Descriptor file(::memfd_create("text", 0));
+  REQUIRE(::write(file.get(), "exit 3\n", 7) == 7);
+  const auto child =
+      ChildProcess::start({.file = "/proc/self/fd/" + std::to_string(file.get()), .arguments = {"text"}});
+  CHECK((!child && child.error().message.contains("ENOEXEC")));
 }
 
 TEST_CASE("a process group ends with its leader") {

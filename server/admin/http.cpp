@@ -412,10 +412,9 @@ std::shared_ptr<ssl_ctx_st> HttpServer::tls_context() {
 Result<HttpResponse> send_http_call(const HttpCall& call) {
   const auto deadline = [&] { return SteadyClock::now() + std::chrono::milliseconds(call.timeout_ms); };
   auto socket = client::ClientSocket::connect(call.to.host, call.to.port, deadline());
-  if (!socket && !socket.error().starts_with("cannot connect")) return fail(ErrorCode::incomplete, socket.error());
   if (!socket)
     return fail(ErrorCode::incomplete,
-                "cannot connect; check that the node is running and that this is its admin address");
+                socket.error() + "; check that the node is running and that this is its admin address");
   if (call.uses_tls) {
     const auto context = client::TlsContext::create({.tls = true, .authority = call.ca_file});
     if (!context) return fail(ErrorCode::usage, context.error() + "; check --ca-file");

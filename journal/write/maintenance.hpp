@@ -23,7 +23,7 @@
 namespace lockstep {
 
 /// The two newest snapshots, as recorded in the hard state.
-struct SnapshotMark {
+struct KeptSnapshots {
   std::uint64_t index = 0;  ///< Last batch included in the newest snapshot.
   std::uint64_t term = 0;
   Digest chain;   ///< Journal chain hash at `index`.
@@ -52,7 +52,7 @@ class JournalMaintenance {
   void add_segment(const SegmentStart& segment) { segments_.push_back(segment); }
 
   /// Requests that the hard state record the snapshots in `mark`, once the journal is durable up to `mark.index`.
-  void request_snapshot_mark(const SnapshotMark& mark) { pending_mark_ = mark; }
+  void request_snapshot_mark(const KeptSnapshots& mark) { pending_mark_ = mark; }
   void request_prune(std::uint64_t keep_from_index) { keep_from_index_ = keep_from_index; }
   /// Requests the removal of the oldest segment. Returns false if recovery may need that segment.
   [[nodiscard]] bool request_prune_oldest();
@@ -95,7 +95,7 @@ class JournalMaintenance {
   std::string directory_;
   HardState state_;
   std::vector<SegmentStart> segments_;
-  std::optional<SnapshotMark> pending_mark_;
+  std::optional<KeptSnapshots> pending_mark_;
   std::optional<std::uint64_t> keep_from_index_;
   std::optional<Vote> pending_vote_;
   AcknowledgedIndexes acknowledged_ = state_.acknowledged;

@@ -20,8 +20,8 @@ std::vector<std::uint64_t> segments_of(MemoryDisk& disk) {
 }
 
 /// Describes snapshots taken at batches `newest` and `previous`, for store_snapshots().
-SnapshotMark snapshots_at(const std::vector<BatchHeader>& history, std::uint64_t newest, std::uint64_t previous) {
-  SnapshotMark mark;
+KeptSnapshots snapshots_at(const std::vector<BatchHeader>& history, std::uint64_t newest, std::uint64_t previous) {
+  KeptSnapshots mark;
   mark.index = newest;
   mark.chain = history[newest - 1].chain;
   mark.previous_index = previous;
@@ -184,7 +184,7 @@ TEST_CASE("recovery fails if the journal lacks the batch at which the newest sna
   Live live;
   live.run->writer().store_snapshots(snapshots_at(live.history, 58, 45));
   live.run_background_work();
-  const SnapshotMark valid = snapshots_at(live.history, 58, 45);
+  const KeptSnapshots valid = snapshots_at(live.history, 58, 45);
   live.run.reset();
   SUBCASE("the journal tail is zeroed") {
     const auto all = segments_of(live.disk);

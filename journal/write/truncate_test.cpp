@@ -286,7 +286,7 @@ TEST_CASE("a journal stays valid after pruning removes the batch to which it was
     REQUIRE(member.rewind_to(static_cast<std::uint64_t>(batches) - 3));
     member.append(40);
     const std::uint64_t last = member.history.size();
-    SnapshotMark mark;
+    KeptSnapshots mark;
     mark.index = last;
     mark.chain = member.history.back().chain;
     mark.previous_index = last - 1;

@@ -105,7 +105,7 @@ class JournalWriter {
   /// Records the two newest snapshots in the hard state, in the background, once the journal is durable up to
   /// `mark.index`. Watch hard_state() for the result. The snapshot files must already be durable under their final
   /// names. A later call replaces a pending one.
-  void store_snapshots(const SnapshotMark& mark) { maintenance_.request_snapshot_mark(mark); }
+  void store_snapshots(const KeptSnapshots& mark) { maintenance_.request_snapshot_mark(mark); }
   /// Removes segments that hold only batches below `keep_from_index`, in the background. Always keeps the last durable
   /// batch and all batches after the second-newest snapshot.
   void prune(std::uint64_t keep_from_index) { maintenance_.request_prune(keep_from_index); }

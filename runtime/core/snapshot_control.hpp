@@ -59,7 +59,7 @@ struct SnapshotControl {
   /// `keep_from_index` is the first batch that the journal must retain.
   SharedCursor published;
   SharedCursor stored;
-  SnapshotMark mark;
+  KeptSnapshots mark;
   Digest root;  ///< Hash of the state in the snapshot.
   std::uint64_t file_bytes = 0;
   std::uint64_t keep_from_index = 0;

@@ -220,7 +220,7 @@ bool prepare_long(ScenarioState& context) {
 }
 
 void prune(ScenarioState& context) {
-  SnapshotMark mark;
+  KeptSnapshots mark;
   mark.index = 38;
   mark.chain = context.expected.history[mark.index - 1].chain;
   mark.previous_index = 30;

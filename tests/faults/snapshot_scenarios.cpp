@@ -36,7 +36,7 @@ bool take_snapshot(ScenarioState& context, std::uint64_t index) {
   const ExampleSnapshot snapshot = snapshot_of(context, index, writer.hard_state().cluster_id);
   const std::uint64_t previous = writer.hard_state().snapshot_index;
   if (!snapshot.write(context.disk, data_directory)) return false;
-  SnapshotMark mark;
+  KeptSnapshots mark;
   mark.index = index;
   mark.chain = snapshot.header.chain;
   mark.previous_index = previous;

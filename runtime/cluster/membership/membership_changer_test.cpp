@@ -42,7 +42,7 @@ class StubEngine final : public Engine {
   }
   Result<Index> change_membership(std::uint64_t, const Membership&, Update&) override { return unexpected_call(); }
   Result<void> applied(std::uint64_t, Index, Update&) override { return unexpected_call(); }
-  [[nodiscard]] Result<consensus::SnapshotMark> mark(Index) const override { return unexpected_call(); }
+  [[nodiscard]] Result<SnapshotMark> mark(Index) const override { return unexpected_call(); }
   Result<void> snapshot_taken(std::uint64_t, Snapshot, Index, Update&) override { return unexpected_call(); }
   Result<void> transfer(std::uint64_t, NodeId, Update&) override { return unexpected_call(); }
   Result<void> catch_up(std::uint64_t, NodeId, Update&) override { return unexpected_call(); }

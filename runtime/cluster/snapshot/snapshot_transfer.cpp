@@ -33,7 +33,7 @@ Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& upd
   auto mark = context_.is_standalone ? consensus::SnapshotMark{published, engine.status().term, 1, engine.membership()}
                                      : engine.mark(published);
   if (!mark) return 0;  // The snapshot's last entry is not yet durable or applied; retry later.
-  SnapshotMark named = control_->mark;
+  KeptSnapshots named = control_->mark;
   named.term = mark->term;
   const consensus::SnapshotMark& oldest = newest_ && named.previous_index != named.index ? newest_->mark : *mark;
   if (oldest.index == named.previous_index && !context_.is_standalone) {
@@ -49,7 +49,7 @@ Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& upd
 }
 
 Result<void> SnapshotRetention::finish(consensus::Update& update) {
-  const SnapshotMark& named = control_->mark;
+  const KeptSnapshots& named = control_->mark;
   const SnapshotManifest manifest{named.index, control_->file_bytes, named.digest, named.chain, control_->root};
   // Tell Raft to keep the log entries back to and including the last entry of the previous snapshot. A peer that has
   // only reached that snapshot can then catch up from the log.

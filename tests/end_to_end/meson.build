@@ -76,8 +76,7 @@ if get_option('b_sanitize') == 'none'
   end_to_end += {'clock': [kv, lockstep]}
 endif
 # Starting the longest tests first shortens a parallel run.
-long_tests = ['client_scenario', 'cluster', 'command_line', 'console', 'kv_commands', 'log_only_member', 'poison_cluster',
-  'procedures', 'quiet_executor', 'sdk', 'tutorial']
+long_tests = ['bisect', 'client_scenario', 'console', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
 foreach name, programs : end_to_end
   test(name, python, args: [pytest, files(name + '_test.py')], env: pytest_env, depends: programs,
     suite: 'end_to_end', timeout: 400, priority: name in long_tests ? 10 : 0)
@@ -95,7 +94,7 @@ endforeach
 # One round for each of seven faults; ./dev torture runs all faults. The long election timeout tolerates a loaded machine.
 faults = {'bank': 'kill,stop,partition,two,inbound,outbound,isolate', 'kv': 'kill,stop,partition,two,full,corrupt,replace'}
 foreach example, program : {'bank': [bank, bank_client], 'kv': [kv]}
-  test('cluster_rounds_' + example, python, suite: 'end_to_end', timeout: 300, priority: 20, depends: [lockstep, program],
+  test('cluster_rounds_' + example, python, suite: 'campaign', timeout: 300, priority: 20, depends: [lockstep, program],
     args: [files('cluster_rounds.py'), '--build', meson.project_build_root(), '--example', example, '--rounds', '7',
            '--seed', '6444', '--faults', faults[example], '--election-ms', '500'])
 endforeach

@@ -35,6 +35,7 @@ endforeach
 simulation_test = executable('simulation_test', simulation_sources,
   dependencies: [sim_dep, clients_dep, bank_dep, kv_dep, wraps, doctest_dep, pch_dep])
 
+long_simulations = ['cluster_mutants', 'cluster_repair', 'cluster_simulation', 'kv_simulation', 'upgrade_simulation']
 test('sim', simulation_test, args: '-sf=*tests/simulator/*', suite: 'simulation')
 foreach name : simulations
   env = name == 'cluster_mutants' ? [] : fill_heap
@@ -42,5 +43,6 @@ foreach name : simulations
   if sanitized and name in ['cluster_simulation', 'upgrade_simulation']
     env += 'LOCKSTEP_SEEDS=5'
   endif
-  test(name, simulation_test, args: '-sf=*/@0@_test.cpp'.format(name), suite: 'simulation', timeout: 600, env: env)
+  test(name, simulation_test, args: '-sf=*/@0@_test.cpp'.format(name), timeout: 600, env: env,
+    suite: name in long_simulations ? 'campaign' : 'simulation')
 endforeach

@@ -39,7 +39,7 @@ Result<io::Endpoint> parse_endpoint(const std::string& text) {
   if (!port) return reject();
   std::string host = text.substr(0, colon);
   if (host.size() >= 2 && host.front() == '[' && host.back() == ']') host = host.substr(1, host.size() - 2);
-  if (host.find_first_of(" /\\") != std::string::npos) return reject();
+  if (host.find_first_of(" ,/\\") != std::string::npos) return reject();
   return io::Endpoint{host.empty() ? "127.0.0.1" : host, *port};
 }
 

@@ -47,6 +47,8 @@ def test_usage_and_help(work):
     fails(2, ["fsync", "write", "none"], bank, "serve", "--data", "x", "--durability", "maybe")
     fails(2, ["HOST:PORT"], bank, "serve", "--data", work + "/never", "--listen", "nonsense")
     fails(2, ["needs actor code"], lockstep, "replay", "verify")
+    fails(2, ["'3' is not an address"], lockstep, "cluster", "transfer", "--admin", "127.0.0.1:1", "3")
+    fails(2, ["is not an address"], lockstep, "clock", "accept", "--admin", "127.0.0.1:1,127.0.0.1:2")
     fails(2, ["'sevre'", "serve, cluster"], bank, "sevre")
     fails(2, ["'hash show'", "hash compare --last"], lockstep, "hash", "show", "x")
     assert not re.search("stream|boundary|--part", run(bank, "replay", "--help") + run(bank, "replay", "verify", "--help"))

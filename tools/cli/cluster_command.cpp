@@ -145,8 +145,7 @@ void add_cluster_changes(cli::Command parent) {
               "Allow fewer than three voters. Losing any voter then makes the cluster unavailable");
   transfer.integer("NODE", &options->node, "Member ID (default: the most up-to-date voter)", 1, 63);
   for (cli::Command command : {add, promote, remove, transfer}) {
-    command.list("--admin", &options->admins, "Admin addresses (HOST:PORT) of the members, including the leader")
-        .comma_separated()
+    add_admin_list(command, &options->admins, "Admin addresses (HOST:PORT) of the members, including the leader")
         .required();
     command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for the change", 1, 600'000);
     add_admin_options(command);
@@ -387,9 +386,7 @@ void add_cluster(cli::Command parent) {
   auto options = std::make_shared<ClusterStatusOptions>();
   cli::Command status = group.add("status", "Show each member's role, progress and state hash",
                                   [options] { return cluster_status_command(*options); });
-  status.list("--admin", &options->admins, "Admin addresses (HOST:PORT) of one or more members")
-      .comma_separated()
-      .required();
+  add_admin_list(status, &options->admins, "Admin addresses (HOST:PORT) of one or more members").required();
   status.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each member", 1, 600'000);
   status.flag("--strict", &options->strict, "Fail unless every member is reachable, ready and caught up");
   status.flag("--metrics", &options->metrics, "With --json, include each member's /metrics text");

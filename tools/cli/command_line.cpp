@@ -155,6 +155,13 @@ void add_admin_options(cli::Command command) {
   command.text("--ca-file", &admin_credentials().ca_file, "CA certificates for https:// admin addresses");
 }
 
+cli::Option add_admin_list(cli::Command command, std::vector<std::string>* admins, const char* help) {
+  return command.list("--admin", admins, help).comma_separated().check([](const std::string& text) {
+    const auto address = parse_admin_address(text);
+    return address ? std::string() : address.error().message;
+  });
+}
+
 int run_command_line(const Application* application, const Program& program, int argc, char** argv) {
   hold_standard_descriptors();
   console::prepare_command_process();

@@ -61,6 +61,9 @@ void add_paused_replay(cli::Command parent, const Application& application);
 /// Adds the options of all commands that connect to an admin server.
 void add_admin_options(cli::Command command);
 
+/// Adds --admin, which takes addresses separated by commas or spaces.
+cli::Option add_admin_list(cli::Command command, std::vector<std::string>* admins, const char* help);
+
 /// Fails if two admin addresses or directories are the same, because they would always compare equal.
 [[nodiscard]] Result<void> require_distinct_sources(const std::vector<std::string>& sources);
 

@@ -438,7 +438,7 @@ void add_hash(cli::Command parent) {
                              .add("compare", "Compare nodes or data directories at their latest common checkpoint",
                                   [options] { return conclude(hash_compare_command(*options)); });
   command.list("SOURCE,--data", &options->sources, "Data directories; without the flag, also admin addresses");
-  command.list("--admin", &options->admins, "Admin addresses (HOST:PORT) of running nodes").comma_separated();
+  add_admin_list(command, &options->admins, "Admin addresses (HOST:PORT) of running nodes");
   command.integer("--at", &options->at_batch, "Compare at this batch", 1);
   command.integer("--last", &options->last, "List the last N checkpoints side by side; one source suffices", 1,
                   UINT32_MAX);

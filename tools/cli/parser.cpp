@@ -73,6 +73,10 @@ Option Option::required() {
   return Option(option_->required());
 }
 
+Option Option::check(std::string (*problem)(const std::string&)) {
+  return Option(option_->check(problem));
+}
+
 Option Option::comma_separated() {
   return Option(option_->delimiter(','));
 }

@@ -35,6 +35,8 @@ class Option {
   Option required();
   /// Lets a list be separated by commas as well as spaces.
   Option comma_separated();
+  /// Rejects a value for which `problem` returns a non-empty text.
+  Option check(std::string (*problem)(const std::string&));
   /// Makes an option that was declared with list() accept exactly one value.
   Option single();
   /// Shows the bound variable's initial value as the default in the help text.

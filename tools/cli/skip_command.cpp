@@ -101,9 +101,8 @@ void add_skip(cli::Command parent) {
                                     [options] { return skip_command(*options); });
   command.text("INVOCATION", &options->invocation, "ID reported by the halted node, such as 812.5.1").required();
   command.text("--data", &options->data, "Data directory of a stopped standalone node");
-  command
-      .list("--admin", &options->admins, "Admin addresses (HOST:PORT) of cluster members; one halted member suffices")
-      .comma_separated();
+  add_admin_list(command, &options->admins,
+                 "Admin addresses (HOST:PORT) of cluster members; one halted member suffices");
   command.flag("--ignore-unreachable", &options->ignore_unreachable,
                "Require only a majority, not all members, to confirm that they have not executed the invocation");
   add_admin_options(command);

@@ -335,8 +335,7 @@ void add_online_upgrade_options(cli::Command command, OnlineUpgradeOptions& opti
   command.integer("RELEASE", &options.release,
                   "With --admin: new release number; its executable must be in the [node] releases directory", 1,
                   UINT32_MAX);
-  command.list("--admin", &options.admins, "Upgrade running nodes: the admin addresses (HOST:PORT) of all members")
-      .comma_separated();
+  add_admin_list(command, &options.admins, "Upgrade running nodes: the admin addresses (HOST:PORT) of all members");
   command.integer("--max-pause", &options.max_pause_s,
                   "With --admin: abandon a migration that pauses writes for more than this many seconds", 1, 86'400);
   command.list("--without", &options.without, "With --admin: IDs of members not to wait for; they migrate later")

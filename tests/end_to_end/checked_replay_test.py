@@ -25,7 +25,7 @@ def test_untracked_write_is_found(work):
 
     add(data, [dangling_value, 4])
     report = ["adder/1", "poison.Add", "freed memory that belonged to scratch[0]"]
-    fails(1, report, poison, "replay", "verify", *checked, "--threads", "one")
+    fails(1, report, poison, "replay", "verify", *checked, "--threads", "shared")
     write = run_json(poison, "replay", "verify", *checked, "--executors", "3", status=1)["untracked_write"]
     seq = write.pop("seq")
     assert write == {"actor": "adder/1", "message": "poison.Add", "field": "scratch[0]"}, write

@@ -645,7 +645,7 @@ void print_json_failure(const ReplayCommandOptions& options, const Error& error,
 /// faster only for a long journal with large batches.
 std::uint32_t default_replay_executors(const ReplayCommandOptions& options, const Position& last) {
   const bool needs_one =
-      options.replay.checked || options.jobs > 1 || options.threads == "one" || !options.replay.log_file.empty();
+      options.replay.checked || options.jobs > 1 || options.threads == "shared" || !options.replay.log_file.empty();
   if (needs_one || last.seq < 500'000) return 1;
   return static_cast<std::uint32_t>(
       std::clamp<std::uint64_t>(last.seq / last.batch / 48, 1, std::min(host_limits().cores, 4U)));
@@ -726,8 +726,8 @@ void add_replay_verify(cli::Command group, const Application& application) {
   command.text("--to", &options->to, "Stop after the batch that contains this sequence number or timestamp");
   command.integer("--executors", &options->replay.replayer.executors,
                   "Number of executors (default: up to 4 for a long journal); does not affect the result", 1, 64);
-  command.choice("--threads", &options->threads, "Use up to one thread per core (dedicated) or a single thread (one)",
-                 {"dedicated", "one"});
+  command.choice("--threads", &options->threads,
+                 "Use up to one thread per core (dedicated) or a single thread (shared)", {"dedicated", "shared"});
   command.integer("--jobs", &options->jobs, "Number of journal ranges, or --matrix replays, to verify in parallel", 1,
                   256);
   command.flag("--matrix", &options->use_matrix, "Replay under varied conditions, and name the handlers that differ");

@@ -201,7 +201,7 @@ HashVerdict compare_hashes(const std::vector<HashSource>& sources, std::optional
     verdict.reason = std::move(why);
     return verdict;
   }
-  if (sources.size() < 2) verdict.reason = "fewer than two sources have a checkpoint";
+  if (sources.size() < 2 && verdict.reason.empty()) verdict.reason = "fewer than two sources have a checkpoint";
   if (replying == 0) return verdict;
 
   const std::vector<std::uint64_t> common = common_batches(sources);

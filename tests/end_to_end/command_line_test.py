@@ -472,7 +472,7 @@ def test_invalid_data_directories(work):
     first = work + "/first"
     fails(5, ["/nonexistent", "admin address"], lockstep, "hash", "compare", "/nonexistent/journal", first)
     fails(5, ["127.0.0.1:1  ", "not compared: cannot connect"], lockstep, "hash", "compare", "127.0.0.1:1", first)
-    fails(5, ["/nonexistent", "admin address"], lockstep, "hash", "compare", "--last=1", "/nonexistent/journal")
+    fails(5, ["INCOMPLETE: /nonexistent", "admin address"], lockstep, "hash", "compare", "--last=1", "/nonexistent/journal")
     fails(5, ["127.0.0.1:1  not compared: cannot connect"], lockstep, "hash", "compare", "--last=1", "127.0.0.1:1")
 
 

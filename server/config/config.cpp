@@ -288,6 +288,10 @@ constexpr std::string_view tuning_keys[] = {"node.shutdown_timeout_ms",
                                             "genesis.reply_window",
                                             "genesis.session_reply_bytes"};
 
+constexpr std::pair<std::string_view, std::string_view> removed_keys[] = {
+    {"heartbeat_ms", "remove it, because the node derives it from election_ms"},
+    {"idempotency_bytes", "use reply_bytes"}};
+
 const std::vector<Key>& config_keys() {
   static const std::vector<Key> keys = make_config_keys();
   return keys;
@@ -413,6 +417,9 @@ Result<void> parse_config(std::string_view toml_text, const std::string& name, N
                     fmt::format("unknown section or key '{}'; --dump-config --tuning lists all keys", section.str()));
     for (const auto& [entry, value] : *table) {
       const Key* key = find_key(section.str(), entry.str());
+      for (const auto& [removed, advice] : removed_keys)
+        if (entry.str() == removed)
+          return reject(name, value.source(), fmt::format("{} no longer exists; {}", removed, advice));
       if (key == nullptr)
         return reject(
             name, value.source(),

@@ -44,6 +44,7 @@ TEST_CASE("a configuration error reports the line, key and valid values") {
   CHECK(rejection("[batches]\nslabs = 1\n") == "node.toml:2: [batches] slabs must be an integer from 4 to 1024");
   CHECK(rejection("[batches]\nslabs = \"16\"\n").find("must be an integer") != std::string::npos);
   CHECK(rejection("[node]\nlissten = \"x\"\n").find("unknown key 'lissten' in [node]") != std::string::npos);
+  CHECK(rejection("[cluster]\nheartbeat_ms = 5\n").contains("derives it from election_ms"));
   CHECK(rejection("[nodes]\n").find("unknown section or key 'nodes'") != std::string::npos);
   CHECK(rejection("data = \"x\"\n").find("unknown section or key 'data'") != std::string::npos);
   CHECK(rejection("[node\n").starts_with("node.toml:1: "));

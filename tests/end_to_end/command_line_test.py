@@ -61,6 +61,7 @@ def test_usage_and_help(work):
     fails(2, ["--spin-us: "], bank, "serve", "--data", "x", "--spin-us", "abc")
     fails(2, ["--resp"], bank, "serve", "--data", work + "/never2", *with_resp)
     fails(2, ["Redis"], *with_resp_variable, bank, "serve", "--data", work + "/never2")
+    fails(2, ["Redis"], *with_resp_variable, bank, "serve", "--dump-config")
     for public in ("0.0.0.0:0", "[::]:0", "192.168.1.1:9000"):
         fails(2, ["loopback", "ssh -L"], bank, "serve", "--data", work + "/never3", "--admin", public)
     for flag in ("--listen", "--admin"):

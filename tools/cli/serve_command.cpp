@@ -73,6 +73,9 @@ ExitCode print_config(const NodeConfig& config, const DumpOptions& options) {
   NodeConfig checked = config;
   if (checked.data.empty()) checked.data = ".";
   if (const auto valid = validate(checked); !valid) return report(valid.error());
+  if (!options.has_redis_keys && !config.resp.empty())
+    return report({ErrorCode::usage, "this program does not support the Redis protocol; remove [node] resp"});
+  warn_of_unknown_variables();
   const std::string text = dump_config(config, options);
   if (!parse_config(text, "as TOML", checked) || checked.data != config.data)
     return report({ErrorCode::usage, "cannot print the configuration as TOML: the data directory path is not UTF-8"});

@@ -108,9 +108,9 @@ class BatchPool {
   [[nodiscard]] std::span<const std::byte> padded_payload(std::uint64_t index) const;
 
   [[nodiscard]] std::uint64_t sealed() const { return sealed_.read(); }
-  /// The journal advances this cursor when it no longer needs a batch's buffer.
+  /// The replicator advances this cursor when the journal no longer needs a batch's buffer.
   [[nodiscard]] SharedCursor& written() { return written_; }
-  /// The journal advances this cursor when a batch may be executed and its replies sent.
+  /// The replicator advances this cursor when a batch may be executed and its replies sent.
   [[nodiscard]] SharedCursor& committed() { return committed_; }
   /// Executor `i` advances this cursor when it no longer needs a batch's buffer.
   [[nodiscard]] SharedCursor& executed(std::uint32_t i) { return executed_[i]; }

@@ -13,8 +13,6 @@ server_sources = files(
   'config/config.cpp',
   'config/thread_layout.cpp',
   'host/resources.cpp',
-  'host/service_notifier.cpp',
-  'node/bundle_saver.cpp',
   'node/node.cpp',
   'node/repair_node.cpp',
   'node/serving_node.cpp',

@@ -6,11 +6,9 @@ tools_sources = files(
   'cli/cluster_status.cpp',
   'cli/command_line.cpp',
   'cli/credentials_command.cpp',
-  'cli/dev/dev_directory.cpp',
-  'cli/dev/example_request.cpp',
+  'cli/example_request.cpp',
   'cli/dev_command.cpp',
   'cli/doctor/host_report.cpp',
-  'cli/doctor/host_tuning.cpp',
   'cli/doctor_command.cpp',
   'cli/hash_command.cpp',
   'cli/journal_command.cpp',
@@ -54,7 +52,7 @@ subdir('install')
 
 tools_tests = files(
   'cli/cluster_status_test.cpp',
-  'cli/dev/example_request_test.cpp',
+  'cli/example_request_test.cpp',
   'cli/doctor/host_report_test.cpp',
   'cli/doctor/host_tuning_test.cpp',
 )

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/doctor/host_tuning.hpp"
+#include "tools/cli/doctor/host_report.hpp"
 
 #include <doctest/doctest.h>
 

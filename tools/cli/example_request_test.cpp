@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/dev/example_request.hpp"
+#include "tools/cli/example_request.hpp"
 
 #include <doctest/doctest.h>
 

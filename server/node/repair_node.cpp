@@ -6,6 +6,7 @@
 #include <memory>
 #include <utility>
 
+#include "base/json_text.hpp"
 #include "replay/core/hash_compare.hpp"
 #include "server/admin/admin_server.hpp"
 #include "server/admin/metrics.hpp"

@@ -76,7 +76,6 @@ def test_cluster_shows_a_failover_and_a_divergence(work, browser):
         cluster.change("transfer", 2)
         open_console(browser, cluster.nodes[0])
         browser.see(".members tr:nth-child(2) .leader")
-        browser.see(".empty", "No checkpoint hashes")
         load(cluster.nodes[cluster.leader()], 20_000)
         browser.see(".hashes tr:nth-child(3) .equal")
         browser.see(".notice.good", "Healthy")
@@ -138,10 +137,11 @@ def test_a_message_leads_to_its_tree_state_and_history(work, browser):
         def send(actor, message, **fields):
             run(bank, "send", actor, message, json.dumps(fields), "--connect", node.addresses["listen"], "--timeout-ms", "100000")
 
+        open_console(browser, node)
+        browser.see(".empty", "No checkpoint hashes")
         account = 2**53 + 3  # A double cannot represent this number.
         send("bank.Branch/3", "bank.Deposit", account=account, amount=50000)
         send("bank.Branch/3", "bank.Transfer", **{"from": account, "to": 20, "amount": 2500})
-        open_console(browser, node)
         browser.see(".notice.good", "Ready")
         browser.click(".top a", "Journal")
         browser.see(".records", f"account: {account}")

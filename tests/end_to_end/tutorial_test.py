@@ -77,7 +77,7 @@ def test_tutorial(work):
         for command, expected in COMMAND.findall(block):
             output = terminals.output_of(command, expected)
             print(f"$ {command}\n{output}", end="")
-            assert check_output(command, terminals.localize(expected), output)
+            assert check_output(command, terminals.localize(expected), output), f"{command}\n{output}"
     terminals.dev.process.send_signal(signal.SIGINT)
     events = terminals.dev.finish()
     for event in ("was killed by signal 9; restarting it in 3 s", "is the leader", "is running again", "stopped;"):

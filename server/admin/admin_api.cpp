@@ -89,7 +89,8 @@ Result<void> start_upgrade(UpgradeAgent& agent, Parameters& parameters) {
                          .release = number(parameters["release"]),
                          .is_dry_run = number(parameters["dry_run"]) != 0,
                          .max_pause_ms = number(parameters["max_pause_ms"]),
-                         .timeout_ms = number(parameters["timeout_ms"])};
+                         .timeout_ms = number(parameters["timeout_ms"]),
+                         .plan_wait_ms = 10'000};
   std::istringstream without(parameters["without"]);
   for (std::string id; std::getline(without, id, ',');) request.without.insert(number(id));
   if (!is_valid || request.attempt == 0 || parameters.size() != 6)
@@ -100,12 +101,14 @@ Result<void> start_upgrade(UpgradeAgent& agent, Parameters& parameters) {
   return agent.request(std::move(request));
 }
 
-/// Handles POST /upgrade?attempt=ID&release=N&max_pause_ms=MS&timeout_ms=MS&dry_run=0|1&without=ID,ID and
-/// POST /upgrade?cancel=1. Returns JSON whose `error` is empty if the request was accepted.
+/// Handles POST /upgrade?attempt=ID&release=N&max_pause_ms=MS&timeout_ms=MS&dry_run=0|1&without=ID,ID,
+/// POST /upgrade?proceed=1 and POST /upgrade?cancel=1. Returns JSON whose `error` is empty if the request was accepted.
 std::string handle_upgrade_request(UpgradeAgent& agent, const ClusterClock& clock, Parameters parameters) {
   nlohmann::json page{{"schema", "lockstep.upgrade.request/1"}, {"error", ""}};
   if (parameters.size() == 1 && parameters.contains("cancel"))
     agent.cancel();
+  else if (parameters.size() == 1 && parameters.contains("proceed"))
+    agent.proceed();
   else if (clock.status().ahead_ns > ClusterClock::tolerance_ns)
     page["error"] =
         "this node's clock is ahead of cluster time, so cluster time could jump when the next release starts; correct "

@@ -255,6 +255,7 @@ int UpgradeAgent::do_work(const Now& now) {
   now_ns_ = now.steady_ns;
   deadline_ns_ = now_ns_ + upgrade_poll_ns;
   int done = 0;
+  if (may_proceed_.exchange(false, std::memory_order_relaxed) && coordinator_) coordinator_->proceed();
   for (const auto& [sender, message] : group_.take_received()) {
     if (message.is_order())
       on_order(sender, message.header);

@@ -52,6 +52,8 @@ class UpgradeAgent final : public Agent {
   [[nodiscard]] Result<void> request(UpgradeRequest wanted);
   /// Abandons the current upgrade attempt, unless its activate record is already in the log.
   void cancel();
+  /// See UpgradeCoordinator::proceed(). Thread-safe.
+  void proceed() { may_proceed_.store(true, std::memory_order_relaxed); }
   [[nodiscard]] UpgradeStatus status() const;
   [[nodiscard]] bool is_coordinating() const { return is_coordinating_.load(std::memory_order_relaxed); }
 
@@ -101,6 +103,7 @@ class UpgradeAgent final : public Agent {
 
   mutable std::mutex mutex_;  // Guards the three fields below.
   std::optional<UpgradeRequest> requested_;
+  std::atomic<bool> may_proceed_{false};  // Relaxed: it publishes no data.
   bool is_cancelled_ = false;
   UpgradeStatus status_;
   std::atomic<bool> is_coordinating_{false};  // Relaxed: it changes only under the mutex.

@@ -123,6 +123,8 @@ void UpgradeCoordinator::compare_reports() {
 
 bool UpgradeCoordinator::freeze() {
   if (request_.is_dry_run) return end(UpgradePhase::rehearsed);
+  proceed_at_ns_ = std::min(proceed_at_ns_, now_ns_ + std::int64_t{request_.plan_wait_ms} * 1'000'000);
+  if (now_ns_ < proceed_at_ns_) return false;
   // Count max_pause_ms from now, not from when the record that pauses writes is logged. A stalled thread or disk can
   // delay that record, and client requests are already waiting during the delay.
   const std::int64_t pause_end_ns = now_ns_ + std::int64_t{request_.max_pause_ms} * 1'000'000;

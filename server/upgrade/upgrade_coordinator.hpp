@@ -36,6 +36,9 @@ struct UpgradeRequest {
   std::uint32_t timeout_ms = 600'000;  ///< Time limit for the rehearsal (the trial migration).
   /// Members that the upgrade does not wait for. They migrate when they reach the activate record.
   std::set<std::uint64_t> without = {};
+  /// After the rehearsal, the upgrade waits this long for proceed(). The plan is lost when the next release starts, so
+  /// the caller must read it first.
+  std::uint32_t plan_wait_ms = 0;
 };
 
 /// Returns the --max-pause value to suggest to the operator, in seconds: the expected pause plus at least 50%.
@@ -66,6 +69,8 @@ class UpgradeCoordinator {
   bool poll(std::int64_t now_ns);
   /// Abandons the upgrade, unless the record that activates the new release is already in the log.
   void abandon(std::string reason);
+  /// Ends the wait of UpgradeRequest::plan_wait_ms.
+  void proceed() { proceed_at_ns_ = 0; }
 
   [[nodiscard]] const UpgradeProgress& progress() const { return progress_; }
   [[nodiscard]] bool has_ended() const { return has_ended_; }
@@ -92,6 +97,7 @@ class UpgradeCoordinator {
   std::int64_t deadline_ns_;       // End of the time allowed for the current phase.
   std::int64_t all_connected_ns_;  // When all participants were last connected. Starts the reconnect timeout.
   std::int64_t next_order_ns_ = 0;
+  std::int64_t proceed_at_ns_ = INT64_MAX;
   bool has_ended_ = false;
 };
 

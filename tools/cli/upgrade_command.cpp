@@ -272,7 +272,9 @@ void OnlineUpgrade::show_progress(const WatchedNode& leader) {
                       ? fmt::format(", which needs --max-pause {}", suggested_max_pause_s(pause_ms))
                       : ""));
   if (pause_ms > 5000) say("warning: the clients' request timeout (10 s by default) must be longer than the pause");
-  if (!is_dry_run_ && leader.upgrade().phase != "abandoned") say("pausing writes and migrating the state");
+  if (is_dry_run_ || leader.upgrade().phase == "abandoned") return;
+  say("pausing writes and migrating the state");
+  static_cast<void>(admin_post(leader.admin, "/upgrade?proceed=1", reply_limit_ms));  // The leader also proceeds unasked.
 }
 
 /// Waits until each node can restart without the old executable.

@@ -77,7 +77,11 @@ bool UpgradeCoordinator::poll(std::int64_t now_ns) {
   const bool is_complete = has_all_reports();
   if (is_complete) compare_reports();
   if (!progress_.reason.empty()) return end_abandoned();
-  if (is_complete) return is_frozen() ? activate() : freeze();
+  if (is_complete && proceed_at_ns_ == INT64_MAX) {
+    proceed_at_ns_ = request_.is_dry_run ? 0 : now_ns + std::int64_t{request_.plan_wait_ms} * 1'000'000;
+    next_order_ns_ = 0;  // Publishes the plan. The orders go on during the wait, so that the members keep their trial.
+  }
+  if (is_complete && now_ns >= proceed_at_ns_) return is_frozen() ? activate() : freeze();
   if (now_ns < next_order_ns_) return false;
   send_order(is_frozen() ? UpgradeStep::migrate : UpgradeStep::rehearse);
   return true;
@@ -123,8 +127,6 @@ void UpgradeCoordinator::compare_reports() {
 
 bool UpgradeCoordinator::freeze() {
   if (request_.is_dry_run) return end(UpgradePhase::rehearsed);
-  proceed_at_ns_ = std::min(proceed_at_ns_, now_ns_ + std::int64_t{request_.plan_wait_ms} * 1'000'000);
-  if (now_ns_ < proceed_at_ns_) return false;
   // Count max_pause_ms from now, not from when the record that pauses writes is logged. A stalled thread or disk can
   // delay that record, and client requests are already waiting during the delay.
   const std::int64_t pause_end_ns = now_ns_ + std::int64_t{request_.max_pause_ms} * 1'000'000;

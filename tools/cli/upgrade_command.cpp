@@ -274,7 +274,8 @@ void OnlineUpgrade::show_progress(const WatchedNode& leader) {
   if (pause_ms > 5000) say("warning: the clients' request timeout (10 s by default) must be longer than the pause");
   if (is_dry_run_ || leader.upgrade().phase == "abandoned") return;
   say("pausing writes and migrating the state");
-  static_cast<void>(admin_post(leader.admin, "/upgrade?proceed=1", reply_limit_ms));  // The leader also proceeds unasked.
+  // If this request fails, the leader proceeds after a timeout.
+  static_cast<void>(admin_post(leader.admin, "/upgrade?proceed=1", reply_limit_ms));
 }
 
 /// Waits until each node can restart without the old executable.

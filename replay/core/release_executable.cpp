@@ -3,9 +3,11 @@
 
 #include <fcntl.h>
 #include <fmt/format.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <cstdio>
+#include <filesystem>
 
 #include "base/child_process.hpp"
 #include "base/error.hpp"
@@ -13,6 +15,37 @@
 #include "journal/disk/posix_disk.hpp"
 
 namespace lockstep {
+namespace {
+
+/// Fails if any user could have chosen the contents of the open file `path`, which is an entry of `directory`.
+Result<void> require_trusted(const std::string& directory, const std::string& path, int descriptor) {
+  const auto reject = [&](const std::string& why) {
+    return fail(ErrorCode::usage, fmt::format("cannot execute {}: {}", path, why));
+  };
+  struct stat file{}, parent{};
+  if (::fstat(descriptor, &file) != 0 || ::stat(directory.c_str(), &parent) != 0) return reject(errno_text(errno));
+  if (!S_ISREG(file.st_mode)) return reject("it is not a regular file");
+  if ((file.st_mode & S_IWOTH) != 0) return reject("all users can write to it; run `chmod o-w` on it");
+  if (file.st_uid != 0 && file.st_uid != ::geteuid() && file.st_uid != parent.st_uid)
+    return reject("its owner is not root, this user or the owner of its directory; run `chown` on it");
+  // The second path differs if the entry is a symbolic link.
+  for (const std::string& start : {directory + "/.", path}) {
+    std::error_code error;
+    std::filesystem::path at = std::filesystem::canonical(start, error);
+    if (error) return reject(error.message());
+    if (start == path) at = at.parent_path();
+    // The sticky bit, as on /tmp, protects existing entries, but lets anyone add the next release.
+    for (bool is_first = true;; at = at.parent_path(), is_first = false) {
+      if (::stat(at.c_str(), &parent) != 0) return reject(errno_text(errno));
+      if ((parent.st_mode & S_IWOTH) != 0 && (is_first || (parent.st_mode & S_ISVTX) == 0))
+        return reject(fmt::format("all users can write to {}; run `chmod o-w` on it", at.string()));
+      if (at == at.root_path()) break;
+    }
+  }
+  return {};
+}
+
+}  // namespace
 
 Result<std::optional<ReleaseExecutable>> ReleaseExecutable::find(const std::string& directory, std::uint32_t release) {
   if (directory.empty()) return std::nullopt;
@@ -23,7 +56,9 @@ Result<std::optional<ReleaseExecutable>> ReleaseExecutable::find(const std::stri
     return fail(ErrorCode::usage, fmt::format("{} has several files for release {}: {}; keep only one", directory,
                                               release, join(names, ", ")));
   const std::string file = directory + "/" + names.front();
-  return std::optional(LOCKSTEP_TRY(open(file, file)));
+  ReleaseExecutable executable = LOCKSTEP_TRY(open(file, file));
+  LOCKSTEP_TRY(require_trusted(directory, file, executable.file_.get()));
+  return std::optional(std::move(executable));
 }
 
 Result<ReleaseExecutable> ReleaseExecutable::own() {
@@ -31,7 +66,7 @@ Result<ReleaseExecutable> ReleaseExecutable::own() {
 }
 
 Result<ReleaseExecutable> ReleaseExecutable::open(const std::string& file, std::string name) {
-  Descriptor opened(::open(file.c_str(), O_RDONLY | O_CLOEXEC));
+  Descriptor opened(::open(file.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC));
   if (!opened.is_open() || ::access(file.c_str(), X_OK) != 0) return system_failure("execute", name, errno);
   return ReleaseExecutable(std::move(name), std::move(opened));
 }

@@ -17,7 +17,7 @@ namespace lockstep {
 class ReleaseExecutable {
  public:
   /// Opens the file whose name ends in `-RELEASE`, such as bank-8. Returns nullopt if there is none or if `directory`
-  /// is "". Fails if there are several.
+  /// is "". Fails if there are several, or if all users can change the file or its directory.
   [[nodiscard]] static Result<std::optional<ReleaseExecutable>> find(const std::string& directory,
                                                                      std::uint32_t release);
   /// Opens the executable of this process.

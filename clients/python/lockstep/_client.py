@@ -24,7 +24,8 @@ class Reply(NamedTuple):
 
 
 class Client:
-    """A client of one node or cluster. Thread-safe. It connects on first use. Times are in seconds.
+    """A client of one node or cluster. Safe to share between threads, and across fork(). It connects on first use.
+    Times are in seconds.
 
     urls             The URL of one or more members, as a list or separated by commas.
     token            A bearer token, or a function that returns the current token. Sending it to a non-loopback
@@ -121,7 +122,7 @@ class _Call:
                 reason = f"{url}{self._path}: {error}"
                 if is_final(error):
                     # This attempt was rejected, but an earlier attempt may still have executed.
-                    if self._in_doubt and error.executed != "yes" and not error.trap:
+                    if error.code == "pending" or (self._in_doubt and error.executed != "yes" and not error.trap):
                         raise OutcomeUnknown(reason, self._key) from error
                     raise
                 if isinstance(error, TimeoutError):

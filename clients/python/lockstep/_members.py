@@ -4,17 +4,24 @@
 import http.client
 import json
 import math
+import os
 import random
 import re
 import selectors
 import ssl
 import threading
 import time
+import weakref
 from urllib.parse import urlsplit
 
 from ._errors import RequestFailed
 
 _REFRESH_INTERVAL_S = 10
+
+# After fork(), the child calls forget_connections() on each of these objects, because the parent uses the same sockets.
+connection_owners = weakref.WeakSet()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=lambda: [owner.forget_connections() for owner in list(connection_owners)])
 
 
 def retry_pause(outage: float) -> float:
@@ -50,6 +57,11 @@ class Members:
         self._refresh_at = -math.inf
         self.current = self._seeds[0]
         self.idempotency_window = 0.0  # In seconds. Set by connect().
+        connection_owners.add(self)
+
+    def forget_connections(self):
+        self._lock = threading.Lock()  # Another thread of the parent may have held it.
+        self._close_idle()
 
     def close(self):
         with self._lock:

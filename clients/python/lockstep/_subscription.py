@@ -10,14 +10,15 @@ from typing import Any, Literal, NamedTuple
 from urllib.parse import quote
 
 from ._errors import TRANSPORT_ERRORS, RequestFailed, Unavailable, is_final
-from ._members import retry_pause
+from ._members import connection_owners, retry_pause
 
 
 class StreamItem(NamedTuple):
     """An event, or a notice that events are missing. A subscription from `position` continues after this item.
 
-    A "gap" means that the stream dropped unread events. A "reset" means that the actor stopped, or that the position is
-    not from this stream, as after a restore from a backup. Only an event has a type and a body."""
+    A "gap" means that the stream dropped unread events, or that one event cannot be converted to JSON. A "reset"
+    means that the actor stopped, or that the position is not from this stream, as after a restore from a backup. Only
+    an event has a type and a body."""
 
     kind: Literal["event", "gap", "reset"]
     position: str
@@ -46,9 +47,18 @@ class Subscription:
     def __init__(self, members, path, start, timeout, silence_timeout):
         self._members, self._path, self._start, self._silence_timeout = members, path, start, silence_timeout
         self._closed = threading.Event()
-        self._socket = None
+        self._socket = self._inherited = None
         self._items = self._follow(timeout)
         self._first = next(self._items)
+        connection_owners.add(self)
+
+    def forget_connections(self):
+        """Makes a child process continue from the same position, on a connection of its own."""
+        was_closed, self._closed, self._socket = self._closed.is_set(), threading.Event(), None
+        if was_closed:
+            self._closed.set()
+        # Keep the old generator. Closing it would take a lock that a thread of the parent may have held.
+        self._inherited, self._items = (self._inherited, self._items), self._follow(None)
 
     def __enter__(self):
         return self
@@ -68,7 +78,7 @@ class Subscription:
     def close(self) -> None:
         """Ends the iteration, even if another thread is waiting for an item."""
         self._closed.set()
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError, TypeError):  # TypeError if there is no socket.
             # Shut down the plain socket. SSLSocket.shutdown() would discard TLS state that the iterating thread may
             # still be using.
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
@@ -103,14 +113,16 @@ class Subscription:
                 for block in _blocks(response):
                     if self._closed.is_set():
                         return
-                    if block.get("event") == "error":
-                        raise RequestFailed(response.status, block["data"])
                     if "id" in block:
-                        yield _item(block)
-                        self._start = block["id"]
+                        item, self._start = _item(block), block["id"]
+                        yield item
+                    elif block.get("event") == "error":
+                        raise RequestFailed(response.status, block["data"])
 
 
 def _item(block):
+    if block.get("event") == "error":
+        return StreamItem("gap", block["id"])
     if block.get("event") in ("gap", "reset"):
         return StreamItem(block["event"], block["id"])
     if "event" in block or "data" not in block:

@@ -17,6 +17,7 @@
 #include "journal/testing/memory_disk.hpp"
 #include "journal/write/recovery.hpp"
 #include "runtime/core/genesis.hpp"
+#include "tests/fuzz/fuzzer.hpp"
 
 namespace {
 
@@ -50,8 +51,8 @@ void read_directory(std::span<const std::byte> bytes) {
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
-  if (size == 0) return 0;
+void fuzz(const std::uint8_t* data, std::size_t size) {
+  if (size == 0) return;
   // Copy the input to a 16-byte aligned buffer, as the record parser requires.
   std::vector<std::max_align_t> aligned((size + sizeof(std::max_align_t) - 1) / sizeof(std::max_align_t));
   std::memcpy(aligned.data(), data + 1, size - 1);
@@ -67,5 +68,4 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
       read_directory(bytes);
       break;
   }
-  return 0;
 }

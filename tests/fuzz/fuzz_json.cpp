@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // libFuzzer target for the verification, JSON conversion and forwarding of messages.
 #include "protocols/json/testing/json_round_trip.hpp"
+#include "tests/fuzz/fuzzer.hpp"
 
-extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* bytes, std::size_t size) {
+void fuzz(const std::uint8_t* bytes, std::size_t size) {
   using namespace lockstep;
   using namespace lockstep::drawing;
   const auto input = std::as_bytes(std::span(bytes, size));
@@ -17,10 +18,4 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* bytes, std::size_t siz
   for (std::size_t i = 0; i + 3 <= size; i += 3)
     edited[fbs::load<std::uint16_t>(&input[i]) % edited.size()] = input[i + 2];
   check_round_trip(edited);
-  return 0;
-}
-
-/// Disables leak detection while fuzzing. The regular test suite checks for leaks.
-extern "C" const char* __asan_default_options() {
-  return "detect_leaks=0";
 }

@@ -1,13 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // libFuzzer target for the Redis protocol (RESP).
+#include "tests/fuzz/fuzzer.hpp"
 #include "tests/fuzz/hostile.hpp"
 
-extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* bytes, std::size_t size) {
+void fuzz(const std::uint8_t* bytes, std::size_t size) {
   lockstep::testing::drive_resp({bytes, size});
-  return 0;
-}
-
-/// Disables leak detection because the node persists across inputs. The test suite checks for leaks.
-extern "C" const char* __asan_default_options() {
-  return "detect_leaks=0";
 }

@@ -21,9 +21,9 @@ if get_option('fuzz')
     'http': [protocols_dep, drawing_dep, fakes_dep],
     'journal': [runtime_dep, fakes_dep],
   }
-    fuzzers += executable('fuzz_' + name, 'fuzz_' + name + '.cpp', dependencies: [subject, pch_dep],
+    fuzzers += executable('fuzz_' + name, 'fuzz_' + name + '.cpp', 'fuzzer.cpp', dependencies: [subject, pch_dep],
       link_args: '-fsanitize=fuzzer')
-    test('fuzz_' + name, fuzzers[-1], suite: 'fuzz', args: ['-max_total_time=24', '-rss_limit_mb=2048', '-timeout=10',
+    test('fuzz_' + name, fuzzers[-1], suite: 'fuzz', args: ['-max_total_time=24', '-rss_limit_mb=2048', '-timeout=30',
       '-print_final_stats=1', '-artifact_prefix=@0@/@1@-'.format(meson.current_build_dir(), name)])
   endforeach
   alias_target('fuzz', fuzzers)

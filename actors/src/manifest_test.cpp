@@ -137,6 +137,20 @@ TEST_CASE("a plan lists a rename once, and a renumbered enum for each field") {
                 "actor wallet: state field money.count is renamed to visits"});
 }
 
+TEST_CASE("a plan warns of the compatible changes that break JSON clients") {
+  const auto warnings = [](const std::string& from, const std::string& to) {
+    const Application edited({}, compile({std::string(sample).replace(sample.find(from), from.size(), to)}));
+    const UpgradePlan plan = plan_upgrade(manifest_of<>({sample}), edited);
+    REQUIRE(plan.is_compatible());
+    return plan.warnings.empty() ? "" : plan.text();
+  };
+  CHECK(warnings("n:long", "renamed:long").contains("field n is renamed to renamed, which breaks JSON clients"));
+  CHECK(warnings("n:long", "n:long (deprecated)").contains("field n is deprecated, which breaks JSON clients"));
+  CHECK(warnings("x, y", "x, z").contains("y is renamed to z"));
+  CHECK(warnings("x, y", "x, y, z").empty());
+  CHECK(warnings("u:U; }", "u:U; more:int; }").empty());
+}
+
 TEST_CASE("an upgrade accepts only the schema changes that keep old messages readable") {
   const auto accepts = [](const std::string& from, const std::string& to) {
     const Application edited({}, compile({std::string(sample).replace(sample.find(from), from.size(), to)}));

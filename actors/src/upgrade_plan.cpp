@@ -56,6 +56,7 @@ class UpgradePlanner {
     for (const auto& [name, kind] : properties_under(before_, "type ")) {
       if (!name.contains(':') && after_.contains("type " + name)) check_schema_type(name, kind);
     }
+    warn_of_ambiguous_names();
     return std::move(plan_);
   }
 
@@ -185,6 +186,45 @@ class UpgradePlanner {
     return advice;
   }
 
+  /// JSON identifies fields and enum values by name, so some changes that keep the binary encoding break it.
+  void warn_of_json_changes(const std::string& type, const Manifest::Properties& old_members,
+                            const Manifest::Properties& members) {
+    const auto is_deprecated = [&](const Manifest::Properties& all, const std::string& name) {
+      const auto found = all.find(fmt::format("type {}: {}", type, name));
+      return found != all.end() && found->second.contains(", deprecated");
+    };
+    for (const auto& [name, value] : old_members) {
+      const auto now = std::ranges::find(members, value, &Manifest::Properties::value_type::second);
+      if (now == members.end() || is_deprecated(before_, name)) continue;
+      const bool keeps_name = members.contains(name) && members.at(name) == value;
+      if (keeps_name && !is_deprecated(after_, name)) continue;
+      plan_.warnings.push_back(fmt::format(
+          "type {}: {} is {}, which breaks JSON clients that use it: the HTTP port rejects the old name, and no longer "
+          "sends it",
+          type, name, keeps_name ? "deprecated" : "renamed to " + now->first.substr(now->first.find(' ') + 1)));
+    }
+  }
+
+  /// Warns if a URL with a name without its namespace would no longer be unambiguous.
+  void warn_of_ambiguous_names() {
+    const auto short_name = [](std::string_view name) { return name.substr(name.rfind('.') + 1); };
+    const auto check = [&](const std::string& old_name, std::string_view new_name) {
+      if (old_name.contains('.') && short_name(old_name) == short_name(new_name))
+        plan_.warnings.push_back(fmt::format("{} is new, which breaks JSON clients that shorten {} to {} in a URL",
+                                             new_name, old_name, short_name(old_name)));
+    };
+    for (const ActorType& actor : application_.actors()) {
+      const auto messages = properties_under(before_, fmt::format("actor {}: message ", actor.name));
+      for (const auto& [name, state] : old_.states())
+        if (!old_.states().contains(actor.name) && application_.actor(name_id(name)) != nullptr)
+          check(name, actor.name);
+      for (const Handler& handler : actor.handlers)
+        for (const auto& [name, use] : messages)
+          if (handler.from_clients && !messages.contains(handler.message_name) && use.starts_with("Accepts"))
+            check(name, handler.message_name);
+    }
+  }
+
   void check_schema_type(const std::string& type, const std::string& kind) {
     if (const std::string& now = after_.at("type " + type); now != kind)
       return reject("type {} cannot change from '{}' to '{}'; {}", type, kind, now, replacement_advice(type));
@@ -216,6 +256,7 @@ class UpgradePlanner {
             type, name, value, now->second, replacement_advice(type));
       }
     }
+    warn_of_json_changes(type, old_members, members);
     for (const auto& [name, value] : members) {
       if (!has_definition(old_members, value) && (kind.starts_with("struct") || value.contains(", required")))
         reject(
@@ -239,6 +280,7 @@ std::string UpgradePlan::text() const {
   for (const std::string& change : changes) lines += fmt::format("  {}\n", change);
   for (const std::string& problem : problems) lines += fmt::format("  rejected: {}\n", problem);
   if (!is_compatible()) return lines;
+  for (const std::string& warning : warnings) lines += fmt::format("  warning: {}\n", warning);
   for (const std::string& actor : migrated_actors) lines += fmt::format("  every {} actor is migrated\n", actor);
   return migrated_actors.empty() ? lines + "  no actor needs migration\n" : lines;
 }

@@ -17,6 +17,7 @@ struct UpgradePlan {
   std::uint32_t to = 0;
   std::vector<std::string> changes = {};
   std::vector<std::string> problems = {};         ///< The reasons to reject the upgrade, each with a remedy.
+  std::vector<std::string> warnings = {};         ///< The changes that break clients of the HTTP port.
   std::vector<std::string> migrated_actors = {};  ///< The actor types whose state is rebuilt. Others are unchanged.
 
   [[nodiscard]] bool is_compatible() const { return problems.empty(); }

@@ -17,7 +17,7 @@ LAYERS = {
     "journal": ["disk", "format", "read", "snapshot", "write", "repair"],
     "replay": ["core", "debugger", "checks", "test_kit"],
     "protocols": ["json", "http redis"],
-    "runtime": ["ring", "memory", "io", "log", "core", "sequencer", "perimeter", "crash", "executor", "storage", "upgrade",
+    "runtime": ["ring", "memory", "io", "log", "core", "sequencer", "crash", "perimeter", "executor", "storage", "upgrade",
                 "cluster"],
     "server": ["config", "host", "startup", "upgrade", "admin", "node"],
 }

@@ -51,6 +51,12 @@ foreach name, parts : unit_tests
   test(name, program, suite: 'unit', workdir: meson.project_source_root(), timeout: 600, env: fill_heap)
 endforeach
 
+# The sanitizers report a null dereference themselves.
+foreach level : get_option('b_sanitize') == 'none' ? ['0', '2'] : []
+  test('null_trap_O' + level, executable('null_trap_O' + level, '../runtime/crash/null_trap_test.cpp', test_messages,
+    dependencies: [replay_dep, doctest_dep, actor_code_dep], override_options: 'optimization=' + level), suite: 'unit')
+endforeach
+
 subdir('determinism')
 subdir('end_to_end/ledger')
 subdir('fuzz')

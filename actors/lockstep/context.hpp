@@ -32,6 +32,14 @@ namespace lockstep {
 using Time = std::chrono::sys_time<std::chrono::nanoseconds>;
 using Duration = std::chrono::nanoseconds;
 
+/// What a handler may still use before it traps. docs/reference/limits.md describes each limit.
+struct Budget {
+  std::uint64_t effects = 0;       ///< Replies, sends, calls and timers, out of handler_effects.
+  std::uint64_t effect_bytes = 0;  ///< Out of handler_effect_bytes. A message takes 32 bytes plus its padded size.
+  std::uint64_t write_bytes = 0;   ///< Out of handler_write_bytes.
+  std::uint64_t arena_bytes = 0;   ///< The part of the actor's arena that was never used. Freed blocks are extra.
+};
+
 struct ActorType;
 class Application;
 
@@ -88,6 +96,10 @@ class Context {
     return value % bound;
   }
 
+  /// Returns what is left of this handler's limits. Call it in a statement of its own, because the order in which the
+  /// parts of an expression run depends on the compiler.
+  [[nodiscard]] Budget budget() const;
+
   /// Replies to the client whose request caused this handler to run, directly or through other actors. Pass one
   /// argument per field of M, in schema order. If several handlers reply to one request, the client gets only the first
   /// reply. The reply is discarded if the cause was a timer. A field that runs code while it is encoded, such as a lazy
@@ -110,7 +122,7 @@ class Context {
   /// Sends an M to an actor, whose handler must call answer(). This actor later gets the result in exactly one of:
   ///
   ///     void answered(const M&, const Answer&, Context&);  // The callee's handler committed.
-  ///     void failed(const M&, TrapKind, Context&);         // The callee changed nothing.
+  ///     void failed(const M&, TrapKind, Context&);         // The callee changed nothing, unless `abandoned`.
   ///
   /// Both handlers can call reply(). If either one throws, it is retried after a delay that starts at 10 ms and doubles
   /// up to one minute. This actor handles other messages while it waits for the result. call() aborts the running
@@ -149,8 +161,15 @@ class Context {
     return {header_->born, stream.log_.stored().last, header_->last_now_ns};
   }
 
-  /// Retries this actor's skipped answered() and failed() handlers. An operator skips a handler that keeps crashing the
-  /// node. Such a handler is never retried automatically, so call this function once the bug is fixed.
+  /// In failed() with TrapKind::abandoned, returns the answer that answered() could not handle. Returns null in any
+  /// other handler, or if the answer is not an A. Use it to undo what the callee did.
+  template <Message A>
+  [[nodiscard]] const A* abandoned_answer() const {
+    return has_abandoned_answer(message_id<A>) ? &decode<A>(delivery_->payload.data()) : nullptr;
+  }
+
+  /// Retries this actor's skipped answered() and failed() handlers. A handler that keeps crashing the node is skipped,
+  /// and is never retried automatically. Call this function once the bug is fixed.
   void retry_skipped_calls();
 
   /// Sets a timer that delivers an M to this actor when the journal's timestamps reach `deadline`. A past deadline
@@ -166,7 +185,7 @@ class Context {
   }
   /// Sets a timer that delivers an M at now() + period, now() + 2 * period and so on, until it is cancelled. A late,
   /// failed or skipped firing does not change the later deadlines. If several deadlines have passed, as after downtime,
-  /// the timer fires once for all of them. If an operator marks two consecutive firings as skipped, the timer is
+  /// the timer fires once for all of them. If two consecutive firings are skipped, the timer is
   /// cancelled. Aborts this handler unless `period` is positive.
   template <Message M, class... Args>
   TimerId every(Duration period, const Args&... fields) {
@@ -182,6 +201,9 @@ class Context {
   /// message in a later batch can create a new actor at the address. The journal keeps the actor's past requests. When
   /// the handler returns, it traps with `open_calls` if this actor still awaits the result of a call(), and with
   /// `held_events` if a HeldStream is not empty.
+  ///
+  /// In answered() and failed(), other open calls postpone the stop until their outcomes have been handled. All other
+  /// messages trap with `no_actor` meanwhile.
   void stop() {
     header_->stopped = 1;
     stage_.note_stop();
@@ -213,6 +235,7 @@ class Context {
   }
   [[nodiscard]] bool may_send(std::uint32_t id) const;
   [[nodiscard]] const char* actor_name() const;
+  [[nodiscard]] bool has_abandoned_answer(std::uint32_t answer_type) const;
   /// Returns now() + delay, saturating at the maximum Time.
   [[nodiscard]] Time deadline_after(Duration delay) const {
     const std::int64_t now_ns = header_->last_now_ns;

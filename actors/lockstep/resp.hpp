@@ -23,11 +23,11 @@
 #include <memory>
 #include <optional>
 #include <span>
+#include <stdexcept>
 #include <string>
 #include <string_view>
 
 #include "lockstep/address.hpp"
-#include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/query.hpp"
@@ -130,8 +130,9 @@ class Command {
   [[nodiscard]] std::string_view name() const { return name_; }
   /// Returns the binary-safe arguments, excluding the name. They are valid for the lifetime of the Command.
   [[nodiscard]] std::span<const std::string_view> arguments() const { return arguments_; }
+  /// Throws std::out_of_range if there is no such argument. Call has_arguments() first.
   [[nodiscard]] std::string_view argument(std::size_t index) const {
-    LOCKSTEP_ASSERT(index < arguments_.size(), "argument index is out of range; call has_arguments() first");
+    if (index >= arguments_.size()) throw std::out_of_range("the command has no such argument");
     return arguments_[index];
   }
   /// Returns the database chosen with SELECT, initially 0.

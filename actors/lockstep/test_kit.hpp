@@ -50,7 +50,7 @@ struct TestKitOptions {
   /// is not modified. The test starts before the journal's first batch. The handlers may have changed since the
   /// recording, but the manifest must be the same.
   std::string journal = {};
-  bool run_skipped = false;  ///< Also runs the handler calls in `journal` that an operator marked as skipped.
+  bool run_skipped = false;  ///< Also runs the handler calls in `journal` that were skipped.
   bool check_calls = true;   ///< If false, handlers may make system calls, for example to time themselves.
   /// A chain of actor-to-actor messages that is longer than `max_rounds` continues in later batches. If this option is
   /// true, send() and together() run batches until the chain ends, and fail the test after 10,000 batches. If false,
@@ -100,6 +100,9 @@ class TestKitCore {
       send_bytes(to.address(), message_id<M>, builder_.encode<M>(fields...));
   }
 
+  /// Does what `lockstep resolve --abandon` does, for every stuck call. The failed() handlers run before this returns.
+  void abandon_stuck_calls();
+
   /// Runs the callback `sends`, then executes all the requests that it sent as one batch.
   template <class Sends>
   void together(Sends&& sends) {
@@ -133,6 +136,8 @@ class TestKitCore {
   /// Expects that the handler of the oldest unchecked request succeeded, but that a later handler caused by the same
   /// request failed with `kind`.
   bool expect_incomplete(TrapKind kind);
+  /// Expects that the oldest unchecked request made a call whose answered() or failed() handler failed with `kind`.
+  bool expect_stuck(TrapKind kind);
   /// Expects that no replies are pending.
   bool expect_none();
 

@@ -21,7 +21,7 @@ enum class TrapKind : std::uint16_t {
   no_handler = 7,        ///< The actor type is unknown or does not receive this message.
   undeclared_send = 8,   ///< The actor sent a message that is not listed in its `Sends` or `Calls`.
   no_actor = 9,          ///< The actor does not exist, and the message does not create it.
-  skipped = 10,          ///< An operator marked the message as skipped, so its handler did not run.
+  skipped = 10,          ///< The handler did not run, because it has crashed the program on this message.
   misuse = 11,           ///< The handler violated a precondition of the SDK, as in random_below(0).
   shard_full = 12,       ///< The actors of the shard together reached shard_memory_bytes.
   bad_answer = 13,       ///< The answer to a call was missing, repeated, too large or of the wrong type.
@@ -33,6 +33,9 @@ enum class TrapKind : std::uint16_t {
   message_flood = 20,    ///< The undelivered messages caused by one request or timer exceeded cascade_bytes.
   stream_full = 21,      ///< A HeldStream is full, or one event is larger than its stream.
   held_events = 22,      ///< The actor called stop() while a HeldStream was not empty.
+  null_pointer = 23,     ///< The handler dereferenced a null pointer, such as an absent field of a message.
+  assertion = 24,        ///< An assert() failed.
+  abandoned = 25,        ///< An operator ended a stuck call. The callee's handler has committed.
 };
 
 struct TrapKindInfo {
@@ -51,7 +54,7 @@ inline constexpr TrapKindInfo trap_kinds[] = {
     {TrapKind::no_handler, "no_handler", "no handler for this message"},
     {TrapKind::undeclared_send, "undeclared_send", "message type is not listed in Sends or Calls"},
     {TrapKind::no_actor, "no_actor", "no such actor"},
-    {TrapKind::skipped, "skipped", "message skipped by an operator"},
+    {TrapKind::skipped, "skipped", "skipped, because it crashes the program"},
     {TrapKind::misuse, "misuse", "invalid use of the SDK"},
     {TrapKind::shard_full, "shard_full", "shard memory is full"},
     {TrapKind::bad_answer, "bad_answer", "missing or invalid answer to a call"},
@@ -63,6 +66,9 @@ inline constexpr TrapKindInfo trap_kinds[] = {
     {TrapKind::message_flood, "message_flood", "one request or timer caused too many messages"},
     {TrapKind::stream_full, "stream_full", "the event does not fit in the stream"},
     {TrapKind::held_events, "held_events", "actor has unreleased events"},
+    {TrapKind::null_pointer, "null_pointer", "null pointer dereference"},
+    {TrapKind::assertion, "assertion", "assertion failed"},
+    {TrapKind::abandoned, "abandoned", "an operator ended the call after its answer"},
 };
 
 /// Returns the name and explanation of `kind`, which may be any value received from a node.

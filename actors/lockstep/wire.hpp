@@ -150,12 +150,15 @@ enum class WireError : std::uint32_t {
   unauthenticated = 19,  ///< The token or certificate is missing, unknown or revoked. Closes the connection.
   unknown_stream = 20,   ///< The actor type is unknown or does not list this stream in PublicStreams.
   forbidden = 21,        ///< The actor's may_read() denies this client the stream.
+  pending = 22,  ///< The request has begun and may still complete: one of its calls is stuck. `detail` is the TrapKind.
+  quarantined = 23,  ///< Not executed: this request, or several like it, crashed the program.
+  behind = 24,       ///< The member is not keeping up with the cluster. Subscribe on another member.
 };
-inline constexpr std::size_t wire_error_count = 22;
+inline constexpr std::size_t wire_error_count = 25;
 
 /// Returns true if the error's `detail` is a TrapKind.
 [[nodiscard]] constexpr bool reports_trap(WireError error) {
-  return error == WireError::trapped || error == WireError::incomplete;
+  return error == WireError::trapped || error == WireError::incomplete || error == WireError::pending;
 }
 
 /// The start of an error payload. The rest of the frame is a UTF-8 message.

@@ -38,11 +38,22 @@ const CallRecord* ActorCalls::find(TimerId id) const {
   return reinterpret_cast<const CallRecord*>(slot->payload.data());
 }
 
-std::uint16_t ActorCalls::count_failure(TimerId id) {
+std::uint16_t ActorCalls::count_failure(TimerId id, TrapKind trap) {
+  write(&find(id)->trap, object_bytes(trap));
   const std::uint16_t& attempts = find(id)->attempts;
   const auto counted = static_cast<std::uint16_t>(std::min(attempts + 1, int{UINT16_MAX}));
   write(&attempts, object_bytes(counted));
   return counted;
+}
+
+void ActorCalls::abandon(TimerId id) {
+  if (find(id)->failure == TrapKind::none) write(&find(id)->failure, object_bytes(TrapKind::abandoned));
+}
+
+bool ActorCalls::has_any() const {
+  bool has_calls = header_.open_calls != 0;
+  for_each([&](TimerId, const CallRecord&, std::int64_t) { has_calls = true; });
+  return has_calls;
 }
 
 void ActorCalls::write(const void* to, std::span<const std::byte> from) {

@@ -34,7 +34,8 @@ struct CallRecord {
   TrapKind failure = TrapKind::none;  ///< Why the callee's handler failed, or `none` if it answered.
   std::uint16_t attempts = 0;         ///< Number of times that the caller's answered() or failed() handler has failed.
   Principal principal = anonymous;    ///< What Context::principal() returns when answered() or failed() is retried.
-  std::uint64_t zero = 0;
+  TrapKind trap = TrapKind::none;     ///< How the latest attempt failed.
+  std::uint16_t zero[3] = {};
 
   [[nodiscard]] std::span<const std::byte> request() const {
     return {reinterpret_cast<const std::byte*>(this + 1), request_bytes};
@@ -70,7 +71,12 @@ class ActorCalls {
   /// Returns null if `id` is not a stuck call.
   [[nodiscard]] const CallRecord* find(TimerId id) const;
   /// Counts a failed attempt to handle the outcome of a stuck call. Returns the number of such attempts.
-  std::uint16_t count_failure(TimerId id);
+  std::uint16_t count_failure(TimerId id, TrapKind trap);
+  /// Makes the next attempt run failed() with TrapKind::abandoned, unless the callee itself failed.
+  void abandon(TimerId id);
+  [[nodiscard]] std::int64_t next_attempt_ns(TimerId id) const { return timers().deadline_ns(id); }
+  /// Returns true if a call is open or stuck.
+  [[nodiscard]] bool has_any() const;
   void retry_at(TimerId id, std::int64_t deadline_ns) { timers().reschedule(id, deadline_ns); }
   void remove(TimerId id) { timers().cancel(id); }
 

@@ -30,6 +30,17 @@ const char* Context::actor_name() const {
   return type_->name;
 }
 
+Budget Context::budget() const {
+  const UndoLog& log = arena_.undo_log();
+  return {stage_.effects_left(), stage_.bytes_left(),
+          log.budget_bytes() - std::min(log.used_bytes(), log.budget_bytes()), arena_.unused_bytes()};
+}
+
+bool Context::has_abandoned_answer(std::uint32_t answer_type) const {
+  return delivery_->is_outcome() && delivery_->failure == TrapKind::abandoned &&
+         type_->find_call(delivery_->message_type)->answer_type == answer_type;
+}
+
 void Context::open_call(EffectHeader& request, const Address& callee) {
   const CallType* const type = type_->find_call(request.message_type);
   if (type == nullptr) detail::trap(TrapKind::undeclared_send, "call() requires a message that is listed in Calls");

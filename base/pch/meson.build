@@ -18,6 +18,15 @@ if get_option('precompiled')
   endforeach
 endif
 
-# Actor code uses this dependency instead of pch_dep. It needs -g, so that `lint`, `replay gdb` and backtraces can show
-# source lines, and g++ cannot combine -g with a header that was precompiled without it.
-debug_info_dep = declare_dependency(compile_args: '-g')
+# The SDK compiles actor code with these options. `lint`, `replay gdb` and crash reports need debug information. The
+# others make a null dereference trap at every optimisation level. clang checks each pointer. With g++, such checks cost
+# a third more instructions, so it keeps every load in its place instead.
+actor_args = ['-g', '-UNDEBUG']
+null_args = {
+  'clang': ['-fsanitize=null', '-fsanitize-undefined-trap-on-error'],
+  'gcc': ['-fno-delete-null-pointer-checks', '-fnon-call-exceptions', '-fno-delete-dead-exceptions', '-fno-tree-sink',
+    '-fno-ipa-icf'],  # If two handlers shared their code, the debugger would name the wrong one.
+}
+own_actor_args = actor_args + (get_option('b_sanitize') == 'none' ? null_args[cpp.get_id()] : [])
+# Actor code uses this dependency instead of pch_dep, because a precompiled header must have the same options.
+actor_code_dep = declare_dependency(compile_args: own_actor_args)

@@ -2,6 +2,7 @@
 #include "lockstep/async_client.hpp"
 
 #include <fmt/format.h>
+#include <pthread.h>
 #include <sys/epoll.h>
 
 #include <algorithm>
@@ -9,11 +10,19 @@
 #include <system_error>
 #include <utility>
 
+#include "base/error.hpp"
 #include "clients/cpp/requester.hpp"
 #include "clients/cpp/subscriber.hpp"
 
 namespace lockstep {
 namespace {
+
+/// Returns a number that differs between a process and its children. Unlike getpid(), it makes no system call.
+std::uint32_t fork_depth() {
+  static std::uint32_t depth = 0;  // Written only in a new child, which has one thread.
+  [[maybe_unused]] static const int registered = ::pthread_atfork(nullptr, nullptr, [] { ++depth; });
+  return depth;
+}
 
 std::uint32_t payload_limit(const wire::HelloOk& node) {
   constexpr std::uint32_t largest_bytes = 32U << 20U;  // No node can be configured to accept more.
@@ -30,7 +39,20 @@ struct AsyncClient::Parts {
   client::Subscriber subscriber;
   std::optional<MessageBuilder> builder;
   std::uint32_t builder_bytes = 0;
+  std::uint32_t owner = fork_depth();
 };
+
+// A child leaks the parts. It shares their sockets, epoll set and rings with its parent, and lacks their threads.
+void AsyncClient::DeleteParts::operator()(Parts* parts) const {
+  if (parts->owner == fork_depth()) delete parts;
+}
+
+ClientResult<void> AsyncClient::require_owner() const {
+  if (parts_->owner == fork_depth()) [[likely]]
+    return {};
+  return std::unexpected(client::make_error(
+      ClientError::Kind::misuse, "the client belongs to the parent process; create a new client after fork()"));
+}
 
 ClientResult<AsyncClient> AsyncClient::create(const ClientOptions& options) {
   auto tls = client::TlsContext::create(options.security);
@@ -45,7 +67,7 @@ ClientResult<AsyncClient> AsyncClient::create(const ClientOptions& options) {
       std::make_unique<Parts>(client::Link::Shared{options, std::move(*tls), std::move(nodes), std::move(epoll)}));
 }
 
-AsyncClient::AsyncClient(std::unique_ptr<Parts> parts) : parts_(std::move(parts)) {}
+AsyncClient::AsyncClient(std::unique_ptr<Parts> parts) : parts_(parts.release()) {}
 AsyncClient::AsyncClient(AsyncClient&&) noexcept = default;
 AsyncClient& AsyncClient::operator=(AsyncClient&&) noexcept = default;
 AsyncClient::~AsyncClient() = default;
@@ -59,6 +81,7 @@ int AsyncClient::timeout_ms() const {
 }
 
 void AsyncClient::process() {
+  if (!require_owner()) return;
   const client::Instant now = std::chrono::steady_clock::now();
   parts_->requester.process(now);
   parts_->subscriber.process(now);
@@ -67,6 +90,7 @@ void AsyncClient::process() {
 ClientResult<std::uint64_t> AsyncClient::send_encoded(wire::FrameKind kind, const Address& to,
                                                       std::uint32_t message_type, std::span<const std::byte> payload,
                                                       std::uint8_t flags) {
+  LOCKSTEP_TRY(require_owner());
   if (payload.size() > payload_limit(node())) return std::unexpected(too_large());
   const wire::FrameHeader header{
       .kind = kind, .flags = flags, .message_type = message_type, .actor_type = to.type, .key = to.key};
@@ -74,7 +98,7 @@ ClientResult<std::uint64_t> AsyncClient::send_encoded(wire::FrameKind kind, cons
 }
 
 std::optional<AsyncClient::Completion> AsyncClient::next_completion() {
-  return parts_->requester.next_completion();
+  return require_owner() ? parts_->requester.next_completion() : std::nullopt;
 }
 
 void AsyncClient::abandon(std::uint64_t request) {
@@ -83,19 +107,20 @@ void AsyncClient::abandon(std::uint64_t request) {
 
 ClientResult<std::uint64_t> AsyncClient::subscribe(const Address& actor, std::string_view stream,
                                                    const SubscriptionStart& start) {
+  LOCKSTEP_TRY(require_owner());
   return parts_->subscriber.subscribe(actor, stream, start);
 }
 
 std::optional<SubscriptionItem> AsyncClient::next_item() {
-  return parts_->subscriber.next_item();
+  return require_owner() ? parts_->subscriber.next_item() : std::nullopt;
 }
 
 void AsyncClient::unsubscribe(std::uint64_t subscription) {
-  parts_->subscriber.unsubscribe(subscription);
+  if (require_owner()) parts_->subscriber.unsubscribe(subscription);
 }
 
 std::size_t AsyncClient::in_flight() const {
-  return requester().in_flight();
+  return require_owner() ? requester().in_flight() : 0;
 }
 
 const wire::HelloOk& AsyncClient::node() const {

@@ -72,6 +72,7 @@ ClientResult<std::uint64_t> Client::wait_for_room(ClientResult<std::uint64_t> qu
 }
 
 ClientResult<void> Client::flush() {
+  LOCKSTEP_TRY(async_.require_owner());
   const client::Requester& requester = async_.requester();
   if (!run_until(request_timeout_, [&] { return requester.is_flushed(); })) return timed_out();
   if (requester.link().has_failed()) return std::unexpected(requester.link().error());
@@ -79,6 +80,7 @@ ClientResult<void> Client::flush() {
 }
 
 ClientResult<Reply> Client::collect(std::uint64_t request) {
+  LOCKSTEP_TRY(async_.require_owner());
   const client::PendingRequests& pending = async_.requester().session().pending();
   if (!run_until(request_timeout_, [&] { return !pending.contains(request); })) return timed_out();
   if (auto entry = arrived_.extract(request)) return std::move(entry.mapped());
@@ -94,6 +96,7 @@ ClientResult<Reply> Client::collect_or_abandon(const ClientResult<std::uint64_t>
 
 ClientResult<Reply> Client::collect_any(std::uint64_t* failed) {
   if (failed != nullptr) *failed = 0;
+  LOCKSTEP_TRY(async_.require_owner());
   if (in_flight() == 0) return std::unexpected(make_error(ClientError::Kind::misuse, "no request is in flight"));
   if (!run_until(request_timeout_, [&] { return !arrived_.empty(); })) return timed_out();
   auto entry = arrived_.extract(arrived_.begin());
@@ -134,6 +137,7 @@ ClientResult<std::uint64_t> Client::subscribe(const Address& actor, std::string_
 }
 
 ClientResult<SubscriptionItem> Client::next_item(std::chrono::milliseconds timeout) {
+  LOCKSTEP_TRY(async_.require_owner());
   std::optional<SubscriptionItem> item = client::take_front(items_);
   const auto has_item = [&] { return item || (item = async_.next_item()); };
   if (!has_item() && async_.subscriber().empty())

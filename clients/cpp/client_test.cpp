@@ -5,6 +5,7 @@
 #include <doctest/doctest.h>
 #include <netinet/in.h>
 #include <sys/socket.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #include <memory>
@@ -51,6 +52,23 @@ TEST_CASE("a request returns a typed reply") {
     CHECK(client.node().session != 0);
     CHECK(client.in_flight() == 0);
   }
+}
+
+TEST_CASE("a child process cannot use or disturb the client of its parent") {
+  ServedFixture node;
+  auto client = std::make_optional(connected(node));
+  const auto deposit = [&] { return client->request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{1}); };
+  REQUIRE(deposit());
+  const pid_t child = ::fork();
+  if (child == 0) {
+    const auto reply = deposit();
+    client.reset();
+    ::_exit(!reply && reply.error().kind == Kind::misuse ? 0 : 1);
+  }
+  int status = -1;
+  REQUIRE(::waitpid(child, &status, 0) == child);
+  CHECK(status == 0);
+  CHECK(deposit());
 }
 
 TEST_CASE("request() can send a FlatBuffers struct and a read-only query") {

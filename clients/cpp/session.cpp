@@ -29,7 +29,7 @@ Response decode_response(const Frame& frame) {
 ClientError::Kind kind_of(WireError code) {
   if (code == WireError::trapped) return ClientError::Kind::trapped;
   if (code == WireError::incomplete) return ClientError::Kind::incomplete;
-  if (code == WireError::halted) return ClientError::Kind::unknown;
+  if (code == WireError::halted || code == WireError::pending) return ClientError::Kind::unknown;
   return code == WireError::reply_lost ? ClientError::Kind::reply_lost : ClientError::Kind::rejected;
 }
 

@@ -107,6 +107,7 @@ void Subscriber::on_response(const Response& response) {
   switch (response.error.code) {
     case wire::WireError::not_leader:
     case wire::WireError::halted:
+    case wire::WireError::behind:
     case wire::WireError::overload:
     case wire::WireError::stopping:
       return link_.session().leave_node(response.to_error().message);

@@ -14,9 +14,11 @@ groups:
         expr: lockstep_ready == 0
         for: 1m
       - alert: LockstepDataLost
-        expr: lockstep_cluster_data_losses_total > 0
+        expr: lockstep_cluster_data_lost == 1 or (lockstep_cluster_data_losses_total > 0 unless lockstep_cluster_data_losses_total offset 10m > 0)
       - alert: LockstepHalted
         expr: lockstep_halted == 1
+      - alert: LockstepCrashSkipped
+        expr: lockstep_skipped_crashes > 0
       - alert: LockstepDiskFull
         expr: lockstep_disk_full == 1
       - alert: LockstepPeerDisconnected

@@ -73,6 +73,7 @@ tests:
       - {series: 'lockstep_cluster_fenced', values: '1'}
       - {series: 'lockstep_cluster_data_losses_total', values: '1'}
       - {series: 'lockstep_halted', values: '1'}
+      - {series: 'lockstep_skipped_crashes', values: '1'}
       - {series: 'lockstep_disk_full', values: '1'}
       - {series: 'lockstep_clock_alarm', values: '1'}
       - {series: 'lockstep_actor_log_failed', values: '1'}
@@ -85,11 +86,25 @@ tests:
           - {labels: '{alertname="LockstepDiverged"}', value: 1}
           - {labels: '{alertname="LockstepDataLost"}', value: 1}
           - {labels: '{alertname="LockstepHalted"}', value: 1}
+          - {labels: '{alertname="LockstepCrashSkipped"}', value: 1}
           - {labels: '{alertname="LockstepDiskFull"}', value: 1}
           - {labels: '{alertname="LockstepClockWrong"}', value: 1}
           - {labels: '{alertname="LockstepActorLogFailed"}', value: 1}
           - {labels: '{alertname="LockstepStateCorrupt"}', value: 1}
           - {labels: '{alertname="LockstepCredentialsStale"}', value: 1}
+  - name: the alert for lost data clears once the member has caught up
+    interval: 1m
+    input_series:
+      - {series: 'lockstep_cluster_data_lost', values: '1x20 0x10'}
+      - {series: 'lockstep_cluster_data_losses_total', values: '1x31'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="LockstepDataLost"}', value: 1}
+      - expr: *firing
+        eval_time: 25m
+        exp_samples: []
   - name: transient conditions fire only if they last
     interval: 10s
     input_series:

@@ -29,13 +29,16 @@ enum class RecordKind : std::uint8_t {
   genesis = 2,        ///< The initial configuration of the state machine; always record 1.
   session_open = 3,   ///< A client session starts.
   session_close = 4,  ///< A client session ends or expires.
-  skip = 5,           ///< An operator's instruction not to run an invocation (payload: InvocationId).
+  skip = 5,           ///< An instruction not to run an invocation (payload: InvocationId).
   barrier = 6,        ///< A no-op that starts a leader's term, alone in its batch (payload: u64 term).
   membership = 7,     ///< The new cluster membership. Only record 1 (genesis) can share its batch.
   freeze = 8,         ///< An upgrade starts. See runtime/core/upgrade_record.hpp for this kind and the next two.
   activate = 9,       ///< An upgrade completes: the new release executes all later batches.
   abandon = 10,       ///< The upgrade is cancelled.
   checkpoint = 11,    ///< The state is hashed here. Alone in its batch, and without a payload.
+  /// Asks for the reply to an earlier attempt of a request, and never runs it. Has a message's header, but no payload.
+  lookup = 12,
+  resolve = 13,  ///< An operator's decision about a stuck call of the actor in the header (payload: control.Resolve).
 };
 
 /// Set if the payload starts with a RecordPrefix. The record's `length` then includes the prefix.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A skip record in the journal lets an operator exclude an invocation (one delivery of a message to an actor) that
+/// A skip record in the journal excludes an invocation (one delivery of a message to an actor) that
 /// crashes the program. The record is appended after the crashing batch, so a replay must scan for skip records before
 /// it executes anything. A hard state flag avoids this scan if the journal has none.
 ///
@@ -27,7 +27,7 @@ struct Skips {
   std::uint64_t first_batch = 1;  ///< Oldest batch in the journal. `skip-*` files for older batches are ignored.
 };
 
-/// Returns the message deliveries that an operator has chosen to skip. `force_scan` scans the journal even if the hard
+/// Returns the invocations to skip. `force_scan` scans the journal even if the hard
 /// state records no skips. Set `force_scan` if recover() has not run, because a hard state restored from a backup may
 /// predate the skips.
 [[nodiscard]] Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_scan = false);
@@ -39,6 +39,7 @@ struct Skips {
 struct CrashHistory {
   std::optional<InvocationId> poison = {};  ///< The invocation that repeatedly crashed the node.
   std::uint64_t executed_batch = 0;         ///< The last batch that the node is known to have completed.
+  std::vector<InvocationId> crashed = {};   ///< All invocations that have crashed the node.
 
   [[nodiscard]] bool has_executed(const InvocationId& id) const {
     return id.batch <= executed_batch || (poison && poison->shard == id.shard && id < *poison);

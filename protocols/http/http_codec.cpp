@@ -8,6 +8,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <iterator>
+#include <memory>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -49,6 +50,13 @@ struct Exchange final : CodecState {
   bool is_origin_allowed = false;  ///< The response needs CORS headers.
   std::uint64_t requests = 0;      ///< Counter from which this connection's requests get their numbers.
   std::uint64_t awaited = 0;       ///< Number of the running request. A reply with another number is ignored.
+
+  /// Set if the request cannot run, but an earlier attempt may have. The client gets the problem only if none did.
+  struct Lookup {
+    Address actor;
+    Problem problem;
+  };
+  std::unique_ptr<Lookup> lookup;
 };
 
 /// Requires that the connection has received input.
@@ -77,6 +85,7 @@ void Exchange::respond(std::string& out, std::string_view status, std::string_vi
   }
   stage = request.keeps_alive ? Stage::reading : Stage::finished;
   is_origin_allowed = false;
+  lookup.reset();
   parser.reset();
 }
 
@@ -209,9 +218,10 @@ std::string preflight_headers(const Request& request) {
       request[Header::requested_headers]);
 }
 
-wire::ErrorBody error_of(const ReplyFrame& reply) {
-  if (reply.outcome == Outcome::rejected) return {static_cast<wire::WireError>(reply.detail)};
-  return {reply.outcome == Outcome::trapped ? wire::WireError::trapped : wire::WireError::incomplete, reply.detail};
+Problem waited_too_long() {
+  return {problems::interrupted,
+          "the request waited in the node for so long that its Idempotency-Key may have expired; this attempt did not "
+          "run, but an earlier one may have"};
 }
 
 bool is_running(const Connection& connection) {
@@ -256,6 +266,7 @@ Consumed HttpCodec::consume(Connection& connection, std::span<const std::byte> b
     if (exchange.stage == Stage::running && !exchange.request.keeps_alive) return {input.size(), Then::drain};
     if (used == input.size() || exchange.stage > Stage::running) return {input.size(), Then::more};
     if (exchange.stage == Stage::running) return {used, Then::wait_replies};
+    if (connection.should_await_output(input.size() - used)) return {used, Then::wait_output};
     const Consumed taken = take_request(connection, input.substr(used), now.real_ns);
     used += taken.bytes;
     if (taken.bytes == 0 || taken.then != Then::more) return {used, taken.then};
@@ -294,6 +305,45 @@ Checked<void> HttpCodec::serve(Connection& connection, std::int64_t arrival_ns) 
     return {};
   }
   LOCKSTEP_TRY(authenticate(connection));
+  if (exchange.lookup == nullptr) {
+    const Checked<void> served = serve_resource(connection, arrival_ns);
+    if (served || !may_have_run(exchange.request, served.error(), arrival_ns)) return served;
+    exchange.lookup = std::make_unique<Exchange::Lookup>(*router_.actor(), served.error());
+  }
+  return look_up(connection, arrival_ns);
+}
+
+/// Returns true if `problem` could reject the retry of a request whose first attempt was accepted.
+bool HttpCodec::may_have_run(const Request& request, const Problem& problem, std::int64_t arrival_ns) const {
+  if (request.method != Method::post || !request.has(Header::idempotency_key) || !router_.actor()) return false;
+  if (problem.kind.code == problems::quarantined.code || problem.kind.code == problems::interrupted.code) return true;
+  return problem.kind.status.starts_with('4') && arrival_ns < options_.old_retries_until_ns;
+}
+
+Checked<void> HttpCodec::look_up(Connection& connection, std::int64_t arrival_ns) {
+  Exchange& exchange = exchange_of(connection);
+  InboundMessage message{.actor_type = exchange.lookup->actor.type,
+                         .key = exchange.lookup->actor.key,
+                         .route = connection.route,
+                         .payload = {},
+                         .principal = connection.principal};
+  LOCKSTEP_TRY(apply_idempotency_key(exchange.request[Header::idempotency_key], message));
+  exchange.stage = Stage::encoded;
+  return await_reply(connection, message, intake_.look_up(message, arrival_ns));
+}
+
+Checked<void> HttpCodec::await_reply(Connection& connection, const InboundMessage& message, Admission admission) {
+  Exchange& exchange = exchange_of(connection);
+  if (admission == Admission::no_capacity) return {};
+  if (admission != Admission::accepted) return std::unexpected(admission_problem(exchange.request, admission));
+  exchange.stage = Stage::running;
+  exchange.awaited = message.request;
+  ++connection.in_flight;
+  return {};
+}
+
+Checked<void> HttpCodec::serve_resource(Connection& connection, std::int64_t arrival_ns) {
+  Exchange& exchange = exchange_of(connection);
   const Resource resource = LOCKSTEP_TRY(router_.resolve(exchange.request));
   if (resource.kind == Resource::Kind::message) return submit(connection, resource, arrival_ns);
   if (resource.kind == Resource::Kind::stream) return events_.open(connection, resource);
@@ -342,17 +392,17 @@ Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource
                          .request = ++exchange.requests,
                          .payload = std::as_bytes(std::span(request.body)),
                          .principal = connection.principal};
-  if (!is_query && request.has(Header::idempotency_key))
+  if (!is_query && request.has(Header::idempotency_key)) {
     LOCKSTEP_TRY(apply_idempotency_key(request[Header::idempotency_key], message));
+    if (connection.waiting_since_ns != 0 && arrival_ns - connection.waiting_since_ns > options_.max_key_wait_ns) {
+      request.keeps_alive = false;  // Any pipelined requests have waited too.
+      return std::unexpected(waited_too_long());
+    }
+  }
   const Admission admission =
       is_query ? intake_.query(message, arrival_ns, is_stale) : intake_.submit(message, arrival_ns);
-  if (admission == Admission::no_capacity) return {};
-  if (admission != Admission::accepted) return std::unexpected(admission_problem(request, admission));
-  exchange.stage = Stage::running;
-  exchange.awaited = message.request;
-  ++connection.in_flight;
-  (is_query ? metrics_.queries_total : metrics_.requests_total).add();
-  return {};
+  if (admission == Admission::accepted) (is_query ? metrics_.queries_total : metrics_.requests_total).add();
+  return await_reply(connection, message, admission);
 }
 
 Problem HttpCodec::admission_problem(const Request& request, Admission admission) const {
@@ -395,6 +445,9 @@ Codec::Answered HttpCodec::send_reply(Connection& connection, const ReplyFrame& 
   Checked<std::string_view> json = R"({"type":null,"body":null})";
   if (reply.outcome == Outcome::reply)
     json = bodies_.print(reply.message_type, payload);
+  else if (const auto& lookup = exchange_of(connection).lookup; error_of(reply).code == wire::WireError::quarantined)
+    json =
+        std::unexpected(lookup != nullptr ? lookup->problem : waited_too_long());  // The sequencer may make a lookup.
   else if (reply.outcome != Outcome::no_reply)
     json = std::unexpected(problem_of(error_of(reply)));
   json ? exchange_of(connection).respond(outbox_.open(connection), "200 OK", *json) : report(connection, json.error());

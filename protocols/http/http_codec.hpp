@@ -50,6 +50,10 @@ class HttpCodec final : public Codec {
     BrowserPolicy browsers;
     std::uint64_t member = 0;  ///< This node's id, or 0 if it is standalone.
     std::uint32_t idempotency_window_ms = 0;
+    std::int64_t max_key_wait_ns = INT64_MAX;  ///< See max_key_wait_ns() in runtime/core/genesis.hpp.
+    /// Until this cluster time, a request that this release rejects may be the retry of one that an earlier release
+    /// ran.
+    std::int64_t old_retries_until_ns = 0;
   };
 
   HttpCodec(const CodecContext& context, Options options);
@@ -62,6 +66,10 @@ class HttpCodec final : public Codec {
  private:
   [[nodiscard]] Consumed take_request(Connection& connection, std::string_view input, std::int64_t arrival_ns);
   [[nodiscard]] Checked<void> serve(Connection& connection, std::int64_t arrival_ns);
+  [[nodiscard]] Checked<void> serve_resource(Connection& connection, std::int64_t arrival_ns);
+  [[nodiscard]] bool may_have_run(const Request& request, const Problem& problem, std::int64_t arrival_ns) const;
+  [[nodiscard]] Checked<void> look_up(Connection& connection, std::int64_t arrival_ns);
+  [[nodiscard]] Checked<void> await_reply(Connection& connection, const InboundMessage& message, Admission admission);
   [[nodiscard]] Checked<void> authenticate(Connection& connection);
   [[nodiscard]] Checked<void> submit(Connection& connection, const Resource& resource, std::int64_t arrival_ns);
   [[nodiscard]] Problem admission_problem(const Request& request, Admission admission) const;

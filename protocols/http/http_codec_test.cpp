@@ -76,7 +76,9 @@ TEST_CASE("an invalid request names its fault and is not journaled") {
                {post_index + " HTTP/1.1\r\n\r\n", "400", "Host"},
                {rank(1, "A: " + std::string(17'000, 'a') + "\r\n"), "431", "too_large"},
                {chunked + "ffffff\r\n", "413", "too_large"},
-               {chunked + "1;" + std::string(50'000, 'a'), "413", "too_large"},
+               {chunked + "1;" + std::string(3000, 'a'), "431", "too_large"},
+               {chunked + std::string(3000, '0'), "431", "too_large"},
+               {chunked + "0\r\nA: " + std::string(3000, 'a'), "431", "too_large"},
                {http_request(search + "?text=" + std::string(3000, 'a')), "413", "when encoded"},
                {rank(1, "Origin: https://shop.example.evil\r\n"), "403", "[http] origins"},
                {rank(1, "Origin: null\r\n"), "403", "[http] origins"},
@@ -122,6 +124,17 @@ TEST_CASE("a request that waits for capacity is submitted once") {
   REQUIRE(node.stamped() < clients.size());
   for (const io::ConnectionId client : clients) CHECK(node.exchange(client, "").ends_with("nnn\"}}\n"));
   CHECK(node.stamped() == clients.size());
+}
+
+TEST_CASE("a request does not run if it has waited for so long that its key may have expired") {
+  HttpFixture node;
+  const std::string request = http_request("POST /v1/Canvas/1/Entry", R"({"name":")" + std::string(2000, 'n') + "\"}",
+                                           "Idempotency-Key: a\r\n");
+  std::vector<io::ConnectionId> clients;
+  while (clients.size() < 60) node.send_and_poll(clients.emplace_back(node.network.connect(1)), request, 2);
+  node.steady_ns += 2'000'000'000;
+  CHECK(statuses(node.exchange(clients.front(), "")) == "200");
+  CHECK(node.exchange(clients.back(), "").ends_with("\"executed\":\"unknown\"}}\n"));
 }
 
 TEST_CASE("a deposed leader reports an unknown outcome, and then redirects") {

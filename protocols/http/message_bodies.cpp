@@ -62,8 +62,13 @@ Checked<std::string_view> MessageBodies::print(std::uint32_t message_type, std::
     return reject(problems::invalid_reply, fmt::format("the actor produced an invalid {}", type->name));
   text_.clear();
   text_.append(R"({"type":")").append(type->name).append(R"(","body":)");
-  fbs::append_json(text_, *type, payload, fbs::JsonStyle::web);
-  return text_ += '}';
+  // One message must not occupy the thread for long, and its JSON must fit in the connection's output.
+  const std::size_t max_bytes =
+      fbs::max_json_bytes(std::min(payload.size(), std::max(payload.size(), max_payload_bytes_) / 4));
+  if (fbs::append_json(text_, *type, payload, fbs::JsonStyle::web, max_bytes)) return text_ += '}';
+  return reject(problems::large_reply,
+                fmt::format("the JSON of this {} of {} bytes exceeds {} bytes; use the native protocol to read it",
+                            type->name, payload.size(), max_bytes));
 }
 
 }  // namespace lockstep::http

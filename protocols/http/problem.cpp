@@ -30,6 +30,10 @@ Problem problem_of(const wire::ErrorBody& error) {
       return {problems::no_actor, "the actor does not exist: no message has created it, or it has stopped"};
     case WireError::incomplete:
       return trap_problem(problems::incomplete);
+    case WireError::pending:
+      return trap_problem(problems::pending);
+    case WireError::quarantined:
+      return {problems::quarantined, text};
     case WireError::verification_failed:
       return {problems::malformed, text};
     case WireError::forbidden:

@@ -21,6 +21,7 @@ struct ProblemKind {
 
 namespace problems {
 using wire::WireError;
+inline constexpr ProblemKind pending{"202 Accepted", "pending", WireError::pending, "unknown"};
 inline constexpr ProblemKind redirect{"307 Temporary Redirect", "not_leader", WireError::not_leader};
 inline constexpr ProblemKind malformed{"400 Bad Request", "malformed", WireError::malformed};
 inline constexpr ProblemKind invalid_field{"400 Bad Request", "invalid_field", WireError::verification_failed};
@@ -34,11 +35,13 @@ inline constexpr ProblemKind wrong_method{"405 Method Not Allowed", "method_not_
 inline constexpr ProblemKind reply_lost{"410 Gone", "reply_lost", WireError::reply_lost, "yes"};
 inline constexpr ProblemKind too_large{"413 Content Too Large", "too_large", WireError::too_large};
 inline constexpr ProblemKind key_mismatch{"422 Unprocessable Content", "idempotency_mismatch", WireError::stale};
+inline constexpr ProblemKind quarantined{"422 Unprocessable Content", "quarantined", WireError::quarantined};
 inline constexpr ProblemKind keys_full{"429 Too Many Requests", "idempotency_full", WireError::window};
 inline constexpr ProblemKind large_header{"431 Request Header Fields Too Large", "too_large", WireError::too_large};
 inline constexpr ProblemKind trapped{"500 Internal Server Error", "trapped", WireError::trapped};
 inline constexpr ProblemKind incomplete{"500 Internal Server Error", "incomplete", WireError::incomplete, "yes"};
 inline constexpr ProblemKind invalid_reply{"500 Internal Server Error", "invalid_reply", WireError::unsupported, "yes"};
+inline constexpr ProblemKind large_reply{"500 Internal Server Error", "too_large", WireError::too_large, "yes"};
 inline constexpr ProblemKind not_leader{"503 Service Unavailable", "not_leader", WireError::not_leader};
 inline constexpr ProblemKind unavailable{"503 Service Unavailable", "unavailable", WireError::overload};
 inline constexpr ProblemKind interrupted{"503 Service Unavailable", "interrupted", WireError::stopping, "unknown"};

@@ -93,7 +93,16 @@ Checked<std::size_t> RequestParser::parse(std::string_view input) {
   while (!beast_->is_done() && parsed_bytes_ < input.size()) {
     const bool in_header = !beast_->is_header_done();
     beast::error_code code;
-    parsed_bytes_ += beast_->put(boost::asio::const_buffer(&input[parsed_bytes_], input.size() - parsed_bytes_), code);
+    // Beast parses an unfinished chunk header from its start on each call, so that header must be short.
+    const bool is_chunked = !in_header && beast_->chunked();
+    const std::string_view part = input.substr(parsed_bytes_, is_chunked ? max_chunk_header_bytes : input.npos);
+    const std::size_t used = beast_->put(boost::asio::const_buffer(part.data(), part.size()), code);
+    parsed_bytes_ += used;
+    if (is_chunked && code == error::need_more && part.size() == max_chunk_header_bytes) {
+      if (used != 0) continue;
+      return reject(problems::large_header,
+                    fmt::format("a chunk header or the trailers exceed {} bytes", max_chunk_header_bytes));
+    }
     // Enforce the size limits here. Beast's own limits apply only to each put() call, and exclude chunk extensions and
     // trailers.
     const std::size_t seen_bytes = code == error::need_more ? input.size() : parsed_bytes_;

@@ -55,6 +55,8 @@ struct Request {
 class RequestParser {
  public:
   static constexpr std::uint32_t max_header_bytes = 16U << 10U;
+  /// The limit for the line that starts a chunk. For the last chunk, it includes the trailers.
+  static constexpr std::size_t max_chunk_header_bytes = 2048;
 
   /// Creates a parser that stores its results in `request`, which must outlive it.
   RequestParser(Request& request, std::size_t max_body_bytes);

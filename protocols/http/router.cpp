@@ -67,6 +67,7 @@ Checked<Resource> Router::resolve(const Request& request) {
   decoded_.clear();
   decoded_.reserve(2 * rest.size() + 2);
   parameters_.clear();
+  actor_.reset();
   Resource resource = LOCKSTEP_TRY(resolve_path(take_until(rest, '?')));
   LOCKSTEP_TRY(check_method(resource, request.method));
   while (!rest.empty()) {
@@ -92,6 +93,7 @@ Checked<Resource> Router::resolve_path(std::string_view path) {
   const ActorType* const actor =
       LOCKSTEP_TRY(find_named(application_.actors(), actor_name, "actor type", &ActorType::name, any));
   const std::uint64_t key = LOCKSTEP_TRY(parse_key(*actor, take_until(path, '/')));
+  actor_ = {actor->id, 0, key};
   std::string_view name = LOCKSTEP_TRY(unescape(path));
   if (!name.starts_with("streams/")) {
     const Handler* const handler =

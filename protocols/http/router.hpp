@@ -11,6 +11,7 @@
 /// ACTOR and MESSAGE may omit their namespace if the short name is unambiguous. Not thread-safe.
 
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -38,12 +39,15 @@ class Router {
 
   /// Finds the resource that the request's URL names, and checks that the resource allows the request's method.
   [[nodiscard]] Checked<Resource> resolve(const Request& request);
+  /// Returns the actor that the latest URL named, even if resolve() then failed.
+  [[nodiscard]] const std::optional<Address>& actor() const { return actor_; }
 
  private:
   [[nodiscard]] Checked<Resource> resolve_path(std::string_view path);
   [[nodiscard]] Checked<std::string_view> unescape(std::string_view text, char plus = '+');
 
   const Application& application_;
+  std::optional<Address> actor_;
   /// Holds the percent-decoded parts of the URL. Its capacity is reserved up front, so that views into it stay valid.
   std::string decoded_;
   std::vector<fbs::JsonDocument::Member> parameters_;

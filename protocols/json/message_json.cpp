@@ -61,11 +61,15 @@ std::string enum_names(const Enum& enumeration, std::uint64_t bits) {
 
 class JsonPrinter {
  public:
-  JsonPrinter(std::string& out, JsonStyle style) : out_(out), is_web_(style == JsonStyle::web) {}
+  JsonPrinter(std::string& out, JsonStyle style, std::size_t max_bytes)
+      : out_(out), is_web_(style == JsonStyle::web), max_size_(out.size() + max_bytes) {}
+
+  /// Once this is true, the printer skips all further values, and the output is not valid JSON.
+  [[nodiscard]] bool is_full() const { return out_.size() > max_size_; }
 
   void print(const Object& object, std::span<const std::byte> payload) {
     slot(object.type, payload.data());
-    if (needs_raw_ && !is_web_) {
+    if (needs_raw_ && !is_web_ && !is_full()) {
       out_.pop_back();
       key("$raw");
       out_ += fmt::format("\"{}\"}}", to_base64(payload.data(), payload.size()));
@@ -90,7 +94,7 @@ class JsonPrinter {
 
   void list(std::size_t count, const auto& print_element) {
     out_ += '[';
-    for (std::size_t i = 0; i < count; ++i) {
+    for (std::size_t i = 0; i < count && !is_full(); ++i) {
       if (i != 0) out_ += ',';
       print_element(i);
     }
@@ -216,6 +220,7 @@ class JsonPrinter {
   }
 
   void table_field(const Field& field, const TableView& view, std::size_t id) {
+    if (is_full()) return;
     key(field.name);
     const bool is_union = field.type.kind == Kind::union_value;
     if (!field.is_vector) return slot(field.type, view.field(id), is_union ? view.tag(id) : std::uint8_t{0});
@@ -255,7 +260,7 @@ class JsonPrinter {
   void flex_map(const flexbuffers::Map& map) {
     out_ += '{';
     std::string_view previous;
-    for (std::size_t i = 0; i < map.size(); ++i) {
+    for (std::size_t i = 0; i < map.size() && !is_full(); ++i) {
       const std::string_view name = map.Keys()[i].AsKey();
       needs_raw_ |= i != 0 && name <= previous;
       previous = name;
@@ -267,6 +272,7 @@ class JsonPrinter {
 
   std::string& out_;
   bool is_web_;
+  std::size_t max_size_;
   /// True if the JSON fields cannot reproduce the message. JsonStyle::exact then adds the message's bytes as "$raw".
   bool needs_raw_ = false;
 };
@@ -279,19 +285,25 @@ bool is_utf8(std::string_view text) {
   return true;
 }
 
-void append_json(std::string& out, const Object& type, std::span<const std::byte> payload, JsonStyle style) {
-  JsonPrinter(out, style).print(type, payload);
+bool append_json(std::string& out, const Object& type, std::span<const std::byte> payload, JsonStyle style,
+                 std::size_t max_bytes) {
+  const std::size_t start = out.size();
+  JsonPrinter printer(out, style, max_bytes);
+  printer.print(type, payload);
+  if (!printer.is_full()) return true;
+  out.resize(start);
+  return false;
 }
 
 std::string message_to_json(const Object& type, std::span<const std::byte> payload, JsonStyle style) {
   std::string text;
-  append_json(text, type, payload, style);
-  return text;
+  if (append_json(text, type, payload, style, max_json_bytes(payload.size()))) return text;
+  return fmt::format(R"({{"$raw": "{}"}})", to_base64(payload.data(), payload.size()));
 }
 
 std::string default_to_json(const Field& field) {
   std::string text;
-  JsonPrinter(text, JsonStyle::web).print_default(field);
+  JsonPrinter(text, JsonStyle::web, max_json_bytes(0)).print_default(field);
   return text;
 }
 

@@ -26,11 +26,19 @@ enum class JsonStyle : std::uint8_t {
   return element.kind == Kind::unsigned_integer && element.bytes == 1 && element.enumeration == nullptr;
 }
 
-/// Returns a message as one line of JSON. The payload must have passed verify_message().
+/// Returns the size limit for the JSON of a message. Shared objects, escapes and defaults can multiply its size.
+[[nodiscard]] constexpr std::size_t max_json_bytes(std::size_t payload_bytes) {
+  return (16U << 10U) + 64 * payload_bytes;
+}
+
+/// Returns a message as one line of JSON. The payload must have passed verify_message(). If the fields would exceed
+/// max_json_bytes(), the only member is "$raw".
 [[nodiscard]] std::string message_to_json(const Object& type, std::span<const std::byte> payload,
                                           JsonStyle style = JsonStyle::exact);
-/// Like message_to_json(), but appends to `out`.
-void append_json(std::string& out, const Object& type, std::span<const std::byte> payload, JsonStyle style);
+/// Like message_to_json(), but appends to `out`. Returns false, and leaves `out` unchanged, if the JSON would exceed
+/// `max_bytes`.
+[[nodiscard]] bool append_json(std::string& out, const Object& type, std::span<const std::byte> payload,
+                               JsonStyle style, std::size_t max_bytes);
 /// Returns the default value of a scalar table field, printed in JsonStyle::web.
 [[nodiscard]] std::string default_to_json(const Field& field);
 /// Returns true if `text` is valid UTF-8. A NUL byte must follow `text`.

@@ -171,6 +171,19 @@ TEST_CASE("sharing is accepted up to max_message_expansion") {
   CHECK_FALSE(shared(2 * max_message_expansion));
 }
 
+TEST_CASE("the JSON of a message with shared strings is proportional to its size") {
+  const auto names = [](flatbuffers::FlatBufferBuilder& fbb) {
+    return fbb.CreateVector(std::vector(max_message_expansion, fbb.CreateString(std::string(4000, '\1'))));
+  };
+  const auto payload = encoded<Lists>(absent, names, absent, absent, absent);
+  const std::string json = fbs::message_to_json(type_of<Lists>(), payload);
+  CHECK(json.starts_with(R"({"$raw")"));
+  CHECK(fbs::message_from_json(type_of<Lists>(), json).value() == payload);
+  std::string out = "kept";
+  CHECK_FALSE(fbs::append_json(out, type_of<Lists>(), payload, fbs::JsonStyle::web, 10'000));
+  CHECK(out == "kept");
+}
+
 TEST_CASE("a JSON error names the field") {
   for (const auto& [json, error] : std::initializer_list<std::pair<const char*, const char*>>{
            {R"({"lists": {"points": [{"x": 32768,"y": 0}]}})",

@@ -18,6 +18,7 @@
 #include "protocols/redis/resp_parser.hpp"
 #include "protocols/redis/resp_session.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/crash/crash_handler.hpp"
 #include "runtime/perimeter/authenticator.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
@@ -212,12 +213,14 @@ bool RespCodec::restore(Connection& connection, std::string_view saved, const No
   return true;
 }
 
-/// Runs application code. If that code throws, puts an error for the client in reply_ and returns false.
+/// Runs application code. If that code throws or traps, puts an error for the client in reply_ and returns false.
 template <class Call>
 bool RespCodec::call_application(const Call& call) {
   try {
-    call();
-    return true;
+    if (run_with_landing(call)) return true;
+    reply_ = fmt::format("-ERR the command was not executed, because translate() failed (trap {})\r\n",
+                         trap_name(detail::pending_trap()));
+    detail::clear_trap();
   } catch (const TrapError& trap) {  // The application tried to build an invalid or oversized actor message.
     detail::clear_trap();
     reply_ = rejection_reply(trap.kind == TrapKind::misuse ? wire::WireError::verification_failed
@@ -415,16 +418,24 @@ void RespCodec::render(const RespSession::Pending& slot, const ReplyFrame& reply
     case Outcome::reply:
       try {
         const resp::Reply message{slot.shape, reply.message_type, payload};
-        if (slot.transaction != nullptr) return slot.transaction->render(application_, message, slot.protocol, output);
-        application_.render(message, out);
+        const auto write = [&] {
+          if (slot.transaction == nullptr) return application_.render(message, out);
+          slot.transaction->render(application_, message, slot.protocol, output);
+        };
+        if (run_with_landing(write)) break;
+        output.resize(start);
+        out.error(fmt::format("ERR the command was executed, but render() failed (trap {})",
+                              trap_name(detail::pending_trap())));
+        detail::clear_trap();
       } catch (...) {
         output.resize(start);
         out.error("ERR the command was executed, but render() threw an exception");
       }
       break;
     case Outcome::trapped:
-    case Outcome::incomplete: {
-      const auto error = reply.outcome == Outcome::trapped ? wire::WireError::trapped : wire::WireError::incomplete;
+    case Outcome::incomplete:
+    case Outcome::stuck: {
+      const wire::WireError error = error_of(reply).code;
       metrics_.errors_total[static_cast<std::size_t>(error)].add();
       const auto kind = static_cast<TrapKind>(reply.detail);
       out.error(fmt::format("ERR {} (trap {}){}", rejection_text(error), trap_name(kind), advice_for(kind)));
@@ -434,6 +445,7 @@ void RespCodec::render(const RespSession::Pending& slot, const ReplyFrame& reply
     case Outcome::rejected:  // Never occurs for RESP clients, whose requests are not deduplicated.
     case Outcome::session:
     case Outcome::stream_page:
+    case Outcome::postponed:
       out.simple("OK");
       break;
   }

@@ -283,7 +283,9 @@ TEST_CASE("a transaction is bounded in targets, size and time") {
             .contains("-EXECABORT"));
   CHECK(fixture.talk(client, "MULTI\nBIG 60000\n") == "+OK\r\n+QUEUED\r\n");
   CHECK(fixture.perimeter.metrics().memory_bytes.value() > 60'000);
-  fixture.steady_ns += options.perimeter.frame_timeout_ns;
+  fixture.steady_ns += options.perimeter.frame_timeout_ns / 2;
+  CHECK(fixture.talk(client, "BIG 1\n") == "+QUEUED\r\n");  // Does not extend the deadline.
+  fixture.steady_ns += options.perimeter.frame_timeout_ns / 2;
   fixture.poll_times(3);
   CHECK_FALSE(fixture.network.is_open(client));
 }

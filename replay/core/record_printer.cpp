@@ -62,6 +62,10 @@ std::string kind_name(RecordKind kind) {
       return "abandon";
     case RecordKind::checkpoint:
       return "checkpoint";
+    case RecordKind::lookup:
+      return "lookup";
+    case RecordKind::resolve:
+      return "resolve";
   }
   return {};
 }
@@ -113,7 +117,11 @@ nlohmann::json control_fields(const RecordView& record) {
   }
   if (kind == RecordKind::membership && verify<control::Membership>(payload))
     return membership_fields(decode<control::Membership>(payload.data()));
-  if (kind == RecordKind::checkpoint) return nlohmann::json::object();
+  if (kind == RecordKind::resolve && verify<control::Resolve>(payload)) {
+    const auto& resolve = decode<control::Resolve>(payload.data());
+    return {{"call", resolve.call()}, {"resolution", control::EnumNameResolution(resolve.resolution())}};
+  }
+  if (kind == RecordKind::checkpoint || kind == RecordKind::lookup) return nlohmann::json::object();
   if (std::uint64_t term = 0; kind == RecordKind::barrier && payload.size() == sizeof term) {
     std::memcpy(&term, payload.data(), sizeof term);
     return {{"term", term}};
@@ -165,7 +173,8 @@ Result<void> RecordPrinter::check_type() const {
   std::vector<std::string> all = names_;
   for (const RecordKind kind :
        {RecordKind::genesis, RecordKind::session_open, RecordKind::session_close, RecordKind::skip, RecordKind::barrier,
-        RecordKind::membership, RecordKind::freeze, RecordKind::activate, RecordKind::abandon, RecordKind::checkpoint})
+        RecordKind::membership, RecordKind::freeze, RecordKind::activate, RecordKind::abandon, RecordKind::checkpoint,
+        RecordKind::lookup, RecordKind::resolve})
     all.push_back(kind_name(kind));
   std::ranges::sort(all);
   all.erase(std::ranges::unique(all).begin(), all.end());

@@ -162,12 +162,12 @@ Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution,
   while (!feed.at_end() || execution.pool().executed_by_all() < feed.last().index) {
     if (options.is_done && options.is_done()) feed.stop();
     const auto fed = LOCKSTEP_TRY(feed.poll_once(options.is_done ? 1 : 8));
-    executor_threads.poll_once(fed > 0, feed.last());
-    for (std::uint32_t p = 0; p < options.perimeters; ++p) execution.discard_replies(p);
-    LOCKSTEP_TRY(take_checkpoints(execution, options, run));
     const std::uint64_t next_seq = feed.last().first_seq + feed.last().record_count;
     if (options.on_progress && !options.on_progress(next_seq))
       return fail(ErrorCode::incomplete, fmt::format("replay was interrupted before seq {}", next_seq));
+    executor_threads.poll_once(fed > 0, feed.last());
+    for (std::uint32_t p = 0; p < options.perimeters; ++p) execution.discard_replies(p);
+    LOCKSTEP_TRY(take_checkpoints(execution, options, run));
   }
   executor_threads.stop();
   LOCKSTEP_TRY(take_checkpoints(execution, options, run));

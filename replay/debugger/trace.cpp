@@ -145,7 +145,11 @@ const char* why_no_handler(RecordKind kind) {
     case RecordKind::session_close:
       return "closes a client session";
     case RecordKind::skip:
-      return "is an operator's instruction to skip a handler call";
+      return "is an instruction to skip a handler call";
+    case RecordKind::lookup:
+      return "asks for the reply to an earlier attempt of a request";
+    case RecordKind::resolve:
+      return "is an operator's decision about a stuck call; any handler runs in a later batch";
     case RecordKind::barrier:
       return "is the no-op that starts a leader's term";
     case RecordKind::checkpoint:

@@ -4,8 +4,6 @@
 #include <algorithm>
 #include <cstring>
 
-#include "control_generated.h"
-
 namespace lockstep {
 
 MemoryJournal::AlignedBytes::AlignedBytes(std::span<const std::byte> from)
@@ -50,6 +48,14 @@ void MemoryJournal::add_session_close(std::uint64_t session, RouteId route, std:
   fbb.Finish(control::CreateSessionClose(
       fbb, route != RouteId::none ? control::CloseReason::goodbye : control::CloseReason::expired, time_ns));
   append({.kind = RecordKind::session_close, .session = session}, {.route = route},
+         std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), time_ns);
+}
+
+void MemoryJournal::add_resolve(const Address& actor, std::uint64_t call, control::Resolution resolution,
+                                std::int64_t time_ns) {
+  flatbuffers::FlatBufferBuilder fbb;
+  fbb.Finish(control::CreateResolve(fbb, call, resolution));
+  append({.kind = RecordKind::resolve, .actor_type = actor.type, .key = actor.key},
          std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), time_ns);
 }
 

@@ -10,6 +10,7 @@
 #include <span>
 #include <vector>
 
+#include "control_generated.h"
 #include "journal/format/batch.hpp"
 #include "lockstep/address.hpp"
 #include "runtime/core/genesis.hpp"
@@ -38,6 +39,7 @@ class MemoryJournal {
   std::uint64_t add_session_open(std::uint64_t secret, RouteId route, std::int64_t time_ns, std::uint64_t resume = 0);
   /// Adds a record that closes `session`. `route` is the requesting connection, or none if the session expired.
   void add_session_close(std::uint64_t session, RouteId route, std::int64_t time_ns);
+  void add_resolve(const Address& actor, std::uint64_t call, control::Resolution resolution, std::int64_t time_ns);
   /// Finishes the current batch. A batch without records only advances time to `time_ns`.
   BatchView seal(std::int64_t time_ns);
   /// Appends a copy of a batch that continues from end(). No batch may be open.

@@ -311,12 +311,15 @@ std::string describe(const ReplyFrame& frame) {
       return fmt::format("trap {}", trap_name(static_cast<TrapKind>(frame.detail)));
     case Outcome::incomplete:
       return fmt::format("an incomplete request with trap {}", trap_name(static_cast<TrapKind>(frame.detail)));
+    case Outcome::stuck:
+      return fmt::format("a stuck call with trap {}", trap_name(static_cast<TrapKind>(frame.detail)));
     case Outcome::no_reply:
       return "no reply";
     case Outcome::rejected:
       return "a rejection by the client's session";
     case Outcome::session:
     case Outcome::stream_page:
+    case Outcome::postponed:
       break;
   }
   return "an unexpected outcome";
@@ -370,6 +373,7 @@ struct TestKitCore::Core {
     return requests;
   }
   void with_call_traps(const std::function<void()>& run_handlers) const {
+    catch_faults();
     const auto scope = call_checker ? std::make_optional<CallTraps>() : std::nullopt;
     run_handlers();
   }
@@ -551,6 +555,14 @@ std::vector<TestStreamItem> TestKitCore::events_of(const Address& actor, std::st
   return items;
 }
 
+void TestKitCore::abandon_stuck_calls() {
+  for (const StuckCall& call : core_->live->host(0).stuck_calls().list(SIZE_MAX))
+    core_->journal.add_resolve(call.actor, std::to_underlying(call.id), control::Resolution::abandon,
+                               core_->clock.real_ns());
+  core_->run(core_->journal.seal(core_->clock.real_ns()));
+  core_->run_requests();  // The handlers run in the next batch.
+}
+
 void TestKitCore::open_batch() {
   LOCKSTEP_ASSERT(!core_->together, "TestKit::together must not be nested");
   core_->together = true;
@@ -578,6 +590,12 @@ bool TestKitCore::expect_trap(TrapKind kind) {
 bool TestKitCore::expect_incomplete(TrapKind kind) {
   return core_->take(fmt::format("an incomplete request with trap {}", trap_name(kind)), [&](const ReplyFrame& frame) {
     return frame.outcome == Outcome::incomplete && frame.detail == static_cast<std::uint32_t>(kind);
+  });
+}
+
+bool TestKitCore::expect_stuck(TrapKind kind) {
+  return core_->take(fmt::format("a stuck call with trap {}", trap_name(kind)), [&](const ReplyFrame& frame) {
+    return frame.outcome == Outcome::stuck && frame.detail == static_cast<std::uint32_t>(kind);
   });
 }
 

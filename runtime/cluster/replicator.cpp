@@ -42,7 +42,7 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
       repair_(context_, transfer_, snapshots_),
       sender_(context_, repair_, options.progress.election_ms),
       appender_(context_, roster_, snapshots_, repair_, sender_, committed, options.crashes.executed_batch),
-      skips_(context_, options.skips, options.crashes),
+      skips_(context_, options.skips, options.crashes, options.skips_automatically),
       upgrades_(context_, snapshots_),
       hash_secret_(context_, options.initial_members) {}
 
@@ -107,6 +107,8 @@ bool Replicator::needs_tending(const Now& now) {
 int Replicator::tend(const Now& now) {
   int done = keep_snapshots();
   done += fetch_snapshot();
+  if (has_operator_records_.load(std::memory_order_relaxed)) done += append_operator_records(now);
+  skips_.propose_automatically();
   roster_.update();
   if (context_.leadership.sequencing.load(std::memory_order_relaxed)) roster_.record_addresses(*this);
   changer_.work(context_.state.now_ms(), context_.engine, *this);
@@ -338,6 +340,30 @@ int Replicator::fetch_snapshot() {
   else
     accept(taken);
   return done + 1 + run_actions();
+}
+
+std::future<bool> Replicator::append_record(const RecordHeader& header, std::vector<std::byte> payload) {
+  const std::lock_guard lock(mutex_);
+  has_operator_records_.store(true, std::memory_order_relaxed);
+  return operator_records_.emplace_back(header, std::move(payload)).is_appended.get_future();
+}
+
+int Replicator::append_operator_records(const Now& now) {
+  const std::lock_guard lock(mutex_);
+  for (; !operator_records_.empty(); operator_records_.pop_back()) {
+    auto& [header, payload, is_appended] = operator_records_.back();
+    const bool leads = context_.leadership.sequencing.load(std::memory_order_relaxed);
+    std::byte* const at = leads ? context_.sequencer.claim(payload.size()) : nullptr;
+    if (leads && at == nullptr) return 0;
+    header.length = static_cast<std::uint32_t>(payload.size());
+    if (leads) {
+      std::ranges::copy(payload, at);
+      context_.sequencer.commit(header, now.real_ns);
+    }
+    is_appended.set_value(leads);
+  }
+  has_operator_records_.store(false, std::memory_order_relaxed);
+  return 1;
 }
 
 /// Appends a membership change to the Raft log, as a batch of its own. Batch numbers must equal Raft indexes, so

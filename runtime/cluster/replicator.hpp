@@ -24,6 +24,8 @@
 /// Runs on the thread that owns the Disk, the sequencer and the peer Network. failed() and status() are thread-safe.
 
 #include <cstdint>
+#include <future>
+#include <mutex>
 #include <optional>
 #include <string>
 #include <tuple>
@@ -49,11 +51,12 @@ namespace lockstep::cluster {
 class Replicator final : public Agent, private PeerHandler, private MembershipLog {
  public:
   struct Options {
-    Skips skips = {};  ///< Crashing handler calls that an operator chose to skip.
+    Skips skips = {};  ///< Crashing handler calls to skip.
     CrashHistory crashes = {};
     ProgressOptions progress = {};
     /// The members of a new cluster, while this member waits for the hash secret in order to create batch 1.
     consensus::Membership initial_members = {};
+    bool skips_automatically = false;
   };
 
   /// `stored` is the Raft state read from disk. In a new cluster, it also holds batch 1, which is not on disk yet.
@@ -80,6 +83,9 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] std::future<Result<void>> request_skip(const InvocationId& id, bool ignore_unreachable) {
     return skips_.request(id, ignore_unreachable);
   }
+
+  /// Appends an operator's record to the log. The result is false if this node does not accept requests. Thread-safe.
+  [[nodiscard]] std::future<bool> append_record(const RecordHeader& header, std::vector<std::byte> payload);
 
   [[nodiscard]] UpgradeGroup& upgrades() { return upgrades_; }
   /// Starts no election before the monotonic time `until_ns`, unless a leader appears first. Call before do_work().
@@ -127,6 +133,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   int keep_snapshots();
   int compact_engine_log();
   int fetch_snapshot();
+  int append_operator_records(const Now& now);
   void step_down();
   void publish_status();
   /// Takes the result of a Raft engine call. Queues the actions that the call produced, or stops the node on an error.
@@ -145,6 +152,15 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   Standing standing_;                  ///< Role, term, leader and Status::settled at the last poll.
   std::int64_t next_tend_ns_ = 0;      ///< Polls before this time skip tend().
   std::int64_t tend_deadline_ns_ = 0;  ///< When tend() has work even without input.
+
+  struct OperatorRecord {
+    RecordHeader header;
+    std::vector<std::byte> payload;
+    std::promise<bool> is_appended = {};
+  };
+  std::mutex mutex_;  // Guards operator_records_.
+  std::vector<OperatorRecord> operator_records_;
+  std::atomic<bool> has_operator_records_{false};  // Relaxed: the mutex orders the data.
 
   // Declaration order matters: each component holds references only to components declared before it.
   StatusPublisher publisher_;

@@ -13,6 +13,7 @@ namespace lockstep::cluster {
 namespace {
 
 constexpr std::uint64_t skip_answer_timeout_ms = 1000;
+constexpr std::uint64_t skip_proposal_interval_ms = 100;
 /// Delays the node's restart after the cluster agrees to skip a handler call, so that the admin server can first reply
 /// to the operator.
 constexpr std::uint64_t skip_reopen_delay_ms = 200;
@@ -32,7 +33,7 @@ std::future<Result<void>> SkipAgreement::request(const InvocationId& id, bool ig
 }
 
 int SkipAgreement::poll() {
-  if (!proposal_ && is_busy_.load(std::memory_order_relaxed)) begin_proposal();
+  if (is_busy_.load(std::memory_order_relaxed) && (!proposal_ || proposal_->is_automatic)) begin_proposal();
   if (proposal_) count_answers();
   if (context_.state.now_ms() >= reopen_at_ms_) context_.state.request_reopening();
   return skips_.unrecorded.empty() ? 0 : append_records();
@@ -46,8 +47,21 @@ void SkipAgreement::begin_proposal() {
   if (std::ranges::binary_search(skips_.all, proposal_->id)) return end_proposal({});
   if (auto allowed = history_.require_skippable(context_.directory, proposal_->id); !allowed)
     return end_proposal(allowed);
+  ask_members();
+}
+
+void SkipAgreement::propose_automatically() {
+  if (!is_automatic_ || !history_.poison || proposal_ || context_.state.now_ms() < next_proposal_ms_) return;
+  if (is_known(*history_.poison) || history_.has_executed(*history_.poison)) return;
+  next_proposal_ms_ = context_.state.now_ms() + skip_proposal_interval_ms;
+  proposal_ = {.id = *history_.poison, .is_automatic = true};
+  ask_members();
+  count_answers();
+}
+
+void SkipAgreement::ask_members() {
   proposal_->deadline_ms = context_.state.now_ms() + skip_answer_timeout_ms;
-  proposal_->agreed.insert(context_.self);
+  proposal_->answers[context_.self] = answer_for(proposal_->id);
   for (const consensus::NodeId peer : context_.peers.connected()) send(peer, proposal_->id, SkipBody::Step::question);
 }
 
@@ -56,13 +70,18 @@ void SkipAgreement::count_answers() {
   std::string silent;
   std::size_t votes = 0;
   for (const consensus::Member& member : members) {
-    if (!proposal_->agreed.contains(member.id)) {
+    if (!proposal_->answers.contains(member.id)) {
       silent += fmt::format("{}node {}", silent.empty() ? "" : " and ", member.id);
     } else if (member.role == consensus::MemberRole::voter) {
       ++votes;
     }
   }
   if (!silent.empty() && context_.state.now_ms() < proposal_->deadline_ms) return;
+  if (proposal_->is_automatic) {
+    const auto objects = [this](const consensus::Member& member) { return could_execute(member.id); };
+    const bool is_decided = silent.empty() && !members.empty() && std::ranges::none_of(members, objects);
+    return end_proposal(is_decided ? adopt(proposal_->id) : Result<void>{});
+  }
   const bool has_majority = votes > consensus::voter_count(members) / 2;
   if (has_majority && (silent.empty() || proposal_->ignore_unreachable)) return end_proposal(adopt(proposal_->id));
   end_proposal(fail(ErrorCode::incomplete, fmt::format("{} did not reply and may have executed invocation {}; {}",
@@ -71,8 +90,37 @@ void SkipAgreement::count_answers() {
                                                                     : "start at least a majority of the voters")));
 }
 
+/// Returns false if the member's answer allows an automatic skip. A member that has not tried the invocation needs a
+/// leader to commit it, and halted members do not lead. It therefore never tries if no member like it can win an
+/// election, which takes a log that is as up to date as those of a majority (Raft, section 5.4.1).
+bool SkipAgreement::could_execute(consensus::NodeId member) const {
+  const consensus::Membership& members = context_.engine.membership();
+  const SkipBody& own = proposal_->answers.at(member);
+  if (own.step != SkipBody::Step::not_executed) return own.step != SkipBody::Step::failed;
+  const auto would_vote = [&](const consensus::Member& voter) {
+    const SkipBody& other = proposal_->answers.at(voter.id);
+    return voter.role == consensus::MemberRole::voter &&
+           std::pair(other.last_term, other.last_index) <= std::pair(own.last_term, own.last_index);
+  };
+  return consensus::is_voter(members, member) &&
+         2 * static_cast<std::size_t>(std::ranges::count_if(members, would_vote)) > consensus::voter_count(members);
+}
+
+SkipBody SkipAgreement::answer_for(const InvocationId& id) const {
+  using enum SkipBody::Step;
+  if (has_executed(id)) return {id, executed};
+  if (!is_automatic_ || !context_.state.is_working()) return {id, needs_operator};
+  // A member that halted elsewhere may have completed this invocation on another executor.
+  const bool has_failed = !history_.poison || std::ranges::count(history_.crashed, id) != 0;
+  const SkipBody::Step step = !context_.is_log_only ? not_executed : has_failed ? failed : needs_operator;
+  const consensus::Index index = context_.engine.status().last_index;
+  const consensus::Entry* const last = context_.engine.entry(index);
+  const consensus::Term if_unknown = step == failed ? 0 : UINT64_MAX;  // Either value keeps the cluster waiting.
+  return {id, step, last != nullptr ? last->term : if_unknown, index};
+}
+
 void SkipAgreement::end_proposal(Result<void> outcome) {
-  is_busy_.store(false, std::memory_order_relaxed);
+  if (!proposal_->is_automatic) is_busy_.store(false, std::memory_order_relaxed);
   proposal_->outcome.set_value(std::move(outcome));
   proposal_.reset();
 }
@@ -87,9 +135,11 @@ void SkipAgreement::on_skip(consensus::NodeId peer, const SkipBody& body) {
   const bool is_proposed = proposal_ && proposal_->id == id;
   switch (body.step) {
     case SkipBody::Step::question:
-      return send(peer, id, has_executed(id) ? SkipBody::Step::executed : SkipBody::Step::not_executed);
+      return context_.peers.send(peer, PeerFrameKind::skip, object_bytes(answer_for(id)));
     case SkipBody::Step::not_executed:
-      if (is_proposed) proposal_->agreed.insert(peer);
+    case SkipBody::Step::failed:
+    case SkipBody::Step::needs_operator:
+      if (is_proposed) proposal_->answers[peer] = body;
       return;
     case SkipBody::Step::executed:
       if (!is_proposed) return;
@@ -135,7 +185,7 @@ Result<void> SkipAgreement::adopt(const InvocationId& id) {
   return {};
 }
 
-/// On the leader, writes to the log each handler call that an operator chose to skip and that is not logged yet. Runs
+/// On the leader, writes to the log each handler call that is skipped and that is not logged yet. Runs
 /// once per term. Logging the same skip twice is harmless.
 int SkipAgreement::append_records() {
   const consensus::Term term = context_.engine.status().term;

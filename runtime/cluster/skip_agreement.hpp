@@ -5,7 +5,8 @@
 /// go through the Raft log, because the cluster may have no leader: after repeated crashes, a member halts (stops
 /// executing) just before the call, and a halted member never becomes leader.
 ///
-/// 1. The operator asks a halted member, which polls all others. If none has executed the call, the skip is decided.
+/// 1. A halted member polls all others, by itself or because an operator asks. No member may have executed the call.
+///    Without an operator, each member must also have crashed in the call, or be unable ever to reach it.
 /// 2. Each member that learns of the skip stores it in a file, restarts and replays the journal without the call.
 ///    Members send their list of skipped calls after each handshake, so a lagging or new member has the list before it
 ///    receives any batch.
@@ -19,9 +20,9 @@
 #include <atomic>
 #include <cstdint>
 #include <future>
+#include <map>
 #include <mutex>
 #include <optional>
-#include <set>
 #include <string>
 
 #include "journal/repair/skips.hpp"
@@ -31,13 +32,15 @@ namespace lockstep::cluster {
 
 class SkipAgreement {
  public:
-  SkipAgreement(Context& context, Skips skips, const CrashHistory& history)
-      : context_(context), skips_(std::move(skips)), history_(history) {}
+  SkipAgreement(Context& context, Skips skips, CrashHistory history, bool is_automatic)
+      : context_(context), skips_(std::move(skips)), history_(std::move(history)), is_automatic_(is_automatic) {}
 
   /// Proposes to skip the handler call `id`. Waits up to a second for the peers to answer. All members must confirm
   /// that they have not executed it, or only a majority of the voters if `ignore_unreachable` is set.
   [[nodiscard]] std::future<Result<void>> request(const InvocationId& id, bool ignore_unreachable);
 
+  /// On a halted member, proposes the skip without an operator if the setting allows it. Call periodically.
+  void propose_automatically();
   /// Makes progress on a pending request(). On the leader, also appends a skip record to the log for each handler call
   /// that the members have agreed to skip. Returns the number of batches appended.
   int poll();
@@ -54,11 +57,15 @@ class SkipAgreement {
     bool ignore_unreachable = false;
     std::promise<Result<void>> outcome = {};
     std::uint64_t deadline_ms = 0;
-    std::set<consensus::NodeId> agreed = {};
+    std::map<consensus::NodeId, SkipBody> answers = {};
+    bool is_automatic = false;
   };
 
   void begin_proposal();
+  void ask_members();
   void count_answers();
+  [[nodiscard]] bool could_execute(consensus::NodeId member) const;
+  [[nodiscard]] SkipBody answer_for(const InvocationId& id) const;
   void end_proposal(Result<void> outcome);
   Result<void> adopt(const InvocationId& id);
   int append_records();
@@ -69,6 +76,8 @@ class SkipAgreement {
   Context& context_;
   Skips skips_;
   CrashHistory history_;
+  bool is_automatic_;
+  std::uint64_t next_proposal_ms_ = 0;
   std::optional<Proposal> proposal_;
   std::uint64_t reopen_at_ms_ = UINT64_MAX;
   consensus::Term appended_term_ = 0;  // Last term in which this node, as leader, logged which handler calls to skip.

@@ -27,7 +27,9 @@ enum class Outcome : std::uint8_t {
   rejected = 4,     ///< The request was rejected, or is a retry whose reply was lost; `detail` is the wire::WireError.
   session = 5,      ///< A session changed state; `request` is the session id and `detail` is the SessionEvent.
   incomplete = 6,   ///< The handler took effect, but a handler that it triggered failed; `detail` is the TrapKind.
-  stream_page = 7,  ///< The payload is a StreamPage and its events.
+  stuck = 7,        ///< Like `incomplete`, but the handler will be retried.
+  stream_page = 8,  ///< The payload is a StreamPage and its events.
+  postponed = 9,    ///< A query did not run, because its client has large replies to read. The payload is its frame.
 };
 
 /// A session state change reported to the connection.
@@ -61,8 +63,8 @@ struct QueryFrame {
   std::uint32_t actor_type = 0;
   std::uint32_t message_type = 0;
   std::uint32_t length = 0;
-  std::uint32_t zero = 0;
-  std::uint64_t round = 0;  ///< The query runs after this Raft ReadIndex round completes. 0 means no wait.
+  std::uint32_t resumption = 0;  ///< If the query was postponed, the number of times its connection has been resumed.
+  std::uint64_t round = 0;       ///< The query runs after this Raft ReadIndex round completes. 0 means no wait.
   std::uint64_t principal = 0;
   std::int64_t arrival_ns = 0;  ///< Cluster time.
 };

@@ -4,6 +4,7 @@
 /// Genesis holds the settings that affect actor state and output. It is the first record of every journal, so all
 /// replicas, replays and restarts use the same settings. Only an upgrade replaces them. Thread-safe.
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <span>
@@ -63,5 +64,11 @@ struct LimitField {
 
 /// Returns a new secret from getrandom(2).
 [[nodiscard]] HashSecret generate_hash_secret();
+
+/// Returns how long a request with an idempotency key may wait in a node and still run. Clients retry only in the first
+/// half of the window, so a retry that has waited no longer than this finds the key of the first attempt.
+[[nodiscard]] constexpr std::int64_t max_key_wait_ns(const Limits& limits) {
+  return std::max<std::int64_t>(limits.idempotency_window_ms / 4, 1000) * 1'000'000;
+}
 
 }  // namespace lockstep

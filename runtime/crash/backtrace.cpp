@@ -25,11 +25,6 @@ constexpr std::array allocator_names{"malloc",         "free",          "calloc"
                                      "posix_memalign", "aligned_alloc", "_Znwm",  "_ZnwmSt11align_val_t"};
 std::array<std::uintptr_t, allocator_names.size()> allocator_functions;
 
-bool is_in_executable(std::uintptr_t address) {
-  return address >= reinterpret_cast<std::uintptr_t>(&__executable_start) &&
-         address < reinterpret_cast<std::uintptr_t>(&etext);
-}
-
 void append_stack_frame(Symbolizer& symbolizer, std::uintptr_t address, std::size_t number, std::string& text) {
   std::vector<SourceFrame> frames = symbolizer.frames(address);
   for (SourceFrame& frame : frames) {
@@ -40,6 +35,11 @@ void append_stack_frame(Symbolizer& symbolizer, std::uintptr_t address, std::siz
 }
 
 }  // namespace
+
+bool is_in_executable(std::uintptr_t address) {
+  return address >= reinterpret_cast<std::uintptr_t>(&__executable_start) &&
+         address < reinterpret_cast<std::uintptr_t>(&etext);
+}
 
 void Backtrace::prepare() {
   std::ranges::transform(allocator_names, allocator_functions.begin(),

@@ -13,6 +13,9 @@
 
 namespace lockstep {
 
+/// Returns true if `address` is in the code of this program, not counting shared libraries.
+[[nodiscard]] bool is_in_executable(std::uintptr_t address);
+
 class Backtrace {
  public:
   /// Loads the unwinder and locates the memory allocator. Call once, before any signal handler uses this class.

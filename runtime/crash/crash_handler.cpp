@@ -8,6 +8,7 @@
 
 #include <array>
 #include <atomic>
+#include <cassert>
 #include <csignal>
 #include <cstddef>
 #include <cstdint>
@@ -15,6 +16,7 @@
 #include <iterator>
 #include <memory>
 #include <mutex>
+#include <string_view>
 #include <utility>
 
 #include "base/log.hpp"
@@ -125,6 +127,8 @@ void pass_to_previous_handler(int signal, siginfo_t* info, void* registers) {
 }
 
 [[noreturn]] void report_and_die(CrashContext& context) {
+  if (context.delivery != nullptr && *context.delivery != nullptr && (*context.delivery)->session == 0)
+    context.marker->invocation.cause_seq = 0;
   context.marker->has_crashed = 1;
   alarm(report_timeout_s);  // Ends the process if the report deadlocks.
   if (context.marker->store != nullptr) context.marker->store->save();
@@ -178,6 +182,7 @@ void handle_failure(CrashContext& context, int signal, const siginfo_t& info, uc
   if (context.recovery == nullptr) report_and_die(context);
   thread_signal_stack->close_reserve();
   detail::Uninterruptible::reset();
+  TrapLanding::set(nullptr);
   active_crash_context = nullptr;
   std::atomic_signal_fence(std::memory_order_seq_cst);
   is_handling_signal = false;
@@ -194,12 +199,67 @@ bool should_time_out(CrashContext& context) {
   return !detail::Uninterruptible::is_active() || ++context.postponements > max_postponements;
 }
 
+[[nodiscard]] bool can_trap() {
+  return TrapLanding::current != nullptr && !is_handling_signal &&
+         (active_crash_context == nullptr || active_crash_context->signal == 0);
+}
+
+[[noreturn]] void jump_to_landing(TrapKind kind, const char* what) {
+  detail::note_trap(kind, what);
+  detail::Uninterruptible::reset();
+  siglongjmp(*std::exchange(TrapLanding::current, nullptr), 1);
+}
+
+/// Returns true for the instruction that ends clang's failed check for null, and for __builtin_trap(), which g++ emits
+/// for a dereference that it knows to be null.
+bool is_null_check([[maybe_unused]] int signal, [[maybe_unused]] const void* instruction) {
+#if defined(__x86_64__)
+  if (signal != SIGILL) return false;
+  const auto* const code = static_cast<const std::uint8_t*>(instruction);
+  return (code[0] == 0x0F && code[1] == 0x0B) ||                                      // ud2
+         (code[0] == 0x67 && code[1] == 0x0F && code[2] == 0xB9 && code[4] == 0x16);  // ud1 0x16(%eax), %eax
+#elif defined(__aarch64__)
+  if (signal != SIGTRAP) return false;
+  const std::uint32_t code = *static_cast<const std::uint32_t*>(instruction);
+  return code == 0xD4207D00 || code == 0xD4200020 || code == 0xD42AA2C0;  // brk #1000, #1 and #0x5516
+#else
+  return false;
+#endif
+}
+
+/// Returns true if a signal reports a null dereference, and nothing suggests that memory is corrupt.
+bool is_null_dereference(int signal, const siginfo_t& info, [[maybe_unused]] const ucontext_t& registers) {
+  constexpr std::uintptr_t null_region_end = 2U << 20U;  // Linkers place no program below this address.
+  if (info.si_code <= 0 || info.si_code == SI_KERNEL) return false;
+  if (signal != SIGSEGV) return is_null_check(signal, info.si_addr);
+  if (reinterpret_cast<std::uintptr_t>(info.si_addr) >= null_region_end) return false;
+#ifdef __x86_64__
+  // A call through a null pointer has pushed its return address. A return from an overwritten stack has not.
+  if (const greg_t* const values = registers.uc_mcontext.gregs; values[REG_RIP] == 0)
+    return is_in_executable(*reinterpret_cast<const std::uintptr_t*>(values[REG_RSP]));  // NOLINT(*-no-int-to-ptr)
+#endif
+  Backtrace stack;
+  return run_despite_faults([&] { stack.capture(); }) && !stack.is_in_allocator();
+}
+
+/// Makes a failed assertion a trap. Returns if no application code is running.
+void trap_assertion(const char* condition, const char* file, unsigned line) {
+  if (!can_trap()) return;
+  static constinit thread_local std::array<char, TrapReport::max_what_bytes> text{};
+  const std::string_view path(file);
+  const std::string_view name = path.substr(path.rfind('/') + 1);
+  *fmt::format_to_n(text.data(), text.size() - 1, "{}:{}: {}", name, line, condition).out = '\0';
+  jump_to_landing(TrapKind::assertion, text.data());
+}
+
 void on_crash_signal(int signal, siginfo_t* info, void* registers) {
   CrashContext* const context = thread_signal_stack != nullptr ? active_crash_context : nullptr;
   if (signal == timeout_signal) {
     if (context == nullptr || is_handling_signal || !should_time_out(*context)) return;
   } else {
     if (nested_fault != nullptr) siglongjmp(*nested_fault, 1);
+    if (can_trap() && is_null_dereference(signal, *info, *static_cast<ucontext_t*>(registers)))
+      jump_to_landing(TrapKind::null_pointer, "");
     const bool is_external = info->si_code <= 0 && info->si_pid != getpid();
     if (context == nullptr || is_handling_signal || is_external)
       return pass_to_previous_handler(signal, info, registers);
@@ -226,20 +286,27 @@ void on_quick_exit() {
 
 }  // namespace
 
+void catch_faults() {
+  static std::mutex mutex;
+  const std::lock_guard lock(mutex);
+  struct sigaction action{};
+  if (sigaction(SIGILL, nullptr, &action) == 0 && action.sa_sigaction == on_crash_signal) return;
+  Backtrace::prepare();
+  action = {};
+  action.sa_sigaction = on_crash_signal;
+  // The signal handler may jump back to the executor. SA_NODEFER leaves the signal mask unchanged meanwhile, so
+  // sigsetjmp() need not save the mask, which would take a system call.
+  action.sa_flags = SA_SIGINFO | SA_ONSTACK | SA_NODEFER | SA_RESTART;
+  for (const auto& [signal, cause] : crash_causes) {
+    struct sigaction previous{};
+    sigaction(signal, &action, &previous);
+    if (previous.sa_sigaction != on_crash_signal) previous_actions[static_cast<std::size_t>(signal)] = previous;
+  }
+}
+
 void install_crash_handler() {
-  static std::once_flag once;
-  std::call_once(once, [] {
-    Backtrace::prepare();
-    struct sigaction action{};
-    action.sa_sigaction = on_crash_signal;
-    // After a crash in a query, the signal handler jumps back to the executor. SA_NODEFER leaves the signal mask
-    // unchanged meanwhile, so sigsetjmp() need not save the mask, which would take a system call.
-    action.sa_flags = SA_SIGINFO | SA_ONSTACK | SA_NODEFER | SA_RESTART;
-    for (const auto& [signal, cause] : crash_causes)
-      sigaction(signal, &action, &previous_actions[static_cast<std::size_t>(signal)]);
-    std::at_quick_exit(on_quick_exit);
-    has_crash_handler.store(true, std::memory_order_relaxed);
-  });
+  catch_faults();
+  if (!has_crash_handler.exchange(true, std::memory_order_relaxed)) std::at_quick_exit(on_quick_exit);
 }
 
 std::int32_t prepare_thread_for_crashes() {
@@ -250,7 +317,8 @@ std::int32_t prepare_thread_for_crashes() {
   return thread;
 }
 
-fmt::memory_buffer describe_invocation(const Application& application, const InvocationInfo& invocation) {
+fmt::memory_buffer describe_invocation(const Application& application, const InvocationInfo& invocation,
+                                       bool shows_key) {
   constexpr std::array kinds{"request", "actor message", "timer", "answer for call", "failure of call", "query"};
   const auto kind = static_cast<std::size_t>(invocation.kind);
   const ActorType* const actor = application.actor(invocation.actor_type);
@@ -259,9 +327,9 @@ fmt::memory_buffer describe_invocation(const Application& application, const Inv
   const auto out = std::back_inserter(text);
   if (id.is_valid()) fmt::format_to(out, "invocation {}.{}.{} (", id.batch, id.shard, id.ordinal);
   if (invocation.is_starting != 0) fmt::format_to(out, "the new actor's constructor or start(), run before ");
-  fmt::format_to(out, "{} {} to {}/{}", kind < kinds.size() ? kinds[kind] : "?",
-                 application.message_name(invocation.message_type), actor != nullptr ? actor->name : "?",
-                 invocation.key);
+  fmt::format_to(out, "{} {} to {}", kind < kinds.size() ? kinds[kind] : "?",
+                 application.message_name(invocation.message_type), actor != nullptr ? actor->name : "?");
+  if (shows_key) fmt::format_to(out, "/{}", invocation.key);
   if (invocation.kind == InvocationKind::request) fmt::format_to(out, ", seq {}", invocation.cause_seq);
   if (id.is_valid()) text.push_back(')');
   return text;
@@ -277,3 +345,20 @@ extern "C" void exit(int status) noexcept {
   reinterpret_cast<void (*)(int)>(dlsym(RTLD_NEXT, "exit"))(status);
   std::abort();
 }
+
+// Override the functions behind assert() and the assertions of libstdc++.
+// NOLINTBEGIN(bugprone-reserved-identifier)
+extern "C" void __assert_fail(const char* condition, const char* file, unsigned line, const char* function) noexcept {
+  lockstep::trap_assertion(condition, file, line);
+  reinterpret_cast<decltype(&__assert_fail)>(dlsym(RTLD_NEXT, "__assert_fail"))(condition, file, line, function);
+  std::abort();
+}
+
+namespace std {
+__attribute__((noreturn)) void __glibcxx_assert_fail(const char* file, int line, const char* function,
+                                                     const char* condition) noexcept {
+  __assert_fail(condition != nullptr ? condition : "", file != nullptr ? file : "", static_cast<unsigned>(line),
+                function);
+}
+}  // namespace std
+// NOLINTEND(bugprone-reserved-identifier)

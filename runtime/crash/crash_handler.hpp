@@ -3,7 +3,8 @@
 
 /// Handles fatal signals, calls to exit() and watchdog timeouts in user code.
 ///
-/// A failed query is abandoned with siglongjmp(), because it has changed no state. Any other failure is recorded in the
+/// A null dereference or a failed assert() has damaged no memory, so it becomes a trap (see TrapLanding). A query that
+/// fails in another way is abandoned too, because it has changed no state. Any other failure is recorded in the
 /// crash marker and logged with a backtrace, and then ends the process. The crash is attributed only to the handler
 /// call on the failing thread. A signal from another process is not attributed to any handler call.
 ///
@@ -16,6 +17,7 @@
 #include <csignal>
 #include <cstdint>
 
+#include "actors/src/trap_landing.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/crash/backtrace.hpp"
 #include "runtime/crash/crash_marker.hpp"
@@ -29,6 +31,7 @@ inline constexpr int timeout_signal = SIGURG;
 struct CrashContext {
   const Application* application = nullptr;
   CrashMarker* marker = nullptr;
+  const Delivery* const* delivery = nullptr;  ///< Points to the address of the running handler's message. May be null.
   sigjmp_buf* recovery = nullptr;  ///< Where to continue after a failure. If null, a failure ends the process.
   /// Counts the timeout signals that were ignored because the code was in a section that must not be interrupted.
   int postponements = 0;
@@ -43,8 +46,11 @@ struct CrashContext {
 /// Set while this thread runs user code.
 inline constinit thread_local CrashContext* active_crash_context = nullptr;
 
-/// Installs the signal handlers for the process. Signals outside user code go to the previous handlers. Later calls do
-/// nothing. Thread-safe.
+/// Installs the signal handlers for the process, unless they are in place. A test framework may have replaced them.
+/// Signals outside user code go to the previous handlers. Thread-safe.
+void catch_faults();
+
+/// Calls catch_faults(), and enables the handling of all other crashes. Thread-safe.
 void install_crash_handler();
 
 /// Gives the calling thread a signal stack and returns the thread's kernel ID. Does nothing and returns 0 if
@@ -53,6 +59,7 @@ std::int32_t prepare_thread_for_crashes();
 
 /// Formats an invocation, as in "invocation 812.5.1 (timer bank.Accrue to bank.Branch/3)". Allocates only if the text
 /// exceeds the buffer's 500 inline bytes.
-[[nodiscard]] fmt::memory_buffer describe_invocation(const Application& application, const InvocationInfo& invocation);
+[[nodiscard]] fmt::memory_buffer describe_invocation(const Application& application, const InvocationInfo& invocation,
+                                                     bool shows_key = true);
 
 }  // namespace lockstep

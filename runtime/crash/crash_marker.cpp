@@ -17,7 +17,7 @@ namespace lockstep {
 namespace {
 
 constexpr std::uint64_t crash_markers_magic = 0x4d555243'4b434f4c;  // ASCII "LOCKCRUM"
-constexpr std::uint32_t crash_markers_version = 2;
+constexpr std::uint32_t crash_markers_version = 3;
 /// A handler is considered hung if this many consecutive save() calls (about one second) find it still running. save()
 /// then marks the file as up to date, because no more handlers will run. Until then, the handler may just be slow, and
 /// may still finish and reply.
@@ -33,6 +33,7 @@ struct CrashMarkers::File {
   Crashes crashes[executors_limit] = {};  ///< Newest first.
   std::uint64_t padding[13] = {};
   CrashMarker slots[executors_limit] = {};
+  SkippedCrash skipped[executors_limit] = {};  ///< Newest first.
 };
 
 class CrashMarkers::Store final : public CrashMarkerStore {
@@ -107,7 +108,7 @@ void CrashMarkers::assume_executed(std::uint64_t committed_batch) {
 }
 
 Result<CrashMarkers> CrashMarkers::open(Disk& disk, const std::string& directory) {
-  static_assert(sizeof(File) == 11904 && offsetof(File, crashes) == 24 && offsetof(File, slots) == 3712);
+  static_assert(sizeof(File) == 17536 && offsetof(File, crashes) == 24 && offsetof(File, slots) == 3712);
   auto memory = LOCKSTEP_TRY(disk.map_shared(directory + "/" + file_name, sizeof(File)));
   CrashMarkers crash_markers(std::move(memory));
   crash_markers.initialize();
@@ -165,6 +166,26 @@ std::optional<CrashMarkers::Crashes> CrashMarkers::poison(std::span<const Invoca
     if (!lowest || crashes.invocation.id < lowest->invocation.id) lowest = crashes;
   }
   return lowest;
+}
+
+std::span<const CrashMarkers::Crashes> CrashMarkers::crashes() const {
+  return {file().crashes, std::ranges::find(file().crashes, 0U, &Crashes::count)};
+}
+
+std::span<const SkippedCrash> CrashMarkers::skipped() const {
+  const auto is_unused = [](const SkippedCrash& each) { return !each.invocation.id.is_valid(); };
+  return {file().skipped, std::ranges::find_if(file().skipped, is_unused)};
+}
+
+void CrashMarkers::add_skipped(const SkippedCrash& crash) {
+  for (const SkippedCrash& known : skipped())
+    if (known.invocation.id == crash.invocation.id) return;
+  std::shift_right(std::begin(file().skipped), std::end(file().skipped), 1);
+  file().skipped[0] = crash;
+}
+
+void CrashMarkers::forget_skipped() {
+  std::ranges::fill(file().skipped, SkippedCrash{});
 }
 
 void CrashMarkers::forget(std::uint64_t last_batch) {

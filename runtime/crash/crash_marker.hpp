@@ -32,13 +32,26 @@ enum class InvocationKind : std::uint32_t {
 struct InvocationInfo {
   InvocationId id = {};  ///< Zero for a query.
   std::uint64_t key = 0;
-  std::uint64_t cause_seq = 0;
+  std::uint64_t cause_seq = 0;  ///< See Delivery. The crash handler sets it to 0 if a timer was the cause.
   std::uint32_t actor_type = 0;
   std::uint32_t message_type = 0;
   InvocationKind kind = InvocationKind::request;
   std::uint32_t is_starting = 0;  ///< 1 while the constructor or start() of a new actor runs.
 };
 static_assert(sizeof(InvocationInfo) == 48 && offsetof(InvocationInfo, actor_type) == 32);
+
+/// An invocation that was skipped, and the client's request that caused it. If a timer caused it, `message_type` is 0
+/// and the actor is that of the invocation.
+struct SkippedCrash {
+  InvocationInfo invocation = {};
+  std::uint32_t actor_type = 0;
+  std::uint32_t message_type = 0;
+  std::uint64_t key = 0;
+  std::uint64_t payload_hash = 0;  ///< XXH3-64.
+  std::uint64_t principal = 0;
+  std::int64_t time_ns = 0;  ///< The timestamp of the invocation's batch.
+};
+static_assert(sizeof(SkippedCrash) == 88 && offsetof(SkippedCrash, payload_hash) == 64);
 
 /// The time limit that the watchdog thread enforces on the running code. `reduced_query` is a shorter limit for a query
 /// handler that has failed recently (see query_quarantine.hpp).
@@ -78,8 +91,8 @@ static_assert(offsetof(CrashMarker, steps) == 48 && offsetof(CrashMarker, next_b
 static_assert(offsetof(CrashMarker, has_crashed) == 80);
 
 /// Counts the crashes caused by each handler call (invocation). Recovery replays the journal, so an invocation that
-/// crashes would crash every restart. After `crashes_before_halt` crashes, the node halts before the batch of that
-/// invocation.
+/// crashes would crash every restart. After `crashes_before_halt` crashes, the node skips that invocation or halts
+/// before its batch. It remembers the skipped invocations until another build of the program runs.
 ///
 /// Each executor records its running invocation in a CrashMarker. The markers are in a memory-mapped file in the data
 /// directory. The file survives a process crash but may be stale after a power failure. A file that is invalid or has
@@ -89,10 +102,10 @@ static_assert(offsetof(CrashMarker, has_crashed) == 80);
 /// clients, a node therefore moves the markers to ordinary memory, and from then on copies them to the file
 /// periodically and on a crash. The `lags` field is 1 if the file may be behind the executors.
 ///
-///      0       8         12     16         24                   3712       3840
-///     +-------+---------+------+----------+--------------------+----------+----------+--
-///     | magic | version | lags | executed | crashes: 64 × 56 B | marker 0 | marker 1 | ... 64
-///     +-------+---------+------+----------+--------------------+----------+----------+--
+///      0       8         12     16         24                   3712                  11904
+///     +-------+---------+------+----------+--------------------+---------------------+--------------------+
+///     | magic | version | lags | executed | crashes: 64 × 56 B | markers: 64 × 128 B | skipped: 64 × 88 B |
+///     +-------+---------+------+----------+--------------------+---------------------+--------------------+
 ///
 /// Single-threaded, except that each executor writes its own marker.
 class CrashMarkers {
@@ -114,6 +127,13 @@ class CrashMarkers {
 
   /// Returns the earliest invocation that has crashed the node repeatedly and is not in `skipped` (sorted), if any.
   [[nodiscard]] std::optional<Crashes> poison(std::span<const InvocationId> skipped = {}) const;
+  /// Returns the invocations that have crashed the node, newest first.
+  [[nodiscard]] std::span<const Crashes> crashes() const;
+  /// Returns the skipped invocations, newest first.
+  [[nodiscard]] std::span<const SkippedCrash> skipped() const;
+  /// Remembers a skipped invocation, unless it is known. A full table evicts its oldest entry. Call before detach().
+  void add_skipped(const SkippedCrash& crash);
+  void forget_skipped();
   /// Clears the crash counts up to `last_batch`, after those batches have executed successfully.
   void forget(std::uint64_t last_batch = UINT64_MAX);
 

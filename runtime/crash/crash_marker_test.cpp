@@ -7,6 +7,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/testing/golden.hpp"
 #include "journal/testing/scratch_directory.hpp"
+#include "runtime/crash/request_quarantine.hpp"
 
 namespace lockstep::crash_markers_test {
 
@@ -39,7 +40,7 @@ TEST_CASE("a message that crashes the node twice is reported as a poison message
   CHECK(poison_after(scratch)->count == 2);  // Reopening does not add a crash.
 }
 
-TEST_CASE("a message that the operator chose to skip is not reported as a poison message") {
+TEST_CASE("a skipped message is not reported as a poison message") {
   const ScratchDirectory scratch;
   for (const std::uint64_t batch : {7U, 9U, 9U, 7U}) crash_at(scratch, 0, batch);
   PosixDisk disk;
@@ -175,6 +176,34 @@ TEST_CASE("a corrupt crash marker file is reset") {
     memory[3] ^= std::byte{1};
   }
   CHECK_FALSE(poison_after(scratch));
+}
+
+TEST_CASE("a skipped request is rejected, and after three skips its whole type is, for one principal and one hour") {
+  const auto payload = [](const char* text) { return std::as_bytes(std::span(std::string_view(text))); };
+  const ScratchDirectory scratch;
+  PosixDisk disk;
+  const auto skip = [&](std::uint64_t batch, const char* text) {
+    must(CrashMarkers::open(disk, scratch.path()))
+        .add_skipped({.invocation = {.id = {batch, 0, 1}},
+                      .actor_type = 1,
+                      .message_type = 2,
+                      .key = 3,
+                      .payload_hash = xxh3_64(payload(text)),
+                      .principal = 7});
+    return RequestQuarantine(must(CrashMarkers::open(disk, scratch.path())).skipped());
+  };
+  const Address actor{1, 0, 3}, other{1, 0, 4};
+  skip(5, "a");
+  skip(5, "a");
+  const RequestQuarantine two = skip(6, "b");
+  CHECK(two.rejects(actor, 2, payload("a"), 8, INT64_MAX));
+  CHECK_FALSE(two.rejects(actor, 2, payload("c"), 7, 0));
+  CHECK_FALSE(two.rejects(other, 2, payload("a"), 7, 0));
+  const RequestQuarantine three = skip(7, "c");
+  CHECK(three.rejects(other, 2, payload("d"), 7, 0));
+  CHECK_FALSE(three.rejects(other, 2, payload("d"), 8, 0));
+  CHECK_FALSE(three.rejects(other, 9, payload("d"), 7, 0));
+  CHECK_FALSE(three.rejects(other, 2, payload("d"), 7, RequestQuarantine::type_period_ns));
 }
 
 }  // namespace lockstep::crash_markers_test

@@ -11,6 +11,7 @@
 
 #include "base/log.hpp"
 #include "lockstep/trap.hpp"
+#include "runtime/crash/request_quarantine.hpp"
 
 namespace lockstep {
 namespace {
@@ -24,21 +25,43 @@ std::int64_t coarse_now_ns() {
 
 }  // namespace
 
-InvocationMonitor::InvocationMonitor(const Application& application, Options options)
+InvocationMonitor::InvocationMonitor(const Application& application, Options options, const Delivery* const* delivery)
     : options_(std::move(options)),
       own_marker_(options_.marker != nullptr ? nullptr : std::make_unique<CrashMarker>()),
       marker_(options_.marker != nullptr ? *options_.marker : *own_marker_),
-      context_{.application = &application, .marker = &marker_} {
+      context_{.application = &application, .marker = &marker_, .delivery = delivery} {
+  catch_faults();
   marker_.next_batch = 1;
 }
 
 void InvocationMonitor::begin_batch(std::uint64_t batch) {
   batch_ = batch;
   batch_has_skips_ = std::ranges::binary_search(options_.skips, batch, {}, &InvocationId::batch);
+  skipped_.clear();
+}
+
+/// A client may have pipelined many crashing requests, and each would cost two restarts. A skip therefore also covers
+/// the repeats in its batch. Only those of the same shard are certain not to have run. Only requests and calls are
+/// covered, because their senders learn that they did not run.
+bool InvocationMonitor::matches_skip(const InvocationId& id, const Delivery& delivery) {
+  const bool is_listed = std::ranges::binary_search(options_.skips, id);
+  if (delivery.sender.type != 0 && delivery.role != MessageRole::call) return is_listed;
+  const Skipped own{id.shard, delivery.target, delivery.message_type, xxh3_64(delivery.payload)};
+  if (is_listed) skipped_.push_back(own);
+  std::size_t of_handler = 0;
+  for (const Skipped& each : skipped_) {
+    if (each.shard != own.shard || each.target.type != own.target.type || each.message_type != own.message_type)
+      continue;
+    if ((each.target == own.target && each.payload_hash == own.payload_hash) ||
+        ++of_handler == RequestQuarantine::skips_per_type)
+      return true;
+  }
+  return false;
 }
 
 void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connection) {
-  if (options_.quarantine == nullptr) return call.handler.reply(call.root, call.payload, call.context);
+  if (options_.quarantine == nullptr)
+    return static_cast<void>(run_with_landing([&] { call.handler.reply(call.root, call.payload, call.context); }));
   const QueryQuarantine::Source source{call.context.self().type * 31 + call.handler.message_type, connection};
   const std::int64_t started_ns = coarse_now_ns();
   const bool is_suspect = options_.quarantine->may_have_failed(source.handler);
@@ -51,7 +74,7 @@ void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connectio
                       .used_full_limit = context_.signal == timeout_signal && limit == TimeLimit::query});
 }
 
-/// Runs a query handler. Returns false if it crashed or timed out, in which case the signal handler jumps back here.
+/// Runs a query handler. Returns false if it was abandoned, in which case the signal handler jumps back here.
 bool InvocationMonitor::try_query(const QueryCall& call, TimeLimit limit) {
   enter_thread();
   marker_.limit.store(limit, std::memory_order_relaxed);
@@ -64,15 +87,18 @@ bool InvocationMonitor::try_query(const QueryCall& call, TimeLimit limit) {
            .message_type = call.handler.message_type,
            .kind = InvocationKind::query});
     try {
+      const TrapLanding landing(recovery);
       call.handler.reply(call.root, call.payload, call.context);
     } catch (...) {
       leave_query();
       if (context_.signal == 0) throw;
       return false;
     }
+    leave_query();
+    return context_.signal == 0;
   }
   leave_query();
-  return context_.signal == 0;
+  return false;
 }
 
 void InvocationMonitor::leave_query() {
@@ -91,10 +117,13 @@ void InvocationMonitor::fail_query(const QueryQuarantine::Source& source, QueryQ
     leave();
     failure.leaked_bytes = QueryQuarantine::leak_limit_bytes;
   }
+  const bool is_trap = context_.signal == 0;
   const bool is_timeout = std::exchange(context_.signal, 0) == timeout_signal;
   const char* const cause = std::exchange(context_.cause, nullptr);
   using enum QueryQuarantine::Report;
-  if (const auto report = options_.quarantine->note_failure(source, failure, coarse_now_ns()); report != nothing)
+  const auto report = options_.quarantine->note_failure(source, failure, coarse_now_ns());
+  if (is_trap) return;
+  if (report != nothing)
     log(LogLevel::error, "executor", "{} was abandoned: {}; {}{}",
         fmt::to_string(describe_invocation(*context_.application, marker_.invocation)), cause,
         report == disabled ? "the handler leaks or corrupts memory, and is suspended until the node restarts"

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Tracks each handler call ("invocation") of one executor. Checks whether an operator chose to skip it, and
+/// Tracks each handler call ("invocation") of one executor. Checks whether it must be skipped, and
 /// records it for the crash handler and the watchdog. Also recovers from crashed queries. Executor thread only.
 
 #include <algorithm>
@@ -21,12 +21,13 @@ class InvocationMonitor {
  public:
   /// The targets of the pointers must outlive the monitor.
   struct Options {
-    std::vector<InvocationId> skips = {};   ///< Handler calls that an operator chose to skip, in ascending order.
+    std::vector<InvocationId> skips = {};   ///< Handler calls to skip, in ascending order.
     CrashMarker* marker = nullptr;          ///< Records a crash for the next start. If null, it is only logged.
     QueryQuarantine* quarantine = nullptr;  ///< If null, a query has no time limit and its crash ends the process.
   };
 
-  InvocationMonitor(const Application& application, Options options);
+  /// `delivery` is the variable that points to the message of the running handler.
+  InvocationMonitor(const Application& application, Options options, const Delivery* const* delivery);
   InvocationMonitor(const InvocationMonitor&) = delete;
   InvocationMonitor& operator=(const InvocationMonitor&) = delete;
 
@@ -36,8 +37,9 @@ class InvocationMonitor {
   void end_batch() { marker_.next_batch = batch_ + 1; }
 
   [[nodiscard]] bool batch_has_skips() const { return batch_has_skips_; }
-  [[nodiscard]] bool is_skipped(const InvocationId& id) const {
-    return batch_has_skips_ && std::ranges::binary_search(options_.skips, id);
+  /// Returns true if the invocation is listed in Options::skips, or repeats one that is.
+  [[nodiscard]] bool is_skipped(const InvocationId& id, const Delivery& delivery) {
+    return batch_has_skips_ && matches_skip(id, delivery);
   }
 
   // enter() and leave() tell the crash handler which handler call is running. The fences keep the compiler from
@@ -71,9 +73,17 @@ class InvocationMonitor {
   void run_query(const QueryCall& call, std::uint64_t connection);
 
  private:
+  struct Skipped {
+    std::uint32_t shard;
+    Address target;
+    std::uint32_t message_type;
+    std::uint64_t payload_hash;
+  };
+
+  [[nodiscard]] bool matches_skip(const InvocationId& id, const Delivery& delivery);
   [[nodiscard]] bool try_query(const QueryCall& call, TimeLimit limit);
   void leave_query();
-  [[noreturn]] void fail_query(const QueryQuarantine::Source& source, QueryQuarantine::Failure failure);
+  void fail_query(const QueryQuarantine::Source& source, QueryQuarantine::Failure failure);
   [[nodiscard]] std::int64_t resident_bytes();
 
   Options options_;
@@ -81,6 +91,7 @@ class InvocationMonitor {
   CrashMarker& marker_;
   std::uint64_t batch_ = 0;
   bool batch_has_skips_ = false;
+  std::vector<Skipped> skipped_;  // The listed skips of this batch so far.
   Descriptor memory_statistics_;
   CrashContext context_;
 };

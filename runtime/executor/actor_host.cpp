@@ -29,13 +29,21 @@ std::int64_t outcome_retry_delay_ns(std::uint16_t attempts) {
   return std::min(first_ns << std::min(attempts - 1, max_doublings), longest_ns);
 }
 
-void require_stoppable(const Actor& actor) {
-  bool has_calls = actor.header().open_calls != 0;
-  calls_of(actor).for_each([&](TimerId, const CallRecord&, std::int64_t) { has_calls = true; });
-  if (has_calls) detail::trap(TrapKind::open_calls, "stop() must wait for the last answered() or failed()");
-  for (const StreamType& stream : actor.type->streams)
-    if (stream.is_held && stream.log_in(actor.root()).size() != 0)
-      detail::trap(TrapKind::held_events, "stop() requires that each HeldStream is empty");
+bool has_held_events(const Actor& actor) {
+  return std::ranges::any_of(actor.type->streams, [&](const StreamType& stream) {
+    return stream.is_held && stream.log_in(actor.root()).size() != 0;
+  });
+}
+
+/// Checks a handler that has stopped its actor, or that ran while a stop was postponed. If the outcomes of two calls
+/// both had to wait for the other, neither could commit. An outcome therefore postpones the stop instead of trapping.
+void check_stop(const Actor& actor, bool is_outcome) {
+  const bool has_calls = calls_of(actor).has_any();
+  if (has_calls && !is_outcome)
+    detail::trap(TrapKind::open_calls, "stop() must wait for the last answered() or failed()");
+  if (has_held_events(actor)) detail::trap(TrapKind::held_events, "stop() requires that each HeldStream is empty");
+  actor.header().stopping = has_calls ? 1 : 0;
+  actor.header().stopped = has_calls ? 0 : 1;
 }
 
 }  // namespace
@@ -43,7 +51,7 @@ void require_stoppable(const Actor& actor) {
 ActorHost::ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index,
                      std::uint32_t executors, InvocationMonitor::Options monitor)
     : application_(application),
-      monitor_(application, std::move(monitor)),
+      monitor_(application, std::move(monitor), &context_.delivery_),
       genesis_(genesis),
       environment_(genesis.hash_secret),
       arena_(genesis.handler_write_bytes),
@@ -65,7 +73,7 @@ template <Path path>
 std::span<const std::byte> ActorHost::deliver(const InvocationInfo& info, const Delivery& delivery, Shard& shard) {
   stage_.begin();
   monitor_.enter(info);
-  const bool is_skipped = path == Path::general && monitor_.is_skipped(info.id);
+  const bool is_skipped = path == Path::general && monitor_.is_skipped(info.id, delivery);
   const TrapKind trap = is_skipped ? TrapKind::skipped : run<path>(delivery, shard);
   monitor_.leave();
   if (trap != TrapKind::none) [[unlikely]]
@@ -88,7 +96,10 @@ template <Path path>
   shard.memory.attach(arena_, index);
   actor_.address = delivery.target;
   actor_.type = dispatch.type;
-  if (header().stopped != 0) return TrapKind::no_actor;  // The actor stopped earlier in this batch.
+  if ((header().stopped | header().stopping) != 0) [[unlikely]] {
+    if (header().stopped != 0 || !is_outcome) return TrapKind::no_actor;
+    stage_.note_stop();
+  }
 
   const bool is_observed = path == Path::general && observer_ != nullptr;
   if (is_observed)
@@ -97,14 +108,12 @@ template <Path path>
   const TrapKind trap = traps_.guard([&] {
     if (!arena_.begin_step(root_bytes)) [[unlikely]]
       detail::trap(TrapKind::write_budget, "handler_write_bytes", genesis_.handler_write_bytes);
+    const TrapLanding landing(landing_);
     call_handler<path>(dispatch, delivery);
   });
   if (is_observed) observer_->after(trap, stage_.staged());
   if (trap != TrapKind::none) [[unlikely]] {
-    if (recorder_ != nullptr) recorder_->record_trap(monitor_.current(), trap);
-    arena_.undo();
-    if (is_observed) observer_->settled();
-    if (actor_.is_new()) discard_new_actor(shard);
+    roll_back(trap, shard);
     return trap;
   }
   const bool has_used_allocator = arena_.has_used_allocator();
@@ -119,7 +128,21 @@ template <Path path>
   return TrapKind::none;
 }
 
-[[gnu::noinline]] void ActorHost::discard_new_actor(Shard& shard) {
+[[gnu::noinline]] std::span<const std::byte> ActorHost::finish_abandoned() {
+  const TrapKind trap = detail::pending_trap();
+  Shard& shard = shard_of(delivery().target);
+  if (observer_ != nullptr) observer_->after(trap, stage_.staged());
+  roll_back(trap, shard);
+  monitor_.leave();
+  stage_failure(delivery(), shard, trap);
+  return stage_.staged();
+}
+
+[[gnu::noinline]] void ActorHost::roll_back(TrapKind trap, Shard& shard) {
+  if (recorder_ != nullptr) recorder_->record_trap(monitor_.current(), trap);
+  arena_.undo();
+  if (observer_ != nullptr) observer_->settled();
+  if (!actor_.is_new()) return;
   metrics_.remove(actor_);
   shard.memory.remove(shard.memory.arena_count() - 1);
   --actor_count_;
@@ -194,7 +217,7 @@ template <Path path>
 
 [[gnu::noinline]] void ActorHost::check_limits(const Delivery& delivery) {
   if (context_.owes_answer_) detail::trap(TrapKind::bad_answer, "the handler of a call returned without answer()");
-  if (actor_.header().stopped != 0) require_stoppable(actor_);
+  if (stage_.has_stopped()) check_stop(actor_, delivery.is_outcome());
   if (!delivery.is_runaway) return;
   // Once the messages caused by one request exceed cascade_bytes, stop them from multiplying: a handler may send at
   // most one message, plus its answer if it is handling a call.
@@ -207,16 +230,21 @@ template <Path path>
 /// Updates what is derived from the state of the actor whose handler has just committed.
 [[gnu::noinline]] void ActorHost::note_changes(const Delivery& delivery) {
   const ActorHeader& header = this->header();
-  if (delivery.role == MessageRole::retry) stuck_calls_.set(stuck_calls() - 1);
-  if (stage_.has_events() || header.stopped != 0) publishers_.note_change(address_hash(delivery.target));
+  if (delivery.role == MessageRole::retry) stuck_calls_.erase(delivery.target, delivery.timer);
+  if (stage_.has_events()) publishers_.note_change(address_hash(delivery.target));
   if (header.stopped != 0) [[unlikely]] {
-    metrics_.remove(actor_);
-    stopped_.push_back(delivery.target);
+    note_stop();
   } else if (!stage_.timers().empty()) {
     for (const StagedTimer& timer : stage_.timers())
       timers_.add({timer.deadline_ns, delivery.target, TimerId{timer.id}, header.born});
     timers_.remove_dead([this](const TimerIndex::Entry& entry) { return has_timer(entry); });
   }
+}
+
+void ActorHost::note_stop() {
+  publishers_.note_change(address_hash(actor_.address));
+  metrics_.remove(actor_);
+  stopped_.push_back(actor_.address);
 }
 
 void ActorHost::remove_stopped() {
@@ -231,12 +259,14 @@ void ActorHost::remove_stopped() {
   const std::uint64_t request = delivery.session != 0 ? delivery.request : 0;
   TrapReporter::Source source{delivery.target, delivery.message_type, delivery.cause_seq, request};
   if (delivery.is_outcome()) source.outcome_handler = delivery.failure == TrapKind::none ? "answered" : "failed";
+  source.payload = delivery.is_outcome() ? delivery.call_request : delivery.payload;
   traps_.report(source, trap, context_.log_);
   if (const ActorType* const type = application_.actor(delivery.target.type)) {
     metrics_.of(*type).messages_total.add();
     metrics_.of(*type).traps_total.add();
   }
   EffectHeader report{.kind = delivery.sender.type == 0 ? EffectKind::trap : EffectKind::incomplete, .trap = trap};
+  if (delivery.is_outcome()) report.kind = EffectKind::stuck;
   if (delivery.role == MessageRole::call) {
     report.send_to(delivery.sender, MessageRole::outcome);
     report.message_type = delivery.message_type;
@@ -252,15 +282,15 @@ void ActorHost::remove_stopped() {
 }
 
 /// Keeps the outcome of a call whose answered() or failed() handler has failed, and schedules a retry. A handler that
-/// an operator skipped because it crashes the node is not retried automatically.
+/// was skipped because it crashes the node is not retried automatically.
 [[gnu::noinline]] void ActorHost::postpone(const Delivery& outcome, Shard& shard, TrapKind trap) {
   const std::uint32_t index = shard.memory.find(outcome.target);
   LOCKSTEP_ASSERT(index != ShardMemory::none, "an actor must exist until it has handled the results of all its calls");
   change_actor(shard, index, [&] {
     ActorCalls calls = calls_of(actor_);
     const TimerId id = outcome.is_timer() ? outcome.timer : calls.store(outcome);
-    const std::uint16_t attempts = calls.count_failure(id);
-    if (!outcome.is_timer()) stuck_calls_.add();
+    const std::uint16_t attempts = calls.count_failure(id, trap);
+    stuck_calls_.put({outcome.target, id, *calls.find(id)});
     const bool is_retried = trap != TrapKind::skipped;
     const std::int64_t deadline_ns =
         is_retried ? outcome.stamp_ns + outcome_retry_delay_ns(attempts) : ActorCalls::never;
@@ -283,6 +313,26 @@ void ActorHost::change_actor(Shard& shard, std::uint32_t index, Change&& change)
     change();
   }
   metrics_.of(*actor_.type).update(actor_, before, arena_.header());
+}
+
+void ActorHost::resolve(const Address& actor, TimerId id, control::Resolution resolution, Shard& shard,
+                        std::int64_t now_ns) {
+  if (!stuck_calls_.find(actor, id)) return;
+  change_actor(shard, shard.memory.find(actor), [&] {
+    ActorCalls calls = calls_of(actor_);
+    if (resolution == control::Resolution::discard) {
+      calls.remove(id);
+      stuck_calls_.erase(actor, id);
+      if (calls.has_any() || std::exchange(actor_.header().stopping, std::uint16_t{0}) == 0) return;
+      actor_.header().stopped = has_held_events(actor_) ? 0 : 1;
+      return;
+    }
+    if (resolution == control::Resolution::abandon) calls.abandon(id);
+    if (calls.next_attempt_ns(id) <= now_ns) return;
+    calls.retry_at(id, now_ns);
+    timers_.add({now_ns, actor, id, actor_.header().born});
+  });
+  if (actor_.header().stopped != 0) note_stop();
 }
 
 template std::span<const std::byte> ActorHost::deliver<Path::request>(const InvocationInfo&, const Delivery&, Shard&);
@@ -334,9 +384,10 @@ std::uint32_t ActorHost::find_owner(const TimerIndex::Entry& entry, const Shard&
   const std::byte* const image = shard.memory.image(index).data();
   const auto& header = *reinterpret_cast<const ActorHeader*>(image + sizeof(ArenaHeader));
   const auto* const slots = reinterpret_cast<const TimerSlot*>(image + std::uint64_t{header.timer_slots.units} * 16);
-  const bool is_pending = header.born == entry.born && header.stopped == 0 &&
-                          ActorTimers::contains({slots, header.timer_capacity}, entry.id);
-  return is_pending ? index : ShardMemory::none;
+  if (header.born != entry.born || header.stopped != 0) return ShardMemory::none;
+  // An entry is also out of date if resolve() has moved the deadline.
+  const TimerSlot* const slot = ActorTimers::find_slot({slots, header.timer_capacity}, entry.id);
+  return slot != nullptr && slot->deadline_ns == entry.deadline_ns ? index : ShardMemory::none;
 }
 
 bool ActorHost::has_timer(const TimerIndex::Entry& entry) {
@@ -373,7 +424,7 @@ const EffectHeader& ActorHost::reply(const Delivery& query) {
   }
   if (trap != TrapKind::none) {
     // Pass no log sink: a replay does not run queries, and must produce the same actor log as the live node.
-    traps_.report({query.target, query.message_type, query.cause_seq, query.request}, trap, nullptr);
+    traps_.report({query.target, query.message_type, query.cause_seq, query.request, {}, query.payload}, trap, nullptr);
     if (const ActorType* const type = application_.actor(query.target.type)) metrics_.of(*type).traps_total.add();
     stage_.replace_by({.kind = EffectKind::trap, .trap = trap});
   } else if (stage_.staged().empty()) {
@@ -448,7 +499,8 @@ Result<void> ActorHost::restore_actor(std::uint32_t number, const Address& addre
   ActorTimers(arena_, actor->header()).for_each([&](std::int64_t deadline_ns, TimerId id) {
     timers_.add({deadline_ns, address, id, actor->header().born});
   });
-  calls_of(*actor).for_each([this](TimerId, const CallRecord&, std::int64_t) { stuck_calls_.add(); });
+  calls_of(*actor).for_each(
+      [&](TimerId id, const CallRecord& call, std::int64_t) { stuck_calls_.put({address, id, call}); });
   metrics_.add(*actor);
   ++actor_count_;
   return {};

@@ -19,6 +19,7 @@
 #include <span>
 #include <vector>
 
+#include "control_generated.h"
 #include "lockstep/application.hpp"
 #include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/log_sink.hpp"
@@ -29,6 +30,7 @@
 #include "runtime/executor/handler_environment.hpp"
 #include "runtime/executor/observers.hpp"
 #include "runtime/executor/shard.hpp"
+#include "runtime/executor/stuck_calls.hpp"
 #include "runtime/executor/timer_index.hpp"
 #include "runtime/executor/trap_reporter.hpp"
 
@@ -94,10 +96,21 @@ class ActorHost {
     return CurrentArena(arena_);
   }
 
-  /// Runs the handler for `delivery` in `shard`, unless an operator has skipped it. Returns the handler's output in
+  /// Runs the handler for `delivery` in `shard`, unless it is skipped. Returns the handler's output in
   /// order, or one failure report. The result is valid until the next handler or query.
   template <Path path>
   [[nodiscard]] std::span<const std::byte> deliver(const InvocationInfo& info, const Delivery& delivery, Shard& shard);
+
+  /// A null dereference or a failed assert() in a handler jumps here. Call sigsetjmp() on it before deliver(), and
+  /// finish_abandoned() after a jump.
+  [[nodiscard]] sigjmp_buf& landing() { return landing_; }
+  /// Returns the message of the latest handler.
+  [[nodiscard]] const Delivery& delivery() const { return *context_.delivery_; }
+  /// Does the rest of the deliver() that was abandoned, and returns its result.
+  [[nodiscard]] std::span<const std::byte> finish_abandoned();
+
+  /// Applies an operator's decision to a stuck call of an actor in `shard`. Does nothing if there is no such call.
+  void resolve(const Address& actor, TimerId id, control::Resolution resolution, Shard& shard, std::int64_t now_ns);
 
   /// Runs a read-only query on the current state. Returns its first reply, a failure report or an empty reply.
   [[nodiscard]] const EffectHeader& reply(const Delivery& query);
@@ -157,8 +170,7 @@ class ActorHost {
   [[nodiscard]] std::uint64_t actor_count() const { return actor_count_; }
   [[nodiscard]] InvocationMonitor& monitor() { return monitor_; }
   [[nodiscard]] TrapReporter& traps() { return traps_; }
-  /// Returns the number of calls whose answered() or failed() handler has failed and awaits a retry. Thread-safe.
-  [[nodiscard]] std::uint64_t stuck_calls() const { return stuck_calls_.value(); }
+  [[nodiscard]] const StuckCalls& stuck_calls() const { return stuck_calls_; }
   [[nodiscard]] ActorMetrics& metrics() { return metrics_; }
 
  private:
@@ -172,7 +184,8 @@ class ActorHost {
   void start_actor();
   void check_limits(const Delivery& delivery);
   void note_changes(const Delivery& delivery);
-  void discard_new_actor(Shard& shard);
+  void note_stop();
+  void roll_back(TrapKind trap, Shard& shard);
   void stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap);
   void postpone(const Delivery& outcome, Shard& shard, TrapKind trap);
   template <class Change>
@@ -199,7 +212,8 @@ class ActorHost {
   std::vector<std::byte> timer_payload_;
   std::vector<Address> stopped_;  // Actors that stopped in the current batch, in order.
   TrapReporter traps_{application_};
-  Counter stuck_calls_;
+  StuckCalls stuck_calls_;
+  sigjmp_buf landing_;
   ActorMetrics metrics_{application_.actors()};
   PublisherWatch publishers_;
   ShardMemory scratch_;  // Holds one empty arena, for queries on actors that do not exist.

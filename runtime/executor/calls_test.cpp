@@ -96,7 +96,7 @@ TEST_CASE_FIXTURE(TwoPurses, "only a message in Creates with a key in Keys creat
 TEST_CASE_FIXTURE(TwoPurses, "an outcome whose handler traps is retried with backoff until it commits") {
   for (const PayFault fault : {PayFault::answered_throws, PayFault::failed_throws}) {
     pay(fault);
-    kit.expect_incomplete(TrapKind::exception);
+    kit.expect_stuck(TrapKind::exception);
   }
   CHECK(kit.traps().front().outcome_handler == "answered");
   const std::string line(trap_line(kit.traps().back()).text());
@@ -140,6 +140,66 @@ TEST_CASE_FIXTURE(TwoPurses, "an actor cannot stop with an open call, and a call
   kit.expect_no_reply();
   expect_outcome(TrapKind::no_actor, 1);
   expect_state(2, 2000, 1);
+}
+
+/// Lends money from account 2. Do{1} makes answered() throw, Do{2} makes it stop the actor, and Do{3} asks for the
+/// budget.
+struct Borrower {
+  static constexpr auto name = "borrower";
+  using Accepts = lockstep::Accepts<Do, Look>;
+  using Receives = lockstep::Receives<Pass>;
+  using Calls = lockstep::Calls<Call<Pass, Count>>;
+
+  std::uint64_t owed = 0;
+
+  void on(const Do& m, Context& cx) {
+    if (m.op() != 3) return cx.call<Pass>(ref<Borrower>(2), m.op(), m.a(), 0U);
+    std::uint64_t effects = 0;
+    for (; cx.budget().effects > 1; ++effects) cx.after<Pass>(1h, 0U, 0U, 0U);
+    const Budget left = cx.budget();
+    cx.reply<Done>(0U, effects, left.effect_bytes);
+  }
+  void on(const Pass& m, Context& cx) { cx.answer<Count>(static_cast<std::int64_t>(m.a())); }
+  void answered(const Pass& m, const Count&, Context& cx) {
+    if (m.hops() == 1) throw std::runtime_error("injected failure");
+    cx.reply<Done>(0U, m.a(), 0U);
+    cx.stop();
+  }
+  void failed(const Pass&, TrapKind trap, Context& cx) {
+    if (const Count* const answer = cx.abandoned_answer<Count>(); trap == TrapKind::abandoned)
+      owed += static_cast<std::uint64_t>(answer->value());
+  }
+  void on(const Look&, Query& q) const { q.reply<Done>(0U, owed, 0U); }
+};
+
+TEST_CASE("abandoning a stuck call runs failed() once, with the answer") {
+  TestKit<Borrower> kit;
+  kit.send<Do>(ref<Borrower>(1), 1U, 70U, 0U, "");
+  kit.expect_stuck(TrapKind::exception);
+  kit.advance(1min);
+  kit.abandon_stuck_calls();
+  const std::size_t traps = kit.traps().size();
+  kit.advance(1h);
+  CHECK(kit.traps().size() == traps);
+  kit.query<Look>(ref<Borrower>(1), 0U);
+  kit.expect<Done>([](const Done& m) { CHECK(m.a() == 70); });
+}
+
+TEST_CASE("two answered() handlers that both stop the actor do not block each other") {
+  TestKit<Borrower> kit;
+  kit.together([&] {
+    for (const std::uint64_t amount : {5U, 6U}) kit.send<Do>(ref<Borrower>(1), 2U, amount, 0U, "");
+  });
+  for (const std::uint64_t amount : {5U, 6U}) kit.expect<Done>([&](const Done& m) { CHECK(m.a() == amount); });
+  CHECK(kit.traps().empty());
+  kit.query<Look>(ref<Borrower>(1), 0U);
+  kit.expect_trap(TrapKind::no_actor);
+}
+
+TEST_CASE("a handler that keeps within its budget does not trap") {
+  TestKit<Borrower> kit({.limits = {.handler_effects = 20}});
+  kit.send<Do>(ref<Borrower>(1), 3U, 0U, 0U, "");
+  kit.expect<Done>([](const Done& m) { CHECK(m.a() == 19); });
 }
 
 TEST_CASE("the test kit gives one result to a request whose sends reply several times, never or trap") {
@@ -239,10 +299,10 @@ TEST_CASE("an actor whose memory is full keeps the outcomes of all its calls if 
     replica.run(journal.seal(0));
     CHECK(replica.host(0).traps().count(TrapKind::arena_exhausted) > 0);
     CHECK(hoarder().calls > 0);
-    CHECK(replica.host(0).stuck_calls() == hoarder().calls);
+    CHECK(replica.host(0).stuck_calls().size() == hoarder().calls);
     CHECK(replica.host(0).find(ref<Hoarder>(1).address())->arena->image().size() <= Hoarder::arena_bytes);
     replica.run(journal.seal(2'000'000'000));
-    CHECK(replica.host(0).stuck_calls() == 0);
+    CHECK(replica.host(0).stuck_calls().size() == 0);
     CHECK(hoarder().answers == hoarder().calls);
   }
 }

@@ -25,6 +25,8 @@ Outcome outcome_of(EffectKind kind) {
       return Outcome::trapped;
     case EffectKind::incomplete:
       return Outcome::incomplete;
+    case EffectKind::stuck:
+      return Outcome::stuck;
     default:
       return Outcome::no_reply;
   }

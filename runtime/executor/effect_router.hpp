@@ -52,8 +52,8 @@ class EffectRouter {
 
   /// Sends a reply that is neither stored nor hashed, such as that of a query.
   void send_reply(const Recipient& to, std::uint64_t request, const EffectHeader& reply);
-  /// Sends a frame that has no payload.
-  void send_notice(const ReplyFrame& frame) { send(frame, nullptr); }
+  /// Sends a frame that is not a handler's reply.
+  void send_notice(const ReplyFrame& frame, const std::byte* payload = nullptr) { send(frame, payload); }
 
   /// Routes the remembered output. Returns false if some is left, because a ring is full or another executor is behind.
   [[nodiscard]] bool flush() { return !is_blocked_ || unblock(); }

@@ -71,7 +71,7 @@ class Execution {
     std::uint32_t perimeters = 0;  ///< Number of client I/O threads; 0 disables replies and queries.
     std::uint32_t slabs = 16;      ///< Number of batch buffers; a power of two.
     std::uint32_t max_batch_bytes = 1U << 20;
-    std::vector<InvocationId> skips = {};  ///< Handler calls that an operator chose to skip, in ascending order.
+    std::vector<InvocationId> skips = {};  ///< Handler calls to skip, in ascending order.
     CrashMarker* crash_markers = nullptr;  ///< Optional array where each executor records the message it is running.
     /// Snapshot settings for each executor. A `quota_bytes` of 0 disables snapshots.
     SnapshotCapture::Options capture{.quota_bytes = 0};
@@ -109,7 +109,7 @@ class Execution {
   /// retried. Thread-safe.
   [[nodiscard]] std::uint64_t stuck_calls() const {
     std::uint64_t sum = 0;
-    for (const auto& each : executors_) sum += each->stuck_calls();
+    for (const auto& each : executors_) sum += each->host().stuck_calls().size();
     return sum;
   }
   /// Returns the number of pages of state that did not match their checksums. Thread-safe.
@@ -126,7 +126,6 @@ class Execution {
   [[nodiscard]] ByteRing& queries(std::uint32_t executor, std::uint32_t perimeter) {
     return *queries_[executor * options_.perimeters + perimeter];
   }
-  /// Returns the queue that carries queries from the sequencer to the executors, or null if no clients are served.
   /// Returns the executor that owns `actor`.
   [[nodiscard]] std::uint32_t owner(const Address& actor) const {
     return executor_of(shard_of(actor, genesis_.shards), options_.executors);

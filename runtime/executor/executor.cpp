@@ -16,6 +16,10 @@ namespace {
 /// With fewer actors than this, their directory and heads probably stay in the CPU cache.
 constexpr std::uint64_t min_actors_to_prefetch = 2048;
 
+/// A client's queries are postponed once it has been sent max_unread_reply_bytes in replies of at least this size.
+constexpr std::uint32_t large_reply_bytes = 4U << 10U;
+constexpr std::uint64_t max_unread_reply_bytes = 512U << 10U;
+
 InvocationKind kind_of_outcome(const Delivery& outcome) {
   return outcome.failure == TrapKind::none ? InvocationKind::answered : InvocationKind::failed;
 }
@@ -32,6 +36,8 @@ wire::WireError rejection_of(Verdict verdict) {
       return wire::WireError::stale;
     case Verdict::no_session:
       return wire::WireError::no_session;
+    case Verdict::unknown:
+      return wire::WireError::quarantined;
     default:
       return wire::WireError::overload;
   }
@@ -82,6 +88,12 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
   const CurrentArena current = host_.enter_thread();
   is_observed_ = observer_ != nullptr || host_.invocation_observer() != nullptr || pause_seq_ != 0 ||
                  pause_invocation_.is_valid() || host_.monitor().batch_has_skips();
+  // One sigsetjmp() serves all handlers of the step, so that a handler that does not fail pays nothing for it.
+  if (sigsetjmp(host_.landing(), 0) != 0) finish_abandoned();
+  return advance_until_blocked();
+}
+
+[[gnu::noinline]] bool Executor::advance_until_blocked() {
   while (!must_stop() && advance()) {
     ++progress_;
     if (phase_ != Phase::idle) continue;
@@ -92,6 +104,18 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
   router_.publish();
   router_.take_inbound();
   return false;
+}
+
+/// Does what would have followed the handler that a null dereference or a failed assert() has ended. Every phase moves
+/// to its next item before it runs a handler, so advance() then continues at the right place.
+[[gnu::noinline]] void Executor::finish_abandoned() {
+  const Delivery& delivery = host_.delivery();
+  const InvocationInfo& info = host_.invocation();
+  const std::span<const std::byte> effects = host_.finish_abandoned();
+  if (observer_ != nullptr) observer_->end_delivery({info.id, info.kind, batch_round_, delivery, host_}, effects);
+  is_paused_ =
+      info.id == pause_invocation_ || (phase_ == Phase::records && pause_seq_ != 0 && delivery.cause_seq == pause_seq_);
+  router_.route(effects, delivery, host_.shard_of(delivery.target));
 }
 
 void Executor::begin(const BatchView& batch) {
@@ -300,6 +324,16 @@ void Executor::pause_after(std::uint64_t seq, const InvocationId& invocation) {
 [[gnu::noinline]] void Executor::run_control_record(const RecordHeader& header) {
   if (header.kind == RecordKind::session_open) open_session(view_of(header));
   if (header.kind == RecordKind::session_close) close_session(view_of(header));
+  if (header.kind != RecordKind::lookup && header.kind != RecordKind::resolve) return;
+  const Address actor{header.actor_type, 0, header.key};
+  const std::uint32_t number = shard_of(actor, options_.genesis.shards);
+  if (!host_.owns(number)) return;
+  Shard& shard = host_.shard(number);
+  if (header.kind == RecordKind::lookup)
+    return static_cast<void>(answer_without_running(header, sessions_.look_up_request(header, number), shard));
+  ++progress_;
+  const auto& resolve = decode<control::Resolve>(view_of(header).payload.data());
+  host_.resolve(actor, TimerId{resolve.call()}, resolve.resolution(), shard, header.timestamp_ns);
 }
 
 void Executor::open_session(const RecordView& record) {
@@ -358,7 +392,7 @@ bool Executor::run_timers() {
 }
 
 [[gnu::noinline]] void Executor::run_timer(const TimerIndex::Entry& entry, Shard& shard) {
-  std::optional<Delivery> timer = host_.take_timer(entry, shard, batch_.first_time_ns);
+  std::optional<Delivery>& timer = timer_ = host_.take_timer(entry, shard, batch_.first_time_ns);
   if (!timer) return;
   timer->cause_seq = batch_.first_seq;
   timer->stamp_ns = batch_.first_time_ns;
@@ -565,6 +599,10 @@ int Executor::serve_queries() {
         ++replied;
         continue;
       }
+      if (!large_replies_.empty() && postpone(frame, *ring)) [[unlikely]] {
+        ++replied;
+        continue;
+      }
       // A query never sees the deadline of a timer that has not fired.
       const std::int64_t max_time_ns = std::max(executed_ns_ + 1, host_.earliest_deadline_ns()) - 1;
       const Delivery delivery{.target = {query.actor_type, 0, query.key},
@@ -575,14 +613,51 @@ int Executor::serve_queries() {
                               .session = ephemeral_session(query.route),
                               .request = query.request,
                               .principal = query.principal};
-      router_.send_reply({query.route}, query.request, host_.reply(delivery));
+      const EffectHeader& reply = host_.reply(delivery);
+      if (reply.length >= large_reply_bytes) [[unlikely]] {
+        const LargeReplies none{.resumption = query.resumption};
+        large_replies_.try_emplace(query.route, none).first->second.bytes += reply.length;
+        has_new_large_replies_ = true;
+      }
+      router_.send_reply({query.route}, query.request, reply);
       ring->release();
       ++replied;
     }
     ring->flush();
   }
   router_.publish();
+  if (has_new_large_replies_) [[unlikely]]
+    forget_large_replies();
   return replied;
+}
+
+/// Returns the query at the head of `ring` to its client I/O thread if the client has been sent enough large replies.
+/// That thread submits it again once the client has read them. All later queries of the client are returned too, which
+/// keeps them in order.
+[[gnu::noinline]] bool Executor::postpone(std::span<const std::byte> frame, ByteRing& ring) {
+  const auto& query = frame_at<QueryFrame>(frame);
+  const auto found = large_replies_.find(query.route);
+  if (found == large_replies_.end()) return false;
+  LargeReplies& sent = found->second;
+  if (query.resumption > sent.resumption) sent = {.resumption = query.resumption};
+  if (sent.bytes < max_unread_reply_bytes || query.length > options_.genesis.message_bytes) return false;
+  sent.has_postponed = true;
+  frame = frame.first(sizeof query + query.length);
+  postponed_.assign(frame.begin(), frame.end());
+  router_.send_notice(
+      {.route = query.route, .length = static_cast<std::uint32_t>(frame.size()), .outcome = Outcome::postponed},
+      postponed_.data());
+  ring.release();
+  return true;
+}
+
+/// Once no query is queued, the client I/O threads have seen the large replies before they admit many more.
+[[gnu::noinline]] void Executor::forget_large_replies() {
+  constexpr std::size_t max_clients = 4096;  // A client that disconnects while it is postponed leaves its entry.
+  if (std::ranges::any_of(options_.queries, &ByteRing::has_frames) && large_replies_.size() < 16 * max_clients) return;
+  has_new_large_replies_ = false;
+  if (large_replies_.size() >= max_clients) return large_replies_.clear();
+  std::erase_if(large_replies_, [](const auto& each) { return !each.second.has_postponed; });
 }
 
 int Executor::serve_streams(std::int64_t now_ns) {

@@ -20,6 +20,7 @@
 #include <cstdint>
 #include <optional>
 #include <span>
+#include <unordered_map>
 #include <vector>
 
 #include "journal/format/batch.hpp"
@@ -122,8 +123,6 @@ class Executor {
   [[nodiscard]] SessionTable& sessions() { return sessions_; }
   [[nodiscard]] Scrubber& scrubber() { return scrubber_; }
   [[nodiscard]] TrapReporter& traps() { return host_.traps(); }
-  /// Returns the number of calls between actors whose answered() or failed() handler awaits a retry. Thread-safe.
-  [[nodiscard]] std::uint64_t stuck_calls() const { return host_.stuck_calls(); }
 
  private:
   enum class Phase : std::uint8_t {
@@ -140,7 +139,16 @@ class Executor {
     checkpoint
   };
 
+  /// The large query replies that one connection has been sent since its queries were last resumed.
+  struct LargeReplies {
+    std::uint64_t bytes = 0;
+    std::uint32_t resumption = 0;
+    bool has_postponed = false;
+  };
+
   void begin(const BatchView& batch);
+  [[nodiscard]] bool advance_until_blocked();
+  void finish_abandoned();
   [[nodiscard]] bool advance();
   void run_deferred();
   [[nodiscard]] bool run_timers();
@@ -173,6 +181,8 @@ class Executor {
   [[nodiscard]] bool checkpoint();
   void finish();
   void publish_due();
+  [[nodiscard]] bool postpone(std::span<const std::byte> frame, ByteRing& ring);
+  void forget_large_replies();
 
   template <Path path>
   [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, Shard& shard, InvocationKind kind);
@@ -203,6 +213,7 @@ class Executor {
   const std::byte* records_end_ = nullptr;
   Delivery request_;
   Delivery message_;
+  std::optional<Delivery> timer_;
   const std::byte* prefetched_ = nullptr;  // The actors of the records before this address have been prefetched.
   std::uint32_t batch_round_ = 0;
   std::vector<TimerIndex::Entry> due_;
@@ -215,6 +226,10 @@ class Executor {
   std::optional<Backlog::Work> work_;    // The running item of the backlog, which its blocked output refers to.
   std::vector<const Envelope*> unannounced_;
   std::vector<EffectRouter::Waiting> unanswered_;
+
+  std::unordered_map<RouteId, LargeReplies> large_replies_;
+  bool has_new_large_replies_ = false;
+  std::vector<std::byte> postponed_;  // The frame of the latest postponed query, which blocked output refers to.
 
   // Used only by offline tools.
   DeliveryObserver* observer_ = nullptr;

@@ -27,7 +27,7 @@ void Scrubber::step(std::int64_t now_ns) {
   for (std::uint64_t bytes = 0; bytes < step_bytes; ++next_.page) {
     if (!find_next_page()) {
       next_ = {};
-      found_in_pass_ = 0;
+      corrupt_pages_.set(std::exchange(found_in_pass_, 0));
       next_step_ns_ = now_ns + rest_ns;
       return;
     }

@@ -233,6 +233,20 @@ void SessionTable::trim_queues() {
   return {Verdict::fresh, &stored};
 }
 
+[[gnu::noinline]] RequestAdmission SessionTable::look_up_request(const RecordHeader& record, std::uint32_t shard) {
+  if (is_keyed(record.session)) {
+    StoredReply* const known = find_key(record.session, record.request, shard, record.timestamp_ns);
+    if (known == nullptr) return {Verdict::unknown};
+    if (known->state == RequestState::running) key_waiters_.emplace(known, record_prefix(record).route);
+    return duplicate_of(*known);
+  }
+  Session* const session = find(record.session);
+  if (session == nullptr) return {Verdict::no_session};
+  if (record.request >= session->ack_below && find_request(*session, record.request, shard) == nullptr)
+    return {Verdict::unknown};
+  return admit_older(*session, record, shard);
+}
+
 /// Removes and returns a connection that waits for a key's reply. Returns 0 if there is none.
 [[gnu::noinline]] std::optional<RouteId> SessionTable::take_key_waiter(const StoredReply& stored) {
   const auto waiter = key_waiters_.extract(&stored);

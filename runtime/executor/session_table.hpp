@@ -85,6 +85,7 @@ enum class Verdict : std::uint8_t {
   no_capacity,  ///< No room to record the request of a session.
   keys_full,    ///< No room to record another key of this principal.
   mismatch,     ///< The idempotency key belongs to a different message.
+  unknown,      ///< A lookup found no earlier attempt.
   undecided,    ///< Nothing was recorded. Ask again when the other executors have finished the previous batch.
 };
 
@@ -146,6 +147,8 @@ class SessionTable {
   /// Checks whether a request to `shard` is a duplicate, and records it if it is new. Call acknowledge() first.
   [[nodiscard]] RequestAdmission admit(Session& session, const RecordHeader& record, std::uint32_t shard);
   [[nodiscard]] RequestAdmission admit_keyed(const RecordView& record, std::uint32_t shard);
+  /// Like those two functions, but never records a new request.
+  [[nodiscard]] RequestAdmission look_up_request(const RecordHeader& record, std::uint32_t shard);
 
   /// Returns the record of a request that has no reply yet, or null.
   [[nodiscard]] StoredReply* find_running(std::uint64_t session, std::uint64_t request, std::uint32_t shard);

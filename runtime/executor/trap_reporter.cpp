@@ -9,6 +9,7 @@
 #include "base/log.hpp"
 #include "base/text.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "lockstep/detail/flat_view.hpp"
 
 namespace lockstep {
 namespace {
@@ -59,6 +60,8 @@ LogLine trap_line(const TrapReport& report) {
   if (!report.what.empty()) line.add(": {}", report.what);
   if (report.limit != 0) line.add(" (limit {})", report.limit);
   if (report.kind != TrapKind::exception) add_remedy(line, report.what);
+  if (report.kind == TrapKind::null_pointer && !report.what.empty())
+    line.add("; check for null, or declare the field as required");
   if (is_outcome)
     line.add("; the call is stuck, and this handler {}",
              report.kind == TrapKind::skipped ? "will not be retried" : "will be retried until it succeeds");
@@ -95,6 +98,21 @@ void TrapReporter::note_text(const char* what) {
   detail::note_trap(TrapKind::exception, exception_text_.data());
 }
 
+/// Adds the likely cause of a null dereference to the report.
+void TrapReporter::name_absent_fields(const Source& source) {
+  const fbs::Object* const type = application_.message_types().find(source.message_type);
+  if (type == nullptr || type->type.kind != fbs::Kind::table || source.payload.empty()) return;
+  const fbs::TableView table(fbs::follow(source.payload.data()));
+  for (std::size_t id = 0; id != type->fields.size(); ++id) {
+    const fbs::Field& field = type->fields[id];
+    const bool is_pointer = field.is_vector || field.type.kind >= fbs::Kind::structure;
+    const std::string_view separator = report_.what.empty() ? "the message has no " : ", ";
+    if (is_pointer && !field.deprecated && table.field(id) == nullptr &&
+        report_.what.size() + separator.size() + field.name.size() <= TrapReport::max_what_bytes)
+      report_.what.append(separator).append(field.name);
+  }
+}
+
 void TrapReporter::report(const Source& source, TrapKind kind, LogSink* actor_log) {
   const TrapError error = detail::pending_trap() == kind ? detail::first_trap : TrapError{kind};
   detail::clear_trap();
@@ -107,6 +125,7 @@ void TrapReporter::report(const Source& source, TrapKind kind, LogSink* actor_lo
   report_.key = source.actor.key;
   report_.message = application_.message_name(source.message_type);
   report_.what = bounded_what(error.what);
+  if (kind == TrapKind::null_pointer) name_absent_fields(source);
   report_.outcome_handler = source.outcome_handler;
   report_.limit = error.limit;
   if (sink_ != nullptr) sink_->on_trap(report_);

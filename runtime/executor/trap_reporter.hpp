@@ -9,6 +9,7 @@
 #include <atomic>
 #include <cstdint>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -41,7 +42,8 @@ class TrapReporter {
     std::uint32_t message_type = 0;
     std::uint64_t seq = 0;
     std::uint64_t request = 0;
-    std::string_view outcome_handler = {};  ///< See TrapReport.
+    std::string_view outcome_handler = {};    ///< See TrapReport.
+    std::span<const std::byte> payload = {};  ///< The message, if it is known.
   };
   enum class Code : bool { handler, query };
 
@@ -77,6 +79,7 @@ class TrapReporter {
   [[nodiscard]] static std::size_t row_of(TrapKind kind);
   [[gnu::cold]] void note_exception(Code code);
   void note_text(const char* what);
+  void name_absent_fields(const Source& source);
 
   const Application& application_;
   TrapSink* sink_ = nullptr;

@@ -19,6 +19,8 @@ wire::WireError rejection(Admission admission) {
       return wire::WireError::halted;
     case Admission::not_leader:
       return wire::WireError::not_leader;
+    case Admission::quarantined:
+      return wire::WireError::quarantined;
     case Admission::disk_full:
       return wire::WireError::overload;
     case Admission::accepted:
@@ -27,6 +29,15 @@ wire::WireError rejection(Admission admission) {
   }
   LOCKSTEP_ASSERT(false, "only a rejected request can be converted to a client error code");
   return {};
+}
+
+wire::ErrorBody error_of(const ReplyFrame& reply) {
+  using enum wire::WireError;
+  if (reply.outcome == Outcome::rejected) return {static_cast<wire::WireError>(reply.detail)};
+  return {reply.outcome == Outcome::trapped ? trapped
+          : reply.outcome == Outcome::stuck ? pending
+                                            : incomplete,
+          reply.detail};
 }
 
 std::string_view rejection_text(wire::WireError error) {
@@ -58,6 +69,12 @@ std::string_view rejection_text(wire::WireError error) {
       return "the operation failed and changed no state";
     case wire::WireError::incomplete:
       return "the request partly took effect: its first handler succeeded, but a later handler failed";
+    case wire::WireError::pending:
+      return "the request has begun and may still complete: one of its calls is stuck, and is being retried";
+    case wire::WireError::quarantined:
+      return "the request was rejected, because it or several like it crashed the program; the program needs a fix";
+    case wire::WireError::behind:
+      return "this member is not keeping up with the cluster; use another member";
     case wire::WireError::stopping:
       return "the node is shutting down";
     case wire::WireError::halted:

@@ -140,6 +140,8 @@ class Codec {
 
 /// Converts the reason for rejecting a message to the error code sent to the client.
 [[nodiscard]] wire::WireError rejection(Admission admission);
+/// Returns the error for a reply whose outcome is trapped, incomplete, stuck or rejected.
+[[nodiscard]] wire::ErrorBody error_of(const ReplyFrame& reply);
 /// Returns the error text sent to clients.
 [[nodiscard]] std::string_view rejection_text(wire::WireError error);
 

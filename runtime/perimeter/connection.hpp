@@ -137,10 +137,22 @@ struct Connection {
   ConnectionUsage usage;
   std::size_t sent_bytes = 0;         ///< Bytes at the start of `outgoing` that have been sent.
   std::string input;                  ///< A partial frame, or input buffered while paused.
+  std::size_t decoded_bytes = 0;      ///< Bytes at the start of `input` that the codec has consumed.
   std::string outgoing;               ///< Bytes being sent.
   std::string output;                 ///< Bytes queued for the next send.
   std::unique_ptr<CodecState> state;  ///< Created by the codec on the first input, if it needs one.
   RequestTimer timer;
+
+  std::int64_t paused_at_ns = 0;  ///< Monotonic time at which the latest pause began.
+  std::int64_t paused_ns = 0;     ///< Total length of the pauses since the frame timeout began.
+  bool is_overdue = false;        ///< The frame timeout has expired.
+  /// If nonzero, the next request may have been waiting in the node or its kernel since this cluster time.
+  std::int64_t waiting_since_ns = 0;
+
+  /// The QueryFrames that an executor has returned unanswered, and their number. They count as in flight.
+  std::string postponed;
+  std::uint32_t postponed_count = 0;
+  std::uint32_t resumptions = 0;
 
   // Maintained by Authenticator.
   Principal principal = anonymous;
@@ -151,12 +163,17 @@ struct Connection {
   /// The last accepted token. If the client presents it again, it need not be hashed and looked up.
   std::string token;
 
+  /// Above this amount of unsent output, a client's further commands and queries wait.
+  static constexpr std::size_t min_output_bytes = 256U << 10U;
+
+  [[nodiscard]] std::span<const std::byte> pending_input() const {
+    return std::as_bytes(std::span(input)).subspan(decoded_bytes);
+  }
   [[nodiscard]] std::size_t unsent_bytes() const { return outgoing.size() - sent_bytes + output.size(); }
   /// Returns true if the node should postpone `input_bytes` of received commands until the client has read more
   /// replies. The node keeps receiving meanwhile, because many clients send a whole pipeline before they read. Once the
   /// postponed commands are larger than the unsent replies, postponing no longer saves memory, so the commands run.
   [[nodiscard]] bool should_await_output(std::size_t input_bytes) const {
-    constexpr std::size_t min_output_bytes = 256U << 10U;
     return unsent_bytes() > min_output_bytes && unsent_bytes() > input_bytes;
   }
 };

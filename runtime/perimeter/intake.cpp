@@ -60,6 +60,11 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   if (!may_sequence()) return Admission::not_leader;
   if (is_disk_full_) return Admission::disk_full;
   if (message.payload.size() > max_payload_bytes_) return Admission::too_large;
+  if (!destinations_.quarantine.empty()) [[unlikely]] {
+    const Address actor{message.actor_type, 0, message.key};
+    if (destinations_.quarantine.rejects(actor, message.message_type, message.payload, message.principal, arrival_ns))
+      return Admission::quarantined;
+  }
   const RecordPrefix prefix{message.principal, is_keyed(message.session) ? message.route : RouteId::none};
   RecordHeader header;
   set_length(header, prefix, message.payload.size());
@@ -98,16 +103,27 @@ Admission Intake::submit_to_ring(const RecordHeader& header, const RecordPrefix&
 
 Admission Intake::submit_session(RecordKind kind, std::uint64_t session, RouteId route,
                                  std::span<const std::byte> payload, std::int64_t arrival_ns, Principal principal) {
+  return submit_control({.kind = kind, .session = session}, {principal, route}, payload, arrival_ns);
+}
+
+Admission Intake::look_up(const InboundMessage& message, std::int64_t arrival_ns) {
+  return submit_control({.kind = RecordKind::lookup,
+                         .actor_type = message.actor_type,
+                         .message_type = message.message_type,
+                         .key = message.key,
+                         .session = message.session,
+                         .request = message.request},
+                        {message.principal, message.route}, {}, arrival_ns);
+}
+
+Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix, std::span<const std::byte> payload,
+                                 std::int64_t arrival_ns) {
   if (destinations_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
   if (is_disk_full_) return Admission::disk_full;
-  const RecordPrefix prefix{principal, route};
-  RecordHeader header;
-  header.kind = kind;
   set_length(header, prefix, payload.size());
   std::vector<std::byte> body(header.length);
   write_body(body.data(), prefix, payload);
-  header.session = session;
   header.timestamp_ns = arrival_ns;
   if (destinations_.sequencer != nullptr) {
     if (!destinations_.sequencer->make_room_for(header)) return Admission::no_capacity;
@@ -136,6 +152,7 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
   const bool waits = waiting_ != nullptr && !stale;
   if (waits && !may_sequence()) return destinations_.halted ? Admission::halted : Admission::not_leader;
   if (message.payload.size() > max_payload_bytes_) return Admission::too_large;
+  if (!resumed_.empty()) return Admission::no_capacity;  // This query must not overtake those.
   auto* const aligned = reinterpret_cast<std::byte*>(scratch_.get());
   copy(aligned, message.payload);
   if (!application_.verify(*handler, {aligned, message.payload.size()})) return Admission::verification_failed;
@@ -175,9 +192,30 @@ bool Intake::read_stream(RouteId route, std::uint64_t id, const Address& actor, 
   return true;
 }
 
+void Intake::resume_queries(std::string frames, std::uint32_t resumption) {
+  resumed_.push_back({std::move(frames), resumption});
+}
+
+int Intake::forward_resumed() {
+  int forwarded = 0;
+  for (; !resumed_.empty(); resumed_.pop_front()) {
+    for (Resumed& next = resumed_.front(); next.sent_bytes != next.frames.size(); ++forwarded) {
+      QueryFrame header;
+      std::memcpy(&header, &next.frames[next.sent_bytes], sizeof header);
+      const std::span<std::byte> to = ring_to(header.actor_type, header.key).claim(sizeof header + header.length);
+      if (to.empty()) return forwarded;
+      header.resumption = next.resumption;
+      std::memcpy(to.data(), &header, sizeof header);
+      std::memcpy(to.data() + sizeof header, &next.frames[next.sent_bytes + sizeof header], header.length);
+      next.sent_bytes += sizeof header + header.length;
+    }
+  }
+  return forwarded;
+}
+
 int Intake::release_queries() {
-  if (waiting_ == nullptr) return 0;
-  int released = 0;
+  int released = resumed_.empty() ? 0 : forward_resumed();
+  if (waiting_ == nullptr) return released;
   for (auto frame = waiting_->peek(); !frame.empty(); frame = waiting_->peek(), ++released) {
     QueryFrame header;
     std::memcpy(&header, frame.data(), sizeof header);
@@ -223,11 +261,11 @@ std::uint64_t Intake::node_version() const {
       destinations_.pause_number != nullptr ? destinations_.pause_number->load(std::memory_order_relaxed) : 0;
   if (destinations_.leadership != nullptr)
     changes += destinations_.leadership->step_downs.load(std::memory_order_relaxed);
-  return 2 * changes + (leader() != 0 ? 1 : 0);
+  return 4 * changes + (is_behind() ? 2 : 0) + (leader() != 0 ? 1 : 0);
 }
 
 bool Intake::is_blocked() const {
-  return (waiting_ != nullptr && waiting_->has_frames()) ||
+  return (waiting_ != nullptr && waiting_->has_frames()) || !resumed_.empty() ||
          (destinations_.pause_number != nullptr &&
           destinations_.pause_number->load(std::memory_order_relaxed) != pause_number_);
 }

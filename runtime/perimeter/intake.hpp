@@ -12,14 +12,17 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <list>
 #include <memory>
 #include <span>
+#include <string>
 #include <vector>
 
 #include "lockstep/address.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/leadership.hpp"
+#include "runtime/crash/request_quarantine.hpp"
 #include "runtime/ring/byte_ring.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
@@ -44,6 +47,7 @@ enum class Admission {
   halted,       ///< The node stopped applying the log because the next message repeatedly crashed it.
   not_leader,
   disk_full,
+  quarantined,  ///< The request would probably crash the program. An earlier attempt may have run; see look_up().
   unknown_type,
   invalid_key,
   too_large,
@@ -70,17 +74,25 @@ class Intake {
     const std::atomic<std::uint64_t>* pause_number = nullptr;
     /// True while a full disk blocks the journal. Relaxed, because it guards no data. May be null.
     const std::atomic<bool>* disk_full = nullptr;
+    /// True while this member does not keep up with the cluster. Relaxed, because it guards no data. May be null.
+    const std::atomic<bool>* is_behind = nullptr;
+    RequestQuarantine quarantine = {};
   };
 
   /// `application` must outlive this object. A message of `max_payload_bytes` must fit in a batch and in each ring.
   Intake(const Application& application, Destinations destinations, std::size_t max_payload_bytes);
 
   [[nodiscard]] Admission submit(const InboundMessage& message, std::int64_t arrival_ns);
+  /// Asks for the reply to an earlier attempt of a request, which must have a session or an idempotency key. Ignores
+  /// the payload. If there was no such attempt, the reply is Outcome::rejected with WireError::quarantined.
+  [[nodiscard]] Admission look_up(const InboundMessage& message, std::int64_t arrival_ns);
   /// Submits a query. If `stale` is set, any member may serve it from its local state. A node that serves no
   /// queries returns not_leader.
   [[nodiscard]] Admission query(const InboundMessage& message, std::int64_t arrival_ns, bool stale = false);
   /// Asks the actor's executor for the next events of a stream. Returns false if the executor's queue is full.
   [[nodiscard]] bool read_stream(RouteId route, std::uint64_t id, const Address& actor, const StreamRead& read);
+  /// Submits the postponed queries of one connection again.
+  void resume_queries(std::string frames, std::uint32_t resumption);
   /// Forwards queries whose ReadIndex round has completed and returns their count. Call once per poll.
   int release_queries();
   /// Returns true, and drops the waiting queries, if the node has stepped down since the last call. Call once per poll.
@@ -108,6 +120,9 @@ class Intake {
   /// Returns true while an upgrade delays all requests.
   [[nodiscard]] bool is_paused() const { return pause_number_ % 2 != 0; }
   [[nodiscard]] bool is_halted() const { return destinations_.halted; }
+  [[nodiscard]] bool is_behind() const {
+    return destinations_.is_behind != nullptr && destinations_.is_behind->load(std::memory_order_relaxed);
+  }
   /// Returns true on a standalone node or on a leader that is ready for requests.
   [[nodiscard]] bool may_sequence() const {
     return destinations_.leadership == nullptr || destinations_.leadership->sequencing.load(std::memory_order_relaxed);
@@ -128,6 +143,15 @@ class Intake {
     std::byte bytes[16];
   };
 
+  struct Resumed {
+    std::string frames;
+    std::uint32_t resumption = 0;
+    std::size_t sent_bytes = 0;
+  };
+
+  [[nodiscard]] Admission submit_control(RecordHeader header, const RecordPrefix& prefix,
+                                         std::span<const std::byte> payload, std::int64_t arrival_ns);
+  int forward_resumed();
   [[nodiscard]] Admission submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix,
                                          std::span<const std::byte> payload, const Handler& handler);
   [[nodiscard]] ByteRing& ring_to(std::uint32_t actor_type, std::uint64_t key) const {
@@ -142,6 +166,7 @@ class Intake {
   bool is_disk_full_ = false;
   std::unique_ptr<Unit[]> scratch_;    ///< Aligned buffer for verifying queries.
   std::unique_ptr<ByteRing> waiting_;  ///< Queries awaiting a ReadIndex round. Used only by this thread.
+  std::list<Resumed> resumed_;         ///< Queries that wait for room in an executor's ring.
 };
 
 }  // namespace lockstep

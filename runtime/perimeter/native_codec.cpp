@@ -29,6 +29,7 @@ void append(std::string& output, std::span<const std::byte> bytes) {
 }  // namespace
 
 Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) {
+  if (connection.should_await_output(bytes.size())) return {0, Then::wait_output};
   Consumed consumed;
   while (bytes.size() - consumed.bytes >= sizeof(FrameHeader)) {
     const std::span<const std::byte> rest = bytes.subspan(consumed.bytes);
@@ -219,8 +220,10 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
     write_error(connection, header.request, WireError::unsupported, 0);
     return Then::more;
   }
-  const Admission admission = is_query ? intake_.query(message, arrival_ns, (header.flags & wire::flag_stale) != 0)
-                                       : intake_.submit(message, arrival_ns);
+  Admission admission = is_query ? intake_.query(message, arrival_ns, (header.flags & wire::flag_stale) != 0)
+                                 : intake_.submit(message, arrival_ns);
+  if (admission == Admission::quarantined) [[unlikely]]
+    admission = intake_.look_up(message, arrival_ns);
   if (admission == Admission::no_capacity) return Then::wait_capacity;
   if (admission == Admission::not_leader) {
     redirect(connection);
@@ -279,7 +282,7 @@ void NativeCodec::write_item(Connection& connection, std::uint64_t id, const wir
 
 bool NativeCodec::write_end(Connection& connection, std::uint64_t id, const wire::ErrorBody& error) {
   write_error(connection, id, error.code, error.detail);
-  return error.code == WireError::not_leader || error.code == WireError::malformed ||
+  return error.code == WireError::not_leader || error.code == WireError::behind || error.code == WireError::malformed ||
          error.code == WireError::too_large;
 }
 
@@ -289,17 +292,15 @@ Codec::Answered NativeCodec::send_reply(Connection& connection, const ReplyFrame
     case Outcome::session:
       return {reply.replies, take_event(connection, reply)};
     case Outcome::trapped:
-      write_error(connection, reply.request, WireError::trapped, reply.detail);
-      return {reply.replies};
     case Outcome::incomplete:
-      write_error(connection, reply.request, WireError::incomplete, reply.detail);
-      return {reply.replies};
+    case Outcome::stuck:
     case Outcome::rejected:
-      write_error(connection, reply.request, static_cast<WireError>(reply.detail), 0);
+      write_error(connection, reply.request, error_of(reply).code, error_of(reply).detail);
       return {reply.replies};
     case Outcome::reply:
     case Outcome::no_reply:
     case Outcome::stream_page:
+    case Outcome::postponed:
       break;
   }
   FrameHeader header;

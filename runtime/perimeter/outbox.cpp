@@ -73,6 +73,7 @@ void Outbox::sent(Connection& connection) {
 void Outbox::discard(Connection& connection) {
   deadlines_.stop(connection);
   release_buffer(connection.input);
+  connection.decoded_bytes = 0;
   release_buffer(connection.output);
 }
 

@@ -67,11 +67,16 @@ void Perimeter::inherit(std::vector<KeptConnection> connections, std::int64_t le
 }
 
 int Perimeter::do_work(const Now& now) {
+  if (now.real_ns - now_.real_ns > options_.max_poll_gap_ns && now_.real_ns != 0) [[unlikely]] {
+    suspended_at_ns_ = now_.real_ns;
+    caught_up_at_ns_ = now.steady_ns + 1'000'000'000;
+  }
   now_ = now;
   seen_version_.store(intake_.node_version(), std::memory_order_relaxed);
   if (ipc_ != nullptr) ipc_->set_may_sleep(now.may_sleep);
   for (const auto& codec : codecs_) codec->begin_poll();
-  subscriptions_.begin_poll(now.steady_ns);
+  if (subscriptions_.begin_poll(now.steady_ns)) [[unlikely]]
+    for (Connection* const connection : subscriptions_.end_all()) end(*connection);
   int done = drain_replies();
   follow_leadership();
   intake_.follow_pause();
@@ -102,11 +107,12 @@ bool Perimeter::may_have_work() const {
 }
 
 /// Delivers the replies that the executors have queued. Reads a limited number of bytes from each queue, so that large
-/// replies cannot delay journal writes and Raft traffic on this thread.
+/// replies cannot delay journal writes and Raft traffic on this thread. A codec may expand those bytes many times.
 int Perimeter::drain_replies() {
+  constexpr std::size_t max_bytes = 128U << 10U;
   int done = 0;
   for (ByteRing* const ring : replies_) {
-    for (std::size_t bytes = 0; bytes < Outbox::piece_bytes;) {
+    for (std::size_t bytes = 0; bytes < max_bytes;) {
       const std::span<const std::byte> frame = ring->peek();
       if (frame.empty()) break;
       bytes += frame.size();
@@ -123,11 +129,8 @@ void Perimeter::deliver(std::span<const std::byte> frame) {
   ReplyFrame reply;
   std::memcpy(&reply, frame.data(), sizeof reply);
   Connection* const connection = connections_.find(reply.route);
-  if (reply.outcome == Outcome::stream_page) [[unlikely]] {
-    if (subscriptions_.deliver(reply, frame.subspan(sizeof reply))) end(*connection);
-    if (connection != nullptr) limit_memory(*connection);
-    return;
-  }
+  if (reply.outcome >= Outcome::stream_page) [[unlikely]]
+    return deliver_other(connection, reply, frame.subspan(sizeof reply));
   if (connection == nullptr || connection->closing) {
     metrics_.orphans_total.add();
     shares_.note_orphan(now_.steady_ns);
@@ -136,6 +139,29 @@ void Perimeter::deliver(std::span<const std::byte> frame) {
   metrics_.replies_total.add();
   ClientShares::note_reply(*connection, reply.length);
   settle(*connection, connection->codec->send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length)));
+}
+
+[[gnu::noinline]] void Perimeter::deliver_other(Connection* connection, const ReplyFrame& reply,
+                                                std::span<const std::byte> payload) {
+  if (reply.outcome == Outcome::stream_page) {
+    if (subscriptions_.deliver(reply, payload)) end(*connection);
+  } else if (connection == nullptr || connection->closing) {
+    shares_.note_orphan(now_.steady_ns);
+  } else {
+    connection->postponed.append(reinterpret_cast<const char*>(payload.data()), reply.length);
+    ++connection->postponed_count;
+    resume_postponed(*connection);
+  }
+  if (connection != nullptr) limit_memory(*connection);
+}
+
+/// Submits the connection's postponed queries again once all have come back, and the client has read its replies.
+[[gnu::noinline]] void Perimeter::resume_postponed(Connection& connection) {
+  if (connection.closing || connection.postponed_count < connection.in_flight ||
+      connection.unsent_bytes() > Connection::min_output_bytes)
+    return;
+  connection.postponed_count = 0;
+  intake_.resume_queries(std::exchange(connection.postponed, {}), ++connection.resumptions);
 }
 
 /// Updates a connection after its codec has answered requests.
@@ -147,6 +173,8 @@ inline void Perimeter::settle(Connection& connection, Codec::Answered answered) 
   connection.timer.finish(requests, now_.steady_ns, metrics_.request_latency);
   if (connection.hold == Hold::replies && connection.in_flight <= connection.allowance / 2)
     hold(connection, Hold::capacity);
+  if (connection.postponed_count != 0) [[unlikely]]
+    resume_postponed(connection);
   if (answered.closes || (connection.close_when_idle && connection.in_flight == 0)) end(connection);
   limit_memory(connection);
 }
@@ -155,9 +183,9 @@ int Perimeter::retry_held() {
   std::size_t tried = 0;
   while (tried != held_.size()) {
     Connection& connection = *held_[tried];
-    const std::size_t bytes_before = connection.input.size();
-    if (connection.hold == Hold::capacity) feed(connection, bytes_of(connection.input));
-    if (connection.hold == Hold::capacity && connection.input.size() == bytes_before) break;
+    const std::size_t bytes_before = connection.pending_input().size();
+    if (connection.hold == Hold::capacity) feed(connection, connection.pending_input());
+    if (connection.hold == Hold::capacity && connection.pending_input().size() == bytes_before) break;
     ++tried;
     if (connection.hold != Hold::capacity) continue;
     held_.push_back(&connection);  // It made progress but is blocked again, so move it to the back.
@@ -183,6 +211,7 @@ int Perimeter::take_events() {
       case io::NetworkEventKind::sent:
         outbox_.sent(*connection);
         if (connection->subscriptions != 0) subscriptions_.resume(*connection);
+        if (connection->postponed_count != 0) resume_postponed(*connection);
         if (connection->awaits_output && connection->hold == Hold::none) hold(*connection, Hold::capacity);
         limit_memory(*connection);
         break;
@@ -231,6 +260,8 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
   metrics_.received_bytes_total.add(bytes.size());
   connection.timer.receive(now_.steady_ns);
   if (connection.hold == Hold::ended || connection.closing) return;
+  if (now_.steady_ns < caught_up_at_ns_) [[unlikely]]
+    connection.waiting_since_ns = suspended_at_ns_;
   if (connection.hold == Hold::none && connection.input.empty() && !has_queue()) {
     feed(connection, bytes);
     return;
@@ -240,7 +271,7 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
   limit_memory(connection);
   if (connection.hold != Hold::none) return;
   if (!has_queue())
-    feed(connection, bytes_of(connection.input));
+    feed(connection, connection.pending_input());
   else
     hold(connection, Hold::capacity);  // Queue after the connections that are already paused.
 }
@@ -253,7 +284,9 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
   const std::uint32_t in_flight_before = connection.in_flight;
   connection.allowance =
       std::min(connection.codec->traits.max_in_flight, shares_.allowance(connection, in_flight_, now_.steady_ns));
+  if (connection.postponed_count != 0) connection.allowance = 0;
   const Consumed consumed = connection.codec->consume(connection, bytes, now_);
+  if (consumed.bytes != 0) connection.waiting_since_ns = 0;
   in_flight_ += connection.in_flight - in_flight_before;
   connection.timer.start(connection.in_flight - in_flight_before);
   keep_rest(connection, bytes.subspan(consumed.bytes));
@@ -283,7 +316,10 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
       end(connection);
       break;
   }
-  update_frame_deadline(connection, consumed.bytes != 0);
+  // The commands of a transaction count as one frame, so that a client cannot hold its memory for ever.
+  update_frame_deadline(
+      connection, consumed.bytes != 0 && (connection.in_flight != in_flight_before || connection.state == nullptr ||
+                                          !connection.state->is_unfinished()));
   if (consumed.bytes != 0) {
     ++connection.usage.uses;
     connection.usage.last_use_ns = now_.steady_ns;
@@ -291,37 +327,51 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
   limit_memory(connection);
 }
 
-/// Starts or stops the timeout for receiving a complete frame. `restart` is true if a new frame has begun. A paused
-/// connection has no timeout, because the rest of its frame may be unread in the socket buffer.
+/// Starts, stops or enforces the timeout for receiving a complete frame. `restart` is true if a new frame has begun.
+///
+/// The rest of a paused connection's frame may be unread in the socket buffer, so the timeout is enforced only after
+/// the pause. A client can cause a short pause at will. It gets a new timeout only if pauses took half of the last one.
 void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
-  const bool unfinished = !connection.input.empty() || !connection.authenticated ||
-                          (connection.codec->traits.has_sessions && !connection.handshake_done) ||
-                          (connection.state != nullptr && connection.state->is_unfinished());
-  if (connection.hold != Hold::none || connection.awaits_output || !unfinished)
+  const bool must_send =
+      !connection.authenticated || (connection.codec->traits.has_sessions && !connection.handshake_done) ||
+      (!connection.awaits_output &&
+       (!connection.input.empty() || (connection.state != nullptr && connection.state->is_unfinished())));
+  if (!must_send || (restart && connection.authenticated)) {
     frames_.stop(connection);
-  else if ((restart && connection.authenticated) || connection.frame_deadline.at_ns == 0)
-    frames_.start(connection, now_.steady_ns);
+    connection.is_overdue = false;
+  }
+  if (!must_send || connection.hold != Hold::none || connection.frame_deadline.at_ns != 0) return;
+  if (std::exchange(connection.is_overdue, false) && connection.paused_ns < options_.frame_timeout_ns / 2) {
+    metrics_.overdue_total.add();
+    return end(connection);
+  }
+  connection.paused_ns = 0;
+  frames_.start(connection, now_.steady_ns);
 }
 
 /// Closes connections that take too long to send a frame or to read their replies.
 void Perimeter::close_timed_out() {
   while (Connection* const connection = outbox_.deadlines().overdue(now_.steady_ns)) cut_off(*connection);
   while (Connection* const connection = frames_.overdue(now_.steady_ns)) {
-    metrics_.overdue_total.add();
-    end(*connection);
+    frames_.stop(*connection);
+    connection->is_overdue = true;
+    update_frame_deadline(*connection, false);
   }
 }
 
 void Perimeter::keep_rest(Connection& connection, std::span<const std::byte> rest) {
   if (rest.empty()) {
-    if (!connection.input.empty()) outbox_.release_buffer(connection.input);
-    return;
+    if (connection.input.empty()) return;
+    connection.decoded_bytes = 0;
+    return outbox_.release_buffer(connection.input);
   }
   if (connection.input.empty()) {
     connection.input = outbox_.take_buffer();
     connection.input.append(reinterpret_cast<const char*>(rest.data()), rest.size());
   } else {
-    connection.input.erase(0, connection.input.size() - rest.size());
+    // Moving the rest after each few commands of a long pipeline would take quadratic time.
+    connection.decoded_bytes = connection.input.size() - rest.size();
+    if (connection.decoded_bytes >= rest.size()) connection.input.erase(0, std::exchange(connection.decoded_bytes, 0));
   }
 }
 
@@ -332,9 +382,14 @@ void Perimeter::hold(Connection& connection, Hold hold) {
   if (before == Hold::none) {
     network_.pause(connection.id);
     if (hold != Hold::ended) metrics_.holds_total.add();
+    connection.paused_at_ns = now_.steady_ns;
+    if (connection.waiting_since_ns == 0) connection.waiting_since_ns = now_.real_ns;
   }
-  if (hold == Hold::none) network_.resume(connection.id);
-  if (hold != Hold::none) frames_.stop(connection);
+  if (hold == Hold::none) {
+    network_.resume(connection.id);
+    connection.paused_ns += now_.steady_ns - connection.paused_at_ns;
+  }
+  if (hold == Hold::ended) frames_.stop(connection);
   if (hold == Hold::capacity) held_.push_back(&connection);
 }
 
@@ -384,7 +439,8 @@ void Perimeter::limit_memory(Connection& connection) {
 
 [[gnu::cold]] void Perimeter::reclaim_memory() {
   const auto stalled_ns = [this](const Connection& each) {
-    return std::max(frames_.waited_ns(each, now_.steady_ns), outbox_.deadlines().waited_ns(each, now_.steady_ns));
+    return std::max(each.hold == Hold::none ? frames_.waited_ns(each, now_.steady_ns) : 0,
+                    outbox_.deadlines().waited_ns(each, now_.steady_ns));
   };
   for (Connection* const victim : shares_.memory_victims(stalled_ns)) cut_off(*victim);
 }
@@ -402,6 +458,8 @@ void Perimeter::close_ended() {
   deadline_ns_ = stop_ != Stop::closing ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
   deadline_ns_ = std::min({deadline_ns_, leader_by_ns_, frames_.next_ns(), outbox_.deadlines().next_ns()});
   deadline_ns_ = std::min(deadline_ns_, authenticator_.deadline_ns(now_.steady_ns));
+  if (options_.max_poll_gap_ns != INT64_MAX)
+    deadline_ns_ = std::min(deadline_ns_, now_.steady_ns + options_.max_poll_gap_ns / 2);
   for (const Connection* const connection : ended_)
     deadline_ns_ = std::min(deadline_ns_, connection->close_deadline_ns);
 }
@@ -446,6 +504,7 @@ bool Perimeter::release_sockets() {
 void Perimeter::release(Connection& connection) {
   std::optional<std::string> state = connection.codec->save(connection);
   if (!state) return close(connection);
+  connection.input.erase(0, std::exchange(connection.decoded_bytes, 0));
   auto socket = network_.release(connection.id, connection.input);
   if (!socket) return;
   if (socket->is_open())

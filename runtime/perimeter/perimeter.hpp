@@ -49,6 +49,8 @@ class Perimeter final : public Agent {
     std::size_t max_payload_bytes = 64U << 10;       ///< Maximum payload size of one client message.
     std::int64_t linger_ns = 2'000'000'000;          ///< Time allowed to flush output before closing.
     std::int64_t frame_timeout_ns = 30'000'000'000;  ///< Time allowed to complete a frame, handshake or send.
+    /// A longer time between two polls means that the process was suspended, and that input may have waited as long.
+    std::int64_t max_poll_gap_ns = INT64_MAX;
     CodecLimits codec;
     ClientShares::Limits shares;
     const ClientAccess* access = nullptr;  ///< TLS and credentials. If null, clients are anonymous and use plaintext.
@@ -94,6 +96,8 @@ class Perimeter final : public Agent {
  private:
   int drain_replies();
   void deliver(std::span<const std::byte> frame);
+  void deliver_other(Connection* connection, const ReplyFrame& reply, std::span<const std::byte> payload);
+  void resume_postponed(Connection& connection);
   int retry_held();
   int take_events();
   Connection* admit(io::ConnectionId id, Codec& codec);
@@ -142,6 +146,8 @@ class Perimeter final : public Agent {
   DeadlineList<&Connection::frame_deadline> frames_;
   std::uint64_t in_flight_ = 0;  ///< Requests awaiting a reply, across all connections.
   std::int64_t deadline_ns_ = INT64_MAX;
+  std::int64_t suspended_at_ns_ = 0;  ///< Cluster time of the last poll before the latest suspension.
+  std::int64_t caught_up_at_ns_ = 0;  ///< Monotonic time by which the input of that period has been received.
 
   // may_have_work() reads these fields, possibly on another thread. Relaxed, because Runner orders the accesses.
   /// Intake::node_version() at the start of the last poll. It changes when the node pauses, resumes, steps down, or

@@ -489,6 +489,30 @@ TEST_CASE("the frame timeout does not run while the connection is paused") {
   CHECK(fixture.perimeter.deadline_ns() == 1'001'000);  // The timeout starts when reading resumes.
 }
 
+TEST_CASE("a client cannot extend the frame timeout by causing short pauses") {
+  PerimeterFixture::Options options;
+  options.perimeter.frame_timeout_ns = 1000;
+  options.pool = {.slabs = 2, .max_batch_bytes = 4096, .executors = 1, .last_index = 0};
+  PerimeterFixture fixture(options);
+  const auto dripping = fixture.connect_client();
+  const auto accomplice = fixture.connect_client();
+  const std::string slow = deposit_frame(1);
+  for (std::uint64_t step = 0, request = 0; step != 5 && fixture.network.is_open(dripping); ++step) {
+    std::string burst;
+    for (int i = 0; i != 200; ++i) burst += deposit_frame(++request);
+    fixture.send_and_poll(accomplice, burst, 10);
+    fixture.send_and_poll(dripping, slow.substr(step, 1));  // Waits behind the accomplice.
+    for (int i = 0; i != 20; ++i) {
+      fixture.execute();
+      fixture.poll();
+    }
+    fixture.steady_ns += 400;
+    fixture.poll_times(2);
+  }
+  CHECK_FALSE(fixture.network.is_open(dripping));
+  CHECK(fixture.network.is_open(accomplice));
+}
+
 TEST_CASE("shutdown meets its deadline despite outstanding requests and blocked clients") {
   PerimeterFixture::Options options;
   options.perimeter.linger_ns = 500;

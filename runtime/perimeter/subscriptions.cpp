@@ -42,6 +42,7 @@ std::optional<wire::ErrorBody> Subscriptions::unavailability() const {
   if (intake_.is_halted()) return wire::ErrorBody{wire::WireError::halted};
   if (!intake_.takes_queries() || now_ns_ - leaderless_since_ns_.value_or(now_ns_) >= leaderless_limit_ns)
     return wire::ErrorBody{wire::WireError::not_leader, static_cast<std::uint32_t>(intake_.leader())};
+  if (is_behind_) return wire::ErrorBody{wire::WireError::behind};
   return std::nullopt;
 }
 
@@ -95,10 +96,24 @@ void Subscriptions::start_read(Entry entry) {
   ready_.push_back(entry);
 }
 
-void Subscriptions::begin_poll(std::int64_t now_ns) {
+bool Subscriptions::begin_poll(std::int64_t now_ns) {
   now_ns_ = now_ns;
   const bool has_leader = intake_.may_sequence() || intake_.leader() != 0;
   leaderless_since_ns_ = has_leader ? std::nullopt : std::optional(leaderless_since_ns_.value_or(now_ns));
+  return !std::exchange(is_behind_, intake_.is_behind()) && is_behind_;
+}
+
+// The executors may have stalled, so this cannot wait for the outstanding reads.
+std::vector<Connection*> Subscriptions::end_all() {
+  std::vector<Connection*> closing;
+  for (Entry entry = all_.begin(); entry != all_.end();) {
+    const Subscription& subscription = entry->second;
+    if (subscription.sink != nullptr && subscription.connection->hold != Hold::ended &&
+        subscription.sink->write_end(*subscription.connection, entry->first.second, *unavailability()))
+      closing.push_back(subscription.connection);
+    remove(entry++);
+  }
+  return closing;
 }
 
 int Subscriptions::send_reads() {
@@ -159,7 +174,15 @@ void Subscriptions::write_page(Entry entry, const StreamPage& page, std::span<co
   if (page.kind == StreamItemKind::gap) metrics_.stream_gaps_total.add();
   if (has_notice || events.empty())
     subscription.sink->write_item(connection, id, {has_notice ? page.start : page.end, page.kind}, 0, {});
+  // A sink may expand the events many times. Those that do not fit are read again later.
+  const std::size_t max_unsent_bytes = connection.unsent_bytes() + subscriber_discard_bytes;
+  StreamPosition written = page.start;
   for_each_page_event(events, [&](const PageEvent& event) {
+    if (connection.unsent_bytes() >= max_unsent_bytes) {
+      subscription.read.position = written;
+      return;
+    }
+    written = event.position;
     subscription.sink->write_item(connection, id, {event.position}, event.message_type, event.message());
     subscription.credit_bytes -= static_cast<std::int64_t>(sizeof(wire::StreamItem) + event.length);
     metrics_.stream_events_total.add();

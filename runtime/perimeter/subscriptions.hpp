@@ -15,6 +15,7 @@
 #include <set>
 #include <span>
 #include <utility>
+#include <vector>
 
 #include "lockstep/wire.hpp"
 #include "runtime/core/frames.hpp"
@@ -62,8 +63,10 @@ class Subscriptions {
   Subscriptions(const Application& application, Intake& intake, PerimeterMetrics& metrics)
       : application_(application), intake_(intake), metrics_(metrics) {}
 
-  /// Call at the start of each poll, with the monotonic time.
-  void begin_poll(std::int64_t now_ns);
+  /// Call at the start of each poll, with the monotonic time. Returns true if the caller must call end_all().
+  [[nodiscard]] bool begin_poll(std::int64_t now_ns);
+  /// Ends all subscriptions, because this member has fallen behind. Returns the connections that must close.
+  [[nodiscard]] std::vector<Connection*> end_all();
 
   /// Starts a subscription, or returns the reason for rejecting it. A later poll reports the result to `sink`. On
   /// failure it calls sink.write_end(). On success it calls sink.write_item() with the starting position, before it
@@ -122,6 +125,7 @@ class Subscriptions {
   std::set<BlockedKey> blocked_;  // Subscriptions that wait for a send to complete.
   std::int64_t now_ns_ = 0;
   std::optional<std::int64_t> leaderless_since_ns_;
+  bool is_behind_ = false;
 };
 
 }  // namespace lockstep

@@ -87,6 +87,8 @@ void Sequencer::note_session(const RecordHeader& record) {
     case RecordKind::activate:
     case RecordKind::abandon:
     case RecordKind::checkpoint:
+    case RecordKind::lookup:
+    case RecordKind::resolve:
       break;
   }
 }
@@ -356,7 +358,12 @@ bool Sequencer::take_frame(ByteRing& ring) {
     ring.release();
     return true;
   }
-  const RecordHeader& header = inbound.record;
+  RecordHeader header = inbound.record;
+  // The key of a retry may have expired while the retry waited in the ring.
+  if (is_keyed(header.session) && time_ns_ - header.timestamp_ns > options_.max_key_wait_ns) [[unlikely]] {
+    header.kind = RecordKind::lookup;
+    header.length = sizeof(RecordPrefix);
+  }
   if (!make_room_for(header)) return false;
   std::byte* const payload = claim(header.length);
   if (payload == nullptr) return false;

@@ -66,7 +66,8 @@ class Sequencer final : public Agent {
     HashSecret hash_secret = test_hash_secret;  ///< See Genesis::hash_secret.
     /// A checkpoint record follows unhashed batches after this long without a record. With 0, none follows them.
     std::int64_t idle_checkpoint_ns = 0;
-    bool starts_at_checkpoint = false;  ///< The journal's last batch is a checkpoint.
+    bool starts_at_checkpoint = false;         ///< The journal's last batch is a checkpoint.
+    std::int64_t max_key_wait_ns = INT64_MAX;  ///< See max_key_wait_ns() in runtime/core/genesis.hpp.
   };
 
   /// Creates a sequencer whose first batch will follow `end`, the current end of the journal. `pool` must start at the

@@ -130,6 +130,8 @@ struct NodeFixture {
         if (record->header->kind == RecordKind::message) {
           send_reply(*record->header, record->payload);
           ++requests;
+        } else if (record->header->kind == RecordKind::lookup) {
+          send_reply(*record->header, {}, Outcome::rejected, std::to_underlying(wire::WireError::quarantined));
         } else {
           reply_to_session(*record->header);
         }

@@ -65,7 +65,8 @@ bool is_address_or_localhost(const std::string& host_header) {
 bool needs_token(const HttpRequest& request) {
   if (request.method != "GET" && request.method != "HEAD") return true;
   const std::string& path = request.path;
-  const bool is_status = path == "/status" || path == "/hash" || path == "/snapshot" || path == "/cluster";
+  const bool is_status =
+      (path == "/status" && request.query.empty()) || path == "/hash" || path == "/snapshot" || path == "/cluster";
   return !is_monitoring_path(path) && !is_console_file(path) &&
          !(is_status && request.is_local && !request.is_encrypted);
 }
@@ -152,18 +153,22 @@ void AdminAccess::set_operator_token(std::string token) {
   operator_token_ = std::move(token);
 }
 
+bool AdminAccess::has_token(const HttpRequest& request) {
+  const std::lock_guard lock(mutex_);
+  // Never accept the local token over TLS: a TLS client with a local address may be a remote client behind a proxy.
+  return presents_token(request.authorization, operator_token_) ||
+         (!request.is_encrypted && presents_token(request.authorization, local_token_));
+}
+
 std::optional<HttpResponse> AdminAccess::reject(const HttpRequest& request) {
   if (!request.is_local && !request.is_encrypted) return HttpResponse{426, "remote access needs TLS; use https://\n"};
   // Skip the check of the Host header over TLS, because the browser has checked that name against the certificate.
   if (auto rejection = reject_web_page(request, !request.is_encrypted)) return rejection;
-  if (!needs_token(request)) return std::nullopt;
-  const std::lock_guard lock(mutex_);
-  if (presents_token(request.authorization, operator_token_)) return std::nullopt;
+  if (!needs_token(request) || has_token(request)) return std::nullopt;
   const std::string advice = "send the header 'Authorization: Bearer TOKEN' with the admin token";
-  // Never accept the local token over TLS: a TLS client with a local address may be a remote client behind a proxy.
   if (request.is_encrypted) return HttpResponse{401, advice + "\n"};
+  const std::lock_guard lock(mutex_);
   if (local_token_.empty()) write_local_token();
-  if (presents_token(request.authorization, local_token_)) return std::nullopt;
   return HttpResponse{401, fmt::format("{}, which is in this file:\n{}\n", advice, local_token_path_)};
 }
 

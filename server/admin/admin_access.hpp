@@ -60,6 +60,8 @@ class AdminAccess {
   void set_operator_token(std::string token);
   /// Returns an error response unless the request is allowed.
   [[nodiscard]] std::optional<HttpResponse> reject(const HttpRequest& request);
+  /// Returns true if the request presents a valid token, whether or not it needs one.
+  [[nodiscard]] bool has_token(const HttpRequest& request);
 
  private:
   void write_local_token();

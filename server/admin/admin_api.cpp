@@ -15,6 +15,7 @@
 
 #include "base/json_text.hpp"
 #include "base/text.hpp"
+#include "control_generated.h"
 #include "replay/core/actor_hashes.hpp"
 #include "replay/core/hash_compare.hpp"
 #include "server/admin/metrics.hpp"
@@ -214,7 +215,90 @@ NodeStatus::Cluster cluster_status(const NodeView& node) {
   return status;
 }
 
-std::string status_page(const NodeView& node) {
+std::string call_id(const Application& application, const StuckCall& call) {
+  return fmt::format("{}/{}#{}", application.actor(call.actor.type)->name, call.actor.key, std::to_underlying(call.id));
+}
+
+NodeStatus::StuckCall stuck_call_status(const Application& application, const StuckCall& call) {
+  return {.id = call_id(application, call),
+          .actor_type = application.actor(call.actor.type)->name,
+          .request = application.message_name(call.record.request_type),
+          .handler = call.record.failure == TrapKind::none ? "answered" : "failed",
+          .trap = std::string(trap_name(call.record.trap)),
+          .attempts = call.record.attempts};
+}
+
+void add_stuck_calls(const NodeView& node, bool has_token, NodeStatus& status) {
+  constexpr std::size_t max_listed = 100, max_alerts = 5;
+  Execution& execution = node.state.execution();
+  NodeStatus::StuckCalls stuck{.count = execution.stuck_calls()};
+  for (std::uint32_t i = 0; i < execution.executors(); ++i)
+    for (const StuckCall& call : execution.host(i).stuck_calls().list(max_listed - stuck.first.size()))
+      stuck.first.push_back(stuck_call_status(node.env.application, call));
+  if (stuck.first.empty()) return;
+  for (NodeStatus::StuckCall& call : stuck.first) {
+    if (!has_token) call.id.reset();
+    if (&call - stuck.first.data() >= std::ptrdiff_t{max_alerts}) continue;
+    status.alerts.push_back(fmt::format(
+        "{} is stuck: {}() for {} trapped with {} in {}; remove the cause, or see `lockstep resolve --help`",
+        call.id ? "call " + *call.id : "a call of " + call.actor_type, call.handler, call.request, call.trap,
+        pluralize(call.attempts, "attempt")));
+  }
+  if (stuck.count > max_alerts)
+    status.alerts.push_back(fmt::format("{} calls are stuck in total; /status lists more of them", stuck.count));
+  status.stuck_calls = std::move(stuck);
+}
+
+/// Journals an operator's decision about a stuck call, and waits for the call to end.
+Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
+  const std::string& id = parameters["call"];
+  const std::size_t slash = id.rfind('/'), mark = id.rfind('#');
+  const bool has_parts = slash < mark && mark != std::string::npos;
+  const auto key = parse_decimal<std::uint64_t>(has_parts ? id.substr(slash + 1, mark - slash - 1) : "");
+  const auto number = parse_decimal<std::uint64_t>(id.substr(mark + 1));
+  const auto* const resolution =
+      std::ranges::find(control::EnumValuesResolution(), parameters["resolution"], control::EnumNameResolution);
+  if (!key || !number)
+    return fail(ErrorCode::usage,
+                fmt::format("invalid call '{}'; copy ACTOR/KEY#NUMBER from `lockstep cluster status`", id));
+  if (resolution == std::end(control::EnumValuesResolution()) || parameters.size() != 2)
+    return fail(ErrorCode::usage, "resolve takes call=ID and resolution=retry, abandon or discard");
+  const auto not_leader = fail(ErrorCode::busy, "this node is not the leader");
+  if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed)) return not_leader;
+  const Address actor{name_id(id.substr(0, slash)), 0, *key};
+  const StuckCalls& stuck = node.state.execution().host(node.state.execution().owner(actor)).stuck_calls();
+  const TimerId timer{*number};
+  if (!stuck.find(actor, timer))
+    return fail(ErrorCode::usage, fmt::format("call {} is not stuck; it may have ended by itself", id));
+
+  flatbuffers::FlatBufferBuilder fbb;
+  fbb.Finish(control::CreateResolve(fbb, *number, *resolution));
+  const auto payload = std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()));
+  auto is_appended = node.log.replicator().append_record(
+      {.kind = RecordKind::resolve, .actor_type = actor.type, .key = actor.key}, {payload.begin(), payload.end()});
+  // The HTTP server closes the connection after 2 s.
+  const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(1500);
+  if (is_appended.wait_until(deadline) == std::future_status::ready && !is_appended.get()) return not_leader;
+  for (; const auto call = stuck.find(actor, timer); std::this_thread::sleep_for(std::chrono::milliseconds(5))) {
+    if (std::chrono::steady_clock::now() < deadline) continue;
+    const NodeStatus::StuckCall still = stuck_call_status(node.env.application, *call);
+    return fail(ErrorCode::incomplete, fmt::format("call {} is still stuck: {}() trapped with {}; see the node's log",
+                                                   id, still.handler, still.trap));
+  }
+  return {};
+}
+
+std::string handle_resolve_request(const NodeView& node, Parameters parameters) {
+  nlohmann::json page{{"schema", "lockstep.cluster.resolve/1"}, {"outcome", "done"}, {"message", ""}};
+  if (const auto resolved = resolve_call(node, parameters); !resolved) {
+    const ErrorCode code = resolved.error().code;
+    page["outcome"] = code == ErrorCode::usage ? "rejected" : code == ErrorCode::busy ? "not_leader" : "incomplete";
+    page["message"] = resolved.error().message;
+  }
+  return json_text(page);
+}
+
+std::string status_page(const NodeView& node, bool has_token) {
   const NodeConfig& config = node.env.config;
   const ClockStatus clock = node.log.clock().status();
   const Health health = node.health.health();
@@ -245,10 +329,20 @@ std::string status_page(const NodeView& node) {
   if (!status.ready) status.not_ready = health.not_ready;
   if (status.failed) status.failure = node.log.failure().message;
   if (const auto& fence = node.state.fence()) status.fenced = NodeStatus::Fence{fence->batch};
+  const auto describe = [&](const InvocationInfo& invocation) {
+    return fmt::to_string(describe_invocation(node.env.application, invocation, has_token));
+  };
   if (const auto& poison = node.state.halted_before())
-    status.halted =
-        NodeStatus::Halt{poison->invocation.id.text(),
-                         fmt::to_string(describe_invocation(node.env.application, poison->invocation)), poison->count};
+    status.halted = NodeStatus::Halt{poison->invocation.id.text(), describe(poison->invocation), poison->count};
+  add_stuck_calls(node, has_token, status);
+  for (const SkippedCrash& skipped : node.state.quarantine().skips())
+    status.alerts.push_back(
+        fmt::format("{} crashed the program and was skipped; its repeats are rejected until a fixed build runs",
+                    describe(skipped.invocation)));
+  // The reason may quote an exception or the output of the migration process.
+  std::string& reason = status.upgrade->reason;
+  status.redacted = !has_token && (status.halted || !status.alerts.empty() || !reason.empty());
+  if (!has_token && !reason.empty()) reason = "the reason is in the leader's log, and in /status with the admin token";
   return encode_status(status);
 }
 
@@ -298,7 +392,8 @@ AdminHandlers make_admin_handlers(const NodeView& node) {
           .hash = std::bind_front(hash_page, node),
           .snapshot = std::bind_front(snapshot_page, node),
           .cluster =
-              [&member](const std::string& verb, const Parameters& parameters) {
+              [node, &member](const std::string& verb, const Parameters& parameters) {
+                if (verb == "resolve") return handle_resolve_request(node, parameters);
                 return verb == "skip" ? handle_skip_request(*member.replicator(), parameters)
                                       : handle_membership_request(member.changer(), verb, parameters);
               },

@@ -77,7 +77,8 @@ Error error_of_reply(const AdminCall& call, const Result<HttpResponse>& reply) {
     return {ErrorCode::usage, fmt::format("remote access needs TLS; use https://{}", call.at.endpoint.text())};
   if (reply->status == 404 && call.path.starts_with("/cluster"))
     return {ErrorCode::incomplete, "the node is not a cluster member, or this is not its admin address"};
-  if (reply->status == 410) return {ErrorCode::incomplete, reply->body.substr(0, reply->body.find('\n'))};
+  if (reply->status == 410 || reply->status == 503)
+    return {ErrorCode::incomplete, reply->body.substr(0, reply->body.find('\n'))};
   return {ErrorCode::incomplete,
           fmt::format("{}: HTTP status {}; check that this is a lockstep admin address", call.path, reply->status)};
 }
@@ -109,6 +110,9 @@ Result<std::string> admin_get(const AdminAddress& at, const std::string& path, i
 
 Result<NodeStatus> get_status(const AdminAddress& at, int timeout_ms) {
   auto status = decode_status(LOCKSTEP_TRY(admin_get(at, "/status", timeout_ms)));
+  if (status && status->redacted) {
+    if (const auto page = admin_get(at, "/status?details=yes", timeout_ms)) status = decode_status(*page);
+  }
   if (status) return status;
   return fail(ErrorCode::incomplete,
               at.text() + " is not the admin address of a lockstep node: " + status.error().message);

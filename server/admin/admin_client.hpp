@@ -24,7 +24,8 @@ struct AdminCredentials {
 /// with ErrorCode::usage if access is denied. Any other failure is ErrorCode::incomplete.
 [[nodiscard]] Result<std::string> admin_get(const AdminAddress& at, const std::string& path, int timeout_ms);
 
-/// Reads /status. Fails like admin_get(), and if the reply is not a status.
+/// Reads /status, with the parts that need the token if this user has it. Fails like admin_get(), and if the reply is
+/// not a status.
 [[nodiscard]] Result<NodeStatus> get_status(const AdminAddress& at, int timeout_ms);
 
 /// Like admin_get(), but sends an empty POST.

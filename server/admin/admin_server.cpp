@@ -58,7 +58,6 @@ HttpResponse route_request(const AdminHandlers& handlers, const HttpRequest& req
   if (is_post && path == "/clock/accept" && handlers.accept_clock) return json_response(handlers.accept_clock());
   if (is_post && path == "/snapshot") return json_response(handlers.snapshot(true));
   if (request.method != "GET" && request.method != "HEAD") return {404};
-  if (path == "/status") return json_response(handlers.status());
   if (path == "/hash") return json_response(handlers.hash());
   if (path == "/snapshot") return json_response(handlers.snapshot(false));
   if (path == "/cluster" && handlers.cluster) return json_response(handlers.cluster("", {}));
@@ -116,7 +115,11 @@ Result<void> AdminServer::load_certificate(const NodeConfig& config) {
   return {};
 }
 
-HttpResponse AdminServer::route(const AdminHandlers& handlers, const HttpRequest& request) const {
+HttpResponse AdminServer::route(const AdminHandlers& handlers, const HttpRequest& request) {
+  if (request.path == "/status" && (request.method == "GET" || request.method == "HEAD") &&
+      request.query.size() == request.query.count({"details", "yes"}))
+    return json_response(handlers.status(access_.has_token(request)));
+  if (!handlers.hash && !is_monitoring_path(request.path)) return {503, "the node is recovering; see /status\n"};
   if (console_ && (is_console_file(request.path) || request.path.starts_with("/ui/")))
     return console_(request, endpoint_.text());
   if (request.method == "GET" && request.path.starts_with("/bundle")) return answer_bundle_request(data_, request);

@@ -2,8 +2,8 @@
 #pragma once
 
 /// The node's admin HTTP server. Serves GET /metrics (Prometheus text) and /status, /hash and /snapshot (JSON). POST
-/// /snapshot requests a snapshot. POST /cluster/VERB changes the membership or skips a handler call that crashes.
-/// /bundle serves the diagnostic data saved after a state divergence, and /ui/ serves the web console.
+/// /snapshot requests a snapshot. POST /cluster/VERB changes the membership, skips a crashing handler call or resolves
+/// a stuck call. /bundle serves the diagnostic data saved after a state divergence, and /ui/ serves the web console.
 ///
 /// Runs on its own threads, off the message path. Requests are limited in size and time. Unknown paths return 404.
 /// Unsupported parameters return 400, except on /metrics, /livez and /readyz. AdminAccess checks each request first.
@@ -37,8 +37,8 @@ using ClusterHandler =
 /// Functions that produce the response bodies. Called on the server's threads, concurrently with the running node.
 struct AdminHandlers {
   std::function<std::string()> metrics;
-  std::function<std::string()> status;
-  std::function<std::string()> hash;
+  std::function<std::string(bool has_token)> status;
+  std::function<std::string()> hash;  ///< Empty while the node recovers. All but /status then return 503.
   std::function<std::string(bool request)> snapshot;  ///< Returns snapshot status; `request` also starts a snapshot.
   ClusterHandler cluster = {};                        ///< Serves /cluster. If empty, /cluster returns 404.
   /// Serves /hash/actors?after=BATCH&last=BATCH, which returns the hashes of each actor that ran in that range.
@@ -68,7 +68,7 @@ class AdminServer {
  private:
   AdminServer(const NodeConfig& config, int listener)
       : access_(config.data, listener), data_(config.data), console_(config.console) {}
-  [[nodiscard]] HttpResponse route(const AdminHandlers& handlers, const HttpRequest& request) const;
+  [[nodiscard]] HttpResponse route(const AdminHandlers& handlers, const HttpRequest& request);
   [[nodiscard]] HttpResponse answer(const AdminHandlers& handlers, const HttpRequest& request);
 
   AdminAccess access_;

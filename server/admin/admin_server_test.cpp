@@ -42,7 +42,7 @@ Result<std::unique_ptr<AdminServer>> start_server(const io::Endpoint& at, const 
 
 TEST_CASE("the admin server rejects unknown paths and parameters") {
   auto server = start_server({}, {.metrics = [] { return std::string("m"); },
-                                  .status = [] { return std::string("{}"); },
+                                  .status = [](bool) { return std::string("{}"); },
                                   .hash = [] { return std::string("[]"); },
                                   .snapshot = [](bool ask) { return std::string(ask ? "requested" : "looked"); }});
   REQUIRE(server.has_value());
@@ -232,9 +232,10 @@ TEST_CASE("idle connections do not delay shutdown") {
 
 TEST_CASE("binding to an address in use fails and reports the address") {
   const auto page = [] { return std::string(); };
-  const auto first = start_server({}, {page, page, page, [](bool) { return std::string(); }});
+  const auto flagged = [](bool) { return std::string(); };
+  const auto first = start_server({}, {page, flagged, page, flagged});
   REQUIRE(first.has_value());
-  const auto second = start_server((*first)->endpoint(), {page, page, page, [](bool) { return std::string(); }});
+  const auto second = start_server((*first)->endpoint(), {page, flagged, page, flagged});
   REQUIRE_FALSE(second.has_value());
   CHECK(second.error().code == ErrorCode::busy);
   CHECK(second.error().message.find((*first)->endpoint().text()) != std::string::npos);

@@ -15,6 +15,7 @@ int HealthMonitor::do_work(const Now& now) {
   const std::lock_guard lock(mutex_);
   sample();
   watch_full_disk();
+  if (env_.is_member()) watch_lag();
   const std::string stall = find_stall();
   if (std::exchange(was_stalled_, !stall.empty()) == !stall.empty()) return 0;
   if (was_stalled_)
@@ -38,6 +39,22 @@ void HealthMonitor::watch_full_disk() {
       "{}: the disk is full, so this node rejects all requests; enlarge the disk or delete unrelated files, "
       "but no journal segments or snapshots; the node then resumes without a restart",
       env_.config.data);
+}
+
+/// A stall or a lag has already lasted for seconds when it is reported. Any other problem counts only if it outlasts a
+/// normal election.
+void HealthMonitor::watch_lag() {
+  const std::uint64_t patience_ms = std::max<std::uint64_t>(3000, 3 * std::uint64_t{env_.config.election_ms});
+  const cluster::MemberHealth member = log_.replicator().health();
+  std::string problem = log_.replicator().fetching() ? "the node is fetching a snapshot" : find_stall();
+  const bool is_certain = !problem.empty() || member.is_stalled || member.problem == cluster::behind_problem;
+  if (problem.empty()) problem = member.is_stale(now_ns_) ? "replication is not running" : member.problem;
+  unhealthy_.update(static_cast<std::uint64_t>(now_ns_ / 1'000'000), !problem.empty(), 0);
+  const bool is_behind = !state_.is_log_only() && (is_certain || unhealthy_.current_ms() >= patience_ms);
+  if (is_behind_.exchange(is_behind, std::memory_order_relaxed) == is_behind) return;
+  for (const auto& runner : runners_) runner->notify();
+  if (!is_behind) return log(LogLevel::info, "node", "this member serves subscriptions again");
+  log(LogLevel::warning, "node", "this member ends its subscriptions until it has caught up: {}", problem);
 }
 
 void HealthMonitor::note_stopping() {

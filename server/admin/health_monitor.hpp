@@ -38,11 +38,14 @@ class HealthMonitor final : public Agent {
   [[nodiscard]] bool is_stalled();
   /// True while a full disk has blocked the journal for so long that clients get errors. Read it with relaxed order.
   [[nodiscard]] const std::atomic<bool>& rejects_requests() const { return rejects_requests_; }
+  /// True while this cluster member may be missing committed batches. Read it with relaxed order.
+  [[nodiscard]] const std::atomic<bool>& is_behind() const { return is_behind_; }
 
  private:
   // These functions require mutex_.
   void sample();
   void watch_full_disk();
+  void watch_lag();
   [[nodiscard]] std::string find_stuck_thread(std::uint64_t limit_ms) const;
   [[nodiscard]] std::string find_stall() const;
   [[nodiscard]] std::string why_not_live() const;
@@ -55,12 +58,14 @@ class HealthMonitor final : public Agent {
   std::int64_t next_sample_ns_ = 0;
   bool was_stalled_ = false;
   std::atomic<bool> rejects_requests_{false};
+  std::atomic<bool> is_behind_{false};
 
   std::mutex mutex_;  // Guards the fields below.
   std::int64_t now_ns_ = 0;
   bool is_stopping_ = false;
   StallTimer disk_;
   StallTimer full_disk_;
+  StallTimer unhealthy_;
   StallTimer batches_;
   StallTimer handlers_;  // Time since an executor last did any work, including time spent idle.
 };

@@ -259,6 +259,8 @@ std::vector<Sample> node_samples(const NodeView& node) {
   gauge("lockstep_ready", "1 if the node is making progress and can serve clients.", node.health.health().is_ready());
   gauge("lockstep_halted", "1 if the node is halted before a message that crashes the program.",
         node.state.halted_before() ? 1.0 : 0.0);
+  gauge("lockstep_skipped_crashes", "Invocations that were skipped because they crash this build of the program.",
+        node.state.quarantine().skips().size());
   gauge("lockstep_disk_full", "1 if there is no disk space for the next journal segment.",
         node.log.lacks_space() ? 1.0 : 0.0);
   if (auto* const member = &node.log.member(); node.env.is_member()) {
@@ -270,6 +272,8 @@ std::vector<Sample> node_samples(const NodeView& node) {
                    "Times this member found that it had lost acknowledged batches.",
                    static_cast<double>(member->replicator()->counters().losses_total.value()),
                    {}});
+    gauge("lockstep_cluster_data_lost", "1 if this member has lost acknowledged batches and has not caught up.",
+          member->replicator()->health().has_lost_batches ? 1.0 : 0.0);
     cluster::add_member_samples(
         {.self = node.env.config.cluster_node,
          .status = node.member_status(),

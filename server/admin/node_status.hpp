@@ -48,7 +48,7 @@ struct NodeStatus {
     std::string build = {};
     bool encrypted = false;
     std::string peers = {};  ///< The address at which the node listens for peers.
-    std::string role = {};   ///< "follower", "candidate", "leader" or "repairing".
+    std::string role = {};   ///< "follower", "candidate", "leader", "replaying" or "repairing".
     std::uint64_t term = 0;
     std::uint64_t leader = 0;  ///< 0 if unknown.
     bool stale = false;        ///< The node's replication thread has stopped updating these fields.
@@ -90,6 +90,24 @@ struct NodeStatus {
     std::uint64_t crashes = 0;
   };
 
+  struct StuckCall {
+    std::optional<std::string> id = {};  ///< ACTOR/KEY#NUMBER, for `lockstep resolve`.
+    std::string actor_type = {};
+    std::string request = {};
+    std::string handler = {};  ///< "answered" or "failed".
+    std::string trap = {};
+    std::uint32_t attempts = 0;
+  };
+  struct StuckCalls {
+    std::uint64_t count = 0;
+    std::vector<StuckCall> first = {};  ///< At most 100.
+  };
+  /// The recovery of a node that does not serve yet. Both numbers are 0 while it reads its journal and its snapshot.
+  struct Replay {
+    std::uint64_t seq = 0;
+    std::uint64_t last_seq = 0;
+  };
+
   std::string data = {};
   std::uint64_t replica = 0;
   std::uint64_t incarnation = 0;
@@ -118,6 +136,11 @@ struct NodeStatus {
   std::optional<Upgrade> upgrade = {};
   std::optional<Fence> fenced = {};
   std::optional<Halt> halted = {};
+  std::optional<StuckCalls> stuck_calls = {};
+  std::optional<Replay> replaying = {};
+  std::vector<std::string> alerts = {};  ///< Problems of the application that need an operator, each with a remedy.
+  /// Actor keys and the output of child processes were left out, because the request had no token.
+  bool redacted = false;
 };
 
 [[nodiscard]] std::string encode_status(const NodeStatus& status);

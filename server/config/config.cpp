@@ -134,6 +134,8 @@ std::vector<Key> make_config_keys() {
       choice("node", "io", &NodeConfig::io,
              {{"auto", io::Backend::automatic}, {"uring", io::Backend::uring}, {"epoll", io::Backend::epoll}},
              "I/O backend: auto, uring or epoll."),
+      text("node", "on_crash", &NodeConfig::on_crash,
+           "What to do about a message that keeps crashing every member: skip it, or halt until an operator decides."),
       integer("node", "shutdown_timeout_ms", &NodeConfig::shutdown_timeout_ms, 100, 600'000,
               "Time limit for a graceful shutdown."),
       integer("threads", "executors", &NodeConfig::executors, 0, 64,
@@ -497,6 +499,8 @@ Result<void> validate(const NodeConfig& config) {
   if (config.ipc.starts_with("ipc:")) return reject("[node] ipc must be a path; only clients write ipc: before it");
   if (config.sqpoll_cpu >= 0 && config.io == io::Backend::epoll)
     return reject("[threads] sqpoll_cpu requires io_uring; remove it, or set [node] io = \"uring\"");
+  if (config.on_crash != "skip" && config.on_crash != "halt")
+    return reject(fmt::format("[node] on_crash must be skip or halt, not '{}'", config.on_crash));
   if (config.threads != "auto" && config.threads != "shared" && config.threads != "dedicated")
     return reject(fmt::format("[threads] layout must be auto, shared or dedicated, not '{}'", config.threads));
   LOCKSTEP_TRY(validate(Genesis(config.genesis, 0)));

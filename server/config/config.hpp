@@ -56,6 +56,9 @@ struct NodeConfig {
   std::uint32_t handler_timeout_ms = 10'000;  ///< Abort the process if a handler runs longer; 0 for no limit.
   std::uint32_t query_timeout_ms = 1000;      ///< Fail a query that runs longer.
 
+  std::string on_crash = "skip";  ///< "skip" or "halt".
+  [[nodiscard]] bool skips_crashes() const { return on_crash == "skip"; }
+
   std::uint32_t max_connections = 4096;
   std::uint32_t max_frame_bytes = 0;        ///< Maximum size of a request or query; 0 uses message_bytes.
   std::uint32_t output_limit_bytes = 0;     ///< Limit on unread replies per client; 0 is automatic.

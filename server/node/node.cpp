@@ -1,17 +1,79 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "server/node/node.hpp"
 
+#include <fmt/format.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <cstdint>
+#include <mutex>
 #include <utility>
 #include <vector>
 
 #include "base/log.hpp"
+#include "server/admin/node_status.hpp"
 #include "server/startup/node_recovery.hpp"
 
 namespace lockstep {
+
+namespace {
+
+/// Reports the progress of a recovery that takes more than a second, in the log and on the admin port.
+class RecoveryReporter {
+ public:
+  explicit RecoveryReporter(const NodeConfig& config) : config_(config) {
+    config_.console = {};
+    if (!config.is_simulated) thread_.emplace("recovery", std::chrono::seconds(1), [this] { report(); });
+  }
+
+  void update(std::uint64_t seq, std::uint64_t last_seq) {
+    const std::lock_guard lock(mutex_);
+    replay_ = {std::min(seq, last_seq), last_seq};
+  }
+
+ private:
+  NodeStatus status() {
+    const std::lock_guard lock(mutex_);
+    return {.data = config_.data,
+            .live = true,
+            .not_ready = replay_.last_seq == 0 ? "the node is reading its journal and its snapshot"
+                                               : fmt::format("the node is replaying its journal, at seq {} of {}",
+                                                             replay_.seq, replay_.last_seq),
+            .cluster = {.node = config_.cluster_node, .name = config_.cluster_name, .role = "replaying"},
+            .replaying = replay_};
+  }
+
+  void report() {
+    if (reports_++ % 5 == 0) log(LogLevel::info, "node", "{}", *status().not_ready);
+    if (admin_ != nullptr || config_.admin.empty() || config_.admin.ends_with(":0")) return;
+    // The serving node reports any error, because it binds the same address.
+    admin_ = AdminServer::start(config_, {.metrics = [] { return std::string("lockstep_ready 0\n"); },
+                                          .status = [this](bool) { return encode_status(status()); },
+                                          .hash = {},
+                                          .snapshot = {},
+                                          .health = [this] { return Health{.not_ready = *status().not_ready}; }})
+                 .value_or(nullptr);
+  }
+
+  NodeConfig config_;
+  std::mutex mutex_;  // Guards replay_.
+  NodeStatus::Replay replay_;
+  std::uint64_t reports_ = 0;
+  std::unique_ptr<AdminServer> admin_;
+  std::optional<PeriodicThread> thread_;
+};
+
+Result<RecoveredNode> recover_and_report(NodeEnvironment& env, LockedDirectory& directory,
+                                         const StartProgress& progress, ReleaseHandover& handover) {
+  RecoveryReporter reporter(env.config);
+  const auto report = [&](std::uint64_t seq, std::uint64_t last_seq) {
+    reporter.update(seq, last_seq);
+    return !progress || progress(seq, last_seq);
+  };
+  return recover_node(env, directory, report, handover);
+}
+
+}  // namespace
 
 Result<std::unique_ptr<Node>> Node::open(const Application& application, const resp::Application* resp,
                                          const NodeConfig& config, Clock& clock, const ReactorFactory& make_reactor,
@@ -34,7 +96,7 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const r
 
   ReleaseHandover unused;
   if (handover == nullptr) handover = &unused;
-  RecoveredNode recovered = LOCKSTEP_TRY(recover_node(*env, *directory, progress, *handover));
+  RecoveredNode recovered = LOCKSTEP_TRY(recover_and_report(*env, *directory, progress, *handover));
   std::unique_ptr<Node> node =
       LOCKSTEP_TRY(recovered.state == nullptr ? open_repair_node(*env, std::move(recovered))
                                               : open_serving_node(*env, std::move(recovered), *handover));

@@ -101,7 +101,7 @@ AdminHandlers RepairNode::admin_handlers() const {
                                    {"data", config_.data},
                                    {"failure", "cannot take a snapshot: the journal is being repaired"}};
   return {.metrics = [this] { return prometheus_text(samples()); },
-          .status = [this] { return status(); },
+          .status = [this](bool) { return status(); },
           .hash = [page = encode_hash_response(no_hashes)] { return page; },
           .snapshot = [page = json_text(no_snapshot)](bool) { return page; },
           .health = [this] { return health(); }};

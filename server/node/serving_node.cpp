@@ -376,6 +376,8 @@ void ServingNode::make_perimeter(std::uint32_t index) {
     destinations.queries.push_back(&state_->execution().queries(i, index));
   destinations.pause_number = &log_->sequencer().pause_number();
   destinations.disk_full = &health_.rejects_requests();
+  destinations.is_behind = &health_.is_behind();
+  destinations.quarantine = state_->quarantine();
   destinations.executor_of = executor_of_actor;
   destinations.context = &state_->execution();
   destinations.halted = !env_.is_member() && state_->is_log_only();
@@ -386,6 +388,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.serves_ipc = index == 0 && !config_.ipc.empty();
   options.max_connections = config_.max_connections;
   options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
+  options.max_poll_gap_ns = max_key_wait_ns(state_->genesis());
   options.max_output_bytes = config_.output_limit_bytes;
   options.shares.node_count = connection_count_;
   options.shares.memory_bytes = config_.client_memory_bytes / config_.perimeters;
@@ -417,8 +420,14 @@ Result<void> ServingNode::listen_on_ports(Perimeter& perimeter, const ClientSock
     LOCKSTEP_TRY(listen(perimeter, config_.resp, std::move(codec), resp_, inherited));
   }
   if (config_.http.empty()) return {};
-  http::HttpCodec::Options options{browser_policy(config_, member_.peer_address()), config_.cluster_node,
-                                   state_->genesis().idempotency_window_ms};
+  const Genesis& genesis = state_->genesis();
+  // The latest upgrade was no later than this start.
+  const std::int64_t window_end_ns = log_->clock().real_ns() + std::int64_t{genesis.idempotency_window_ms} * 1'000'000;
+  http::HttpCodec::Options options{.browsers = browser_policy(config_, member_.peer_address()),
+                                   .member = config_.cluster_node,
+                                   .idempotency_window_ms = genesis.idempotency_window_ms,
+                                   .max_key_wait_ns = max_key_wait_ns(genesis),
+                                   .old_retries_until_ns = genesis.release > 1 ? window_end_ns : 0};
   return listen(perimeter, config_.http, std::make_unique<http::HttpCodec>(context, std::move(options)), http_,
                 inherited);
 }

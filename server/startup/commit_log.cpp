@@ -28,7 +28,8 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachi
                                    .checkpoint_interval = state.genesis().checkpoint_interval,
                                    .hash_secret = state.genesis().hash_secret,
                                    .idle_checkpoint_ns = 1'000'000'000,
-                                   .starts_at_checkpoint = state.checkpoints().find(after.index).has_value()};
+                                   .starts_at_checkpoint = state.checkpoints().find(after.index).has_value(),
+                                   .max_key_wait_ns = max_key_wait_ns(state.genesis())};
   auto sequencer = std::make_unique<Sequencer>(pool, after, options);
   Execution& execution = state.execution();
   for (const auto& [session, last_activity_ns] : execution.sessions())
@@ -126,7 +127,10 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
                                       .hello = peer_hello(env.application, state.genesis()),
                                       .committed = committed,
                                       .is_log_only = is_log_only,
-                                      .options = {state.skips(), state.crash_history(), progress}}));
+                                      .options = {.skips = state.skips(),
+                                                  .crashes = state.crash_history(),
+                                                  .progress = progress,
+                                                  .skips_automatically = env.config.skips_crashes()}}));
   if (!is_log_only)
     state.checkpoints().set_listener(
         [this](const Checkpoint& checkpoint) { replicator().take_checkpoint(checkpoint); });

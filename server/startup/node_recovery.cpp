@@ -297,9 +297,10 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
 /// Clears the crash counts, so that a new build runs the handler call that kept crashing the previous build.
 Result<void> forget_crashes(Disk& disk, const std::string& directory) {
   const auto recorded = LOCKSTEP_TRY(CrashMarkers::inspect(disk, directory));
-  if (!recorded.poison()) return {};
+  if (!recorded.poison() && recorded.skipped().empty()) return {};
   auto markers = LOCKSTEP_TRY(CrashMarkers::open(disk, directory));
   markers.forget();
+  markers.forget_skipped();
   log(LogLevel::info, "node", "{}: cleared the crash counts of the previous build", directory);
   return {};
 }

@@ -57,6 +57,14 @@ void StateMachine::review_crashes(const ReplayPlan& plan) {
   for (const InvocationInfo& each : crash_markers_->interrupted())
     log(LogLevel::info, "node", "the previous process was killed during {}; this is not counted as a crash",
         text_of(each));
+  for (const CrashMarkers::Crashes& crashes : crash_markers_->crashes())
+    if (config_.skips_crashes() && std::ranges::binary_search(skips_.all, crashes.invocation.id))
+      remember_skipped(crashes.invocation);
+  // The skips of an earlier release say nothing about this one.
+  const auto skipped = crash_markers_->skipped();
+  quarantine_ = RequestQuarantine({skipped.begin(), std::ranges::find_if(skipped, [&](const SkippedCrash& each) {
+                                     return each.invocation.id.batch < genesis_.frozen_batch;
+                                   })});
   crash_markers_->forget(plan.start.position.index);
   crash_markers_->assume_executed(plan.commit_index);
   crash_markers_->truncate(plan.journal_end.index);
@@ -69,8 +77,10 @@ void StateMachine::review_crashes(const ReplayPlan& plan) {
   halted_before_ = poison;
   log(LogLevel::error, "node",
       "{}: the program crashed {} times in {}; halting before its batch. Queries read the earlier state and requests "
-      "are rejected. {}",
+      "are rejected. {}{}",
       config_.data, poison->count, text_of(poison->invocation),
+      config_.skips_crashes() ? "The invocation will be skipped once it has crashed every member. If the halt lasts: "
+                              : "",
       env_.is_member()
           ? fmt::format("This member still stores the log and votes. Either restart it with a fixed program, or "
                         "leave all members running and run: lockstep skip {} --admin {}",
@@ -79,6 +89,34 @@ void StateMachine::review_crashes(const ReplayPlan& plan) {
                         id.text(), config_.data));
   if (poison->invocation.kind == InvocationKind::timer)
     log(LogLevel::warning, "node", "skipping two consecutive firings of a periodic timer cancels that timer");
+}
+
+/// Stores the request that caused a skipped invocation, so that its repeats are rejected.
+void StateMachine::remember_skipped(const InvocationInfo& invocation) {
+  SkippedCrash crash{.invocation = invocation, .actor_type = invocation.actor_type, .key = invocation.key};
+  // A long chain of actor messages may have begun in an earlier batch.
+  constexpr std::uint64_t max_batches = 64;
+  const std::uint64_t last = invocation.id.batch;
+  for (std::uint64_t index = last; index != 0 && last - index < max_batches; --index) {
+    auto reader = JournalReader::open(env_.disk(), config_.data, index);
+    const auto stored = reader ? reader->next().value_or(std::nullopt) : std::nullopt;
+    if (!stored || stored->header->index != index) break;
+    crash.time_ns = std::max(crash.time_ns, stored->header->last_time_ns);
+    for (RecordCursor records(stored->payload); const auto record = records.next();) {
+      if (record->header->seq != invocation.cause_seq) continue;
+      crash.actor_type = record->header->actor_type;
+      crash.message_type = record->header->message_type;
+      crash.key = record->header->key;
+      crash.payload_hash = xxh3_64(record->payload);
+      crash.principal = record->prefix().principal;
+    }
+    if (invocation.cause_seq == 0 || stored->header->first_seq <= invocation.cause_seq) break;
+  }
+  crash_markers_->add_skipped(crash);
+  log(LogLevel::error, "node",
+      "{} was skipped, because it crashes the program; this node rejects repeats of its request until it runs another "
+      "build; fix the handler",
+      fmt::to_string(describe_invocation(env_.application, invocation)));
 }
 
 ExecutorActivity StateMachine::activity() {
@@ -99,6 +137,7 @@ CrashHistory StateMachine::crash_history() const {
   CrashHistory history{.executed_batch =
                            std::max({crash_markers_->executed_batch(), hash_log_->last_index(), replayed_.end.index})};
   if (halted_before_) history.poison = halted_before_->invocation.id;
+  for (const CrashMarkers::Crashes& each : crash_markers_->crashes()) history.crashed.push_back(each.invocation.id);
   return history;
 }
 

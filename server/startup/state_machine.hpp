@@ -19,6 +19,7 @@
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/core/batch_timer.hpp"
 #include "runtime/crash/crash_marker.hpp"
+#include "runtime/crash/request_quarantine.hpp"
 #include "runtime/crash/watchdog.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
 #include "runtime/executor/execution.hpp"
@@ -75,6 +76,7 @@ class StateMachine {
   /// Returns true if the node executes no more batches, because it is fenced or halted.
   [[nodiscard]] bool is_log_only() const { return fence_ || halted_before_; }
   [[nodiscard]] const Skips& skips() const { return skips_; }
+  [[nodiscard]] const RequestQuarantine& quarantine() const { return quarantine_; }
   [[nodiscard]] bool records_evidence() const { return !recorders_.empty(); }
   /// Returns the last batch known to have run, and any handler call that keeps crashing the node. Call before the
   /// executors start.
@@ -103,6 +105,7 @@ class StateMachine {
   Result<void> restore(ReplayPlan& plan);
   Result<Execution::Options> execution_options(const ReplayPlan& plan);
   void review_crashes(const ReplayPlan& plan);
+  void remember_skipped(const InvocationInfo& invocation);
   Result<void> open_hash_log(std::uint64_t last_index);
   Result<ReplayResult> replay(const ReplayPlan& plan);
   Result<void> fence_after_mismatch(ReplayPlan& plan, const Error& difference);
@@ -121,6 +124,7 @@ class StateMachine {
   std::optional<cluster::Fence> fence_;
   std::optional<CrashMarkers::Crashes> halted_before_;
   Skips skips_;
+  RequestQuarantine quarantine_;
 
   // Declaration order matters: each field may refer to those above it.
   std::optional<CrashMarkers> crash_markers_;

@@ -92,11 +92,10 @@ Result<Unfenced> unfence(Disk& disk, const std::string& directory) {
   LOCKSTEP_TRY(require_journal(disk, directory));
   const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
-  if (!state.is_member())
-    return fail(ErrorCode::usage, fmt::format("cannot unfence {}: it belongs to a standalone node", directory));
   const auto evidence = LOCKSTEP_TRY(read_evidence(disk, directory));
   auto crash_markers = LOCKSTEP_TRY(CrashMarkers::open(disk, directory));
-  const auto poison = crash_markers.poison();
+  auto poison = crash_markers.poison();
+  if (!poison && !crash_markers.skipped().empty()) poison = {crash_markers.skipped().front().invocation};
   const bool differed = evidence.fence || evidence.is_undecided;
   if (!differed && !poison)
     return fail(ErrorCode::usage,
@@ -112,6 +111,7 @@ Result<Unfenced> unfence(Disk& disk, const std::string& directory) {
     LOCKSTEP_TRY(archive_diverged_state(disk, directory, unfenced.evidence, state, fence));
   }
   crash_markers.forget();
+  crash_markers.forget_skipped();
   return unfenced;
 }
 

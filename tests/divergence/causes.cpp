@@ -179,7 +179,7 @@ void Actor::on(const Variable&, Context&) {
 void Actor::on(const CrashOnGarbage&, Context& cx) {
   const std::unique_ptr<Order> order(new Order);
   set_id(*order, cx.seq());
-  if (order->price == 0xA5A5'A5A5'A5A5'A5A5) fold(*std::getenv("NO_SUCH_VARIABLE"));
+  if (order->price == 0xA5A5'A5A5'A5A5'A5A5) fold(*std::bit_cast<const char*>(order->price));
 }
 
 void Actor::on(const File&, Context&) {

@@ -126,7 +126,7 @@ def test_after_a_kill_without_hashes(work, old_build, new_build, rebuilt, change
 def test_hot_fix_after_a_halt(work, changed, fixed):
     data = written(work, "crashed")
     run(poison, "serve", "--data", data, *any_ports, status=-signal.SIGSEGV)
-    with serve(poison, data) as node:
+    with serve(poison, data, settings={"node.on_crash": "halt"}) as node:
         assert "halted" in node.status()
     fails_to_start(changed, data, 1, "computes different results")
     with serve(fixed, data) as node:

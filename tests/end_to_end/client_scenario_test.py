@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the C++, Python and TypeScript clients together through repeated leader kills, with TLS and a token.
+"""Runs the C++, Python and TypeScript clients together through leaders that die or hang, with TLS and a token.
 
 Each client gets the address of one member. It deposits 1 repeatedly into its own account, and prints every event of the
 branch. It stays at most 8 deposits ahead of the lowest balance that it has seen, so that no subscriber falls far enough
@@ -53,7 +53,7 @@ def ask(cluster, authority, command, message, fields):
                     authority, "--timeout-ms", "100000")["body"]
 
 
-def test_clients_survive_leader_kills(work, new_cluster, rounds):
+def test_clients_survive_failovers(work, new_cluster, rounds):
     authority = f"{work}/node.pem"
     script = TypeScriptPackage(work).compile("scenario", bank)
     cluster = start_cluster(work, new_cluster, authority)
@@ -64,6 +64,9 @@ def test_clients_survive_leader_kills(work, new_cluster, rounds):
         cluster.kill(leader)
         wait_for_progress(cluster, clients)
         cluster.start(leader)
+    cluster.pause(leader := cluster.leader())
+    wait_for_progress(cluster, clients)
+    cluster.resume(leader)
     ask(cluster, authority, "send", "bank.Deposit", '{"account": 0, "amount": 1}')
 
     outputs = {client.finish() for client in clients}

@@ -85,7 +85,7 @@ def test_debug_skipped_crash(work):
     data = work + "/a crash"
     with serve(poison, data, *with_resp) as node:
         redis = Redis(node.port("resp"))
-        redis.send(Redis.encode("FAULT", "answered", "null"))
+        redis.send(Redis.encode("FAULT", "answered", "wild"))
         node.finish(status=-SIGSEGV)
     invocation = re.search(r"invocation (\S+) .* crashed", node.log_text())[1]
     run(poison, "serve", "--data", data, "--listen", "127.0.0.1:0", status=-SIGSEGV)

@@ -3,6 +3,7 @@
 reports each of these problems."""
 
 import ctypes
+import http.client
 import os
 import shutil
 import struct
@@ -10,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from node import Redis, capture, run
-from programs import lockstep, poison
+from node import Redis, capture, run, timeout_s
+from programs import bank, lockstep, poison
 from support import poison_add, poison_total, private_mounts, thread_named
 
 ptrace = ctypes.CDLL(None).ptrace
@@ -72,6 +73,7 @@ def test_erased_voter(cluster):
     cluster.start(0)
     cluster.wait_healthy()
     assert cluster.nodes[2].metrics()["lockstep_cluster_data_losses_total"] == 1
+    cluster.wait("the alarm clears", lambda: cluster.nodes[2].metrics()["lockstep_cluster_data_lost"] == 0)
 
 
 @pytest.fixture
@@ -105,6 +107,27 @@ def test_frozen_disk(cluster):
     assert cluster.wait_exit(0).process.returncode == 7
     cluster.start(0)
     cluster.wait_healthy()
+
+
+@pytest.mark.usefixtures("own_file_system")
+def test_stalled_follower_ends_its_subscriptions(new_cluster):
+    def subscribe():
+        connection = http.client.HTTPConnection(cluster.nodes[0].addresses["http"], timeout=timeout_s)
+        connection.request("GET", "/v1/Branch/3/streams/postings")
+        return connection.getresponse()
+
+    cluster = new_cluster(bank, {"cluster.election_ms": 500, "http.listen": "127.0.0.1:0"})
+    cluster.change("transfer", 2)
+    cluster.wait_healthy()
+    stream = subscribe()
+    run("fsfreeze", "--freeze", cluster.data(0))
+    try:
+        run(bank, "send", "bank.Branch/3", "bank.Deposit", "{}", "--connect", cluster.address(1))
+        cluster.wait("the stream ends", lambda: b"not keeping up" in stream.readline())
+        assert subscribe().status == 503
+    finally:
+        run("fsfreeze", "--unfreeze", cluster.data(0))
+    cluster.wait("the member serves subscriptions again", lambda: subscribe().status == 200)
 
 
 def saved_batch(cluster, member):

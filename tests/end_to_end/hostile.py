@@ -36,11 +36,11 @@ def get_request(number, key):
 
 
 class Attacker:
-    """Attacks one node. `addresses` maps "listen", "resp", "admin" and "peer" to HOST:PORT; each is optional.
+    """Attacks one node. `addresses` maps "listen", "resp", "http", "admin" and "peer" to HOST:PORT; each is optional.
     `scale` multiplies the number of connections. Connections stay open until the `with` block ends."""
 
     kinds = ("slow_readers", "partial_frames", "open_transactions", "idle_connections", "abandoned_sessions",
-             "unacknowledged_replies", "command_flood", "other_protocols")
+             "unacknowledged_replies", "command_flood", "other_protocols", "pooled_readers", "endless_chunks")
 
     def __init__(self, addresses, rng, scale=1.0):
         self._addresses, self._rng, self._scale, self._sockets = addresses, rng, scale, []
@@ -69,6 +69,11 @@ class Attacker:
                 with contextlib.suppress(ConnectionError):
                     connection.sendall(data)
 
+    def _send_to_all(self, data):
+        for connection in self._sockets:
+            with contextlib.suppress(OSError):
+                connection.sendall(data)
+
     def _await_replies(self, size=1):
         with contextlib.suppress(TimeoutError):
             for connection in self._sockets:
@@ -82,6 +87,19 @@ class Attacker:
     def slow_readers(self):
         self._store_large_value()
         self._open("resp", 200, select_database + Redis.encode("GET", "large") * 80)
+
+    def pooled_readers(self):
+        """Each connection earns a long pipeline with small replies, and then asks for large ones that it does not read."""
+        self._store_large_value()
+        self._disconnect()
+        self._open("resp", 200, select_database + b"GET none\r\n" * 200)
+        self._await_replies(len(b"+OK\r\n" + b"$-1\r\n" * 200))
+        self._send_to_all(b"GET large\r\n" * 200)
+
+    def endless_chunks(self):
+        self._open("http", 20, b"POST /v1 HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n1" + b";a" * 1_000_000)
+        for _ in range(200):
+            self._send_to_all(b"a")
 
     def partial_frames(self):
         self._open("resp", 200, Redis.encode("ECHO", bytes(1_000_000))[:-5])

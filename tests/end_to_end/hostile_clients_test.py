@@ -47,7 +47,7 @@ class GoodClient:
 
 @pytest.mark.parametrize("backend", ["auto", "epoll"])
 def test_clients_survive_each_attack(work, backend):
-    with serve(kv, f"{work}/{backend}", *with_resp, "--io", backend, settings=limits) as node:
+    with serve(kv, f"{work}/{backend}", *with_resp, "--http", "127.0.0.1:0", "--io", backend, settings=limits) as node:
         established = GoodClient(node)
         established.redis.ask("SET", "good", "kept")
         for kind in Attacker.kinds:
@@ -78,6 +78,18 @@ def test_a_client_that_does_not_read_causes_little_work(work):
         late.send(b"GET big\r\n" * 40 + Redis.encode("SET", "other", bytes(100_000)))
         assert all(other.ask("SET", "small", i) == "OK" for i in range(50))
         assert [len(late.read()) for _ in range(41)] == [900_000] * 40 + [2]
+
+
+def test_small_replies_do_not_earn_many_large_ones(work):
+    with serve(kv, f"{work}/unread", *with_resp) as node:
+        redis, other = Redis(node.port("resp")), Redis(node.port("resp"))
+        assert redis.ask("SET", "big", bytes(900_000)) == "OK"
+        redis.send(b"GET small\r\n" * 500)
+        assert [redis.read() for _ in range(500)] == [None] * 500
+        redis.send(b"GET big\r\nGET small\r\n" * 50)
+        assert all(other.ask("SET", "other", i) == "OK" for i in range(50))
+        assert node.metrics()["lockstep_client_memory_bytes"] < 16 << 20
+        assert [len(redis.read() or b"") for _ in range(100)] == [900_000, 0] * 50
 
 
 def test_a_member_rejoins_while_all_ports_are_full(new_cluster):

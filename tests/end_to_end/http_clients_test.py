@@ -2,6 +2,7 @@
 """Runs the same cases with the Python and the TypeScript client, against scripted members and a real node."""
 
 import json
+import multiprocessing
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -121,6 +122,7 @@ def test_errors_tell_whether_the_request_executed(call):
     assert call(Member(disconnect, error(401, "unauthenticated")).url) == ["OutcomeUnknown"]
     assert call(Member(disconnect, error(500, "trapped", trap="exception")).url) == ["trapped"]
     assert call(Member(disconnect, error(410, "reply_lost", "yes")).url) == ["reply_lost"]
+    assert call(Member(error(202, "pending", "unknown", trap="exception")).url) == ["OutcomeUnknown"]
 
 
 def test_subscription_resumes_after_the_last_complete_item(call):
@@ -129,6 +131,11 @@ def test_subscription_resumes_after_the_last_complete_item(call):
                     stream + notice("reset", "f") + event("g") + error(None, "forbidden"))
     assert call(member.url, "subscribe") == ["b", "gap", "reset", "g", "forbidden"]
     assert member.starts == ["", "a", "b", "e"]
+
+
+def test_subscription_passes_an_event_that_is_too_large(call):
+    member = Member(stream + notice("start", "a") + "id: b\n" + error(None, "too_large") + event("c") + error(None, "forbidden"))
+    assert call(member.url, "subscribe") == ["gap", "c", "forbidden"]
 
 
 def test_subscription_leaves_a_silent_member(call):
@@ -148,3 +155,22 @@ def test_real_node(work, call):
         assert call(url, "query", "bank.GetBalance", token=token, fields=account) == [deposit]
         items = call(url, "subscribe", "postings", token=token, start="1-1-1", count=2)
         assert items == ["reset", deposit | {"balance": "5"}], items
+
+
+def test_python_client_across_fork(work):
+    def deposit(account):
+        for balance in range(1, 51):
+            reply = client.request("Branch", 1, "Deposit", {"account": account, "amount": 1})
+            assert reply.body == {"account": str(account), "amount": str(balance)}
+        assert next(postings).body["account"] == "1"
+
+    with serve(bank, f"{work}/data", "--http", "127.0.0.1:0") as node:
+        client = lockstep.Client("http://" + node.addresses["http"], silence_timeout=100)
+        postings = client.subscribe("Branch", 1, "postings")
+        client.request("Branch", 1, "Deposit", {"account": 1, "amount": 1})
+        children = [multiprocessing.get_context("fork").Process(target=deposit, args=(16 * i + 1,), daemon=True) for i in (1, 2, 3)]
+        for child in children:
+            child.start()
+        deposit(65)
+        node.wait("the children exit", lambda: not any(child.is_alive() for child in children))
+        assert [child.exitcode for child in children] == [0] * 3

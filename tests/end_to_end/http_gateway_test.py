@@ -6,6 +6,8 @@ import json
 import os
 import re
 import shlex
+import signal
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -128,6 +130,19 @@ def test_keys_survive_a_snapshot_and_a_crash():
     run(bank, "replay", "verify", "--data", "restarted", "--executors", "3")
 
 
+def test_a_retry_that_waits_beyond_the_window_does_not_run():
+    with serve(bank, "suspended", *with_http, settings={"genesis.idempotency_window_ms": 1000}) as node:
+        client = Client(node)
+        assert client.deposit(3, "key") == 1
+        node.process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, node.process.pid, os.WSTOPPED | os.WNOWAIT)
+        client.connection.request("POST", "/v1/Branch/3/Deposit", '{"account": 3, "amount": 1}', {"Idempotency-Key": "key"})
+        time.sleep(1.5)
+        node.process.send_signal(signal.SIGCONT)
+        assert json.load(client.connection.getresponse())["error"]["executed"] == "unknown"
+        assert Client(node).deposit(3) == 2
+
+
 def test_keys_and_connections_survive_an_upgrade():
     def deposit(account):
         client, balance = Client(node), 0
@@ -143,6 +158,9 @@ def test_keys_and_connections_survive_an_upgrade():
             list(pool.map(deposit, (1, 2)))
             upgrade.finish()
         assert json.load(idle.open("/v1"))["release"] == 2 and idle.deposit(3, "key") == 1
+        # To the new release, the retry of a request with a renamed field looks like this.
+        assert idle.call("/v1/Branch/3/Deposit", {"old_name": 1}, "key") == {"amount": "1"}
+        assert idle.call("/v1/Branch/3/Deposit", {"old_name": 1}, "new key", status=400)["executed"] == "no"
 
 
 def test_followers_redirect_and_keys_survive_a_failover(new_cluster):

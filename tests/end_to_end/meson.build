@@ -6,6 +6,8 @@ subdir('cards')
 subdir('echo')
 subdir('inspected')
 subdir('poison')
+executable('faulty_kv', 'soak/faulty_kv.cpp', poison_messages, include_directories: 'poison',
+  dependencies: [kv_dep, tools_dep, actor_code_dep], build_by_default: false)
 alias_target('demo', lockstep, bank)
 alias_target('divergence_demo', cards)
 alias_target('upgrade_demo', ledgers, ledger_client)
@@ -60,7 +62,7 @@ end_to_end += {
   'cluster': [bank, lockstep, bank_client],
   'deploy': [bank, lockstep],
   'console': [cards, bank, kv, lockstep],
-  'health': [poison, lockstep],
+  'health': [poison, bank, lockstep],
   'membership': [bank, lockstep, bank_client],
   'perimeters': [bank, lockstep, bank_client],
   'poison_cluster': [poison, lockstep],

@@ -178,6 +178,7 @@ def test_standalone_node_keeps_its_connections():
 
 
 def test_hot_fix_then_upgrade():
+    os.environ["LOCKSTEP_NODE_ON_CRASH"] = "halt"
     with loaded_cluster() as (cluster, client):
         build = cluster.status(0)["build"]
         redis = cluster.redis()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One `lockstep skip` resumes a halted cluster, and no query can stop a member."""
+"""A cluster skips a crashing request, or halts until one `lockstep skip` resumes it. No query can stop a member."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -20,7 +20,7 @@ def queries_fail_alone(cluster):
         return cluster.wait("the query runs", lambda: "suspended" not in (reply := poison_probe(node, how)) and reply)
 
     def attack(node):
-        for how in ("null", "divide", "abort", "terminate", "exit", "recurse", "recurse_in_malloc"):
+        for how in ("wild", "divide", "abort", "terminate", "exit", "recurse", "recurse_in_malloc"):
             cluster.wait(f"the query fails: {how}", lambda: "query handler crashed" in probe(node, how))
         for how in ("loop", "sleep", *["loop_in_malloc"] * 4):
             assert "time limit" in probe(node, how), how
@@ -36,6 +36,13 @@ def queries_fail_alone(cluster):
     cluster.wait("other queries work", lambda: poison_total(node) == 1)
 
 
+def restart_exited(cluster):
+    for i in cluster.running():
+        if not cluster.nodes[i].running():
+            cluster.wait_exit(i)
+            cluster.launch(i)
+
+
 def halt(cluster):
     """Sends the value that crashes the program, and restarts members until all have halted. Returns the ID of the
     crashing invocation."""
@@ -43,10 +50,7 @@ def halt(cluster):
     redis.send(Redis.encode("ADD", crash_value))
 
     def supervise():
-        for i in cluster.running():
-            if not cluster.nodes[i].running():
-                cluster.wait_exit(i)
-                cluster.launch(i)
+        restart_exited(cluster)
         halted = [cluster.nodes[i].try_status().get("halted") for i in cluster.running()]
         return all(halted) and {each["invocation"] for each in halted}
 
@@ -86,8 +90,30 @@ def absent_members_agree(cluster):
 
 
 def test_queries_and_crashes(new_cluster):
-    settings = {"genesis.checkpoint_interval": 1, "threads.query_timeout_ms": 300, "cluster.election_ms": 500}
+    settings = {"genesis.checkpoint_interval": 1, "threads.query_timeout_ms": 300, "cluster.election_ms": 500,
+                "node.on_crash": "halt"}
     members = new_cluster(poison, settings, resp=True)
     queries_fail_alone(members)
     halted_cluster_resumes(members)
     absent_members_agree(members)
+
+
+def test_a_crash_is_skipped_without_an_operator(new_cluster):
+    cluster = new_cluster(poison, {"cluster.election_ms": 500}, resp=True)
+    assert poison_add(cluster, 1) == 1
+    cluster.wait_converged()
+    redis = Redis(cluster.nodes[cluster.leader()].port("resp"))
+    redis.send(Redis.encode("ADD", crash_value) * 5)
+
+    def serves_again():
+        restart_exited(cluster)
+        statuses = [node.try_status() for node in cluster.nodes]
+        return all(status.get("ready") for status in statuses) and any(status["alerts"] for status in statuses)
+
+    wait_until("the request is skipped", serves_again, cluster.logs)
+    assert poison_add(cluster, 1) == 2
+    for i in range(3):
+        cluster.change("transfer", i + 1)
+        cluster.wait("the new leader rejects a repeat", lambda: "crashed the program" in str(
+            Redis(cluster.nodes[i].port("resp")).ask("ADD", crash_value)))
+    cluster.stop_and_verify()

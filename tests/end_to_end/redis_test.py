@@ -110,13 +110,14 @@ def test_node_redis_runs_a_transaction(node):
     assert run("node", "-e", script, f"redis://{node.addresses['resp']}/3") == '["OK",2,null]\n'
 
 
-def test_redis_py_follows_a_failover(new_cluster):
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+def test_redis_py_follows_a_failover(new_cluster, fault):
     with new_cluster(kv, resp=True) as cluster:
         ports = [member.port("resp") for member in cluster.nodes]
-        client = redis.sentinel.Sentinel([("127.0.0.1", port) for port in ports]).master_for("mymaster")
+        client = redis.sentinel.Sentinel([("127.0.0.1", port) for port in ports], socket_timeout=2).master_for("mymaster")
 
         def attempt(*words):
-            with contextlib.suppress(redis.ConnectionError):
+            with contextlib.suppress(redis.ConnectionError, redis.TimeoutError):
                 return client.execute_command(*words)
 
         cluster.wait("the client finds the leader", lambda: attempt("SET", "a", "kept"))
@@ -124,5 +125,5 @@ def test_redis_py_follows_a_failover(new_cluster):
             redis.Redis(port=port).info("replication")["role"] for port in ports))
         cluster.wait("followers reject commands", lambda: 2 == sum(
             str(Redis(port).ask("GET", "a")).startswith("READONLY") for port in ports))
-        cluster.kill(cluster.leader())
+        getattr(cluster, fault)(cluster.leader())
         assert cluster.wait("the client finds the new leader", lambda: attempt("GET", "a")) == b"kept"

@@ -188,6 +188,17 @@ def test_check_before_shipping(work, history):
     fails(4, ["no release number"], third, "upgrade", "--check", manifest)
 
 
+def test_untrusted_executables(work, history):
+    data, releases = copy_of_history(work, history), Path(work, "outer/releases")
+    releases.mkdir(parents=True)
+    executable = Path(shutil.copy(third, releases))
+    for path in executable, releases, releases.parent:
+        path.chmod(0o777)
+        fails(2, ["all users can write", str(path)], first, "serve", "--data", data, "--releases", str(releases), *any_ports)
+        path.chmod(0o755)
+    assert served_balance(first, data, "--releases", str(releases)) == 300
+
+
 def test_faulty_hooks(work):
     data, hook = work + "/faulty", Path(work, "hook")
     faults = {"pid": ["not deterministic"],
@@ -200,6 +211,7 @@ def test_faulty_hooks(work):
         for fault, phrases in faults.items():
             hook.write_text(fault)
             fails(5, phrases, *rehearse)
+            assert not any(phrase in node.get("/status") for phrase in phrases) and phrases[0] in node.log_text()
         hook.write_text("slow")
         pause_ms, suggested_s = re.search(r"pause: (\d+) ms, which needs --max-pause (\d+)", run(*rehearse)).groups()
         assert int(suggested_s) * 1000 > int(pause_ms) > 2000

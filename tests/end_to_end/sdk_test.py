@@ -102,6 +102,13 @@ def test_actors_guide(work, pkg_config_path):
     run_page(pkg_config_path, "docs/guides/actors.md", work)
 
 
+def test_the_options_keep_an_unused_null_dereference(work, pkg_config_path):
+    (work / "null.cpp").write_text("int* volatile null; int main() { int* p = null; [[maybe_unused]] int unused = *p; }")
+    flags = run("pkg-config", "--cflags", "lockstep", PKG_CONFIG_PATH=pkg_config_path).split()
+    run(*compiler.split(), "-O2", "-Werror", *flags, work / "null.cpp", "-o", work / "null")
+    assert subprocess.run(work / "null").returncode < 0
+
+
 def test_readme_example(work, pkg_config_path):
     (code,) = re.findall(r"```cpp\n(.*?)```", (source / "README.md").read_text(), re.DOTALL)
     (work / "bank.cpp").write_text(code)

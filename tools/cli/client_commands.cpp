@@ -128,7 +128,8 @@ Result<ClientOptions> ClientFlags::resolve(int timeout_ms) const {
 Error ClientFlags::error_of(const ClientError& error, const std::string& actor, const char* operation) const {
   using Kind = ClientError::Kind;
   using wire::WireError;
-  if (error.kind == Kind::incomplete || error.kind == Kind::reply_lost)
+  if (error.kind == Kind::incomplete || error.kind == Kind::reply_lost || error.code == WireError::pending ||
+      error.code == WireError::quarantined)
     return {ErrorCode::incomplete, fmt::format("{}: {}", actor, error.message)};
   if (error.trap == TrapKind::no_actor)
     return {ErrorCode::incomplete,

@@ -305,6 +305,7 @@ void print_text(const ClusterReport& summary) {
   } else {
     fmt::print("states not compared: {}\n", or_dash(summary.roots.reason));
   }
+  for (const std::string& alert : summary.alerts) fmt::print("ALERT: {}\n", alert);
   if (!summary.reason.empty()) fmt::print("UNHEALTHY: {}\n", summary.reason);
 }
 
@@ -339,6 +340,7 @@ void print_json(const ClusterReport& summary, const ClusterStatusOptions& option
   nlohmann::json out{{"schema", "lockstep.cluster.status/1"},
                      {"healthy", summary.verdict == ExitCode::success},
                      {"reason", summary.reason},
+                     {"alerts", summary.alerts},
                      {"leader", summary.leader},
                      {"voters", summary.voters},
                      {"reachable", summary.reachable},

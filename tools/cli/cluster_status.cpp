@@ -138,6 +138,7 @@ std::string member_problem(const ClusterRow& row) {
   if (!row.not_ready.empty()) return row.not_ready;
   if (row.has_clock_alarm) return "the clock disagrees with cluster time";
   if (row.is_disk_full) return "the disk is full";
+  if (row.stuck_calls != 0) return pluralize(row.stuck_calls, "stuck call");
   if (row.role == repairing_role || !row.lag) return "not caught up with the leader";
   return {};
 }
@@ -220,6 +221,8 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
   row.committed_batch = cluster.committed_batch;
   row.applied_batch = cluster.applied_batch;
   row.members = cluster.members;
+  row.alerts = status.alerts;
+  if (status.stuck_calls) row.stuck_calls = status.stuck_calls->count;
   if (status.fenced) row.fenced_at = status.fenced->at_batch;
   if (const KnownMember* const listed = find_known(row.members, row.node)) row.address = listed->address;
   add_notes(status, row);
@@ -242,12 +245,15 @@ ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vecto
     const ClusterRow authority = *best;
     const bool leads = authority.role == "leader";
     if (leads) summary.leader = authority.node;
+    summary.alerts = authority.alerts;
     std::set<std::uint64_t> counted;
     for (ClusterRow& row : summary.rows) {
       const KnownMember* const known = row.error ? nullptr : find_known(authority.members, row.node);
       if (known == nullptr) continue;
       if (leads) apply_leader_view(row, authority, *known);
-      if (known->role == "voter" && row.role != repairing_role && counted.insert(row.node).second) ++summary.reachable;
+      if (known->role == "voter" && row.role != repairing_role && row.role != "replaying" &&
+          counted.insert(row.node).second)
+        ++summary.reachable;
     }
     for (const KnownMember& known : authority.members) summary.voters += known.role == "voter" ? 1U : 0U;
     add_missing_members(summary, authority);

@@ -22,7 +22,7 @@ struct ClusterRow {
   std::optional<Error> error;  ///< Why the status is unavailable. If set, only node, address and role below are valid.
   std::uint64_t node = 0;      ///< Member ID, or 0 if unknown.
   std::string address;
-  std::string role;   ///< leader, follower, candidate, learner, repairing, non-member, stuck or deposed.
+  std::string role;   ///< leader, follower, candidate, learner, replaying, repairing, non-member, stuck or deposed.
   std::string build;  ///< Short build ID.
   std::uint64_t term = 0;
   std::uint64_t leader = 0;  ///< ID of the leader known to this member, or 0.
@@ -39,6 +39,8 @@ struct ClusterRow {
   std::optional<Checkpoint> checkpoint;     ///< The member's latest state hash.
   std::vector<std::string> notes;           ///< Remarks printed below the member's row in the status table.
   std::vector<NodeStatus::Member> members;  ///< The cluster membership as this member reports it.
+  std::vector<std::string> alerts;          ///< See NodeStatus::alerts.
+  std::uint64_t stuck_calls = 0;
 };
 
 struct ClusterReport {
@@ -49,7 +51,8 @@ struct ClusterReport {
   std::size_t connected = 0;  ///< Number of voters connected to the leader, including the leader itself.
   HashVerdict roots;          ///< Result of comparing the state hashes of the reachable members.
   ExitCode verdict = ExitCode::incomplete;
-  std::string reason;  ///< Why the cluster is unhealthy; empty if it is healthy.
+  std::vector<std::string> alerts;  ///< Those of the leader or, without one, of the most up-to-date member.
+  std::string reason;               ///< Why the cluster is unhealthy; empty if it is healthy.
 };
 
 [[nodiscard]] ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status);
@@ -58,7 +61,7 @@ struct ClusterReport {
 [[nodiscard]] ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vector<HashSource>& sources);
 
 /// Implements --strict: marks the cluster as unhealthy if any member is unreachable, not ready or lagging, or has a
-/// clock alarm or a full disk.
+/// clock alarm, a full disk or a stuck call.
 void require_healthy_members(ClusterReport& summary);
 
 /// Queries every admin address and builds the report.

@@ -2,13 +2,12 @@
 # The SDK: one library and the headers under lockstep/. Applications find it as a Meson subproject, with pkg-config or
 # with CMake's find_package. docs/reference/sdk.md shows all three.
 public_include_directories = ['../../actors', '../../base/include', '../../clients/cpp/include']
-# `lint`, `replay gdb` and crash reports need debug information for the application, in release builds too.
-public_args = ['-ffp-contract=off', '-fsigned-char', '-g']
+public_args = ['-ffp-contract=off', '-fsigned-char']
 flatc_options = ' '.join(flatc_args)
 
 if meson.is_subproject()
   meson.override_dependency('lockstep', declare_dependency(link_with: [tools_lib, test_kit_lib],
-    compile_args: public_args,
+    compile_args: public_args + own_actor_args,
     include_directories: public_include_directories, dependencies: [flatbuffers_dep, fmt_dep, thread_dep],
     variables: {'flatc_options': flatc_options}))
   subdir_done()
@@ -30,6 +29,16 @@ foreach library : [dw_dep, flatbuffers_dep, fmt_dep, openssl_dep, raft_dep, toml
     requires += library.name()
   endif
 endforeach
+# One lockstep.pc serves both compilers. It lists clang's options, and a spec file, which only g++ reads, replaces them.
+clang_args = null_args['clang'] + '-Wno-unused-command-line-argument'
+removals = []
+foreach option : clang_args
+  removals += '%<' + option.substring(1)
+endforeach
+configure_file(input: 'gcc.specs.in', output: 'gcc.specs', install_dir: get_option('libdir') / 'lockstep',
+  install_tag: 'devel', configuration: {'options': ' '.join(removals + null_args['gcc'])})
+public_args += actor_args + clang_args + '-specs=${libdir}/lockstep/gcc.specs'
+
 # Pass the library as -llockstep. If it were passed as a build target, Meson would also export its compiler flags.
 import('pkgconfig').generate(name: 'lockstep', description: 'Deterministic, replicated state-machine actors',
   libraries: ['-L${libdir}', '-llockstep', '-pthread'], requires: requires, extra_cflags: public_args,

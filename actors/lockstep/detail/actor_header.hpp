@@ -28,8 +28,9 @@ struct ActorHeader {
   std::uint32_t timer_capacity = 0;
   std::uint32_t free_timer_slot = 0;  ///< Index + 1 of the first free slot, or 0 if none.
   std::uint32_t timer_count = 0;
-  std::uint64_t born = 0;     ///< Batch that created the actor. Tells it apart from earlier actors at this address.
-  std::uint32_t stopped = 0;  ///< 1 from Context::stop() until the actor is removed at the end of the batch.
+  std::uint64_t born = 0;      ///< Batch that created the actor. Tells it apart from earlier actors at this address.
+  std::uint16_t stopped = 0;   ///< 1 from Context::stop() until the actor is removed at the end of the batch.
+  std::uint16_t stopping = 0;  ///< 1 if the actor will stop once it has handled the outcomes of its remaining calls.
   std::uint32_t open_calls = 0;
 };
 static_assert(sizeof(ActorHeader) == 80 && std::is_trivially_copyable_v<ActorHeader>);

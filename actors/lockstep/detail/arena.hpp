@@ -23,6 +23,7 @@
 /// not thread-safe. Capacity is 4 KiB to 64 GiB, in whole pages. A block is at most 4 GiB.
 
 #include <algorithm>
+#include <atomic>
 #include <bit>
 #include <cstddef>
 #include <cstdint>
@@ -465,6 +466,7 @@ class Arena {
     old_header_ = header();
     memory_bytes_ = contiguous_bytes_;
     discarded_bytes_ = 0;
+    std::atomic_signal_fence(std::memory_order_seq_cst);  // As in UndoLog::append().
   }
   [[nodiscard]] FreeBlock& free_block(Link link) const {
     return *reinterpret_cast<FreeBlock*>(at_offset(offset_of(link)));

@@ -13,6 +13,7 @@
 ///     | length | kind | role | trap | message type | target type | target key | answer type | answer bytes | payload
 ///     +--------+------+------+------+--------------+-------------+------------+-------------+--------------+---------
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
@@ -38,6 +39,7 @@ enum class EffectKind : std::uint8_t {
   trap = 3,        ///< Reports that the handler failed. Its replies and sends were discarded.
   incomplete = 4,  ///< Like `trap`, but earlier handlers of the same request took effect.
   pending = 5,     ///< Tells the shard that received a request that one of its messages waits for the next batch.
+  stuck = 6,       ///< Like `incomplete`, but the handler was answered() or failed(), and may yet succeed.
 };
 
 /// The role of an actor-to-actor message in the request/answer exchange that Context::call() starts.
@@ -187,6 +189,10 @@ class EffectStage {
     return reinterpret_cast<std::byte*>(::new (static_cast<void*>(block_.get())) EffectHeader(header) + 1);
   }
 
+  [[nodiscard]] std::uint32_t effects_left() const {
+    return limits_.handler_effects - std::min(use_.effects, limits_.handler_effects);
+  }
+  [[nodiscard]] std::uint32_t bytes_left() const { return limits_.handler_effect_bytes - use_.bytes; }
   [[nodiscard]] std::span<const std::byte> staged() const { return {block_.get(), use_.bytes}; }
   [[nodiscard]] std::span<const StagedTimer> timers() const { return {timers_.get(), use_.timers}; }
 

@@ -34,7 +34,7 @@ class LogLine {
  public:
   LogLine(std::uint64_t seq, const char* actor_name, std::uint64_t key) { add("{} {}/{} ", seq, actor_name, key); }
 
-  /// Appends formatted text, or a placeholder if formatting throws. Enabling the log must never make a handler fail.
+  /// Appends formatted text, or a placeholder if formatting fails. Enabling the log must never make a handler fail.
   template <class... Args>
   void add(fmt::format_string<Args...> format, Args&&... args) {
     append(format, fmt::make_format_args(args...));

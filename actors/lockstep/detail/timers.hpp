@@ -62,10 +62,14 @@ class ActorTimers {
   /// Returns false if the timer is not pending.
   bool cancel(TimerId id);
   /// Returns true if the timer is pending.
-  [[nodiscard]] bool contains(TimerId id) const { return contains({slots(), header_.timer_capacity}, id); }
-  [[nodiscard]] static bool contains(std::span<const TimerSlot> slots, TimerId id) {
-    return id != TimerId::none && slot_of(id) < slots.size() && slots[slot_of(id)].id == id;
+  [[nodiscard]] bool contains(TimerId id) const { return find_slot({slots(), header_.timer_capacity}, id) != nullptr; }
+  /// Returns null if the timer is not pending.
+  [[nodiscard]] static const TimerSlot* find_slot(std::span<const TimerSlot> slots, TimerId id) {
+    if (id == TimerId::none || slot_of(id) >= slots.size()) return nullptr;
+    return slots[slot_of(id)].id == id ? &slots[slot_of(id)] : nullptr;
   }
+  /// Requires that the timer is pending.
+  [[nodiscard]] std::int64_t deadline_ns(TimerId id) const { return slots()[slot_of(id)].deadline_ns; }
   /// Returns the timer's message, or nullopt if the timer is not pending.
   [[nodiscard]] std::optional<DueTimer> find(TimerId id) const;
 

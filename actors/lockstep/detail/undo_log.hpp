@@ -17,6 +17,7 @@
 /// handler's writes, and the budget is the same on every replica. Not thread-safe.
 
 #include <array>
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
@@ -141,6 +142,8 @@ class UndoLog {
     top_ = entry + sizeof(Entry) + bytes;
     ::new (entry) Entry{static_cast<std::uint32_t>(first), static_cast<std::uint32_t>(bytes)};
     copy_units(entry + sizeof(Entry), units, bytes);
+    // A null dereference can end the handler at any later instruction, so the entry must precede the write.
+    std::atomic_signal_fence(std::memory_order_seq_cst);
   }
   [[nodiscard]] bool make_room(std::size_t bytes);
   void move_to(std::byte* buffer);

@@ -34,7 +34,7 @@ export class Call {
         if (error instanceof OutcomeUnknown) throw error;
         if (error instanceof RequestFailed && isFinal(error)) {
           // This attempt was rejected, but an earlier attempt may still have executed.
-          const isCertain = !this.inDoubtMs || error.executed === "yes" || error.trap;
+          const isCertain = error.code !== "pending" && (!this.inDoubtMs || error.executed === "yes" || error.trap);
           throw isCertain ? error : new OutcomeUnknown(reason, this.options.key!);
         }
         // Wait longer next time, in case the handler is just slow.

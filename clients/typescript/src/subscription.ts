@@ -8,8 +8,8 @@ import { retryPause, stopwatch, within } from "./time.js";
 /**
  * An event, or a notice that events are missing. A subscription from `position` continues after this item.
  *
- * A "gap" means that the stream dropped unread events. A "reset" means that the actor stopped, or that the position is
- * not from this stream, as after a restore from a backup.
+ * A "gap" means that the stream dropped unread events, or that one event cannot be converted to JSON. A "reset" means
+ * that the actor stopped, or that the position is not from this stream, as after a restore from a backup.
  */
 export type StreamItem<Event> = { position: string } & (({ kind: "event" } & Event) | { kind: "gap" | "reset" });
 
@@ -55,7 +55,7 @@ export class Subscription<Event> implements AsyncIterable<StreamItem<Event>> {
       try {
         for await (const block of blocks(this.read(url))) {
           if (this.isClosed) return;
-          if (block.event === "error") throw new RequestFailed(200, block.data);
+          if (block.event === "error" && !block.id) throw new RequestFailed(200, block.data);
           if (!block.id) continue;
           yield itemOf(block);
           [this.start, timeoutMs, outageMs] = [block.id, Infinity, stopwatch()];
@@ -108,6 +108,7 @@ async function* blocks(chunks: AsyncIterable<string>): AsyncGenerator<Record<str
 }
 
 function itemOf({ event, id: position, data }: Record<string, string>) {
+  if (event === "error") return { kind: "gap", position };
   if (event === "gap" || event === "reset") return { kind: event, position };
   return event || !data ? undefined : { kind: "event", position, ...JSON.parse(data) };
 }

@@ -24,7 +24,9 @@ inline std::string http_request(const std::string& line, const std::string& body
 struct HttpFixture : PerimeterFixture {
   explicit HttpFixture(Leadership* leadership = nullptr) : PerimeterFixture(http_options(leadership)) {
     auto codec = std::make_unique<http::HttpCodec>(
-        perimeter.codec_context(), http::HttpCodec::Options{.browsers = {"https://shop.example", "db1"}, .member = 1});
+        perimeter.codec_context(),
+        http::HttpCodec::Options{
+            .browsers = {"https://shop.example", "db1"}, .member = 1, .max_key_wait_ns = 1'000'000'000});
     LOCKSTEP_ASSERT(perimeter.listen({}, std::move(codec)).has_value(), "listen must succeed on a fake network");
   }
 

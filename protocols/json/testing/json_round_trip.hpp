@@ -56,6 +56,7 @@ inline bool check_round_trip(const std::vector<std::byte>& payload) {
   const fbs::Object& type = type_of<Drawing>();
   if (!fbs::verify_message(type, payload)) return false;
   const std::string json = fbs::message_to_json(type, payload);
+  LOCKSTEP_ASSERT(json.size() <= fbs::max_json_bytes(payload.size()), "JSON must be proportional to its message");
   const auto parsed = fbs::message_from_json(type, json);
   LOCKSTEP_ASSERT(parsed.has_value(), "a printed message must parse");
   LOCKSTEP_ASSERT(fbs::message_to_json(type, *parsed) == json, "parsing must preserve a message");

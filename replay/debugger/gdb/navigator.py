@@ -14,6 +14,12 @@ MAX_STEPS_TO_HANDLER = 5000
 LIBRARY_HEADER = re.compile(r"/include/|/lockstep/(detail/)?\w+\.hpp$|_generated\.h$")
 
 
+def is_null_dereference(stop):
+    signal = getattr(stop, "stop_signal", None)
+    is_near_null = "$_siginfo.si_code == 1 && (unsigned long) $_siginfo._sifields._sigfault.si_addr < 0x200000"
+    return signal == "SIGILL" or (signal == "SIGSEGV" and bool(gdb.parse_and_eval(is_near_null)))
+
+
 class Interrupted(Exception):
     """The replay stopped for a signal or for one of the user's breakpoints, or it exited."""
 
@@ -144,6 +150,9 @@ class Navigator:
     def _execute(self, command):
         self._stop = None
         quietly(command)
+        while command == "continue" and is_null_dereference(self._stop):  # The replay turns it into a trap.
+            self._stop = None
+            quietly(command)
         if self._stop is None:
             raise gdb.GdbError("the replay has exited; restart it with `lockstep goto POSITION`")
         if isinstance(self._stop, gdb.SignalEvent):

@@ -49,6 +49,7 @@ struct MemberHealth {
   std::optional<std::uint64_t> expires_ms = {};  ///< Monotonic time after which the published status is out of date.
   std::bitset<64> wrong_clocks = {};  ///< Bit N is set if node N reports that its clock differs from the majority's.
   std::bitset<64> behind = {};        ///< On a leader, bit N is set if node N is behind.
+  bool is_stalled = false;            ///< The disk or the executors make no progress.
 
   [[nodiscard]] bool has_wrong_clock(consensus::NodeId peer) const {
     return peer < wrong_clocks.size() && wrong_clocks[peer];
@@ -68,8 +69,9 @@ class ProgressMonitor {
   /// transfer leadership, or 0.
   [[nodiscard]] consensus::NodeId poll(bool is_clock_off);
   [[nodiscard]] MemberHealth health() const {
-    return {problem_, losses_.has_lost_batches(), context_.state.now_ms() + 2 * options_.election_ms, wrong_clocks_,
-            behind_};
+    return {
+        problem_, losses_.has_lost_batches(),        context_.state.now_ms() + 2 * options_.election_ms, wrong_clocks_,
+        behind_,  own_.has(ProgressBody::is_stalled)};
   }
   [[nodiscard]] std::int64_t deadline_ns() const { return static_cast<std::int64_t>(next_report_ms_) * 1'000'000; }
 

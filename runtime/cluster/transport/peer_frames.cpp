@@ -298,7 +298,7 @@ Result<HashSecret> read_hash_secret(std::span<const std::byte> body) {
 Result<SkipBody> read_skip(std::span<const std::byte> body) {
   const auto read = read_body<SkipBody>(body);
   if (!read || !read->invocation.is_valid() || read->step < SkipBody::Step::question ||
-      read->step > SkipBody::Step::decided)
+      read->step > SkipBody::Step::needs_operator)
     return bad("skip frame is malformed");
   return *read;
 }

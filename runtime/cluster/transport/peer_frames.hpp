@@ -68,7 +68,7 @@
 namespace lockstep::cluster {
 
 inline constexpr std::uint64_t peer_magic = magic("LKSTPEER");
-inline constexpr std::uint32_t peer_version = 6;
+inline constexpr std::uint32_t peer_version = 7;
 /// Required alignment of a frame body passed to a decoder.
 inline constexpr std::size_t peer_body_alignment = 16;
 
@@ -178,12 +178,21 @@ struct RemovedBody {
 static_assert(sizeof(RemovedBody) == 8);
 
 struct SkipBody {
-  enum class Step : std::uint64_t { question = 1, not_executed = 2, executed = 3, decided = 4 };
+  enum class Step : std::uint64_t {
+    question = 1,
+    not_executed = 2,  ///< The sender has not executed the invocation yet, but would try.
+    executed = 3,
+    decided = 4,
+    failed = 5,          ///< The sender has crashed in the invocation and halted, or is fenced.
+    needs_operator = 6,  ///< The sender has not executed it, but objects to an automatic skip.
+  };
 
   InvocationId invocation;
   Step step{};
+  std::uint64_t last_term = 0;  ///< In an answer, this and the next field are the end of the sender's Raft log.
+  std::uint64_t last_index = 0;
 };
-static_assert(sizeof(SkipBody) == 24 && offsetof(SkipBody, step) == 16);
+static_assert(sizeof(SkipBody) == 40 && offsetof(SkipBody, step) == 16);
 
 struct PeerProof {
   std::uint8_t mac[32] = {};  ///< HMAC-SHA256 that proves the sender has the cluster key.

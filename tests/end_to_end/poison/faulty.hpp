@@ -7,6 +7,7 @@
 
 #include <lockstep/actor.hpp>
 
+#include <cassert>
 #include <chrono>
 #include <csignal>
 #include <cstdio>
@@ -24,7 +25,7 @@ namespace poison {
 inline volatile bool forever = true;
 inline volatile int zero = 0;
 inline int* volatile nowhere = nullptr;
-inline void (*volatile no_function)() = nullptr;
+inline volatile std::uintptr_t unmapped = 0x4000'0000;
 inline void* volatile block = nullptr;
 
 /// Allocates a block that is too large for the per-thread cache, so that malloc() takes a lock.
@@ -42,8 +43,10 @@ inline void churn() {
 __attribute__((noinline, no_sanitize("undefined"))) inline void misbehave(std::string_view how) {
   if (std::getenv("POISON_FIXED") != nullptr) return;
   if (how == "null") *nowhere = 1;
-  if (how == "jump") no_function();
-  if (how == "divide") zero = 100 / zero, std::raise(SIGFPE);  // Not every processor faults.
+  if (how == "assert") assert(!forever);
+  if (how == "wild") *reinterpret_cast<int*>(unmapped) = 1;     // NOLINT(*-no-int-to-ptr)
+  if (how == "jump") reinterpret_cast<void (*)()>(unmapped)();  // NOLINT(*-no-int-to-ptr)
+  if (how == "divide") zero = 100 / zero, std::raise(SIGFPE);   // Not every processor faults.
   if (how == "abort") std::abort();
   if (how == "terminate") std::terminate();
   if (how == "exit") std::exit(0);
@@ -101,7 +104,8 @@ struct Faulty {
   }
   void answered(const Work& work, const Sum&, lockstep::Context&) { misbehave(work.how()->string_view()); }
   void failed(const Work& work, lockstep::TrapKind kind, lockstep::Context&) {
-    if (kind != lockstep::TrapKind::skipped) return misbehave(work.how()->string_view());
+    if (kind != lockstep::TrapKind::skipped && kind != lockstep::TrapKind::abandoned)
+      return misbehave(work.how()->string_view());
     ++skipped_calls;
   }
 

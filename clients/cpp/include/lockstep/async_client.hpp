@@ -2,7 +2,8 @@
 #pragma once
 
 /// Non-blocking client for an event loop. No function waits for the network, the name service or a TLS handshake.
-/// Requests have the guarantees that lockstep/client.hpp describes. Not thread-safe.
+/// Requests have the guarantees that lockstep/client.hpp describes. Not thread-safe. After fork(), the child must
+/// create its own client. The inherited one fails with ClientError::Kind::misuse, and does not disturb the parent's.
 ///
 ///     auto client = lockstep::AsyncClient::create({.port = 7070}).value();
 ///     auto number = client.send<Deposit>(lockstep::ref<Bank>(7), account, amount);
@@ -123,12 +124,17 @@ class AsyncClient {
       return std::unexpected(too_large());
     }
   }
+  /// Fails in a process other than the one that created the client.
+  [[nodiscard]] ClientResult<void> require_owner() const;
   [[nodiscard]] MessageBuilder& builder();
   [[nodiscard]] ClientError too_large() const;
   [[nodiscard]] const client::Requester& requester() const;
   [[nodiscard]] const client::Subscriber& subscriber() const;
 
-  std::unique_ptr<Parts> parts_;
+  struct DeleteParts {
+    void operator()(Parts* parts) const;
+  };
+  std::unique_ptr<Parts, DeleteParts> parts_;
 };
 
 }  // namespace lockstep

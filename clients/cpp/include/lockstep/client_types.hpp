@@ -74,9 +74,9 @@ struct ClientError {
     incomplete,   ///< The request's handler took effect, but a later handler that the request triggered failed.
     reply_lost,   ///< The request executed, but its reply was too large to cache.
     /// The request may or may not have executed: its session expired, the node halted, or the node was upgraded to a
-    /// release that rejects the message.
+    /// release that rejects the message. If `code` is `pending`, it has begun and may still complete.
     unknown,
-    misuse,  ///< The message is invalid or too large, or the request is not in flight.
+    misuse,  ///< The message is invalid or too large, the request is not in flight, or the process has forked.
   };
   Kind kind = Kind::closed;
   wire::WireError code{};          ///< The node's error code, if `kind` is `rejected`, `trapped` or `incomplete`.

@@ -29,7 +29,7 @@ async function standaloneStatus(signal: AbortSignal): Promise<ClusterStatus> {
   const status = await (await get("../status", signal)).json();
   const metrics = await (await get("../metrics", signal)).text();
   const member = { node: 0, admin: "", role: "standalone", notes: [], applied_batch: status.batch_executed, metrics };
-  return { healthy: status.ready, reason: status.not_ready, leader: 0, members: [member] };
+  return { healthy: status.ready, reason: status.not_ready, alerts: status.alerts, leader: 0, members: [member] };
 }
 
 function noteEvents(status: ClusterStatus) {

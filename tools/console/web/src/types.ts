@@ -32,7 +32,7 @@ export interface Member {
   build?: string;
   metrics?: string;
 }
-export interface ClusterStatus { healthy: boolean; reason: string; leader: number; members: Member[] }
+export interface ClusterStatus { healthy: boolean; reason: string; alerts: string[]; leader: number; members: Member[] }
 
 export interface Checkpoint { root: string; effects: string; chain: string; agreement: "equal" | "differs" | "alone" }
 export interface HashList {

@@ -90,10 +90,12 @@ function LiveCluster({ info }: { info: Info }) {
     <>
       {failure || (isAlone ? <Notice>To see every member, list their admin addresses in <code>[admin] members</code>.</Notice>
         : !status.healthy ? <Notice kind="bad"><span><b>Unhealthy:</b> {status.reason}.</span></Notice>
+        : status.alerts.length > 0 ? null
         : info.mode === "standalone" ? <Notice kind="good"><span><b>Ready.</b> This node has no replicas.</span></Notice>
         : <Notice kind={missing ? "warning" : "good"}>
             <span><b>{missing ? "Degraded." : "Healthy."}</b> Node {status.leader} leads and has a quorum.{missing > 0 && ` ${plural(missing, "member")} cannot be reached.`}</span>
           </Notice>)}
+      {status.alerts.map((alert) => <Notice kind="warning"><span><b>Alert:</b> {alert}.</span></Notice>)}
       <div class={error ? "stale" : ""}>
         <Members status={status} info={info} />
         <div class="columns">

@@ -1,4 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
+
+/// The commands for handlers that keep failing: `skip` and `resolve`.
+
 #include "tools/cli/commands.hpp"
 
 #include <fmt/format.h>
@@ -8,11 +11,13 @@
 #include <nlohmann/json.hpp>
 
 #include "base/json_text.hpp"
+#include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/skips.hpp"
 #include "runtime/crash/crash_marker.hpp"
 #include "server/admin/admin_client.hpp"
+#include "server/admin/http.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -93,7 +98,62 @@ ExitCode skip_command(const SkipOptions& options) {
   return conclude(skip_on_stopped_node(*id, options));
 }
 
+struct ResolveOptions {
+  std::string call;
+  std::vector<std::string> admins;
+  bool retry = false;
+  bool abandon = false;
+  bool discard = false;
+  bool json = false;
+};
+
+/// Tries each address in turn, because only the leader can journal the decision.
+Result<void> resolve_command(const ResolveOptions& options) {
+  constexpr int timeout_ms = 5000;
+  if (int{options.retry} + int{options.abandon} + int{options.discard} != 1)
+    return fail(ErrorCode::usage, "specify exactly one of --retry, --abandon and --discard");
+  const char* const resolution = options.retry ? "retry" : options.abandon ? "abandon" : "discard";
+  const std::string path =
+      fmt::format("/cluster/resolve?call={}&resolution={}", url_encode(options.call, "-_."), resolution);
+  std::vector<std::string> errors;
+  for (const std::string& admin : options.admins) {
+    const auto body = admin_post(LOCKSTEP_TRY(parse_admin_address(admin)), path, timeout_ms);
+    if (!body && body.error().code == ErrorCode::usage) return std::unexpected(body.error());
+    nlohmann::json page = parse_json(body.value_or(""));
+    if (!page.is_object() || page["schema"] != "lockstep.cluster.resolve/1" || !page["message"].is_string()) {
+      errors.push_back(body ? admin + ": the reply is not valid lockstep.cluster.resolve/1 JSON"
+                            : body.error().message);
+    } else if (page["outcome"] == "not_leader") {
+      errors.push_back(fmt::format("{}: {}", admin, page["message"].get<std::string>()));
+    } else if (page["outcome"] != "done") {
+      return fail(page["outcome"] == "rejected" ? ErrorCode::usage : ErrorCode::incomplete,
+                  page["message"].get<std::string>());
+    } else {
+      if (options.json)
+        print_json_line({{"schema", "lockstep.resolve/1"}, {"call", options.call}, {"resolution", resolution}});
+      else
+        fmt::print("call {} has ended\n", options.call);
+      return {};
+    }
+  }
+  return fail(ErrorCode::incomplete, join(errors, "; ") + "; pass the admin addresses of all members");
+}
+
 }  // namespace
+
+void add_resolve(cli::Command parent) {
+  auto options = std::make_shared<ResolveOptions>();
+  cli::Command command = parent.add("resolve", "End a stuck call, whose answered() or failed() handler keeps trapping",
+                                    [options] { return conclude(resolve_command(*options)); });
+  command.text("CALL", &options->call, "ID from `cluster status`, such as shop.Order/7#16777216").required();
+  add_admin_list(command, &options->admins, "Admin addresses (HOST:PORT), which must include the leader").required();
+  command.flag("--retry", &options->retry, "Run the handler again now, even if it was skipped");
+  command.flag("--abandon", &options->abandon,
+               "Run failed() with TrapKind::abandoned instead of answered(); it must undo what the callee did");
+  command.flag("--discard", &options->discard, "Forget the call without running a handler");
+  add_admin_options(command);
+  command.json_flag(&options->json);
+}
 
 void add_skip(cli::Command parent) {
   auto options = std::make_shared<SkipOptions>();

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs three members of the kv store, addressed by name and with default settings, under misbehaving clients and one fault
 after another. Fails if an acknowledged write is lost, if memory or disk use exceeds its bound, or if a well-behaved client
-waits longer than 10 election timeouts. Needs root, and 18 times the state size plus 6 GiB of space in TMPDIR."""
+waits longer than 10 election timeouts, unless all members restart. Needs root, and 18 times the state size plus 6 GiB of space in TMPDIR."""
 
 import argparse
 import collections
@@ -20,6 +20,7 @@ from pathlib import Path
 
 from cluster import Cluster
 from hostile import Hostile
+from node import timeout_s
 from soak import faults
 from soak.hosts import NamedHosts, volume
 from soak.writer import Client, Writer, election_s, value_bytes, value_of
@@ -123,7 +124,7 @@ class Soak:
         # buffers, the record of recent handler calls and the queues between threads.
         rows = [("peak memory, MiB", self.peak_memory / mib, 1.25 * self.state_bytes / mib + 768),
                 ("peak disk, MiB", self.peak_disk / mib, 0.95 * self.volume_bytes / mib)]
-        rows += [(f"longest wait, ms: {name} ({len(waits)}x)", max(waits) * 1000, 10 * election_s * 1000)
+        rows += [(f"longest wait, ms: {name} ({len(waits)}x)", max(waits) * 1000, 1000 * (timeout_s if name == "crashing_request" else 10 * election_s))
                  for name, waits in sorted(self.waits.items())]
         print(f"\n{'':48}{'result':>9}{'bound':>9}\n{'state, MiB':48}{self.state_bytes / mib:9.0f}")
         print(f"{'acknowledged writes checked':48}{self.checked:9}")
@@ -153,7 +154,8 @@ def main():
         signal.signal(number, signal.default_int_handler)
     work = tempfile.mkdtemp(prefix="lockstep-soak-")
     print(f"--seed {options.seed}; after a failure, the logs are in {work}", flush=True)
-    cluster = Cluster(f"{options.build}/examples/kv/kv", work, tool=f"{options.build}/tools/lockstep",
+    cluster = Cluster(f"{options.build}/tests/end_to_end/faulty_kv", work, {"http.listen": "127.0.0.1:0"},
+                      tool=f"{options.build}/tools/lockstep",
                       network=NamedHosts(work), resp=True, start=False)
     soak = Soak(options, cluster)
     if shutil.disk_usage(work).free < 3 * soak.volume_bytes:

@@ -4,12 +4,13 @@
 import contextlib
 import glob
 import http.client
+import json
 import os
 import shutil
 import time
 from pathlib import Path
 
-from node import Redis, capture, run
+from node import Redis, capture, run, timeout_s, wait_until
 from support import flip_bit, reload, set_clock
 
 
@@ -150,6 +151,60 @@ def edge_commands(soak):
     assert soak.client.ask("MGET", "aborted", "brief") == [None, None]
 
 
+def send_fault(cluster, member, fields):
+    """Returns the HTTP error of a request to the actor in poison/faulty.hpp, or None."""
+    with contextlib.closing(http.client.HTTPConnection(cluster.nodes[member].addresses["http"], timeout=timeout_s)) as connection:
+        connection.request("POST", "/v1/faulty/1/Fault", json.dumps(fields))
+        return json.load(connection.getresponse()).get("error")
+
+
+def careless_client(soak):
+    """For a minute, sends a request per second that dereferences null or fails an assertion."""
+    cluster, leader = soak.cluster, soak.cluster.leader()
+    errors = soak.writer.client.errors
+    for fields, trap in 20 * (({}, "null_pointer"), ({"where": "request", "how": "null"}, "null_pointer"),
+                              ({"where": "request", "how": "assert"}, "assertion")):
+        error = send_fault(cluster, leader, fields)
+        assert error.get("trap") == trap, error
+        time.sleep(1)
+    cluster.check_running()
+    assert soak.writer.client.errors == errors, "the writer got an error"
+
+
+def stuck_call(soak):
+    cluster, leader = soak.cluster, soak.cluster.leader()
+    send_fault(cluster, leader, {"where": "answered", "how": "assert"})
+    call, = cluster.wait("the call is stuck", lambda: json.loads(
+        cluster.nodes[leader].get("/status?details=yes")).get("stuck_calls"))["first"]
+    soak.hold()
+    run(cluster.tool, "resolve", call["id"], "--abandon", "--admin", *cluster.admins())
+
+
+def crashing_request(soak):
+    """Restarts the members, as a supervisor would, until they reject the request. Later rounds only see the rejection."""
+    cluster = soak.cluster
+
+    def is_rejected():
+        for i in cluster.running():
+            if not cluster.nodes[i].running():
+                cluster.wait_exit(i)
+                cluster.launch(i)
+        for i in cluster.running():
+            with contextlib.suppress(OSError, http.client.HTTPException):
+                if soak.status(i).get("accepts_requests"):
+                    return send_fault(cluster, i, {"where": "request", "how": "wild"})["code"] == "quarantined"
+
+    wait_until("the request is skipped", is_rejected, cluster.logs)
+    cluster.wait("all members run", lambda: all(node.ready() for node in cluster.nodes))
+
+
+def hung_leader(soak):
+    soak.cluster.pause(leader := soak.cluster.leader())
+    soak.hold()
+    soak.cluster.resume(leader)
+
+
 kinds = {fault.__name__: fault for fault in (
     kill_leader, frozen_disk, unread_log, wiped_voter, clock_jump, new_address, host_limits, sighup, foreign_requests,
-    snapshot_under_load, corrupt_snapshots, full_disk, edge_commands)}
+    snapshot_under_load, corrupt_snapshots, full_disk, edge_commands, careless_client, stuck_call, crashing_request,
+    hung_leader)}

@@ -25,6 +25,7 @@ class Client:
     def __init__(self, network):
         self._addresses = [network.address(i, resp_port).split(":") for i in range(3)]
         self._leader = {}  # The member that answered last, and its connection.
+        self.errors = 0  # The error replies and lost connections of that member.
 
     def ask(self, *words):
         command, started, pending = Redis.encode(*words), time.monotonic(), {}
@@ -46,6 +47,7 @@ class Client:
                     if not isinstance(reply := redis.read(), RuntimeError):
                         self._leader = {i: redis}
                         return reply
+                self.errors += self._leader.get(i) is redis
         raise AssertionError(f"no member answered {words[0]} within {timeout_s} s")
 
     def _send(self, pending, i, command, redis=None):
@@ -70,9 +72,9 @@ class Writer:
     """Rewrites random keys in a thread until the `with` block ends. Write n also creates the key receipt:n."""
 
     def __init__(self, network, keys, seed):
-        self.acknowledged, self.pause_s = 0, 0.02
+        self.acknowledged, self.pause_s, self.client = 0, 0.02, Client(network)
         self._waits, self._stop = [], threading.Event()
-        self._thread = threading.Thread(target=self._run, args=(Client(network), keys, random.Random(seed)), daemon=True)
+        self._thread = threading.Thread(target=self._run, args=(self.client, keys, random.Random(seed)), daemon=True)
 
     def __enter__(self):
         self._thread.start()

@@ -199,9 +199,10 @@ class UpgradePlanner {
       const bool keeps_name = members.contains(name) && members.at(name) == value;
       if (keeps_name && !is_deprecated(after_, name)) continue;
       plan_.warnings.push_back(fmt::format(
-          "type {}: {} is {}, which breaks JSON clients that use it: the HTTP port rejects the old name, and no longer "
+          "type {}: {} is {}, which breaks JSON clients that use it: the HTTP port {} the old name, and no longer "
           "sends it",
-          type, name, keeps_name ? "deprecated" : "renamed to " + now->first.substr(now->first.find(' ') + 1)));
+          type, name, keeps_name ? "deprecated" : "renamed to " + now->first.substr(now->first.find(' ') + 1),
+          keeps_name ? "ignores" : "rejects"));
     }
   }
 

@@ -36,7 +36,8 @@ enum class RecordKind : std::uint8_t {
   activate = 9,       ///< An upgrade completes: the new release executes all later batches.
   abandon = 10,       ///< The upgrade is cancelled.
   checkpoint = 11,    ///< The state is hashed here. Alone in its batch, and without a payload.
-  /// Asks for the reply to an earlier attempt of a request, and never runs it. Has a message's header, but no payload.
+  /// Asks for the reply to an earlier attempt of a request, and never runs it. Has a message's header. Its payload,
+  /// if any, must equal that of the earlier attempt.
   lookup = 12,
   resolve = 13,  ///< An operator's decision about a stuck call of the actor in the header (payload: control.Resolve).
 };

@@ -50,6 +50,7 @@ struct Exchange final : CodecState {
   bool is_origin_allowed = false;  ///< The response needs CORS headers.
   std::uint64_t requests = 0;      ///< Counter from which this connection's requests get their numbers.
   std::uint64_t awaited = 0;       ///< Number of the running request. A reply with another number is ignored.
+  std::uint32_t message_type = 0;  ///< Valid once the request's body has been encoded.
 
   /// Set if the request cannot run, but an earlier attempt may have. The client gets the problem only if none did.
   struct Lookup {
@@ -313,10 +314,15 @@ Checked<void> HttpCodec::serve(Connection& connection, std::int64_t arrival_ns) 
   return look_up(connection, arrival_ns);
 }
 
+/// Returns true if `problem` rejects a request whose body is valid and has been encoded.
+static bool follows_encoding(const Problem& problem) {
+  return problem.kind.code == problems::quarantined.code || problem.kind.code == problems::interrupted.code;
+}
+
 /// Returns true if `problem` could reject the retry of a request whose first attempt was accepted.
 bool HttpCodec::may_have_run(const Request& request, const Problem& problem, std::int64_t arrival_ns) const {
   if (request.method != Method::post || !request.has(Header::idempotency_key) || !router_.actor()) return false;
-  if (problem.kind.code == problems::quarantined.code || problem.kind.code == problems::interrupted.code) return true;
+  if (follows_encoding(problem)) return true;
   return problem.kind.status.starts_with('4') && arrival_ns < options_.old_retries_until_ns;
 }
 
@@ -327,6 +333,10 @@ Checked<void> HttpCodec::look_up(Connection& connection, std::int64_t arrival_ns
                          .route = connection.route,
                          .payload = {},
                          .principal = connection.principal};
+  if (follows_encoding(exchange.lookup->problem)) {
+    message.message_type = exchange.message_type;
+    message.payload = std::as_bytes(std::span(exchange.request.body));
+  }
   LOCKSTEP_TRY(apply_idempotency_key(exchange.request[Header::idempotency_key], message));
   exchange.stage = Stage::encoded;
   return await_reply(connection, message, intake_.look_up(message, arrival_ns));
@@ -386,7 +396,7 @@ Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource
     request.body.assign(reinterpret_cast<const char*>(payload.data()), payload.size());
   }
   InboundMessage message{.actor_type = resource.actor.type,
-                         .message_type = resource.handler->message_type,
+                         .message_type = exchange.message_type = resource.handler->message_type,
                          .key = resource.actor.key,
                          .route = connection.route,
                          .request = ++exchange.requests,

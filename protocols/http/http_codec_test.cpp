@@ -137,6 +137,24 @@ TEST_CASE("a request does not run if it has waited for so long that its key may 
   CHECK(node.exchange(clients.back(), "").ends_with("\"executed\":\"unknown\"}}\n"));
 }
 
+TEST_CASE("the wait of a pipelined request includes that of the requests before it") {
+  HttpFixture node;
+  const auto request = [](const char* headers) {
+    return http_request("POST /v1/Canvas/1/Entry", R"({"name":"n"})", headers);
+  };
+  const io::ConnectionId client = node.network.connect(1);
+  node.send_and_poll(client, request("") + request("") + request("Idempotency-Key: a\r\n"), 2);
+  node.execute();
+  node.poll_times(3);
+  node.steady_ns += 2'000'000'000;
+  CHECK(statuses(node.exchange(client, "")) == "200 200 503");
+
+  const io::ConnectionId idle = node.network.connect(1);
+  CHECK(statuses(node.exchange(idle, request("") + request(""))) == "200 200");
+  node.steady_ns += 2'000'000'000;
+  CHECK(statuses(node.exchange(idle, request("Idempotency-Key: b\r\n"))) == "200");
+}
+
 TEST_CASE("a deposed leader reports an unknown outcome, and then redirects") {
   Leadership leadership;
   leadership.sequencing = true;

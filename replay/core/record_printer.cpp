@@ -207,7 +207,7 @@ bool RecordPrinter::matches(const RecordView& record) const {
 
 bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {
   const RecordHeader& header = *record.header;
-  const bool has_actor = header.kind == RecordKind::message;
+  const bool has_actor = header.actor_type != 0;
   const auto decoded = body_of(record);
   const std::string body = decoded ? *decoded : json_text(decoded.error().message);
   const Principal principal = record.prefix().principal;

@@ -36,9 +36,12 @@ Result<void> require_trusted(const std::string& directory, const std::string& pa
     if (start == path) at = at.parent_path();
     // The sticky bit, as on /tmp, protects existing entries, but lets anyone add the next release.
     for (bool is_first = true;; at = at.parent_path(), is_first = false) {
+      const uid_t child_owner = parent.st_uid;
       if (::stat(at.c_str(), &parent) != 0) return reject(errno_text(errno));
       if ((parent.st_mode & S_IWOTH) != 0 && (is_first || (parent.st_mode & S_ISVTX) == 0))
         return reject(fmt::format("all users can write to {}; run `chmod o-w` on it", at.string()));
+      if ((parent.st_mode & S_IWOTH) != 0 && child_owner != 0 && child_owner != ::geteuid())
+        return reject(fmt::format("another user has created its directory in {}; run `chown` on it", at.string()));
       if (at == at.root_path()) break;
     }
   }

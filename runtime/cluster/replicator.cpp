@@ -350,8 +350,8 @@ std::future<bool> Replicator::append_record(const RecordHeader& header, std::vec
 
 int Replicator::append_operator_records(const Now& now) {
   const std::lock_guard lock(mutex_);
-  for (; !operator_records_.empty(); operator_records_.pop_back()) {
-    auto& [header, payload, is_appended] = operator_records_.back();
+  for (; !operator_records_.empty(); operator_records_.erase(operator_records_.begin())) {
+    auto& [header, payload, is_appended] = operator_records_.front();
     const bool leads = context_.leadership.sequencing.load(std::memory_order_relaxed);
     std::byte* const at = leads ? context_.sequencer.claim(payload.size()) : nullptr;
     if (leads && at == nullptr) return 0;

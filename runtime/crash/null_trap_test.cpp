@@ -17,7 +17,17 @@ namespace lockstep::null_trap_test {
 using namespace testing;
 using namespace std::chrono_literals;
 
-enum class Slip : std::uint32_t { read, unused_read, branch, late_check, far_member, in_library, function, assertion, none };
+enum class Slip : std::uint32_t {
+  read,
+  unused_read,
+  branch,
+  late_check,
+  far_member,
+  in_library,
+  function,
+  assertion,
+  none
+};
 enum class Place : std::uint64_t { request, timer, callee, answered };
 
 struct Large {
@@ -111,6 +121,30 @@ TEST_CASE("a null dereference or a failed assertion rolls back its handler and n
   }
   CHECK(kit.traps().front().what == "the message has no text");
   CHECK(kit.traps().back().what.starts_with("null_trap_test.cpp:"));
+}
+
+struct Unbuildable {
+  static constexpr auto name = "unbuildable";
+  using Accepts = lockstep::Accepts<Look>;
+  using Schema = OrderBinarySchema;
+
+  static constexpr bool queries_initial_state = true;
+  static inline bool is_armed = false;
+  static std::uint64_t first_count() {
+    assert(!is_armed);
+    return 1;
+  }
+  std::uint64_t count = first_count();
+
+  void on(const Look&, Query&) const {}
+};
+
+TEST_CASE("a query traps if the constructor of its actor fails an assertion") {
+  TestKit<Unbuildable> kit;
+  Unbuildable::is_armed = true;
+  kit.query<Look>(ref<Unbuildable>(1), 0U);
+  Unbuildable::is_armed = false;
+  kit.expect_trap(trap_of(Slip::assertion));
 }
 
 /// Logs text that points to null. Only a member with an actor log formats it, so that must not trap.

@@ -128,7 +128,7 @@ template <Path path>
   return TrapKind::none;
 }
 
-[[gnu::noinline]] std::span<const std::byte> ActorHost::finish_abandoned() {
+[[gnu::noinline]] std::span<const std::byte> ActorHost::finish_after_jump() {
   const TrapKind trap = detail::pending_trap();
   Shard& shard = shard_of(delivery().target);
   if (observer_ != nullptr) observer_->after(trap, stage_.staged());
@@ -467,7 +467,7 @@ TrapKind ActorHost::query_initial_state(const ActorType& type, const Handler& ha
     const QueryStep step(arena_);
     std::byte* const root = arena_.at(arena_.allocate(type.root_bytes));
     environment_.enter_thread();
-    type.construct(root);
+    if (!run_with_landing([&] { type.construct(root); })) return;
     Query context(query, stage_);
     monitor_.run_query({handler, root, query.payload.data(), context}, query.session);
   };

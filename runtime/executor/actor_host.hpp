@@ -102,12 +102,12 @@ class ActorHost {
   [[nodiscard]] std::span<const std::byte> deliver(const InvocationInfo& info, const Delivery& delivery, Shard& shard);
 
   /// A null dereference or a failed assert() in a handler jumps here. Call sigsetjmp() on it before deliver(), and
-  /// finish_abandoned() after a jump.
+  /// finish_after_jump() after a jump.
   [[nodiscard]] sigjmp_buf& landing() { return landing_; }
   /// Returns the message of the latest handler.
   [[nodiscard]] const Delivery& delivery() const { return *context_.delivery_; }
   /// Does the rest of the deliver() that was abandoned, and returns its result.
-  [[nodiscard]] std::span<const std::byte> finish_abandoned();
+  [[nodiscard]] std::span<const std::byte> finish_after_jump();
 
   /// Applies an operator's decision to a stuck call of an actor in `shard`. Does nothing if there is no such call.
   void resolve(const Address& actor, TimerId id, control::Resolution resolution, Shard& shard, std::int64_t now_ns);

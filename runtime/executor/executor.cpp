@@ -89,7 +89,7 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
   is_observed_ = observer_ != nullptr || host_.invocation_observer() != nullptr || pause_seq_ != 0 ||
                  pause_invocation_.is_valid() || host_.monitor().batch_has_skips();
   // One sigsetjmp() serves all handlers of the step, so that a handler that does not fail pays nothing for it.
-  if (sigsetjmp(host_.landing(), 0) != 0) finish_abandoned();
+  if (sigsetjmp(host_.landing(), 0) != 0) finish_after_jump();
   return advance_until_blocked();
 }
 
@@ -108,10 +108,10 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
 
 /// Does what would have followed the handler that a null dereference or a failed assert() has ended. Every phase moves
 /// to its next item before it runs a handler, so advance() then continues at the right place.
-[[gnu::noinline]] void Executor::finish_abandoned() {
+[[gnu::noinline]] void Executor::finish_after_jump() {
   const Delivery& delivery = host_.delivery();
   const InvocationInfo& info = host_.invocation();
-  const std::span<const std::byte> effects = host_.finish_abandoned();
+  const std::span<const std::byte> effects = host_.finish_after_jump();
   if (observer_ != nullptr) observer_->end_delivery({info.id, info.kind, batch_round_, delivery, host_}, effects);
   is_paused_ =
       info.id == pause_invocation_ || (phase_ == Phase::records && pause_seq_ != 0 && delivery.cause_seq == pause_seq_);
@@ -330,7 +330,7 @@ void Executor::pause_after(std::uint64_t seq, const InvocationId& invocation) {
   if (!host_.owns(number)) return;
   Shard& shard = host_.shard(number);
   if (header.kind == RecordKind::lookup)
-    return static_cast<void>(answer_without_running(header, sessions_.look_up_request(header, number), shard));
+    return static_cast<void>(answer_without_running(header, sessions_.look_up_request(view_of(header), number), shard));
   ++progress_;
   const auto& resolve = decode<control::Resolve>(view_of(header).payload.data());
   host_.resolve(actor, TimerId{resolve.call()}, resolve.resolution(), shard, header.timestamp_ns);

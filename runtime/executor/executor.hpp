@@ -148,7 +148,7 @@ class Executor {
 
   void begin(const BatchView& batch);
   [[nodiscard]] bool advance_until_blocked();
-  void finish_abandoned();
+  void finish_after_jump();
   [[nodiscard]] bool advance();
   void run_deferred();
   [[nodiscard]] bool run_timers();

@@ -45,6 +45,18 @@ TEST_CASE("a key is remembered for exactly its window, or while its request runs
   CHECK(keys.run(2) == Verdict::attached);
 }
 
+TEST_CASE("a lookup does not return the reply to a different message") {
+  Keys keys;
+  REQUIRE(keys.run(1) == Verdict::fresh);
+  const auto look_up = [&](std::string_view message) {
+    const RecordHeader header{.kind = RecordKind::lookup, .session = keyed_bit, .request = 1};
+    return keys.table().look_up_request({&header, std::as_bytes(std::span(message))}, 0).verdict;
+  };
+  CHECK(look_up("message") == Verdict::replied);
+  CHECK(look_up("") == Verdict::replied);
+  CHECK(look_up("another message") == Verdict::mismatch);
+}
+
 TEST_CASE("a full table rejects the new keys of its largest user and forgets none") {
   Keys keys;
   std::uint64_t count = 0;

@@ -40,6 +40,10 @@ std::uint64_t hash_of_key(std::uint64_t request, const KeyUse& use) {
   return xxh3_64(object_bytes(use), request);
 }
 
+std::uint64_t fingerprint_of(const RecordView& record, const HashSecret& secret) {
+  return siphash13(secret, record.payload) + record.header->message_type;
+}
+
 std::uint64_t hash_of_session(const SavedSession& session) {
   return xxh3_64_of(xxh3_64_of(session.number, session.secret), std::to_underlying(session.route));
 }
@@ -217,8 +221,7 @@ void SessionTable::trim_queues() {
 [[gnu::noinline]] RequestAdmission SessionTable::admit_keyed(const RecordView& record, std::uint32_t shard) {
   const RecordHeader& header = *record.header;
   const RecordPrefix prefix = record.prefix();
-  const KeyUse use{header.timestamp_ns, prefix.principal,
-                   siphash13(genesis_.hash_secret, record.payload) + header.message_type};
+  const KeyUse use{header.timestamp_ns, prefix.principal, fingerprint_of(record, genesis_.hash_secret)};
   if (StoredReply* const known = find_key(header.session, header.request, shard, header.timestamp_ns)) {
     if (known->keyed.use.fingerprint != use.fingerprint) return {Verdict::mismatch};
     if (known->state == RequestState::running && prefix.route != RouteId::none)
@@ -233,10 +236,13 @@ void SessionTable::trim_queues() {
   return {Verdict::fresh, &stored};
 }
 
-[[gnu::noinline]] RequestAdmission SessionTable::look_up_request(const RecordHeader& record, std::uint32_t shard) {
+[[gnu::noinline]] RequestAdmission SessionTable::look_up_request(const RecordView& lookup, std::uint32_t shard) {
+  const RecordHeader& record = *lookup.header;
   if (is_keyed(record.session)) {
     StoredReply* const known = find_key(record.session, record.request, shard, record.timestamp_ns);
     if (known == nullptr) return {Verdict::unknown};
+    if (!lookup.payload.empty() && known->keyed.use.fingerprint != fingerprint_of(lookup, genesis_.hash_secret))
+      return {Verdict::mismatch};
     if (known->state == RequestState::running) key_waiters_.emplace(known, record_prefix(record).route);
     return duplicate_of(*known);
   }

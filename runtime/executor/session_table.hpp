@@ -148,7 +148,7 @@ class SessionTable {
   [[nodiscard]] RequestAdmission admit(Session& session, const RecordHeader& record, std::uint32_t shard);
   [[nodiscard]] RequestAdmission admit_keyed(const RecordView& record, std::uint32_t shard);
   /// Like those two functions, but never records a new request.
-  [[nodiscard]] RequestAdmission look_up_request(const RecordHeader& record, std::uint32_t shard);
+  [[nodiscard]] RequestAdmission look_up_request(const RecordView& lookup, std::uint32_t shard);
 
   /// Returns the record of a request that has no reply yet, or null.
   [[nodiscard]] StoredReply* find_running(std::uint64_t session, std::uint64_t request, std::uint32_t shard);

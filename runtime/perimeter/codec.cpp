@@ -70,7 +70,7 @@ std::string_view rejection_text(wire::WireError error) {
     case wire::WireError::incomplete:
       return "the request partly took effect: its first handler succeeded, but a later handler failed";
     case wire::WireError::pending:
-      return "the request has begun and may still complete: one of its calls is stuck, and is being retried";
+      return "one of the request's calls got stuck, so it may complete later or not at all; query its result";
     case wire::WireError::quarantined:
       return "the request was rejected, because it or several like it crashed the program; the program needs a fix";
     case wire::WireError::behind:

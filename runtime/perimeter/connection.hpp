@@ -143,15 +143,19 @@ struct Connection {
   std::unique_ptr<CodecState> state;  ///< Created by the codec on the first input, if it needs one.
   RequestTimer timer;
 
-  std::int64_t paused_at_ns = 0;  ///< Monotonic time at which the latest pause began.
-  std::int64_t paused_ns = 0;     ///< Total length of the pauses since the frame timeout began.
-  bool is_overdue = false;        ///< The frame timeout has expired.
+  std::int64_t paused_at_ns = 0;   ///< Monotonic time at which the latest pause began.
+  std::int64_t resumed_at_ns = 0;  ///< Monotonic time at which it ended.
+  std::int64_t paused_ns = 0;      ///< Total length of the pauses since the frame timeout began.
+  bool is_overdue = false;         ///< The frame timeout has expired.
   /// If nonzero, the next request may have been waiting in the node or its kernel since this cluster time.
   std::int64_t waiting_since_ns = 0;
 
-  /// The QueryFrames that an executor has returned unanswered, and their number. They count as in flight.
+  /// The QueryFrames that an executor has returned unanswered. They count as in flight.
   std::string postponed;
-  std::uint32_t postponed_count = 0;
+  /// From `unresumed_at` on, newer frames that were returned earlier and have not been submitted again.
+  std::string unresumed;
+  std::size_t unresumed_at = 0;
+  std::uint32_t postponed_count = 0;  ///< The number of frames in both.
   std::uint32_t resumptions = 0;
 
   // Maintained by Authenticator.

@@ -113,7 +113,8 @@ Admission Intake::look_up(const InboundMessage& message, std::int64_t arrival_ns
                          .key = message.key,
                          .session = message.session,
                          .request = message.request},
-                        {message.principal, message.route}, {}, arrival_ns);
+                        {message.principal, message.route},
+                        is_keyed(message.session) ? message.payload : std::span<const std::byte>(), arrival_ns);
 }
 
 Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix, std::span<const std::byte> payload,

@@ -83,8 +83,8 @@ class Intake {
   Intake(const Application& application, Destinations destinations, std::size_t max_payload_bytes);
 
   [[nodiscard]] Admission submit(const InboundMessage& message, std::int64_t arrival_ns);
-  /// Asks for the reply to an earlier attempt of a request, which must have a session or an idempotency key. Ignores
-  /// the payload. If there was no such attempt, the reply is Outcome::rejected with WireError::quarantined.
+  /// Asks for the reply to an earlier attempt of a request, which must have a session or an idempotency key. If there
+  /// was no such attempt, the reply is Outcome::rejected with WireError::quarantined.
   [[nodiscard]] Admission look_up(const InboundMessage& message, std::int64_t arrival_ns);
   /// Submits a query. If `stale` is set, any member may serve it from its local state. A node that serves no
   /// queries returns not_leader.

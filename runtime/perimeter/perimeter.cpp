@@ -155,13 +155,27 @@ void Perimeter::deliver(std::span<const std::byte> frame) {
   if (connection != nullptr) limit_memory(*connection);
 }
 
-/// Submits the connection's postponed queries again once all have come back, and the client has read its replies.
+/// Submits the oldest postponed queries again once all have come back, and the client has read its replies.
 [[gnu::noinline]] void Perimeter::resume_postponed(Connection& connection) {
   if (connection.closing || connection.postponed_count < connection.in_flight ||
       connection.unsent_bytes() > Connection::min_output_bytes)
     return;
-  connection.postponed_count = 0;
-  intake_.resume_queries(std::exchange(connection.postponed, {}), ++connection.resumptions);
+  // An executor returns what it does not answer, so submitting all of them each time would take quadratic time.
+  constexpr std::size_t resumed_bytes = 64U << 10U;
+  std::string frames = std::exchange(connection.postponed, {});
+  if (connection.unresumed.empty()) std::swap(frames, connection.unresumed);
+  const auto frame_bytes = [](const char* frame) {
+    QueryFrame header;
+    std::memcpy(&header, frame, sizeof header);
+    return sizeof header + header.length;
+  };
+  for (std::size_t& at = connection.unresumed_at; frames.size() < resumed_bytes && !connection.unresumed.empty();) {
+    const std::size_t bytes = frame_bytes(&connection.unresumed[at]);
+    frames.append(connection.unresumed, at, bytes);
+    if ((at += bytes) == connection.unresumed.size()) std::string().swap(connection.unresumed), at = 0;
+  }
+  for (std::size_t at = 0; at != frames.size(); at += frame_bytes(&frames[at])) --connection.postponed_count;
+  intake_.resume_queries(std::move(frames), ++connection.resumptions);
 }
 
 /// Updates a connection after its codec has answered requests.
@@ -256,12 +270,24 @@ Connection* Perimeter::admit(io::ConnectionId id, Codec& codec) {
   return connection->closing ? nullptr : connection;
 }
 
+/// Estimates since when the bytes that have just arrived may have been waiting in the kernel.
+[[gnu::noinline]] void Perimeter::estimate_wait(Connection& connection) {
+  // Bytes that waited during a pause arrive directly after it.
+  constexpr std::int64_t catch_up_ns = 100'000'000;
+  if (now_.steady_ns < caught_up_at_ns_) {
+    if (connection.waiting_since_ns == 0) connection.waiting_since_ns = suspended_at_ns_;
+  } else if (connection.hold == Hold::none && now_.steady_ns - connection.resumed_at_ns > catch_up_ns &&
+             connection.input.empty()) {
+    connection.waiting_since_ns = 0;
+  }
+}
+
 void Perimeter::on_received(Connection& connection, std::span<const std::byte> bytes) {
   metrics_.received_bytes_total.add(bytes.size());
   connection.timer.receive(now_.steady_ns);
   if (connection.hold == Hold::ended || connection.closing) return;
-  if (now_.steady_ns < caught_up_at_ns_) [[unlikely]]
-    connection.waiting_since_ns = suspended_at_ns_;
+  if (connection.waiting_since_ns != 0 || now_.steady_ns < caught_up_at_ns_) [[unlikely]]
+    estimate_wait(connection);
   if (connection.hold == Hold::none && connection.input.empty() && !has_queue()) {
     feed(connection, bytes);
     return;
@@ -286,7 +312,9 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
       std::min(connection.codec->traits.max_in_flight, shares_.allowance(connection, in_flight_, now_.steady_ns));
   if (connection.postponed_count != 0) connection.allowance = 0;
   const Consumed consumed = connection.codec->consume(connection, bytes, now_);
-  if (consumed.bytes != 0) connection.waiting_since_ns = 0;
+  if (connection.waiting_since_ns != 0 && consumed.bytes != 0 && consumed.bytes == bytes.size()) [[unlikely]]
+    connection.waiting_since_ns =
+        connection.hold == Hold::none ? 0 : now_.real_ns - (now_.steady_ns - connection.paused_at_ns);
   in_flight_ += connection.in_flight - in_flight_before;
   connection.timer.start(connection.in_flight - in_flight_before);
   keep_rest(connection, bytes.subspan(consumed.bytes));
@@ -388,6 +416,7 @@ void Perimeter::hold(Connection& connection, Hold hold) {
   if (hold == Hold::none) {
     network_.resume(connection.id);
     connection.paused_ns += now_.steady_ns - connection.paused_at_ns;
+    connection.resumed_at_ns = now_.steady_ns;
   }
   if (hold == Hold::ended) frames_.stop(connection);
   if (hold == Hold::capacity) held_.push_back(&connection);

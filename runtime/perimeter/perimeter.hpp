@@ -98,6 +98,7 @@ class Perimeter final : public Agent {
   void deliver(std::span<const std::byte> frame);
   void deliver_other(Connection* connection, const ReplyFrame& reply, std::span<const std::byte> payload);
   void resume_postponed(Connection& connection);
+  void estimate_wait(Connection& connection);
   int retry_held();
   int take_events();
   Connection* admit(io::ConnectionId id, Codec& codec);

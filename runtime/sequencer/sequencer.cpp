@@ -360,10 +360,8 @@ bool Sequencer::take_frame(ByteRing& ring) {
   }
   RecordHeader header = inbound.record;
   // The key of a retry may have expired while the retry waited in the ring.
-  if (is_keyed(header.session) && time_ns_ - header.timestamp_ns > options_.max_key_wait_ns) [[unlikely]] {
+  if (is_keyed(header.session) && time_ns_ - header.timestamp_ns > options_.max_key_wait_ns) [[unlikely]]
     header.kind = RecordKind::lookup;
-    header.length = sizeof(RecordPrefix);
-  }
   if (!make_room_for(header)) return false;
   std::byte* const payload = claim(header.length);
   if (payload == nullptr) return false;

@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "base/json_text.hpp"
+#include "base/log.hpp"
 #include "base/text.hpp"
 #include "control_generated.h"
 #include "replay/core/actor_hashes.hpp"
@@ -279,6 +280,7 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
   // The HTTP server closes the connection after 2 s.
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(1500);
   if (is_appended.wait_until(deadline) == std::future_status::ready && !is_appended.get()) return not_leader;
+  log(LogLevel::info, "admin", "an operator resolves call {} with {}", id, parameters["resolution"]);
   for (; const auto call = stuck.find(actor, timer); std::this_thread::sleep_for(std::chrono::milliseconds(5))) {
     if (std::chrono::steady_clock::now() < deadline) continue;
     const NodeStatus::StuckCall still = stuck_call_status(node.env.application, *call);

@@ -101,9 +101,10 @@ class UpgradeAgent final : public Agent {
   // The release store in watch_activation() publishes switch_ to callers of wants_switch().
   std::atomic<bool> wants_switch_{false};
 
+  std::atomic<bool> may_proceed_{false};  // Relaxed: it publishes no data.
+
   mutable std::mutex mutex_;  // Guards the three fields below.
   std::optional<UpgradeRequest> requested_;
-  std::atomic<bool> may_proceed_{false};  // Relaxed: it publishes no data.
   bool is_cancelled_ = false;
   UpgradeStatus status_;
   std::atomic<bool> is_coordinating_{false};  // Relaxed: it changes only under the mutex.

@@ -196,6 +196,11 @@ def test_untrusted_executables(work, history):
         path.chmod(0o777)
         fails(2, ["all users can write", str(path)], first, "serve", "--data", data, "--releases", str(releases), *any_ports)
         path.chmod(0o755)
+    if os.geteuid() == 0:
+        releases.parent.chmod(0o1777)
+        os.chown(releases, 65534, -1)
+        fails(2, ["another user has created"], first, "serve", "--data", data, "--releases", str(releases), *any_ports)
+        releases.parent.chmod(0o755)
     assert served_balance(first, data, "--releases", str(releases)) == 300
 
 

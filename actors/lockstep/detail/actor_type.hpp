@@ -168,6 +168,13 @@ struct HandlerTable<A, Accepts<As...>, Receives<Rs...>> {
                                                                                handler<A, Rs>()...};
 };
 
+/// Not inlined, because the compiler could merge the code of failed() and answered(), and a debugger would then name
+/// the wrong one.
+template <class A, class Request>
+[[gnu::noinline]] void handle_failure(A& actor, const Delivery& outcome, Context& cx) {
+  actor.failed(decode<Request>(outcome.call_request.data()), outcome.failure, cx);
+}
+
 template <class A, class Request, class Answer>
 void handle_outcome(std::byte* root, const std::byte* payload, Context& cx) {
   A& actor = *std::launder(reinterpret_cast<A*>(root));
@@ -175,7 +182,7 @@ void handle_outcome(std::byte* root, const std::byte* payload, Context& cx) {
   if (outcome.failure == TrapKind::none) {
     actor.answered(decode<Request>(outcome.call_request.data()), decode<Answer>(outcome.payload.data()), cx);
   } else {
-    actor.failed(decode<Request>(outcome.call_request.data()), outcome.failure, cx);
+    handle_failure<A, Request>(actor, outcome, cx);
   }
 }
 

@@ -51,12 +51,12 @@ void check_stop(const Actor& actor, bool is_outcome) {
 ActorHost::ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index,
                      std::uint32_t executors, InvocationMonitor::Options monitor)
     : application_(application),
-      monitor_(application, std::move(monitor), &context_.delivery_),
       genesis_(genesis),
       environment_(genesis.hash_secret),
       arena_(genesis.handler_write_bytes),
       stage_(genesis),
       context_(application, arena_, stage_, genesis.cluster_seed),
+      monitor_(application, std::move(monitor), &context_.delivery_),
       shards_(genesis.shards),
       scratch_(UINT64_MAX, genesis.hash_secret) {
   for (std::uint32_t number = 0; number < genesis.shards; ++number) {

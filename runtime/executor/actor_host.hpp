@@ -196,7 +196,6 @@ class ActorHost {
   [[nodiscard]] static std::uint32_t find_owner(const TimerIndex::Entry& entry, const Shard& shard);
 
   const Application& application_;
-  InvocationMonitor monitor_;
   Genesis genesis_;
   HandlerEnvironment environment_;
   InvocationObserver* observer_ = nullptr;
@@ -205,6 +204,7 @@ class ActorHost {
   Actor actor_{.arena = &arena_};
   EffectStage stage_;
   Context context_;
+  InvocationMonitor monitor_;
   TimerIndex timers_;
   std::vector<std::unique_ptr<Shard>> shards_;  // Indexed by shard; null if owned by another executor.
   std::vector<std::uint32_t> owned_;

@@ -111,34 +111,40 @@ bool Perimeter::may_have_work() const {
 int Perimeter::drain_replies() {
   constexpr std::size_t max_bytes = 128U << 10U;
   int done = 0;
+  Connection* unmeasured = nullptr;  // Consecutive replies to one connection share a check of its memory.
   for (ByteRing* const ring : replies_) {
     for (std::size_t bytes = 0; bytes < max_bytes;) {
       const std::span<const std::byte> frame = ring->peek();
       if (frame.empty()) break;
       bytes += frame.size();
-      deliver(frame);
+      Connection* const connection = deliver(frame);
+      if (connection != unmeasured && unmeasured != nullptr) limit_memory(*unmeasured);
+      unmeasured = connection;
       ring->release();
       ++done;
     }
     ring->flush();
   }
+  if (unmeasured != nullptr) limit_memory(*unmeasured);
   return done;
 }
 
-void Perimeter::deliver(std::span<const std::byte> frame) {
+/// Returns the connection of the reply, or null if it no longer exists.
+inline Connection* Perimeter::deliver(std::span<const std::byte> frame) {
   ReplyFrame reply;
   std::memcpy(&reply, frame.data(), sizeof reply);
   Connection* const connection = connections_.find(reply.route);
-  if (reply.outcome >= Outcome::stream_page) [[unlikely]]
-    return deliver_other(connection, reply, frame.subspan(sizeof reply));
-  if (connection == nullptr || connection->closing) {
+  if (reply.outcome >= Outcome::stream_page) [[unlikely]] {
+    deliver_other(connection, reply, frame.subspan(sizeof reply));
+  } else if (connection == nullptr || connection->closing) {
     metrics_.orphans_total.add();
     shares_.note_orphan(now_.steady_ns);
-    return;
+  } else {
+    metrics_.replies_total.add();
+    ClientShares::note_reply(*connection, reply.length);
+    settle(*connection, connection->codec->send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length)));
   }
-  metrics_.replies_total.add();
-  ClientShares::note_reply(*connection, reply.length);
-  settle(*connection, connection->codec->send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length)));
+  return connection;
 }
 
 [[gnu::noinline]] void Perimeter::deliver_other(Connection* connection, const ReplyFrame& reply,
@@ -152,7 +158,6 @@ void Perimeter::deliver(std::span<const std::byte> frame) {
     ++connection->postponed_count;
     resume_postponed(*connection);
   }
-  if (connection != nullptr) limit_memory(*connection);
 }
 
 /// Submits the oldest postponed queries again once all have come back, and the client has read its replies.
@@ -190,7 +195,6 @@ inline void Perimeter::settle(Connection& connection, Codec::Answered answered) 
   if (connection.postponed_count != 0) [[unlikely]]
     resume_postponed(connection);
   if (answered.closes || (connection.close_when_idle && connection.in_flight == 0)) end(connection);
-  limit_memory(connection);
 }
 
 int Perimeter::retry_held() {
@@ -507,6 +511,7 @@ void Perimeter::follow_leadership() {
     if (is_revocation && !authenticator_.is_revoked(connection)) continue;
     const Codec::Answered answered = connection.codec->interrupt(connection, why);
     settle(connection, {answered.requests, answered.closes || is_revocation});
+    limit_memory(connection);
   }
 }
 

@@ -95,7 +95,7 @@ class Perimeter final : public Agent {
 
  private:
   int drain_replies();
-  void deliver(std::span<const std::byte> frame);
+  [[nodiscard]] Connection* deliver(std::span<const std::byte> frame);
   void deliver_other(Connection* connection, const ReplyFrame& reply, std::span<const std::byte> payload);
   void resume_postponed(Connection& connection);
   void estimate_wait(Connection& connection);

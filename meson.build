@@ -46,9 +46,11 @@ flatbuffers_dep = dependency('flatbuffers')
 fmt_dep = dependency('fmt')
 json_dep = dependency('nlohmann_json')
 openssl_dep = dependency('openssl')
+sqlite_dep = dependency('sqlite3')
 toml_dep = dependency('tomlplusplus')
 uring_dep = dependency('liburing', version: '>=2.3')
 xxhash_dep = dependency('libxxhash').partial_dependency(includes: true, compile_args: true)
+zstd_dep = dependency('libzstd')
 
 # libraft before 0.22 can lose acknowledged writes. Without a suitable package, the pinned source is built.
 raft_dep = dependency('raft', version: ['>=0.22.1', '<0.23'], include_type: 'system', required: false,

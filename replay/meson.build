@@ -3,6 +3,7 @@
 replay_core_sources = files(
   'core/actor_hashes.cpp',
   'core/actor_names.cpp',
+  'core/backup_chunk.cpp',
   'core/bundle.cpp',
   'core/data_directory.cpp',
   'core/evidence.cpp',
@@ -21,6 +22,9 @@ replay_core_sources = files(
   'core/stored_manifest.cpp',
 )
 replay_tools_sources = files(
+  'backup/backup.cpp',
+  'backup/backup_store.cpp',
+  'backup/restore.cpp',
   'checks/call_checker.cpp',
   'checks/call_log.cpp',
   'checks/call_traps.cpp',
@@ -44,10 +48,13 @@ replay_tools_sources = files(
   'debugger/invocation_record.cpp',
   'debugger/invocation_recorder.cpp',
   'debugger/record_finder.cpp',
+  'debugger/request_log.cpp',
   'debugger/state_report.cpp',
   'debugger/state_source.cpp',
   'debugger/store_watch.cpp',
   'debugger/trace.cpp',
+  'export/table_writers.cpp',
+  'export/tables.cpp',
 )
 test_kit_sources = files(
   'test_kit/inline_replayer.cpp',
@@ -63,7 +70,7 @@ endforeach
 configure_file(input: 'debugger/gdb/gdb_modules.hpp.in', output: 'gdb_modules.hpp',
   configuration: {'modules': gdb_modules})
 
-replay_deps = [protocols_dep, json_dep, openssl_dep]
+replay_deps = [protocols_dep, json_dep, openssl_dep, sqlite_dep, zstd_dep]
 replay_options = {'dependencies': [replay_deps, cold_pch_dep], 'override_options': cold_code}
 replay_core_lib = static_library('lockstep_replay_core', replay_core_sources, kwargs: replay_options)
 replay_tools_lib = static_library('lockstep_replay_tools', replay_tools_sources, kwargs: replay_options)
@@ -73,6 +80,7 @@ replay_tools_dep = declare_dependency(link_with: replay_tools_lib, dependencies:
 replay_dep = declare_dependency(link_with: test_kit_lib, dependencies: replay_tools_dep)
 
 replay_tests = files(
+  'backup/backup_test.cpp',
   'checks/call_checker_test.cpp',
   'checks/comparison_test.cpp',
   'checks/lint/source_file_test.cpp',
@@ -89,6 +97,7 @@ replay_tests = files(
   'debugger/change_tracker_test.cpp',
   'debugger/state_report_test.cpp',
   'debugger/trace_test.cpp',
+  'export/tables_test.cpp',
   'test_kit/actor_lifecycle_test.cpp',
   'test_kit/backpressure_test.cpp',
   'test_kit/handler_environment_test.cpp',

@@ -1,6 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 subdir('new')
 tools_sources = files(
+  'cli/backup_agent.cpp',
+  'cli/backup_command.cpp',
+  'cli/backup_fetch.cpp',
   'cli/client_commands.cpp',
   'cli/cluster_command.cpp',
   'cli/cluster_status.cpp',

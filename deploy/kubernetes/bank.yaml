@@ -25,6 +25,9 @@ data:
     certificate = "/etc/bank/tls/tls.crt"
     certificate_key = "/etc/bank/tls/tls.key"
 
+    [backup]
+    token_file = "/etc/bank/secrets/backup.token"
+
     [cluster]
     name = "bank"
     listen = "0.0.0.0:7100"

@@ -68,5 +68,7 @@ groups:
           lockstep_certificate_expiry_timestamp_seconds - time() < 14 * 86400
           or lockstep_admin_certificate_expiry_timestamp_seconds - time() < 14 * 86400
           or lockstep_client_port_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+      - alert: LockstepBackupLagging
+        expr: lockstep_backup_lag_seconds > 60
       - alert: LockstepCredentialsStale
         expr: lockstep_credentials_stale == 1

@@ -176,3 +176,16 @@ tests:
         eval_time: 1m
         exp_samples:
           - {labels: '{alertname="LockstepCertificateExpiring"}', value: 3}
+
+  - name: a backup may lag for a minute
+    interval: 10s
+    input_series:
+      - {series: 'lockstep_backup_lag_seconds', values: '0+10x12'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 70s
+        exp_samples:
+          - {labels: '{alertname="LockstepBackupLagging"}', value: 1}

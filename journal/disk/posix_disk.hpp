@@ -44,7 +44,7 @@ class PosixFiles : public Disk {
   return mode == WriteMode::synced ? RWF_DSYNC : 0;
 }
 
-class PosixDisk final : public PosixFiles {
+class PosixDisk : public PosixFiles {
  public:
   PosixDisk() = default;
   PosixDisk(const PosixDisk&) = delete;

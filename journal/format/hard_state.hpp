@@ -18,8 +18,8 @@
 ///     +---------------+------+------------+-------------+-----------+------+------------+------------+------------+
 ///      200             201    208          216           224         228    232          2280         2312      2320
 ///
-/// The boot clock follows, up to offset 2336. The last 512 bytes hold the highest batch index that each cluster member
-/// is known to have stored.
+/// The boot clock and the backup index follow, up to offset 2344. The last 512 bytes hold the highest batch index that
+/// each cluster member is known to have stored.
 ///
 /// A running node locks this file as well as the data directory. Not thread-safe.
 
@@ -117,7 +117,8 @@ struct HardState {
   /// Index of the latest batch at which this node switched to a new application release, or 0 if it never has.
   std::uint64_t activation_index = 0;
   BootClock boot_clock;
-  std::uint8_t zero2[3584 - 2336] = {};
+  std::uint64_t backup_index = 0;  ///< The first batch that a backup still needed, or 0 if the node has no backup.
+  std::uint8_t zero2[3584 - 2344] = {};
   AcknowledgedIndexes acknowledged = {};
 
   [[nodiscard]] bool is_member() const { return (flags & hard_state_is_member) != 0; }
@@ -140,6 +141,7 @@ static_assert(offsetof(HardState, recovery_state) == 200 && offsetof(HardState, 
 static_assert(offsetof(HardState, config_index) == 216 && offsetof(HardState, config_bytes) == 224);
 static_assert(offsetof(HardState, config) == 232 && offsetof(HardState, last_build) == 2280);
 static_assert(offsetof(HardState, activation_index) == 2312 && offsetof(HardState, boot_clock) == 2320);
+static_assert(offsetof(HardState, backup_index) == 2336);
 
 /// An open hard state file. The destructor closes the file, which releases any lock on it.
 class HardStateFile {

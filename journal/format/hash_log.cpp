@@ -273,6 +273,22 @@ Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory, s
   return content;
 }
 
+Result<std::vector<HashEntry>> read_hash_entries_from(Disk& disk, const std::string& directory, std::uint64_t index,
+                                                      std::uint64_t limit) {
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, directory + "/" + hash_log_name, OpenMode::read));
+  std::uint64_t low = 0;
+  for (std::uint64_t high = LOCKSTEP_TRY(disk.size(file.id())) / sizeof(HashEntry); low < high;) {
+    const std::uint64_t middle = low + (high - low) / 2;
+    HashEntry entry;
+    LOCKSTEP_TRY(disk.read(file.id(), offset_of(middle), std::as_writable_bytes(std::span(&entry, 1))));
+    if (entry.checksum == checksum_of(entry) && entry.index < index)
+      low = middle + 1;
+    else
+      high = middle;
+  }
+  return read_entries(disk, file.id(), low, limit);
+}
+
 Result<bool> has_hash_log(Disk& disk, const std::string& directory) {
   const auto names = LOCKSTEP_TRY(disk.list(directory));
   return std::ranges::find(names, hash_log_name) != names.end();

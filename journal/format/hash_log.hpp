@@ -132,6 +132,10 @@ struct HashLogContent {
 /// read. Fails with ErrorCode::incomplete if a crash during creation left the file empty.
 [[nodiscard]] Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory, std::uint64_t first = 0,
                                                    std::uint64_t limit = UINT64_MAX);
+/// Reads at most `limit` entries, starting with the first one for batch `index` or a later batch.
+[[nodiscard]] Result<std::vector<HashEntry>> read_hash_entries_from(Disk& disk, const std::string& directory,
+                                                                    std::uint64_t index, std::uint64_t limit);
+
 [[nodiscard]] Result<bool> has_hash_log(Disk& disk, const std::string& directory);
 /// Returns the entries of a directory's hash log, or none if it is missing or empty. Fails if the log belongs to
 /// another node. Also fails, instead of returning a partial result, if the log is corrupt before `last_index`.

@@ -54,6 +54,7 @@ bool LookAhead::open_next() {
 
 /// Skips a corrupt block so that the search for log truncations can continue. Returns false at the end of the journal.
 bool LookAhead::skip_corrupt_block(const BlockExamination& bad) {
+  if (has_live_tail_ && bad.verdict == BlockVerdict::old_content) return false;
   const BlockLocation here{segment_id_, segment_.offset()};
   EndClassification end;
   if (here != end_) {

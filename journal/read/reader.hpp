@@ -41,6 +41,7 @@ class LookAhead {
   /// Returns an error if the last is_truncated() result may be wrong, because a later block is corrupt and could have
   /// been a TRUNCATE block.
   [[nodiscard]] const std::optional<Error>& corruption_ahead() const { return corruption_ahead_; }
+  void expect_live_tail() { has_live_tail_ = true; }
 
  private:
   struct Truncate {
@@ -64,7 +65,8 @@ class LookAhead {
   BlockStream segment_;
   std::uint64_t segment_id_;
   bool exhausted_ = true;  ///< The open segment has no more blocks to read, or no segment is open.
-  BlockLocation end_;      ///< Where the journal last ended. Cached to avoid rescanning the unused rest of the segment.
+  bool has_live_tail_ = false;
+  BlockLocation end_;  ///< Where the journal last ended. Cached to avoid rescanning the unused rest of the segment.
   std::uint64_t commit_index_ = 0;
   std::vector<Truncate> truncates_;
   std::vector<Corruption> corruptions_;
@@ -83,6 +85,12 @@ class JournalReader {
   [[nodiscard]] static Result<JournalReader> begin(Disk& disk, const std::string& directory, std::uint64_t from_index);
   /// Continues the seek that begin() started, reading about `bytes` bytes. Returns true when the seek is complete.
   [[nodiscard]] Result<bool> pass(std::uint64_t bytes);
+
+  /// Makes the search for truncations end at an unwritten block. By default, it first scans the rest of the segment for
+  /// signs of corruption, which is too slow to repeat after every few batches of a running node.
+  void expect_live_tail() {
+    if (ahead_) ahead_->expect_live_tail();
+  }
 
   /// Returns the next batch, or nullopt at the end. The view is valid until the next call.
   [[nodiscard]] Result<std::optional<BatchView>> next();

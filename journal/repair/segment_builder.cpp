@@ -24,11 +24,14 @@ Result<void> SegmentBuilder::add(BlockHeader header, std::span<const std::byte> 
   header.durable_block = blocks_ - 1;
   header.prev_block = last_checksum_;
   const std::size_t header_bytes = block_header_bytes(payload.size());
-  AlignedBuffer block(header_bytes + round_up_to_block(payload.size()));
-  const auto area = block.span().subspan(header_bytes);
+  const std::size_t work_bytes = header_bytes + round_up_to_block(payload.size());
+  if (buffered_bytes_ + work_bytes > buffer_.size()) LOCKSTEP_TRY(flush());
+  if (work_bytes > buffer_.size()) buffer_ = AlignedBuffer(work_bytes);
+  const auto block = buffer_.span().subspan(buffered_bytes_, work_bytes);
+  const auto area = block.subspan(header_bytes);
   if (!payload.empty()) std::memcpy(area.data(), payload.data(), payload.size());
   pad_for_journal(area, payload.size());
-  build_block(header, area.first(payload.size()), block.span());
+  build_block(header, area.first(payload.size()), block);
   std::memcpy(&last_checksum_, block.data(), sizeof last_checksum_);
   if (header.type == BlockType::batch) {
     seal_.add_batch(batch_header_of(header), offset_);
@@ -38,13 +41,19 @@ Result<void> SegmentBuilder::add(BlockHeader header, std::span<const std::byte> 
     position_ = parse_truncate(payload).value_or(position_);
     seal_.rewind_to(position_);
   }
-  const std::uint64_t at = offset_;
   offset_ += block_total_bytes(payload.size());
-  return disk_.write(file_.id(), at, block.span().first(block_total_bytes(payload.size())));
+  buffered_bytes_ += block_total_bytes(payload.size());
+  return {};
+}
+
+Result<void> SegmentBuilder::flush() {
+  const std::size_t bytes = std::exchange(buffered_bytes_, 0);
+  return bytes == 0 ? Result<void>{} : disk_.write(file_.id(), offset_ - bytes, buffer_.span().first(bytes));
 }
 
 Result<void> SegmentBuilder::finish() {
   LOCKSTEP_TRY(add(control_header(BlockType::seal, header_, position_), seal_.payload()));
+  LOCKSTEP_TRY(flush());
   return disk_.sync(file_.id());
 }
 

@@ -31,6 +31,8 @@ class SegmentBuilder {
   [[nodiscard]] const JournalPosition& position() const { return position_; }
 
  private:
+  Result<void> flush();
+
   Disk& disk_;
   std::string path_;
   OwnedFile file_;
@@ -38,6 +40,8 @@ class SegmentBuilder {
   JournalPosition position_;
   SealBuilder seal_;
   std::uint64_t offset_ = 0;
+  AlignedBuffer buffer_{1U << 20U};  // Holds the blocks that end at offset_ and have not been written.
+  std::size_t buffered_bytes_ = 0;
   std::uint32_t blocks_ = 0;
   Digest last_checksum_;
 };

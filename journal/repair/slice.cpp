@@ -4,13 +4,11 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <memory>
 
 #include "journal/disk/file_contents.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
-#include "journal/repair/segment_builder.hpp"
 #include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshots.hpp"
 
@@ -31,26 +29,16 @@ class SliceWriter {
   Result<void> fill_directory();
   Result<void> choose_start();
   Result<void> select_snapshot();
-  Result<void> start_at(const SnapshotReader& snapshot);
+  Result<void> start_at(SnapshotReader snapshot);
   Result<void> write_batches();
-  Result<void> begin_segment(std::uint64_t schema_id);
-  Result<void> end_segment();
   Result<void> copy_roots();
   Result<void> copy_skips();
-  Result<void> write_hard_state();
 
   Disk& disk_;
   const SliceRequest& request_;
   std::optional<JournalReader> reader_;
-  std::optional<SnapshotHeader> snapshot_;
-  Digest snapshot_digest_;
-  std::uint64_t oldest_segment_id_ = 1;
-  SegmentHeader header_;         ///< Header of the current segment.
-  std::uint64_t schema_id_ = 0;  ///< Schema of the current segment.
-  std::unique_ptr<SegmentBuilder> segment_;
-  JournalPosition position_;
-  bool has_skips_ = false;  ///< The source's hard state or a copied batch shows that a message was skipped.
-  std::uint64_t activation_index_ = 0;
+  std::optional<SnapshotReader> snapshot_;
+  std::optional<JournalBuilder> journal_;
   Slice slice_;
 };
 
@@ -70,18 +58,18 @@ Result<void> SliceWriter::select_snapshot() {
     const std::string path = request_.from + "/" + snapshot_name(index);
     auto snapshot = SnapshotReader::open(disk_, path);
     if (!snapshot || (snapshot->header().seq >= request_.first_seq && !request_.from_newest_snapshot)) continue;
-    if (verify_snapshot(disk_, path) && start_at(*snapshot)) return {};
+    if (verify_snapshot(disk_, path) && start_at(std::move(*snapshot))) return {};
   }
   return {};
 }
 
-Result<void> SliceWriter::start_at(const SnapshotReader& snapshot) {
+Result<void> SliceWriter::start_at(SnapshotReader snapshot) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk_, request_.from, snapshot.header().index + 1));
   if (reader.position().chain != snapshot.header().chain)
     return fail(ErrorCode::incompatible,
                 fmt::format("the journal in {} does not continue from {}", request_.from, snapshot.path()));
-  snapshot_ = snapshot.header();
-  snapshot_digest_ = snapshot.digest();
+  slice_.snapshot = snapshot.header().index;
+  snapshot_.emplace(std::move(snapshot));
   reader_.emplace(std::move(reader));
   return {};
 }
@@ -90,8 +78,7 @@ Result<void> SliceWriter::choose_start() {
   reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk_, request_.from, 0)));
   if (request_.write_snapshot) {
     const std::uint64_t index = LOCKSTEP_TRY(request_.write_snapshot());
-    const auto written = LOCKSTEP_TRY(SnapshotReader::open(disk_, request_.to + "/" + snapshot_name(index)));
-    return start_at(written);
+    return start_at(LOCKSTEP_TRY(SnapshotReader::open(disk_, request_.to + "/" + snapshot_name(index))));
   }
   LOCKSTEP_TRY(select_snapshot());
   if (snapshot_ || reader_->hard_state().oldest_segment_id == 1) return {};
@@ -101,63 +88,18 @@ Result<void> SliceWriter::choose_start() {
                           request_.from, request_.first_seq, reader_->position().seq));
 }
 
-Result<void> SliceWriter::begin_segment(std::uint64_t schema_id) {
-  const auto schema = reader_->schema(schema_id);
-  schema_id_ = schema.empty() ? schema_id : xxh3_64(schema);
-  const HardState& state = reader_->hard_state();
-  header_.cluster_id = state.cluster_id;
-  header_.replica_id = standalone_replica_id;
-  header_.segment_id = oldest_segment_id_ + slice_.segments++;
-  header_.prev_nonce = header_.nonce;
-  header_.nonce = xxh3_64(object_bytes(position_.chain), header_.segment_id);
-  header_.segment_bytes = slice_segment_bytes;
-  header_.max_inflight = 1;
-  header_.max_batch_bytes = batch_bytes_limit;
-  header_.max_record_bytes = batch_bytes_limit;
-  header_.incarnation = state.incarnation;
-  header_.created_ns = position_.time_ns;
-  finish_segment_header(header_);
-  segment_ =
-      std::make_unique<SegmentBuilder>(disk_, request_.to + "/" + segment_name(header_.segment_id), header_, position_);
-  LOCKSTEP_TRY(segment_->start());
-  if (schema.empty()) return {};
-  BlockHeader block = control_header(BlockType::schema, header_, position_);
-  block.schema_id = schema_id_;
-  return segment_->add(block, schema);
-}
-
-Result<void> SliceWriter::end_segment() {
-  if (segment_ == nullptr) return {};
-  auto finished = segment_->finish();
-  segment_.reset();
-  return finished;
-}
-
 Result<void> SliceWriter::write_batches() {
-  position_ = reader_->position();
-  slice_.before = position_;
-  has_skips_ = (reader_->hard_state().flags & hard_state_has_skips) != 0;
+  slice_.before = reader_->position();
+  journal_.emplace(disk_, request_.to, reader_->hard_state(), slice_.before);
   for (;;) {
     const auto batch = LOCKSTEP_TRY(reader_->next());
-    if (!batch) break;
-    const BatchHeader& header = *batch->header;
-    if (header.first_seq > request_.last_seq) break;
-    const bool full = segment_ != nullptr && segment_->remaining_bytes() < block_total_bytes(header.payload_bytes);
-    if (full || (header.schema_id != schema_id_ && !is_quiet(*batch))) LOCKSTEP_TRY(end_segment());
-    if (segment_ == nullptr) LOCKSTEP_TRY(begin_segment(header.schema_id));
-    BlockHeader block = batch_block(header);
-    block.term = 1;
-    LOCKSTEP_TRY(segment_->add(block, batch->payload));
-    if (is_skip(*batch)) has_skips_ = true;
-    if (is_only(*batch, RecordKind::activate)) activation_index_ = header.index;
-    position_ = position_after(header);
+    if (!batch || batch->header->first_seq > request_.last_seq) break;
+    LOCKSTEP_TRY(journal_->add(*batch, reader_->schema(batch->header->schema_id)));
   }
-  if (position_.seq < request_.first_seq)
-    return fail(ErrorCode::usage, fmt::format("{} has no batch at or after seq {}; the last seq is {}", request_.from,
-                                              request_.first_seq, reader_->position().seq));
-  slice_.last = position_;
-  if (segment_ == nullptr) LOCKSTEP_TRY(begin_segment(0));  // No batch follows the snapshot.
-  return end_segment();
+  slice_.last = journal_->position();
+  if (slice_.last.seq >= request_.first_seq) return {};
+  return fail(ErrorCode::usage, fmt::format("{} has no batch at or after seq {}; the last seq is {}", request_.from,
+                                            request_.first_seq, reader_->position().seq));
 }
 
 /// Copies the recorded state hashes so that a replay of the copied batches can be verified.
@@ -176,51 +118,25 @@ Result<void> SliceWriter::copy_roots() {
 /// For each message in the copied batches that an operator chose to skip, creates a `skip-*` file in the copy. The
 /// files are needed because the journal record that orders a skip may come after the copied range.
 Result<void> SliceWriter::copy_skips() {
-  const Skips skips = LOCKSTEP_TRY(read_skips(disk_, request_.from, has_skips_));
+  const Skips skips = LOCKSTEP_TRY(read_skips(disk_, request_.from, journal_->has_skips()));
   for (const InvocationId& id : skips.all)
     if (id.batch > slice_.before.index && id.batch <= slice_.last.index)
       LOCKSTEP_TRY(store_skip(disk_, request_.to, id));
   return {};
 }
 
-Result<void> SliceWriter::write_hard_state() {
-  const HardState& source = reader_->hard_state();
-  HardState state;
-  state.cluster_id = source.cluster_id;
-  state.replica_id = standalone_replica_id;
-  state.flags = source.flags & ~hard_state_is_member;
-  if (has_skips_) state.flags |= hard_state_has_skips;
-  state.last_build = source.last_build;
-  state.activation_index = activation_index_;
-  state.incarnation = source.incarnation;
-  state.oldest_segment_id = oldest_segment_id_;
-  state.newest_segment_id = header_.segment_id;
-  state.durable_index = slice_.last.index;
-  state.durable_chain = slice_.last.chain;
-  if (snapshot_) {
-    state.snapshot_index = snapshot_->index;
-    state.snapshot_term = snapshot_->term;
-    state.snapshot_chain = snapshot_->chain;
-    state.snapshot_digest = snapshot_digest_;
-    slice_.snapshot = snapshot_->index;
-  }
-  return HardStateFile::create(disk_, request_.to, state);
-}
-
 Result<void> SliceWriter::fill_directory() {
   LOCKSTEP_TRY(choose_start());
-  // Readers assume that segment 1 starts at batch 1, so a copy that starts later must begin with segment 2.
-  oldest_segment_id_ = reader_->position().index == 0 ? 1 : 2;
   LOCKSTEP_TRY(write_batches());
   if (snapshot_ && !request_.write_snapshot) {
-    const std::string name = snapshot_name(snapshot_->index);
+    const std::string name = snapshot_name(*slice_.snapshot);
     LOCKSTEP_TRY(copy_file(disk_, request_.from + "/" + name, request_.to, name));
   }
   LOCKSTEP_TRY(copy_roots());
   LOCKSTEP_TRY(copy_skips());
-  // Write the hard state last, once all other files are durable: it marks the directory as a complete journal.
-  LOCKSTEP_TRY(disk_.sync_directory(request_.to));
-  return write_hard_state();
+  LOCKSTEP_TRY(journal_->finish(snapshot_ ? &*snapshot_ : nullptr));
+  slice_.segments = journal_->segments();
+  return {};
 }
 
 Result<Slice> SliceWriter::run() {
@@ -232,12 +148,73 @@ Result<Slice> SliceWriter::run() {
     directories.keep();
     return slice_;
   }
-  segment_.reset();
+  journal_.reset();
   clear_data_directory(disk_, request_.to);
   return std::unexpected(filled.error());
 }
 
 }  // namespace
+
+JournalBuilder::JournalBuilder(Disk& disk, std::string directory, const HardState& source,
+                               const JournalPosition& before)
+    : disk_(disk), directory_(std::move(directory)), position_(before) {
+  state_.cluster_id = header_.cluster_id = source.cluster_id;
+  state_.replica_id = header_.replica_id = standalone_replica_id;
+  state_.incarnation = header_.incarnation = source.incarnation;
+  state_.flags = source.flags & ~hard_state_is_member;
+  state_.last_build = source.last_build;
+  // Readers assume that segment 1 starts at batch 1, so a journal that starts later must begin with segment 2.
+  state_.oldest_segment_id = before.index == 0 ? 1 : 2;
+  header_.segment_id = state_.oldest_segment_id - 1;
+  header_.segment_bytes = slice_segment_bytes;
+  header_.max_inflight = 1;
+  header_.max_batch_bytes = header_.max_record_bytes = batch_bytes_limit;
+}
+
+Result<void> JournalBuilder::begin_segment(std::span<const std::byte> manifest) {
+  if (segment_) LOCKSTEP_TRY(segment_->finish());
+  schema_id_ = manifest.empty() ? 0 : xxh3_64(manifest);
+  header_.segment_id += 1;
+  header_.prev_nonce = header_.nonce;
+  header_.nonce = xxh3_64(object_bytes(position_.chain), header_.segment_id);
+  header_.created_ns = position_.time_ns;
+  finish_segment_header(header_);
+  segment_.emplace(disk_, directory_ + "/" + segment_name(header_.segment_id), header_, position_);
+  LOCKSTEP_TRY(segment_->start());
+  if (manifest.empty()) return {};
+  BlockHeader block = control_header(BlockType::schema, header_, position_);
+  block.schema_id = schema_id_;
+  return segment_->add(block, manifest);
+}
+
+Result<void> JournalBuilder::add(const BatchView& batch, std::span<const std::byte> manifest) {
+  const BatchHeader& header = *batch.header;
+  const bool has_other_manifest = header.schema_id != schema_id_ && !manifest.empty() && !is_quiet(batch);
+  if (!segment_ || has_other_manifest || segment_->remaining_bytes() < block_total_bytes(header.payload_bytes))
+    LOCKSTEP_TRY(begin_segment(manifest));
+  BlockHeader block = batch_block(header);
+  block.term = 1;
+  if (is_skip(batch)) state_.flags |= hard_state_has_skips;
+  if (is_only(batch, RecordKind::activate)) state_.activation_index = header.index;
+  position_ = position_after(header);
+  return segment_->add(block, batch.payload);
+}
+
+Result<void> JournalBuilder::finish(const SnapshotReader* snapshot) {
+  if (!segment_) LOCKSTEP_TRY(begin_segment(snapshot != nullptr ? snapshot->manifest() : std::span<const std::byte>()));
+  LOCKSTEP_TRY(segment_->finish());
+  state_.newest_segment_id = header_.segment_id;
+  state_.durable_index = position_.index;
+  state_.durable_chain = position_.chain;
+  if (snapshot != nullptr) {
+    state_.snapshot_index = snapshot->header().index;
+    state_.snapshot_term = snapshot->header().term;
+    state_.snapshot_chain = snapshot->header().chain;
+    state_.snapshot_digest = snapshot->digest();
+  }
+  LOCKSTEP_TRY(disk_.sync_directory(directory_));
+  return HardStateFile::create(disk_, directory_, state_);
+}
 
 Result<Slice> cut_slice(Disk& disk, const SliceRequest& request) {
   return SliceWriter(disk, request).run();

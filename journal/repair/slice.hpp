@@ -14,8 +14,39 @@
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/format/batch.hpp"
+#include "journal/format/hard_state.hpp"
+#include "journal/repair/segment_builder.hpp"
+#include "journal/snapshot/snapshot_reader.hpp"
 
 namespace lockstep {
+
+/// Writes consecutive batches into an existing directory, as the journal of a standalone node.
+class JournalBuilder {
+ public:
+  /// `source` gives the cluster ID, the flags, the last build and the incarnation. The first batch follows `before`.
+  JournalBuilder(Disk& disk, std::string directory, const HardState& source, const JournalPosition& before);
+
+  /// `manifest` is the one that the batch names or, if it names none, the current one. It may be empty.
+  [[nodiscard]] Result<void> add(const BatchView& batch, std::span<const std::byte> manifest);
+  /// Writes the hard state, which marks the directory as complete. Call once all its other files are durable.
+  /// `snapshot` is the file in the directory that holds the state at `before`, or null.
+  [[nodiscard]] Result<void> finish(const SnapshotReader* snapshot);
+
+  [[nodiscard]] const JournalPosition& position() const { return position_; }
+  [[nodiscard]] std::uint64_t segments() const { return header_.segment_id + 1 - state_.oldest_segment_id; }
+  [[nodiscard]] bool has_skips() const { return (state_.flags & hard_state_has_skips) != 0; }
+
+ private:
+  [[nodiscard]] Result<void> begin_segment(std::span<const std::byte> manifest);
+
+  Disk& disk_;
+  std::string directory_;
+  HardState state_;
+  JournalPosition position_;
+  SegmentHeader header_;         // Of the current segment.
+  std::uint64_t schema_id_ = 0;  // Of the current segment.
+  std::optional<SegmentBuilder> segment_;
+};
 
 struct SliceRequest {
   std::string from;

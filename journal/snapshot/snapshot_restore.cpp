@@ -112,6 +112,16 @@ Result<void> fill_directory(Disk& disk, const SnapshotRestore& restore, const Sn
 
 }  // namespace
 
+Result<void> begin_journal_at(Disk& disk, const std::string& directory, std::uint64_t index,
+                              std::uint64_t incarnation) {
+  const SnapshotRestore restore{directory + "/" + snapshot_name(index), directory, std::nullopt};
+  const auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(disk, restore.snapshot));
+  HardState state = LOCKSTEP_TRY(make_journal(disk, directory, snapshot.header(), snapshot.digest()));
+  state.incarnation = incarnation;
+  LOCKSTEP_TRY(make_hash_log(disk, restore, snapshot.header(), state));
+  return HardStateFile::create(disk, directory, state);
+}
+
 Result<SnapshotHeader> restore_directory(Disk& disk, const SnapshotRestore& restore) {
   LOCKSTEP_TRY(verify_snapshot(disk, restore.snapshot));
   const auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(disk, restore.snapshot));

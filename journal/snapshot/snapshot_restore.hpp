@@ -26,4 +26,8 @@ struct SnapshotRestore {
 /// does not continue from it.
 [[nodiscard]] Result<SnapshotHeader> restore_directory(Disk& disk, const SnapshotRestore& restore);
 
+/// Turns a directory that holds only the snapshot of batch `index` into a data directory with an empty journal.
+[[nodiscard]] Result<void> begin_journal_at(Disk& disk, const std::string& directory, std::uint64_t index,
+                                            std::uint64_t incarnation);
+
 }  // namespace lockstep

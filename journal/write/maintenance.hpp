@@ -64,6 +64,7 @@ class JournalMaintenance {
     acknowledged_pending_ = acknowledged_pending_ || is_urgent;
   }
   void set_boot_clock(const BootClock& clock) { boot_clock_ = clock; }
+  void set_backup_index(std::uint64_t index) { backup_index_ = index; }
   void request_normal_state() { normal_state_pending_ = true; }
   void request_vote(std::uint64_t term, std::uint64_t voted_for) { pending_vote_ = Vote{term, voted_for}; }
   [[nodiscard]] bool due(std::uint64_t durable_index) const;
@@ -100,6 +101,7 @@ class JournalMaintenance {
   std::optional<Vote> pending_vote_;
   AcknowledgedIndexes acknowledged_ = state_.acknowledged;
   BootClock boot_clock_ = state_.boot_clock;
+  std::uint64_t backup_index_ = state_.backup_index;
   bool acknowledged_pending_ = false;
   bool normal_state_pending_ = false;
   bool truncate_flag_pending_ = false;

@@ -126,6 +126,8 @@ class JournalWriter {
   }
   /// Saves `clock` with the next hard state update.
   void store_boot_clock(const BootClock& clock) { maintenance_.set_boot_clock(clock); }
+  /// Stores HardState::backup_index with the next update of the hard state.
+  void store_backup_index(std::uint64_t index) { maintenance_.set_backup_index(index); }
   /// Resets the hard state's recovery_state to normal, in the background. Call only after the leader has confirmed that
   /// this member holds every batch it may have acknowledged.
   void end_recovering() { maintenance_.request_normal_state(); }

@@ -423,12 +423,12 @@ void RespCodec::render(const RespSession::Pending& slot, const ReplyFrame& reply
           slot.transaction->render(application_, message, slot.protocol, output);
         };
         if (run_with_landing(write)) break;
-        output.resize(start);
+        output.erase(start);
         out.error(fmt::format("ERR the command was executed, but render() failed (trap {})",
                               trap_name(detail::pending_trap())));
         detail::clear_trap();
       } catch (...) {
-        output.resize(start);
+        output.erase(start);
         out.error("ERR the command was executed, but render() threw an exception");
       }
       break;

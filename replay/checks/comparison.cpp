@@ -150,6 +150,7 @@ void to_json(nlohmann::json& out, const BuildDiff& diff) {
          {"not_listed", diff.not_listed},
          {"same_hashes", diff.same_hashes},
          {"verification", diff.baseline.end.verification}};
+  if (diff.not_listed != 0) out["omitted"] = "to list the other differences, raise --limit";
   if (diff.failure) out["error"] = diff.failure->message;
 }
 

@@ -39,6 +39,7 @@ nlohmann::json state_value_json(const std::optional<StateValue>& value) {
   if (!value) return nullptr;
   nlohmann::json out{{"type", value->type}, {"size", value->size}, {"text", value->text}};
   if (!value->value.empty()) out["value"] = verbatim_json(value->value);
+  if (value->value.empty()) out["omitted"] = "the value is too large; raise --limit, or use `state export`";
   return out;
 }
 
@@ -130,7 +131,8 @@ class StatePageReader {
       if (!count_entry()) continue;
       name_ = actor_name(source_.manifest(), actor);
       const auto image = LOCKSTEP_TRY(source_.image(actor));
-      page_.entries.push_back({name_, name_, StateValue::of({actor_descriptor(source_.manifest(), actor), image})});
+      page_.entries.push_back(
+          {name_, name_, StateValue::of({actor_descriptor(source_.manifest(), actor), image}, paging_.limit)});
     }
     for (const auto& [name, descriptor] : source_.manifest().states())
       if (selection.contains({.type = name_id(name)})) page_.actor_counts[name] = counts[name_id(name)];
@@ -145,10 +147,10 @@ class StatePageReader {
     std::optional<StateView> view = root.find(field);
     if (!view) return missing(page_.path, nearest_parent(root, field));
     while (view->type().kind.starts_with("optional") && view->size() != 0) view = view->entries().front().value;
-    page_.value = StateValue::of(*view);
+    page_.value = StateValue::of(*view, paging_.limit);
     page_.total = view->size();
     for (const StateEntry& entry : view->entries(paging_.offset, paging_.limit))
-      page_.entries.push_back({entry.path(), entry.path(page_.path), StateValue::of(entry.value)});
+      page_.entries.push_back({entry.path(), entry.path(page_.path), StateValue::of(entry.value, paging_.limit)});
     if (!field.empty()) return {};
     for (const StoredTimer& timer : stored_timers(image))
       if (count_entry()) page_.entries.push_back({timer.name(), "", timer.describe(source_)});
@@ -257,8 +259,8 @@ class StateDiffer {
   }
 
   void add(const std::string& path, const std::optional<StateView>& left, const std::optional<StateView>& right) {
-    if (count_difference())
-      diff_.entries.push_back({path, left.transform(StateValue::of), right.transform(StateValue::of)});
+    const auto describe = [this](const StateView& view) { return StateValue::of(view, paging_.limit); };
+    if (count_difference()) diff_.entries.push_back({path, left.transform(describe), right.transform(describe)});
   }
 
   Result<void> compare_actor(const Address& actor, const std::string& field) {
@@ -333,9 +335,9 @@ class StateDiffer {
 
 }  // namespace
 
-StateValue StateValue::of(const StateView& view) {
+StateValue StateValue::of(const StateView& view, std::uint64_t max_parts) {
   constexpr std::uint64_t shown_elements = 4;
-  std::uint64_t budget = 100;
+  std::uint64_t budget = std::max<std::uint64_t>(max_parts, 100);
   return {view.descriptor().name_of(view.type()), view.text(shown_elements),
           fits_in_parts(view, budget) ? view.json() : "", view.size()};
 }
@@ -377,6 +379,8 @@ std::string StatePage::json() const {
       {"schema", "lockstep.state.show/1"}, {"source", origin}, {"path", path}, {"offset", offset}, {"total", total},
       {"entries", nlohmann::json::array()}};
   out.update(value ? state_value_json(value) : nlohmann::json{{"actor_counts", actor_counts}});
+  if (const std::uint64_t end = offset + entries.size(); end < total)
+    out["omitted_entries"] = fmt::format("for the next entries, add --offset {}; `state export` writes all", end);
   for (const Entry& entry : entries) {
     nlohmann::json& added = out["entries"].emplace_back(state_value_json(entry.value));
     added["name"] = entry.name;
@@ -398,6 +402,7 @@ std::string StateDiff::json() const {
                      {"offset", offset},
                      {"more", has_more},
                      {"differences", nlohmann::json::array()}};
+  if (has_more) out["omitted"] = fmt::format("for more differences, add --offset {}", offset + entries.size());
   for (const Entry& entry : entries)
     out["differences"].push_back(
         {{"path", entry.path}, {"a", state_value_json(entry.left)}, {"b", state_value_json(entry.right)}});

@@ -20,10 +20,11 @@ namespace lockstep {
 struct StateValue {
   std::string type;
   std::string text;        ///< One line, with the first few elements of each container.
-  std::string value = {};  ///< The complete value as JSON. Empty if it has over 100 fields and elements.
+  std::string value = {};  ///< The complete value as JSON. Empty if it is too large.
   std::uint64_t size = 0;  ///< Number of fields or elements.
 
-  [[nodiscard]] static StateValue of(const StateView& view);
+  /// `value` is set if it has at most 100 fields and elements, or at most `max_parts`.
+  [[nodiscard]] static StateValue of(const StateView& view, std::uint64_t max_parts = 0);
   [[nodiscard]] bool operator==(const StateValue&) const = default;
 };
 

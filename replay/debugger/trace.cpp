@@ -224,6 +224,7 @@ std::string CausalTree::text(std::size_t max_changes) const {
 
 void to_json(nlohmann::json& out, const CausalTree& tree) {
   out = {{"pending", tree.pending}, {"truncated", tree.is_truncated}};
+  if (tree.is_truncated) out["omitted"] = "for the later invocations, raise --max-invocations";
   for (const TracedInvocation& invocation : tree.invocations) out["invocations"].push_back(invocation.record);
 }
 

@@ -41,6 +41,10 @@ struct SnapshotControl {
   std::atomic<std::uint64_t> needed{0};
   /// Batch index of the newest snapshot that this process has restored or stored.
   std::atomic<std::uint64_t> verified_index{0};
+  /// The last batch whose hashes a majority has confirmed.
+  std::atomic<std::uint64_t> agreed_index{0};
+  /// The first batch that a backup still needs, or 0 if the node has no backup.
+  std::atomic<std::uint64_t> backup_index{0};
   /// Disk space that the journal must leave free for a snapshot.
   std::atomic<std::uint64_t> reserved_bytes{0};
   /// The size of the state in the current snapshot, and the part of it that the SnapshotAgent has written.

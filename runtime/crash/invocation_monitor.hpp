@@ -37,6 +37,11 @@ class InvocationMonitor {
   void end_batch() { marker_.next_batch = batch_ + 1; }
 
   [[nodiscard]] bool batch_has_skips() const { return batch_has_skips_; }
+  /// Adds an invocation of the current batch to Options::skips. Only a DeliveryObserver may call this.
+  void add_skip(const InvocationId& id) {
+    options_.skips.insert(std::ranges::lower_bound(options_.skips, id), id);
+    batch_has_skips_ = true;
+  }
   /// Returns true if the invocation is listed in Options::skips, or repeats one that is.
   [[nodiscard]] bool is_skipped(const InvocationId& id, const Delivery& delivery) {
     return batch_has_skips_ && matches_skip(id, delivery);

@@ -315,6 +315,16 @@ void ActorHost::change_actor(Shard& shard, std::uint32_t index, Change&& change)
   metrics_.of(*actor_.type).update(actor_, before, arena_.header());
 }
 
+void ActorHost::renew_streams(std::uint64_t batch) {
+  const CurrentArena current = enter_thread();
+  for (const std::uint32_t number : owned_) {
+    for (std::uint32_t index = 0; index < shard(number).memory.arena_count(); ++index) {
+      if (!application_.actor(shard(number).memory.owner_of(index).type)->streams.empty())
+        change_actor(shard(number), index, [&] { actor_.header().born = batch; });
+    }
+  }
+}
+
 void ActorHost::resolve(const Address& actor, TimerId id, control::Resolution resolution, Shard& shard,
                         std::int64_t now_ns) {
   if (!stuck_calls_.find(actor, id)) return;

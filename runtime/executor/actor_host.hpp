@@ -112,6 +112,10 @@ class ActorHost {
   /// Applies an operator's decision to a stuck call of an actor in `shard`. Does nothing if there is no such call.
   void resolve(const Address& actor, TimerId id, control::Resolution resolution, Shard& shard, std::int64_t now_ns);
 
+  /// Makes all earlier positions in the actors' streams invalid, as if the actors had been created in `batch`. The host
+  /// can only be saved afterwards.
+  void renew_streams(std::uint64_t batch);
+
   /// Runs a read-only query on the current state. Returns its first reply, a failure report or an empty reply.
   [[nodiscard]] const EffectHeader& reply(const Delivery& query);
 

@@ -112,7 +112,7 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
   const Delivery& delivery = host_.delivery();
   const InvocationInfo& info = host_.invocation();
   const std::span<const std::byte> effects = host_.finish_after_jump();
-  if (observer_ != nullptr) observer_->end_delivery({info.id, info.kind, batch_round_, delivery, host_}, effects);
+  if (observer_ != nullptr) report_delivery({info.id, info.kind, batch_round_, delivery, host_}, effects);
   is_paused_ =
       info.id == pause_invocation_ || (phase_ == Phase::records && pause_seq_ != 0 && delivery.cause_seq == pause_seq_);
   router_.route(effects, delivery, host_.shard_of(delivery.target));
@@ -253,6 +253,7 @@ bool Executor::accept_request(const RecordHeader& header) {
                                                         Shard& shard) {
   if (admission.verdict == Verdict::undecided) return false;
   ++progress_;
+  if (observer_ != nullptr) observer_->declined(header.seq, admission.verdict);
   if (admission.verdict == Verdict::attached) return true;
   const SessionTable::Session* const session = sessions_.find(header.session);
   const RouteId route = session != nullptr ? session->route : record_prefix(header).route;
@@ -308,9 +309,19 @@ std::span<const std::byte> Executor::deliver(const Delivery& delivery, Shard& sh
   const ObservedDelivery observed{info.id, info.kind, batch_round_, delivery, host_};
   if (observer_ != nullptr) observer_->begin_delivery(observed);
   const std::span<const std::byte> effects = host_.deliver<Path::general>(info, delivery, shard);
-  if (observer_ != nullptr) observer_->end_delivery(observed, effects);
+  if (observer_ != nullptr) report_delivery(observed, effects);
   is_paused_ = info.id == pause_invocation_;
   return effects;
+}
+
+[[gnu::noinline]] void Executor::report_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) {
+  observer_->end_delivery(observed, effects);
+  const Delivery& cause = observed.delivery;
+  if (cause.session == 0 || cause.origin != observed.id.shard) return;
+  if (effects.empty() && observed.kind == InvocationKind::request)
+    observer_->replied(cause.cause_seq, {.kind = EffectKind::nothing});
+  for (const EffectHeader& effect : Effects{effects})
+    if (effect.kind != EffectKind::send) observer_->replied(cause.cause_seq, effect);
 }
 
 void Executor::pause_after(std::uint64_t seq, const InvocationId& invocation) {
@@ -462,6 +473,7 @@ void Executor::run_message(const Envelope& message, std::int64_t stamp_ns) {
   } else {  // Another shard forwarded a reply to its origin.
     ++progress_;
     effects = {reinterpret_cast<const std::byte*>(&effect), effect.size()};
+    if (path == Path::general && observer_ != nullptr) observer_->replied(message.cause_seq, effect);
   }
   router_.route(effects, delivery, shard);
 }
@@ -544,6 +556,7 @@ void Executor::settle() {
   const EffectRouter::Waiting next = unanswered_.back();
   unanswered_.pop_back();
   const Delivery request{.origin = next.shard, .cause_seq = next.seq, .session = next.session, .request = next.request};
+  if (observer_ != nullptr) observer_->replied(next.seq, {.kind = EffectKind::nothing});
   router_.route_request({}, request, host_.shard(next.shard));
   if (unanswered_.empty()) phase_ = Phase::checkpoint;
 }

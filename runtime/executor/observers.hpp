@@ -36,6 +36,7 @@ class InvocationObserver : public WriteObserver {
 };
 
 class ActorHost;
+enum class Verdict : std::uint8_t;
 
 struct ObservedDelivery {
   InvocationId id;
@@ -53,6 +54,10 @@ class DeliveryObserver {
   virtual void begin_delivery(const ObservedDelivery& observed) = 0;
   /// Called after the commit or rollback. `effects` holds the handler's output or the report of its trap.
   virtual void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) = 0;
+  /// Called when a reply reaches the shard that received request `seq`. The client gets only the first.
+  virtual void replied(std::uint64_t /*seq*/, const EffectHeader& /*reply*/) {}
+  /// Called if request `seq` does not run, because it is a retry or is rejected.
+  virtual void declined(std::uint64_t /*seq*/, Verdict /*verdict*/) {}
 
  protected:
   ~DeliveryObserver() = default;

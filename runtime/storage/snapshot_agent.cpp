@@ -241,6 +241,16 @@ void SnapshotAgent::plan_pruning(const Now& now) {
   const auto keep_from = first_batch_to_keep(disk_, options_.directory, retention, now.real_ns);
   if (!keep_from) log(LogLevel::warning, "snapshot", "cannot prune the journal: {}", keep_from.error().message);
   control_.keep_from_index = keep_from.value_or(0);
+
+  const std::uint64_t needed = control_.backup_index.load(std::memory_order_relaxed);
+  if (needed == 0 || needed >= control_.keep_from_index) return;
+  const Retention limit{std::min(retention.max_bytes + options_.backup_bytes, spare_bytes())};
+  const std::uint64_t affordable = first_batch_to_keep(disk_, options_.directory, limit, now.real_ns).value_or(0);
+  control_.keep_from_index = std::min(control_.keep_from_index, std::max(needed, affordable));
+  if (needed < std::min(affordable, control_.mark.previous_index))
+    log(LogLevel::warning, "snapshot",
+        "pruning batches that the backup still needs, from batch {}; check `backup run`, or raise [backup] keep_bytes",
+        needed);
 }
 
 int SnapshotAgent::store(std::int64_t now_ns) {

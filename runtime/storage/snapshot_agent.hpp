@@ -58,6 +58,7 @@ class SnapshotAgent final : public Agent {
     std::int64_t retry_ns = 10'000'000'000;  ///< Delay before retrying a failed snapshot.
     std::size_t keep = 2;                    ///< Snapshots to retain; at least 2.
     Retention retention = {};
+    std::uint64_t backup_bytes = 0;   ///< Journal to keep beyond `retention` while a backup needs it.
     std::uint64_t segment_bytes = 0;  ///< Size of a journal segment.
   };
 

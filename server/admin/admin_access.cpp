@@ -124,6 +124,10 @@ bool is_monitoring_path(const std::string& path) {
   return path == "/metrics" || path == "/livez" || path == "/readyz";
 }
 
+bool is_backup_path(const std::string& path) {
+  return path == "/backup" || path.starts_with("/backup/");
+}
+
 bool is_console_file(const std::string& path) {
   return path == "/" || path == "/ui" || (path.starts_with("/ui/") && path.rfind('/') == 3);
 }
@@ -153,8 +157,15 @@ void AdminAccess::set_operator_token(std::string token) {
   operator_token_ = std::move(token);
 }
 
+void AdminAccess::set_backup_token(std::string token) {
+  const std::lock_guard lock(mutex_);
+  backup_token_ = std::move(token);
+}
+
 bool AdminAccess::has_token(const HttpRequest& request) {
   const std::lock_guard lock(mutex_);
+  if (request.method == "GET" && is_backup_path(request.path) && presents_token(request.authorization, backup_token_))
+    return true;
   // Never accept the local token over TLS: a TLS client with a local address may be a remote client behind a proxy.
   return presents_token(request.authorization, operator_token_) ||
          (!request.is_encrypted && presents_token(request.authorization, local_token_));

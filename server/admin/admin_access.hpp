@@ -44,6 +44,8 @@ struct LocalToken {
 /// Returns true for /metrics, /livez and /readyz.
 [[nodiscard]] bool is_monitoring_path(const std::string& path);
 
+/// Returns true for /backup and the paths below it.
+[[nodiscard]] bool is_backup_path(const std::string& path);
 /// Returns true for the web console's own files, which contain no data and need no token.
 [[nodiscard]] bool is_console_file(const std::string& path);
 
@@ -58,6 +60,8 @@ class AdminAccess {
   AdminAccess(const std::string& directory, int listener);
 
   void set_operator_token(std::string token);
+  /// Sets a token that is valid only for is_backup_path().
+  void set_backup_token(std::string token);
   /// Returns an error response unless the request is allowed.
   [[nodiscard]] std::optional<HttpResponse> reject(const HttpRequest& request);
   /// Returns true if the request presents a valid token, whether or not it needs one.
@@ -71,6 +75,7 @@ class AdminAccess {
   std::mutex mutex_;  // Guards the tokens.
   std::string local_token_;
   std::string operator_token_;
+  std::string backup_token_;
 };
 
 }  // namespace lockstep

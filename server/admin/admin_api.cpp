@@ -409,7 +409,8 @@ AdminHandlers make_admin_handlers(const NodeView& node) {
                 return handle_clock_accept(node.log.clock(),
                                            member.leadership().sequencing.load(std::memory_order_relaxed));
               },
-          .upgrade = std::bind_front(handle_upgrade_request, std::ref(node.upgrades), std::cref(node.log.clock()))};
+          .upgrade = std::bind_front(handle_upgrade_request, std::ref(node.upgrades), std::cref(node.log.clock())),
+          .backup = std::bind_front(&BackupSource::answer, &node.backup)};
 }
 
 Result<cluster::MembershipRequest> read_membership_request(const std::string& verb, const Parameters& parameters) {

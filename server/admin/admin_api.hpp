@@ -21,6 +21,7 @@
 #include "runtime/cluster/membership/membership_changer.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_server.hpp"
+#include "server/admin/backup_source.hpp"
 #include "server/admin/health_monitor.hpp"
 #include "server/startup/commit_log.hpp"
 #include "server/startup/state_machine.hpp"
@@ -35,6 +36,7 @@ struct NodeView {
   CommitLog& log;
   HealthMonitor& health;
   UpgradeAgent& upgrades;
+  BackupSource& backup;
   std::span<const std::unique_ptr<Perimeter>> perimeters;
   const io::Endpoint& native;
   const io::Endpoint& resp;

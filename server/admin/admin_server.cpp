@@ -97,6 +97,8 @@ Result<std::unique_ptr<AdminServer>> AdminServer::start(const NodeConfig& config
 Result<void> AdminServer::load_token(const NodeConfig& config) {
   if (!config.admin_token_file.empty())
     access_.set_operator_token(LOCKSTEP_TRY(read_admin_token(config.admin_token_file)));
+  if (!config.backup_token_file.empty())
+    access_.set_backup_token(LOCKSTEP_TRY(read_admin_token(config.backup_token_file)));
   return {};
 }
 
@@ -123,6 +125,8 @@ HttpResponse AdminServer::route(const AdminHandlers& handlers, const HttpRequest
   if (console_ && (is_console_file(request.path) || request.path.starts_with("/ui/")))
     return console_(request, endpoint_.text());
   if (request.method == "GET" && request.path.starts_with("/bundle")) return answer_bundle_request(data_, request);
+  if (request.method == "GET" && is_backup_path(request.path))
+    return handlers.backup ? handlers.backup(request) : HttpResponse{503, "the node is repairing its journal\n"};
   return route_request(handlers, request);
 }
 

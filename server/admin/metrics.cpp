@@ -263,6 +263,9 @@ std::vector<Sample> node_samples(const NodeView& node) {
         node.state.quarantine().skips().size());
   gauge("lockstep_disk_full", "1 if there is no disk space for the next journal segment.",
         node.log.lacks_space() ? 1.0 : 0.0);
+  if (const auto lag_ns = node.backup.lag_ns())
+    gauge("lockstep_backup_lag_seconds", "Age of the oldest batch that cannot be restored from the backup.",
+          static_cast<double>(*lag_ns) / 1e9);
   if (auto* const member = &node.log.member(); node.env.is_member()) {
     if (const auto expiry_s = member->certificate_expiry_s())
       gauge("lockstep_certificate_expiry_timestamp_seconds",

@@ -253,6 +253,10 @@ std::vector<Key> make_config_keys() {
               "Journal bytes to retain for replay, beyond those the snapshots need, if the disk has space."),
       integer("snapshots", "journal_hours", &NodeConfig::journal_kept_hours, 0, 1'000'000,
               "Maximum age of journal records retained only for replay. 0 means no limit."),
+      text("backup", "token_file", &NodeConfig::backup_token_file,
+           "File with a token for `backup run`. It can read all data, but change nothing."),
+      integer("backup", "keep_bytes", &NodeConfig::backup_kept_bytes, 0, any,
+              "Journal bytes to retain beyond journal_bytes while a backup needs them. 0 forgets the backup."),
       integer("genesis", "seed", &NodeConfig::seed, 0, any, "Seed for random(). 0 generates a seed."),
   };
   for (const LimitField& field : limit_fields()) keys.push_back(limit_key(field));

@@ -140,6 +140,9 @@ struct NodeConfig {
   std::uint64_t journal_kept_bytes = 16ULL << 30;  ///< Extra journal kept for replay, beyond what recovery needs.
   std::uint64_t journal_kept_hours = 0;            ///< Maximum age of journal kept only for replay; 0 for no limit.
 
+  std::string backup_token_file;                  ///< Path of a token that can only read the backup endpoints.
+  std::uint64_t backup_kept_bytes = 16ULL << 30;  ///< Further journal kept while a backup needs it.
+
   Limits genesis;
   std::uint64_t seed = 0;  ///< Seed for the actors' random(); 0 chooses a seed automatically.
   /// The hash secret for a new journal. If it is unknown, a standalone node generates one and a member obtains one from

@@ -297,6 +297,7 @@ class ServingNode final : public Node {
   std::unique_ptr<UpgradeAgent> upgrades_;
   std::vector<std::unique_ptr<Runner>> runners_;
   mutable HealthMonitor health_{env_, *state_, *log_, runners_};
+  mutable BackupSource backup_{env_, *state_};
   std::optional<FileSaver> files_;  // Set while the threads run.
   std::optional<BundleSaver> bundles_;
   // Expiry time of the admin server's TLS certificate, for the metrics. Relaxed: it publishes no other data.
@@ -337,7 +338,7 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
 
 AdminHandlers ServingNode::admin_handlers() const {
   AdminHandlers all =
-      make_admin_handlers({env_, *state_, *log_, health_, *upgrades_, perimeters_, native_, resp_, http_});
+      make_admin_handlers({env_, *state_, *log_, health_, *upgrades_, backup_, perimeters_, native_, resp_, http_});
   all.metrics = [this, others = all.metrics] {
     const std::int64_t expiry_s = admin_expiry_s_.load(std::memory_order_relaxed);
     const Sample expiry{Sample::Kind::gauge,

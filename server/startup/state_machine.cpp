@@ -260,6 +260,7 @@ void StateMachine::make_snapshots(std::uint64_t newest_index) {
   options.newest_index = newest_index;
   options.segment_bytes = config_.segment_bytes;
   options.keep = config_.snapshots_kept;
+  options.backup_bytes = config_.backup_kept_bytes;
   options.retention = {config_.journal_kept_bytes, static_cast<std::int64_t>(config_.journal_kept_hours) * hour_ns};
   snapshots_ = std::make_unique<SnapshotAgent>(env_.reactor().blocking_disk(), *execution_, std::move(options));
 }

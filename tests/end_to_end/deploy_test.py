@@ -137,11 +137,27 @@ class Kubernetes(contextlib.ExitStack):
 def check_metrics(pages):
     named = set(re.findall(r"lockstep_\w+", "".join((deploy / name).read_text() for name in (
         "prometheus/alerts.yml", "grafana/dashboard.json"))))
-    # These metrics exist only with an actor log, during a repair, or with TLS between members. docs_test.py checks that
+    # These metrics exist only with an actor log or a backup, during a repair, or with TLS between members. docs_test.py checks that
     # the source code defines them.
-    named -= {"lockstep_actor_log_failed", "lockstep_repairing", "lockstep_certificate_expiry_timestamp_seconds"}
+    named -= {"lockstep_actor_log_failed", "lockstep_backup_lag_seconds",
+              "lockstep_repairing", "lockstep_certificate_expiry_timestamp_seconds"}
     exported = set(re.findall(r"(?m)^lockstep_\w+", "".join(pages)))
     assert named and named <= exported, named - exported
+
+
+def check_backups(cluster):
+    """Runs the commands of the backup's pod and unit against the Kubernetes cluster."""
+    _, deployment = yaml.safe_load_all((deploy / "kubernetes/backup.yaml").read_text())
+    unit = (deploy / "systemd/bank-backup.service").read_text().replace("\\\n", "")
+    commands = " ".join(deployment["spec"]["template"]["spec"]["containers"][0]["command"]), re.search("ExecStart=(.*)", unit)[1]
+    os.environ |= {"RCLONE_CONFIG": os.devnull, "RCLONE_CONFIG_STORE_TYPE": "local"}
+    for command in commands:
+        command = re.sub(r"10\.0\.0\.(\d)", r"bank-\1.bank.default.svc", command).replace("$(NAMESPACE)", "default")
+        command = re.sub(r"(%d|/etc/backup)/", f"{cluster.work}/", re.sub(r"ca\.crt|authority\.pem", "tls.crt", command))
+        with Process(lockstep, *cluster.localize(command, 0).split()[1:]) as backup:
+            backup.wait("the backup can restore", lambda: capture(lockstep, "backup", "status", "store:bucket/bank").returncode == 0)
+            backup.stop()
+        shutil.rmtree("bucket")
 
 
 def test_stateful_set_runs_a_cluster(work):
@@ -151,6 +167,8 @@ def test_stateful_set_runs_a_cluster(work):
             cluster.wait_for_probe(ordinal, "livenessProbe")
         assert int(cluster.deposit(1)) == 50
         check_metrics(cluster.get(ordinal, "/metrics", "monitoring") for ordinal in cluster.ordinals)
+
+        check_backups(cluster)
 
         cluster.pods[2].stop()
         cluster.start(2)
@@ -185,7 +203,8 @@ def test_unit_starts_reloads_and_stops_a_node(work):
         config = (deploy / "systemd/bank.toml").read_text()
         Path(work, "bank.toml").write_text(localize(config))
         run("env", "-C", work, "sh", "-ec", f"""umask 077
-            openssl rand -hex 32 >cluster.key; openssl rand -hex 32 >token; {lockstep} credentials add credentials --principal 1
+            openssl rand -hex 32 >cluster.key; openssl rand -hex 32 >token; openssl rand -hex 32 >backup.token
+            {lockstep} credentials add credentials --principal 1
             for name in node admin; do
                 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bank -keyout $name.key -out $name.pem
             done""")

@@ -9,6 +9,7 @@ subdir('poison')
 executable('faulty_kv', 'soak/faulty_kv.cpp', poison_messages, include_directories: 'poison',
   dependencies: [kv_dep, tools_dep, actor_code_dep], build_by_default: false)
 alias_target('demo', lockstep, bank)
+alias_target('disaster_demo', bank)
 alias_target('divergence_demo', cards)
 alias_target('upgrade_demo', ledgers, ledger_client)
 # Each NAME_test.py, with the programs that it runs.
@@ -55,6 +56,7 @@ end_to_end = {
 }
 end_to_end += {
   'addresses': [bank, lockstep],
+  'backup': [bank, lockstep],
   'bisect': [cards, bank],
   'certificates': [bank, lockstep, bank_client],
   'client_commands': [bank],
@@ -67,6 +69,7 @@ end_to_end += {
   'perimeters': [bank, lockstep, bank_client],
   'poison_cluster': [poison, lockstep],
   'procedures': [poison, lockstep],
+  'restore': [bank, lockstep, poison, ledgers, ledger_client],
   'far_follower': [kv, lockstep],
   'force_reconfigure': [bank, lockstep, bank_client],
   'log_only_member': [poison, lockstep],
@@ -78,12 +81,14 @@ if get_option('b_sanitize') == 'none'
   end_to_end += {'clock': [kv, lockstep]}
 endif
 # Starting the longest tests first shortens a parallel run.
-long_tests = ['bisect', 'client_scenario', 'console', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
+long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
 foreach name, programs : end_to_end
   test(name, python, args: [pytest, files(name + '_test.py')], env: pytest_env, depends: programs,
     suite: 'end_to_end', timeout: 400, priority: name in long_tests ? 10 : 0)
 endforeach
 
+test('disaster_demo', python, args: [files('disaster_demo.py'), meson.project_build_root()], depends: bank,
+  suite: 'end_to_end', timeout: 300)
 test('divergence_demo', python, args: [files('divergence_demo.py'), meson.project_build_root()], depends: cards,
   suite: 'end_to_end', timeout: 300)
 test('upgrade_demo', python, args: [files('upgrade_demo.py'), meson.project_build_root()], env: ['LEDGER_PATIENT=1'],

@@ -98,6 +98,8 @@ void add_commands(cli::Command root, const Application* application, const Progr
   add_cluster(operate);
   add_upgrade(operate, application);
   add_snapshot(operate);
+  add_backup(operate, application);
+  if (application != nullptr) add_restore(operate, *application);
   add_credentials(operate);
   add_clock(operate);
   add_skip(operate);
@@ -127,7 +129,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
     if (argc > 1 && std::string_view(argv[1]) == own.name) return own.run(argc - 1, argv + 1);
   }
   for (const std::string_view name :
-       {"dev", "serve", "replay", "lint", "openapi", "send", "query", "subscribe", "bench"}) {
+       {"dev", "serve", "restore", "replay", "lint", "openapi", "send", "query", "subscribe", "bench"}) {
     if (application != nullptr || argc < 2 || argv[1] != name) continue;
     return static_cast<int>(report(
         {ErrorCode::usage, fmt::format("'{}' needs actor code; run it with your application's executable", name)}));

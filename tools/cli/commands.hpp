@@ -32,6 +32,8 @@ void add_serve(cli::Command parent, const Application& application, const Progra
 void add_cluster(cli::Command parent);
 void add_upgrade(cli::Command parent, const Application* application);
 void add_snapshot(cli::Command parent);
+void add_backup(cli::Command parent, const Application* application);
+void add_restore(cli::Command parent, const Application& application);
 void add_credentials(cli::Command parent);
 void add_clock(cli::Command parent);
 void add_skip(cli::Command parent);

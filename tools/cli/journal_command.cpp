@@ -18,6 +18,7 @@
 #include "journal/repair/repair.hpp"
 #include "journal/repair/slice.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "replay/backup/backup.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/core/journal_range.hpp"
 #include "replay/core/record_printer.hpp"
@@ -25,6 +26,7 @@
 #include "replay/core/stored_manifest.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "server/host/signals.hpp"
+#include "tools/cli/backup_fetch.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
@@ -32,6 +34,11 @@
 
 namespace lockstep {
 namespace {
+
+Result<void> require_no_backup(const std::string& data) {
+  if (!Backup::is_at(data)) return {};
+  return fail(ErrorCode::usage, fmt::format("{} is a backup; use `backup status` or `backup verify`", data));
+}
 
 struct JournalDumpOptions {
   std::string data;
@@ -262,19 +269,27 @@ Result<ExitCode> follow(const JournalDumpOptions& options) {
   return lines.corrupt() ? ExitCode::corrupt : ExitCode::success;
 }
 
-Result<ExitCode> journal_dump_command(const JournalDumpOptions& options) {
+Result<ExitCode> journal_dump_command(JournalDumpOptions options) {
   if (options.follow && !(options.range.empty() && options.since.empty() && options.until.empty()))
     return fail(ErrorCode::usage, "--follow starts at the end of the journal; remove RANGE, --since and --until");
   if (!options.follow && options.last == 0U)
     return fail(ErrorCode::usage, "--last must be at least 1 without --follow");
-  return options.follow ? follow(options) : dump(options);
+  if (options.follow) LOCKSTEP_TRY(require_no_backup(options.data));
+  if (options.follow) return follow(options);
+  BackupPart part = BackupPart::of(options.range, options.since, options.until);
+  if (options.last && part.from == "start" && part.to.empty() && options.actor.empty() && options.message_type.empty())
+    part.from = fmt::format("-{}", *options.last);
+  // Without a snapshot, only the filters on sequence numbers and types work.
+  part.needs_state = options.last || !options.since.empty() || !options.until.empty();
+  LOCKSTEP_TRY(fetch_if_backup(options.data, part));
+  return dump(options);
 }
 
 void add_journal_dump(cli::Command parent) {
   auto options = std::make_shared<JournalDumpOptions>();
   cli::Command command =
       parent.add("dump", "Print decoded messages", [options] { return conclude(journal_dump_command(*options)); });
-  command.data_directory(&options->data, "Data directory", &options->range);
+  command.data_directory(&options->data, "Data directory or backup", &options->range);
   command.text("RANGE", &options->range, "Sequence numbers: N, A..B (B excluded) or A..end");
   command.text("--range", &options->range, "Same as RANGE, but also accepts -N..end (the last N records)");
   command.text("--since", &options->since, "Print only records from this time on, such as 2026-01-07T10:36:00Z");
@@ -335,7 +350,8 @@ void suggest_verifiable_range(Disk& disk, const SliceRequest& request, const Sli
              request.first_seq, next->last_seq + 1);
 }
 
-Result<Slice> cut(const Application* application, const JournalCutOptions& options) {
+Result<Slice> cut(const Application* application, JournalCutOptions options) {
+  LOCKSTEP_TRY(fetch_if_backup(options.from, BackupPart::of(options.range, options.since, options.until)));
   PosixDisk disk;
   const SeqRange range = LOCKSTEP_TRY(range_to_cut(disk, options));
   SliceRequest request{.from = options.from, .to = options.to, .first_seq = range.first, .last_seq = range.last};
@@ -349,6 +365,9 @@ Result<Slice> cut(const Application* application, const JournalCutOptions& optio
   if (slice && !options.range.empty() && slice->last.seq < range.last)
     fmt::print(stderr, "note: the journal ends at seq {}, so only part of the range {} was copied\n", slice->last.seq,
                options.range);
+  if (slice && !is_to_end && slice->last.seq > range.last)
+    fmt::print(stderr, "note: the copy has whole batches, up to seq {}; `restore --before {}` stops inside a batch\n",
+               slice->last.seq, range.last + 1);
   if (slice && !is_to_end) suggest_verifiable_range(disk, request, *slice);
   return slice;
 }
@@ -386,11 +405,11 @@ void add_journal_cut(cli::Command parent, const Application* application) {
   auto options = std::make_shared<JournalCutOptions>();
   cli::Command command = parent.add("cut", "Copy a range of the journal to a new data directory",
                                     [=] { return journal_cut_command(application, *options); });
-  command.data_directory(&options->from, "Source data directory; not modified", &options->range);
+  command.data_directory(&options->from, "Source data directory or backup; not modified", &options->range);
   command.text("RANGE", &options->range, "Sequence numbers, rounded to whole batches: A..B (B excluded) or A..end");
   command.text("--range", &options->range,
                "Same as RANGE, but also accepts -N..end (the last N records); "
-               "-1..end makes a backup from the newest snapshot");
+               "-1..end starts at the newest snapshot");
   command.text("-o,--out", &options->to, "Directory to create").required();
   command.text("--since", &options->since, "Copy the records from this time on, such as 2026-01-07T10:36:00Z");
   command.text("--until", &options->until, "Copy the records before this time");
@@ -628,6 +647,7 @@ void print_journal_summary(const JournalInfo& info, const std::string& data) {
 }
 
 Result<ExitCode> journal_info_command(const JournalInspectOptions& options) {
+  LOCKSTEP_TRY(require_no_backup(options.data));
   PosixDisk disk;
   JournalReport found;
   if (!options.quick) found.journal = LOCKSTEP_TRY(inspect_journal(disk, options.data, InspectDepth::blocks));
@@ -665,6 +685,7 @@ void print_verification(const JournalReport& found) {
 }
 
 Result<ExitCode> journal_verify_command(const JournalInspectOptions& options) {
+  LOCKSTEP_TRY(require_no_backup(options.data));
   PosixDisk disk;
   JournalReport found;
   if (options.data.ends_with(".snp")) {

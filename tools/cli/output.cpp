@@ -13,16 +13,29 @@
 
 #include "base/error.hpp"
 #include "base/json_text.hpp"
+#include "tools/cli/backup_fetch.hpp"
 
 namespace lockstep {
 
 void print_json_line(const nlohmann::json& value) {
-  fmt::print("{}\n", json_text(value));
+  fmt::print("{}\n", with_backup_locations(json_text(value)));
+}
+
+JsonStream::JsonStream(std::FILE* file, const char* array_name) : file_(file) {
+  fmt::print(file_, R"({{"{}":[)", array_name);
+}
+
+void JsonStream::add(const nlohmann::json& element) {
+  fmt::print(file_, "{}\n{}", std::exchange(separator_, ","), json_text(element));
+}
+
+void JsonStream::finish(const nlohmann::json& rest) {
+  fmt::print(file_, "\n],{}\n", with_backup_locations(json_text(rest)).substr(1));
 }
 
 ExitCode report(const Error& error) {
   // fmt::print would throw if stderr is unwritable, and the exit code would be lost.
-  std::fputs(fmt::format("lockstep: {}\n", error.message).c_str(), stderr);
+  std::fputs(fmt::format("lockstep: {}\n", with_backup_locations(error.message)).c_str(), stderr);
   return exit_code_of(error.code);
 }
 
@@ -86,7 +99,8 @@ std::string shell_word(std::string_view word) {
 }
 
 std::string next_command(std::string_view arguments, const std::string& data) {
-  return fmt::format("{} {} --data {}", shell_word(program_invocation_name), arguments, shell_word(data));
+  return fmt::format("{} {} --data {}", shell_word(program_invocation_name), arguments,
+                     shell_word(with_backup_locations(data)));
 }
 
 }  // namespace lockstep

@@ -5,6 +5,7 @@
 /// std::system_error; flush_stdout() detects lost buffered output. A closed pipe terminates the process with SIGPIPE.
 /// Single-threaded.
 
+#include <cstdio>
 #include <nlohmann/json_fwd.hpp>
 #include <string>
 #include <string_view>
@@ -17,6 +18,20 @@ namespace lockstep {
 
 /// Prints one line. Invalid UTF-8 becomes U+FFFD.
 void print_json_line(const nlohmann::json& value);
+
+/// Writes a JSON object whose first member is a long array, without holding that array in memory. Each element takes
+/// one line. A failed write throws std::system_error.
+class JsonStream {
+ public:
+  JsonStream(std::FILE* file, const char* array_name);
+  void add(const nlohmann::json& element);
+  /// Ends the array, then appends the fields of the non-empty JSON object `rest` and closes the outer object.
+  void finish(const nlohmann::json& rest);
+
+ private:
+  std::FILE* file_;
+  const char* separator_ = "";
+};
 
 /// Prints an error to stderr and returns its exit code.
 ExitCode report(const Error& error);

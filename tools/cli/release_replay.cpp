@@ -103,14 +103,12 @@ class ReleaseRunner {
   ReleaseRunner(const Application& application, const ReleaseOptions& options, const ReleaseReplay& replay,
                 const DataDirectory& directory)
       : application_(application), options_(options), replay_(replay), directory_(directory) {}
-  ~ReleaseRunner() {
-    if (std::error_code ignored; !states_.empty()) std::filesystem::remove_all(states_, ignored);
-  }
 
   Result<ExitCode> run() {
     batches_ = LOCKSTEP_TRY(replay_.batches(directory_));
     batches_.first = std::min(batches_.first, batches_.last);
-    states_ = LOCKSTEP_TRY(make_temporary_directory("lockstep-releases"));
+    const auto states = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-releases"));
+    states_ = states.path();
     const std::vector<Release> selected = LOCKSTEP_TRY(select_releases());
     for (const Release& release : selected) {
       if (code_ == ExitCode::success || code_ == ExitCode::incomplete) LOCKSTEP_TRY(run_release(release));
@@ -145,8 +143,7 @@ class ReleaseRunner {
 
   Result<ExitCode> run_child(const ReleaseExecutable& executable, const Release& release,
                              std::vector<std::string> arguments, const std::string& output_file = {}) const {
-    arguments.insert(arguments.begin() + 2,
-                     {"--part", std::to_string(release.genesis.release), "--part-states", states_});
+    arguments.insert(arguments.end(), {"--part", std::to_string(release.genesis.release), "--part-states", states_});
     return static_cast<ExitCode>(LOCKSTEP_TRY(executable.run(std::move(arguments), output_file)));
   }
 
@@ -286,7 +283,10 @@ Result<DataDirectory> ReleaseOptions::open(Disk& disk, const std::string& data) 
 std::optional<ExitCode> replay_releases(const Application& application, const ReleaseOptions& options,
                                         const ReleaseReplay& replay) {
   PosixDisk disk;
-  if (options.part != 0 || newest_genesis(disk, replay.data).value_or(Genesis()).frozen_batch == 0) return std::nullopt;
+  const std::optional<Genesis> newest = options.part == 0 ? newest_genesis(disk, replay.data) : std::nullopt;
+  if (!newest) return std::nullopt;
+  if (newest->frozen_batch == 0 && (options.releases.empty() || Release{*newest}.is_run_by(application)))
+    return std::nullopt;
   const auto directory = DataDirectory::open(disk, replay.data);
   if (!directory || (directory->releases().size() == 1 && options.releases.empty())) return std::nullopt;
   const auto code = ReleaseRunner(application, options, replay, *directory).run();
@@ -322,14 +322,11 @@ Result<std::unique_ptr<StateSource>> open_release_state(const StateAccess& acces
         fmt::format("in a comparison across releases, the first position must end a batch; use {} instead of {}",
                     batch_end.seq, at));
   const std::string release = std::to_string(directory.release_at(position.batch).genesis.release);
-  const std::string states = LOCKSTEP_TRY(make_temporary_directory("lockstep-releases"));
+  const auto states = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-releases"));
   const auto status = executable->run(
-      {"replay", "boundary", "last", "--to", at, "--data", data, "--part", release, "--part-states", states});
-  auto state = open_state(access, states + "/" + snapshot_name(position.batch), "");
-  std::error_code ignored;
-  std::filesystem::remove_all(states, ignored);
+      {"replay", "boundary", "last", "--to", at, "--data", data, "--part", release, "--part-states", states.path()});
   if (!status) return std::unexpected(status.error());
-  if (*status == 0) return state;
+  if (*status == 0) return open_state(access, states.path() + "/" + snapshot_name(position.batch), "");
   return fail(ErrorCode::incomplete, fmt::format("{} could not reproduce the state at {}", executable->path(), at));
 }
 

@@ -37,6 +37,7 @@
 #include "runtime/crash/crash_handler.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/bundle_transfer.hpp"
+#include "tools/cli/backup_fetch.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
@@ -44,27 +45,6 @@
 
 namespace lockstep {
 namespace {
-
-/// Writes a JSON object whose first member is a long array, without holding that array in memory. Each element takes
-/// one line. A failed write throws std::system_error.
-class JsonStream {
- public:
-  JsonStream(std::FILE* file, const char* array_name) : file_(file) { fmt::print(file_, R"({{"{}":[)", array_name); }
-
-  void add(const nlohmann::json& element) {
-    fmt::print(file_, "{}\n{}", std::exchange(separator_, ","), text_of(element));
-  }
-  /// Ends the array, then appends the fields of the non-empty JSON object `rest` and closes the outer object.
-  void finish(const nlohmann::json& rest) { fmt::print(file_, "\n],{}\n", text_of(rest).substr(1)); }
-
- private:
-  static std::string text_of(const nlohmann::json& value) {
-    return value.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace);
-  }
-
-  std::FILE* file_;
-  const char* separator_ = "";
-};
 
 /// Builds the argument for JsonStream::finish(): the schema name, and a command's summary or error.
 template <class Summary>
@@ -178,7 +158,9 @@ struct ReplayDiffCommand {
   BuildDiffOptions options;
   bool json = false;
 
-  [[nodiscard]] ExitCode run(const Application& application) const {
+  [[nodiscard]] ExitCode run(const Application& application) {
+    if (const auto fetched = fetch_if_backup(data, BackupPart::of("", options.from, options.to)); !fetched)
+      return report(fetched.error());
     const auto diff = run_comparison(diff_builds, application, data, options, json);
     if (!diff) return report(diff.error());
     if (!json) print_build_diff(*diff, data);
@@ -202,7 +184,7 @@ void add_replay_diff(cli::Command group, const Application& application) {
   cli::Command command =
       group.add("diff", "List the replies and fields that differ when another build runs the journal",
                 [diff, &application] { return diff->run(application); });
-  command.text("--data", &diff->data, "Data directory").required();
+  command.text("--data", &diff->data, "Data directory or backup").required();
   command.text("--with", &diff->options.other_build, "Executable of the other build").required();
   command.text("--from", &diff->options.from,
                "Start both builds at the last snapshot before this sequence number or time");
@@ -294,6 +276,9 @@ struct TraceCommand {
   }
 
   ExitCode run() {
+    BackupPart part = BackupPart::of(options.target);
+    if (options.timer_firings != 0) part.to.clear();
+    if (const auto fetched = fetch_if_backup(data, part); !fetched) return report(fetched.error());
     const auto batches = [this](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
       const auto [first, last] = LOCKSTEP_TRY(traced_batches(directory, options));
       if (perfetto.empty() || directory.release_at(first).last_batch() >= last)
@@ -315,7 +300,7 @@ void add_trace(cli::Command replay, const Application& application) {
   command
       .text("TARGET", &own->options.target, "Sequence number, timestamp, invocation ID, or a range A..B (B excluded)")
       .required();
-  command.text("--data", &own->data, "Data directory").required();
+  command.text("--data", &own->data, "Data directory or backup").required();
   command.integer("--follow-timers", &own->options.timer_firings,
                   "Include this many firings of the timers that the request sets");
   command.text("--perfetto", &own->perfetto, "Write the trace to this file, for https://ui.perfetto.dev");
@@ -407,7 +392,8 @@ struct BlameCommand {
     return {data, batches, json ? "lockstep.blame/1" : nullptr, false, has_value};
   }
 
-  [[nodiscard]] ExitCode run() const {
+  [[nodiscard]] ExitCode run() {
+    if (const auto fetched = fetch_if_backup(data, {from, to}); !fetched) return report(fetched.error());
     if (const auto done = replay_releases(application, releases, across_releases())) return *done;
     const auto summary = json ? print_json_entries() : print_entries();
     return summary ? report_withheld(summary->verification, data, ignore_mismatch) : report(summary.error());
@@ -418,7 +404,7 @@ void add_blame(cli::Command replay, const Application& application) {
   auto own = std::make_shared<BlameCommand>(application);
   cli::Command command = replay.add("blame", "List the invocations that changed a value", [own] { return own->run(); });
   command.text("PATH", &own->path, "An actor or a value in it, such as 'bank.Branch/3.accounts[19]'").required();
-  command.text("--data", &own->data, "Data directory").required();
+  command.text("--data", &own->data, "Data directory or backup").required();
   command.text("--from", &own->from, "First sequence number or timestamp to include").show_default();
   command.text("--to", &own->to, "Last sequence number or timestamp to include").show_default();
   command.integer("--last", &own->last, "List only the newest N invocations", 1, 100'000);
@@ -527,7 +513,8 @@ Result<void> check_gdb_options(const GdbOptions& options, const DataDirectory& d
   return require_debug_info(application, symbolizer);
 }
 
-Result<void> gdb_command(const GdbOptions& options, const Application& application) {
+Result<void> gdb_command(GdbOptions options, const Application& application) {
+  LOCKSTEP_TRY(fetch_if_backup(options.data, {options.position, options.watch.empty() ? options.position : ""}));
   PosixDisk disk;
   const DataDirectory directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.data, application));
   if (options.role.empty()) {
@@ -547,7 +534,7 @@ void add_replay_gdb(cli::Command group, const Application& application) {
   auto options = std::make_shared<GdbOptions>();
   cli::Command command = group.add("gdb", "Replay under gdb and stop in a handler",
                                    [options, &application] { return conclude(gdb_command(*options, application)); });
-  command.text("--data", &options->data, "Data directory").required();
+  command.text("--data", &options->data, "Data directory or backup").required();
   command.text("--at", &options->position, "Sequence number, timestamp, invocation ID, start or end").show_default();
   command.text("--watch", &options->watch,
                "Continue to the next change of a value, such as bank.Branch/3.accounts[19]");
@@ -697,7 +684,9 @@ ExitCode verify_with_matrix(const Application& application, const ReplayCommandO
   return matrix_command(application, options.data, matrix, options.json);
 }
 
-ExitCode replay_command(const Application& application, const ReplayCommandOptions& options) {
+ExitCode replay_command(const Application& application, ReplayCommandOptions options) {
+  if (const auto fetched = fetch_if_backup(options.data, BackupPart::of("", options.from, options.to)); !fetched)
+    return report(fetched.error());
   if (options.use_matrix) return verify_with_matrix(application, options);
   if (!options.matrix.other_build.empty() || !options.matrix.skipped.empty())
     return report({ErrorCode::usage, "--with and --skip require --matrix"});
@@ -721,7 +710,7 @@ void add_replay_verify(cli::Command group, const Application& application) {
       group.add("verify", "Replay the journal, print the final hashes and compare with the recorded ones",
                 [options, &application] { return replay_command(application, *options); });
   options->replay.replayer.executors = 0;
-  command.text("--data", &options->data, "Data directory").required();
+  command.text("--data", &options->data, "Data directory or backup").required();
   command.text("--from", &options->from, "Start at the newest snapshot up to this sequence number, timestamp or `end`");
   command.text("--to", &options->to, "Stop after the batch that contains this sequence number or timestamp");
   command.integer("--executors", &options->replay.replayer.executors,

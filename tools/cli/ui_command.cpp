@@ -11,6 +11,7 @@
 #include "server/admin/admin_access.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/host/signals.hpp"
+#include "tools/cli/backup_fetch.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/console/console.hpp"
@@ -31,14 +32,17 @@ struct UiCommand {
     return flush_stdout();
   }
 
-  Result<void> serve_directories() const {
+  Result<void> serve_directories() {
     if (!has_actor_code)
       return fail(ErrorCode::usage, "'ui DIR' needs actor code; run it with your application's executable");
     if (directories.size() > 2) return fail(ErrorCode::usage, "'ui' takes at most two directories");
     LOCKSTEP_TRY(console::require_assets());
     LOCKSTEP_TRY(require_distinct_sources(directories));
     PosixDisk disk;
-    for (const std::string& directory : directories) LOCKSTEP_TRY(DataDirectory::open(disk, directory));
+    for (std::string& directory : directories) {
+      LOCKSTEP_TRY(fetch_if_backup(directory, {"start", "end"}));
+      LOCKSTEP_TRY(DataDirectory::open(disk, directory));
+    }
     const auto at = LOCKSTEP_TRY(parse_endpoint(listen));
     if (!is_loopback(at))
       return fail(ErrorCode::usage,
@@ -62,7 +66,7 @@ struct UiCommand {
     return {};
   }
 
-  Result<void> run() const {
+  Result<void> run() {
     if (directories.empty() == admin.empty())
       return fail(ErrorCode::usage, "specify either a data directory, or --admin with the address of a running node");
     if (admin.empty()) return serve_directories();
@@ -78,7 +82,7 @@ void add_ui(cli::Command parent, const Application* application) {
   cli::Command command = parent.add("ui", "Serve the web console for a data directory, or print a node's URL",
                                     [own] { return conclude(own->run()); });
   command.list("DIR,--data", &own->directories,
-               "Data directory or divergence bundle; add a second one to compare them");
+               "Data directory, backup or divergence bundle; add a second one to compare them");
   command.text("--listen", &own->listen, "Loopback HOST:PORT to serve DIR on; port 0 picks a free port").show_default();
   command.text("--releases", &own->releases, "Directory with an executable NAME-N for each release N in the journal");
   command.text("--admin", &own->admin,

@@ -24,7 +24,7 @@ meson.add_install_script('install_headers.sh', get_option('includedir'), meson.c
   public_include_directories, install_tag: 'devel')
 
 requires = []
-foreach library : [dw_dep, flatbuffers_dep, fmt_dep, openssl_dep, raft_dep, toml_dep, uring_dep]
+foreach library : [dw_dep, flatbuffers_dep, fmt_dep, openssl_dep, raft_dep, sqlite_dep, toml_dep, uring_dep, zstd_dep]
   if library.type_name() == 'pkgconfig'
     requires += library.name()
   endif

@@ -19,6 +19,7 @@ Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& upd
   if (control_ == nullptr) return 0;
   writer_.share_disk(control_->reserved_bytes.load(std::memory_order_relaxed),
                      control_->verified_index.load(std::memory_order_relaxed));
+  writer_.store_backup_index(control_->backup_index.load(std::memory_order_relaxed));
   const std::uint64_t published = control_->published.read();
   if (published == control_->stored.read()) return force_snapshot();
   if (storing_) {
@@ -122,7 +123,10 @@ Result<int> SnapshotTransfer::retain(bool lacks_space, consensus::Update& update
   ask_for_checkpoint();
   // A peer that is downloading a snapshot needs that file and the log after it, so prune only if the disk is full.
   const bool waits = awaits_receiver() && !lacks_space;
-  return retention_.keep(waits ? 0 : context_.is_sole_voter() ? UINT64_MAX : divergence_.agreed_batch(), update);
+  const std::uint64_t agreed = context_.is_sole_voter() ? UINT64_MAX : divergence_.agreed_batch();
+  if (control_ != nullptr && std::exchange(agreed_, agreed) != agreed)
+    control_->agreed_index.store(agreed, std::memory_order_relaxed);
+  return retention_.keep(waits ? 0 : agreed, update);
 }
 
 /// Returns true if pruning must wait, because a peer is still using an older snapshot to catch up. The wait ends when

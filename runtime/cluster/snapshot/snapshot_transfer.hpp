@@ -98,6 +98,7 @@ class SnapshotTransfer {
   SnapshotRetention retention_;
   SnapshotFetch fetch_;
   std::map<consensus::NodeId, Receiver> receivers_;
+  std::uint64_t agreed_ = 0;  ///< The value of SnapshotControl::agreed_index.
   /// The time at which this follower next asks the leader for a checkpoint. Set only while the follower wants to take a
   /// snapshot, which normally starts at a checkpoint.
   std::optional<std::uint64_t> ask_at_ms_;

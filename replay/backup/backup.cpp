@@ -1,0 +1,548 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/backup/backup.hpp"
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <zstd.h>
+
+#include <algorithm>
+#include <cinttypes>
+#include <cstdio>
+#include <filesystem>
+#include <map>
+#include <ranges>
+
+#include "base/log.hpp"
+#include "base/temporary_directory.hpp"
+#include "base/text.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "journal/format/hash_log.hpp"
+#include "journal/repair/skips.hpp"
+#include "journal/repair/slice.hpp"
+#include "replay/core/journal_range.hpp"
+#include "runtime/core/frames.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
+
+namespace lockstep {
+namespace {
+
+using ObjectKind = BackupObject::Kind;
+
+constexpr std::string_view object_kind_names[] = {"gap", "log", "snapshot"};
+constexpr std::size_t object_block_bytes = 1U << 20U;
+
+std::unexpected<Error> damaged(std::string why) {
+  return fail(ErrorCode::corrupt, std::move(why));
+}
+
+/// Writes through the page cache and never syncs. For files that need not outlive the process.
+struct ScratchDisk : PosixDisk {
+  Result<FileId> open(const std::string& path, OpenMode mode) override {
+    const FileId file = LOCKSTEP_TRY(PosixDisk::open(path, mode));
+    if (mode == OpenMode::create_direct) ::fcntl(descriptor_of(file), F_SETFL, 0);
+    return file;
+  }
+  Result<void> sync(FileId) override { return {}; }
+  Result<void> sync_directory(const std::string&) override { return {}; }
+};
+
+}  // namespace
+
+// Objects.
+
+std::string BackupObject::name() const {
+  return fmt::format("{}-{:012}-{:012}-{}-{}-{:016x}-{}-{:016x}-{:04x}.zst",
+                     object_kind_names[std::to_underlying(kind)], first_batch, last.batch, last.seq, last.time_ns,
+                     history, bytes, hash, writer);
+}
+
+std::optional<BackupObject> BackupObject::parse(const std::string& name) {
+  const std::size_t dash = name.find('-');
+  const auto* const kind = std::ranges::find(object_kind_names, std::string_view(name).substr(0, dash));
+  if (dash == std::string::npos || kind == std::end(object_kind_names)) return std::nullopt;
+  BackupObject object{static_cast<Kind>(kind - object_kind_names)};
+  // NOLINTNEXTLINE(cert-err34-c): the comparison below detects any error.
+  std::sscanf(&name[dash], "-%" SCNu64 "-%" SCNu64 "-%" SCNu64 "-%" SCNd64 "-%" SCNx64 "-%" SCNu64 "-%" SCNx64 "-%hx",
+              &object.first_batch, &object.last.batch, &object.last.seq, &object.last.time_ns, &object.history,
+              &object.bytes, &object.hash, &object.writer);
+  const bool is_valid = object.name() == name && object.first_batch != 0 && object.first_batch <= object.last.batch;
+  return is_valid ? std::optional(object) : std::nullopt;
+}
+
+ObjectWriter::ObjectWriter(BackupObject object, Descriptor file)
+    : object_(std::move(object)), file_(std::move(file)), compressor_(ZSTD_createCCtx(), ZSTD_freeCCtx) {
+  if (compressor_ == nullptr) throw std::bad_alloc();
+  ZSTD_CCtx_setParameter(compressor_.get(), ZSTD_c_compressionLevel, 1);
+}
+
+Result<ObjectWriter> ObjectWriter::create(BackupObject object) {
+  return ObjectWriter(std::move(object), LOCKSTEP_TRY(make_anonymous_file()));
+}
+
+Result<void> ObjectWriter::append(std::string_view bytes, const Position& last) {
+  object_.last = last;
+  return compress(bytes, false);
+}
+
+Result<void> ObjectWriter::compress(std::string_view bytes, bool is_last) {
+  ZSTD_inBuffer input{bytes.data(), bytes.size(), 0};
+  for (bool is_done = false; !is_done;) {
+    ZSTD_outBuffer output{nullptr, object_block_bytes, block_.size()};
+    std::size_t left = 0;
+    block_.resize_and_overwrite(object_block_bytes, [&](char* data, std::size_t) {
+      output.dst = data;
+      left = ZSTD_compressStream2(compressor_.get(), &output, &input, is_last ? ZSTD_e_end : ZSTD_e_continue);
+      return output.pos;
+    });
+    if (ZSTD_isError(left) != 0)
+      return fail(ErrorCode::io, fmt::format("cannot compress: {}", ZSTD_getErrorName(left)));
+    is_done = is_last ? left == 0 : input.pos == input.size;
+    if (block_.empty() || (block_.size() < object_block_bytes && !(is_last && is_done))) continue;
+    errno = ENOSPC;  // A short write does not set errno.
+    if (::pwrite(file_.get(), block_.data(), block_.size(), static_cast<off_t>(object_.bytes)) != std::ssize(block_))
+      return system_failure("write", "a temporary file in " + large_temporary_root(), errno);
+    object_.hash = xxh3_64(std::as_bytes(std::span(block_)), object_.hash);
+    object_.bytes += block_.size();
+    block_.clear();
+  }
+  return {};
+}
+
+Result<void> ObjectWriter::store_in(BackupStore& store) {
+  if (compressor_ != nullptr) {
+    const auto completed = compress({}, true);
+    compressor_.reset();
+    if (!completed) failure_ = completed.error();
+  }
+  if (failure_) return std::unexpected(*failure_);
+  return store.put({object_.name(), object_.bytes}, file_.get());
+}
+
+HistoryPoint HistoryPoint::parse(std::string_view text, std::uint64_t last_seq) {
+  if (text == "start") return {.seq = 0};
+  if (const auto time_ns = parse_timestamp(text)) return {.time_ns = *time_ns};
+  if (const auto id = InvocationId::parse(text)) return {.batch = id->batch};
+  const auto range = text.empty() || text == "end" ? fail(ErrorCode::usage, "") : parse_seq_range(text, last_seq);
+  return range ? HistoryPoint{.seq = range->first} : HistoryPoint{};
+}
+
+// The listing.
+
+Result<Backup> Backup::open(BackupStore& store, std::string scratch, OnProgress on_progress) {
+  Backup backup(store, std::move(scratch), std::move(on_progress));
+  LOCKSTEP_TRY(backup.refresh());
+  return backup;
+}
+
+bool Backup::is_at(const std::string& location) {
+  if (BackupStore::is_remote(location)) return true;
+  const auto names = PosixDisk().list(location).value_or(std::vector<std::string>());
+  return std::ranges::count(names, hard_state_name) == 0 &&
+         std::ranges::any_of(names, [](const std::string& name) { return BackupObject::parse(name).has_value(); });
+}
+
+Result<void> Backup::refresh() {
+  const auto files = LOCKSTEP_TRY(store_->list());
+  std::map<std::string, std::string> known_damage;
+  for (const BackupObject& object : objects_)
+    if (!object.damage.empty()) known_damage[object.name()] = object.damage;
+  objects_.clear();
+  unfinished_.clear();
+  for (const BackupStore::File& file : files) {
+    const bool is_unfinished = file.name.ends_with(unfinished_suffix);
+    auto object =
+        BackupObject::parse(file.name.substr(0, file.name.size() - (is_unfinished ? unfinished_suffix.size() : 0)));
+    if (!object) continue;
+    if (is_unfinished) {
+      unfinished_.push_back(file);
+      continue;
+    }
+    if (const auto known = known_damage.find(file.name); known != known_damage.end()) object->damage = known->second;
+    if (file.bytes != object->bytes)
+      object->damage = fmt::format("it is {}: it has {} bytes instead of {}",
+                                   file.bytes < object->bytes ? "truncated" : "altered", file.bytes, object->bytes);
+    if (!objects_.empty() && object->history != objects_.front().history)
+      return fail(ErrorCode::incompatible,
+                  fmt::format("{} mixes the backups of two clusters, {:016x} and {:016x}; move the files that have one "
+                              "of these IDs in their names to another location",
+                              store_->location(), objects_.front().history, object->history));
+    objects_.push_back(std::move(*object));
+  }
+  // A log precedes all logs that it contains.
+  std::ranges::sort(objects_, {}, [](const BackupObject& each) {
+    return std::tuple(each.first_batch, each.kind, ~each.last.batch, each.writer, each.hash);
+  });
+  return {};
+}
+
+Position Backup::end() const {
+  const auto last_batch = [](const BackupObject& each) { return each.last.batch; };
+  return objects_.empty() ? Position{} : std::ranges::max(objects_, {}, last_batch).last;
+}
+
+/// Returns the fewest intact logs that hold the batches after `batch`, as far as none is missing.
+std::vector<BackupObject> Backup::logs_after(std::uint64_t batch) const {
+  std::vector<BackupObject> logs;
+  for (auto next = objects_.begin();;) {
+    const BackupObject* longest = nullptr;
+    for (; next != objects_.end() && next->first_batch <= batch + 1; ++next)
+      if (next->is_intact(ObjectKind::log) && next->last.batch > (longest != nullptr ? longest->last.batch : batch))
+        longest = &*next;
+    if (longest == nullptr) return logs;
+    batch = logs.emplace_back(*longest).last.batch;
+  }
+}
+
+std::vector<Backup::Range> Backup::ranges() const {
+  std::vector<Range> found;
+  const auto add = [&](const Position& first) {
+    const std::vector<BackupObject> logs = logs_after(first.batch);
+    if (first.batch != 0 || !logs.empty()) found.push_back({first, logs.empty() ? first : logs.back().last});
+  };
+  add({});
+  for (const BackupObject& object : objects_)
+    if (object.is_intact(ObjectKind::snapshot) && (found.empty() || object.last.batch > found.back().last.batch))
+      add(object.last);
+  return found;
+}
+
+bool Backup::can_restore(const Position& at) const {
+  return at.batch == 0 || std::ranges::any_of(ranges(), [&](const Range& range) {
+           return range.first.batch <= at.batch && at.batch <= range.last.batch;
+         });
+}
+
+std::string Backup::Hole::text() const {
+  if (kind == Kind::snapshot)
+    return fmt::format("snapshot-{:012}-*: no snapshot precedes batches {} to {}, after seq {}", after.batch,
+                       after.batch + 1, last_batch, after.seq);
+  const std::string batches = fmt::format("batches {} to {}, after seq {}", after.batch + 1, last_batch, after.seq);
+  return kind == Kind::gap ? batches + ": the members pruned them before they were copied"
+                           : fmt::format("log-{:012}-*: no intact log has {}", after.batch + 1, batches);
+}
+
+std::vector<Backup::Hole> Backup::holes() const {
+  std::vector<Hole> found;
+  Position reached;
+  std::optional<Position> needed_snapshot;
+  for (const BackupObject& object : objects_) {
+    if (object.kind == ObjectKind::snapshot) {
+      if (!needed_snapshot || object.last.batch < needed_snapshot->batch) continue;
+      if (object.last != needed_snapshot) found.push_back({Hole::Kind::snapshot, *needed_snapshot, object.last.batch});
+      needed_snapshot.reset();
+    } else if (object.damage.empty() && object.last.batch > reached.batch) {
+      if (object.first_batch > reached.batch + 1) found.push_back({Hole::Kind::log, reached, object.first_batch - 1});
+      if (object.kind == ObjectKind::gap) {
+        if (object.first_batch != 1) found.push_back({Hole::Kind::gap, reached, object.last.batch});
+        needed_snapshot = can_restore(object.last) ? std::nullopt : std::optional(object.last);
+      }
+      reached = object.last;
+    }
+  }
+  return found;
+}
+
+std::string Backup::ranges_text() const {
+  const auto text = [](const Range& range) { return range.first.text() + " to " + range.last.text(); };
+  const std::vector<Range> all = ranges();
+  return all.empty() ? "nothing" : join(all, ", and ", text);
+}
+
+std::unexpected<Error> Backup::unavailable(const std::string& what) const {
+  std::string text = fmt::format("{}: {}", store_->location(), what);
+  const auto worst = std::ranges::find_if(objects_, [](const BackupObject& each) { return !each.damage.empty(); });
+  if (worst != objects_.end()) text += fmt::format("; {} cannot be used, because {}", worst->name(), worst->damage);
+  const std::vector<Hole> all = holes();
+  const auto missing = std::ranges::find_if(all, &Hole::is_missing);
+  if (worst == objects_.end() && missing != all.end()) text += "; it lacks " + missing->text();
+  return fail(worst != objects_.end() || missing != all.end() ? ErrorCode::corrupt : ErrorCode::incomplete,
+              fmt::format("{}; the backup can restore {}", text, ranges_text()));
+}
+
+// Reading.
+
+/// Fetches the objects, and calls read() with the path of each. Stops and returns false if an object has been removed
+/// or if read() finds it corrupt. objects() then reflects that.
+Result<bool> Backup::read_each(std::span<const BackupObject> objects,
+                               const std::function<Result<void>(const BackupObject&, const std::string&)>& read) {
+  constexpr std::uint64_t fetched_bytes = 256U << 20U;
+  constexpr std::size_t fetched_files = 1024;
+  while (!objects.empty()) {
+    std::vector<std::string> names;
+    for (std::uint64_t bytes = 0; names.size() < std::min(objects.size(), fetched_files) && bytes < fetched_bytes;) {
+      bytes += objects[names.size()].bytes;
+      names.push_back(objects[names.size()].name());
+    }
+    const Result<std::string> directory = store_->fetch(names, scratch_);
+    for (const std::string& name : names) {
+      const auto find = [&] { return std::ranges::find(objects_, name, &BackupObject::name); };
+      const std::string path = directory.value_or("") + "/" + name;
+      const Result<void> done = directory ? read(objects.front(), path) : std::unexpected(directory.error());
+      objects = objects.subspan(1);
+      if (done) continue;
+      if (done.error().code == ErrorCode::corrupt) {
+        if (find() != objects_.end()) find()->damage = done.error().message;
+        return false;
+      }
+      // `backup run` removes the logs that it has merged.
+      LOCKSTEP_TRY(refresh());
+      const auto is_listed = [&](const std::string& each) {
+        return std::ranges::count(objects_, each, &BackupObject::name);
+      };
+      if (directory ? is_listed(name) : std::ranges::all_of(names, is_listed)) return std::unexpected(done.error());
+      return false;
+    }
+  }
+  return true;
+}
+
+/// Checks the hash of the file at `path`, and then passes its contents to receive() in parts.
+Result<void> Backup::decompress(const BackupObject& object, const std::string& path, const Receive& receive) {
+  PosixDisk disk;
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
+  std::vector<std::byte> block(std::min<std::uint64_t>(object_block_bytes, object.bytes + 1));
+  std::uint64_t hash = 0, offset = 0;
+  for (; const std::size_t bytes = LOCKSTEP_TRY(disk.read(file.id(), offset, block)); offset += bytes)
+    hash = xxh3_64(std::span(block).first(bytes), hash);
+  if (hash != object.hash || offset != object.bytes)
+    return damaged("it is altered: its contents do not match its name");
+
+  const std::unique_ptr<ZSTD_DCtx, decltype(&ZSTD_freeDCtx)> context(ZSTD_createDCtx(), ZSTD_freeDCtx);
+  if (context == nullptr) throw std::bad_alloc();
+  std::vector<std::byte> plain(ZSTD_DStreamOutSize());
+  std::size_t left = 0;
+  for (offset = 0; const std::size_t bytes = LOCKSTEP_TRY(disk.read(file.id(), offset, block)); offset += bytes) {
+    ZSTD_inBuffer input{block.data(), bytes, 0};
+    for (bool has_more = true; has_more;) {
+      ZSTD_outBuffer output{plain.data(), plain.size(), 0};
+      left = ZSTD_decompressStream(context.get(), &output, &input);
+      if (ZSTD_isError(left) != 0)
+        return damaged(fmt::format("it cannot be decompressed: {}", ZSTD_getErrorName(left)));
+      LOCKSTEP_TRY(receive(std::span(plain).first(output.pos)));
+      has_more = input.pos < input.size || (left != 0 && output.pos == output.size);
+    }
+    read_bytes_ += bytes;
+    if (on_progress_) on_progress_(read_bytes_);
+  }
+  if (left != 0) return damaged("its compressed data is incomplete");
+  return {};
+}
+
+Result<void> Backup::read_chunks(const BackupObject& log, const std::string& path, const ReceiveChunk& receive) {
+  std::vector<std::byte> pending;
+  std::optional<JournalPosition> reached;
+  const auto split = [&](std::span<const std::byte> part) -> Result<void> {
+    pending.insert(pending.end(), part.begin(), part.end());
+    std::span<const std::byte> rest = pending;
+    while (rest.size() >= sizeof(ChunkHeader)) {
+      const std::size_t bytes = frame_at<ChunkHeader>(rest).bytes;
+      if (bytes > max_chunk_bytes) return damaged("a chunk is too large");
+      if (bytes > rest.size()) break;
+      const Chunk chunk = LOCKSTEP_TRY(Chunk::decode(rest.first(bytes)));
+      const bool continues =
+          reached ? chunk.header.before == *reached : chunk.header.before.index + 1 == log.first_batch;
+      if (!continues || chunk.header.history != log.history) return damaged("it does not hold the batches in its name");
+      reached = chunk.header.after;
+      LOCKSTEP_TRY(receive(chunk));
+      rest = rest.subspan(bytes);
+    }
+    pending.erase(pending.begin(), pending.end() - std::ssize(rest));
+    return {};
+  };
+  LOCKSTEP_TRY(decompress(log, path, split));
+  if (!pending.empty() || !reached || Position::after(*reached) != log.last)
+    return damaged("it does not hold the batches in its name");
+  return {};
+}
+
+Result<std::optional<JournalPosition>> Backup::check(std::vector<BackupObject> objects) {
+  std::optional<JournalPosition> end;
+  std::size_t next = 0;
+  const auto read = [&](const BackupObject& object, const std::string& path) -> Result<void> {
+    ++next;
+    if (object.kind != ObjectKind::log) return decompress(object, path, [](auto) { return Result<void>{}; });
+    JournalPosition reached;
+    LOCKSTEP_TRY(read_chunks(object, path, [&](const Chunk& chunk) -> Result<void> {
+      reached = chunk.header.after;
+      return {};
+    }));
+    end = reached;
+    return {};
+  };
+  std::erase_if(objects, [](const BackupObject& each) { return !each.damage.empty(); });
+  while (!LOCKSTEP_TRY(read_each(std::span(objects).subspan(next), read))) {
+    const auto was_removed = [&](const BackupObject& each) {
+      const auto listed = std::ranges::equal_range(objects_, each.first_batch, {}, &BackupObject::first_batch);
+      return std::ranges::count(listed, each.name(), &BackupObject::name) == 0;
+    };
+    objects.erase(objects.begin(), objects.begin() + static_cast<std::ptrdiff_t>(std::exchange(next, 0)));
+    std::erase_if(objects, was_removed);
+  }
+  return end;
+}
+
+class Backup::Extractor {
+ public:
+  Extractor(Backup& backup, const Extraction& wanted, const std::string& directory)
+      : backup_(backup), wanted_(wanted), directory_(directory) {}
+
+  Result<void> run() {
+    LOCKSTEP_TRY(disk_.make_directory(directory_));
+    while (!LOCKSTEP_TRY(begin())) continue;
+    LOCKSTEP_TRY(copy_logs());
+    if (!journal_) return backup_.unavailable("the backup has no batches at that position");
+    // Within one release, a replay needs neither the executable of the previous release nor its state.
+    for (const std::uint64_t activation : wanted_.needs_state ? activations_ : std::vector<std::uint64_t>())
+      for (const BackupObject& each : std::vector(backup_.objects_))
+        if (each.is_intact(ObjectKind::snapshot) && each.last.batch >= activation &&
+            each.last.batch <= position_.batch && LOCKSTEP_TRY(copy_snapshot(each)))
+          break;
+    return journal_->finish(snapshot_ ? &*snapshot_ : nullptr);
+  }
+
+ private:
+  /// Chooses where to start, and copies the snapshot. Returns false if it has to be chosen again.
+  Result<bool> begin() {
+    range_ = LOCKSTEP_TRY(choose_range());
+    position_ = range_.first;
+    const BackupObject* start = nullptr;
+    for (const BackupObject& each : backup_.objects_) {
+      if (!each.is_intact(wanted_.needs_state ? ObjectKind::snapshot : ObjectKind::log)) continue;
+      if (each.last.batch < range_.first.batch || each.last.batch > range_.last.batch) continue;
+      const bool is_early_enough = each.last.batch == range_.first.batch || !wanted_.from.is_reached_at(each.last);
+      if (wanted_.exactly_from ? each.last.batch == *wanted_.exactly_from : is_early_enough) start = &each;
+    }
+    if (start == nullptr) return true;
+    position_ = start->last;
+    if (!wanted_.needs_state) return true;
+    if (!LOCKSTEP_TRY(copy_snapshot(BackupObject(*start)))) return false;
+    snapshot_.emplace(LOCKSTEP_TRY(SnapshotReader::open(disk_, directory_ + "/" + snapshot_name(position_.batch))));
+    LOCKSTEP_TRY(open_journal(snapshot_->header().cluster_id, position_of(snapshot_->header())));
+    LOCKSTEP_TRY(add_hashes(checkpoint_of(snapshot_->header())));
+    return true;
+  }
+
+  Result<Range> choose_range() const {
+    const std::vector<Range> ranges = backup_.ranges();
+    const HistoryPoint& anchor = wanted_.from.is_start() ? wanted_.to : wanted_.from;
+    for (const Range& range : std::views::reverse(ranges)) {
+      const bool is_later = wanted_.exactly_from ? range.first.batch > *wanted_.exactly_from
+                            : anchor.is_start()  ? &range != &ranges.front()
+                                                 : anchor.is_passed_at(range.first);
+      if (is_later) continue;
+      LOCKSTEP_TRY(require_target(range.last));
+      return range;
+    }
+    return backup_.unavailable(backup_.objects_.empty() ? "there is no backup" : "that position cannot be restored");
+  }
+
+  /// Fails if a history that ends at `last` lacks a wanted batch that the backup once had.
+  Result<void> require_target(const Position& last) const {
+    if (wanted_.to.is_reached_at(last) || last.batch >= end_batch_) return {};
+    return backup_.unavailable(fmt::format("the history cannot be followed past seq {}", last.seq));
+  }
+
+  Result<bool> copy_snapshot(const BackupObject& snapshot) {
+    const std::string target = directory_ + "/" + snapshot_name(snapshot.last.batch);
+    const auto copy = [&](const BackupObject&, const std::string& path) -> Result<void> {
+      const auto file = LOCKSTEP_TRY(OwnedFile::open(disk_, target, OpenMode::append));
+      std::uint64_t offset = 0;
+      LOCKSTEP_TRY(backup_.decompress(snapshot, path, [&](std::span<const std::byte> part) {
+        return disk_.write(file.id(), std::exchange(offset, offset + part.size()), part);
+      }));
+      const auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk_, target));
+      if (Position::after(position_of(reader.header())) == snapshot.last) return {};
+      return damaged("it does not hold the state in its name");
+    };
+    const bool is_read = LOCKSTEP_TRY(backup_.read_each({&snapshot, 1}, copy));
+    if (!is_read) static_cast<void>(disk_.remove(target));
+    return is_read;
+  }
+
+  Result<void> copy_logs() {
+    const auto copy = [this](const BackupObject& log, const std::string& path) {
+      return backup_.read_chunks(log, path, [this](const Chunk& chunk) { return add(chunk); });
+    };
+    while (!is_complete()) {
+      std::vector<BackupObject> logs = backup_.logs_after(position_.batch);
+      if (logs.empty()) return require_target(position_);
+      const auto last =
+          std::ranges::find_if(logs, [&](const BackupObject& each) { return wanted_.to.is_reached_at(each.last); });
+      LOCKSTEP_TRY(backup_.read_each({logs.begin(), last == logs.end() ? last : last + 1}, copy));
+    }
+    return {};
+  }
+
+  [[nodiscard]] bool is_complete() const {
+    if (is_exhausted_) return true;
+    if (wanted_.exactly_from) return wanted_.to.is_reached_at(position_);
+    if (position_.batch >= end_batch_) return true;
+    // The manifest of a new release is stored with the batch after its activation.
+    if (!activations_.empty() && activations_.back() == position_.batch) return false;
+    return wanted_.to.is_passed_at(position_) && (is_hashed_ || !wanted_.needs_state);
+  }
+
+  [[nodiscard]] bool ends_with_snapshot() const {
+    return wanted_.needs_state && std::ranges::any_of(backup_.objects_, [this](const BackupObject& each) {
+             return each.is_intact(ObjectKind::snapshot) && each.last.batch == end_batch_;
+           });
+  }
+
+  Result<void> add(const Chunk& chunk) {
+    auto checkpoint = chunk.checkpoints.begin();
+    JournalPosition before = chunk.header.before;
+    for (const Chunk::Batch& batch : chunk.batches) {
+      if (is_complete() && (wanted_.exactly_from || &batch == &chunk.batches.front())) return {};
+      const JournalPosition previous = std::exchange(before, position_after(batch.header));
+      if (batch.header.index <= position_.batch) continue;
+      if (!journal_) LOCKSTEP_TRY(open_journal(chunk.header.cluster_id, previous));
+      if (previous != journal_->position())
+        return damaged(fmt::format("it does not continue from batch {} of the earlier objects", previous.index));
+      const bool is_activation = is_only(batch.view(), RecordKind::activate);
+      is_exhausted_ = is_activation && batch.header.index == end_batch_ && !ends_with_snapshot();
+      if (is_exhausted_) return {};
+      LOCKSTEP_TRY(journal_->add(batch.view(), batch.manifest));
+      position_ = Position::after(before);
+      if (is_activation) activations_.push_back(position_.batch);
+      for (const InvocationId& id : chunk.skips)
+        if (id.batch == position_.batch) LOCKSTEP_TRY(store_skip(disk_, directory_, id));
+      for (; checkpoint != chunk.checkpoints.end() && checkpoint->batch <= position_.batch; ++checkpoint)
+        if (checkpoint->batch == position_.batch) LOCKSTEP_TRY(add_hashes(*checkpoint));
+    }
+    return {};
+  }
+
+  Result<void> open_journal(const ClusterId& cluster_id, const JournalPosition& before) {
+    HardState identity;
+    identity.cluster_id = cluster_id;
+    journal_.emplace(disk_, directory_, identity, before);
+    hashes_.emplace(LOCKSTEP_TRY(HashLog::open(disk_, directory_, cluster_id, 0, UINT64_MAX)));
+    return {};
+  }
+
+  Result<void> add_hashes(const Checkpoint& checkpoint) {
+    is_hashed_ = wanted_.to.is_reached_at(position_);
+    // This kind lets a replay tolerate earlier checkpoints whose hashes the member had lost.
+    return hashes_->append(hash_entry(checkpoint, HashKind::resumed, false));
+  }
+
+  Backup& backup_;
+  const Extraction& wanted_;
+  const std::string& directory_;
+  const std::uint64_t end_batch_ = backup_.end().batch;  // Fixed, because a running backup keeps growing.
+  ScratchDisk disk_;
+  Range range_;
+  Position position_;
+  bool is_hashed_ = false;     // The batches have recorded hashes at or after wanted_.to.
+  bool is_exhausted_ = false;  // Only an activation is left, and the backup lacks the manifest of its release.
+  std::vector<std::uint64_t> activations_;
+  std::optional<SnapshotReader> snapshot_;
+  std::optional<JournalBuilder> journal_;
+  std::optional<HashLog> hashes_;
+};
+
+Result<void> Backup::extract(const Extraction& wanted, const std::string& directory) {
+  return Extractor(*this, wanted, directory).run();
+}
+
+}  // namespace lockstep

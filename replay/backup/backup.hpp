@@ -1,0 +1,169 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+/// A backup is a set of immutable objects in a BackupStore. Each is one zstd frame (RFC 8878). Its name describes it,
+/// so a listing alone shows what can be restored:
+///
+///     KIND-FIRST_BATCH-LAST_BATCH-LAST_SEQ-LAST_TIME_NS-HISTORY-BYTES-HASH-WRITER.zst
+///
+/// A `log` holds consecutive chunks (replay/core/backup_chunk.hpp). A `snapshot` holds a snapshot file. A `gap` is
+/// empty, and records that the backup does not cover its batches and continues with a snapshot. A gap from batch 1
+/// marks where the backup begins. Logs may overlap, because small ones are merged and because two processes may write
+/// at once. Blocking; not thread-safe.
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "base/descriptor.hpp"
+#include "replay/backup/backup_store.hpp"
+#include "replay/core/backup_chunk.hpp"
+#include "replay/core/position.hpp"
+
+struct ZSTD_CCtx_s;
+
+namespace lockstep {
+
+struct BackupObject {
+  enum class Kind { gap, log, snapshot };
+
+  Kind kind = Kind::log;
+  std::uint64_t first_batch = 0;  ///< For a snapshot, the same as `last.batch`.
+  Position last = {};
+  std::uint64_t history = 0;  ///< See ChunkHeader::history.
+  std::uint64_t bytes = 0;
+  std::uint64_t hash = 0;    ///< XXH3-64 of each MiB of the file, seeded with that of the previous one.
+  std::uint16_t writer = 0;  ///< Random, so that two processes do not write the same file.
+  std::string damage = {};   ///< Why the object cannot be used, as far as that is known. Not part of the name.
+
+  [[nodiscard]] std::string name() const;
+  [[nodiscard]] static std::optional<BackupObject> parse(const std::string& name);
+  [[nodiscard]] bool is_intact(Kind wanted) const { return kind == wanted && damage.empty(); }
+};
+
+/// Compresses the contents of an object into a temporary file.
+class ObjectWriter {
+ public:
+  /// `object` needs its kind, first batch, history and writer.
+  [[nodiscard]] static Result<ObjectWriter> create(BackupObject object);
+
+  /// `last` is the position that the object has reached with these bytes.
+  [[nodiscard]] Result<void> append(std::string_view bytes, const Position& last);
+  /// Completes the object and stores it. May be called again after an error, unless has_failed().
+  [[nodiscard]] Result<void> store_in(BackupStore& store);
+  /// Returns true if the temporary file could not be completed.
+  [[nodiscard]] bool has_failed() const { return failure_.has_value(); }
+
+  /// `bytes` is a lower bound until store_in() is called.
+  [[nodiscard]] const BackupObject& object() const { return object_; }
+
+ private:
+  ObjectWriter(BackupObject object, Descriptor file);
+  [[nodiscard]] Result<void> compress(std::string_view bytes, bool is_last);
+
+  BackupObject object_;
+  Descriptor file_;
+  std::unique_ptr<ZSTD_CCtx_s, std::size_t (*)(ZSTD_CCtx_s*)> compressor_;  // Null once the object is complete.
+  std::string block_;
+  std::optional<Error> failure_;
+};
+
+/// A point in a backup's history, of which only one coordinate is known. The default is the end of the backup.
+struct HistoryPoint {
+  std::uint64_t batch = UINT64_MAX;
+  std::uint64_t seq = UINT64_MAX;
+  std::int64_t time_ns = INT64_MAX;
+
+  /// Reads the text of a position (see DataDirectory::resolve()). Invalid text yields the end.
+  [[nodiscard]] static HistoryPoint parse(std::string_view text, std::uint64_t last_seq);
+  [[nodiscard]] bool is_start() const { return seq == 0; }
+  [[nodiscard]] bool is_reached_at(const Position& at) const {
+    return at.batch >= batch || at.seq >= seq || at.time_ns >= time_ns;
+  }
+  [[nodiscard]] bool is_passed_at(const Position& at) const {
+    return at.batch > batch || at.seq > seq || at.time_ns > time_ns;
+  }
+  friend bool operator==(const HistoryPoint&, const HistoryPoint&) = default;
+};
+
+class Backup {
+ public:
+  /// Every position from `first` to `last` can be restored. `first` is a snapshot or the start of the journal.
+  struct Range {
+    Position first;
+    Position last;
+  };
+  /// Batches that cannot be restored, because of a recorded gap or because a log or snapshot is missing.
+  struct Hole {
+    using Kind = BackupObject::Kind;
+    Kind kind = Kind::gap;
+    Position after;
+    std::uint64_t last_batch = 0;
+
+    [[nodiscard]] bool is_missing() const { return kind != Kind::gap; }
+    [[nodiscard]] std::string text() const;
+  };
+  struct Extraction {
+    HistoryPoint from = {};
+    HistoryPoint to = {};
+    bool needs_state = true;  ///< If false, no snapshot is fetched, and the batches can only be printed.
+    /// Starts at this snapshot of a Range, or at batch 0, and ends exactly at `to`. `from` is ignored.
+    std::optional<std::uint64_t> exactly_from = {};
+  };
+  using OnProgress = std::function<void(std::uint64_t read_bytes)>;
+
+  /// Lists the store, which may be empty. Downloads go to the directory `scratch`. `store` must outlive the result.
+  [[nodiscard]] static Result<Backup> open(BackupStore& store, std::string scratch = {}, OnProgress on_progress = {});
+  /// Returns true if `location` is a remote, or a directory that has an object of a backup.
+  [[nodiscard]] static bool is_at(const std::string& location);
+
+  /// Lists the store again.
+  [[nodiscard]] Result<void> refresh();
+  /// Sorted by first batch.
+  [[nodiscard]] const std::vector<BackupObject>& objects() const { return objects_; }
+  [[nodiscard]] const std::vector<BackupStore::File>& unfinished() const { return unfinished_; }
+  /// Returns the latest position of any object, intact or not.
+  [[nodiscard]] Position end() const;
+  /// Oldest first.
+  [[nodiscard]] std::vector<Range> ranges() const;
+  [[nodiscard]] bool can_restore(const Position& at) const;
+  [[nodiscard]] std::vector<Hole> holes() const;
+  /// Returns text such as "seq 17 (batch 4, TIME) to seq 99 (batch 9, TIME)".
+  [[nodiscard]] std::string ranges_text() const;
+
+  /// Reads the objects completely, and sets BackupObject::damage where necessary. Returns the end of the last log that
+  /// was read, if any.
+  [[nodiscard]] Result<std::optional<JournalPosition>> check(std::vector<BackupObject> objects);
+
+  /// Creates the data directory `directory` with the latest snapshot before `from` and the batches up to the first
+  /// recorded hashes after `to`. Uses another object in place of a damaged one if possible. Otherwise fails with
+  /// ErrorCode::corrupt, and says what can be restored.
+  [[nodiscard]] Result<void> extract(const Extraction& wanted, const std::string& directory);
+
+ private:
+  class Extractor;
+  using Receive = std::function<Result<void>(std::span<const std::byte>)>;
+  using ReceiveChunk = std::function<Result<void>(const Chunk&)>;
+
+  Backup(BackupStore& store, std::string scratch, OnProgress on_progress)
+      : store_(&store), scratch_(std::move(scratch)), on_progress_(std::move(on_progress)) {}
+
+  [[nodiscard]] std::vector<BackupObject> logs_after(std::uint64_t batch) const;
+  [[nodiscard]] Result<bool> read_each(
+      std::span<const BackupObject> objects,
+      const std::function<Result<void>(const BackupObject&, const std::string&)>& read);
+  [[nodiscard]] Result<void> decompress(const BackupObject& object, const std::string& path, const Receive& receive);
+  [[nodiscard]] Result<void> read_chunks(const BackupObject& log, const std::string& path, const ReceiveChunk& receive);
+  [[nodiscard]] std::unexpected<Error> unavailable(const std::string& what) const;
+
+  BackupStore* store_;
+  std::string scratch_;
+  OnProgress on_progress_;
+  std::vector<BackupObject> objects_;
+  std::vector<BackupStore::File> unfinished_;
+  std::uint64_t read_bytes_ = 0;
+};
+
+}  // namespace lockstep

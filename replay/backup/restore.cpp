@@ -1,0 +1,257 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/backup/restore.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <bit>
+#include <set>
+
+#include "base/text.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "journal/snapshot/snapshot_restore.hpp"
+#include "replay/core/replay_start.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
+#include "runtime/upgrade/state_migration.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Identifies a delivery in a way that stays valid if earlier requests are left out, which its InvocationId does not.
+using DeliveryKey = std::tuple<std::uint64_t, Address, std::uint32_t, MessageRole, std::uint64_t>;
+
+DeliveryKey key_of(const Delivery& delivery) {
+  return {delivery.cause_seq, delivery.target, delivery.message_type, delivery.role, xxh3_64(delivery.payload)};
+}
+
+/// Observes the original run. Also notes the deliveries that the cluster skipped, because they crash the program.
+struct OriginalRun final : RequestLog {
+  using RequestLog::RequestLog;
+
+  void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override {
+    if (!effects.empty() && (*Effects{effects}).trap == TrapKind::skipped) skipped.insert(key_of(observed.delivery));
+  }
+
+  std::multiset<DeliveryKey> skipped;
+};
+
+/// Observes the changed run, and makes it skip the same deliveries.
+struct ChangedRun final : RequestLog {
+  ChangedRun(Execution& execution, OriginalRun& of) : RequestLog(execution), original(of) {}
+
+  void begin_delivery(const ObservedDelivery& observed) override {
+    if (!original.skipped.empty() && original.skipped.extract(key_of(observed.delivery)))
+      observed.host.monitor().add_skip(observed.id);
+  }
+
+  OriginalRun& original;
+};
+
+class Restorer {
+ public:
+  Restorer(const DataDirectory& directory, const Application& application, const RestorePlan& plan,
+           const RestoreOptions& options)
+      : directory_(directory), application_(application), plan_(plan), options_(options) {}
+
+  Result<Restored> run() {
+    const std::uint64_t last = std::min(plan_.end.batch, directory_.last().batch);
+    const std::uint64_t unchanged = std::clamp(plan_.first_changed - 1, directory_.release().first_batch(), last);
+    const Position fork = LOCKSTEP_TRY(directory_.after_batch(unchanged));
+    replayer_ = LOCKSTEP_TRY(
+        Replayer::open(directory_, application_, unchanged,
+                       {.stop_at_mismatch = true, .scan_for_skips = true, .on_progress = options_.on_progress}));
+    LOCKSTEP_TRY(replayer_->run_to(fork));
+    position_ = {fork.batch, fork.seq, fork.time_ns, {}};
+    if (plan_.first_changed <= last) {
+      LOCKSTEP_TRY(load_changed_state());
+      LOCKSTEP_TRY(run_changed_batches(last));
+    }
+
+    Restored restored{LOCKSTEP_TRY(replayer_->verify_here())};
+    Execution& result = changed_ != nullptr ? *changed_ : replayer_->execution();
+    if (last == plan_.end.batch)
+      restored.cluster_id = LOCKSTEP_TRY(begin_history(result));
+    else
+      LOCKSTEP_TRY(save(result, directory_.disk(), options_.scratch, {}));
+    return restored;
+  }
+
+ private:
+  [[nodiscard]] std::string scratch_snapshot(std::uint64_t batch) const {
+    return options_.scratch + "/" + snapshot_name(batch);
+  }
+
+  Result<void> save(Execution& execution, Disk& disk, const std::string& to, const ClusterId& cluster_id) const {
+    const SnapshotHeader header =
+        snapshot_header_of(execution.end(batch_at(position_)), cluster_id, encode(replayer_->genesis()));
+    return save_shards(disk, to, execution.all_executors(), header, application_);
+  }
+
+  /// Creates the second copy of the state. If an earlier release has changed it already, migrates that result.
+  Result<void> load_changed_state() {
+    Disk& disk = directory_.disk();
+    const Genesis& genesis = replayer_->genesis();
+    if (plan_.first_changed <= position_.index) {
+      auto frozen = SnapshotReader::open(disk, scratch_snapshot(position_.index - 1));
+      if (!frozen)
+        return fail(ErrorCode::incomplete,
+                    "the restore needs the executables of earlier releases; pass --releases DIR");
+      auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, options_.scratch, position_.index));
+      const SnapshotHeader migrated = LOCKSTEP_TRY(migrate_snapshot(*frozen, application_, genesis, &writer));
+      LOCKSTEP_TRY(seal_activation_snapshot(writer, migrated, position_, application_));
+      LOCKSTEP_TRY(writer.publish());
+    } else if (position_.index != 0) {
+      LOCKSTEP_TRY(save(replayer_->execution(), disk, options_.scratch, {}));
+    }
+    ReplayStart start = position_.index == 0
+                            ? ReplayStart{}
+                            : LOCKSTEP_TRY(start_from_snapshot(disk, scratch_snapshot(position_.index)));
+    changed_ = LOCKSTEP_TRY(
+        start.execution(application_, genesis, {.max_batch_bytes = batch_bytes_limit, .sparse_slabs = true}));
+    return {};
+  }
+
+  Result<void> run_changed_batches(std::uint64_t last) {
+    OriginalRun original(replayer_->execution());
+    ChangedRun changed(*changed_, original);
+    std::vector<std::pair<BatchHeader, std::vector<std::byte>>> group;
+    const auto remember = [&](const BatchView& batch) {
+      original.expect(batch, 0, plan_.end.seq);
+      group.emplace_back(*batch.header, std::vector(batch.payload.begin(), batch.payload.end()));
+    };
+    const auto run_group = [&]() -> Result<void> {
+      for (auto& [header, payload] : group) {
+        LOCKSTEP_TRY(change(header, payload, original));
+        changed.expect({&header, payload}, 0, plan_.end.seq);
+        execute({&header, payload});
+      }
+      group.clear();
+      compare(original, changed, false);
+      return {};
+    };
+    LOCKSTEP_TRY(replay_in_groups(*replayer_, last, remember, run_group));
+    compare(original, changed, true);
+    return {};
+  }
+
+  /// Cuts a batch at the end of the restore, and disables the requests to leave out. They keep their sequence numbers,
+  /// as lookups, which run nothing. Their retries are disabled too, because those would otherwise run in their place.
+  Result<void> change(BatchHeader& batch, std::vector<std::byte>& payload, OriginalRun& original) {
+    std::size_t offset = 0;
+    for (std::uint32_t count = 0; count != batch.record_count; ++count) {
+      auto& record = *reinterpret_cast<RecordHeader*>(&payload[offset]);
+      if (record.seq > plan_.end.seq) {
+        batch.record_count = count;
+        batch.payload_bytes = static_cast<std::uint32_t>(offset);
+        batch.last_time_ns = plan_.end.time_ns;
+        payload.resize(offset);
+        break;
+      }
+      offset += record_bytes(record.length);
+      const bool is_request = record.kind == RecordKind::message;
+      const bool is_retry = is_request && original.requests().at(record.seq).outcome.kind == "retry";
+      const bool is_named = std::ranges::binary_search(plan_.without, record.seq);
+      if (is_named && is_retry)
+        return fail(ErrorCode::usage,
+                    fmt::format("seq {} is a retry and did not run; name the first attempt", record.seq));
+      if (is_named || (is_retry && plan_.attempts.contains({record.session, record.request})))
+        record.kind = RecordKind::lookup;
+    }
+    return {};
+  }
+
+  void execute(const BatchView& batch) {
+    changed_->pool().add_committed(batch);
+    while (changed_->pool().executed_by_all() < batch.header->index) {
+      changed_->agent(0).do_work({});
+      while (changed_->collector().poll()) continue;
+    }
+    position_ = position_after(*batch.header);
+  }
+
+  /// Reports and forgets the requests that have an outcome in both runs, or all of them at the end.
+  void compare(RequestLog& original, RequestLog& changed, bool is_end) const {
+    std::erase_if(original.requests(), [&](const auto& each) {
+      const auto& [seq, request] = each;
+      const auto other = changed.requests().find(seq);
+      const RequestOutcome now = other == changed.requests().end() ? RequestOutcome{"left_out"} : other->second.outcome;
+      if (!is_end && (request.outcome.is_pending() || now.is_pending())) return false;
+      // The client of a request that was still pending had been told nothing.
+      if (now != request.outcome && !request.outcome.is_pending()) options_.on_difference(request, now);
+      changed.requests().erase(seq);
+      return true;
+    });
+  }
+
+  /// Writes the state to the target directory, as the snapshot of one further batch that has no records.
+  Result<ClusterId> begin_history(Execution& execution) {
+    // The low half stays, because a joining member derives the default seed of random() from it.
+    ClusterId cluster_id = LOCKSTEP_TRY(load_hard_state(directory_.disk(), directory_.path())).cluster_id;
+    cluster_id.high = std::bit_cast<ClusterId>(generate_hash_secret()).high;
+    position_.index += 1;
+    position_.chain = cluster_id;
+    for (const auto& [session, last_activity_ns] : execution.sessions())
+      execution.executor(0).sessions().close(session);
+    execution.host(0).renew_streams(position_.index);
+    PosixDisk disk;
+    LOCKSTEP_TRY(save(execution, disk, options_.to, cluster_id));
+    // Undelivered messages name connections of the old nodes. A connection's ID includes its node's incarnation.
+    const std::uint64_t incarnation = 1U << 16U | cluster_id.high >> 49U;
+    LOCKSTEP_TRY(begin_journal_at(disk, options_.to, position_.index, incarnation));
+    return cluster_id;
+  }
+
+  const DataDirectory& directory_;
+  const Application& application_;
+  const RestorePlan& plan_;
+  const RestoreOptions& options_;
+  std::unique_ptr<Replayer> replayer_;
+  std::unique_ptr<Execution> changed_;
+  JournalPosition position_;  // Of the result. Its chain hash is meaningless until begin_history().
+};
+
+Result<RecordHeader> record_at(const DataDirectory& directory, const Position& position) {
+  auto reader = LOCKSTEP_TRY(JournalReader::open(directory.disk(), directory.path(), position.batch));
+  const auto batch = LOCKSTEP_TRY(reader.next());
+  for (RecordCursor records(batch ? batch->payload : std::span<const std::byte>()); const auto record = records.next();)
+    if (record->header->seq == position.seq) return *record->header;
+  return fail(ErrorCode::incomplete, fmt::format("{}: seq {} was pruned", directory.path(), position.seq));
+}
+
+}  // namespace
+
+Result<RestorePlan> RestorePlan::make(const DataDirectory& directory, const std::string& before,
+                                      std::vector<std::uint64_t> without) {
+  if (before.empty()) LOCKSTEP_TRY(directory.require_durable_batches());
+  RestorePlan plan{LOCKSTEP_TRY(before.empty() ? directory.resolve("end") : directory.resolve_before(before))};
+  // Include the timers that fired between the two records.
+  if (plan.end.ends_batch && before == std::to_string(plan.end.seq + 1) && plan.end.seq < directory.last().seq) {
+    const Position next = LOCKSTEP_TRY(directory.at_seq(plan.end.seq + 1));
+    plan.end = LOCKSTEP_TRY(directory.after_batch(next.batch - 1));
+  }
+  if (plan.end.batch == 0)
+    return fail(ErrorCode::usage, fmt::format("{} has no records before {}", directory.path(), before));
+  if (!plan.end.ends_batch) plan.first_changed = plan.end.batch;
+
+  std::ranges::sort(without);
+  for (const std::uint64_t seq : without) {
+    if (seq > plan.end.seq)
+      return fail(ErrorCode::usage, fmt::format("--without {}: the restore ends at seq {}", seq, plan.end.seq));
+    const Position position = LOCKSTEP_TRY(directory.at_seq(seq));
+    const RecordHeader record = LOCKSTEP_TRY(record_at(directory, position));
+    if (record.kind != RecordKind::message)
+      return fail(ErrorCode::usage,
+                  fmt::format("--without {0}: that record is not a request; `journal dump` shows it", seq));
+    plan.first_changed = std::min(plan.first_changed, position.batch);
+    plan.attempts.insert({record.session, record.request});
+  }
+  plan.without = std::move(without);
+  return plan;
+}
+
+Result<Restored> restore_release(const DataDirectory& directory, const Application& application,
+                                 const RestorePlan& plan, const RestoreOptions& options) {
+  return Restorer(directory, application, plan, options).run();
+}
+
+}  // namespace lockstep

@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/debugger/request_log.hpp"
+
+#include <fmt/format.h>
+
+namespace lockstep {
+
+DecodedMessage RequestOutcome::decode(const DataDirectory& directory) const {
+  if (kind == "reply") return decode_message(directory, message_type, payload);
+  return {trap == TrapKind::none ? "" : std::string(trap_name(trap))};
+}
+
+void RequestLog::expect(const BatchView& batch, std::uint64_t first_seq, std::uint64_t last_seq) {
+  for (RecordCursor records(batch.payload); const auto record = records.next();) {
+    const RecordHeader& header = *record->header;
+    if (header.kind != RecordKind::message || header.seq < first_seq || header.seq > last_seq) continue;
+    requests_.emplace_hint(
+        requests_.end(), header.seq,
+        LoggedRequest{header, record->prefix().principal, {record->payload.begin(), record->payload.end()}});
+    if (header.session == 0) requests_.rbegin()->second.outcome.kind = "no_reply";  // No client is waiting.
+  }
+}
+
+RequestOutcome* RequestLog::pending_outcome(std::uint64_t seq) {
+  const auto found = requests_.find(seq);
+  return found != requests_.end() && found->second.outcome.is_pending() ? &found->second.outcome : nullptr;
+}
+
+void RequestLog::replied(std::uint64_t seq, const EffectHeader& reply) {
+  constexpr std::string_view kinds[] = {"no_reply", "reply", "", "trap", "incomplete", "pending", "stuck"};
+  RequestOutcome* const outcome = pending_outcome(seq);
+  if (outcome == nullptr) return;
+  *outcome = {kinds[std::to_underlying(reply.kind)], reply.trap};
+  if (reply.kind != EffectKind::reply) return;
+  outcome->message_type = reply.message_type;
+  outcome->payload.assign(reply.payload().begin(), reply.payload().end());
+}
+
+void RequestLog::declined(std::uint64_t seq, Verdict verdict) {
+  const bool is_retry = verdict == Verdict::replied || verdict == Verdict::attached || verdict == Verdict::lost ||
+                        verdict == Verdict::stale;
+  if (RequestOutcome* const outcome = pending_outcome(seq)) outcome->kind = is_retry ? "retry" : "rejected";
+}
+
+Result<void> replay_in_groups(Replayer& replayer, std::uint64_t last,
+                              const std::function<void(const BatchView&)>& before,
+                              const std::function<Result<void>()>& after) {
+  constexpr std::uint64_t group_bytes = 512U << 10U;
+  const DataDirectory& directory = replayer.directory();
+  if (replayer.position().batch >= last) return {};
+  auto reader = LOCKSTEP_TRY(JournalReader::open(directory.disk(), directory.path(), replayer.position().batch + 1));
+  while (reader.position().index < last) {
+    for (std::uint64_t bytes = 0; bytes < group_bytes && reader.position().index < last;) {
+      const auto batch = LOCKSTEP_TRY(reader.next());
+      if (!batch)
+        return fail(ErrorCode::incomplete,
+                    fmt::format("{}: the journal was shortened during the replay; run the command "
+                                "again",
+                                directory.path()));
+      bytes += sizeof(BatchHeader) + batch->payload.size();
+      before(*batch);
+    }
+    LOCKSTEP_TRY(replayer.run_through(reader.position().index));
+    LOCKSTEP_TRY(after());
+  }
+  return {};
+}
+
+}  // namespace lockstep

@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+/// A RequestLog records what clients were told, by observing a replay on one executor. Not thread-safe.
+
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "replay/core/replayer.hpp"
+#include "replay/debugger/invocation_record.hpp"
+
+namespace lockstep {
+
+struct RequestOutcome {
+  /// "reply", "no_reply", "trap", "incomplete" (a later handler trapped), "stuck", "retry" (of a request that ran
+  /// earlier), "rejected", or "pending" if the request has no outcome yet.
+  std::string_view kind = "pending";
+  TrapKind trap = TrapKind::none;
+  std::uint32_t message_type = 0;
+  std::vector<std::byte> payload = {};
+
+  [[nodiscard]] bool is_pending() const { return kind == "pending"; }
+  /// Returns the reply, or only the name of the trap. Both fields are empty for the other kinds.
+  [[nodiscard]] DecodedMessage decode(const DataDirectory& directory) const;
+  friend bool operator==(const RequestOutcome&, const RequestOutcome&) = default;
+};
+
+struct LoggedRequest {
+  RecordHeader header;
+  Principal principal = anonymous;
+  std::vector<std::byte> payload = {};
+  RequestOutcome outcome = {};
+};
+
+class RequestLog : public DeliveryObserver {
+ public:
+  /// Observes the only executor of `execution` until this object is destroyed.
+  explicit RequestLog(Execution& execution) : executor_(execution.executor(0)) { executor_.observe_deliveries(this); }
+  RequestLog(const RequestLog&) = delete;
+  RequestLog& operator=(const RequestLog&) = delete;
+  virtual ~RequestLog() { executor_.observe_deliveries(nullptr); }
+
+  /// Adds the batch's requests from `first_seq` to `last_seq`. Call before the batch runs.
+  void expect(const BatchView& batch, std::uint64_t first_seq, std::uint64_t last_seq);
+  /// Returns the expected requests, by sequence number. Erase those that are no longer needed.
+  [[nodiscard]] std::map<std::uint64_t, LoggedRequest>& requests() { return requests_; }
+
+  void begin_delivery(const ObservedDelivery&) override {}
+  void end_delivery(const ObservedDelivery&, std::span<const std::byte>) override {}
+
+ private:
+  void replied(std::uint64_t seq, const EffectHeader& reply) override;
+  void declined(std::uint64_t seq, Verdict verdict) override;
+  [[nodiscard]] RequestOutcome* pending_outcome(std::uint64_t seq);
+
+  Executor& executor_;
+  std::map<std::uint64_t, LoggedRequest> requests_;
+};
+
+/// Runs `replayer` to the end of batch `last`, a few thousand records at a time. Calls before() for each batch of such
+/// a group, and after() once the group has run.
+[[nodiscard]] Result<void> replay_in_groups(Replayer& replayer, std::uint64_t last,
+                                            const std::function<void(const BatchView&)>& before,
+                                            const std::function<Result<void>()>& after);
+
+}  // namespace lockstep

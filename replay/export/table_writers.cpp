@@ -1,0 +1,415 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/export/table_writers.hpp"
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <sqlite3.h>
+#include <strings.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cmath>
+#include <cstdio>
+#include <filesystem>
+
+#include "actors/src/state_text.hpp"
+#include "base/temporary_directory.hpp"
+#include "base/text.hpp"
+
+namespace lockstep {
+namespace {
+
+std::string table_names(std::span<const ExportedTable> tables) {
+  return join(tables, ", ", &ExportedTable::name);
+}
+
+/// Returns a JSON string, or {"hex": ...} if `bytes` is not UTF-8.
+std::string string_as_json(std::string_view bytes) {
+  static const StateType string{"string/1"};
+  return detail::scalar_json(string, bytes);
+}
+
+std::string double_quoted(std::string_view text) {
+  std::string quoted = "\"";
+  for (const char c : text) quoted.append(c == '"' ? 2 : 1, c);
+  return quoted + '"';
+}
+
+/// The part of a writer that selects tables and publishes the output.
+class TableWriter : public TableSink {
+ public:
+  TableWriter(TableOutput output, std::optional<TemporaryDirectory> scratch)
+      : output_(std::move(output)), scratch_(std::move(scratch)) {}
+
+ protected:
+  Result<std::vector<bool>> select(std::span<const ExportedTable> tables) const {
+    std::vector<bool> is_wanted(tables.size(), output_.tables.empty());
+    for (const std::string& name : output_.tables) {
+      const auto found = std::ranges::find(tables, name, &ExportedTable::name);
+      if (found == tables.end())
+        return fail(ErrorCode::usage,
+                    fmt::format("there is no table {}; the tables are: {}", name, table_names(tables)));
+      is_wanted[static_cast<std::size_t>(found - tables.begin())] = true;
+    }
+    return is_wanted;
+  }
+
+  [[nodiscard]] std::string unfinished_path() const { return scratch_ ? scratch_->path() + "/output" : ""; }
+
+  Result<void> publish() const {
+    if (!scratch_) return {};
+    const auto rename = [&](unsigned flags) {
+      return ::renameat2(AT_FDCWD, unfinished_path().c_str(), AT_FDCWD, output_.path.c_str(), flags) == 0;
+    };
+    // Some file systems, such as NFS, do not support the flag.
+    if (rename(RENAME_NOREPLACE) || (errno == EINVAL && rename(0))) return {};
+    return system_failure("create", output_.path, errno);
+  }
+
+  const TableOutput output_;
+
+ private:
+  std::optional<TemporaryDirectory> scratch_;
+};
+
+class TextTableWriter final : public TableWriter {
+ public:
+  using TableWriter::TableWriter;
+
+  Result<std::vector<bool>> begin(std::span<const ExportedTable> tables) override {
+    const std::vector<bool> is_wanted = LOCKSTEP_TRY(select(tables));
+    const bool has_file_per_table = is_csv() && !output_.path.empty();
+    if (is_csv() && !has_file_per_table && std::ranges::count(is_wanted, true) != 1)
+      return fail(ErrorCode::usage,
+                  "a CSV file holds one table; add --out DIR, or --table with one of: " + table_names(tables));
+    if (has_file_per_table && ::mkdir(unfinished_path().c_str(), 0777) != 0) return write_error();
+    targets_.resize(tables.size());
+    for (std::size_t i = 0; i != tables.size(); ++i) {
+      if (!is_wanted[i]) continue;
+      if (!output_.path.empty() && (has_file_per_table || files_.empty())) {
+        const std::string path = unfinished_path() + (has_file_per_table ? "/" + tables[i].name + ".csv" : "");
+        if (!files_.emplace_back(std::fopen(path.c_str(), "wxe"), std::fclose)) return write_error();
+      }
+      targets_[i].file = files_.empty() ? stdout : files_.back().get();
+      LOCKSTEP_TRY(begin_table(i, tables[i]));
+    }
+    return is_wanted;
+  }
+
+  Result<void> add(std::size_t table, std::span<const TableCell> row) override {
+    line_.clear();
+    for (auto prefix = targets_[table].prefixes.begin(); const TableCell& cell : row) {
+      line_ += *prefix++;
+      if (cell.kind == TableCell::Kind::null) {
+        line_ += is_csv() ? "" : "null";
+      } else if (is_csv()) {
+        const bool needs_quotes = cell.text.empty() || cell.text.find_first_of(",\"\r\n") != std::string::npos;
+        line_ += needs_quotes ? double_quoted(cell.text) : cell.text;
+      } else {
+        line_ += cell.kind == TableCell::Kind::string ? string_as_json(cell.text) : cell.text;
+      }
+    }
+    line_ += is_csv() ? "\n" : "}\n";
+    if (std::fwrite(line_.data(), 1, line_.size(), targets_[table].file) != line_.size()) return write_error();
+    return {};
+  }
+
+  Result<void> finish() override {
+    for (const auto& file : files_)
+      if (std::fflush(file.get()) != 0 || ::fsync(::fileno(file.get())) != 0) return write_error();
+    return publish();
+  }
+
+ private:
+  struct Target {
+    std::FILE* file = nullptr;
+    std::vector<std::string> prefixes;  // The text before each cell.
+  };
+
+  [[nodiscard]] bool is_csv() const { return output_.format == TableFormat::csv; }
+  [[nodiscard]] std::unexpected<Error> write_error() const {
+    return system_failure("write", output_.path.empty() ? "stdout" : output_.path, errno);
+  }
+
+  Result<void> begin_table(std::size_t index, const ExportedTable& table) {
+    std::string prefix = is_csv() ? "" : output_.names_tables ? "{\"table\":" + string_as_json(table.name) + "," : "{";
+    std::vector<TableCell> heading;
+    for (const TableColumn& column : table.columns) {
+      targets_[index].prefixes.push_back(std::exchange(prefix, ",") +
+                                         (is_csv() ? "" : string_as_json(column.name) + ":"));
+      heading.push_back({TableCell::Kind::string, column.name});
+    }
+    return is_csv() ? add(index, heading) : Result<void>();
+  }
+
+  std::vector<std::unique_ptr<std::FILE, int (*)(std::FILE*)>> files_;
+  std::vector<Target> targets_;
+  std::string line_;
+};
+
+using SqlStatement = std::unique_ptr<sqlite3_stmt, int (*)(sqlite3_stmt*)>;
+
+class SqliteWriter : public TableWriter {
+ public:
+  using TableWriter::TableWriter;
+
+  Result<std::vector<bool>> begin(std::span<const ExportedTable> tables) override {
+    const std::vector<bool> is_wanted = LOCKSTEP_TRY(select(tables));
+    LOCKSTEP_TRY(open());
+    LOCKSTEP_TRY(create(tables, is_wanted, ""));
+    return is_wanted;
+  }
+
+  Result<void> add(std::size_t table, std::span<const TableCell> row) override {
+    sqlite3_stmt* const insert = inserts_[table].get();
+    for (std::size_t i = 0; i != row.size(); ++i)
+      if (bind(insert, static_cast<int>(i) + 1, tables_[table].columns[i].type, row[i]) != SQLITE_OK) return error();
+    if (sqlite3_step(insert) != SQLITE_DONE) return error();
+    sqlite3_reset(insert);
+    return {};
+  }
+
+  Result<void> finish() override {
+    LOCKSTEP_TRY(execute("commit"));
+    return publish();
+  }
+
+ protected:
+  /// Without a path, SQLite creates a temporary file and removes it again.
+  Result<void> open() {
+    sqlite3* opened = nullptr;
+    const int code = sqlite3_open_v2(unfinished_path().c_str(), &opened,
+                                     SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE | SQLITE_OPEN_NOMUTEX, nullptr);
+    database_.reset(opened);
+    if (code != SQLITE_OK) return error();
+    return execute("pragma journal_mode = off; pragma cache_size = -32768; begin");
+  }
+
+  /// `collation` ends the definition of each column that may have a number as text. SQLite would round such a number
+  /// in a column of a numeric type.
+  Result<void> create(std::span<const ExportedTable> tables, const std::vector<bool>& is_wanted,
+                      const std::string& collation) {
+    const std::string types[] = {" INTEGER", collation, " TEXT" + collation, " REAL", " TEXT"};
+    const auto define = [&](const TableColumn& each) {
+      return double_quoted(each.name) + types[std::to_underlying(each.type)];
+    };
+    tables_ = tables;
+    for (const ExportedTable& table : tables) {
+      inserts_.emplace_back(nullptr, sqlite3_finalize);
+      if (!is_wanted[inserts_.size() - 1]) continue;
+      const std::string name = double_quoted(table.name);
+      LOCKSTEP_TRY(execute(fmt::format("create table {} ({})", name, join(table.columns, ", ", define))));
+      const std::string values = join(table.columns, ", ", [](auto&) { return '?'; });
+      inserts_.back() = prepare(fmt::format("insert into {} values ({})", name, values).c_str());
+      if (inserts_.back() == nullptr) return error();
+    }
+    return {};
+  }
+
+  /// Returns null if `text` is invalid or has no statement. Sets `rest` to the text after the first statement.
+  SqlStatement prepare(const char* text, const char** rest = nullptr) {
+    sqlite3_stmt* statement = nullptr;
+    sqlite3_prepare_v2(database(), text, -1, &statement, rest);
+    return {statement, sqlite3_finalize};
+  }
+
+  Result<void> execute(const std::string& text) {
+    if (sqlite3_exec(database(), text.c_str(), nullptr, nullptr, nullptr) != SQLITE_OK) return error();
+    return {};
+  }
+
+  [[nodiscard]] sqlite3* database() const { return database_.get(); }
+  [[nodiscard]] std::unexpected<Error> error() const {
+    const std::string file = output_.path.empty() ? "a temporary database in " + large_temporary_root() : output_.path;
+    return fail(ErrorCode::io, fmt::format("cannot write {}: {}", file, sqlite3_errmsg(database())));
+  }
+
+ private:
+  static int bind(sqlite3_stmt* insert, int index, TableColumn::Type type, const TableCell& cell) {
+    using enum TableCell::Kind;
+    const std::string& text = cell.text;
+    if (cell.kind == null) return sqlite3_bind_null(insert, index);
+    if (cell.kind == boolean) return sqlite3_bind_int(insert, index, text == "false" ? 0 : 1);
+    if (type == TableColumn::Type::real && !text.ends_with("nan"))
+      return sqlite3_bind_double(insert, index, std::strtod(text.c_str(), nullptr));
+    if (cell.kind == number && type != TableColumn::Type::decimal)
+      if (const auto integer = parse_decimal<std::int64_t>(text)) return sqlite3_bind_int64(insert, index, *integer);
+    const bool is_ascii = std::ranges::all_of(text, [](signed char c) { return c > 0; });
+    if (cell.kind == string && !is_ascii && (text.contains('\0') || string_as_json(text).starts_with('{')))
+      return sqlite3_bind_blob64(insert, index, text.data(), text.size(), SQLITE_STATIC);
+    return sqlite3_bind_text64(insert, index, text.data(), text.size(), SQLITE_STATIC, SQLITE_UTF8);
+  }
+
+  std::unique_ptr<sqlite3, int (*)(sqlite3*)> database_{nullptr, sqlite3_close_v2};
+  std::span<const ExportedTable> tables_;
+  std::vector<SqlStatement> inserts_;
+};
+
+// Exact decimals. The collation and the function have the names of those in the sqlite3 shell.
+
+struct DecimalDigits {
+  bool is_negative = false;
+  std::string_view whole;     // Without leading zeros.
+  std::string_view fraction;  // As written.
+
+  static std::optional<DecimalDigits> parse(std::string_view text) {
+    const bool is_negative = text.starts_with('-');
+    text.remove_prefix(is_negative ? 1 : 0);
+    const std::size_t point = std::min(text.find('.'), text.size());
+    std::string_view whole = text.substr(0, point), fraction = text.substr(std::min(point + 1, text.size()));
+    const auto is_digits = [](std::string_view part) { return part.find_first_not_of("0123456789") == part.npos; };
+    if (whole.empty() || !is_digits(whole) || !is_digits(fraction)) return std::nullopt;
+    whole.remove_prefix(std::min(whole.find_first_not_of('0'), whole.size()));
+    return DecimalDigits{is_negative && text.find_first_not_of("0.") != text.npos, whole, fraction};
+  }
+  [[nodiscard]] auto magnitude() const {
+    return std::tuple(whole.size(), whole, fraction.substr(0, fraction.find_last_not_of('0') + 1));
+  }
+};
+
+/// Orders decimals by value, and before any other text.
+int compare_decimals(void*, int left_bytes, const void* left_data, int right_bytes, const void* right_data) {
+  const std::string_view left_text(static_cast<const char*>(left_data), static_cast<std::size_t>(left_bytes));
+  const std::string_view right_text(static_cast<const char*>(right_data), static_cast<std::size_t>(right_bytes));
+  const auto left = DecimalDigits::parse(left_text), right = DecimalDigits::parse(right_text);
+  if (!left || !right) return left ? -1 : right ? 1 : left_text.compare(right_text);
+  const int sign = left->is_negative ? -1 : 1;
+  if (left->is_negative != right->is_negative) return sign;
+  return left->magnitude() == right->magnitude() ? 0 : left->magnitude() < right->magnitude() ? -sign : sign;
+}
+
+struct DecimalSum {
+  detail::WideInt units;
+  std::size_t decimals;
+
+  /// Returns false on overflow.
+  bool add(const DecimalDigits& term) {
+    bool overflows = false;
+    for (; decimals < term.fraction.size(); ++decimals) overflows |= __builtin_mul_overflow(units, 10, &units);
+    std::string digits = std::string(term.whole).append(term.fraction).append(decimals - term.fraction.size(), '0');
+    detail::WideInt value = 0;
+    for (const char digit : digits) {
+      overflows |= __builtin_mul_overflow(value, 10, &value);
+      overflows |= __builtin_add_overflow(value, term.is_negative ? '0' - digit : digit - '0', &value);
+    }
+    return !__builtin_add_overflow(units, value, &units) && !overflows;
+  }
+};
+
+void add_to_decimal_sum(sqlite3_context* context, int, sqlite3_value** arguments) {
+  const auto* const text = reinterpret_cast<const char*>(sqlite3_value_text(arguments[0]));
+  if (text == nullptr) return;
+  // SQLite aligns its memory to 8 bytes only.
+  void* const stored = sqlite3_aggregate_context(context, sizeof(DecimalSum));
+  if (stored == nullptr) return sqlite3_result_error_nomem(context);
+  DecimalSum sum;
+  std::memcpy(&sum, stored, sizeof sum);
+  const auto term = DecimalDigits::parse(text);
+  if (!term) return sqlite3_result_error(context, "an argument of decimal_sum() is not a decimal", -1);
+  if (!sum.add(*term)) return sqlite3_result_error(context, "decimal_sum() overflowed 128 bits", -1);
+  std::memcpy(stored, &sum, sizeof sum);
+}
+
+void finish_decimal_sum(sqlite3_context* context) {
+  const void* const stored = sqlite3_aggregate_context(context, 0);
+  if (stored == nullptr) return;
+  DecimalSum sum;
+  std::memcpy(&sum, stored, sizeof sum);
+  const std::string text = detail::scalar_text({"fixed", sizeof sum.units, sizeof sum.units, sum.decimals},
+                                               {reinterpret_cast<const char*>(&sum.units), sizeof sum.units});
+  sqlite3_result_text(context, text.c_str(), -1, SQLITE_TRANSIENT);
+}
+
+class TableQuery final : public SqliteWriter {
+ public:
+  TableQuery(std::string query, TableSink& result)
+      : SqliteWriter({}, std::nullopt), query_(std::move(query)), result_(result) {}
+
+  Result<std::vector<bool>> begin(std::span<const ExportedTable> tables) override {
+    LOCKSTEP_TRY(open());
+    sqlite3_create_collation(database(), "decimal", SQLITE_UTF8, nullptr, compare_decimals);
+    sqlite3_create_function(database(), "decimal_sum", 1, SQLITE_UTF8 | SQLITE_DETERMINISTIC, nullptr, nullptr,
+                            add_to_decimal_sum, finish_decimal_sum);
+    LOCKSTEP_TRY(create(tables, std::vector(tables.size(), true), " COLLATE decimal"));
+    sqlite3_limit(database(), SQLITE_LIMIT_ATTACHED, 0);
+    const char* rest = "";
+    statement_ = prepare(query_.c_str(), &rest);
+    if (statement_ == nullptr && sqlite3_errcode(database()) != SQLITE_OK)
+      return fail(ErrorCode::usage,
+                  fmt::format("the query is invalid: {}; the tables are {}, and `select sql from sqlite_schema` lists "
+                              "their columns",
+                              sqlite3_errmsg(database()), table_names(tables)));
+    if (statement_ == nullptr || sqlite3_stmt_readonly(statement_.get()) == 0 ||
+        sqlite3_column_count(statement_.get()) == 0 || prepare(rest) != nullptr ||
+        sqlite3_errcode(database()) != SQLITE_OK)
+      return fail(ErrorCode::usage, "the query must be one statement that only reads, such as SELECT");
+    std::vector<bool> is_wanted;
+    for (const ExportedTable& table : tables) is_wanted.push_back(mentions(table.name));
+    return is_wanted;
+  }
+
+  Result<void> finish() override {
+    sqlite3_stmt* const statement = statement_.get();
+    ExportedTable table{"result"};
+    for (int i = 0; i != sqlite3_column_count(statement); ++i)
+      table.columns.push_back({sqlite3_column_name(statement, i)});
+    LOCKSTEP_TRY(result_.begin({&table, 1}));
+    std::vector<TableCell> row(table.columns.size());
+    for (int code = 0; (code = sqlite3_step(statement)) != SQLITE_DONE;) {
+      if (code != SQLITE_ROW)
+        return fail(code == SQLITE_ERROR ? ErrorCode::usage : ErrorCode::io,
+                    fmt::format("the query failed: {}", sqlite3_errmsg(database())));
+      for (int i = 0; TableCell & cell : row) cell = result_cell(i++);
+      LOCKSTEP_TRY(result_.add(0, row));
+    }
+    return result_.finish();
+  }
+
+ private:
+  /// Searches the text, because SQLite's authorizer does not report a table that is read only by JOIN ... USING.
+  [[nodiscard]] bool mentions(const std::string& name) const {
+    const auto is_in_name = [](unsigned char c) { return std::isalnum(c) != 0 || c == '_'; };
+    for (const char* at = query_.c_str(); (at = ::strcasestr(at, name.c_str())) != nullptr; ++at)
+      if (!is_in_name(static_cast<unsigned char>(at[name.size()]))) return true;
+    return false;
+  }
+
+  [[nodiscard]] TableCell result_cell(int column) const {
+    using enum TableCell::Kind;
+    const int type = sqlite3_column_type(statement_.get(), column);
+    if (type == SQLITE_NULL) return {};
+    if (type == SQLITE_FLOAT) {
+      const double value = sqlite3_column_double(statement_.get(), column);
+      return {std::isfinite(value) ? number : string, fmt::format("{}", value)};
+    }
+    const auto* const text = reinterpret_cast<const char*>(sqlite3_column_text(statement_.get(), column));
+    return {type == SQLITE_INTEGER ? number : string, {text, text + sqlite3_column_bytes(statement_.get(), column)}};
+  }
+
+  std::string query_;
+  TableSink& result_;
+  SqlStatement statement_{nullptr, sqlite3_finalize};
+};
+
+}  // namespace
+
+Result<std::unique_ptr<TableSink>> make_table_writer(TableOutput output) {
+  while (output.path.size() > 1 && output.path.ends_with('/')) output.path.pop_back();
+  std::optional<TemporaryDirectory> scratch;
+  if (!output.path.empty()) {
+    if (::access(output.path.c_str(), F_OK) == 0)
+      return fail(ErrorCode::usage, fmt::format("{} exists; remove it, or choose another name", output.path));
+    scratch.emplace(
+        LOCKSTEP_TRY(TemporaryDirectory::create(".export", std::filesystem::absolute(output.path).parent_path())));
+  }
+  if (output.format != TableFormat::sqlite)
+    return std::make_unique<TextTableWriter>(std::move(output), std::move(scratch));
+  if (!scratch) return fail(ErrorCode::usage, "an SQLite database cannot be written to stdout; add --out FILE");
+  return std::make_unique<SqliteWriter>(std::move(output), std::move(scratch));
+}
+
+std::unique_ptr<TableSink> make_table_query(std::string query, TableSink& result) {
+  return std::make_unique<TableQuery>(std::move(query), result);
+}
+
+}  // namespace lockstep

@@ -1,0 +1,401 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/export/tables.hpp"
+
+#include <fmt/format.h>
+#include <strings.h>
+
+#include <algorithm>
+#include <cmath>
+
+#include "actors/src/state_reader.hpp"
+#include "actors/src/state_text.hpp"
+#include "base/text.hpp"
+#include "replay/core/record_printer.hpp"
+#include "replay/debugger/request_log.hpp"
+#include "replay/debugger/state_report.hpp"
+
+namespace lockstep {
+namespace {
+
+using ColumnType = TableColumn::Type;
+using CellKind = TableCell::Kind;
+using ValueKind = detail::StateReader::Kind;
+
+TableCell number_cell(std::integral auto number) {
+  return {CellKind::number, std::to_string(number)};
+}
+
+TableCell optional_cell(CellKind kind, std::string text) {
+  return {text.empty() ? CellKind::null : kind, std::move(text)};
+}
+
+/// Appends underscores until `name` differs from the names of `others`. SQL ignores the case of names.
+std::string unique_name(std::string name, const auto& others) {
+  const auto is_same = [&](const auto& other) { return ::strcasecmp(other.name.c_str(), name.c_str()) == 0; };
+  // JSON Lines has a member "table" in each row.
+  while (name == "table" || std::ranges::any_of(others, is_same)) name += '_';
+  return name;
+}
+
+ColumnType column_type(const StateType& type) {
+  if (!type.enumerators.empty() || type.kind.starts_with("string")) return ColumnType::text;
+  if (type.kind == "float") return ColumnType::real;
+  if (type.bytes > 8 || (type.kind == "fixed" && type.parameter != 0)) return ColumnType::decimal;
+  return type.kind == "uint" && type.bytes == 8 ? ColumnType::unsigned64 : ColumnType::integer;
+}
+
+TableCell scalar_cell(const StateType& type, std::string_view bytes) {
+  if (type.kind.starts_with("string")) return {CellKind::string, std::string(bytes)};
+  std::string text = detail::scalar_text(type, bytes);
+  const bool is_number = type.kind == "float" ? std::isfinite(detail::load_real(bytes)) : type.enumerators.empty();
+  return {type.kind == "bool" ? CellKind::boolean : is_number ? CellKind::number : CellKind::string, std::move(text)};
+}
+
+class StateExporter {
+ public:
+  StateExporter(StateSource& source, TableSink& sink) : source_(source), sink_(sink) {}
+
+  Result<void> run() {
+    std::string subject = "the manifest";
+    try {
+      plan_tables();
+      is_wanted_ = LOCKSTEP_TRY(sink_.begin(tables_));
+      for (const ExportedTable& table : tables_) rows_.emplace_back(table.columns.size());
+      for (const Address& actor : source_.actors()) {
+        subject = actor_name(source_.manifest(), actor);
+        LOCKSTEP_TRY(add_actor(actor));
+      }
+    } catch (const StateError& error) {
+      return fail(ErrorCode::corrupt, fmt::format("cannot export {}: {}", subject, error.what()));
+    }
+    return {};
+  }
+
+ private:
+  /// Says where the values at one place in an actor's type go.
+  struct Mapping {
+    enum class To { column, json_column, parts, flag_and_parts, table };
+    To to = To::parts;
+    std::size_t column = 0;
+    std::vector<Mapping> parts = {};
+    // For To::table. Its rows start with the `parent_keys` columns that identify the row of the enclosing value.
+    std::size_t table = 0;
+    std::size_t end_of_tables = 0;  // The tables of nested containers precede this index.
+    std::size_t parent_keys = 0;
+  };
+  /// The table that is being planned, and the columns that identify its rows in the tables of nested containers.
+  struct Scope {
+    std::size_t table;
+    std::vector<TableColumn> keys;
+  };
+
+  void plan_tables() {
+    const auto short_name = [](const auto& type) { return type.first.substr(type.first.rfind('.') + 1); };
+    for (const auto& type : source_.manifest().states()) {
+      const bool is_unique = std::ranges::count(source_.manifest().states(), short_name(type), short_name) == 1;
+      std::string name = is_unique ? short_name(type) : type.first;
+      std::ranges::replace_if(name, [](unsigned char c) { return std::isalnum(c) == 0; }, '_');
+      descriptor_ = &type.second;
+      const std::vector<TableColumn> keys{{"actor", ColumnType::unsigned64}};
+      const std::size_t table = add_table(name, keys);
+      Mapping& actor = actors_[name_id(type.first)] = plan(descriptor_->root(), {table, keys}, "");
+      actor.table = table;
+      actor.end_of_tables = tables_.size();
+    }
+    add_table(
+        "lockstep_timers",
+        {{"actor_type"}, {"actor", ColumnType::unsigned64}, {"id", ColumnType::unsigned64}, {"kind"}, {"details"}});
+  }
+
+  std::size_t add_table(const std::string& name, const std::vector<TableColumn>& columns) {
+    tables_.push_back({unique_name(name, tables_)});
+    for (const TableColumn& column : columns) add_column(tables_.size() - 1, column.name, column.type);
+    return tables_.size() - 1;
+  }
+
+  std::size_t add_column(std::size_t table, const std::string& name, ColumnType type) {
+    std::vector<TableColumn>& columns = tables_[table].columns;
+    columns.push_back({unique_name(name.empty() ? "value" : name, columns), type});
+    return columns.size() - 1;
+  }
+
+  /// `name` is the path from the value of a row, with underscores between the fields.
+  Mapping plan(const StateType& declared, const Scope& scope, const std::string& name, bool is_key = false) {
+    constexpr std::size_t max_mappings = 20'000;
+    if (++mappings_ > max_mappings) throw StateError(fmt::format("the actors have over {} fields", max_mappings));
+    const StateType& type = detail::stored_type(*descriptor_, declared);
+    const ValueKind kind = detail::StateReader::kind_of(type);
+    if (kind == ValueKind::number || kind == ValueKind::string)
+      return {Mapping::To::column, add_column(scope.table, name, column_type(type))};
+    const bool is_recursive = std::ranges::count(enclosing_, &type) != 0 || enclosing_.size() > StateView::max_depth;
+    if (is_recursive || kind == ValueKind::event || (is_key && kind != ValueKind::structure))
+      return {Mapping::To::json_column, add_column(scope.table, name, ColumnType::text)};
+    enclosing_.push_back(&type);
+    Mapping mapping;
+    if (kind == ValueKind::optional) {
+      // Nulls alone could not tell an absent value from an empty one.
+      const StateType& value = detail::stored_type(*descriptor_, descriptor_->type(type.parts[0]));
+      if (!value.parts.empty())
+        mapping = {Mapping::To::flag_and_parts,
+                   add_column(scope.table, "has_" + (name.empty() ? "value" : name), ColumnType::integer)};
+      mapping.parts.push_back(plan(value, scope, name));
+    } else if (kind == ValueKind::structure) {
+      for (const StatePart& field : type.parts)
+        mapping.parts.push_back(
+            plan(descriptor_->type(field), scope, name + (name.empty() ? "" : "_") + field.name, is_key));
+    } else {
+      mapping = plan_container(type, scope, name.empty() ? "value" : name);
+    }
+    enclosing_.pop_back();
+    return mapping;
+  }
+
+  Mapping plan_container(const StateType& type, const Scope& parent, const std::string& name) {
+    const ValueKind kind = detail::StateReader::kind_of(type);
+    Scope scope{add_table(tables_[parent.table].name + "_" + name, parent.keys), parent.keys};
+    Mapping mapping{.to = Mapping::To::table, .table = scope.table, .parent_keys = parent.keys.size()};
+    if (kind == ValueKind::map || kind == ValueKind::hash_map) {
+      mapping.parts.push_back(plan(descriptor_->type(type.parts[0]), scope, "key", true));
+    } else {
+      add_column(scope.table,
+                 kind == ValueKind::pool     ? "slot"
+                 : kind == ValueKind::stream ? "number"
+                                             : "position",
+                 ColumnType::integer);
+    }
+    for (const TableColumn& key : std::span(tables_[scope.table].columns).subspan(mapping.parent_keys))
+      scope.keys.push_back({name + "_" + key.name, key.type});
+    if (kind == ValueKind::pool) add_column(scope.table, "generation", ColumnType::integer);
+    if (kind == ValueKind::stream)
+      for (const char* column : {"time", "type", "fields"}) add_column(scope.table, column, ColumnType::text);
+    else
+      mapping.parts.push_back(plan(descriptor_->type(type.parts.back()), scope, ""));
+    mapping.end_of_tables = tables_.size();
+    return mapping;
+  }
+
+  [[nodiscard]] bool is_any_wanted(const Mapping& mapping) const {
+    for (std::size_t table = mapping.table; table != mapping.end_of_tables; ++table)
+      if (is_wanted_[table]) return true;
+    return false;
+  }
+
+  Result<void> add_actor(const Address& actor) {
+    const StateDescriptor& descriptor = actor_descriptor(source_.manifest(), actor);
+    const Mapping& mapping = actors_.at(actor.type);
+    if (!is_any_wanted(mapping) && !is_wanted_.back()) return {};
+    const auto image = LOCKSTEP_TRY(source_.image(actor));
+    walk_ = {};
+    std::vector<TableCell>& row = rows_[mapping.table];
+    std::ranges::fill(row, TableCell());
+    row[0] = number_cell(actor.key);
+    LOCKSTEP_TRY(fill(row, mapping, StateView(descriptor, image)));
+    if (is_wanted_[mapping.table]) LOCKSTEP_TRY(sink_.add(mapping.table, row));
+    for (const StoredTimer& timer : is_wanted_.back() ? stored_timers(image) : std::vector<StoredTimer>()) {
+      const TableCell cells[] = {{CellKind::string, actor_type_name(source_.manifest(), actor.type)},
+                                 number_cell(actor.key),
+                                 number_cell(std::to_underlying(timer.slot.id)),
+                                 {CellKind::string, timer.is_call() ? "call" : "timer"},
+                                 {CellKind::json, timer.describe(source_).value}};
+      LOCKSTEP_TRY(sink_.add(tables_.size() - 1, cells));
+    }
+    return {};
+  }
+
+  /// Stores `view` in `row`, and exports the rows of the containers in it.
+  Result<void> fill(std::vector<TableCell>& row, const Mapping& mapping, const StateView& view) {
+    using enum Mapping::To;
+    if (mapping.to == json_column) row[mapping.column] = {CellKind::json, view.json()};
+    if (mapping.to == json_column || (mapping.to == table && !is_any_wanted(mapping))) return {};
+    const detail::StateReader reader(view, walk_);
+    if (mapping.to == column) row[mapping.column] = scalar_cell(reader.type(), reader.bytes());
+    if (mapping.to == flag_and_parts) row[mapping.column] = {CellKind::boolean, reader.size() != 0 ? "true" : "false"};
+    Result<void> done;
+    if (mapping.to == table) {
+      std::copy_n(row.begin(), mapping.parent_keys, rows_[mapping.table].begin());
+      reader.for_each([&](const StateEntry& entry) { return (done = add_element(mapping, entry)).has_value(); });
+    } else {
+      for (std::size_t i = 0; done && i != reader.size(); ++i) done = fill(row, mapping.parts[i], reader.at(i)->value);
+    }
+    return done;
+  }
+
+  Result<void> add_element(const Mapping& container, const StateEntry& entry) {
+    std::vector<TableCell>& row = rows_[container.table];
+    const std::span own = std::span(row).subspan(container.parent_keys);
+    for (TableCell& cell : own) cell.kind = CellKind::null;
+    if (entry.key) LOCKSTEP_TRY(fill(row, container.parts.front(), *entry.key));
+    if (entry.index) own[0] = number_cell(*entry.index);
+    if (entry.generation != 0) own[1] = number_cell(entry.generation);
+    if (container.parts.empty()) {
+      const std::string_view stored = detail::StateReader(entry.value, walk_).bytes();
+      DecodedEvent event = entry.value.descriptor().decode_event(stored);
+      std::int64_t time_ns = 0;
+      std::memcpy(&time_ns, &stored[offsetof(detail::StoredEvent, time_ns)], sizeof time_ns);
+      own[1] = {CellKind::string, time_text(time_ns)};
+      own[2] = {CellKind::string, std::move(event.type)};
+      own[3] = {CellKind::json, std::move(event.json)};
+    } else {
+      LOCKSTEP_TRY(fill(row, container.parts.back(), entry.value));
+    }
+    return is_wanted_[container.table] ? sink_.add(container.table, row) : Result<void>();
+  }
+
+  StateSource& source_;
+  TableSink& sink_;
+  std::vector<ExportedTable> tables_;
+  std::map<std::uint32_t, Mapping> actors_;
+  // Used while planning.
+  const StateDescriptor* descriptor_ = nullptr;
+  std::vector<const StateType*> enclosing_;
+  std::size_t mappings_ = 0;
+  // Used while exporting.
+  std::vector<bool> is_wanted_;
+  std::vector<std::vector<TableCell>> rows_;  // The current row of each table.
+  detail::StateWalk walk_;
+};
+
+class EventExporter final : InvocationObserver {
+ public:
+  /// Observes `host` until this object is destroyed. An empty `key` selects all actors of the type.
+  EventExporter(ActorHost& host, const DataDirectory& directory, TableSink& sink, const ActorType& type,
+                std::optional<std::uint64_t> key, const StreamType& stream)
+      : host_(host), directory_(directory), sink_(sink), type_(type), key_(key), stream_(stream) {
+    host_.observe_invocations(this);
+  }
+  ~EventExporter() { host_.observe_invocations(nullptr); }
+
+  Result<void> status;
+
+ private:
+  void before(const Actor& actor, const Handler&, const Delivery& delivery) override {
+    actor_ = actor.type->id == type_.id && key_.value_or(actor.address.key) == actor.address.key ? &actor : nullptr;
+    if (actor_ != nullptr) last_ = actor.is_new() ? 0 : stream_.log_in(actor.root()).stored().last;
+    cause_ = request_of(delivery);
+  }
+  void after(TrapKind trap, std::span<const std::byte>) override {
+    if (trap != TrapKind::none) actor_ = nullptr;
+  }
+  void settled() override {
+    if (actor_ == nullptr || !status) return;
+    const CurrentArena current(*actor_->arena);
+    stream_.log_in(actor_->root()).for_each(last_, [&](std::uint64_t number, const detail::StoredEvent& event) {
+      DecodedMessage message = decode_message(directory_, event.message_type, event.message());
+      const TableCell row[] = {number_cell(actor_->address.key),
+                               number_cell(number),
+                               cause_ ? number_cell(cause_->seq) : TableCell(),
+                               {CellKind::string, time_text(event.time_ns)},
+                               {CellKind::string, std::move(message.type)},
+                               optional_cell(CellKind::json, std::move(message.json))};
+      return (status = sink_.add(0, row)).has_value();
+    });
+  }
+  void started() override {}
+  void on_write_event(const Arena&, WriteEvent, std::uint64_t, std::uint64_t) override {}
+
+  ActorHost& host_;
+  const DataDirectory& directory_;
+  TableSink& sink_;
+  const ActorType& type_;
+  std::optional<std::uint64_t> key_;
+  const StreamType& stream_;
+  const Actor* actor_ = nullptr;
+  std::uint64_t last_ = 0;
+  std::optional<RequestId> cause_;
+};
+
+Result<std::unique_ptr<Replayer>> replay_to(const HistoryRange& range, const Position& position) {
+  auto replayer = LOCKSTEP_TRY(Replayer::open(range.directory, range.application, position.completed_batch(),
+                                              {.on_progress = range.on_progress}));
+  LOCKSTEP_TRY(replayer->run_to(position));
+  return replayer;
+}
+
+Result<void> add_request(const DataDirectory& directory, const LoggedRequest& request, TableSink& sink) {
+  const RecordHeader& header = request.header;
+  DecodedMessage message = decode_message(directory, header.message_type, request.payload);
+  DecodedMessage reply = request.outcome.decode(directory);
+  const TableCell row[] = {number_cell(header.seq),
+                           {CellKind::string, time_text(header.timestamp_ns)},
+                           number_cell(header.session),
+                           number_cell(header.request),
+                           number_cell(request.principal),
+                           {CellKind::string, actor_type_name(directory.manifest(), header.actor_type)},
+                           number_cell(header.key),
+                           {CellKind::string, std::move(message.type)},
+                           optional_cell(CellKind::json, std::move(message.json)),
+                           {CellKind::string, std::string(request.outcome.kind)},
+                           optional_cell(CellKind::string, std::move(reply.type)),
+                           optional_cell(CellKind::json, std::move(reply.json))};
+  return sink.add(0, row);
+}
+
+}  // namespace
+
+Result<StateOrigin> export_state(StateSource& source, TableSink& sink) {
+  LOCKSTEP_TRY(StateExporter(source, sink).run());
+  return source.finish();
+}
+
+Result<Verification> export_requests(const HistoryRange& range, TableSink& sink) {
+  using enum TableColumn::Type;
+  static const ExportedTable table{"requests",
+                                   {{"seq", integer},
+                                    {"time"},
+                                    {"session", unsigned64},
+                                    {"request", unsigned64},
+                                    {"principal", unsigned64},
+                                    {"actor_type"},
+                                    {"actor", unsigned64},
+                                    {"type"},
+                                    {"fields"},
+                                    {"outcome"},
+                                    {"reply_type"},
+                                    {"reply"}}};
+  LOCKSTEP_TRY(sink.begin({&table, 1}));
+  const Position start = LOCKSTEP_TRY(range.directory.after_batch(range.after.completed_batch()));
+  const auto replayer = LOCKSTEP_TRY(replay_to(range, start));
+  RequestLog log(replayer->execution());
+  const auto is_pending = [](const auto& each) { return each.second.outcome.is_pending(); };
+  const auto add_requests = [&](bool is_end) -> Result<void> {
+    for (const auto& each : log.requests())
+      if (is_end || !is_pending(each)) LOCKSTEP_TRY(add_request(range.directory, each.second, sink));
+    std::erase_if(log.requests(), std::not_fn(is_pending));
+    return {};
+  };
+  const auto expect = [&](const BatchView& batch) { log.expect(batch, range.after.seq + 1, range.last.seq); };
+  LOCKSTEP_TRY(replay_in_groups(*replayer, range.last.batch, expect, [&] { return add_requests(false); }));
+  if (!log.requests().empty())
+    LOCKSTEP_TRY(replayer->run_through(UINT64_MAX, [&] { return std::ranges::none_of(log.requests(), is_pending); }));
+  LOCKSTEP_TRY(add_requests(true));
+  return replayer->verify();
+}
+
+Result<Verification> export_events(const HistoryRange& range, const std::string& stream, TableSink& sink) {
+  using enum TableColumn::Type;
+  static const ExportedTable table{
+      "events", {{"actor", unsigned64}, {"number", integer}, {"seq", integer}, {"time"}, {"type"}, {"fields"}}};
+  std::vector<std::string> names;
+  for (const ActorType& type : range.application.actors()) {
+    for (const StreamType& each : type.streams) {
+      names.push_back(fmt::format("{}.{}", type.name, each.name));
+      if (!stream.ends_with(fmt::format(".{}", each.name))) continue;
+      const auto actors =
+          StateSelection::parse(range.directory.manifest(), stream.substr(0, stream.size() - each.name.size() - 1));
+      if (!actors || actors->type != type.id || !actors->field.empty()) continue;
+      LOCKSTEP_TRY(sink.begin({&table, 1}));
+      const auto replayer = LOCKSTEP_TRY(replay_to(range, range.after));
+      {
+        EventExporter events(replayer->execution().host(0), range.directory, sink, type, actors->key, each);
+        LOCKSTEP_TRY(replayer->run_to(range.last));
+        LOCKSTEP_TRY(std::move(events.status));
+      }
+      return replayer->verify();
+    }
+  }
+  return fail(ErrorCode::usage, fmt::format("there is no stream {}; write TYPE.STREAM or TYPE/KEY.STREAM; the streams "
+                                            "are: {}",
+                                            stream, names.empty() ? "none" : join(names, ", ")));
+}
+
+}  // namespace lockstep

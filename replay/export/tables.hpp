@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Presents state, requests and events as relational tables (docs/guides/backup.md, "Tables"). Rows are passed on one
+/// at a time, so the memory that is needed does not depend on their number. Blocking; not thread-safe.
+
+#include <span>
+#include <string>
+#include <vector>
+
+#include "replay/debugger/state_source.hpp"
+
+namespace lockstep {
+
+struct TableColumn {
+  enum class Type {
+    integer,  ///< Fits in an int64. Includes bool.
+    unsigned64,
+    decimal,  ///< A Fixed or a 128-bit integer.
+    real,
+    text,  ///< A String, an enum or JSON.
+  };
+  std::string name;
+  Type type = Type::text;
+};
+
+struct ExportedTable {
+  std::string name;
+  std::vector<TableColumn> columns = {};
+};
+
+struct TableCell {
+  /// A `number` or a `boolean` is valid JSON. A `string` may hold any bytes.
+  enum class Kind { null, number, boolean, string, json };
+  Kind kind = Kind::null;
+  std::string text = {};
+};
+
+class TableSink {
+ public:
+  virtual ~TableSink() = default;
+  /// Receives all tables, which stay valid until the last row. Returns for each whether its rows are wanted.
+  [[nodiscard]] virtual Result<std::vector<bool>> begin(std::span<const ExportedTable> tables) = 0;
+  /// `table` is an index into the tables. The rows of different tables are interleaved.
+  [[nodiscard]] virtual Result<void> add(std::size_t table, std::span<const TableCell> row) = 0;
+  /// Called by the owner of the sink after the last row.
+  [[nodiscard]] virtual Result<void> finish() = 0;
+};
+
+/// Exports a table for each actor type and each container in it, and `lockstep_timers`. Calls source.finish().
+[[nodiscard]] Result<StateOrigin> export_state(StateSource& source, TableSink& sink);
+
+/// The part of one release's journal that follows `after`, up to and including `last`.
+struct HistoryRange {
+  const DataDirectory& directory;
+  const Application& application;
+  Position after;
+  Position last;
+  std::function<void(std::uint64_t seq)> on_progress = {};
+};
+
+/// Exports the table `requests`. A request whose outcome took longer may follow later requests.
+[[nodiscard]] Result<Verification> export_requests(const HistoryRange& range, TableSink& sink);
+
+/// Exports the table `events`: all that were published to `stream`, which is TYPE.STREAM or TYPE/KEY.STREAM.
+[[nodiscard]] Result<Verification> export_events(const HistoryRange& range, const std::string& stream, TableSink& sink);
+
+}  // namespace lockstep

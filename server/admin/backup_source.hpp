@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+/// The endpoints from which `backup run` copies a node's history. They read the data directory on the admin server's
+/// threads, so a commit never waits for them. Thread-safe.
+///
+///     GET /backup?client=ID&stored=BATCH&time=NS&restorable=0|1    reports a backup's progress; returns a BackupOffer
+///     GET /backup/log?from=BATCH                                   returns a chunk (replay/core/backup_chunk.hpp)
+///     GET /backup/snapshot?batch=BATCH&offset=BYTES                returns a part of a snapshot file
+///
+/// A batch is served once this node has executed and stored it. A checkpoint also waits until a majority has the same
+/// hashes. The node keeps the batches after `stored`, up to [backup] keep_bytes.
+
+#include <list>
+#include <map>
+#include <mutex>
+#include <optional>
+#include <string>
+
+#include "journal/disk/posix_disk.hpp"
+#include "journal/read/reader.hpp"
+#include "server/admin/http.hpp"
+#include "server/startup/state_machine.hpp"
+
+namespace lockstep {
+
+/// A reply of /backup/log ends once it has this size. A smaller one holds all batches that were available.
+inline constexpr std::size_t full_chunk_bytes = 4U << 20U;
+
+/// What a node can give to a backup.
+struct BackupOffer {
+  std::uint64_t history = 0;  ///< See ChunkHeader::history.
+  std::uint64_t first_batch = 0;
+  std::uint64_t last_batch = 0;
+  std::uint64_t frozen_batch = 0;  ///< The last batch of the previous release, or 0.
+  // The newest snapshot that a majority has confirmed. All zero if there is none.
+  std::uint64_t snapshot_batch = 0;
+  std::uint64_t snapshot_seq = 0;
+  std::int64_t snapshot_time_ns = 0;
+  std::uint64_t snapshot_bytes = 0;
+
+  [[nodiscard]] static Result<BackupOffer> decode(std::string_view text);
+};
+
+class BackupSource {
+ public:
+  BackupSource(const NodeEnvironment& env, StateMachine& state);
+
+  [[nodiscard]] HttpResponse answer(const HttpRequest& request);
+
+  /// Returns for how long the slowest backup has been missing a batch. Returns nullopt if this node has no backup.
+  [[nodiscard]] std::optional<std::int64_t> lag_ns();
+
+ private:
+  /// Reads segments with O_DIRECT, because cached pages would slow down the journal's direct writes.
+  struct UncachedDisk : PosixDisk {
+    Result<FileId> open(const std::string& path, OpenMode mode) override {
+      return PosixDisk::open(path, path.ends_with(".jnl") ? OpenMode::write_direct : mode);
+    }
+  };
+  /// A reader that the next request can continue, so that it need not seek.
+  struct LogCursor {
+    JournalReader reader;
+    std::optional<BatchView> unsent = {};
+    JournalPosition before = {};  ///< The position before `unsent`.
+    [[nodiscard]] std::uint64_t next_index() const { return unsent ? unsent->header->index : reader.next_index(); }
+  };
+  struct Progress {
+    std::uint64_t stored = 0;
+    std::int64_t time_ns = 0;  ///< The backup lacks nothing up to this time.
+    bool is_restorable = true;
+    std::int64_t reported_at_ns = 0;
+  };
+
+  void note_progress(std::uint64_t client, Progress progress);
+  [[nodiscard]] std::uint64_t last_batch();
+  [[nodiscard]] Result<std::string> offer();
+  [[nodiscard]] Result<std::string> read_log(std::uint64_t from);
+  [[nodiscard]] Result<std::string> read_chunk(LogCursor& cursor, std::uint64_t last, const HardState& hard_state);
+  [[nodiscard]] Result<std::string> read_snapshot(std::uint64_t batch, std::uint64_t offset);
+
+  const NodeEnvironment& env_;
+  StateMachine& state_;
+  const std::uint64_t history_;
+  UncachedDisk disk_;
+
+  std::mutex mutex_;  // Guards the fields below. It is never held during I/O.
+  std::map<std::uint64_t, Progress> backups_;
+  std::list<LogCursor> cursors_;
+  BackupOffer offer_;
+  std::uint64_t offered_segment_ = 0;  // The oldest segment when offer_ was read.
+};
+
+}  // namespace lockstep

@@ -1,0 +1,120 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Implements ./dev demo disaster. Three members under load lose their disks, and a backup brings the cluster back.
+Checks the result, and removes its processes and files on exit.
+
+usage: disaster_demo.py BUILD [LOCATION]"""
+
+import os
+import re
+import shutil
+import sys
+import tempfile
+import time
+from datetime import datetime
+
+from cluster import Cluster
+from demo import bold, heading, run_demo
+from node import Process, capture, run
+from support import cluster_settings, run_json
+from upgrade_demo import show
+
+
+class BackupRun(Process):
+    """Runs `backup run` for the nodes with the admin addresses `admins`."""
+
+    def __init__(self, program, admins, location, *options, **more):
+        self.program, self.location = program, location
+        super().__init__(program, "backup", "run", "--admin", ",".join(admins), "--to", location, *options, **more)
+
+    def wait_for_seq(self, seq):
+        """Waits until the backup can restore up to `seq`."""
+        def has_seq():
+            status = capture(self.program, "backup", "status", self.location).stdout
+            return max(map(int, re.findall(r"(?m)^restores .* to seq (\d+)", status)), default=-1) >= seq
+
+        self.wait(f"the backup has seq {seq}", has_seq)
+
+
+def grow_restored_node(cluster, cluster_id):
+    """Starts host 0 of `cluster`, which has a restored data directory, and adds two empty members."""
+    cluster.initial_members = {1: cluster.peers[0]}
+    for i in range(3):
+        cluster.overrides[i] = {"cluster.name": cluster_id, "cluster.bootstrap": False}
+    cluster.start(0)
+    for i in 1, 2:
+        cluster.add_voter(i, i + 1)
+    cluster.wait_healthy()
+    cluster.wait("the members are ready", lambda: all(node.try_status().get("ready") for node in cluster.nodes))
+
+
+def lose_all_disks(bank, work, location):
+    """Returns the most complete of the lost data directories. Only the final comparison reads it."""
+    heading("1. Run three members and a backup under load")
+    with Cluster(bank, work, cluster_settings, tool=bank) as cluster:
+        print(f"$ bank backup run --admin {','.join(cluster.admins())} --to {location} &")
+        bench = [bank, "bench", "--connect", cluster.address(cluster.leader()), "--rate", "20000", "--requests", "100000000"]
+        with BackupRun(bank, cluster.admins(), location) as backup, Process(*bench) as load:
+            backup.wait_for_seq(40_000)
+            run(bank, "snapshot", "take", cluster.admin(cluster.leader()))
+            backup.wait_for_seq(100_000)
+            show(bank, "backup", "status", location)
+            time.sleep(0.3)  # Do not strike just after an upload.
+
+            heading("2. Kill all members and the backup process at once, and remove the disks")
+            load.check_running()
+            for each in backup, *cluster.nodes:
+                each.process.kill()
+    directories = [cluster.data(i) for i in range(3)]
+    os.rename(max(directories, key=lambda data: end_of(bank, data)["batch"]), f"{work}/lost")
+    for data in directories:
+        shutil.rmtree(data, ignore_errors=True)
+    return f"{work}/lost"
+
+
+def end_of(program, data):
+    return run_json(program, "journal", "info", "--quick", data)["positions"]["last"]
+
+
+def drill(bank, work, location):
+    lost = lose_all_disks(bank, work, location)
+
+    heading("3. Verify the backup, and restore it")
+    show(bank, "backup", "verify", location)
+    os.mkdir(f"{work}/new")
+    with Cluster(bank, f"{work}/new", cluster_settings, tool=bank, start=False) as cluster:
+        show(bank, "restore", location, "--data", cluster.data(0))
+
+        heading("4. Start the restored node, and add two members")
+        grow_restored_node(cluster, run_json(bank, "journal", "info", cluster.data(0))["cluster"])
+        show(bank, "cluster", "status", "--admin", ",".join(cluster.admins()))
+        show(bank, "send", "bank.Branch/3", "bank.Deposit", '{"account":3,"amount":50}', "--connect", cluster.address(0))
+        run(bank, "snapshot", "take", cluster.admin(cluster.leader()))
+        cluster.wait_converged()
+        cluster.stop_and_verify()
+
+    heading("5. Compare the restored state with the original")
+    restored, original = run_json(bank, "backup", "status", location)["end"], end_of(bank, lost)
+    positions = ("--data", cluster.data(0), "--at", "start"), ("--data", lost, "--at", restored["time"])
+    for position in positions:
+        show(bank, "state", "sql", *position, "select count(*), sum(value) from Branch_accounts")
+    exports = [run(bank, "state", "export", *position).splitlines() for position in positions]
+    assert exports[0] == exports[1], "the restored state must equal the original"
+    print(f"All {len(exports[0]):,} rows of `state export` are equal at seq {restored['seq']:,}, and the new members "
+          "have equal hashes.")
+    lost_at, restored_at = (datetime.fromisoformat(each["time"][:26]) for each in (original, restored))
+    seconds = (lost_at - restored_at).total_seconds()
+    print(bold(f"The last {seconds:.2f} s of writes were lost") + f" ({original['seq'] - restored['seq']:,} requests). "
+          "The target is at most 2 s.")
+
+
+def main():
+    build = os.path.abspath(sys.argv[1])
+    with tempfile.TemporaryDirectory(prefix="demo-", dir=build) as work:
+        os.chdir(work)
+        drill(f"{build}/examples/bank/bank", work, sys.argv[2] if len(sys.argv) > 2 else "backup")
+    heading("Success: the cluster is back after the loss of all its disks.")
+    print("See docs/guides/backup.md to back up your own application.")
+
+
+if __name__ == "__main__":
+    run_demo(main)

@@ -1,0 +1,228 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`restore` stops exactly where it is told, and starts a new history. Also runs the commands of docs/guides/backup.md."""
+
+import json
+import os
+import re
+import socket
+import sqlite3
+import struct
+from pathlib import Path
+
+from client_packages import lockstep as client_package
+from cluster import Cluster
+from debugging_guide_test import BLOCK
+from disaster_demo import BackupRun, end_of, grow_restored_node
+from node import Redis, capture, run
+from poison_test import crash_twice, serve as serve_poison
+from programs import bank, ledgers, lockstep, poison, root
+from support import cluster_settings, contents, fails, load, poison_total, run_json, serve
+from transcript import COMMAND, check_output, shell_output
+from upgrade_demo import Ledger, OldClient
+
+
+def back_up(node, data="data", location="backup"):
+    backup = BackupRun(lockstep, [node.addresses["admin"]], location)
+    backup.wait_for_seq(end_of(lockstep, data)["seq"])
+    backup.stop()
+
+
+def rows(*arguments, program=bank):
+    return [json.loads(line) for line in run(program, "state", *arguments).splitlines()]
+
+
+def sql(query, *arguments, program=bank):
+    return [tuple(row.values()) for row in rows("sql", query, "--json", *arguments, program=program)]
+
+
+def send(node, message, **fields):
+    capture(bank, "send", "bank.Branch/3", message, json.dumps(fields), "--connect", node.addresses["listen"], status=0)
+
+
+def test_restore_stops_inside_a_batch():
+    with serve(bank, "data") as node:
+        load(node, 20_000)
+        back_up(node)
+    records = [json.loads(line) for line in run(lockstep, "journal", "dump", "backup", "5000..15000", "--json").splitlines()]
+    bad = next(b["seq"] for a, b, c in zip(records, records[20:], records[40:]) if a["batch"] == c["batch"])
+    result = run_json(bank, "restore", "backup", "--before", str(bad), "--data", "by_seq")
+    assert result["end"]["seq"] == end_of(lockstep, "by_seq")["seq"] == bad - 1
+    assert all(each["seq"] < bad for each in result["differences"])
+
+    # The money is what the earlier requests paid in and out, so no transfer was left half done.
+    paid = "select sum(iif(type = 'bank.Deposit', 1, -1) * (fields ->> 'amount')) from requests where reply_type = 'bank.Balance'"
+    assert sql("select sum(value) from Branch_accounts", "--data", "by_seq") == sql(paid, "--requests", "--to", str(bad - 1), "--data", "data")
+
+    (time,), = sql("select time from requests", "--requests", "--from", str(bad), "--to", str(bad), "--data", "data")
+    (last,), = sql(f"select max(seq) from requests where time < '{time}'", "--requests", "--data", "data")
+    assert run_json(bank, "restore", "backup", "--before", time, "--data", "by_time")["end"]["seq"] >= last
+    assert end_of(lockstep, "by_time")["seq"] < bad
+
+    before = contents("by_seq")
+    fails(2, ["never overwrites"], bank, "restore", "backup", "--data", "by_seq")
+    assert contents("by_seq") == before
+    for options in ["--without", "1"], ["--without", "99999999"], ["--before", "nonsense"], ["--before", "1"]:
+        assert capture(bank, "restore", "backup", *options, "--data", "rejected").returncode in (2, 5), options
+        assert not os.path.exists("rejected")
+    with serve(bank, "by_seq") as node:
+        load(node, 1000)
+        node.stop()
+    run(bank, "replay", "verify", "--data", "by_seq")
+
+
+def test_without_lists_the_replies_that_change():
+    with serve(bank, "data") as node:
+        for amount in 10, 1000:
+            send(node, "bank.Deposit", account=3, amount=amount)
+        run(lockstep, "snapshot", "take", node.addresses["admin"])
+        send(node, "bank.Transfer", to=4, amount=500, **{"from": 3})
+        send(node, "bank.Deposit", account=19, amount=7)
+        back_up(node)
+    _, (bad,), (transfer,), _ = sql("select seq from requests", "--requests", "--data", "backup")
+    left_out, changed = run_json(bank, "restore", "backup", "--without", str(bad), "--data", "restored")["differences"]
+    assert (left_out["seq"], left_out["now"]) == (bad, {"outcome": "left_out"})
+    assert (changed["seq"], changed["told"]["reply"]["type"], changed["now"]["reply"]["type"]) == (transfer, "bank.Transferred", "bank.Rejected")
+    assert sql("select key, value from Branch_accounts", "--data", "restored") == [(3, 10), (19, 7)]
+    assert end_of(lockstep, "restored")["seq"] == end_of(lockstep, "data")["seq"]
+
+
+def greet(node, session=bytes(16)):
+    """Opens or resumes a native session. Returns the connection, and the kind and the payload of the answer."""
+    connection = socket.create_connection(("127.0.0.1", node.port("listen")))
+    connection.sendall(struct.pack("<IB27x8sHHI16s16x", 48, 1, b"LOCKSTEP", 2, 2, 3, session))
+    length, kind = struct.unpack("<IB27x", connection.recv(32, socket.MSG_WAITALL))
+    return connection, kind, connection.recv(length, socket.MSG_WAITALL)
+
+
+def test_restored_node_has_a_new_identity():
+    def first_item(node, start):
+        with client_package.Client("http://" + node.addresses["http"]) as client:
+            return next(client.subscribe("bank.Branch", 3, "postings", start=start))
+
+    with serve(bank, "data", "--http", "127.0.0.1:0") as node:
+        _connection, _, welcome = greet(node)
+        for _ in range(2):
+            send(node, "bank.Deposit", account=3, amount=5)
+        position = first_item(node, "oldest").position
+        assert first_item(node, position).kind == "event" and greet(node, welcome[16:32])[1] == 2
+        back_up(node)
+    cluster_id = run_json(bank, "restore", "backup", "--data", "restored")["cluster"]
+    assert cluster_id != run_json(lockstep, "journal", "info", "data")["cluster"]
+    stored = contents("backup")
+    with serve(bank, "restored", "--http", "127.0.0.1:0") as node:
+        _, kind, error = greet(node, welcome[16:32])
+        assert (kind, error[0]) == (6, 13), "the error is no_session"
+        assert first_item(node, position).kind == "reset"
+        send(node, "bank.Deposit", account=3, amount=5)
+        fails(4, ["needs a new location"], lockstep, "backup", "run", "--admin", node.addresses["admin"], "--to", "backup")
+        assert contents("backup") == stored
+        back_up(node, "restored", "second")
+        node.wait("the backup has a snapshot", lambda: capture(lockstep, "backup", "status", "second").returncode == 0)
+    run(bank, "backup", "verify", "second")
+    assert sql("select value from Branch_accounts", "--data", "second") == [(15,)]
+
+
+def test_old_member_cannot_join(new_cluster):
+    with new_cluster(bank) as cluster:
+        load(cluster.nodes[leader := cluster.leader()], 1000)
+        back_up(cluster.nodes[leader], cluster.data(leader))
+        cluster.stop()
+        os.rename(cluster.data(0), "lost")
+        cluster_id = run_json(bank, "restore", "backup", "--data", cluster.data(0))["cluster"]
+        cluster.overrides[0] = {"cluster.name": cluster_id, "cluster.bootstrap": False, "cluster.members": f"1={cluster.peers[0]}"}
+        cluster.start(0, 1)
+        cluster.change("add", 2, cluster.peers[1])
+        cluster.wait("the members reject each other", lambda: re.search("another cluster|other cluster|belongs to cluster", cluster.logs()))
+        load(cluster.nodes[0], 1000)
+
+
+def test_skipped_crash_stays_skipped(work):
+    with serve_poison(data := f"{work}/data") as node:
+        assert [Redis(node.port("resp")).ask("ADD", each) for each in (1, 20)] == [1, 21]
+        node.stop()
+    crash_twice(data, "message", "wild", 11)
+    with serve_poison(data, on_crash="skip") as node:
+        node.wait("the node serves", lambda: node.try_status().get("ready"))
+        assert Redis(node.port("resp")).ask("ADD", 300) == 321
+        back_up(node)
+    run(poison, "backup", "verify", "backup")
+    first = min(sql("select seq from requests", "--requests", "--data", "backup", program=poison))[0]
+    run(poison, "restore", "backup", "--without", str(first), "--data", "restored")
+    with serve(poison, "restored") as node:
+        assert poison_total(node) == 320
+
+
+def test_restore_across_two_upgrades(work, monkeypatch):
+    monkeypatch.setattr("upgrade_demo.is_patient", True)
+    with Ledger(os.path.dirname(ledgers[0]), work) as cluster, OldClient(cluster.programs, cluster.ports) as client:
+        backup = BackupRun(lockstep, cluster.admins(), "backup")
+        for release, cents in (2, 7000), (3, 500):
+            client.wait_rounds()
+            cluster.redis().ask("DEPOSIT", 1, cents)
+            cluster.install(release)
+            run(*cluster.upgrade_command(release))
+        assert cluster.redis().ask("DEPOSIT", 1, 1) == 7501
+        client.finish()
+        cluster.wait_converged()
+        backup.wait_for_seq(end_of(lockstep, cluster.data(0))["seq"])
+        backup.stop()
+    newest, releases = ledgers[2], ("--releases", cluster.releases)
+    records = [json.loads(line) for line in run(lockstep, "journal", "dump", "backup", "--type", "Deposit", "--json").splitlines()]
+    first, second, _ = (str(each["seq"]) for each in records if each["body"].get("account") == 1)
+
+    def balance(data):
+        return sql("select * from Branch_accounts where key = 1", "--data", data, *releases, program=newest)[0][-1]
+
+    fails(5, ["--releases"], newest, "backup", "verify", "backup")
+    run(newest, "backup", "verify", "backup", *releases)
+    fails(5, ["--releases"], newest, "restore", "backup", "--without", first, "--data", "incomplete")
+    assert not os.path.exists("incomplete")
+    run(newest, "restore", "backup", "--before", str(int(first) + 1), "--data", "release1", *releases)
+    run(newest, "restore", "backup", "--before", str(int(second) + 1), "--data", "release2", *releases)
+    assert (balance("release1"), balance("release2")) == (7000, 7500)
+
+    os.mkdir("new")
+    with Cluster(newest, f"{work}/new", cluster_settings, tool=lockstep, resp=True, start=False) as restored:
+        result = run_json(newest, "restore", "backup", "--without", first, "--data", restored.data(0), *releases)
+        assert [each["seq"] for each in result["differences"]][:2] == [int(first), int(second)] and len(result["differences"]) == 3
+        grow_restored_node(restored, result["cluster"])
+        assert Redis(restored.nodes[restored.leader()].port("resp")).ask("DEPOSIT", 1, 1) == 502
+        run(lockstep, "snapshot", "take", restored.admin(restored.leader()))
+        restored.wait_converged()
+        restored.stop_and_verify()
+
+
+def test_formats_have_the_same_rows():
+    with serve(bank, "data") as node:
+        load(node, 20_000)
+    for format in "jsonl", "csv", "sqlite":
+        run(bank, "state", "export", "--data", "data", "--format", format, "--out", format)
+        fails(2, ["exists"], bank, "state", "export", "--data", "data", "--format", format, "--out", format)
+    assert sorted(os.listdir()) == ["csv", "data", "jsonl", "sqlite"]
+    accounts = sqlite3.connect("sqlite").execute("select * from Branch_accounts").fetchall()
+    lines = [json.loads(line) for line in Path("jsonl").read_text().splitlines()]
+    assert [(row["actor"], row["key"], row["value"]) for row in lines if row["table"] == "Branch_accounts"] == accounts
+    assert Path("csv/Branch_accounts.csv").read_text().split() == ["actor,key,value", *(",".join(map(str, row)) for row in accounts)]
+    shown = run_json(bank, "state", "show", "bank.Branch", "--data", "data", "--limit", "1000000")["entries"]
+    assert sum(len(entry["value"]["accounts"]) for entry in shown) == len(accounts) > 1000
+    assert "state export" in run_json(bank, "state", "show", "--data", "data")["entries"][0]["omitted"]
+    published = sql("select number, fields from events", "--events", "bank.Branch/3.postings", "--data", "data")
+    assert published == sql("select number, fields from Branch_postings where actor = 3", "--data", "data") != []
+
+
+def test_guide():
+    """An idle node adds checkpoint records, so the sequence numbers may differ from those in the guide."""
+    os.environ["PATH"] = ":".join([*map(os.path.dirname, (bank, lockstep)), os.environ["PATH"]])
+    blocks = "".join(BLOCK.findall((root / "docs/guides/backup.md").read_text()))
+    (start, _), *commands = COMMAND.findall(blocks)
+    assert start == "lockstep backup run --admin $NODES --to backup &"
+    with serve(bank, "data") as node:
+        os.environ |= {"NODES": node.addresses["admin"], "BANK": node.addresses["listen"]}
+        backup, shift = BackupRun(lockstep, [node.addresses["admin"]], "backup"), 0
+        for command, expected in commands:
+            if " backup" in command:
+                backup.wait_for_seq(end_of(lockstep, "data")["seq"])
+                shift = sql("select seq - 8 from requests where fields like '%9000%'", "--requests", "--data", "data")[0][0]
+            command = re.sub(r"(--\w+) ([78])\b", lambda found: f"{found[1]} {int(found[2]) + shift}", command)
+            expected = re.sub(r"(?m)(\b(?:seq|session|trace|in) |^3,\d,(?=\d+,)|^(?=\d+,bank))\d+", r"\1...", expected)
+            assert check_output(command, expected, shell_output(command))

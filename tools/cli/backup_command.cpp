@@ -1,0 +1,414 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <filesystem>
+#include <fstream>
+#include <memory>
+
+#include "base/clock.hpp"
+#include "base/json_text.hpp"
+#include "base/temporary_directory.hpp"
+#include "base/text.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "journal/format/directory.hpp"
+#include "journal/snapshot/snapshot_reader.hpp"
+#include "replay/backup/backup.hpp"
+#include "replay/backup/restore.hpp"
+#include "replay/core/record_printer.hpp"
+#include "replay/core/release_executable.hpp"
+#include "runtime/crash/crash_handler.hpp"
+#include "server/admin/admin_client.hpp"
+#include "tools/cli/backup_agent.hpp"
+#include "tools/cli/backup_fetch.hpp"
+#include "tools/cli/commands.hpp"
+#include "tools/cli/output.hpp"
+#include "tools/cli/progress.hpp"
+#include "tools/cli/release_replay.hpp"
+
+namespace lockstep {
+namespace {
+
+constexpr const char* location_help = "Directory or rclone remote of the backup, such as s3:bucket/bank";
+
+void add_backup_run(cli::Command group) {
+  struct Options : BackupSettings {
+    std::vector<std::string> admins;
+  };
+  auto own = std::make_shared<Options>();
+  cli::Command command = group.add("run", "Copy a cluster's history continuously", [own] {
+    for (const std::string& each : own->admins) own->members.push_back(*parse_admin_address(each));
+    return conclude(run_backup(*own));
+  });
+  add_admin_list(command, &own->admins, "Admin addresses of all members").required();
+  command.text("--to", &own->location, location_help).required();
+  command.rate("--keep-days", &own->keep_days,
+               "Remove what is not needed to restore the last N days (default: keep all)");
+  command.text("--token-file", &admin_credentials().token_file,
+               "File with the members' [backup] token; not needed on the members' host");
+  command.text("--ca-file", &admin_credentials().ca_file, "CA certificates for https:// admin addresses");
+}
+
+/// `backup status` and `backup verify`.
+class BackupCheck {
+ public:
+  explicit BackupCheck(const Application* application) : application_(application) {}
+
+  std::string location;
+  std::string releases;
+  bool json = false;
+
+  Result<ExitCode> status() {
+    BackupStore store(location);
+    Backup backup = LOCKSTEP_TRY(open(store));
+    return finish("lockstep.backup.status/1", describe(backup));
+  }
+
+  Result<ExitCode> verify() {
+    const auto scratch = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-backup"));
+    BackupStore store(location);
+    std::optional<Progress> progress;
+    Backup backup = LOCKSTEP_TRY(open(store, scratch.path() + "/objects", [&](std::uint64_t bytes) {
+      if (progress) progress->update(bytes);
+    }));
+    progress.emplace("checking", "bytes", total_bytes(backup));
+    LOCKSTEP_TRY(backup.check(backup.objects()));
+    progress.reset();
+    const ExitCode listed = describe(backup);
+    if (application_ == nullptr) {
+      note("incomplete",
+           "the objects were read, but a replay needs actor code; run this command with your application's executable");
+    } else {
+      for (const Backup::Range& range : backup.ranges()) LOCKSTEP_TRY(replay_range(backup, range, scratch.path()));
+    }
+    const ExitCode code = listed == ExitCode::success || replayed_ == ExitCode::different ? replayed_ : listed;
+    out_["verdict"] = code == ExitCode::success     ? "equal"
+                      : code == ExitCode::different ? "diverged"
+                      : code == ExitCode::corrupt   ? "corrupt"
+                                                    : "incomplete";
+    say("{}", code == ExitCode::success     ? "ok: the backup reproduces the recorded hashes"
+              : code == ExitCode::different ? "DIVERGED"
+              : code == ExitCode::corrupt   ? "CORRUPT"
+                                            : "NOT VERIFIED");
+    return finish("lockstep.backup.verify/1", code);
+  }
+
+ private:
+  static std::uint64_t total_bytes(const Backup& backup) {
+    std::uint64_t bytes = 0;
+    for (const BackupObject& each : backup.objects()) bytes += each.bytes;
+    return bytes;
+  }
+
+  template <class... Args>
+  void say(fmt::format_string<Args...> format, Args&&... args) const {
+    if (!json) fmt::print("{}\n", with_backup_locations(fmt::format(format, std::forward<Args>(args)...)));
+  }
+
+  ExitCode finish(const char* schema, ExitCode code) {
+    out_["schema"] = schema;
+    if (json) print_json_line(out_);
+    return code;
+  }
+
+  Result<Backup> open(BackupStore& store, const std::string& scratch = {},
+                      const Backup::OnProgress& on_progress = {}) const {
+    Backup backup = LOCKSTEP_TRY(Backup::open(store, scratch, on_progress));
+    // A listing that overlaps a merge may lack both the small logs and the large one.
+    if (std::ranges::any_of(backup.holes(), &Backup::Hole::is_missing)) LOCKSTEP_TRY(backup.refresh());
+    if (!backup.objects().empty()) return backup;
+    return fail(ErrorCode::incomplete, fmt::format("{} holds no backup; `backup run` creates one", location));
+  }
+
+  /// Reports what the listing and the known damage show.
+  ExitCode describe(const Backup& backup) {
+    const auto list = nlohmann::json::array();
+    const double age_s = static_cast<double>(SystemClock{}.real_ns() - backup.end().time_ns) / 1e9;
+    out_ = {{"location", location},
+            {"objects", backup.objects().size()},
+            {"bytes", total_bytes(backup)},
+            {"end", backup.end()},
+            {"age_seconds", age_s},
+            {"ranges", list},
+            {"snapshots", list},
+            {"gaps", list},
+            {"missing", list},
+            {"damaged", list}};
+    for (const BackupObject& each : backup.objects())
+      if (each.is_intact(BackupObject::Kind::snapshot)) out_["snapshots"].push_back(each.last);
+    say("backup     {}   {}, including {}   {} bytes", location, pluralize(backup.objects().size(), "object"),
+        pluralize(out_["snapshots"].size(), "snapshot"), with_separators(total_bytes(backup)));
+    say("end        seq {}, {:.1f} s ago", backup.end().seq, age_s);
+    const std::vector<Backup::Range> ranges = backup.ranges();
+    for (const Backup::Range& range : ranges) {
+      out_["ranges"].push_back({{"first", range.first}, {"last", range.last}});
+      say("restores   {} to {}", range.first.text(), range.last.text());
+    }
+    for (const Backup::Hole& hole : backup.holes()) {
+      out_[hole.is_missing() ? "missing" : "gaps"].push_back({{"after", hole.after}, {"last_batch", hole.last_batch}});
+      say("{:11}{}", hole.is_missing() ? "MISSING" : "gap", hole.text());
+    }
+    for (const BackupObject& each : backup.objects()) {
+      if (each.damage.empty()) continue;
+      out_["damaged"].push_back({{"object", each.name()}, {"reason", each.damage}});
+      say("DAMAGED    {}: {}", each.name(), each.damage);
+    }
+    const bool reaches_end = !ranges.empty() && ranges.back().last.batch == backup.end().batch;
+    if (!reaches_end) say("INCOMPLETE the end cannot be restored until `backup run` has stored another snapshot");
+    if (!out_["missing"].empty() || !out_["damaged"].empty()) return ExitCode::corrupt;
+    return reaches_end ? ExitCode::success : ExitCode::incomplete;
+  }
+
+  void note(const std::string& verdict, const std::string& text) {
+    out_["problems"].push_back({{"verdict", verdict}, {"reason", text}});
+    say("{} {}", verdict == "diverged" ? "DIVERGED  " : "INCOMPLETE", text);
+    if (replayed_ != ExitCode::different)
+      replayed_ = verdict == "diverged" ? ExitCode::different : ExitCode::incomplete;
+  }
+
+  /// Replays from each snapshot to the next, so that the temporary files hold only one such part.
+  Result<void> replay_range(Backup& backup, const Backup::Range& range, const std::string& scratch) {
+    std::vector<Position> starts{range.first};
+    for (const BackupObject& each : backup.objects())
+      if (each.is_intact(BackupObject::Kind::snapshot) && each.last.batch > starts.back().batch &&
+          each.last.batch <= range.last.batch)
+        starts.push_back(each.last);
+    const std::string data = scratch + "/data";
+    if (with_backup_locations(data) == data) register_backup_copy(location, data);
+    nlohmann::json previous;
+    for (std::size_t i = 0; i != starts.size(); ++i) {
+      const Position& first = starts[i];
+      const Position& last = i + 1 != starts.size() ? starts[i + 1] : range.last;
+      std::filesystem::remove_all(data);
+      LOCKSTEP_TRY(backup.extract({.to = {.batch = last.batch}, .exactly_from = first.batch}, data));
+      if (previous.contains("root")) LOCKSTEP_TRY(compare_snapshot(previous, data + "/" + snapshot_name(first.batch)));
+      previous = LOCKSTEP_TRY(run_replay(data, scratch + "/result.json"));
+      const std::string verdict = previous.value("verdict", "failed");
+      const std::string part = first.batch == last.batch ? fmt::format("the snapshot at seq {}", first.seq)
+                                                         : fmt::format("seq {} to {}", first.seq + 1, last.seq);
+      // The batches since the last checkpoint have no hashes yet.
+      const bool ends_before_checkpoint = i + 1 == starts.size() && first.batch != 0 &&
+                                          previous.value("not_recorded", 1) == 0 &&
+                                          previous.value("not_run", nlohmann::json::array()).empty();
+      if (verdict == "equal" || (verdict == "incomplete" && ends_before_checkpoint)) {
+        out_["replayed"].push_back({{"first", first}, {"last", last}, {"compared", previous["compared"]}});
+        say("replayed   {}: {} equal", part, pluralize(previous.value("compared", std::uint64_t{0}), "checkpoint"));
+        const std::uint64_t equal = std::max(first.batch, previous.value("equal_up_to_batch", std::uint64_t{0}));
+        out_["equal_up_to_batch"] = equal;
+        if (equal < last.batch)
+          say("note       the batches after {} follow the last recorded hash, so their results are not compared",
+              equal);
+      } else {
+        note(verdict, part + ": " + previous.value("error", previous.value("reason", "the replay failed")));
+        previous = nullptr;
+      }
+    }
+    return {};
+  }
+
+  Result<nlohmann::json> run_replay(const std::string& data, const std::string& output) const {
+    std::vector<std::string> arguments{"replay", "verify", "--json", "--data", data};
+    if (!releases.empty()) arguments.insert(arguments.end(), {"--releases", releases});
+    const auto own = LOCKSTEP_TRY(ReleaseExecutable::own());
+    LOCKSTEP_TRY(own.run(std::move(arguments), output));
+    const auto result = nlohmann::json::parse(std::ifstream(output), nullptr, false);
+    return result.is_object() ? result : nlohmann::json::object();
+  }
+
+  Result<void> compare_snapshot(const nlohmann::json& replayed, const std::string& path) {
+    PosixDisk disk;
+    const SnapshotHeader header = LOCKSTEP_TRY(SnapshotReader::open(disk, path)).header();
+    if (replayed["root"] != header.root.hex() || replayed["effects"] != header.effects.hex() ||
+        replayed["chain"] != header.chain.hex())
+      note("diverged",
+           fmt::format("the snapshot at seq {} differs from the replay of the earlier batches", header.seq));
+    return {};
+  }
+
+  const Application* application_;
+  nlohmann::json out_;
+  ExitCode replayed_ = ExitCode::success;
+};
+
+struct RestoreCommand {
+  const Application& application;
+  std::string source = {};
+  std::string data = {};
+  std::string before = {};
+  std::vector<std::string> without = {};
+  ReleaseOptions releases = {};
+  bool json = false;
+
+  static constexpr const char* schema = "lockstep.restore/1";
+
+  [[nodiscard]] std::vector<std::uint64_t> without_seqs() const {
+    std::vector<std::uint64_t> seqs;
+    for (const std::string& each : without) seqs.push_back(*parse_decimal<std::uint64_t>(each));
+    return seqs;
+  }
+
+  Result<void> fetch() {
+    const auto before_seq = parse_decimal<std::uint64_t>(before);
+    const std::string last = before_seq > 1U ? std::to_string(*before_seq - 1) : before;
+    return fetch_if_backup(source, {without.empty() ? last : std::to_string(std::ranges::min(without_seqs())), last});
+  }
+
+  /// Creates the target, and locks it for as long as the result exists.
+  Result<OwnedFile> claim_target(Disk& disk) const {
+    LOCKSTEP_TRY(make_data_directory(disk, data));
+    OwnedFile lock(disk, LOCKSTEP_TRY(disk.open_directory(data)));
+    const Result<void> locked = disk.lock(lock.id());
+    const auto names = LOCKSTEP_TRY(disk.list(data));
+    // A restore that was killed while it wrote its snapshot leaves only these.
+    if (std::ranges::any_of(names, [](const std::string& name) {
+          return name != "lost+found" && !(name.starts_with("snap-") && name.ends_with(".tmp"));
+        }))
+      return fail(ErrorCode::usage,
+                  fmt::format("{} is not empty, and a restore never overwrites data; name a new directory, or remove "
+                              "this one if it holds an unfinished restore",
+                              data));
+    LOCKSTEP_TRY(locked);
+    clear_data_directory(disk, data);
+    return lock;
+  }
+
+  Result<ExitCode> run() {
+    if (releases.part != 0) {
+      LOCKSTEP_TRY(fetch());
+      return restore_own_release(releases.states);
+    }
+    PosixDisk disk;
+    const NewDirectoryGuard guard(disk, data);
+    const OwnedFile lock = LOCKSTEP_TRY(claim_target(disk));
+    auto code = restore_all_releases();
+    if (code != ExitCode::success) clear_data_directory(disk, data);
+    return code;
+  }
+
+  Result<ExitCode> restore_all_releases() {
+    LOCKSTEP_TRY(fetch());
+    const auto batches = [this](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
+      const RestorePlan plan = LOCKSTEP_TRY(RestorePlan::make(directory, before, without_seqs()));
+      return ReleaseReplay::Batches{plan.first_changed, plan.end.batch};
+    };
+    if (const auto done = replay_releases(application, releases, {source, batches, json ? schema : nullptr}))
+      return *done;
+    const auto scratch = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-restore"));
+    return restore_own_release(scratch.path());
+  }
+
+  Result<ExitCode> restore_own_release(const std::string& scratch) const {
+    install_crash_handler();
+    PosixDisk disk;
+    const auto whole = LOCKSTEP_TRY(DataDirectory::open(disk, source));
+    const RestorePlan plan = LOCKSTEP_TRY(RestorePlan::make(whole, before, without_seqs()));
+    const auto directory = LOCKSTEP_TRY(releases.open(disk, source));
+    LOCKSTEP_TRY(disk.make_directory(scratch + "/changed"));
+    std::optional<JsonStream> stream;
+    if (json) stream.emplace(stdout, "differences");
+    Progress progress("replaying", "messages", plan.end.seq);
+    const auto on_difference = [&](const LoggedRequest& request, const RequestOutcome& now) {
+      progress.finish();
+      json ? stream->add(difference_json(directory, request, now)) : print_difference(directory, request, now);
+    };
+    const auto restored =
+        restore_release(directory, application, plan,
+                        {data, scratch + "/changed", on_difference, [&](std::uint64_t seq) { progress.update(seq); }});
+    progress.finish();
+    if (json) stream->finish(summary_json(plan, restored));
+    if (!restored) return std::unexpected(restored.error());
+    if (!json && restored->cluster_id) print_summary(plan, *restored);
+    return ExitCode::success;
+  }
+
+  static nlohmann::json difference_json(const DataDirectory& directory, const LoggedRequest& request,
+                                        const RequestOutcome& now) {
+    const auto outcome_json = [&](const RequestOutcome& outcome) {
+      nlohmann::json out{{"outcome", outcome.kind}};
+      if (const DecodedMessage reply = outcome.decode(directory); !reply.type.empty()) out["reply"] = reply;
+      return out;
+    };
+    const RecordHeader& header = request.header;
+    return {{"seq", header.seq},
+            {"time", time_text(header.timestamp_ns)},
+            {"session", header.session},
+            {"request", header.request},
+            {"principal", request.principal},
+            {"actor", directory.name_of({header.actor_type, 0, header.key})},
+            {"message", decode_message(directory, header.message_type, request.payload)},
+            {"told", outcome_json(request.outcome)},
+            {"now", outcome_json(now)}};
+  }
+
+  static void print_difference(const DataDirectory& directory, const LoggedRequest& request,
+                               const RequestOutcome& now) {
+    const auto text = [&](const RequestOutcome& outcome) {
+      const std::string reply = outcome.decode(directory).text();
+      return outcome.kind == "reply" ? reply : fmt::format("({}{}{})", outcome.kind, reply.empty() ? "" : ": ", reply);
+    };
+    const RecordHeader& header = request.header;
+    fmt::print("seq {} {} {}, session {}, request {}\n  told  {}\n  now   {}\n", header.seq,
+               directory.name_of({header.actor_type, 0, header.key}),
+               decode_message(directory, header.message_type, request.payload).text(), header.session, header.request,
+               text(request.outcome), text(now));
+  }
+
+  [[nodiscard]] nlohmann::json summary_json(const RestorePlan& plan, const Result<Restored>& restored) const {
+    if (!restored) return {{"schema", schema}, {"error", restored.error().message}};
+    nlohmann::json out{{"schema", schema}, {"data", data}, {"end", plan.end}, {"verification", restored->verification}};
+    if (restored->cluster_id) out["cluster"] = restored->cluster_id->hex();
+    return out;
+  }
+
+  void print_summary(const RestorePlan& plan, const Restored& restored) const {
+    fmt::print("created {} with the state at {}{}\n", data, plan.end.text(),
+               without.empty() ? "" : ", without seq " + join(plan.without, ", "));
+    if (const std::uint64_t batch = restored.verification.equal_up_to_batch; batch != 0)
+      fmt::print("the replay matches the recorded hashes up to batch {}{}\n", batch,
+                 batch < plan.end.batch ? "; the later batches have no hash to compare with" : "");
+    else
+      fmt::print("note: no hash was recorded before this position, so the replay is not verified\n");
+    if (!before.empty())
+      fmt::print("to list the requests that were dropped: {}\n",
+                 next_command(fmt::format("state export --requests --from {}", plan.end.seq + 1), source));
+    fmt::print("new cluster ID: {}\nnext: {}\n", restored.cluster_id->hex(), next_command("serve", data));
+  }
+};
+
+}  // namespace
+
+void add_backup(cli::Command parent, const Application* application) {
+  cli::Command group = parent.add("backup", "Run or check a continuous backup");
+  add_backup_run(group);
+  auto own = std::make_shared<BackupCheck>(application);
+  cli::Command status =
+      group.add("status", "Show what a backup can restore", [own] { return conclude(own->status()); });
+  cli::Command verify = group.add("verify", "Read a whole backup, and replay it against the recorded hashes",
+                                  [own] { return conclude(own->verify()); });
+  verify.text("--releases", &own->releases, "Directory with an executable NAME-N for each release N in the backup");
+  for (cli::Command command : {status, verify}) {
+    command.text("BACKUP", &own->location, location_help).required();
+    command.json_flag(&own->json);
+  }
+}
+
+void add_restore(cli::Command parent, const Application& application) {
+  auto own = std::make_shared<RestoreCommand>(application);
+  cli::Command command =
+      parent.add("restore", "Create a new node from a backup", [own] { return conclude(own->run()); });
+  command.text("SOURCE", &own->source, "Directory or rclone remote of a backup, or a data directory").required();
+  command.text("--data", &own->data, "Data directory to create").required();
+  command.text("--before", &own->before, "Stop just before this sequence number or timestamp (default: restore all)");
+  command
+      .list("--without", &own->without,
+            "Leave out the requests with these sequence numbers, and run the later ones again")
+      .comma_separated()
+      .check([](const std::string& text) {
+        return parse_decimal<std::uint64_t>(text) > 0U ? std::string()
+                                                       : fmt::format("'{}' is not a sequence number", text);
+      });
+  own->releases.add_to(command);
+  command.json_flag(&own->json);
+}
+
+}  // namespace lockstep

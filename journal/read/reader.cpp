@@ -65,7 +65,7 @@ bool LookAhead::skip_corrupt_block(const BlockExamination& bad) {
   }
   // Reread the block: a concurrent writer may have completed it.
   segment_.refresh();
-  if (segment_.examine().verdict == BlockVerdict::valid) return true;
+  if (segment_.examine().verdict == BlockVerdict::valid) return has_live_tail_ = true;
   if (end.tail != TailClass::corrupt) {
     end_ = here;
     return false;
@@ -254,6 +254,8 @@ Result<bool> JournalReader::skip_corruption() {
 }
 
 Result<bool> JournalReader::at_end(const BlockExamination& bad) {
+  // A busy node would add a block during each scan of the rest of the segment, and the reader would never catch up.
+  if (has_live_tail_ && bad.verdict == BlockVerdict::old_content) return true;
   ScanContext context;
   context.durable_index = known_durable(hard_state_);
   context.begins_journal = begins_journal_;
@@ -265,7 +267,10 @@ Result<bool> JournalReader::at_end(const BlockExamination& bad) {
   }
   // Reread the block: a concurrent writer may have completed it.
   segment_.refresh();
-  if (segment_.examine().verdict == BlockVerdict::valid) return false;
+  if (segment_.examine().verdict == BlockVerdict::valid) {
+    has_live_tail_ = true;
+    return false;
+  }
   if (end.tail == TailClass::corrupt) {
     classified_offset_ = 0;  // Make the next call report the corruption again.
     return fail(ErrorCode::corrupt, describe(*end.finding));

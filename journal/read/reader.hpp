@@ -166,6 +166,7 @@ class JournalReader {
   std::uint64_t commit_index_ = 0;
   std::vector<Schema> schemas_;
   std::uint64_t last_schema_id_ = 0;
+  bool has_live_tail_ = false;  // A concurrent writer was seen.
   /// Reads ahead to find batches that a later TRUNCATE block discards. Unset if the journal has no such blocks.
   std::optional<LookAhead> ahead_;
   std::optional<Finding> tail_;

@@ -44,6 +44,25 @@ TEST_CASE("T65: a reader follows a live journal across segments and sees each ba
   }
 }
 
+TEST_CASE("a reader reaches the end of a journal that grows while the reader examines its tail") {
+  struct SlowDisk : PosixDisk {
+    Result<std::vector<std::string>> list(const std::string& path) override {
+      if (meanwhile) meanwhile();
+      return PosixDisk::list(path);
+    }
+    std::function<void()> meanwhile;
+  } readers_disk;
+  const ScratchDirectory scratch;
+  PosixDisk disk;
+  std::vector<BatchHeader> history;
+  auto run = must(JournalRun::start(disk, scratch.file("data"), history));
+  REQUIRE(run->write_batch({8}));
+  auto reader = must(JournalReader::open(readers_disk, scratch.file("data")));
+  readers_disk.meanwhile = [&] { REQUIRE((history.size() == 6 || run->write_batch({8}))); };
+  while (must(reader.next())) continue;
+  CHECK(reader.position().index == 2);
+}
+
 /// A disk and the headers of the batches written to it.
 struct EmptyDisk {
   MemoryDisk disk;

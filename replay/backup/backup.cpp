@@ -424,6 +424,8 @@ class Backup::Extractor {
 
   Result<Range> choose_range() const {
     const std::vector<Range> ranges = backup_.ranges();
+    if (wanted_.from.seq != UINT64_MAX && wanted_.from.seq > backup_.end().seq + 1 && !ranges.empty())
+      return backup_.unavailable("that position is after the end");
     const HistoryPoint& anchor = wanted_.from.is_start() ? wanted_.to : wanted_.from;
     for (const Range& range : std::views::reverse(ranges)) {
       const bool is_later = wanted_.exactly_from ? range.first.batch > *wanted_.exactly_from

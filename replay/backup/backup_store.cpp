@@ -87,8 +87,9 @@ Result<std::string> BackupStore::rclone(std::vector<std::string> arguments, int 
   if (verb == "lsf" && status->code == rclone_directory_not_found) return "";
   std::string reason = contents_of(errors);
   reason.erase(reason.find_last_not_of('\n') + 1);
-  return fail(ErrorCode::io, fmt::format("{}: rclone {} {}: {:.500}", location_, verb, status->text(),
-                                         reason.substr(reason.rfind('\n') + 1)));
+  reason.erase(0, reason.size() - std::min<std::size_t>(reason.size(), 600));
+  std::ranges::replace(reason, '\n', ' ');
+  return fail(ErrorCode::io, fmt::format("{}: rclone {} {}: {}", location_, verb, status->text(), reason));
 }
 
 Result<void> BackupStore::rclone_on(const std::vector<std::string>& names, std::vector<std::string> arguments) const {

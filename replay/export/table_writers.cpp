@@ -182,6 +182,8 @@ class SqliteWriter : public TableWriter {
                                      SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE | SQLITE_OPEN_NOMUTEX, nullptr);
     database_.reset(opened);
     if (code != SQLITE_OK) return error();
+    // fts3_tokenizer() would let a query read and set addresses of functions.
+    sqlite3_db_config(opened, SQLITE_DBCONFIG_ENABLE_FTS3_TOKENIZER, 0, nullptr);
     return execute("pragma journal_mode = off; pragma cache_size = -32768; begin");
   }
 

@@ -268,6 +268,9 @@ def test_debugging_commands_fetch_only_what_they_need(location):
         original, fetched = (capture(bank, *command, "--data", data) for data in ("data", location))
         assert (fetched.returncode, fetched.stdout) == (original.returncode, re.sub(r"\bdata$", location, original.stdout, flags=re.M)), fetched.stderr
         assert fetched.stdout and not os.listdir("scratch")
+    at_snapshot = str(last_seq(objects("snapshot")[-1]))
+    assert run(lockstep, "state", "export", "--data", location, "--at", at_snapshot) == exported("data", at_snapshot)
+    fails(5, ["can restore the start of the journal to"], bank, "state", "show", "--data", location, "--at", "99999999")
     fails(2, ["backup status"], lockstep, "journal", "info", location)
 
 

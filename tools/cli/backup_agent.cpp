@@ -32,8 +32,9 @@ using StoredKind = BackupObject::Kind;
 
 constexpr auto upload_period = 500ms;
 constexpr auto report_period = 1s;
-constexpr auto listing_period = 10min;
-constexpr auto member_patience = 10s;  // How long a silent or lagging member is awaited before a gap begins.
+constexpr auto listing_period = 1min;
+constexpr auto upload_patience = 10min;  // An upload that has not grown for this long was abandoned.
+constexpr auto member_patience = 10s;    // How long a silent or lagging member is awaited before a gap begins.
 constexpr int member_timeout_ms = 2500;
 constexpr std::uint64_t full_log_bytes = 64U << 20U;
 constexpr std::size_t max_merged_logs = 512;
@@ -525,7 +526,7 @@ class BackupAgent {
       if (unread.empty()) break;
       LOCKSTEP_TRY(backup_.check(std::move(unread)));
     }
-    if (BackupClock::now() >= unfinished_at_ + listing_period) {
+    if (BackupClock::now() >= unfinished_at_ + upload_patience) {
       for (const BackupStore::File& file : backup_.unfinished())
         if (std::ranges::count(unfinished_, file) != 0) names.push_back(file.name);
       unfinished_ = backup_.unfinished();
@@ -562,7 +563,7 @@ class BackupAgent {
   std::uint64_t listed_batch_ = 0;
   BackupClock::time_point next_listing_;
   std::vector<BackupStore::File> unfinished_;
-  BackupClock::time_point unfinished_at_ = BackupClock::now() - listing_period;
+  BackupClock::time_point unfinished_at_ = BackupClock::now() - upload_patience;
 };
 
 }  // namespace

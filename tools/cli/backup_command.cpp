@@ -154,7 +154,8 @@ class BackupCheck {
       say("DAMAGED    {}: {}", each.name(), each.damage);
     }
     const bool reaches_end = !ranges.empty() && ranges.back().last.batch == backup.end().batch;
-    if (!reaches_end) say("INCOMPLETE the end cannot be restored until `backup run` has stored another snapshot");
+    if (!reaches_end)
+      say("INCOMPLETE no snapshot leads to the end; `backup run` stores one when the members have taken one");
     if (!out_["missing"].empty() || !out_["damaged"].empty()) return ExitCode::corrupt;
     return reaches_end ? ExitCode::success : ExitCode::incomplete;
   }
@@ -317,7 +318,7 @@ struct RestoreCommand {
     progress.finish();
     if (json) stream->finish(summary_json(plan, restored));
     if (!restored) return std::unexpected(restored.error());
-    if (!json && restored->cluster_id) print_summary(plan, *restored);
+    if (!json && restored->cluster_id) print_summary(plan, *restored, whole.last());
     return ExitCode::success;
   }
 
@@ -360,15 +361,17 @@ struct RestoreCommand {
     return out;
   }
 
-  void print_summary(const RestorePlan& plan, const Restored& restored) const {
+  void print_summary(const RestorePlan& plan, const Restored& restored, const Position& last) const {
     fmt::print("created {} with the state at {}{}\n", data, plan.end.text(),
                without.empty() ? "" : ", without seq " + join(plan.without, ", "));
     if (const std::uint64_t batch = restored.verification.equal_up_to_batch; batch != 0)
-      fmt::print("the replay matches the recorded hashes up to batch {}{}\n", batch,
+      fmt::print("the original history replays to the recorded hashes up to batch {}{}\n", batch,
                  batch < plan.end.batch ? "; the later batches have no hash to compare with" : "");
     else
       fmt::print("note: no hash was recorded before this position, so the replay is not verified\n");
-    if (!before.empty())
+    if (!before.empty() && plan.end.seq >= last.seq)
+      fmt::print("note: {} ends before {}, so nothing was dropped\n", with_backup_locations(source), before);
+    else if (!before.empty())
       fmt::print("to list the requests that were dropped: {}\n",
                  next_command(fmt::format("state export --requests --from {}", plan.end.seq + 1), source));
     fmt::print("new cluster ID: {}\nnext: {}\n", restored.cluster_id->hex(), next_command("serve", data));

@@ -6,6 +6,7 @@
 #include <sstream>
 
 #include "base/temporary_directory.hpp"
+#include "base/text.hpp"
 #include "replay/backup/backup.hpp"
 #include "tools/cli/progress.hpp"
 
@@ -34,6 +35,12 @@ BackupPart BackupPart::of(const std::string& range, const std::string& since, co
   if (range.empty()) return {since.empty() ? "start" : since, until};
   const std::size_t dots = range.find("..");
   return {range.substr(0, dots), dots == std::string::npos ? range : range.substr(dots + 2)};
+}
+
+BackupPart BackupPart::state_at(const std::string& position) {
+  // A snapshot at that very sequence number will do.
+  const auto seq = parse_decimal<std::uint64_t>(position);
+  return {seq && *seq < UINT64_MAX ? std::to_string(*seq + 1) : position, position};
 }
 
 Result<void> fetch_if_backup(std::string& data, const BackupPart& part) {

@@ -19,6 +19,7 @@ struct BackupPart {
   /// `range` is one position or A..B. If it is empty, `since` and `until` apply.
   [[nodiscard]] static BackupPart of(const std::string& range, const std::string& since = {},
                                      const std::string& until = {});
+  [[nodiscard]] static BackupPart state_at(const std::string& position);
 };
 
 /// If `data` is the location of a backup, fetches `part` and sets `data` to the copy.

@@ -90,7 +90,7 @@ void print_state_page(const StateOptions& options, const StatePage& page) {
 }
 
 Result<ExitCode> state_show(const StateAccess& access, StateOptions& options, Progress& progress) {
-  LOCKSTEP_TRY(fetch_if_backup(options.data, {options.at, options.at}));
+  LOCKSTEP_TRY(fetch_if_backup(options.data, BackupPart::state_at(options.at)));
   LOCKSTEP_TRY(exec_release_at(options.installed.releases, options.data, options.at));
   const auto source = LOCKSTEP_TRY(open_state(access, options.data, options.at));
   const StatePage page = LOCKSTEP_TRY(show_state(*source, options.path, options.paging));
@@ -190,7 +190,7 @@ Result<void> prepare_tables(const StateAccess& access, StateOptions& options) {
     return fail(ErrorCode::usage,
                 "--requests and --events need actor code; run this command with your application's executable");
   LOCKSTEP_TRY(fetch_if_backup(
-      options.data, is_history ? BackupPart::of("", options.from, options.to) : BackupPart{options.at, options.at}));
+      options.data, is_history ? BackupPart::of("", options.from, options.to) : BackupPart::state_at(options.at)));
   return exec_release_at(options.installed.releases, options.data, is_history ? options.to : options.at);
 }
 

@@ -3,6 +3,7 @@
 
 #include <cerrno>
 #include <csignal>
+#include <chrono>
 #include <cstring>
 #include <filesystem>
 #include <set>
@@ -30,7 +31,8 @@ struct Directory {
 /// Polls until `count` operations complete. Returns their results by token.
 std::map<std::uint64_t, std::int64_t> results_of(Reactor& reactor, std::size_t count) {
   std::map<std::uint64_t, std::int64_t> results;
-  for (int i = 0; i < 1000 && results.size() < count; ++i) {
+  const auto give_up = std::chrono::steady_clock::now() + std::chrono::minutes(1);
+  while (results.size() < count && std::chrono::steady_clock::now() < give_up) {
     reactor.run_once();
     for (const DiskCompletion& completion : reactor.disk().poll()) {
       CHECK(!results.contains(completion.token));
